@@ -3,9 +3,12 @@
  * files.
  */
 import { nodeProblem } from './host/node-version.ts'
+import { compileCacheDirectory } from './host/os/compile-cache.ts'
 
-if (nodeProblem === undefined) await import('./cli/process.ts')
-else {
+if (nodeProblem === undefined) {
+  process.getBuiltinModule('node:module').enableCompileCache(compileCacheDirectory)
+  await import('./cli/process.ts')
+} else {
   process.stderr.write(`${nodeProblem}\n`)
   process.exitCode = 1
 }

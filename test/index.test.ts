@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync, readdirSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
@@ -1146,4 +1146,15 @@ test('An unknown option is refused with the correct name', async () => {
   assert.match(kept.message, /'kept'; did you mean 'keep'/)
   const memory = await rejectsWith('BAD_CONFIG', openAt(newDirectory(), unknown({ memory: '5mb' })))
   assert.match(memory.message, /'memory'; here it is 'memoryBytes'/)
+})
+
+test('A store with one key takes about 1 MiB on disk, also after restarts', async () => {
+  const dir = newDirectory()
+  for (let run = 0; run < 2; run++) {
+    await using small = await open({ dir, shards: 2 })
+    await small.put('greeting', 'hello')
+  }
+  const files = readdirSync(dir, { recursive: true, encoding: 'utf8' })
+  const bytesOnDisk = files.reduce((sum, file) => sum + statSync(join(dir, file)).size, 0)
+  assert.ok(bytesOnDisk < 1.2 * MiB, `${bytesOnDisk} bytes`)
 })

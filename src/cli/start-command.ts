@@ -16,6 +16,9 @@ import { note, styled, tell } from './terminal.ts'
 /** Starts a server. Tests pass their own function, to run the commands without threads. */
 export type StartServer = (options: ServerOptions) => Promise<RunningServer>
 
+/** Only members warm up, because other nodes can serve their clients meanwhile. */
+const memberWarmUpMs = 1950
+
 function readyLine(context: CommandContext, server: RunningServer, directory: string): string {
   const http = `http://${formatAddress(server.address)}`
   const { nodeId, shards, recoveredRecords, peerAddress } = server
@@ -111,6 +114,7 @@ async function serve(
     insecure: settings.insecure,
     allowedHosts: settings.allowedHosts,
     salvage: settings.salvage,
+    warmUpMs: isMember ? memberWarmUpMs : 0,
     cluster: !isMember
       ? undefined
       : {

@@ -33,6 +33,8 @@ export type ServerOptions = {
   readonly insecure: boolean
   /** Names that clients may send as Host, besides localhost and the server's address. */
   readonly allowedHosts?: readonly string[] | undefined
+  /** Time for the warm-up (http/warm-up.ts), during which `/readyz` answers 503. Default: 0. */
+  readonly warmUpMs?: number | undefined
   /** Makes the node a cluster member. If left out, the node serves alone. */
   readonly cluster?: ClusterOptions | undefined
   /** Keeps the readable part of a damaged log, under a new actor. */
@@ -105,6 +107,7 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
         limits: httpLimitsOf(config),
         allowedHosts: options.allowedHosts ?? [],
         insecure: options.insecure,
+        warmUpMs: options.warmUpMs ?? 0,
       },
       listensItself,
       frontEnd: options.cluster !== undefined,

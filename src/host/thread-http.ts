@@ -3,12 +3,20 @@
  * on a cluster member, with the member's.
  */
 
+import { setTimeout as delay } from 'node:timers/promises'
 import { clockOffsetMsMax } from '../cluster/clock-watch.ts'
 import type { Coordinator } from '../replication/requests.ts'
 import { ControlWord } from '../storage/shard-memory.ts'
 import { diskFullWarning } from '../storage/space/disk-keeper.ts'
 import { HttpCounters, renderHttpMetrics } from './http/counters.ts'
-import { createHttpServer, type HttpServer, type ListenAddress, type ListenOptions } from './http/server.ts'
+import {
+  createHttpServer,
+  type HttpServer,
+  type HttpServerOptions,
+  type ListenAddress,
+  type ListenOptions,
+} from './http/server.ts'
+import { warmUp } from './http/warm-up.ts'
 import { clockWarning, MemberBoard, type Standing } from './member/member-board.ts'
 import { initCommandOf, waitsForCluster } from './member/no-cluster.ts'
 import type { ClusterDoor } from './member-frames.ts'
@@ -29,6 +37,8 @@ export type ThreadHttpOptions = {
   /** Writes a line to the operator's log. */
   readonly report: (line: string) => void
 }
+
+const warmUpPauseMs = 50
 
 /** Why a node should get no requests, by its standing in the cluster. */
 const standingProblems: Readonly<Record<Exclude<Standing, 'noCluster'>, string | undefined>> = {
@@ -55,7 +65,12 @@ export async function startThreadHttp(
     ...quorumWarnings(board?.quorumsMissing ?? 0),
     ...clockWarnings(board?.clockOffsetMs ?? 0),
   ]
-  const server = createHttpServer({
+  let isWarm = http.warmUpMs === 0
+  const readyProblems = (): string[] => {
+    const problems = unready()
+    return problems.length > 0 || isWarm || !server.isUnused ? problems : ['the node is warming up']
+  }
+  const options: HttpServerOptions = {
     coordinator: member?.door ?? runtime.coordinator,
     cluster: member?.door,
     buckets: runtime.buckets,
@@ -64,15 +79,31 @@ export async function startThreadHttp(
     counters: counters[listener]!,
     logger: { error: (message, fields) => report([message, textOf(fields)].filter(Boolean).join(': ')) },
     requestIdPrefix: `${http.nodeId.slice(0, 4)}${listener.toString(36)}${Math.floor(Math.random() * 46656).toString(36)}-`,
-    health: { liveProblems: () => [], readyProblems: unready, readyWarnings: warnings },
+    health: { liveProblems: () => [], readyProblems, readyWarnings: warnings },
     metrics: () =>
       renderShardMetrics(controls()) + renderHttpMetrics(counters) + (board?.render() ?? '') + renderProcessMetrics(),
     version,
     nodeId: http.nodeId,
     allowedHosts: http.allowedHosts,
     insecure: http.insecure,
-  })
+  }
+  const server = createHttpServer(options)
   const address = await server.listen(where)
+
+  /** Starts when the node can serve. Ends early for the first client, which needs the processor. */
+  async function warmUpWhenReady(): Promise<void> {
+    const pause = (): Promise<void> => delay(warmUpPauseMs, undefined, { ref: false })
+    while (server.isUnused && unready().length > 0) await pause()
+    setTimeout(() => {
+      isWarm = true
+    }, http.warmUpMs).unref()
+    const isOver = (): boolean => isWarm || !server.isUnused
+    // A write would make the node give up an actor that it may be able to keep.
+    do await pause()
+    while (!isOver() && controls().some((control) => Atomics.load(control, ControlWord.actorInDoubt) === 1))
+    if (!isOver()) await warmUp(options, isOver)
+  }
+  if (!isWarm) warmUpWhenReady().catch((error: unknown) => report(`The warm-up was skipped: ${String(error)}`))
   return { server, address }
 }
 

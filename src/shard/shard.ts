@@ -153,9 +153,10 @@ export class Shard {
     )
   }
 
-  /** Whether the shard waits for a read or a job. Further turns do not help until that ends. */
+  /** Whether the shard waits for the disk or a job. Further turns do not help until that ends. */
   get waitsForOthers(): boolean {
-    return this.#isDelayed || this.#isFullOfCold || this.store.waitsForJob
+    const { log, room, waitsForJob } = this.store
+    return this.#isDelayed || this.#isFullOfCold || waitsForJob || (log.isPreparing && !room.mayGoOn)
   }
 
   get #isFullOfCold(): boolean {

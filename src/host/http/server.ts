@@ -151,6 +151,7 @@ export class HttpServer {
   #refusalsToldMs = 0
   /** Number of connections and requests so far. */
   #arrivals = 0
+  #hasServedKeys = false
   readonly #connections = new Set<Connection>()
 
   constructor(options: HttpServerOptions) {
@@ -168,6 +169,11 @@ export class HttpServer {
     return new Promise((resolve, reject) => {
       this.#server.getConnections((error, count) => (error === null ? resolve(count) : reject(error)))
     })
+  }
+
+  /** Whether no client has asked for a key yet, and the server is not stopping. */
+  get isUnused(): boolean {
+    return !this.#hasServedKeys && !this.#front.draining
   }
 
   /** Starts to listen. Rejects with `ADDRESS_REFUSED` or an error of `bindErrorOf`. */
@@ -255,6 +261,7 @@ export class HttpServer {
         this.#front.pauses.start()
         // Load the router soon, because an upgrade may replace the files of a running node.
         setTimeout(() => {
+          if (!server.listening) return
           this.#loadRouter().catch((error) =>
             this.#front.logger?.error('The HTTP router could not be loaded', { error }),
           )
@@ -362,6 +369,7 @@ export class HttpServer {
         const questionMark = target.indexOf('?')
         const slash = target.indexOf('/', keyPathStart.length)
         if (slash !== -1 && (questionMark === -1 || slash < questionMark)) {
+          this.#hasServedKeys = true
           this.#keys.handle(exchange, slash, questionMark)
           return
         }

@@ -86,6 +86,8 @@ export type HttpSeed = {
   /** Shared memory of the HTTP counters, one per shard worker. */
   readonly counters: readonly SharedArrayBuffer[]
   readonly insecure: boolean
+  /** Time for the warm-up of a listener. 0 for none. */
+  readonly warmUpMs: number
 }
 
 /** What the thread of a shard is created with. Its `WorkerData` comes later, through `data`. */

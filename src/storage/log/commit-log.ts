@@ -50,7 +50,10 @@ export type CommitLogOptions = {
   readonly sequenceMax: number
   /** The newest segment with a retirement mark that recovery found. */
   readonly retired: RetiredSegment | undefined
-  /** Whether new segment files are filled with zeros, so that syncs update no metadata. */
+  /**
+   * Whether segment files are filled with zeros before use, so that syncs update no metadata. The
+   * files of a small log are filled in steps, just ahead of the records.
+   */
   readonly preallocate: boolean
   /** Whether the memory budget allows one more segment now. */
   readonly mayTakeSegment: () => boolean
@@ -67,6 +70,10 @@ type LiveSegment = {
   bytes: number
   file: DiskFile | undefined
 }
+
+/** Smallest step in which a file is filled with zeros. Steps double up to the size of `zeros`. */
+const fillBytesMin = 16 * 1024
+const zeros = new Uint8Array(256 * 1024)
 
 /** Returns the file name of an arena segment. */
 export function segmentFileName(segment: number): string {
@@ -108,6 +115,8 @@ export class CommitLog {
   #groupNumber = 0
   /** End of the control records in the first group of the active segment. */
   #headEnd = 0
+  /** Known size of the active segment's file. */
+  #filledBytes = 0
   /** Segments written since their last sync, in order. May include the active one. */
   readonly #unsynced: LiveSegment[] = []
   #syncedSequence: number
@@ -160,6 +169,11 @@ export class CommitLog {
 
   get segmentsFree(): number {
     return this.#free.length + (this.#spare === undefined ? 0 : 1)
+  }
+
+  /** Whether the file of the next segment is being created. */
+  get isPreparing(): boolean {
+    return this.#preparing
   }
 
   get hasSpare(): boolean {
@@ -283,6 +297,7 @@ export class CommitLog {
       seal,
     )
     try {
+      if (this.#options.preallocate && this.#groupEnd > this.#filledBytes) this.#fillAhead(active.file!)
       active.file!.writeNow(arena.u8[slab]!, start, end, this.#groupStart)
     } catch (error) {
       const failed = this.#noteWriteError(error)
@@ -297,6 +312,19 @@ export class CommitLog {
     this.bytesWritten += end - start
     this.#groupNumber++
     this.#groupStart = this.#groupEnd
+  }
+
+  /** Extends the file with zeros beyond the open group, unless it is long enough. */
+  #fillAhead(file: DiskFile): void {
+    this.#filledBytes = file.sizeNow()
+    if (this.#filledBytes >= this.#groupEnd) return
+    const stepBytes = Math.min(zeros.length, Math.max(fillBytesMin, this.#groupEnd))
+    const end = Math.min(this.#groupEnd + stepBytes, this.#options.arena.segmentBytes)
+    while (this.#filledBytes < end) {
+      const bytes = Math.min(zeros.length, end - this.#filledBytes)
+      file.writeNow(zeros, 0, bytes, this.#filledBytes)
+      this.#filledBytes += bytes
+    }
   }
 
   /**
@@ -351,7 +379,9 @@ export class CommitLog {
     if (this.#spaceError !== undefined) return
     const segment = this.#takeFree()
     this.#preparing = true
-    const bytes = this.#options.preallocate ? this.#options.arena.segmentBytes : 0
+    const { segmentBytes } = this.#options.arena
+    const isSmall = this.#live.reduce((sum, live) => sum + live.bytes, this.bytesWritten) < segmentBytes / 2
+    const bytes = this.#options.preallocate && !isSmall ? segmentBytes : 0
     this.#options.disk.create(`${this.#options.directory}/${segmentFileName(segment)}`, bytes, (error, file) => {
       this.#preparing = false
       if (file !== undefined) {
@@ -498,6 +528,7 @@ export class CommitLog {
     this.#live.push(this.#active)
     this.#groupNumber = 0
     this.#groupStart = 0
+    this.#filledBytes = 0
     const head = this.#options.segmentHead(this.#previousSequence, this.#previousBytes, this.#live[0]!.sequence)
     assert(head.length + groupHeaderBytes + 4096 < arena.segmentBytes, 'A segment head leaves room for records')
     arena.u8[arena.slabOfSegment(segment)]!.set(head, arena.startOfSegment(segment) + groupHeaderBytes)

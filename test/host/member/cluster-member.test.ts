@@ -1,7 +1,9 @@
 /** Cluster members with their own threads and directories, on a test double of the network. */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
+import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { cpSync, mkdtempSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import type { ServerResponse } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
@@ -41,10 +43,11 @@ type Place = {
   readonly log?: string[]
   /** Default 1. With one shard the node thread serves HTTP, with more the workers do. */
   readonly shards?: number
+  readonly warmUpMs?: number
 }
 
 async function begin(
-  { started, peers, log = [], shards = 1 }: Place,
+  { started, peers, log = [], shards = 1, warmUpMs }: Place,
   name: string,
   join?: readonly string[],
   salvage = false,
@@ -59,6 +62,7 @@ async function begin(
     valueBytesMax: MiB,
     insecure: false,
     salvage,
+    warmUpMs,
     ...(join === undefined
       ? {}
       : {
@@ -691,4 +695,26 @@ test('A member logs once that another node has a different topology of the same 
   const told = log.filter((line) => line.includes(sender))
   assert.equal(told.length, 1)
   assert.match(told[0]!, new RegExp(`another topology of epoch ${epoch} .* "sunwise cluster members" `))
+})
+
+test('A member that warms up is not ready, stores nothing, and stops for the first client', async () => {
+  await using started = new Started()
+  const peers = new PeersDouble()
+  const first = await begin({ started, peers, warmUpMs: 100 }, 'warm-1', [])
+  await until('The warm-up ends by itself', async () => (await ask(first, 'GET', '/readyz')).status === 200)
+  const second = await begin({ started, peers, warmUpMs: 600_000 }, 'warm-2', ['warm-1:1'])
+  await second.joined
+  const statuses = new Set<number>()
+  const note = (message: unknown): void =>
+    void statuses.add((message as { response: ServerResponse }).response.statusCode)
+  subscribe('http.server.response.finish', note)
+  await until('Reads and writes are answered', () => statuses.has(404) && statuses.has(412))
+  unsubscribe('http.server.response.finish', note)
+  assert.match((await ask(second, 'GET', '/readyz')).body.toString(), /warming up/)
+  assert.doesNotMatch((await ask(second, 'GET', '/metrics')).body.toString(), /"PUT".* [1-9]\d*$/m)
+
+  await using store = connect({ endpoints: [`http://127.0.0.1:${first.address.port}`] })
+  assert.deepEqual(await Array.fromAsync(store.list()), [])
+  assert.equal((await ask(second, 'GET', '/v1/kv/default/a')).status, 404)
+  assert.equal((await ask(second, 'GET', '/readyz')).status, 200)
 })
