@@ -7,7 +7,8 @@ import { compileCacheDirectory } from './host/os/compile-cache.ts'
 
 if (nodeProblem === undefined) {
   process.getBuiltinModule('node:module').enableCompileCache(compileCacheDirectory)
-  await import('./cli/process.ts')
+  // Without `await`, which is a syntax error in an old Node.
+  void import('./cli/process.ts')
 } else {
   process.stderr.write(`${nodeProblem}\n`)
   process.exitCode = 1

@@ -1,3 +1,4 @@
+/// <reference lib="esnext.disposable" preserve="true" />
 /**
  * The common interface of all stores. `open` from `sunwise` returns a store in this process, and
  * `connect` from `sunwise/client` returns one behind HTTP. Code that uses this interface works with

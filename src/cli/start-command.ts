@@ -17,7 +17,7 @@ import { note, styled, tell } from './terminal.ts'
 export type StartServer = (options: ServerOptions) => Promise<RunningServer>
 
 /** Only members warm up, because other nodes can serve their clients meanwhile. */
-const memberWarmUpMs = 1950
+const memberWarmUpMs = 2000
 
 function readyLine(context: CommandContext, server: RunningServer, directory: string): string {
   const http = `http://${formatAddress(server.address)}`

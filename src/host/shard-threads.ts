@@ -6,7 +6,7 @@ import { MessageChannel, type MessagePort, type ResourceLimits, Worker } from 'n
 import type { WorkerData, WorkerStart } from './threads/messages.ts'
 import { moduleUrl } from './threads/module-url.ts'
 import type { Link } from './threads/thread-links.ts'
-import { workerArguments } from './threads/worker-arguments.ts'
+import { workerOptions } from './threads/worker-options.ts'
 
 type WaitingThread = { readonly worker: Worker; readonly port: MessagePort }
 
@@ -56,7 +56,7 @@ export class ShardThreads {
     const worker = new Worker(moduleUrl('shard-worker', import.meta.url), {
       workerData: { shard, data: port2 } satisfies WorkerStart,
       transferList: [port2],
-      ...workerArguments(),
+      ...workerOptions(),
       resourceLimits: this.#resourceLimits,
       name: `sunwise-shard-${shard}`,
     })

@@ -38,7 +38,7 @@ export type ThreadHttpOptions = {
   readonly report: (line: string) => void
 }
 
-const warmUpPauseMs = 50
+const warmUpPollMs = 50
 
 /** Why a node should get no requests, by its standing in the cluster. */
 const standingProblems: Readonly<Record<Exclude<Standing, 'noCluster'>, string | undefined>> = {
@@ -65,10 +65,11 @@ export async function startThreadHttp(
     ...quorumWarnings(board?.quorumsMissing ?? 0),
     ...clockWarnings(board?.clockOffsetMs ?? 0),
   ]
-  let isWarm = http.warmUpMs === 0
+  let hasWarmUpTime = http.warmUpMs > 0
+  const isWarmingUp = (): boolean => hasWarmUpTime && server.awaitsFirstClient
   const readyProblems = (): string[] => {
     const problems = unready()
-    return problems.length > 0 || isWarm || !server.isUnused ? problems : ['the node is warming up']
+    return problems.length === 0 && isWarmingUp() ? ['the node is warming up'] : problems
   }
   const options: HttpServerOptions = {
     coordinator: member?.door ?? runtime.coordinator,
@@ -92,18 +93,15 @@ export async function startThreadHttp(
 
   /** Starts when the node can serve. Ends early for the first client, which needs the processor. */
   async function warmUpWhenReady(): Promise<void> {
-    const pause = (): Promise<void> => delay(warmUpPauseMs, undefined, { ref: false })
-    while (server.isUnused && unready().length > 0) await pause()
+    while (isWarmingUp() && unready().length > 0) await delay(warmUpPollMs, undefined, { ref: false })
     setTimeout(() => {
-      isWarm = true
+      hasWarmUpTime = false
     }, http.warmUpMs).unref()
-    const isOver = (): boolean => isWarm || !server.isUnused
-    // A write would make the node give up an actor that it may be able to keep.
-    do await pause()
-    while (!isOver() && controls().some((control) => Atomics.load(control, ControlWord.actorInDoubt) === 1))
-    if (!isOver()) await warmUp(options, isOver)
+    // A restarted node checks whether it can keep its actor. A write meanwhile forces a new one.
+    const mayWrite = (): boolean => controls().every((control) => Atomics.load(control, ControlWord.actorInDoubt) === 0)
+    if (isWarmingUp()) await warmUp(options, { isOver: () => !isWarmingUp(), mayWrite })
   }
-  if (!isWarm) warmUpWhenReady().catch((error: unknown) => report(`The warm-up was skipped: ${String(error)}`))
+  if (hasWarmUpTime) warmUpWhenReady().catch((error: unknown) => report(`The warm-up was skipped: ${String(error)}`))
   return { server, address }
 }
 

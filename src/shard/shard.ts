@@ -156,7 +156,8 @@ export class Shard {
   /** Whether the shard waits for the disk or a job. Further turns do not help until that ends. */
   get waitsForOthers(): boolean {
     const { log, room, waitsForJob } = this.store
-    return this.#isDelayed || this.#isFullOfCold || waitsForJob || (log.isPreparing && !room.mayGoOn)
+    const waitsForLogFile = log.isPreparing && !room.mayGoOn
+    return this.#isDelayed || this.#isFullOfCold || waitsForJob || waitsForLogFile
   }
 
   get #isFullOfCold(): boolean {

@@ -528,6 +528,7 @@ test('start prints one ready line, drains on the first signal and exits on the s
     insecure: false,
     allowedHosts: ['a', 'b'],
     salvage: false,
+    warmUpMs: 0,
     cluster: undefined,
   })
   log('a line of the log')

@@ -4,7 +4,7 @@ import { spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { test } from 'node:test'
+import { type TestContext, test } from 'node:test'
 
 type Findings = {
   readonly reserve: number
@@ -121,21 +121,44 @@ const program = `
   console.log(JSON.stringify({ otherShards, generations, reserve, stored, refusal, others, ready, metrics, wrong, deletes, restarted, recoveryMs, wrongAtLast, log }))
 `
 
-test('A server on a full disk refuses growing writes with 507, and recovers when space is freed (slow)', {
-  timeout: 120_000,
-}, (t) => {
+/** Runs code with a small file system, and returns the JSON that it prints. */
+function onSmallDisk(t: TestContext, code: string, entry: string): unknown {
   const root = mkdtempSync(join(tmpdir(), 'sunwise-full-'))
   t.after(() => rmSync(root, { recursive: true, force: true }))
   const mount = ['-rm', 'sh', '-c', `mount -t tmpfs -o size=384m none ${root} && exec "$0" "$@"`, process.execPath]
   if (spawnSync('unshare', [...mount, '-e', 'console.log(1)'], { encoding: 'utf8' }).stdout?.trim() !== '1') {
     t.skip('needs unshare')
-    return
+    return undefined
   }
-  const main = join(import.meta.dirname, '../../src/main.ts')
-  const args = [...mount, '--input-type=module', '-e', program, root, main]
+  const main = join(import.meta.dirname, '../../src', entry)
+  const args = [...mount, '--input-type=module', '-e', code, root, main]
   const { stdout, stderr, status } = spawnSync('unshare', args, { encoding: 'utf8', timeout: 100_000 })
   assert.equal(status, 0, `${stdout}\n${stderr}`)
-  const found = JSON.parse(stdout) as Findings
+  return JSON.parse(stdout)
+}
+
+test('A small store can replace and delete all its keys on a full disk', (t) => {
+  const code = `
+    import { spawnSync } from 'node:child_process'
+    import { statfsSync } from 'node:fs'
+    const [root, entry] = process.argv.slice(1)
+    await using store = await (await import(entry)).open({ dir: root + '/data', shards: 1 })
+    const keys = Array.from({ length: 5000 }, (_, index) => 'key' + index)
+    await Promise.all(keys.map((key) => store.put(key, 'a'.repeat(100))))
+    spawnSync('cp', ['/dev/zero', root + '/other'])
+    const freeBlocks = statfsSync(root).bavail
+    await Promise.all(keys.map((key) => store.put(key, 'b'.repeat(100))))
+    await Promise.all(keys.map((key) => store.delete(key)))
+    console.log(JSON.stringify({ freeBlocks, keys: await Array.fromAsync(store.list()) }))`
+  const found = onSmallDisk(t, code, 'index.ts')
+  if (found !== undefined) assert.deepEqual(found, { freeBlocks: 0, keys: [] })
+})
+
+test('A server on a full disk refuses growing writes with 507, and recovers when space is freed (slow)', {
+  timeout: 120_000,
+}, (t) => {
+  const found = onSmallDisk(t, program, 'main.ts') as Findings | undefined
+  if (found === undefined) return
   assert.ok(found.reserve > 1024 * 1024 && found.reserve <= 384 * 1024 * 1024 * (1 / 32), `${found.reserve} bytes`)
   assert.ok(found.stored > 20, `${found.stored} values`)
   assert.deepEqual(

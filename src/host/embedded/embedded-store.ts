@@ -21,7 +21,7 @@ import type { ErrorMessage, FromThread } from '../threads/messages.ts'
 import { moduleUrl } from '../threads/module-url.ts'
 import { ThreadRuntime } from '../threads/thread-runtime.ts'
 import { TurnLoop, turnMsMax } from '../threads/turn-loop.ts'
-import { workerArguments } from '../threads/worker-arguments.ts'
+import { workerOptions } from '../threads/worker-options.ts'
 import type { EmbeddedData, EmbeddedMember, FromNode, Started, ToNode } from './embedded-messages.ts'
 
 const tickMs = 20
@@ -79,7 +79,7 @@ export class EmbeddedStore {
     const data: EmbeddedData = { config, cluster }
     const worker = new Worker(moduleUrl('embedded-node', import.meta.url), {
       workerData: data,
-      ...workerArguments(),
+      ...workerOptions(),
       name: 'sunwise-node',
     })
     return new Promise((resolve, reject) => {

@@ -172,7 +172,7 @@ export class HttpServer {
   }
 
   /** Whether no client has asked for a key yet, and the server is not stopping. */
-  get isUnused(): boolean {
+  get awaitsFirstClient(): boolean {
     return !this.#hasServedKeys && !this.#front.draining
   }
 

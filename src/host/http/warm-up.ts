@@ -1,8 +1,8 @@
 /**
  * Sends requests through a new node, so that V8 compiles the hot paths before clients come.
  *
- * The requests store nothing. They read random keys, and write them on the condition that they
- * exist. They go to a temporary server on loopback, so the HTTP metrics do not count them.
+ * The requests store nothing. They read random keys, and write others with `If-Match: *`, which
+ * fails. They go to a temporary server on loopback, so the HTTP metrics do not count them.
  */
 import { randomUUID } from 'node:crypto'
 import { connect } from 'node:net'
@@ -12,23 +12,26 @@ import { createHttpServer, type HttpServerOptions } from './server.ts'
 const connections = 16
 const value = 'x'.repeat(100)
 
+/** Asked before each request. */
+type Conditions = { readonly isOver: () => boolean; readonly mayWrite: () => boolean }
+
 /** Sends requests until `isOver` returns true. `options` are those of the node's real server. */
-export async function warmUp(options: HttpServerOptions, isOver: () => boolean): Promise<void> {
+export async function warmUp(options: HttpServerOptions, conditions: Conditions): Promise<void> {
   const limits = { ...options.limits, connectionsMax: connections }
   const server = createHttpServer({ ...options, limits, counters: new HttpCounters() })
   const { host, port } = await server.listen({ host: '127.0.0.1', port: 0 })
-  await Promise.all(Array.from({ length: connections }, () => sendRequests(host, port, isOver)))
+  await Promise.all(Array.from({ length: connections }, () => sendRequests(host, port, conditions)))
   await server.drain(0)
 }
 
 /** Reads and writes in turns over one connection. Resolves when it is closed. */
-function sendRequests(host: string, port: number, isOver: () => boolean): Promise<void> {
+function sendRequests(host: string, port: number, { isOver, mayWrite }: Conditions): Promise<void> {
   const socket = connect({ host, port, noDelay: true })
   let count = 0
   const sendNext = (): void => {
     const head = `/v1/kv/default/${randomUUID()} HTTP/1.1\r\nHost: localhost\r\n`
     if (isOver()) socket.destroy()
-    else if (count++ % 2 === 0) socket.write(`GET ${head}\r\n`)
+    else if (count++ % 2 === 0 || !mayWrite()) socket.write(`GET ${head}\r\n`)
     else socket.write(`PUT ${head}If-Match: *\r\nContent-Length: ${value.length}\r\n\r\n${value}`)
   }
   // Answers are small enough to arrive whole.

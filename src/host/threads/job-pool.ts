@@ -13,7 +13,7 @@ import type { JobRate } from './job-pace.ts'
 import { JobControl, type JobResult, type JobTask } from './job-task.ts'
 import { moduleUrl } from './module-url.ts'
 import { errorOf } from './thread-errors.ts'
-import { workerArguments } from './worker-arguments.ts'
+import { workerOptions } from './worker-options.ts'
 
 const idleMs = 10_000
 /** Time that cancelled jobs have to stop. */
@@ -86,7 +86,7 @@ async function makePool(maxThreads: number): Promise<Piscina> {
   const { Piscina } = await import('piscina')
   const pool = new Piscina({
     filename: moduleUrl('job-worker', import.meta.url).href,
-    ...workerArguments(),
+    ...workerOptions(),
     minThreads: 0,
     maxThreads,
     idleTimeout: idleMs,

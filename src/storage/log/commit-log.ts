@@ -52,7 +52,7 @@ export type CommitLogOptions = {
   readonly retired: RetiredSegment | undefined
   /**
    * Whether segment files are filled with zeros before use, so that syncs update no metadata. The
-   * files of a small log are filled in steps, just ahead of the records.
+   * files of a small log are filled only in part, and grow with it.
    */
   readonly preallocate: boolean
   /** Whether the memory budget allows one more segment now. */
@@ -71,9 +71,10 @@ type LiveSegment = {
   file: DiskFile | undefined
 }
 
-/** Smallest step in which a file is filled with zeros. Steps double up to the size of `zeros`. */
-const fillBytesMin = 16 * 1024
-const zeros = new Uint8Array(256 * 1024)
+/** Files of a small log grow in steps of this size. */
+const zeros = new Uint8Array(16 * 1024)
+/** A file that has to grow gets up to this much more, so that few syncs find a new size. */
+const fillBytesMax = 512 * 1024
 
 /** Returns the file name of an arena segment. */
 export function segmentFileName(segment: number): string {
@@ -93,7 +94,7 @@ export class CommitLog {
    * it was retired, so its file must not be overwritten.
    */
   #retired: RetiredSegment | undefined
-  #spare: { readonly segment: number; readonly file: DiskFile } | undefined
+  #spare: { readonly segment: number; readonly file: DiskFile; readonly bytes: number } | undefined
   #preparing = false
   #spaceError: SunwiseError | undefined
   #isScarce = false
@@ -115,7 +116,9 @@ export class CommitLog {
   #groupNumber = 0
   /** End of the control records in the first group of the active segment. */
   #headEnd = 0
-  /** Known size of the active segment's file. */
+  /** Size of the log that recovery found. */
+  readonly #recoveredBytes: number
+  /** Size up to which the active segment's file was filled, if the disk had room. */
   #filledBytes = 0
   /** Segments written since their last sync, in order. May include the active one. */
   readonly #unsynced: LiveSegment[] = []
@@ -135,6 +138,7 @@ export class CommitLog {
     this.#live = options.segments.map(({ segment, sequence, bytes }) => ({ segment, sequence, bytes, file: undefined }))
     const used = new Set(options.segments.map(({ segment }) => segment))
     for (let segment = 0; segment < options.arena.segments; segment++) if (!used.has(segment)) this.#free.push(segment)
+    this.#recoveredBytes = options.segments.reduce((sum, { bytes }) => sum + bytes, 0)
     this.#retired = options.retired
     this.#sequenceMax = options.sequenceMax
     this.#previousSequence = options.endSequence
@@ -297,7 +301,7 @@ export class CommitLog {
       seal,
     )
     try {
-      if (this.#options.preallocate && this.#groupEnd > this.#filledBytes) this.#fillAhead(active.file!)
+      if (this.#options.preallocate && this.#filledBytes < arena.segmentBytes) this.#fillAhead(active.file!)
       active.file!.writeNow(arena.u8[slab]!, start, end, this.#groupStart)
     } catch (error) {
       const failed = this.#noteWriteError(error)
@@ -314,16 +318,28 @@ export class CommitLog {
     this.#groupStart = this.#groupEnd
   }
 
-  /** Extends the file with zeros beyond the open group, unless it is long enough. */
+  /**
+   * Zeros to keep ahead of the records. They let clients replace and delete every key of a small
+   * log on a full disk. Larger logs have a whole spare segment, and the reserve of disk-keeper.ts.
+   */
+  get #aheadBytes(): number {
+    if (!this.#options.preallocate) return 0
+    return Math.min(zeros.length + 2 * (this.#recoveredBytes + this.bytesWritten), this.#options.arena.segmentBytes)
+  }
+
+  /** Appends zeros to the active file, as far as the disk has room. */
   #fillAhead(file: DiskFile): void {
-    this.#filledBytes = file.sizeNow()
-    if (this.#filledBytes >= this.#groupEnd) return
-    const stepBytes = Math.min(zeros.length, Math.max(fillBytesMin, this.#groupEnd))
-    const end = Math.min(this.#groupEnd + stepBytes, this.#options.arena.segmentBytes)
-    while (this.#filledBytes < end) {
-      const bytes = Math.min(zeros.length, end - this.#filledBytes)
-      file.writeNow(zeros, 0, bytes, this.#filledBytes)
-      this.#filledBytes += bytes
+    const wantedBytes = this.#groupEnd + this.#aheadBytes
+    if (this.#filledBytes >= wantedBytes) return
+    const end = Math.min(wantedBytes + Math.min(wantedBytes, fillBytesMax), this.#options.arena.segmentBytes)
+    this.#filledBytes = end
+    try {
+      for (let at = file.sizeNow(); at < end; at += zeros.length) {
+        file.writeNow(zeros, 0, Math.min(zeros.length, end - at), at)
+      }
+    } catch (error) {
+      // The group may still fit into the zeros that are there.
+      if (!(error instanceof SunwiseError && error.code === 'DISK_FULL')) throw error
     }
   }
 
@@ -373,19 +389,23 @@ export class CommitLog {
 
   /** Prepares the next segment if one is needed and possible. Call once per turn. */
   prepare(): void {
+    const bytes = this.#aheadBytes
+    if (bytes === this.#options.arena.segmentBytes && this.#spare !== undefined && this.#spare.bytes < bytes) {
+      // The log is no longer small. Prepare the spare again, with its full size.
+      this.#spare.file.close()
+      this.#free.unshift(this.#spare.segment)
+      this.#spare = undefined
+    }
     if (this.#preparing || this.#spare !== undefined || this.#failure !== undefined) return
     // The first segment ignores the memory budget: nothing can be retired before there is one.
     if (this.#free.length === 0 || (this.#active !== undefined && !this.#options.mayTakeSegment())) return
     if (this.#spaceError !== undefined) return
     const segment = this.#takeFree()
     this.#preparing = true
-    const { segmentBytes } = this.#options.arena
-    const isSmall = this.#live.reduce((sum, live) => sum + live.bytes, this.bytesWritten) < segmentBytes / 2
-    const bytes = this.#options.preallocate && !isSmall ? segmentBytes : 0
     this.#options.disk.create(`${this.#options.directory}/${segmentFileName(segment)}`, bytes, (error, file) => {
       this.#preparing = false
       if (file !== undefined) {
-        this.#spare = { segment, file }
+        this.#spare = { segment, file, bytes }
         if (!this.#withRoom.delete(segment)) this.#isScarce = false
         return
       }
@@ -521,14 +541,14 @@ export class CommitLog {
       this.#previousBytes = this.#groupStart
       this.#active.bytes = this.#groupStart
     }
-    const { segment, file } = this.#spare
+    const { segment, file, bytes } = this.#spare
     this.#spare = undefined
     const sequence = ++this.#sequenceMax
     this.#active = { segment, sequence, bytes: 0, file }
     this.#live.push(this.#active)
     this.#groupNumber = 0
     this.#groupStart = 0
-    this.#filledBytes = 0
+    this.#filledBytes = bytes
     const head = this.#options.segmentHead(this.#previousSequence, this.#previousBytes, this.#live[0]!.sequence)
     assert(head.length + groupHeaderBytes + 4096 < arena.segmentBytes, 'A segment head leaves room for records')
     arena.u8[arena.slabOfSegment(segment)]!.set(head, arena.startOfSegment(segment) + groupHeaderBytes)
