@@ -50,6 +50,8 @@ const builds = [...programGroups, ...(isProgramOnly ? [] : libraryGroups)].map((
     platform: 'node',
     target: 'node22',
     packages: 'external',
+    // The switches of deliberate bugs (src/base/planted-bug.ts).
+    dropLabels: ['BUG'],
     logLevel: 'warning',
   }),
 )

@@ -1,42 +1,59 @@
 /**
- * Shows that the tests can fail. For each bug in sim/deliberate-bugs.ts, this test plants the bug
- * in a copy of the sources, and expects the named test to fail there. One named test also runs in a
- * copy without a bug, to show that a copy works like the sources. Long tiers run all of them.
+ * Shows that the tests can fail. Each bug in bugs/*-bugs.ts names a test, which must fail in a
+ * process where that bug is planted.
  *
- * A normal run has time for some of the bugs only, in a new random order each time.
- * SUNWISE_TEST_SEED repeats an order. Long tiers plant all bugs.
+ * To run chosen bugs, one at a time, give a regular expression. It is matched against `list:name`,
+ * as in `repair-bugs.ts:keeps hints only in memory`. The report shows why each test failed.
+ *
+ *   SUNWISE_TEST_BUGS='hints only|^partition-' node test/deliberate-bugs.test.ts
+ *
+ * Without it, a run has time for some bugs only, in a new random order. SUNWISE_TEST_SEED repeats
+ * an order. Long tiers plant all bugs.
+ *
+ * There are two ways to write a bug:
+ * 1. Prefer `plant()`, which wraps methods, functions or options with bugs/inject.ts. The compiler
+ *    reports it when they move or change.
+ * 2. If the bug is out of reach from outside, set `hasSwitch` and add one statement to the source:
+ *    `BUG: if (plantedBug === 'its name') return`. Move that line along with the code around it.
+ *
+ * The random sweep must also find a bug that has `foundBySeed`. Changes of the code shift such
+ * seeds. SUNWISE_TEST_FIRST_SEED starts the sweep elsewhere, and the report shows the failing seed.
+ *
+ * Broken readers and merges have their own tests: storage/memory/resident-reader-threads.test.ts
+ * and versions/causal-histories.test.ts.
  */
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { randomInt } from 'node:crypto'
-import { cpSync, globSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { once } from 'node:events'
+import { existsSync, globSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { createInterface } from 'node:readline'
 import { type TestContext, test } from 'node:test'
 import { SeededRandom } from '../src/base/seeded-random.ts'
-import { deliberateBugs as bugsOfOneNode, type DeliberateBug, type Patch } from './sim/deliberate-bugs.ts'
-import { ringBugs } from './sim/ring/ring-bugs.ts'
-import { treeBugs } from './sim/tree-bugs.ts'
+import { type Bug, bugLists, bugsIn, type Catcher } from './bugs/bug.ts'
 import { scale, seed } from './tier.ts'
 import { twoAtATime } from './two-at-a-time.ts'
 
-const deliberateBugs: readonly DeliberateBug[] = [...bugsOfOneNode, ...ringBugs, ...treeBugs]
+type ListedBug = Bug & { readonly list: string }
+
+const bugs: ListedBug[] = []
+for (const list of bugLists) for (const bug of await bugsIn(list)) bugs.push({ ...bug, list })
+
 const root = join(import.meta.dirname, '..')
 const outputCharactersMax = 100_000
+const chosen = process.env['SUNWISE_TEST_BUGS']
 
 /** Scale of a test, and its time limit. */
 type Size = { readonly scale: number; readonly limitMs: number }
 
 const usual: Size = { scale: 1, limitMs: 240_000 }
-/**
- * Property tests draw random cases, and few of them may expose a bug. Here they draw four times as
- * many, and stop at the first failure. The time limit is needed because some bugs cause endless
- * loops.
- */
-const againstBug: Size = { scale: 4, limitMs: 120_000 }
+/** Few random cases may expose a bug, so tests draw more of them. They stop at the first failure. */
+const againstBug: Size = { scale: 4, limitMs: 240_000 }
+const againstHang: Size = { scale: 1, limitMs: 30_000 }
 
-/** SUNWISE_TEST_FIRST_SEED sets its first seed. */
-const randomSweep: DeliberateBug['test'] = {
+const randomSweep: Catcher = {
   file: 'test/sim/ring/ring-sim.test.ts',
   name: 'RingSim: seeds of the sweep break no promise (hundred 1 of 3)',
 }
@@ -54,161 +71,110 @@ function shuffled<Item>(items: readonly Item[]): readonly Item[] {
   return items.map(() => left.splice(random.below(left.length), 1)[0]!)
 }
 
-/**
- * The files that declare each top-level class, function and const of the sources and the simulator.
- */
-const filesByName = new Map<string, string[]>()
-for (const file of globSync('{src,test/sim}/**/*.ts', { cwd: root }).sort()) {
-  const declarations = readFileSync(join(root, file), 'utf8').matchAll(
-    /^(?:export )?(?:async )?(?:class|function\*?|const) (\w+)/gm,
-  )
-  for (const name of new Set([...declarations].map(([, name]) => name!)))
-    filesByName.set(name, [...(filesByName.get(name) ?? []), file])
-}
+type Outcome = { readonly result: 'passed' | 'failed' | 'hung' | 'not run'; readonly output: string }
 
-/** Returns the path of the only file that declares `name`. */
-function fileDeclaring(name: string): string {
-  const files = filesByName.get(name) ?? []
-  assert.equal(files.length, 1, `One file must declare ${name}. These do: ${files.join(', ') || 'none'}`)
-  return files[0]!
-}
-
-/** Creates a copy of the sources and tests, with patches applied. Returns its directory. */
-function sandbox(t: TestContext, patches: readonly Patch[]): string {
-  const directory = mkdtempSync(join(tmpdir(), 'sunwise-bug-'))
-  t.after(() => rmSync(directory, { recursive: true, force: true }))
-  for (const name of ['src', 'test', 'package.json'])
-    cpSync(join(root, name), join(directory, name), { recursive: true })
-  symlinkSync(join(root, 'node_modules'), join(directory, 'node_modules'))
-  for (const { of, from, to } of patches) {
-    const path = join(directory, fileDeclaring(of))
-    const text = readFileSync(path, 'utf8')
-    assert.equal(text.split(from).length, 2, `The file of ${of} must have this exactly once:\n${from}`)
-    writeFileSync(
-      path,
-      text.replace(from, () => to),
-    )
-  }
-  return directory
-}
-
-type Outcome = {
-  readonly result: 'passed' | 'failed' | 'hung' | 'not run'
-  readonly output: string
-  readonly durationMs: number
-}
-
-/** Runs one test by name in its own process. */
-function runTest(
-  directory: string,
-  { file, name }: DeliberateBug['test'],
-  { scale, limitMs }: Size,
-  firstSeed?: number,
-): Promise<Outcome> {
-  const { NODE_TEST_CONTEXT: _, ...inherited } = process.env
-  // A compile cache for a copy would never be used again.
+/** Runs one test in its own process. `plant` is the argument of bugs/preload.ts. */
+async function runTest(plant: string, { file, name }: Catcher, size: Size, firstSeed?: number): Promise<Outcome> {
+  const { NODE_TEST_CONTEXT: _, NODE_OPTIONS = '', ...inherited } = process.env
+  // A test that fails may leave files behind.
+  const scratch = mkdtempSync(join(tmpdir(), 'bug-'))
   const env = {
+    SUNWISE_TEST_FIRST_SEED: firstSeed?.toString(),
     ...inherited,
-    SUNWISE_TEST_SCALE: String(scale),
-    NODE_DISABLE_COMPILE_CACHE: '1',
-    ...(firstSeed === undefined ? {} : { SUNWISE_TEST_FIRST_SEED: String(firstSeed) }),
+    SUNWISE_TEST_PLANT: plant,
+    SUNWISE_TEST_SCALE: String(size.scale),
+    NODE_OPTIONS: `${NODE_OPTIONS} --import=${import.meta.resolve('./bugs/preload.ts')}`,
+    // Modules with setters would displace the plain ones from the usual cache.
+    NODE_COMPILE_CACHE: join(root, 'node_modules/.cache/compile-bugs'),
+    TMPDIR: scratch,
   }
   const pattern = `^${name.replace(/[^A-Za-z0-9 ]/g, '\\$&')}( \\(slow\\))?$`
-  const startMs = performance.now()
-  return new Promise((resolve, reject) => {
-    const child = spawn(
-      process.execPath,
-      // Without --test there is no grandchild process, which would survive a kill.
-      ['--test-reporter=tap', `--test-name-pattern=${pattern}`, join(directory, file)],
-      { cwd: directory, env, stdio: ['ignore', 'pipe', 'pipe'], timeout: limitMs, killSignal: 'SIGKILL' },
-    )
-    let output = ''
-    let line = ''
-    let verdict: 'passed' | 'failed' | undefined
-    const take = (text: string): void => {
-      output = (output + text).slice(-outputCharactersMax)
-    }
-    // The result line comes before the failure details, which may be long.
-    const readVerdict = (text: string): void => {
-      const lines = (line + text).split('\n')
-      line = lines.pop()!
-      for (const whole of lines) {
-        // TAP escapes these two characters in names.
-        const said = whole.replace(/\\([\\#])/g, '$1')
-        if (said.startsWith('ok ') && said.includes(` - ${name}`)) verdict ??= 'passed'
-        if (said.startsWith('not ok ') && said.includes(` - ${name}`)) verdict ??= 'failed'
-      }
-    }
-    child.stdout.setEncoding('utf8').on('data', (text: string) => {
-      take(text)
-      readVerdict(text)
+  const child = spawn(
+    process.execPath,
+    // Without --test there is no grandchild process, which would survive a kill.
+    ['--test-reporter=tap', '--test-force-exit', `--test-name-pattern=${pattern}`, file],
+    { cwd: root, env, stdio: ['ignore', 'pipe', 'pipe'], timeout: size.limitMs, killSignal: 'SIGKILL' },
+  )
+  let output = ''
+  let verdict: 'passed' | 'failed' | undefined
+  for (const input of [child.stdout, child.stderr]) {
+    createInterface({ input }).on('line', (line) => {
+      if (output.length < outputCharactersMax) output += `${line}\n`
+      // TAP escapes these two characters in names.
+      if (!line.replace(/\\([\\#])/g, '$1').includes(` - ${name}`)) return
+      if (line.startsWith('ok ')) verdict ??= 'passed'
+      if (line.startsWith('not ok ')) verdict ??= 'failed'
     })
-    child.stderr.setEncoding('utf8').on('data', take)
-    child.on('error', reject)
-    child.on('close', (_code, signal) => {
-      const result = verdict ?? (signal === 'SIGKILL' ? 'hung' : 'not run')
-      resolve({ result, output, durationMs: performance.now() - startMs })
-    })
+  }
+  const [, signal] = await once(child, 'close')
+  rmSync(scratch, { recursive: true, force: true })
+  return { result: verdict ?? (signal === 'SIGKILL' ? 'hung' : 'not run'), output }
+}
+
+function assertCaught(t: TestContext, bug: Bug, { result, output }: Outcome): void {
+  assert.ok(result === 'failed' || (result === 'hung' && bug.hangs), `${result}: ${output}`)
+  assert.ok(!/\b(Type|Reference|Syntax)Error\b/.test(output), `The injection itself may be broken: ${output}`)
+  t.diagnostic(output.match(/^ +error: (?:\|-)?(.{0,300})/ms)?.[1]?.replace(/\s+/g, ' ') ?? result)
+}
+
+function testBug(parent: TestContext, bug: ListedBug): Promise<void> {
+  const plant = `${bug.list}:${bug.name}`
+  return parent.test(plant, async (t) => {
+    assertCaught(t, bug, await runTest(plant, bug.test, bug.hangs ? againstHang : againstBug))
+    if (bug.foundBySeed === undefined) return
+    assertCaught(t, bug, await runTest(plant, randomSweep, againstBug, bug.foundBySeed))
   })
 }
 
-test('Deliberate bugs: every patch matches the current source exactly once', () => {
-  for (const { what, patches, test: catcher } of deliberateBugs) {
-    assert.ok(patches.length > 0, what)
-    for (const { of, from, to } of patches) {
-      assert.notEqual(from, to)
-      const file = fileDeclaring(of)
-      assert.equal(
-        readFileSync(join(root, file), 'utf8').split(from).length,
-        2,
-        `${what}: ${file} has this once:\n${from}`,
-      )
-    }
-    assert.match(catcher.file, /\.test\.ts$/)
+test('Deliberate bugs: each has a unique name, a test file, and an injection or a switch', () => {
+  for (const bug of bugs) {
+    assert.match(bug.name, /^[^:']+$/)
+    assert.equal(bugs.filter(({ name }) => name === bug.name).length, 1, bug.name)
+    assert.ok(existsSync(join(root, bug.test.file)), bug.test.file)
+    assert.ok(bug.plant !== undefined || bug.hasSwitch, bug.name)
   }
 })
 
-test('Deliberate bugs: a patch must name a declaration that exists in exactly one file', () => {
-  assert.throws(() => fileDeclaring('NoSuchClass'), /One file must declare NoSuchClass\. These do: none/)
-  const [ambiguous, files] = [...filesByName].find(([, { length }]) => length > 1)!
-  assert.throws(
-    () => fileDeclaring(ambiguous),
-    new RegExp(`must declare ${ambiguous}\\. These do: ${files.join(', ')}`),
-  )
+test('Deliberate bugs: each switch has a bug and the reverse, and the build can drop it', () => {
+  const switches = new Set<string>()
+  for (const file of globSync('{src,test/sim}/**/*.ts', { cwd: root })) {
+    const text = readFileSync(join(root, file), 'utf8')
+    for (const [, name] of text.matchAll(/plantedBug [!=]== '([^']+)'/g)) switches.add(name!)
+    if (!file.startsWith('src') || file.endsWith('planted-bug.ts')) continue
+    const rest = text.replace(/import \{ plantedBug \}|BUG: if \(\s*plantedBug === '/g, '')
+    assert.ok(!/plantedBug|switchOnBug|\bBUG:/.test(rest), `${file}: write BUG: if (plantedBug === 'name') ...`)
+  }
+  const expected = bugs.filter(({ hasSwitch }) => hasSwitch).map(({ name }) => name)
+  assert.deepEqual([...switches].sort(), expected.sort())
 })
 
 test('Deliberate bugs: the named test catches each bug, and passes without it (slow)', {
   concurrency: true,
 }, async (t) => {
-  const bugs = shuffled(deliberateBugs)
-  const catchers = [...new Map(bugs.map(({ test: catcher }) => [catcher.name, catcher])).values()]
-  const sound = sandbox(t, [])
+  if (chosen !== undefined) {
+    const matching = bugs.filter(({ list, name }) => new RegExp(chosen).test(`${list}:${name}`))
+    assert.ok(matching.length > 0, `No bug matches ${chosen}`)
+    for (const bug of matching) await testBug(t, bug)
+    return
+  }
+  const inOrder = shuffled(bugs)
+  const onePerTest = [...new Map(inOrder.map((bug) => [bug.test.name, bug])).values()]
   const startMs = performance.now()
-  let made = 0
+  let planted = 0
   const jobs = [
-    ...(scale > 1 ? catchers : catchers.slice(0, 1)).map((catcher) => async () => {
-      await t.test(`without a bug: ${catcher.name}`, async () => {
-        const { result, output } = await runTest(sound, catcher, usual)
+    ...(scale > 1 ? onePerTest : onePerTest.slice(0, 1)).map((bug) => async () => {
+      await t.test(`without a bug: ${bug.test.name}`, async () => {
+        const { result, output } = await runTest(`${bug.list}:`, bug.test, usual)
         assert.equal(result, 'passed', output)
       })
     }),
-    ...bugs.map((bug) => async () => {
+    ...inOrder.map((bug) => async () => {
       if (performance.now() - startMs > beginMsMax) return
-      made++
-      await t.test(`a node that ${bug.what}`, async (t) => {
-        const directory = sandbox(t, bug.patches)
-        const { result, output, durationMs } = await runTest(directory, bug.test, againstBug)
-        t.diagnostic(`${bug.test.name}: ${result} after ${Math.round(durationMs)} ms`)
-        assert.ok(result === 'failed' || result === 'hung', `${result}: ${output}`)
-        assert.doesNotMatch(output, /ERR_MODULE_NOT_FOUND|SyntaxError/, 'The copy with the bug runs')
-        if (bug.foundBySeed === undefined) return
-        // A sweep that times out has found nothing.
-        const swept = await runTest(directory, randomSweep, againstBug, bug.foundBySeed)
-        assert.equal(swept.result, 'failed', swept.output)
-      })
+      planted++
+      await testBug(t, bug)
     }),
   ]
   await twoAtATime(jobs, (job) => job())
-  t.diagnostic(`SUNWISE_TEST_SEED=${order}: ${made} of ${deliberateBugs.length} bugs`)
-  assert.ok(made > 0)
+  t.diagnostic(`SUNWISE_TEST_SEED=${order}: ${planted} of ${bugs.length} bugs`)
+  assert.ok(planted > 0)
 })

@@ -2,6 +2,7 @@
 import fc from 'fast-check'
 import { seed } from './tier.ts'
 
-fc.configureGlobal({ seed })
+// Nobody reads the counterexample for a deliberate bug, so it is not shrunk.
+fc.configureGlobal({ seed, endOnFailure: process.env['SUNWISE_TEST_PLANT'] !== undefined })
 
 export { fc }

@@ -63,71 +63,7 @@ const heldShards = {
   name: 'Store.hold(): what is copied while 1 shards go on recovers as they were (immediate disk)',
 }
 
-const droppedTest = (name: string) => ({ file: 'test/storage/partitions/dropped-partitions.test.ts', name })
-const droppedSweep = droppedTest('Store.drop(): a power cut at any moment leaves the whole partition or none of it')
-
 export const deliberateBugs: readonly DeliberateBug[] = [
-  {
-    what: 'forgets a partition that moved away without a word in the log',
-    patches: [
-      {
-        of: 'HeldPartitions',
-        from: 'present.length > 0 && !this.#store.logControl(() => encodeDropped(present))',
-        to: 'false',
-      },
-      {
-        of: 'segmentHead',
-        from: '...(gone.length === 0 ? [] : [encodeDropped(gone)]),',
-        to: '',
-      },
-    ],
-    test: droppedTest('Store.drop(): a partition leaves memory for good; hints of its keys and other partitions stay'),
-  },
-  {
-    what: 'deletes a partition before the log that says so is on stable storage',
-    patches: [
-      {
-        of: 'DroppedPartitions',
-        from: "leaving.step === 'logged' && this.#store.log.isSynced(leaving.loggedAt)",
-        to: "leaving.step === 'logged'",
-      },
-    ],
-    test: droppedTest('Store.drop(): after a power cut, an unsynced drop is complete or undone'),
-  },
-  {
-    what: 'leaves in tables what it has of a partition that moved away',
-    patches: [
-      {
-        of: 'DroppedPartitions',
-        from: "if (leaving.step === 'swept' && !this.#store.isFlushing) leaving.step = 'cutting'",
-        to: "if (leaving.step === 'swept') this.#leaving.delete(partition)",
-      },
-    ],
-    test: droppedSweep,
-  },
-  {
-    what: 'begins a partition that comes back under the actor that had written to it',
-    patches: [
-      {
-        of: 'HeldPartitions',
-        from: 'return !isNamed && this.dropped.isGone(partition)',
-        to: 'return this.dropped.isGone(partition)',
-      },
-      { of: 'HeldPartitions', from: '    if (isNamed) this.wantsActor = true\n', to: '' },
-    ],
-    test: droppedTest('Store.track(): a dropped partition restarts empty with a new actor, once its data is gone'),
-  },
-  {
-    what: 'deletes the hints of a partition that moved away',
-    patches: [
-      {
-        of: 'Store',
-        from: 'return recordBucket(i32, (address & slabWordMask) << 2) === hintBucketId',
-        to: 'return false',
-      },
-    ],
-    test: droppedTest('Store.drop(): a partition leaves memory for good; hints of its keys and other partitions stay'),
-  },
   {
     what: 'builds a partition anew without telling readers that its structure changed',
     patches: [
@@ -945,20 +881,6 @@ export const deliberateBugs: readonly DeliberateBug[] = [
     },
   },
   {
-    what: 'merges through damaged blocks',
-    patches: [
-      {
-        of: 'MergeSchedule',
-        from: 'const busy = [...walls, ',
-        to: 'const busy = [',
-      },
-    ],
-    test: {
-      file: 'test/storage/tables/table-damage.test.ts',
-      name: 'Tables: a damaged block does not stop flushes, merges of newer runs, or access to other keys',
-    },
-  },
-  {
     what: 'merges what another merge is at',
     patches: [
       {
@@ -1333,20 +1255,6 @@ export const deliberateBugs: readonly DeliberateBug[] = [
       },
     ],
     test: chainTest('messages go to the current addresses of members that have moved'),
-  },
-  {
-    what: 'keeps the hash tree of a partition that was dropped and is back',
-    patches: [
-      {
-        of: 'HeldPartitions',
-        from: '        this.trees.drop(partition)\n      }\n      this.#undo.push',
-        to: '      }\n      this.#undo.push',
-      },
-    ],
-    test: {
-      file: 'test/storage/partitions/dropped-partitions.test.ts',
-      name: 'Store.track(): a hash tree requested before drop() has no data of the dropped partition',
-    },
   },
   {
     what: 'repeats a write of a client whose outcome is unknown',

@@ -23,6 +23,8 @@
  * Messages: u8 version, u8 type (1 ask, 2 kept, 3 nothing). The class has no thread, clock or
  * socket: `receive` and `tick` drive it.
  */
+
+import { plantedBug } from '../../base/planted-bug.ts'
 import type { Clock } from '../../env.ts'
 
 export type CatchUpOptions = {
@@ -168,6 +170,7 @@ export class CatchUp {
     for (const peer of this.#peers.values()) {
       if (peer.isHere) continue
       peer.isLevel = false
+      BUG: if (plantedBug === 'counts comparisons from before a second cut') continue
       peer.awaySinceMs = nowMs
     }
   }
@@ -179,6 +182,7 @@ export class CatchUp {
 
 /** Whether the peer's last answer is still valid. */
 function isFresh({ heardMs, heardEpochMs }: Peer, clock: Clock, nowMs: number): boolean {
+  BUG: if (plantedBug === 'trusts the last report of a silent peer forever') return true
   return nowMs - heardMs < levelMs && Math.abs(clock.epochMs() - heardEpochMs) < levelMs
 }
 

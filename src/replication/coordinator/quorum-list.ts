@@ -27,6 +27,7 @@
  */
 import { copyOf, equalBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import { plantedBug } from '../../base/planted-bug.ts'
 import { SipHash } from '../../base/siphash.ts'
 import { partitionOfSlot, slotOfTag } from '../../cluster/slots.ts'
 import { Limits } from '../../config.ts'
@@ -277,6 +278,7 @@ export class QuorumList {
     const partitions = reads.map(({ partition }) => partition)
     const after = partitions[0] === list.partition ? list.after : undefined
     const range = { partitions, prefix: list.prefix, after }
+    BUG: if (plantedBug === 'applies the cursor key to later partitions') range.after = list.after
     const askedMs = clock.monotonicMs()
     const question = { list, node, reads, range, askedMs }
     this.#questions.add(question)
@@ -380,6 +382,7 @@ export class QuorumList {
       if (!isFull(list) || (index === keys.length - 1 && reach === undefined)) continue
       list.partition = read.partition
       list.after = key
+      BUG: if (plantedBug === 'skips the rest of a partition after a page') list.partition++
       return false
     }
     list.partition = reach === undefined ? read.partition + 1 : read.partition

@@ -18,6 +18,7 @@
  */
 import { BriefMap } from '../../base/brief-map.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import { plantedBug } from '../../base/planted-bug.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import type { Durability } from '../../config.ts'
 import type { Clock } from '../../env.ts'
@@ -271,6 +272,8 @@ export class QuorumReads {
     if (from !== this.#options.self && !(reply instanceof SunwiseError)) {
       this.#latency.record(this.#options.clock.monotonicMs() - askedMs)
     }
+    BUG: if (plantedBug === 'counts a late stale reply' && !(reply instanceof SunwiseError))
+      read.replies.set(from, reply)
     // This reply is too late to be merged, so its replica does not count as one that has the
     // result.
     if (read.merged !== undefined) return
@@ -302,6 +305,7 @@ export class QuorumReads {
     if (!showsSeen(read)) return this.#askFurther(id, read)
     const told = replies.values()
     const whole = told.find(({ set }) => set !== undefined)
+    BUG: if (plantedBug === 'ignores differing replies' && whole) return this.#answer(id, read, whole.set!)
     if (whole !== undefined && told.every((reply) => sameDigest(reply.digest, whole.digest))) {
       return this.#answer(id, read, whole.set!)
     }
@@ -380,6 +384,7 @@ export class QuorumReads {
     const durability = bucket.durability ?? this.#options.durability
     const timeoutMs = this.#leftMs(deadlineMs)
     const stale = replies.nodes().filter((node) => !sameDigest(replies.get(node)!.digest, target))
+    BUG: if (plantedBug === 'skips read repair') stale.length = 0
     for (const node of stale) read.repairing.set(node, true)
     for (const node of stale) {
       const { partition } = read
@@ -407,6 +412,8 @@ export class QuorumReads {
   #judgeRepair(id: number, read: Read): void {
     if (this.#reads.get(id) !== read) return
     const { replies, repairing, needed } = read
+    BUG: if (plantedBug === 'does not wait for read repair' && replies.size >= needed)
+      return this.#answer(id, read, read.merged!)
     if (replies.size - repairing.size >= needed) return this.#answer(id, read, read.merged!)
     if (replies.size >= needed) return
     if (this.#readWithout(id, read, read.failed)) return
@@ -465,6 +472,7 @@ function eitherOf(done: Callback<Found>): Callback<Found> {
 
 /** Returns whether each write of the session was seen by at least one replica that replied. */
 function showsSeen({ dots, replies, replicas }: Read): boolean {
+  BUG: if (plantedBug === 'ignores the session in a read') return true
   if (dots.length === 0) return true
   let seen = 0
   for (const reply of replies.values()) seen |= reply.seen

@@ -24,6 +24,7 @@
 import { BriefMap } from '../../base/brief-map.ts'
 import { keptBytesOf } from '../../base/byte-pool.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import { plantedBug } from '../../base/planted-bug.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { type Durability, versionSetBytesMax } from '../../config.ts'
 import type { Random } from '../../env.ts'
@@ -176,6 +177,7 @@ export class QuorumWrites {
       else {
         if (operation.isBrief) keep(operation)
         if (operation.resendAtMs.size > 0) this.#resend(id, operation, nowMs)
+        BUG: if (plantedBug === 'leaves no hint before the deadline') continue
         if (operation.hintAtMs > nowMs) continue
         if (operation.done === undefined) this.#hintSilent(operation)
         else if (operation.crossed !== undefined) this.#withdraw(operation)
@@ -289,6 +291,7 @@ export class QuorumWrites {
       return done(quorumNotMet(acksNeeded(level, replicas), 0, replicas, 'none'), undefined)
     }
     const tombstone = request.operation === 'delete'
+    BUG: if (plantedBug === 'accepts a blind delete on a fallback' && tombstone) context ??= []
     if (tombstone && context === undefined && bucket.conflict !== 'lww') return done(deletesNothing(), undefined)
     // Such a context covers the client's own last write only by its dot, which has no effect
     // without a replica.
@@ -353,6 +356,7 @@ export class QuorumWrites {
    * are allowed, they store the hints instead.
    */
   #hintBefore(bucket: Bucket, key: Uint8Array, groups: readonly (readonly string[])[]): void {
+    BUG: if (plantedBug === 'stores hints only after the write') return
     const routing = this.#options.routing()
     for (const node of nodesOf(groups)) {
       if (node !== this.#options.self && !routing.isAlive(node)) this.#options.hints.missed(node, bucket.id, key)
@@ -433,6 +437,7 @@ export class QuorumWrites {
       return
     }
     operation.waiting.delete(from)
+    BUG: if (plantedBug === 'counts a failure as an ack') message = { ...message, failure: undefined }
     if (message.failure !== undefined) {
       if (message.failure.outcome !== 'none') operation.isInDoubt = true
       if (hintFor !== undefined) operation.unwilling.set(from, true)
@@ -495,6 +500,7 @@ export class QuorumWrites {
         const isOwn = ack !== undefined && !ack.isFallback && crossed?.has(node) !== true
         if (isOwn || (sloppy && stoodIn.has(node))) count++
       }
+      BUG: if (plantedBug === 'needs only one ack') return count >= 1
       return count >= acksNeeded(level, group.length)
     })
   }
@@ -545,6 +551,8 @@ export class QuorumWrites {
     let fallbacks = 0
     let durable = true
     for (const ack of acks.values()) {
+      BUG: if (plantedBug === 'counts former owners in a receipt' && !ack.isFallback && !owners.includes(ack.node))
+        nodes.push(ack)
       // Ignore acks from nodes that lost ownership in a later epoch.
       if (!ack.isFallback && !owners.includes(ack.node)) continue
       nodes.push(ack)

@@ -7,6 +7,7 @@
  */
 import { ByteReader, ByteWriter, equalBytes } from '../../base/bytes.ts'
 import type { ErrorCode } from '../../base/errors.ts'
+import { plantedBug } from '../../base/planted-bug.ts'
 import { type Durability, Limits } from '../../config.ts'
 import { CompareVerb } from '../../shard/command.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
@@ -303,12 +304,14 @@ export class ReplicaExchange {
   }
 
   #bringTogether(): void {
+    BUG: if (plantedBug === 'recurses for each key that fails') this.#isBeginning = false
     // A key may fail at once, as all do when the peer is gone. The running loop then takes the next
     // one, because there may be thousands and recursion would be too deep.
     if (this.#isBeginning) return
     this.#isBeginning = true
     const { underWay } = this.#options
     while (!this.#isEnded && (this.#inFlight === 0 || underWay.keys < keysInFlight)) {
+      BUG: if (plantedBug === 'joins clocks without repairing keys') this.#keysLeft.length = 0
       const difference = this.#keysLeft.pop()
       if (difference === undefined) break
       const bucket = this.#options.bucketOf(difference.bucketId)
@@ -405,6 +408,7 @@ export class ReplicaExchange {
   }
 
   #finish(): void {
+    BUG: if (plantedBug === 'joins clocks although a key failed') this.lacksHere = false
     if (this.lacksHere) return this.#end()
     // The shard refuses the clock after a newer loss of data, which the clock would hide.
     const writer = new ByteWriter(4 + this.#clock.length)

@@ -40,6 +40,7 @@
  * Everything sent waits for the repair budget. The class has no thread: `tick` drives it.
  */
 import { ByteWriter } from '../../base/bytes.ts'
+import { plantedBug } from '../../base/planted-bug.ts'
 import type { MoveWork } from '../../cluster/topology/moves.ts'
 import { type Durability, Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
@@ -231,6 +232,7 @@ export class Exchanges {
    */
   #beginNext(nowMs: number): boolean {
     const isInTurn = nowMs >= this.#nextMs
+    BUG: if (plantedBug === 'starves routine exchanges' && this.#turns % turnsApart === 0) this.#turns++
     if (isInTurn && this.#turns % turnsApart === 0 && this.#beginInTurn()) return true
     if (nowMs >= this.#nextUrgentMs) {
       const isMarkFirst = this.#turns % 2 === 0
@@ -348,6 +350,7 @@ export class Exchanges {
 
   #noteResynced({ begun, partition, peer, generation, isPeerResyncing }: ReplicaExchange): void {
     const resync = this.#resyncs.get(partition)
+    BUG: if (plantedBug === 'resyncs only from whole replicas' && isPeerResyncing) return
     if (resync === undefined || resync.generation !== generation) return
     resync.peers.set(peer, { epoch: begun.epoch, isWhole: !isPeerResyncing })
     this.#endResync(partition)

@@ -29,6 +29,7 @@
  */
 import { copyOf } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import { plantedBug } from '../../base/planted-bug.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { type Durability, Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
@@ -241,6 +242,7 @@ export class HintStore implements HintKeeper {
   /** Handles a node's answer to a hint that was sent when the hint was in its turn `turn`. */
   #answered(hint: Hint, turn: number, from: string, { credit, failure }: WrittenMessage): void {
     const nowMs = this.#options.clock.monotonicMs()
+    BUG: if (plantedBug === 'drops a hint that changed in flight') turn = hint.turn
     if (hint.target === from) this.#noteCredit(from, credit, nowMs)
     if (failure !== undefined) this.#wait(hint, nowMs + retryMs)
     else if (hint.turn !== turn) this.#wait(hint, nowMs)
@@ -292,6 +294,7 @@ export class HintStore implements HintKeeper {
     if (queue.notBeforeMs > nowMs) return
     let visits = 0
     for (const hint of queue.waiting) {
+      BUG: if (plantedBug === 'floods a returning node with hints') queue.credit = inFlightMax
       if (queue.busy >= queue.credit || ++visits > visitsMax) return
       if (hint.notBeforeMs <= nowMs) {
         this.#hand(hint, nowMs)
@@ -336,6 +339,7 @@ export class HintStore implements HintKeeper {
     // Only this node has the data, so the hint stays.
     if (bucket !== undefined && to === undefined && hint.setBytes > 0) return
     this.#begin(hint)
+    BUG: if (plantedBug === 'drops an old hint that is the only copy') return this.#drop(hint, () => this.#tooOld(hint))
     // Either the bucket was deleted, or the hint names only a key. This node's replica then has its
     // state, or has handed it over.
     if (bucket === undefined || hint.setBytes === 0) return this.#drop(hint, () => this.#tooOld(hint))
@@ -395,6 +399,7 @@ export class HintStore implements HintKeeper {
       })
       budget.ask('hints', call.bytes.length, () => {
         const isSent = calls.send(to, call, (answer) => {
+          BUG: if (plantedBug === 'drops an unanswered hint' && answer === 'timeout') return this.#drop(hint, () => {})
           if (answer === 'timeout') this.#slowDown(hint)
           else if (answer === 'lost') retry()
           else this.#answered(hint, turn, to, answer)

@@ -17,6 +17,8 @@
  *
  * The class has no thread: `adopt` and `tick` drive it.
  */
+
+import { plantedBug } from '../../base/planted-bug.ts'
 import { type MoveProgress, workOf } from '../../cluster/topology/moves.ts'
 import { majorityOf } from '../../cluster/topology/paxos.ts'
 import { readSet, replicasOf } from '../../cluster/topology/replica-sets.ts'
@@ -173,6 +175,7 @@ export class PartitionKeeper implements ComparedPartitions {
     // A node outside the read set is filled before it is read from. A sole reader has no replica to
     // restore data from.
     const readers = readSet(state)
+    BUG: if (plantedBug === 'trusts an old copy of a former sole node' && state.old.join() === self) return 'all'
     if (lost.has(partition) && readers.length > 1 && readers.includes(self)) return 'lost'
     // The only replica has everything ever written to the partition.
     return state.old.length === 1 && state.old[0] === self ? 'all' : 'nothing'
@@ -300,6 +303,7 @@ export class PartitionKeeper implements ComparedPartitions {
     this.#bringUpNext()
     if (++this.#ticks % ticksPerLook === 0) this.#giveUpUnheld(topology)
     this.#forgetLost()
+    BUG: if (plantedBug === 'never hands over partitions that moved away') this.#leftOver.clear()
     this.#endHandingOver(topology)
   }
 
@@ -389,6 +393,7 @@ export class PartitionKeeper implements ComparedPartitions {
       if (replica.isResyncing(partition) || (isSure && lost.has(partition))) this.#ask(partition, noOthers, isSure)
     }
     for (const partition of lost.all) {
+      BUG: if (plantedBug === 'forgets a loss in a restart' && this.#tracked.has(partition)) lost.delete(partition)
       if (this.#tracked.has(partition) && !replica.isResyncing(partition)) this.#ask(partition, nothing, true)
     }
   }

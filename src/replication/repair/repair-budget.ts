@@ -18,6 +18,7 @@
  * bounded by what their users have under way.
  */
 import { assert } from '../../base/assert.ts'
+import { plantedBug } from '../../base/planted-bug.ts'
 import type { Clock } from '../../env.ts'
 
 export const repairKinds = ['hints', 'exchanges', 'moves'] as const
@@ -110,6 +111,7 @@ export class RepairBudget {
     let next: RepairKind | undefined
     for (const kind of repairKinds) {
       if (this.#lines[kind].length === 0) continue
+      BUG: if (plantedBug === 'gives one kind the whole repair budget') return kind
       if (next === undefined || this.#shares[kind] < this.#shares[next]) next = kind
     }
     return next

@@ -11,6 +11,7 @@ import { briefBytes, briefCopyOf } from '../../base/byte-pool.ts'
 import { ByteReader, ByteWriter, pad4 } from '../../base/bytes.ts'
 import { errorCodeOf, outcomeOf, SunwiseError } from '../../base/errors.ts'
 import { type HashSeed, KeyHash } from '../../base/key-hash.ts'
+import { plantedBug } from '../../base/planted-bug.ts'
 import { firstPartitionOfShard, partitionOfSlot, shardOfPartition, slotOfKey } from '../../cluster/slots.ts'
 import { type Durability, DurabilityNumber, hintBucketId, Limits } from '../../config.ts'
 import type { Clock, FrameTarget, Shards } from '../../env.ts'
@@ -625,6 +626,7 @@ export class LocalReplica {
 
 /** A write may take effect once it was sent. A read never does. */
 function outcomeFor(request: Pending): 'unknown' | 'none' {
+  BUG: if (plantedBug === 'reports an unanswered local write as not applied') return 'none'
   return isRead(request) ? 'none' : 'unknown'
 }
 

@@ -27,6 +27,7 @@
  * becomes readable again, since its content was never compared.
  */
 import { SunwiseError } from '../../base/errors.ts'
+import { plantedBug } from '../../base/planted-bug.ts'
 
 type Damaged = {
   readonly blocks: Set<string>
@@ -108,6 +109,7 @@ export class DamagedPartitions {
   readonly passOver = (partition: number, tableIdLow: number, block: number): void => {
     const damaged = this.#damaged.get(partition)
     const name = blockName(tableIdLow, block)
+    BUG: if (plantedBug === 'ignores further damage') damaged?.blocks.add(name)
     if (damaged?.blocks.has(name) === true) return
     if (damaged?.isLearning === true) {
       damaged.blocks.add(name)
@@ -130,6 +132,7 @@ export class DamagedPartitions {
    */
   givenUp(partition: number): ReadonlySet<string> | undefined {
     const damaged = this.#damaged.get(partition)
+    BUG: if (plantedBug === 'forgets damage before the resync' && damaged?.isLearning === false) return damaged.blocks
     return damaged === undefined || damaged.isResyncing || damaged.isLearning ? undefined : damaged.blocks
   }
 

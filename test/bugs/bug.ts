@@ -1,0 +1,27 @@
+/** The form of a deliberate bug. ../deliberate-bugs.test.ts explains how to add and run one. */
+import { globSync } from 'node:fs'
+
+/** A test, by file and name. */
+export type Catcher = { readonly file: string; readonly name: string }
+
+export type Bug = {
+  /** What the program does wrong. */
+  readonly name: string
+  /** The test that must fail. */
+  readonly test: Catcher
+  /** Injects the bug. Runs in every thread and process of the test, before its own code. */
+  readonly plant?: () => void
+  /** Set if the code has a switch with this bug's name. */
+  readonly hasSwitch?: true
+  /** Set if the bug makes its test run forever instead of failing. */
+  readonly hangs?: true
+  /** A seed of the random sweep that also finds the bug. */
+  readonly foundBySeed?: number
+}
+
+/** The files of this folder that export `bugs`. */
+export const bugLists = globSync('*-bugs.ts', { cwd: import.meta.dirname }).sort()
+
+export async function bugsIn(list: string): Promise<readonly Bug[]> {
+  return (await import(`./${list}`)).bugs
+}

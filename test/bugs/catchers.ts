@@ -1,0 +1,126 @@
+/** Short names for the tests that catch deliberate bugs. */
+
+export const modelTest = (name: string) => ({
+  file: 'test/storage/shard-model.test.ts',
+  name: `Shard and store: ${name}`,
+})
+export const faultTest = (name: string) => ({ file: 'test/storage/store-faults.test.ts', name: `Store: ${name}` })
+export const retirement = (which: string) => ({
+  file: 'test/storage/store-retirement.test.ts',
+  name: `Store: a segment ${which} is retired after what is newer is on stable storage`,
+})
+export const clientTest = (name: string) => ({ file: 'test/client/connect.test.ts', name })
+export const synced = modelTest('synced writes equal the model through stops, kills and power cuts')
+export const anyDurability = modelTest('writes of all durabilities lose no more than they may')
+export const coldKeys = {
+  file: 'test/shard/cold-keys.test.ts',
+  name: 'Shard: commands on a cold key stay in their order, while those on other keys overtake them',
+}
+export const largeLists = (name: string) => ({ file: 'test/shard/list-large.test.ts', name })
+export const beyondMemory = modelTest('data beyond memory, synced, equals the model')
+export const beyondMemoryOfAll = modelTest('data beyond memory, of all durabilities, loses no more than it may')
+export const fullDisk = (name: string) => ({ file: 'test/storage/space/disk-full-recovery.test.ts', name })
+export const tableFaults = (name: string) => ({
+  file: 'test/storage/tables/table-faults.test.ts',
+  name: `Tables: ${name}`,
+})
+export const syncedLater = modelTest('syncs that end later change nothing')
+export const chainTest = (name: string) => ({ file: 'test/cluster/topology/chain.test.ts', name: `Chain: ${name}` })
+export const chainLives = chainTest('nodes agree on every epoch and apply changes once, despite faults and crashes')
+export const chainCrashes = chainTest('a cluster grows and shrinks despite a crash at any message or save')
+export const ioError = faultTest('an i/o error of any call loses nothing that was promised (sync)')
+export const diskFull = faultTest(
+  'a disk that stays full serves reads, and takes writes when there is room again (sync)',
+)
+export const certificateTest = (name: string) => ({
+  file: 'test/host/peer/peer-certificates.test.ts',
+  name: `PeerTransport${name}`,
+})
+export const heldShards = {
+  file: 'test/storage/hold.test.ts',
+  name: 'Store.hold(): what is copied while 1 shards go on recovers as they were (immediate disk)',
+}
+export const droppedTest = (name: string) => ({ file: 'test/storage/partitions/dropped-partitions.test.ts', name })
+export const droppedSweep = droppedTest(
+  'Store.drop(): a power cut at any moment leaves the whole partition or none of it',
+)
+export const ringTest = (name: string) => ({ file: 'test/sim/ring/ring-sim.test.ts', name: `RingSim: ${name}` })
+export const answers = (name: string) => ({ file: 'test/sim/ring/write-answers.test.ts', name: `Answers: ${name}` })
+export const failover = (name: string) => ({
+  file: 'test/sim/ring/write-failover.test.ts',
+  name: `Coordinator: ${name}`,
+})
+export const fallbacks = ringTest('writes acknowledged by fallbacks survive rolling crashes and a lost replica disk')
+export const hintStoreTest = (name: string) => ({
+  file: 'test/replication/repair/hint-store.test.ts',
+  name: `HintStore: ${name}`,
+})
+export const mergeCommand = (name: string) => ({ file: 'test/shard/merge-command.test.ts', name: `Shard: ${name}` })
+export const regression = (name: string) => ({ file: 'test/sim/ring/regressions.test.ts', name: `Regression: ${name}` })
+export const topologyRegression = (name: string) => ({
+  file: 'test/sim/ring/regressions-topology.test.ts',
+  name: `Regression: ${name}`,
+})
+export const topologyCase = (name: string) => ({
+  file: 'test/sim/ring/topology-cases.test.ts',
+  name: `Topology cases: ${name}`,
+})
+export const exchangesTest = (name: string) => ({
+  file: 'test/replication/repair/exchanges.test.ts',
+  name: `Exchanges: ${name}`,
+})
+export const ledgerTest = (name: string) => ({
+  file: 'test/replication/repair/repair-ledger.test.ts',
+  name: `RepairLedger: ${name}`,
+})
+export const hintRecord = (name: string) => ({ file: 'test/shard/hint-record.test.ts', name: `Shard: ${name}` })
+export const allFaults = ringTest('all faults together cause no lost writes, resurrected deletes or stale quorum reads')
+export const slowRepair = {
+  file: 'test/sim/ring/read-failover.test.ts',
+  name: 'Coordinator: a read waits for a slow repair if the third replica does not answer',
+}
+export const damageTest = (name: string) => ({
+  file: 'test/sim/ring/regressions-damage.test.ts',
+  name: `Regression: ${name}`,
+})
+export const lossTest = (name: string) => ({
+  file: 'test/sim/ring/regressions-loss.test.ts',
+  name: `Regression: ${name}`,
+})
+export const damageFound = damageTest('damaged tables are repaired from other replicas, and no data is deleted')
+export const damageAlone = damageTest('damaged partitions answer no reads until both other replicas are reachable')
+export const damageRestarted = damageTest('damage is remembered across restarts until it is repaired')
+export const damageBeforeTree = damageTest(
+  'damage in the middle, between its clock and its tree. What it took is not deleted by others',
+)
+export const damageBeforeJoin = damageTest(
+  'damage in the middle, between the comparison and the clock that it joins. What it took is not deleted by others',
+)
+export const damageWhileMended = (met: string) =>
+  damageTest(
+    `damage while it is mended. What is damaged once more before the clean tables are written, and met ${met}, is not left out of them`,
+  )
+export const listsTest = (name: string) => ({ file: 'test/sim/ring/list-sim.test.ts', name: `Lists: ${name}` })
+export const lists = listsTest('under all faults, acknowledged keys are listed once and deleted keys never')
+export const listsOfOthers = listsTest('a quorum of incomplete replicas lists each live key once, in order')
+export const scenario = (file: string) => ({
+  file: 'test/scenarios/scenarios.test.ts',
+  name: `Scenario ${file}: goes as its transcript says`,
+})
+export const bucketsTest = (name: string) => ({ file: 'test/sim/ring/buckets-sim.test.ts', name: `Buckets: ${name}` })
+export const sessionsTest = (name: string) => ({ file: 'test/sim/ring/session-sim.test.ts', name: `Sessions: ${name}` })
+export const movedAway = {
+  file: 'test/sim/ring/moved-data.test.ts',
+  name: 'Moves: a node that was down during a move hands over its unique data, then deletes it',
+}
+export const ownReads = (name: string) => ({ file: 'test/sim/ring/own-reads.test.ts', name: `Own reads: ${name}` })
+export const ownReadsOfLosses = ownReads('a node that lost data answers nothing locally until it is repaired')
+export const treesTest = (name: string) => ({
+  file: 'test/storage/partitions/partition-trees.test.ts',
+  name: `PartitionTrees: ${name}`,
+})
+export const whatTheDataGives = treesTest('trees match the data during and after writes, flushes and removals')
+export const leavingTest = (name: string) => ({
+  file: 'test/storage/partitions/leaving-list.test.ts',
+  name: `LeavingList: ${name}`,
+})

@@ -1,0 +1,336 @@
+/** Deliberate bugs in quorum reads, writes, lists and sessions. */
+
+import { SunwiseError } from '../../src/base/errors.ts'
+import { Forwards } from '../../src/replication/coordinator/forwards.ts'
+import { PriorReads } from '../../src/replication/coordinator/prior-reads.ts'
+import { QuorumList } from '../../src/replication/coordinator/quorum-list.ts'
+import { QuorumWrites } from '../../src/replication/coordinator/quorum-write.ts'
+import { OpenSession } from '../../src/replication/coordinator/sessions.ts'
+import { PeerCalls } from '../../src/replication/replica/peer-calls.ts'
+import { bucketNotHere, isReadLater, quorumNotMet } from '../../src/replication/replica/quorum-failures.ts'
+import { RepeatedRequests } from '../../src/replication/replica/repeated-requests.ts'
+import { ReplicaBoard } from '../../src/replication/replica/replica-board.ts'
+import { mergePages } from '../../src/replication/replica/replica-pages.ts'
+import { ReplicaServer } from '../../src/replication/replica/replica-server.ts'
+import { readWithSeen } from '../../src/replication/replica/seen-dots.ts'
+import { TopologyRouting } from '../../src/replication/replica/topology-routing.ts'
+import { contextHasDot, contextTimeOf } from '../../src/versions/context.ts'
+import { shownToWriter } from '../../src/versions/version-set.ts'
+import type { Bug } from './bug.ts'
+import {
+  allFaults,
+  answers,
+  bucketsTest,
+  failover,
+  lists,
+  listsOfOthers,
+  listsTest,
+  ownReads,
+  ownReadsOfLosses,
+  regression,
+  ringTest,
+  scenario,
+  sessionsTest,
+  slowRepair,
+  topologyRegression,
+} from './catchers.ts'
+import { during, overriding, stubIf, withOptions, wrap, wrapFunction, wrapGetter } from './inject.ts'
+
+export const bugs: readonly Bug[] = [
+  {
+    name: 'lets workers read partitions that moved away',
+    plant() {
+      const shown = new WeakMap<ReplicaBoard, number[]>()
+      wrap(ReplicaBoard, 'at', function (original, partition) {
+        const words = shown.get(this) ?? []
+        shown.set(this, words)
+        words[partition] = original(partition) || (words[partition] ?? 0)
+        return words[partition]
+      })
+    },
+    test: ownReads('during moves, nodes answer locally only for partitions that they fully hold'),
+  },
+  {
+    name: 'lets workers read a lost partition before its shard knows of the loss',
+    plant: () => wrap(ReplicaBoard, 'show', (original, topology, self) => original(topology, self, () => true)),
+    test: ownReadsOfLosses,
+  },
+  {
+    name: 'signs contexts on workers with the wrong key',
+    plant: () => wrapGetter(ReplicaBoard, 'clusterKey', (key) => new Uint8Array(key.length)),
+    test: {
+      file: 'test/host/member/cluster-member.test.ts',
+      name: 'Workers serve r=1 reads while node threads are stuck, with contexts valid on all nodes',
+    },
+  },
+  {
+    name: 'ignores the session in a read',
+    hasSwitch: true,
+    test: sessionsTest('under all faults, single-replica reads show all that the client wrote and saw'),
+  },
+  {
+    name: 'ignores that replicas changed during a session',
+    plant: () =>
+      withOptions(OpenSession, ({ routing }) => ({ routing: () => overriding(routing(), { changedAt: () => 0 }) })),
+    test: {
+      file: 'test/replication/coordinator/sessions.test.ts',
+      name: 'OpenSession refuses a key seen on too few replicas after its replicas have changed',
+    },
+  },
+  {
+    name: 'reads the versions for a session before the clock',
+    plant: () =>
+      wrapFunction(readWithSeen, (original, replica, ...rest) => {
+        let first: Parameters<Parameters<typeof replica.read>[3]>[1]
+        const read: typeof replica.read = (bucketId, key, timeoutMs, done) =>
+          replica.read(bucketId, key, timeoutMs, (error, held) => {
+            first ??= held
+            done(error, held && first)
+          })
+        original(overriding(replica, { read }), ...rest)
+      }),
+    test: {
+      file: 'test/replication/replica/seen-dots.test.ts',
+      name: 'readWithSeen() counts writes in the clock as seen, and reads the versions after the clock',
+    },
+  },
+  {
+    name: 'reports an unknown bucket as deleted',
+    plant: () => wrapFunction(bucketNotHere, (original, id) => original(id, true)),
+    test: bucketsTest('a forwarded write completes once the coordinator learns of the bucket'),
+  },
+  {
+    name: 'takes timestamps from a clock that is far off',
+    plant: () => withOptions(QuorumWrites, () => ({ isClockAstray: () => false })),
+    test: {
+      file: 'test/sim/ring/coordinator-sim.test.ts',
+      name: 'Coordinator: a node with a wrong clock forwards writes that need timestamps, and recovers',
+    },
+  },
+  {
+    name: 'skips read repair',
+    hasSwitch: true,
+    test: slowRepair,
+  },
+  {
+    name: 'does not wait for read repair',
+    hasSwitch: true,
+    test: slowRepair,
+    foundBySeed: 1_000_000,
+  },
+  {
+    name: 'ignores differing replies',
+    hasSwitch: true,
+    test: allFaults,
+  },
+  {
+    name: 'counts a failure as an ack',
+    hasSwitch: true,
+    test: scenario('refused.txt'),
+  },
+  {
+    name: 'reports a partial write as not applied',
+    plant: () =>
+      wrapFunction(quorumNotMet, (original, needed, acks, replicas, outcome) =>
+        original(needed, acks, replicas, outcome === 'partial' ? 'none' : outcome),
+      ),
+    test: allFaults,
+  },
+  {
+    name: 'reports an unanswered forwarded write as not applied',
+    plant: () =>
+      wrap(Forwards, 'send', (original, to, message, deadlineMs, done) =>
+        original(to, message, deadlineMs, (error, written) =>
+          done(
+            error?.code === 'TIMEOUT' ? new SunwiseError('TIMEOUT', error.message, { outcome: 'none' }) : error,
+            written,
+          ),
+        ),
+      ),
+    test: allFaults,
+  },
+  {
+    name: 'gives a writer a context that covers unseen siblings',
+    plant: () => wrapFunction(shownToWriter, (_, set) => set),
+    test: answers('a writer that continues from its own answer keeps siblings that it has not seen'),
+  },
+  {
+    name: 'forgets which version a forwarded write created',
+    plant: () =>
+      wrap(Forwards, 'send', (original, to, message, deadlineMs, done) =>
+        original(to, message, deadlineMs, (error, written) => done(error, written && { ...written, place: 0 })),
+      ),
+    test: answers('a writer that continues from its own answer keeps siblings that it has not seen'),
+  },
+  {
+    name: 'does not fetch the last write of a client before the next one',
+    plant() {
+      const deciding = during(PriorReads, 'areNeeded')
+      wrapFunction(contextHasDot, (original, token) => !deciding() && original(token))
+    },
+    test: answers('a replica that missed the last write of a client fetches it before the next write'),
+  },
+  {
+    name: 'issues contexts that the previous release refuses',
+    plant: () => withOptions(QuorumWrites, () => ({ takesDots: () => true })),
+    test: answers('contexts stay valid for a replica that runs the previous release'),
+  },
+  {
+    name: 'checks a precondition against one replica',
+    plant: () =>
+      wrap(
+        PriorReads,
+        'areNeeded',
+        (original, bucket, request) =>
+          request.ifMatch === undefined && !request.ifNoneMatch && original(bucket, request),
+      ),
+    test: failover('a precondition is checked against R replicas, not a stale first replica'),
+  },
+  {
+    name: 'does not read before a blind write after losing data',
+    plant: () =>
+      withOptions(PriorReads, ({ replica }) => ({
+        isBehind: () => false,
+        replica: overriding(replica, { isResyncing: () => false }),
+      })),
+    test: regression('a blind write replaces the old value at a coordinator that lost its disk'),
+  },
+  {
+    name: 'does not read before a blind write after downtime',
+    plant: () => withOptions(PriorReads, () => ({ isBehind: () => false })),
+    test: failover('a blind write replaces a value that the first replica missed while it was down'),
+  },
+  {
+    name: 'trusts the last report of a silent peer forever',
+    hasSwitch: true,
+    test: failover('a blind delete removes all values despite a one-way cut between two replicas'),
+  },
+  {
+    name: 'counts comparisons from before a second cut',
+    hasSwitch: true,
+    test: {
+      file: 'test/replication/coordinator/catch-up.test.ts',
+      name: 'CatchUp: comparisons from before a node was cut off again do not count',
+    },
+  },
+  {
+    name: 'leaves no hint before the deadline',
+    hasSwitch: true,
+    test: failover('an acked write leaves a hint for a silent replica long before its deadline'),
+  },
+  {
+    name: 'accepts a blind delete on a fallback',
+    hasSwitch: true,
+    test: failover('fallbacks keep a sloppy write while all replicas are down, then hand it over'),
+  },
+  {
+    name: 'needs only one ack',
+    hasSwitch: true,
+    test: failover('fallbacks keep a sloppy write while all replicas are down, then hand it over'),
+  },
+  {
+    name: 'reports an unanswered local write as not applied',
+    hasSwitch: true,
+    test: allFaults,
+  },
+  {
+    name: 'leaves no hint for a replica that missed a write',
+    plant: () => withOptions(QuorumWrites, ({ hints }) => ({ hints: overriding(hints, { missed: () => {} }) })),
+    test: scenario('refused.txt'),
+  },
+  {
+    name: 'coordinates a duplicated request twice',
+    plant: () => wrap(RepeatedRequests, 'isRepeated', () => false),
+    test: ringTest('a forwarded write that arrives twice is applied once'),
+  },
+  {
+    name: 'accepts replies to its previous process',
+    plant: () => withOptions(PeerCalls, ({ random }) => ({ random: overriding(random, { u32: () => 0 }) })),
+    test: ringTest('a restarted node ignores late replies to its previous process'),
+  },
+  {
+    name: 'counts former owners in a receipt',
+    hasSwitch: true,
+    test: scenario('fence-write.txt'),
+  },
+  {
+    name: 'accepts requests of any epoch',
+    plant: () => wrap(TopologyRouting, 'accepts', () => true),
+    test: topologyRegression('cached ownership. A coordinator with an old epoch is refused until it updates'),
+  },
+  {
+    name: 'does not retry a read after an epoch mismatch',
+    plant: () => wrapFunction(isReadLater, () => false),
+    test: topologyRegression('cached ownership. A coordinator with an old epoch is refused until it updates'),
+  },
+  {
+    name: 'stores hints only after the write',
+    hasSwitch: true,
+    test: ringTest('a coordinator stores the hint for a down replica before it applies the write'),
+  },
+  {
+    name: 'extends a list page to the end of the longest reply',
+    plant: () =>
+      wrapFunction(mergePages, (original, pages) => {
+        const end = pages
+          .flatMap((page) => page.end ?? [])
+          .sort(Buffer.compare)
+          .at(-1)
+        return original(pages.map((page) => ({ ...page, end })))
+      }),
+    test: listsOfOthers,
+  },
+  {
+    name: 'applies the cursor key to later partitions',
+    hasSwitch: true,
+    test: listsOfOthers,
+  },
+  {
+    name: 'skips the rest of a partition after a page',
+    hasSwitch: true,
+    test: lists,
+  },
+  {
+    name: 'lists from one replica whatever r is',
+    plant: () =>
+      wrap(QuorumList, 'list', (original, bucket, options, done) => original(bucket, { ...options, r: 1 }, done)),
+    test: lists,
+  },
+  {
+    name: 'lists from the live replicas, however few',
+    plant: () =>
+      withOptions(QuorumList, ({ routing }) => ({
+        routing: () =>
+          overriding(routing(), {
+            readersOf: (partition, n) =>
+              routing()
+                .readersOf(partition, n)
+                .filter((node) => routing().isAlive(node)),
+          }),
+      })),
+    test: listsTest('a page fails with the partition that lacks replicas, unless r asks for fewer'),
+  },
+  {
+    name: 'lists a partition that has moved away',
+    plant() {
+      const receiving = during(ReplicaServer, 'receive')
+      const isList = () => receiving()?.[1].type === 'list'
+      stubIf(isList, TopologyRouting, 'accepts', true)
+      stubIf(isList, TopologyRouting, 'holds', true)
+    },
+    test: listsTest('an epoch mismatch is retried, and malformed answers of replicas are rejected'),
+  },
+  {
+    name: 'counts a late stale reply',
+    hasSwitch: true,
+    test: {
+      file: 'test/replication/coordinator/quorum-coordinator.test.ts',
+      name: 'QuorumCoordinator: a late, stale replica counts for a read only after it was repaired',
+    },
+  },
+  {
+    name: 'gives an lww write an earlier time than its context',
+    plant: () => wrapFunction(contextTimeOf, () => 0),
+    test: regression('a clock far ahead. With lww, a write wins over everything that its client saw'),
+  },
+]

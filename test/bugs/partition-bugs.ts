@@ -1,0 +1,294 @@
+/** Deliberate bugs in the life of a partition replica: moves, drops, loss and damage. */
+
+import { ByteReader } from '../../src/base/bytes.ts'
+import { NodeRecord } from '../../src/host/directory/node-record.ts'
+import { Exchanges } from '../../src/replication/repair/exchanges.ts'
+import { LostPartitions } from '../../src/replication/repair/lost-partitions.ts'
+import { PartitionKeeper } from '../../src/replication/repair/partition-keeper.ts'
+import { RepairLedger } from '../../src/replication/repair/repair-ledger.ts'
+import { LocalReplica } from '../../src/replication/replica/local-replica.ts'
+import { encodePeerMessage } from '../../src/replication/replica/peer-message.ts'
+import { ReplicaServer } from '../../src/replication/replica/replica-server.ts'
+import { CompareVerb } from '../../src/shard/command.ts'
+import { PartitionCompare } from '../../src/shard/partition-compare.ts'
+import { CommitLog } from '../../src/storage/log/commit-log.ts'
+import { PartitionClocks } from '../../src/storage/log/partition-clocks.ts'
+import { DroppedPartitions } from '../../src/storage/partitions/dropped-partitions.ts'
+import { HeldPartitions } from '../../src/storage/partitions/held-partitions.ts'
+import { PartitionTrees } from '../../src/storage/partitions/partition-trees.ts'
+import { Store } from '../../src/storage/store.ts'
+import { compact } from '../../src/storage/tables/compaction.ts'
+import { DamagedPartitions } from '../../src/storage/tables/damaged-partitions.ts'
+import { MergeSchedule } from '../../src/storage/tables/merge-schedule.ts'
+import { TableFinder } from '../../src/storage/tables/table-finder.ts'
+import { damageKey } from '../../src/storage/tables/table-health.ts'
+import type { Bug } from './bug.ts'
+import {
+  damageAlone,
+  damageBeforeJoin,
+  damageBeforeTree,
+  damageFound,
+  damageRestarted,
+  damageTest,
+  damageWhileMended,
+  droppedSweep,
+  droppedTest,
+  exchangesTest,
+  lossTest,
+  mergeCommand,
+  movedAway,
+  regression,
+  topologyCase,
+} from './catchers.ts'
+import { during, overriding, stubIf, withOptions, wrap, wrapFunction, wrapGetter } from './inject.ts'
+
+export const bugs: readonly Bug[] = [
+  {
+    name: 'drops a partition without logging it',
+    plant() {
+      stubIf(during(HeldPartitions, 'drop'), Store, 'logControl', true)
+      wrapGetter(DroppedPartitions, 'all', () => [])
+    },
+    test: droppedTest('Store.drop(): a partition leaves memory for good; hints of its keys and other partitions stay'),
+  },
+  {
+    name: 'deletes a partition before the drop is synced',
+    plant: () => stubIf(during(DroppedPartitions, 'step'), CommitLog, 'isSynced', true),
+    test: droppedTest('Store.drop(): after a power cut, an unsynced drop is complete or undone'),
+  },
+  {
+    name: 'leaves a dropped partition in the tables',
+    plant: () =>
+      wrap(DroppedPartitions, 'step', function (original) {
+        original()
+        for (const partition of this.inTables) this.cut(partition)
+      }),
+    test: droppedSweep,
+  },
+  {
+    name: 'keeps its actor when a dropped partition returns',
+    plant: () => stubIf(during(HeldPartitions, 'track'), PartitionClocks, 'nextCounter', 1),
+    test: droppedTest('Store.track(): a dropped partition restarts empty with a new actor, once its data is gone'),
+  },
+  {
+    name: 'deletes the hints of a dropped partition',
+    plant: () => wrap(Store, 'isHint', () => false),
+    test: droppedTest('Store.drop(): a partition leaves memory for good; hints of its keys and other partitions stay'),
+  },
+  {
+    name: 'merges through damaged blocks',
+    plant: () => wrap(MergeSchedule, 'pick', (original, scene, ...rest) => original({ ...scene, walls: [] }, ...rest)),
+    test: {
+      file: 'test/storage/tables/table-damage.test.ts',
+      name: 'Tables: a damaged block does not stop flushes, merges of newer runs, or access to other keys',
+    },
+  },
+  {
+    name: 'keeps the old hash tree when a dropped partition returns',
+    plant: () => stubIf(during(HeldPartitions, 'track'), PartitionTrees, 'drop', undefined),
+    test: {
+      file: 'test/storage/partitions/dropped-partitions.test.ts',
+      name: 'Store.track(): a hash tree requested before drop() has no data of the dropped partition',
+    },
+  },
+  {
+    name: 'drops a partition before the new owners have it',
+    plant: () => stubIf(during(PartitionKeeper, 'tick'), RepairLedger, 'exchangedIn', Number.POSITIVE_INFINITY),
+    test: movedAway,
+  },
+  {
+    name: 'never drops a partition that moved away',
+    plant: () => wrap(LocalReplica, 'drop', (_, _partitions, _timeoutMs, done) => done(undefined)),
+    test: movedAway,
+  },
+  {
+    name: 'attests unsynced writes',
+    plant() {
+      const asking = during(PartitionCompare, 'ask')
+      wrapGetter(Store, 'isDurable', (isDurable) => isDurable || asking() !== undefined)
+    },
+    test: mergeCommand('a replica attests only writes that are on stable storage'),
+  },
+  {
+    name: 'keeps tombstones forever as the last replica',
+    plant: () => wrapGetter(PartitionKeeper, 'alone', () => []),
+    test: regression('the last remaining replica discards tombstones and expired values'),
+  },
+  {
+    name: 'never hands over partitions that moved away',
+    hasSwitch: true,
+    test: topologyCase('a node removed while it was down catches up and hands over its own writes'),
+  },
+  {
+    name: 'keeps the clock of a damaged partition',
+    plant: () => wrap(PartitionClocks, 'reset', () => {}),
+    test: damageFound,
+  },
+  {
+    name: 'attests a damaged partition',
+    plant() {
+      const asking = during(PartitionCompare, 'ask')
+      stubIf(() => asking()?.[0] === CompareVerb.joinStable, DamagedPartitions, 'generationOf', 0)
+    },
+    test: damageAlone,
+  },
+  {
+    name: 'waits in a resync for a lost member that is being replaced',
+    plant: () =>
+      withOptions(Exchanges, ({ partitions }) => ({ partitions: overriding(partitions, { canSpare: () => false }) })),
+    test: exchangesTest('a replica that lost data is complete after comparison with all current replicas'),
+  },
+  {
+    name: 'ends a resync without a member that may hold the only copy',
+    plant: () =>
+      wrap(PartitionKeeper, 'canSpare', function (original, partition, lost, isWhole) {
+        return original(partition, lost, () => this.othersOf(partition).some(isWhole))
+      }),
+    test: lossTest('after a lost disk, a move waits until a majority has the acknowledged writes'),
+  },
+  {
+    name: 'ends a resync after one of two peers',
+    plant: () =>
+      wrap(PartitionKeeper, 'canSpare', function (_, partition, _lost, isWhole) {
+        return this.othersOf(partition).some(isWhole)
+      }),
+    test: damageAlone,
+  },
+  {
+    name: 'answers reads from a damaged partition',
+    plant: () => stubIf(during(LocalReplica, 'read'), LocalReplica, 'isResyncing', false),
+    test: damageAlone,
+  },
+  {
+    name: 'answers with a clock from before damage and a tree from after it',
+    plant: () =>
+      withOptions(ReplicaServer, ({ replica }) => ({
+        replica: overriding(replica, {
+          compare: (verb, partition, payload, timeoutMs, done) =>
+            replica.compare(verb, partition, payload, timeoutMs, (error, bytes) =>
+              done(error, verb === CompareVerb.damage ? bytes?.map(() => 0) : bytes),
+            ),
+        }),
+      })),
+    test: damageBeforeTree,
+  },
+  {
+    name: 'joins a clock despite damage since the comparison',
+    plant() {
+      const asking = during(PartitionCompare, 'ask')
+      wrap(DamagedPartitions, 'generationOf', (original, partition) => {
+        const asked = asking()
+        return asked?.[0] === CompareVerb.joinClock ? new ByteReader(asked[2]).u32() : original(partition)
+      })
+    },
+    test: damageBeforeJoin,
+  },
+  {
+    name: 'reads damaged blocks from the cache',
+    plant: () =>
+      wrap(TableFinder, 'seek', function (original, ...args) {
+        this.usesCaches = true
+        return original(...args)
+      }),
+    test: damageTest('damaged data that is still cached is repaired and counted once'),
+  },
+  {
+    name: 'does not start the resync of a damaged partition',
+    plant() {
+      withOptions(PartitionKeeper, () => ({ bringUp: () => {} }))
+      withOptions(ReplicaServer, () => ({ bringUp: () => {} }))
+      wrap(DamagedPartitions, 'wasTouched', () => false)
+    },
+    test: damageTest('damage is repaired although the node restarts during the resync'),
+  },
+  {
+    name: 'keeps a table damaged for partitions of other nodes',
+    plant: () => wrap(LocalReplica, 'isUnheldDamage', () => false),
+    test: damageTest('damage is repaired in tables that also span partitions of other nodes'),
+  },
+  {
+    name: 'resyncs only from whole replicas',
+    hasSwitch: true,
+    test: damageTest('damage of two replicas at once is repaired without a deadlock'),
+  },
+  {
+    name: 'counts a resyncing replica for a move',
+    plant: () =>
+      wrapFunction(encodePeerMessage, (original, message, ...rest) =>
+        original(message.type === 'compared' ? { ...message, isResyncing: false } : message, ...rest),
+      ),
+    test: lossTest('after a lost disk, a move waits until a majority has the acknowledged writes'),
+  },
+  {
+    name: 'answers reads from an old disk image',
+    plant: () => withOptions(Store, () => ({ lost: [] })),
+    test: lossTest('restoring an old disk image does not bring back deleted values'),
+  },
+  {
+    name: 'trusts a copied directory',
+    plant: () => wrap(NodeRecord, 'putActor', (original, actor) => original(actor, [])),
+    test: {
+      file: 'test/host/member/cluster-member.test.ts',
+      name: 'A member started from a copied directory answers nothing until it has resynced',
+    },
+  },
+  {
+    name: 'forgets a loss in a restart',
+    hasSwitch: true,
+    test: lossTest('a node with an old disk image stays in resync across restarts'),
+  },
+  {
+    name: 'treats a lost partition as empty',
+    plant: () => stubIf(during(PartitionKeeper, 'adopt'), LostPartitions, 'has', false),
+    test: lossTest('a read never returns nothing because a replica lost its disk'),
+  },
+  {
+    name: 'records the damage of a shared table for all shards',
+    plant: () => wrapFunction(damageKey, (original, _shard, tableId) => original(0, tableId)),
+    test: {
+      file: 'test/storage/tables/table-damage.test.ts',
+      name: 'Tables: a shard records damage of a shared table only for its own partitions',
+    },
+  },
+  {
+    name: 'ignores further damage',
+    hasSwitch: true,
+    test: damageWhileMended('by reads'),
+  },
+  {
+    name: 'forgets damage before the resync',
+    hasSwitch: true,
+    plant: () => stubIf(during(HeldPartitions, 'isWhole'), DamagedPartitions, 'generationOf', 0),
+    test: damageRestarted,
+  },
+  {
+    name: 'skips unknown damage when it rewrites a table',
+    plant: () =>
+      wrapFunction(compact, (original, input, ...rest) =>
+        original(
+          {
+            ...input,
+            runs: input.runs.map((run) => ({ ...run, givenUp: overriding(new Set<number>(), { has: () => true }) })),
+          },
+          ...rest,
+        ),
+      ),
+    test: damageWhileMended('by the merge'),
+  },
+  {
+    name: 'confirms partition clocks before they are logged',
+    plant: () => wrap(HeldPartitions, 'areTracked', () => true),
+    test: {
+      file: 'test/sim/ring/shard-loss.test.ts',
+      name: 'Ring: a full disk does not leave a partition without its clock',
+    },
+  },
+  {
+    name: 'trusts an old copy of a former sole node',
+    hasSwitch: true,
+    test: {
+      file: 'test/sim/ring/shard-loss.test.ts',
+      name: 'Ring: a former sole node restored from an old copy resyncs before it serves reads',
+    },
+  },
+]

@@ -1,0 +1,181 @@
+/** Deliberate bugs in hints, exchanges and the repair budget. */
+
+import { Membership } from '../../src/cluster/membership/membership.ts'
+import { ReplicaExchange } from '../../src/replication/repair/exchange.ts'
+import { Exchanges } from '../../src/replication/repair/exchanges.ts'
+import { HintLoader } from '../../src/replication/repair/hint-loader.ts'
+import { HintStore } from '../../src/replication/repair/hint-store.ts'
+import { RepairBudget } from '../../src/replication/repair/repair-budget.ts'
+import { RepairLedger } from '../../src/replication/repair/repair-ledger.ts'
+import { LocalReplica } from '../../src/replication/replica/local-replica.ts'
+import { PeerCalls } from '../../src/replication/replica/peer-calls.ts'
+import { ReplicaServer } from '../../src/replication/replica/replica-server.ts'
+import type { Bug } from './bug.ts'
+import {
+  allFaults,
+  bucketsTest,
+  exchangesTest,
+  fallbacks,
+  hintStoreTest,
+  ledgerTest,
+  regression,
+  ringTest,
+} from './catchers.ts'
+import { during, overriding, stubIf, withOptions, wrap, wrapGetter } from './inject.ts'
+
+export const bugs: readonly Bug[] = [
+  {
+    name: 'treats an unknown bucket as deleted in an exchange',
+    plant: () => withOptions(Exchanges, () => ({ isRetiredBucket: () => true })),
+    test: bucketsTest('comparing with a replica that does not know a new bucket loses no data'),
+  },
+  {
+    name: 'hands nothing over until a full disk has received everything',
+    plant: () => wrapGetter(ReplicaExchange, 'isAimReached', (isReached, exchange) => isReached && !exchange.lacksHere),
+    test: {
+      file: 'test/sim/ring/moved-data.test.ts',
+      name: 'Moves: a node with a full disk can hand over its data and leave',
+    },
+  },
+  {
+    name: 'recurses for each key that fails',
+    hasSwitch: true,
+    test: {
+      file: 'test/replication/repair/exchange.test.ts',
+      name: 'Exchange: losing the peer fails thousands of keys without deep recursion',
+    },
+  },
+  {
+    name: 'drops an unanswered hint',
+    hasSwitch: true,
+    test: ringTest('hints reach their targets despite lost messages'),
+  },
+  {
+    name: 'joins clocks without repairing keys',
+    hasSwitch: true,
+    test: allFaults,
+  },
+  {
+    name: 'joins clocks although a key failed',
+    hasSwitch: true,
+    test: ringTest('an exchange that fails to repair a key does not merge clocks, so the key survives'),
+  },
+  {
+    name: 'acknowledges a hint before it is written',
+    plant: () =>
+      wrap(HintStore, 'keep', (original, target, bucketId, key, set, durability, done) => {
+        done(undefined, durability === 'sync')
+        original(target, bucketId, key, set, durability, () => {})
+      }),
+    test: hintStoreTest('a fallback acknowledges with the requested durability and survives a power cut'),
+  },
+  {
+    name: 'keeps hints only in memory',
+    plant: () =>
+      wrap(LocalReplica, 'keepHint', (_, _hint, _set, _durability, _timeoutMs, done) =>
+        done(undefined, { isDurable: true }),
+      ),
+    test: fallbacks,
+  },
+  {
+    name: 'does not load hints after a restart',
+    plant: () => wrap(HintLoader, 'tick', () => {}),
+    test: fallbacks,
+  },
+  {
+    name: 'drops a hint that changed in flight',
+    hasSwitch: true,
+    test: hintStoreTest('keeps a write that arrives while an earlier hint for its key is delivered'),
+  },
+  {
+    name: 'accepts hints for a lost partition before it knows the deletes',
+    plant() {
+      const receiving = during(ReplicaServer, 'receive')
+      stubIf(() => receiving()?.[1].type === 'write', LocalReplica, 'isResyncing', false)
+    },
+    test: regression('a very late hint to a replica that lost its disk does not undo a delete'),
+  },
+  {
+    name: 'gives marked pairs no priority',
+    plant: () => withOptions(Exchanges, ({ ledger }) => ({ ledger: overriding(ledger, { markCount: 0 }) })),
+    test: exchangesTest('retries a marked pair until it succeeds without blocking the others'),
+  },
+  {
+    name: 'starves routine exchanges',
+    hasSwitch: true,
+    test: exchangesTest('pairs for moves, marked pairs and all others take turns'),
+  },
+  {
+    name: 'drops a hint for lack of room without marking the pair',
+    plant: () => stubIf(during(HintStore, 'missed'), RepairLedger, 'mark', undefined),
+    test: hintStoreTest("beyond its bytes a replica's hint is dropped and counted, a fallback's refused"),
+    foundBySeed: 1_000_119,
+  },
+  {
+    name: 'drops an old hint that is the only copy',
+    hasSwitch: true,
+    test: hintStoreTest('keeps an old hint that only a fallback has until one owner accepts it'),
+  },
+  {
+    name: 'floods a returning node with hints',
+    hasSwitch: true,
+    test: hintStoreTest('retries hints that were refused or not answered while others continue'),
+  },
+  {
+    name: 'reports a peer as equal after it missed a write',
+    plant: () => wrap(RepairLedger, 'missed', () => {}),
+    test: ledgerTest('a peer that missed a write is behind until a later exchange succeeds'),
+  },
+  {
+    name: 'clears a mark that is newer than the exchange',
+    plant: () =>
+      wrap(RepairLedger, 'equal', (original, begun, keys) =>
+        original({ ...begun, number: Number.POSITIVE_INFINITY }, keys),
+      ),
+    test: ledgerTest('a mark survives exchanges that fail or started before it'),
+  },
+  {
+    name: 'exceeds the repair budget',
+    plant: () =>
+      wrap(RepairBudget, 'ask', function (_, kind, bytes, go) {
+        this.charge(kind, bytes)
+        go()
+      }),
+    test: {
+      file: 'test/replication/repair/repair-budget.test.ts',
+      name: 'RepairBudget: all kinds of repair together stay within the rate',
+    },
+  },
+  {
+    name: 'gives one kind the whole repair budget',
+    hasSwitch: true,
+    test: {
+      file: 'test/replication/repair/repair-budget.test.ts',
+      name: 'RepairBudget: waiting kinds get equal shares, whatever the size and order of their requests',
+    },
+  },
+  {
+    name: 'continues exchanges across the restart of a shard',
+    plant() {
+      withOptions(ReplicaServer, () => ({ life: () => 0 }))
+      wrap(Exchanges, 'cut', () => {})
+    },
+    test: {
+      file: 'test/sim/ring/shard-loss.test.ts',
+      name: 'Ring: writes that a shard lost after comparing them with a peer are repaired, not deleted',
+    },
+  },
+  {
+    name: 'reuses the request ids of exchanges after a restart',
+    plant: () => withOptions(PeerCalls, ({ random }) => ({ random: overriding(random, { u32: () => 0 }) })),
+    test: exchangesTest('request ids are not reused after a restart'),
+  },
+  {
+    name: 'gossips forever about members that left',
+    plant: () => withOptions(Membership, () => ({ isWanted: () => true })),
+    test: {
+      file: 'test/sim/ring/shard-loss.test.ts',
+      name: 'Ring: the other nodes forget a member that left and stopped',
+    },
+  },
+]

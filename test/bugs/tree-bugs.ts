@@ -1,0 +1,97 @@
+/** Deliberate bugs in hash trees and the passes that build them. */
+
+import { isLeftOut } from '../../src/storage/forgettable.ts'
+import { CountedTree } from '../../src/storage/partitions/counted-tree.ts'
+import { LeavingList } from '../../src/storage/partitions/leaving-list.ts'
+import { PartitionPass } from '../../src/storage/partitions/partition-pass.ts'
+import { PartitionPasses } from '../../src/storage/partitions/partition-passes.ts'
+import { HashTree } from '../../src/versions/hash-tree.ts'
+import { joinStable } from '../../src/versions/stability.ts'
+import type { Bug } from './bug.ts'
+import { leavingTest, mergeCommand, treesTest, whatTheDataGives } from './catchers.ts'
+import { during, overriding, stubIf, withOptions, wrap, wrapFunction } from './inject.ts'
+
+export const bugs: readonly Bug[] = [
+  {
+    name: 'leaves replaced records in the tree',
+    plant: () =>
+      wrap(PartitionPass, 'published', (original, hash, address, gone, hidden, isCopy) =>
+        original(hash, address, isCopy ? gone : 0, hidden, isCopy),
+      ),
+    test: {
+      file: 'test/shard/merge-command.test.ts',
+      name: 'Shard: the hash tree follows each merge, and a restart rebuilds it identically',
+    },
+  },
+  {
+    name: 'lets the stable vector go backwards',
+    plant: () => wrapFunction(joinStable, (_, _before, latest) => latest),
+    test: mergeCommand('the stable vector and the stable expiry time never go backwards'),
+  },
+  {
+    name: 'misses changes behind a running pass',
+    plant: () =>
+      wrap(PartitionPass, 'published', function (original, hash, ...rest) {
+        original(this.isThrough ? hash : 0xffff_ffff, ...rest)
+      }),
+    test: whatTheDataGives,
+  },
+  {
+    name: 'counts changes ahead of a running pass twice',
+    plant: () => wrap(PartitionPass, 'published', (original, _hash, ...rest) => original(0, ...rest)),
+    test: whatTheDataGives,
+  },
+  {
+    name: 'does not tell a running pass about a flush',
+    plant: () => wrap(PartitionPasses, 'flushed', () => {}),
+    test: whatTheDataGives,
+  },
+  {
+    name: 'counts a record twice after a write fetched it from a table',
+    plant: () =>
+      wrap(PartitionPass, 'published', (original, hash, address, gone, _hidden, isCopy) =>
+        original(hash, address, gone, 0, isCopy),
+      ),
+    test: whatTheDataGives,
+  },
+  {
+    name: 'leaves a record in the tree that was flushed during its overwrite',
+    plant: () =>
+      wrap(PartitionPass, 'published', (original, hash, address, gone, hidden, isCopy) =>
+        original(hash, address, gone, isCopy ? hidden : 0, isCopy),
+      ),
+    test: whatTheDataGives,
+  },
+  {
+    name: 'continues a pass in replaced tables',
+    plant: () => withOptions(PartitionPass, ({ tables }) => ({ tables: tables && overriding(tables, { version: 0 }) })),
+    test: whatTheDataGives,
+  },
+  {
+    name: 'removes a stable tombstone from the tree twice',
+    plant() {
+      const removing = during(CountedTree, 'remove')
+      wrapFunction(isLeftOut, (original, ...args) => !removing() && original(...args))
+    },
+    test: whatTheDataGives,
+  },
+  {
+    name: 'keeps replaced records on the leaving list',
+    plant: () => stubIf(during(CountedTree, 'remove'), LeavingList, 'add', undefined),
+    test: whatTheDataGives,
+  },
+  {
+    name: 'trusts a leaving list that overflowed',
+    plant: () =>
+      wrap(LeavingList, 'leave', (original, ...args) => {
+        original(...args)
+        return true
+      }),
+    test: leavingTest('when full, it keeps the entries that leave first, up to a known time'),
+  },
+  {
+    name: 'keeps a tree that does not match its data',
+    plant: () => wrap(HashTree, 'equals', () => true),
+    test: treesTest('the check finds, reports and replaces a tree that does not match its data'),
+  },
+]
