@@ -59,6 +59,7 @@ import {
 import { RepeatedRequests } from './replication/replica/repeated-requests.ts'
 import type { ReplicaBoard } from './replication/replica/replica-board.ts'
 import { ReplicaServer } from './replication/replica/replica-server.ts'
+import { Replicas } from './replication/replica/replicas.ts'
 import { refusalOf } from './replication/replica/returned-message.ts'
 import { TopologyRouting } from './replication/replica/topology-routing.ts'
 import type { Bucket } from './replication/requests.ts'
@@ -228,12 +229,19 @@ export class Node {
     this.hintCredit = new HintCredit(clock)
     const repair = { ledger: this.repairs, budget: this.repairBudget }
     this.calls = new PeerCalls({ clock, random, send })
-    const common = { ...options, ...repair, ...buckets, self: nodeId, routing, send, calls: this.calls }
     this.replica = new LocalReplica({
       ...options,
       isLost: (partition) => this.keeper.isLost(partition),
       refused: (partition) => this.exchanges.bringUp(partition),
     })
+    const replicas = new Replicas({
+      self: nodeId,
+      replica: this.replica,
+      hints: { keep: (...hint) => this.hints.keep(...hint) },
+      calls: this.calls,
+      routing,
+    })
+    const common = { ...options, ...repair, ...buckets, self: nodeId, routing, send, calls: this.calls, replicas }
     const bytesMax = options.hintBytesMax ?? Limits.hintBytesMax
     this.hints = new HintStore({ ...common, replica: this.replica, bytesMax })
     this.clockWatch = new ClockWatch({
@@ -292,7 +300,7 @@ export class Node {
     const life = (): number => this.#life
     this.#server = new ReplicaServer({ ...common, life, replica, hints, credit, bringUp, dropsOf })
     const liveBuckets = (): Iterable<Bucket> => this.#buckets.values()
-    this.transfers = new Transfers({ ...common, replica, buckets: liveBuckets })
+    this.transfers = new Transfers({ ...common, buckets: liveBuckets })
     this.#rollback = new RollbackCheck({
       self: nodeId,
       actor: options.actor,

@@ -189,9 +189,9 @@ export const bugs: readonly Bug[] = [
   {
     name: 'does not read before a blind write after losing data',
     plant: () =>
-      withOptions(PriorReads, ({ replica }) => ({
+      withOptions(PriorReads, ({ replicas }) => ({
         isBehind: () => false,
-        replica: overriding(replica, { isResyncing: () => false }),
+        replicas: overriding(replicas, { own: overriding(replicas.own, { isResyncing: () => false }) }),
       })),
     test: regression('a blind write replaces the old value at a coordinator that lost its disk'),
   },

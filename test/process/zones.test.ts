@@ -50,7 +50,8 @@ test('Zones 50 ms apart: r=one reads stay local, and a lost zone costs no acknow
   // Until its loss is noticed, the lost node still gets requests. Their outcome is unknown, so they
   // are retried.
   const asked = await put(two, keys[0]!, `${keys[0]}, second`, 'quorum')
-  if (asked.status !== 204) assert.match(asked.body.toString(), /went away before it answered.*"outcome":"unknown"/)
+  if (asked.status !== 204)
+    assert.match(asked.body.toString(), /Lost the connection to .* before it answered.*"outcome":"unknown"/)
   for (const key of keys) await mustPut(two, key, `${key}, second`, 'quorum')
   // Without a session, a read of one replica may miss a recent write, so these reads need a quorum.
   for (const node of [one, two]) await readAll(node, 'quorum', 'second')

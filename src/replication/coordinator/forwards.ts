@@ -11,9 +11,11 @@ import { SunwiseError } from '../../base/errors.ts'
 import type { Clock } from '../../env.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
 import { emptyVersionSet } from '../../versions/version-set.ts'
-import type { NoAnswer, PeerCalls, PeerRequest } from '../replica/peer-calls.ts'
+import { CallError } from '../replica/peer-calls.ts'
 import type { ForwardedMessage } from '../replica/peer-message.ts'
-import { decodedSet, failureOf, tooLate } from '../replica/quorum-failures.ts'
+import { decodedSet, tooLate } from '../replica/quorum-failures.ts'
+import type { ForwardRequest } from '../replica/remote-replica.ts'
+import type { Replicas } from '../replica/replicas.ts'
 import type { Callback } from '../requests.ts'
 import type { PendingRoom } from './pending-room.ts'
 import type { Written } from './quorum-write.ts'
@@ -21,7 +23,7 @@ import type { Written } from './quorum-write.ts'
 export type ForwardsOptions = {
   readonly clock: Clock
   readonly actors: ActorRegistry
-  readonly calls: PeerCalls
+  readonly replicas: Pick<Replicas, 'remote'>
   readonly room: PendingRoom
   /**
    * Returns why a request that holds this many bytes is refused, or undefined if it is accepted.
@@ -40,13 +42,8 @@ export class Forwards {
    * Sends a write to its coordinator. Calls `done` once, unless it returns false: then the node is
    * unreachable and nothing was sent.
    */
-  send(
-    to: string,
-    request: Omit<PeerRequest<'forward'>, 'type' | 'timeoutMs'>,
-    deadlineMs: number,
-    done: Callback<Written>,
-  ): boolean {
-    const { clock, calls, room, refusal } = this.#options
+  send(to: string, request: ForwardRequest, deadlineMs: number, done: Callback<Written>): boolean {
+    const { clock, replicas, room, refusal } = this.#options
     const heldBytes = request.key.length + request.value.length
     const full = refusal(heldBytes)
     if (full !== undefined) {
@@ -58,22 +55,19 @@ export class Forwards {
       done(tooLate(), undefined)
       return true
     }
-    const isSent = calls.ask('client', to, { ...request, type: 'forward', timeoutMs }, (answer) => {
+    let isSent = true
+    room.enter(heldBytes)
+    replicas.remote(to).forward(request, { purpose: 'client', timeoutMs }, (error, reply) => {
       room.leave(heldBytes)
-      this.#take(to, answer, done)
+      if (reply !== undefined) this.#decode(reply, done)
+      else if (error instanceof CallError && error.reason === 'unreachable') isSent = false
+      else done(error, undefined)
     })
-    if (isSent) room.enter(heldBytes)
     return isSent
   }
 
-  #take(to: string, answer: ForwardedMessage | NoAnswer, done: Callback<Written>): void {
-    if (typeof answer === 'string') {
-      const why = answer === 'lost' ? 'went away before it answered' : 'did not answer before the deadline'
-      // The node may have applied the write.
-      return done(new SunwiseError('TIMEOUT', `${to}, which holds the key, ${why}`, { outcome: 'unknown' }), undefined)
-    }
-    const { failure, set, acks, replicas, sloppy, isDurable, epoch, repaired, fence: place } = answer
-    if (failure !== undefined) return done(failureOf(failure, to), undefined)
+  #decode(reply: ForwardedMessage, done: Callback<Written>): void {
+    const { set, acks, replicas, sloppy, isDurable, epoch, repaired, fence: place } = reply
     const decoded = set === undefined ? emptyVersionSet : decodedSet(set, this.#options.actors)
     if (decoded instanceof SunwiseError) {
       return done(new SunwiseError(decoded.code, decoded.message, { outcome: 'unknown' }), undefined)

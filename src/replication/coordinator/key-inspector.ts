@@ -7,8 +7,10 @@ import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import type { Clock } from '../../env.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
-import { digestText, liveVersions } from '../../versions/version-set.ts'
-import type { ReplicaReply, Replicas } from '../replica/replicas.ts'
+import { digest, digestText, liveVersions } from '../../versions/version-set.ts'
+import { decodedSet } from '../replica/quorum-failures.ts'
+import type { ReadReply } from '../replica/replica.ts'
+import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 import type { Bucket, Callback } from '../requests.ts'
 
@@ -24,9 +26,8 @@ export type InspectedReplica = {
 }
 
 export type KeyInspectorOptions = {
-  readonly self: string
   readonly clock: Clock
-  readonly replicas: Replicas
+  readonly replicas: Pick<Replicas, 'of'>
   readonly routing: () => Routing
   readonly actors: ActorRegistry
 }
@@ -47,7 +48,7 @@ export class KeyInspector {
    * are reported with `TIMEOUT`.
    */
   inspect(bucket: Bucket, key: Uint8Array, timeoutMs: number, done: Callback<readonly InspectedReplica[]>): void {
-    const { self, replicas } = this.#options
+    const { replicas } = this.#options
     const routing = this.#options.routing()
     if (this.#pending >= inspectionsMax)
       return done(new SunwiseError('OVERLOADED', 'Too many keys are inspected at once; try again'), undefined)
@@ -55,31 +56,37 @@ export class KeyInspector {
     const nodes = [
       ...new Set([routing.readersOf(partition, bucket.n), ...routing.writersOf(partition, bucket.n)].flat()),
     ]
-    const looks: InspectedReplica[] = []
+    const results: InspectedReplica[] = []
     this.#pending++
-    const answered = (look: InspectedReplica): void => {
-      looks.push(look)
-      if (looks.length < nodes.length) return
+    const answered = (result: InspectedReplica): void => {
+      results.push(result)
+      if (results.length < nodes.length) return
       this.#pending--
       done(
         undefined,
-        nodes.map((node) => looks.find(({ nodeId }) => nodeId === node)!),
+        nodes.map((node) => results.find(({ nodeId }) => nodeId === node)!),
       )
     }
-    const where = { partition, bucketId: bucket.id, key: copyOf(key) }
+    const request = { partition, bucketId: bucket.id, key: copyOf(key), wantsSet: true }
+    const call = { purpose: 'client', timeoutMs } as const
     for (const node of nodes) {
-      if (node !== self && !routing.isAlive(node)) answered({ nodeId: node, error: 'TIMEOUT' })
+      if (!routing.isAlive(node)) answered({ nodeId: node, error: 'TIMEOUT' })
       else {
-        replicas.read(node, where, [], true, timeoutMs, (error, reply) =>
-          answered(reply === undefined ? { nodeId: node, error: error!.code } : this.#lookOf(node, reply)),
-        )
+        replicas
+          .of(node)
+          .read(request, call, (error, reply) =>
+            answered(reply === undefined ? { nodeId: node, error: error!.code } : this.#describe(node, reply)),
+          )
       }
     }
   }
 
-  #lookOf(nodeId: string, { digest, set, isDurable }: ReplicaReply): InspectedReplica {
+  #describe(nodeId: string, { set: bytes, isDurable }: ReadReply): InspectedReplica {
+    const { actors } = this.#options
+    const set = bytes && decodedSet(bytes, actors)
+    if (set instanceof SunwiseError) return { nodeId, error: set.code }
     if (set === undefined || set.versions.length === 0) return { nodeId, values: 0, isDurable }
     const values = liveVersions(set, this.#options.clock.epochMs()).length
-    return { nodeId, etag: digestText(digest), values, isDurable }
+    return { nodeId, etag: digestText(digest(set, actors)), values, isDurable }
   }
 }

@@ -20,9 +20,10 @@ import { type ContextEntry, contextHasDot } from '../../versions/context.ts'
 import { encodeSet } from '../../versions/set-codec.ts'
 import { covers, type VersionSet } from '../../versions/version-set.ts'
 import { nodesOf } from '../quorum.ts'
-import type { LocalReplica } from '../replica/local-replica.ts'
 import type { ForwardMessage } from '../replica/peer-message.ts'
 import { decodedSet } from '../replica/quorum-failures.ts'
+import { clientCall } from '../replica/replica.ts'
+import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 import type { Bucket, Callback, QuorumLevel } from '../requests.ts'
 import type { Found, QuorumReads } from './quorum-read.ts'
@@ -31,7 +32,7 @@ export type PriorReadsOptions = {
   /** This node. */
   readonly self: string
   readonly clock: Clock
-  readonly replica: Pick<LocalReplica, 'merge' | 'read' | 'isResyncing'>
+  readonly replicas: Pick<Replicas, 'of' | 'own'>
   readonly reads: Pick<QuorumReads, 'read'>
   readonly routing: () => Routing
   readonly actors: ActorRegistry
@@ -62,7 +63,8 @@ export class PriorReads {
   }
 
   areNeeded(bucket: Bucket, request: Dependent): boolean {
-    const { self, routing, isBehind, replica } = this.#options
+    const { self, routing, isBehind } = this.#options
+    const replica = this.#options.replicas.own
     const partition = partitionOfKey(request.key)
     const replicas = nodesOf(routing().writersOf(partition, bucket.n))
     const isOverwrite = request.context === undefined && replicas.includes(self)
@@ -88,13 +90,14 @@ export class PriorReads {
 
   /** Returns whether this node's replica has seen the write that the context names by its dot. */
   #findDot(bucket: Bucket, request: Dependent, deadlineMs: number, done: Callback<boolean>): void {
-    const { replica, actors, clock, contextOf } = this.#options
+    const { replicas, actors, clock, contextOf } = this.#options
     const context = contextOf(bucket, request.key, request.context)
     if (context instanceof SunwiseError) return done(context, undefined)
     const dot = context?.find(({ isDot }) => isDot === true)
     if (dot === undefined) return done(undefined, true)
-    const timeoutMs = Math.max(1, Math.ceil(deadlineMs - clock.monotonicMs()))
-    replica.read(bucket.id, request.key, timeoutMs, (_, held) => {
+    const { key } = request
+    const read = { partition: partitionOfKey(key), bucketId: bucket.id, key, wantsSet: true }
+    replicas.own.read(read, clientCall(clock, deadlineMs), (_, held) => {
       const set = held === undefined ? undefined : decodedSet(held.set, actors)
       const isKnown = set !== undefined && !(set instanceof SunwiseError)
       done(undefined, isKnown && covers(set.vector, actors.indexOf(dot.low, dot.high), dot.counter))
@@ -103,10 +106,10 @@ export class PriorReads {
 
   /** Reads the versions that a write replaces from `level` replicas. */
   #readReplaced(bucket: Bucket, request: Dependent, level: QuorumLevel, deadlineMs: number, done: Done): void {
-    const { clock, replica, reads } = this.#options
+    const { clock, replicas, reads } = this.#options
     const nowMs = clock.monotonicMs()
     // If so, a patient read would wait until the partition was compared.
-    const isLost = replica.isResyncing(partitionOfKey(request.key))
+    const isLost = replicas.own.isResyncing(partitionOfKey(request.key))
     const read: Callback<Found> = (error, found) => {
       if (found !== undefined) this.#merge(bucket, request, found.set, deadlineMs, done)
       // Any other replica may have the versions.
@@ -123,11 +126,16 @@ export class PriorReads {
   }
 
   #merge(bucket: Bucket, request: Dependent, set: VersionSet, deadlineMs: number, done: Done): void {
-    const { replica, actors, clock, durability } = this.#options
-    const level = request.durability ?? bucket.durability ?? durability
-    const timeoutMs = Math.max(1, Math.ceil(deadlineMs - clock.monotonicMs()))
-    const bytes = encodeSet(set, actors)
-    replica.merge(bucket.id, request.key, bytes, bucket.conflict === 'lww', level, timeoutMs, (failed) => {
+    const { replicas, actors, clock, durability } = this.#options
+    const merge = {
+      partition: partitionOfKey(request.key),
+      bucketId: bucket.id,
+      key: request.key,
+      set: encodeSet(set, actors),
+      lastWriteWins: bucket.conflict === 'lww',
+      durability: request.durability ?? bucket.durability ?? durability,
+    }
+    replicas.own.merge(merge, clientCall(clock, deadlineMs), (failed) => {
       // Only older versions were merged. The write itself has not been applied anywhere.
       done(failed === undefined ? undefined : new SunwiseError(failed.code, failed.message, { outcome: 'none' }))
     })

@@ -36,7 +36,6 @@ import {
 } from '../../versions/version-set.ts'
 import { checkContentType, checkIfMatch, checkKey, checkRequest, checkTtl, parseETags } from '../checks.ts'
 import { nodesOf } from '../quorum.ts'
-import type { HintKeeper } from '../replica/hints.ts'
 import type { LocalReplica } from '../replica/local-replica.ts'
 import type { PeerCalls } from '../replica/peer-calls.ts'
 import { encodePeerMessage, type ForwardMessage } from '../replica/peer-message.ts'
@@ -49,6 +48,7 @@ import {
   tooLate,
   wrongEpoch,
 } from '../replica/quorum-failures.ts'
+import type { HintKeeper } from '../replica/replica.ts'
 import { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 import type {
@@ -162,7 +162,7 @@ export class QuorumCoordinator implements Coordinator {
     const common = {
       ...options,
       actors: this.#actors,
-      replicas: new Replicas({ ...options, actors: this.#actors }),
+      replicas: new Replicas(options),
       room: this.#room,
       refusal: (bytes: number) => this.#refusal(bytes),
     }
@@ -406,8 +406,7 @@ export class QuorumCoordinator implements Coordinator {
         done(error, undefined)
     }
     if (coordinator === this.#options.self) return this.#coordinate(bucket, request, deadlineMs, answered)
-    const standing = this.#options.routing().standingOf(partitionOfKey(request.key))
-    const message = { ...request, ...standing, bucketId: bucket.id }
+    const message = { ...request, bucketId: bucket.id }
     if (this.#forwards.send(coordinator, message, deadlineMs, answered)) return
     const unreached = `Cannot reach ${coordinator}, which holds the key`
     goOn(new SunwiseError('QUORUM_NOT_MET', unreached, { outcome: 'none' }))

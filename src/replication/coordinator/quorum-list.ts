@@ -60,7 +60,7 @@ export type QuorumListOptions = {
   /** This node. */
   readonly self: string
   readonly clock: Clock
-  readonly replicas: Replicas
+  readonly replicas: Pick<Replicas, 'of'>
   readonly routing: () => Routing
   readonly clusterKey: Uint8Array
   readonly actors: ActorRegistry
@@ -285,7 +285,9 @@ export class QuorumList {
     const timeoutMs = Math.max(1, Math.ceil(list.deadlineMs - askedMs))
     const limit = Math.min(keysPerAsk, list.limit - list.keys.length)
     const request = { ...range, bucketId: list.bucket.id, limit, bytesMax, withValues: list.withValues }
-    replicas.list(node, request, timeoutMs, (error, page) => this.#take(question, page ?? error!))
+    replicas
+      .of(node)
+      .page(request, { purpose: 'client', timeoutMs }, (error, page) => this.#take(question, page ?? error!))
   }
 
   #take(question: Question, answer: HeldPage | SunwiseError): void {

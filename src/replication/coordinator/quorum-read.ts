@@ -34,8 +34,9 @@ import {
   type VersionSet,
 } from '../../versions/version-set.ts'
 import { acksNeeded } from '../quorum.ts'
-import { askAgainMs, isReadLater, quorumNotMet } from '../replica/quorum-failures.ts'
-import type { ReplicaReply, Replicas } from '../replica/replicas.ts'
+import { askAgainMs, decodedSet, isReadLater, quorumNotMet } from '../replica/quorum-failures.ts'
+import { clientCall, type ReadReply } from '../replica/replica.ts'
+import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 import { allSeen, aloneBit } from '../replica/seen-dots.ts'
 import type { Bucket, Callback, QuorumLevel, Receipt, ReceiptNode } from '../requests.ts'
@@ -47,7 +48,7 @@ export type QuorumReadsOptions = {
   /** This node. */
   readonly self: string
   readonly clock: Clock
-  readonly replicas: Pick<Replicas, 'read' | 'merge'>
+  readonly replicas: Pick<Replicas, 'of'>
   readonly routing: () => Routing
   readonly actors: ActorRegistry
   /** Durability of repairs in buckets that do not set one. */
@@ -64,7 +65,15 @@ const repairMs = 500
 /** The versions that enough replicas have, and the consistency that the read achieved. */
 export type Found = { readonly set: VersionSet; readonly receipt: Receipt }
 
-type Reply = ReplicaReply
+/** A decoded `ReadReply`. */
+type Reply = {
+  readonly digest: Digest
+  readonly set: VersionSet | undefined
+  /** Size of the encoded set. */
+  readonly bytes: number
+  readonly isDurable: boolean
+  readonly seen: number
+}
 
 /** A read that is under way. */
 type Read = {
@@ -258,11 +267,21 @@ export class QuorumReads {
 
   #ask(id: number, read: Read, node: string, wantsSet: boolean): void {
     const { bucket, key, deadlineMs, dots, partition } = read
-    read.waiting.set(node, this.#options.clock.monotonicMs())
-    const where = { partition, bucketId: bucket.id, key }
-    this.#options.replicas.read(node, where, dots, wantsSet, this.#leftMs(deadlineMs), (error, reply) => {
-      if (this.#reads.get(id) === read) this.#take(id, read, node, reply ?? error!)
+    const { clock, replicas } = this.#options
+    read.waiting.set(node, clock.monotonicMs())
+    const request = { partition, bucketId: bucket.id, key, wantsSet, dots: dots.length === 0 ? undefined : dots }
+    replicas.of(node).read(request, clientCall(clock, deadlineMs), (error, reply) => {
+      if (this.#reads.get(id) === read) this.#take(id, read, node, error ?? this.#decode(reply!))
     })
+  }
+
+  #decode(reply: ReadReply): Reply | SunwiseError {
+    const { isDurable, seen = 0 } = reply
+    if (reply.set === undefined) return { digest: reply.digest!, set: undefined, bytes: 0, isDurable, seen }
+    const { actors } = this.#options
+    const set = decodedSet(reply.set, actors)
+    if (set instanceof SunwiseError) return set
+    return { digest: digest(set, actors), set, bytes: reply.set.length, isDurable, seen }
   }
 
   #take(id: number, read: Read, from: string, reply: Reply | SunwiseError): void {
@@ -382,14 +401,14 @@ export class QuorumReads {
     const bytes = encodeSet(merged, this.#options.actors)
     const lastWriteWins = bucket.conflict === 'lww'
     const durability = bucket.durability ?? this.#options.durability
-    const timeoutMs = this.#leftMs(deadlineMs)
+    const call = clientCall(this.#options.clock, deadlineMs)
     const stale = replies.nodes().filter((node) => !sameDigest(replies.get(node)!.digest, target))
     BUG: if (plantedBug === 'skips read repair') stale.length = 0
     for (const node of stale) read.repairing.set(node, true)
     for (const node of stale) {
       const { partition } = read
       const versions = { partition, bucketId: bucket.id, key, set: bytes, lastWriteWins, durability }
-      this.#options.replicas.merge(node, versions, timeoutMs, (error, held) => {
+      this.#options.replicas.of(node).merge(versions, call, (error, held) => {
         if (this.#reads.get(id) === read) this.#repairEnded(id, read, node, held ?? error!)
       })
     }
@@ -453,10 +472,6 @@ export class QuorumReads {
 
   #remove(id: number, read: Read): void {
     if (this.#reads.delete(id)) this.#options.room.leave(read.heldBytes)
-  }
-
-  #leftMs(deadlineMs: number): number {
-    return Math.max(1, Math.ceil(deadlineMs - this.#options.clock.monotonicMs()))
   }
 }
 

@@ -2,7 +2,7 @@
  * Coordinates writes. This node applies a write to its own replica and sends the resulting version
  * set to all others. It answers when enough of them have the set. While a partition moves, the
  * level must be reached among both the old and the new owners. If the topology changes meanwhile,
- * the answer waits for the present owners. Replicas that missed the write get a hint (hints.ts).
+ * the answer waits for the present owners. Replicas that missed the write get a hint (hint-store.ts).
  *
  * informed   Versions that the write depends on are read from other replicas, if this node may lack
  *            them (prior-reads.ts).
@@ -32,11 +32,9 @@ import { type ContextEntry, contextTimeOf } from '../../versions/context.ts'
 import { encodeSet } from '../../versions/set-codec.ts'
 import type { VersionSet } from '../../versions/version-set.ts'
 import { acksNeeded, nodesOf } from '../quorum.ts'
-import type { HintKeeper } from '../replica/hints.ts'
-import type { LocalReplica } from '../replica/local-replica.ts'
-import type { PeerCalls } from '../replica/peer-calls.ts'
-import type { ForwardMessage, WrittenMessage } from '../replica/peer-message.ts'
+import type { ForwardMessage } from '../replica/peer-message.ts'
 import { askAgainMs, decodedSet, passesSoon, quorumNotMet, tooLate } from '../replica/quorum-failures.ts'
+import { clientCall, type HintKeeper, type MergeReply } from '../replica/replica.ts'
 import type { Routing } from '../replica/routing.ts'
 import type { Bucket, Callback, QuorumLevel, Receipt, ReceiptNode } from '../requests.ts'
 import { NodeMap } from './node-map.ts'
@@ -46,9 +44,7 @@ import { StandInVersions, type StandInWrite } from './stand-in-versions.ts'
 
 export type QuorumWritesOptions = PriorReadsOptions & {
   readonly random: Random
-  readonly replica: Pick<LocalReplica, 'write'>
   readonly hints: HintKeeper
-  readonly calls: PeerCalls
   readonly room: PendingRoom
   /** Returns why a request of this size is refused, or undefined if it is accepted. */
   readonly refusal: (bytes: number) => SunwiseError | undefined
@@ -63,9 +59,6 @@ export type QuorumWritesOptions = PriorReadsOptions & {
    */
   readonly isClockAstray: () => boolean
 }
-
-/** A node's answer to a write. */
-type Took = Pick<WrittenMessage, 'failure' | 'isDurable' | 'hasOthers'>
 
 /** The versions of the key after a write, and the consistency that the write achieved. */
 export type Written = {
@@ -151,8 +144,6 @@ type WriteOperation = Omit<AskedWrite, 'groups' | 'epoch' | 'key'> & {
 }
 
 const noBytes = new Uint8Array(0)
-/** The node may have applied the write. */
-const notAnswered: Took = { failure: { code: 'TIMEOUT', outcome: 'unknown' }, isDurable: false }
 /** A replica that is silent for this long gets a hint. */
 const silentMs = 1000
 
@@ -244,7 +235,7 @@ export class QuorumWrites {
     const bytes = key.length + request.value.length
     if (!sloppy) this.#hintBefore(bucket, key, groups)
     room.enter(bytes)
-    this.#options.replica.write(
+    this.#options.replicas.own.write(
       {
         isDelete: request.operation === 'delete',
         bucketId: bucket.id,
@@ -260,7 +251,7 @@ export class QuorumWrites {
         notBeforeMs: notBefore(request, bucket),
         durability,
       },
-      this.#leftMs(deadlineMs),
+      clientCall(this.#options.clock, deadlineMs),
       (error, written) => {
         room.leave(bytes)
         if (written === undefined) return done(error, undefined)
@@ -374,25 +365,20 @@ export class QuorumWrites {
     }
   }
 
+  /** Sends a write to a replica, or to a fallback for `hintFor`. Returns false if that fails at once. */
   #sendWrite(id: number, operation: WriteOperation, node: string, hintFor: string | undefined): boolean {
-    const { bucket, key, bytes, durability, deadlineMs } = operation
-    const { epoch, fence } = this.#options.routing().standingOf(operation.partition)
-    const request = {
-      type: 'write',
-      epoch,
-      fence,
-      timeoutMs: this.#leftMs(deadlineMs),
-      bucketId: bucket.id,
-      lastWriteWins: bucket.conflict === 'lww',
-      durability,
-      key,
-      set: bytes,
-      hintFor,
-    } as const
-    return this.#options.calls.ask('client', node, request, (answer) => {
-      if (this.#writes.get(id) !== operation) return
-      this.#receiveWritten(id, operation, node, typeof answer === 'string' ? notAnswered : answer)
+    const { replicas, clock } = this.#options
+    const { partition, bucket, key, bytes: set, durability, deadlineMs } = operation
+    const lastWriteWins = bucket.conflict === 'lww'
+    const request = { partition, bucketId: bucket.id, key, set, lastWriteWins, durability, hintFor }
+    let isSent: boolean | undefined
+    replicas.of(node).merge(request, clientCall(clock, deadlineMs), (error, reply) => {
+      // A success needs a shard or a peer, so only a failure can come before `merge` returns.
+      if (isSent === undefined) isSent = false
+      else if (this.#writes.get(id) === operation) this.#receiveWritten(id, operation, node, error, reply)
     })
+    isSent ??= true
+    return isSent
   }
 
   /** Notes that a replica needs a hint. If fallbacks are allowed, sends the write to one. */
@@ -403,49 +389,31 @@ export class QuorumWrites {
     const routing = this.#options.routing()
     for (const fallback of routing.fallbacksOf(partition, bucket.n, node)) {
       if (acks.has(fallback) || waiting.has(fallback) || unwilling.has(fallback)) continue
-      if (!routing.isAlive(fallback)) continue
-      const isSent =
-        fallback === this.#options.self
-          ? this.#keepHere(id, operation, node)
-          : this.#sendWrite(id, operation, fallback, node)
-      if (!isSent) continue
+      if (!routing.isAlive(fallback) || !this.#sendWrite(id, operation, fallback, node)) continue
       waiting.set(fallback, node)
       return
     }
   }
 
-  /** Keeps the write here as a fallback. Returns false if there is no room. */
-  #keepHere(id: number, operation: WriteOperation, hintFor: string): boolean {
-    const { bucket, key, bytes, durability } = operation
-    let isRefused = false
-    let isBegun = false
-    this.#options.hints.keep(hintFor, bucket.id, key, bytes, durability, (error, isDurable) => {
-      if (!isBegun) isRefused = true
-      else this.#receiveWritten(id, operation, this.#options.self, { failure: error, isDurable })
-    })
-    isBegun = true
-    return !isRefused
-  }
-
-  #receiveWritten(id: number, operation: WriteOperation, from: string, message: Took): void {
+  #receiveWritten(id: number, operation: WriteOperation, from: string, error?: SunwiseError, reply?: MergeReply): void {
     if (!operation.waiting.has(from)) return
     const hintFor = operation.waiting.get(from)
-    if (hintFor === undefined && operation.done !== undefined && passesSoon(message.failure)) {
+    if (hintFor === undefined && operation.done !== undefined && passesSoon(error)) {
       // One of the nodes is an epoch behind, or does not keep the partition yet. They will soon
       // agree.
       operation.resendAtMs.set(from, this.#options.clock.monotonicMs() + askAgainMs)
       return
     }
     operation.waiting.delete(from)
-    BUG: if (plantedBug === 'counts a failure as an ack') message = { ...message, failure: undefined }
-    if (message.failure !== undefined) {
-      if (message.failure.outcome !== 'none') operation.isInDoubt = true
+    BUG: if (plantedBug === 'counts a failure as an ack') error = undefined
+    if (error !== undefined) {
+      if (error.outcome !== 'none') operation.isInDoubt = true
       if (hintFor !== undefined) operation.unwilling.set(from, true)
       this.#miss(id, operation, hintFor ?? from)
     } else {
-      operation.acks.set(from, { node: from, isFallback: hintFor !== undefined, isDurable: message.isDurable })
+      operation.acks.set(from, { node: from, isFallback: hintFor !== undefined, isDurable: reply?.isDurable === true })
       if (hintFor !== undefined) operation.stoodIn.set(hintFor, true)
-      if (message.hasOthers === true && operation.isCreate) {
+      if (reply?.hasOthers === true && operation.isCreate) {
         operation.crossed ??= new NodeMap()
         operation.crossed.set(from, true)
       }
@@ -611,10 +579,6 @@ export class QuorumWrites {
 
   #remove(id: number, operation: WriteOperation): void {
     if (this.#writes.delete(id)) this.#options.room.leave(operation.heldBytes)
-  }
-
-  #leftMs(deadlineMs: number): number {
-    return Math.max(1, Math.ceil(deadlineMs - this.#options.clock.monotonicMs()))
   }
 }
 

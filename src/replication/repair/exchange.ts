@@ -16,28 +16,21 @@ import { decodeSet } from '../../versions/set-codec.ts'
 import { type Attested, decodeAttested, encodeStable, stableOf } from '../../versions/stability.ts'
 import { covers } from '../../versions/version-set.ts'
 import { emptySet, type LocalReplica } from '../replica/local-replica.ts'
-import type { PeerRequest } from '../replica/peer-calls.ts'
-import {
-  type ComparedMessage,
-  comparedNodesMax,
-  type FoundMessage,
-  type WrittenMessage,
-} from '../replica/peer-message.ts'
-import type { Routing } from '../replica/routing.ts'
+import { comparedNodesMax } from '../replica/peer-message.ts'
+import type { Call } from '../replica/replica.ts'
+import type { Replicas } from '../replica/replicas.ts'
 import type { Bucket } from '../requests.ts'
-import type { RepairKind } from './repair-budget.ts'
+import type { RepairBudget } from './repair-budget.ts'
 import type { Begun } from './repair-ledger.ts'
 
 /** What a move waits for: that the peer is given all data of this node, or the reverse. */
 export type Way = 'given' | 'received'
 
-/** A request to a peer, and its answer. */
-export type ExchangeRequest = PeerRequest<'compare' | 'read' | 'write'>
-export type Answer = ComparedMessage | FoundMessage | WrittenMessage
-
 export type ExchangeOptions = {
-  readonly replica: Pick<LocalReplica, 'compare' | 'read' | 'merge'>
-  readonly routing: () => Routing
+  readonly replicas: Pick<Replicas, 'of' | 'own'>
+  /** Reads and updates the clocks of this node's partitions. */
+  readonly replica: Pick<LocalReplica, 'compare'>
+  readonly budget: Pick<RepairBudget, 'throttle'>
   readonly bucketOf: (id: number) => Bucket | undefined
   /** Whether a bucket with this id existed and was deleted. */
   readonly isRetiredBucket: (id: number) => boolean
@@ -49,13 +42,6 @@ export type ExchangeOptions = {
   readonly attested: Map<string, Attested>
   /** Number of keys that all exchanges of this node are repairing. */
   readonly underWay: { keys: number }
-  /** Sends a request to a peer once the repair budget allows it. Undefined: no answer came. */
-  readonly ask: (
-    kind: RepairKind,
-    to: string,
-    request: ExchangeRequest,
-    done: (answer: Answer | undefined) => void,
-  ) => void
   /** Called when this node has lost data of the partition, before anything is compared. */
   readonly lost: (exchange: ReplicaExchange) => void
   /** Called once, when the exchange has ended. */
@@ -85,6 +71,7 @@ const nothing = new Uint8Array(0)
 
 export class ReplicaExchange {
   readonly #options: ExchangeOptions
+  readonly #call: Call
   readonly begun: Begun
   /** Whether the next exchange may start without a pause. */
   readonly isUrgent: boolean
@@ -113,7 +100,7 @@ export class ReplicaExchange {
    * Identifies the peer's run and its data losses when it sent the clock. If this changes, the peer
    * may have lost data that the clock covers.
    */
-  #life = 0
+  #life: number | undefined
   #keysLeft: KeyDifference[] = []
   /** Differing tree nodes that did not fit in one request. Each list is from one level. */
   #nodesLeft: (readonly number[])[] = []
@@ -127,6 +114,8 @@ export class ReplicaExchange {
     this.#wanted = wanted
     this.isUrgent = isUrgent
     this.#options = options
+    const throttle = options.budget.throttle(isUrgent ? 'moves' : 'exchanges')
+    this.#call = { purpose: 'repair', timeoutMs: answerMs, throttle }
   }
 
   /** Whether the move that waits for this exchange can continue. */
@@ -145,10 +134,6 @@ export class ReplicaExchange {
 
   get peer(): string {
     return this.begun.peer
-  }
-
-  #ask(message: ExchangeRequest, done: (answer: Answer | undefined) => void): void {
-    this.#options.ask(this.isUrgent ? 'moves' : 'exchanges', this.peer, message, done)
   }
 
   /** Starts the exchange. The shard answers in order, so the data loss is known first. */
@@ -262,27 +247,24 @@ export class ReplicaExchange {
   /** Sends the same request to this node's replica and to the peer. */
   #both(of: 'children' | 'leafKeys', numbers: Uint8Array, done: (own: Uint8Array, theirs: Uint8Array) => void): void {
     const { partition, peer } = this
-    const { replica, routing, attested, actors } = this.#options
+    const { replica, replicas, attested, actors } = this.#options
     let own: Uint8Array | undefined
     let theirs: Uint8Array | undefined
     const settle = (): void => {
       if (own !== undefined && theirs !== undefined && !this.#isEnded) done(own, theirs)
     }
     const wantsClock = this.#clock.length === 0
-    const standing = routing().standingOf(partition)
-    const verb = of === 'children' ? CompareVerb.children : CompareVerb.leafKeys
+    const request = { partition, of, numbers, wantsClock, stable: this.#stable }
     const look = (): void =>
-      replica.compare(verb, partition, numbers, answerMs, (_error, bytes) => {
-        if (bytes === undefined) return this.cut()
-        own = bytes
+      replicas.own.compare({ ...request, wantsClock: false }, this.#call, (_error, reply) => {
+        if (reply === undefined) return this.cut()
+        own = reply.answer
         settle()
       })
-    const stable = this.#stable
-    const question = { type: 'compare', timeoutMs: answerMs, partition, wantsClock, of, numbers, stable } as const
-    this.#ask({ ...question, ...standing }, (answer) => {
+    replicas.of(peer).compare(request, this.#call, (_error, answer) => {
       // A newer attestation of the peer may be known by now.
       if (this.#isEnded) return
-      if (answer?.type !== 'compared' || answer.failure !== undefined) return this.cut()
+      if (answer === undefined) return this.cut()
       theirs = answer.answer
       if (!wantsClock) return answer.life === this.#life ? settle() : this.cut()
       this.#clock = answer.clock
@@ -342,45 +324,30 @@ export class ReplicaExchange {
    * away its data.
    */
   #repair(bucket: Bucket, difference: KeyDifference, done: (isHere: boolean, isThere: boolean) => void): void {
-    const { key, isThere } = difference
-    const { replica, durability, routing } = this.#options
-    const lastWriteWins = bucket.conflict === 'lww'
-    const level = bucket.durability ?? durability
-    const send = (set: Uint8Array, isHere: boolean): void => {
-      const message = { type: 'write', bucketId: bucket.id, lastWriteWins, durability: level, key, set } as const
-      const standing = routing().standingOf(this.partition)
-      this.#ask({ ...message, ...standing, timeoutMs: answerMs, hintFor: undefined }, (answer) => {
-        const { failure } = answer ?? {}
-        if (failure !== undefined && noRoom.has(failure.code)) this.#isOneFull = true
-        done(isHere, answer?.type === 'written' && failure === undefined)
+    const { replicas, durability } = this.#options
+    const { own } = replicas
+    const peer = replicas.of(this.peer)
+    const where = { partition: this.partition, bucketId: bucket.id, key: difference.key }
+    const read = { ...where, wantsSet: true }
+    const merge = { ...where, lastWriteWins: bucket.conflict === 'lww', durability: bucket.durability ?? durability }
+    const push = (theirs: Uint8Array, isHere: boolean): void =>
+      own.read(read, this.#call, (_error, held) => {
+        if (held === undefined) return done(false, false)
+        const { set } = held
+        // Do not send back what the peer already has.
+        const isThereToo = isHere
+          ? set.length === theirs.length && equalBytes(set, 0, theirs, 0, theirs.length)
+          : this.#hasSeen(theirs, set)
+        if (isEmptySet(set) || isThereToo) return done(isHere, true)
+        peer.merge({ ...merge, set }, this.#call, (error) => {
+          if (error !== undefined && noRoom.has(error.code)) this.#isOneFull = true
+          done(isHere, error === undefined)
+        })
       })
-    }
-    const push = (theirs: Uint8Array, isHere: boolean): void => {
-      replica.read(
-        bucket.id,
-        key,
-        answerMs,
-        (_error, held) => {
-          if (held === undefined) return done(false, false)
-          const { set } = held
-          // Do not send back what the peer already has.
-          const isThereToo = isHere
-            ? set.length === theirs.length && equalBytes(set, 0, theirs, 0, theirs.length)
-            : this.#hasSeen(theirs, set)
-          if (isEmptySet(set) || isThereToo) done(isHere, true)
-          else send(set, isHere)
-        },
-        true,
-      )
-    }
     const pull = (set: Uint8Array): void =>
-      replica.merge(
-        bucket.id,
-        key,
-        set,
-        lastWriteWins,
-        level,
-        answerMs,
+      own.merge(
+        { ...merge, set },
+        this.#call,
         (error) => {
           if (error !== undefined && !noRoom.has(error.code)) return done(false, false)
           if (error !== undefined) this.#isOneFull = true
@@ -389,13 +356,10 @@ export class ReplicaExchange {
         this.#clock,
       )
     // What the peer has seen but no longer has was deleted there.
-    if (!isThere) return pull(emptySet)
-    const standing = routing().standingOf(this.partition)
-    const message = { type: 'read', timeoutMs: answerMs, bucketId: bucket.id, key, wantsSet: true } as const
-    this.#ask({ ...message, ...standing }, (answer) => {
-      if (answer?.type !== 'found' || answer.failure !== undefined || answer.set === undefined) done(false, false)
-      else if (answer.life !== this.#life) done(false, false)
-      else pull(answer.set)
+    if (!difference.isThere) return pull(emptySet)
+    peer.read(read, this.#call, (_error, reply) => {
+      if (reply?.set === undefined || reply.life !== this.#life) done(false, false)
+      else pull(reply.set)
     })
   }
 

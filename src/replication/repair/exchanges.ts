@@ -48,24 +48,17 @@ import { CompareVerb } from '../../shard/command.ts'
 import { ActorRegistry } from '../../versions/actor-registry.ts'
 import { type Attested, decodeAttested, encodeStable, stableOf } from '../../versions/stability.ts'
 import type { LocalReplica } from '../replica/local-replica.ts'
-import type { PeerCalls } from '../replica/peer-calls.ts'
+import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 import type { Bucket } from '../requests.ts'
-import {
-  type Answer,
-  answerMs,
-  type ExchangeOptions,
-  type ExchangeRequest,
-  ReplicaExchange,
-  type Way,
-} from './exchange.ts'
-import type { RepairBudget, RepairKind } from './repair-budget.ts'
+import { answerMs, type ExchangeOptions, ReplicaExchange, type Way } from './exchange.ts'
+import type { RepairBudget } from './repair-budget.ts'
 import type { RepairLedger } from './repair-ledger.ts'
 
 export type ExchangesOptions = {
   readonly self: string
   readonly clock: Clock
-  readonly replica: Pick<LocalReplica, 'compare' | 'read' | 'merge'>
+  readonly replica: Pick<LocalReplica, 'compare'>
   readonly routing: () => Routing
   readonly partitions: ComparedPartitions
   readonly ledger: RepairLedger
@@ -73,7 +66,7 @@ export type ExchangesOptions = {
   readonly bucketOf: (id: number) => Bucket | undefined
   /** Whether a bucket with this id existed and was deleted. */
   readonly isRetiredBucket: (id: number) => boolean
-  readonly calls: PeerCalls
+  readonly replicas: Pick<Replicas, 'of' | 'own'>
   readonly durability: Durability
   /** Pause between two exchanges that run in turn, in milliseconds. */
   readonly restMs: number
@@ -160,9 +153,6 @@ export class Exchanges {
   partial = 0
   differing = 0
   keysRepaired = 0
-  /** Bytes of requests and keys sent, and of answers received. */
-  bytesSent = 0
-  bytesReceived = 0
 
   constructor(options: ExchangesOptions) {
     this.#options = options
@@ -172,7 +162,6 @@ export class Exchanges {
       actors: this.#actors,
       attested: this.#attested,
       underWay: { keys: 0 },
-      ask: (kind, to, message, done) => this.#ask(kind, to, message, done),
       lost: (exchange) => this.#beginResync(exchange),
       ended: (exchange) => this.#ended(exchange),
     }
@@ -419,27 +408,4 @@ export class Exchanges {
     if (goesOn) this.#options.muchDiffers(partition)
     else this.#nextUrgentMs = nowMs + (isPartial ? failedRestMs : urgentRestMs)
   }
-
-  /** Sends a request once the repair budget allows it. */
-  #ask(kind: RepairKind, to: string, request: ExchangeRequest, done: (answer: Answer | undefined) => void): void {
-    const { calls, budget } = this.#options
-    const call = calls.prepare('repair', request)
-    budget.ask(kind, call.bytes.length, () => {
-      this.bytesSent += call.bytes.length
-      const isSent = calls.send(to, call, (answer) => {
-        if (typeof answer === 'string') return done(undefined)
-        const bytes = bytesOfAnswer(answer)
-        this.bytesReceived += bytes
-        budget.charge(kind, bytes)
-        done(answer)
-      })
-      if (!isSent) done(undefined)
-    })
-  }
-}
-
-/** Returns the approximate size of an answer in bytes. */
-function bytesOfAnswer(message: Answer): number {
-  if (message.type === 'compared') return 64 + message.clock.length + message.attested.length + message.answer.length
-  return 64 + (message.type === 'found' ? (message.set?.length ?? 0) : 0)
 }

@@ -35,10 +35,10 @@ import { type Durability, Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import { type HintKey, mergeHintValues } from '../../shard/hint-record.ts'
 import { nodesOf } from '../quorum.ts'
-import type { HintKeeper } from '../replica/hints.ts'
 import { emptySet, type ListedHint, type LocalReplica } from '../replica/local-replica.ts'
-import type { PeerCalls } from '../replica/peer-calls.ts'
-import type { WrittenMessage } from '../replica/peer-message.ts'
+import { CallError } from '../replica/peer-calls.ts'
+import type { Call, HintKeeper, MergeRequest } from '../replica/replica.ts'
+import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 import type { Bucket } from '../requests.ts'
 import { HintLoader } from './hint-loader.ts'
@@ -46,8 +46,8 @@ import { HintedCounters } from './hinted-counters.ts'
 import type { RepairBudget } from './repair-budget.ts'
 import type { RepairLedger } from './repair-ledger.ts'
 
-/** The operations of this node's own replica that hints use. */
-export type HintReplica = Pick<LocalReplica, 'read' | 'merge' | 'keepHint' | 'dropHint' | 'readHint' | 'listHints'>
+/** Stores the records of hints in the shards. */
+export type HintReplica = Pick<LocalReplica, 'keepHint' | 'dropHint' | 'readHint' | 'listHints'>
 
 export type HintStoreOptions = {
   /** Id of this node. */
@@ -57,11 +57,11 @@ export type HintStoreOptions = {
   readonly routing: () => Routing
   /** Records what targets miss, and marks partitions whose hints were dropped. */
   readonly ledger: Pick<RepairLedger, 'missed' | 'mark'>
-  readonly budget: Pick<RepairBudget, 'ask'>
+  readonly budget: Pick<RepairBudget, 'throttle'>
   readonly bucketOf: (id: number) => Bucket | undefined
   /** Whether a bucket with this id existed and was deleted. */
   readonly isRetiredBucket: (id: number) => boolean
-  readonly calls: PeerCalls
+  readonly replicas: Pick<Replicas, 'of' | 'own'>
   /** Durability for buckets that set none. */
   readonly durability: Durability
   /** Maximum size of all hints. Default: `Limits.hintBytesMax`. */
@@ -79,6 +79,7 @@ const inFlightFirst = 1
 /** Lost answers do not reduce the limit below this, so that some hints get through. */
 const inFlightLeast = 4
 const answerMs = 5000
+const ownCall: Call = { purpose: 'handoff', timeoutMs: answerMs }
 /** A hint without an answer after this time counts as lost. */
 const flightMs = 2500
 const retryMs = 1000
@@ -240,7 +241,7 @@ export class HintStore implements HintKeeper {
   }
 
   /** Handles a node's answer to a hint that was sent when the hint was in its turn `turn`. */
-  #answered(hint: Hint, turn: number, from: string, { credit, failure }: WrittenMessage): void {
+  #answered(hint: Hint, turn: number, from: string, credit: number, failure?: SunwiseError): void {
     const nowMs = this.#options.clock.monotonicMs()
     BUG: if (plantedBug === 'drops a hint that changed in flight') turn = hint.turn
     if (hint.target === from) this.#noteCredit(from, credit, nowMs)
@@ -330,7 +331,7 @@ export class HintStore implements HintKeeper {
 
   /** Drops an old hint once a replica has its data. Exchanges then repair the target. */
   #giveUp(hint: Hint): void {
-    const { self, routing, replica } = this.#options
+    const { self, routing } = this.#options
     const bucket = this.#options.bucketOf(hint.bucketId)
     const owners = this.#ownersOf(hint)
     const to = owners.includes(self) ? self : owners.find((owner) => owner !== hint.target && routing().isAlive(owner))
@@ -343,17 +344,7 @@ export class HintStore implements HintKeeper {
     // Either the bucket was deleted, or the hint names only a key. This node's replica then has its
     // state, or has handed it over.
     if (bucket === undefined || hint.setBytes === 0) return this.#drop(hint, () => this.#tooOld(hint))
-    if (to !== self) return this.#fly(hint, to!, bucket)
-    const { turn } = hint
-    this.#readState(hint, (state) => {
-      if (state === undefined) return this.#wait(hint, this.#options.clock.monotonicMs() + retryMs)
-      const durability = bucket.durability ?? this.#options.durability
-      const isLww = bucket.conflict === 'lww'
-      replica.merge(hint.bucketId, hint.key, state.set, isLww, durability, answerMs, (error) => {
-        if (error === undefined && hint.turn === turn) this.#drop(hint, () => this.#tooOld(hint))
-        else this.#wait(hint, this.#options.clock.monotonicMs() + retryMs)
-      })
-    })
+    this.#fly(hint, to!, bucket)
   }
 
   /** Starts to deliver a hint to its target, or to the current owners of the key. */
@@ -381,36 +372,30 @@ export class HintStore implements HintKeeper {
 
   /** Sends the data of a hint that `#begin` has marked as in flight. */
   #fly(hint: Hint, to: string, bucket: Bucket): void {
-    const { calls, budget, clock, routing, durability } = this.#options
-    const { turn, bucketId, key } = hint
+    const { replicas, budget, clock } = this.#options
+    const { turn } = hint
     const retry = (): void => this.#wait(hint, clock.monotonicMs() + retryMs)
     this.#readState(hint, (state) => {
       if (state === undefined) return retry()
-      const call = calls.prepare('handoff', {
-        type: 'write',
-        ...routing().standingOf(partitionOfKey(key)),
-        timeoutMs: flightMs,
-        bucketId,
-        lastWriteWins: bucket.conflict === 'lww',
-        durability: bucket.durability ?? durability,
-        key,
-        set: state.set,
-        hintFor: undefined,
-      })
-      budget.ask('hints', call.bytes.length, () => {
-        const isSent = calls.send(to, call, (answer) => {
-          BUG: if (plantedBug === 'drops an unanswered hint' && answer === 'timeout') return this.#drop(hint, () => {})
-          if (answer === 'timeout') this.#slowDown(hint)
-          else if (answer === 'lost') retry()
-          else this.#answered(hint, turn, to, answer)
-        })
-        if (!isSent) retry()
+      const call: Call = { purpose: 'handoff', timeoutMs: flightMs, throttle: budget.throttle('hints') }
+      replicas.of(to).merge(this.#mergeOf(hint, bucket, state.set), call, (error, reply) => {
+        if (reply !== undefined) this.#answered(hint, turn, to, reply.credit ?? inFlightMax)
+        else if (!(error instanceof CallError)) retry()
+        else if (error.reason === 'refused') this.#answered(hint, turn, to, error.credit, error)
+        else if (error.reason === 'timeout') this.#slowDown(hint)
+        else retry()
       })
     })
   }
 
+  #mergeOf({ bucketId, key }: Hint, bucket: Bucket, set: Uint8Array): MergeRequest {
+    const durability = bucket.durability ?? this.#options.durability
+    return { partition: partitionOfKey(key), bucketId, key, set, lastWriteWins: bucket.conflict === 'lww', durability }
+  }
+
   /** The hint was not answered in time: the target or the network has too many of them. */
   #slowDown(hint: Hint): void {
+    BUG: if (plantedBug === 'drops an unanswered hint') return this.#drop(hint, () => {})
     const queue = this.#queues.get(hint.target)!
     queue.credit = Math.min(queue.credit, Math.max(inFlightLeast, queue.credit >>> 1))
     this.#wait(hint, this.#options.clock.monotonicMs())
@@ -424,10 +409,11 @@ export class HintStore implements HintKeeper {
     hint: Hint,
     done: (state: { readonly set: Uint8Array; readonly hasOwn: boolean } | undefined) => void,
   ): void {
-    const { replica } = this.#options
+    const { replica, replicas } = this.#options
+    const { bucketId, key } = hint
     replica.readHint(hint, answerMs, (_, read) => {
       if (read === undefined) return done(undefined)
-      replica.read(hint.bucketId, hint.key, answerMs, (_error, held) => {
+      replicas.own.read({ partition: partitionOfKey(key), bucketId, key, wantsSet: true }, ownCall, (_error, held) => {
         if (held === undefined) return done(undefined)
         const set = read.hint?.set
         // An empty set adds nothing to a merge and needs no delivery.
@@ -448,7 +434,7 @@ export class HintStore implements HintKeeper {
     bucket: Bucket,
     { set, hasOwn }: { readonly set: Uint8Array; readonly hasOwn: boolean },
   ): void {
-    const { self, replica } = this.#options
+    const { self, replicas } = this.#options
     const { bucketId, key } = hint
     const durability = bucket.durability ?? this.#options.durability
     const owners = this.#ownersOf(hint)
@@ -472,7 +458,7 @@ export class HintStore implements HintKeeper {
         const about = { target: owner, bucketId, key }
         if (owner !== self) this.#leave(about, isKeyEnough ? undefined : set, durability, settle)
         else if (hasOwn) settle(undefined)
-        else replica.merge(bucketId, key, set, bucket.conflict === 'lww', durability, answerMs, settle)
+        else replicas.own.merge(this.#mergeOf(hint, bucket, set), ownCall, settle)
       }
     }
     settle(undefined)

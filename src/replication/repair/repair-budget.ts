@@ -20,6 +20,7 @@
 import { assert } from '../../base/assert.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import type { Clock } from '../../env.ts'
+import type { Throttle } from '../replica/replica.ts'
 
 export const repairKinds = ['hints', 'exchanges', 'moves'] as const
 export type RepairKind = (typeof repairKinds)[number]
@@ -63,6 +64,11 @@ export class RepairBudget {
   /** Number of waiting requests. */
   get waiting(): number {
     return repairKinds.reduce((count, kind) => count + this.#lines[kind].length, 0)
+  }
+
+  /** Returns a throttle that charges calls to this kind of repair. */
+  throttle(kind: RepairKind): Throttle {
+    return { admit: (bytes, send) => this.ask(kind, bytes, send), charge: (bytes) => this.charge(kind, bytes) }
   }
 
   /** Calls `go` when the budget allows it: immediately, or in a later `tick`. */

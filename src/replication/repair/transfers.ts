@@ -29,10 +29,9 @@ import type { SunwiseError } from '../../base/errors.ts'
 import type { PartitionState, Topology } from '../../cluster/topology/topology.ts'
 import { type Durability, Limits } from '../../config.ts'
 import type { Catalog, Clock } from '../../env.ts'
-import type { LocalReplica } from '../replica/local-replica.ts'
-import type { NoAnswer, PeerCalls } from '../replica/peer-calls.ts'
-import type { ListedMessage } from '../replica/peer-message.ts'
-import { type PageEntry, readPages } from '../replica/replica-pages.ts'
+import type { Call } from '../replica/replica.ts'
+import { type ReplicaPage, readPages } from '../replica/replica-pages.ts'
+import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 import type { Bucket } from '../requests.ts'
 import type { RepairBudget } from './repair-budget.ts'
@@ -41,12 +40,11 @@ export type TransfersOptions = {
   readonly self: string
   readonly clock: Clock
   readonly catalog: Pick<Catalog, 'get' | 'commit'>
-  readonly replica: Pick<LocalReplica, 'merge'>
+  readonly replicas: Pick<Replicas, 'of' | 'own'>
   readonly routing: () => Routing
   /** Returns all buckets, ordered by id. */
   readonly buckets: () => Iterable<Bucket>
   readonly budget: RepairBudget
-  readonly calls: PeerCalls
   /** Durability for buckets that do not set one. */
   readonly durability: Durability
 }
@@ -91,9 +89,6 @@ type Transfer = {
   notBeforeMs: number
 }
 
-/** A page that was asked for. */
-type Question = { readonly transfer: Transfer; readonly bucket: Bucket; readonly after: Uint8Array | undefined }
-
 const rowKey = 'transfers'
 const rowVersion = 1
 /** Enough parallel transfers to hide the network latency and the sync of each page. */
@@ -111,6 +106,7 @@ const beginning: TransferPlace = { bucketId: 0, after: undefined }
 
 export class Transfers {
   readonly #options: TransfersOptions
+  readonly #call: Call
   readonly #transfers = new Map<number, Transfer>()
   /** Number of partitions that will move here but are not streamed yet. */
   #planned = 0
@@ -129,6 +125,7 @@ export class Transfers {
   /** @throws CATALOG_CORRUPT, DISK_FAILED */
   constructor(options: TransfersOptions) {
     this.#options = options
+    this.#call = { purpose: 'repair', timeoutMs: answerMs, throttle: options.budget.throttle('moves') }
     const row = options.catalog.get(rowKey)
     const stored = row === undefined ? undefined : decodeTransfers(row)
     this.#stored = new Map((stored ?? []).map((each) => [each.partition, each]))
@@ -191,17 +188,6 @@ export class Transfers {
     this.#isChanged = true
   }
 
-  #take(question: Question, answer: ListedMessage | NoAnswer): void {
-    const { transfer, after } = question
-    if (typeof answer === 'string') return this.#fail(transfer)
-    this.#options.budget.charge('moves', answer.entries.length)
-    const range = { partitions: [transfer.partition], prefix: noBytes, after }
-    const page = answer.failure === undefined ? readPages(range, answer)?.[0] : undefined
-    if (page === undefined) return this.#fail(transfer)
-    this.#bytesDone += answer.entries.length
-    this.#merge(question, page.entries, page.end)
-  }
-
   /**
    * Call this every 20 to 100 ms. `isReady`: the shards know all partitions that this node holds in
    * the present epoch.
@@ -229,7 +215,7 @@ export class Transfers {
 
   /** Asks for the next page of a transfer that is under way. */
   #ask(transfer: Transfer): void {
-    const { routing, budget, calls } = this.#options
+    const { routing, replicas } = this.#options
     const { partition, turn, place } = transfer
     if (this.#transfers.get(partition) !== transfer || place === undefined) return this.#rest(transfer)
     const bucket = this.#bucketFrom(place.bucketId, partition)
@@ -250,21 +236,13 @@ export class Transfers {
       return isAlone ? this.#fail(transfer) : this.#rest(transfer)
     }
     const after = bucket.id === place.bucketId ? place.after : undefined
-    const call = calls.prepare('repair', {
-      type: 'list',
-      ...routing().standingOf(partition),
-      timeoutMs: answerMs,
-      partitions: [partition],
-      bucketId: bucket.id,
-      withValues: true,
-      limit: keysPerPage,
-      bytesMax: pageBytesMax,
-      prefix: noBytes,
-      after,
-    })
-    budget.ask('moves', call.bytes.length, () => {
-      const question = { transfer, bucket, after }
-      if (!calls.send(from, call, (answer) => this.#take(question, answer))) this.#fail(transfer)
+    const range = { partitions: [partition], prefix: noBytes, after }
+    const request = { ...range, bucketId: bucket.id, withValues: true, limit: keysPerPage, bytesMax: pageBytesMax }
+    replicas.of(from).page(request, this.#call, (_error, reply) => {
+      const page = reply && readPages(range, reply)?.[0]
+      if (reply === undefined || page === undefined) return this.#fail(transfer)
+      this.#bytesDone += reply.entries.length
+      this.#merge(transfer, bucket, page)
     })
   }
 
@@ -293,9 +271,11 @@ export class Transfers {
   }
 
   /** Merges a page. The position advances once all of its keys are stored here. */
-  #merge({ transfer, bucket }: Question, entries: readonly PageEntry[], end: Uint8Array | undefined): void {
-    const { replica, durability } = this.#options
-    const isLww = bucket.conflict === 'lww'
+  #merge(transfer: Transfer, bucket: Bucket, { entries, end }: ReplicaPage): void {
+    const { own } = this.#options.replicas
+    const { partition } = transfer
+    const lastWriteWins = bucket.conflict === 'lww'
+    const durability = bucket.durability ?? this.#options.durability
     let left = 1
     let failure: SunwiseError | undefined
     const settle = (error: SunwiseError | undefined): void => {
@@ -311,7 +291,7 @@ export class Transfers {
     }
     for (const { key, set } of entries) {
       left++
-      replica.merge(bucket.id, key, set, isLww, bucket.durability ?? durability, answerMs, settle)
+      own.merge({ partition, bucketId: bucket.id, key, set, lastWriteWins, durability }, this.#call, settle)
     }
     settle(undefined)
   }

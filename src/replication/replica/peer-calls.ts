@@ -8,7 +8,10 @@
  * Has no thread of its own: the caller drives it with `receive`, `lost` and `tick`.
  */
 import { BriefMap } from '../../base/brief-map.ts'
+import { SunwiseError } from '../../base/errors.ts'
 import type { Clock, Random } from '../../env.ts'
+import { messageOf } from '../checks.ts'
+import type { Callback } from '../requests.ts'
 import {
   type ComparedMessage,
   type CompareMessage,
@@ -19,13 +22,14 @@ import {
   firstRequestIds,
   type ListedMessage,
   type ListMessage,
-  type PeerMessage,
+  type PeerFailure,
   type Purpose,
   type ReadMessage,
   type Unnumbered,
   type WriteMessage,
   type WrittenMessage,
 } from './peer-message.ts'
+import type { Call, Throttle } from './replica.ts'
 
 type RequestMessage = WriteMessage | ReadMessage | ForwardMessage | CompareMessage | ListMessage
 type RequestType = RequestMessage['type']
@@ -39,22 +43,31 @@ type Answers = {
 /** A request without its id and purpose. */
 export type PeerRequest<Type extends RequestType = RequestType> = Unnumbered<Extract<RequestMessage, { type: Type }>>
 
-/** Why there is no answer: the deadline passed, or the connection was lost. */
-export type NoAnswer = 'timeout' | 'lost'
+type Reply = Answers[RequestType]
 
-/** A request that is ready to be sent. */
-export type PreparedCall<Type extends RequestType = RequestType> = {
-  readonly type: Type
-  readonly requestId: number
-  readonly timeoutMs: number
-  readonly bytes: Uint8Array
+/** A failed call to another node. */
+export class CallError extends SunwiseError {
+  /**
+   * `unreachable`: nothing was sent. `refused`: the node replied with an error. `timeout`: the
+   * deadline passed. `lost`: the connection was lost.
+   */
+  readonly reason: 'unreachable' | 'refused' | 'timeout' | 'lost'
+  /** After a refused handoff: the number of hints that the node accepts at a time. */
+  readonly credit: number
+
+  constructor(reason: CallError['reason'], message: string, { code, outcome, quorum }: PeerFailure, credit = 0) {
+    super(code, message, quorum === undefined ? { outcome } : { outcome, extra: quorum })
+    this.reason = reason
+    this.credit = credit
+  }
 }
 
-type Call = {
+type PendingCall = {
   readonly to: string
   readonly type: RequestType
   readonly deadlineMs: number
-  readonly done: (answer: never) => void
+  readonly throttle: Throttle | undefined
+  readonly done: Callback<never>
 }
 
 export type PeerCallsOptions = {
@@ -75,7 +88,9 @@ const idMask = 0x3fff_ffff
 
 export class PeerCalls {
   readonly #options: PeerCallsOptions
-  readonly #calls = new BriefMap<Call>()
+  readonly #calls = new BriefMap<PendingCall>()
+  /** Reused, because every request to a dead node fails this way, and stack traces are slow. */
+  #unreachable: { readonly to: string; readonly error: CallError } | undefined
   #lastId: number
 
   constructor(options: PeerCallsOptions) {
@@ -88,45 +103,53 @@ export class PeerCalls {
     return this.#calls.size
   }
 
-  /** Encodes a request, so that its size is known before it is sent. */
-  prepare<Request extends PeerRequest>(purpose: Purpose, request: Request): PreparedCall<Request['type']> {
-    this.#lastId = (this.#lastId + 1) & idMask
-    const requestId = firstRequestIds[purpose] + this.#lastId
-    const { type, timeoutMs } = request
-    const bytes = encodeNumbered(request, requestId, purpose === 'client' ? undefined : purpose)
-    return { type, requestId, timeoutMs, bytes }
-  }
-
-  /**
-   * Sends a prepared request and calls `done` once. Returns false, and never calls `done`, if the
-   * request cannot be sent.
-   */
-  send<Type extends RequestType>(
-    to: string,
-    { type, requestId, timeoutMs, bytes }: PreparedCall<Type>,
-    done: (answer: Answers[Type] | NoAnswer) => void,
-  ): boolean {
-    const { clock, send } = this.#options
-    if (!send(to, bytes)) return false
-    this.#calls.set(requestId | 0, { to, type, deadlineMs: clock.monotonicMs() + timeoutMs, done })
-    return true
-  }
-
-  /** Prepares and sends a request. */
+  /** Sends a request once the call's throttle admits it. Calls `done` exactly once. */
   ask<Request extends PeerRequest>(
-    purpose: Purpose,
     to: string,
     request: Request,
-    done: (answer: Answers[Request['type']] | NoAnswer) => void,
-  ): boolean {
-    return this.send(to, this.prepare(purpose, request), done)
+    call: Call,
+    done: Callback<Answers[Request['type']]>,
+  ): void {
+    const { purpose, throttle } = call
+    const { type } = request
+    const requestId = this.#nextId(purpose)
+    const bytes = encodeNumbered(request, requestId, purpose === 'client' ? undefined : purpose)
+    if (throttle === undefined) this.#send(to, type, requestId, bytes, call, done)
+    else throttle.admit(bytes.length, () => this.#send(to, type, requestId, bytes, call, done))
   }
 
-  /** Handles an answer. Returns false if no request here waits for it. */
-  receive(from: string, answer: PeerMessage): boolean {
-    const call = this.#calls.get(answer.requestId | 0)
-    if (call === undefined || call.to !== from || answerTypes[call.type] !== answer.type) return false
-    this.#end(answer.requestId, call, answer)
+  #nextId(purpose: Purpose): number {
+    this.#lastId = (this.#lastId + 1) & idMask
+    return firstRequestIds[purpose] + this.#lastId
+  }
+
+  #send(to: string, type: RequestType, requestId: number, bytes: Uint8Array, call: Call, done: Callback<never>): void {
+    const { clock, send } = this.#options
+    if (!send(to, bytes)) return done(this.#cannotReach(to), undefined)
+    const { timeoutMs, throttle } = call
+    this.#calls.set(requestId | 0, { to, type, deadlineMs: clock.monotonicMs() + timeoutMs, throttle, done })
+  }
+
+  #cannotReach(to: string): CallError {
+    if (this.#unreachable?.to !== to) {
+      const error = new CallError('unreachable', `Cannot reach ${to}`, { code: 'QUORUM_NOT_MET', outcome: 'none' })
+      this.#unreachable = { to, error }
+    }
+    return this.#unreachable.error
+  }
+
+  /** Handles a reply. Returns false if no request here waits for it. */
+  receive(from: string, reply: Reply): boolean {
+    const call = this.#calls.get(reply.requestId | 0)
+    if (call === undefined || call.to !== from || answerTypes[call.type] !== reply.type) return false
+    this.#calls.delete(reply.requestId | 0)
+    call.throttle?.charge(sizeOf(reply))
+    const { failure } = reply
+    if (failure === undefined) call.done(undefined, reply as never)
+    else {
+      const credit = reply.type === 'written' ? reply.credit : 0
+      call.done(new CallError('refused', `${messageOf(failure.code)} (${from})`, failure, credit), undefined)
+    }
     return true
   }
 
@@ -136,19 +159,30 @@ export class PeerCalls {
    */
   lost(node: string, hasEnded: boolean): void {
     for (const [requestId, call] of this.#calls) {
-      if (call.to === node && (hasEnded || call.type !== 'forward')) this.#end(requestId, call, 'lost')
+      if (call.to === node && (hasEnded || call.type !== 'forward')) this.#abort(requestId, call, 'lost')
     }
   }
 
   tick(): void {
     const nowMs = this.#options.clock.monotonicMs()
     for (const [requestId, call] of this.#calls) {
-      if (call.deadlineMs <= nowMs) this.#end(requestId, call, 'timeout')
+      if (call.deadlineMs <= nowMs) this.#abort(requestId, call, 'timeout')
     }
   }
 
-  #end(requestId: number, { done }: Call, answer: PeerMessage | NoAnswer): void {
-    this.#calls.delete(requestId | 0)
-    done(answer as never)
+  #abort(requestId: number, { to, type, done }: PendingCall, reason: 'timeout' | 'lost'): void {
+    this.#calls.delete(requestId)
+    const message =
+      reason === 'lost' ? `Lost the connection to ${to} before it answered` : `${to} did not answer before the deadline`
+    // The node may have applied a write.
+    const outcome = type === 'write' || type === 'forward' ? 'unknown' : 'none'
+    done(new CallError(reason, message, { code: 'TIMEOUT', outcome }), undefined)
   }
+}
+
+/** Returns the approximate size of a reply in bytes. */
+function sizeOf(reply: Reply): number {
+  if (reply.type === 'compared') return 64 + reply.clock.length + reply.attested.length + reply.answer.length
+  if (reply.type === 'listed') return 64 + reply.entries.length
+  return 64 + (reply.type === 'found' ? (reply.set?.length ?? 0) : 0)
 }

@@ -125,7 +125,7 @@ export type ReadMessage = Head & {
   readonly key: Uint8Array
   readonly wantsSet: boolean
   /** Writes that a client session saw. The answer says which of them the replica has seen. */
-  readonly dots?: readonly ContextEntry[]
+  readonly dots?: readonly ContextEntry[] | undefined
 }
 export type WrittenMessage = Head & {
   readonly type: 'written'

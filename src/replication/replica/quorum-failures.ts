@@ -3,7 +3,6 @@ import { type Outcome, SunwiseError } from '../../base/errors.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
 import { decodeSet } from '../../versions/set-codec.ts'
 import type { VersionSet } from '../../versions/version-set.ts'
-import { messageOf } from '../checks.ts'
 import type { PeerFailure } from './peer-message.ts'
 
 /**
@@ -44,14 +43,6 @@ export function toldOf({ code, outcome, extra }: SunwiseError): PeerFailure {
   const { needed, acks, replicas } = extra ?? {}
   const isOfQuorum = typeof needed === 'number' && typeof acks === 'number' && typeof replicas === 'number'
   return isOfQuorum ? { code, outcome, quorum: { needed, acks, replicas } } : { code, outcome }
-}
-
-/** Converts an error that another node reported. */
-export function failureOf({ code, outcome, quorum }: PeerFailure, node: string): SunwiseError {
-  return new SunwiseError(code, `${messageOf(code)} (${node})`, {
-    outcome,
-    ...(quorum === undefined ? {} : { extra: quorum }),
-  })
 }
 
 /**

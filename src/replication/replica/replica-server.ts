@@ -11,7 +11,6 @@ import { ActorRegistry } from '../../versions/actor-registry.ts'
 import { decodeSet } from '../../versions/set-codec.ts'
 import { type Digest, digest } from '../../versions/version-set.ts'
 import type { HintCredit } from './hint-credit.ts'
-import type { HintKeeper } from './hints.ts'
 import { type LocalReplica, upTo } from './local-replica.ts'
 import {
   type CompareMessage,
@@ -22,6 +21,7 @@ import {
   type WriteMessage,
 } from './peer-message.ts'
 import { bucketNotHere, decodedSet } from './quorum-failures.ts'
+import type { HintKeeper } from './replica.ts'
 import type { Routing } from './routing.ts'
 import { readWithSeen } from './seen-dots.ts'
 

@@ -5,15 +5,17 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.ts'
-import { type Answer, ReplicaExchange } from '../../../src/replication/repair/exchange.ts'
-import { emptySet } from '../../../src/replication/replica/local-replica.ts'
-import type { Unnumbered } from '../../../src/replication/replica/peer-message.ts'
+import { SunwiseError } from '../../../src/base/errors.ts'
+import { ReplicaExchange } from '../../../src/replication/repair/exchange.ts'
+import { emptySet, type LocalReplica } from '../../../src/replication/replica/local-replica.ts'
+import type { Replica } from '../../../src/replication/replica/replica.ts'
 import type { Bucket } from '../../../src/replication/requests.ts'
 import { CompareVerb } from '../../../src/shard/command.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { HashTree } from '../../../src/versions/hash-tree.ts'
 import { PartitionClock } from '../../../src/versions/partition-clock.ts'
 import { encodeAttested, encodeStable, nothingStable } from '../../../src/versions/stability.ts'
+import { replicasOf } from '../replicas-double.ts'
 
 const actors = new ActorRegistry()
 const clock = new PartitionClock().encode(actors)
@@ -43,6 +45,19 @@ function childrenOf(tree: HashTree, numbers: Uint8Array): Uint8Array {
   return new Uint8Array(tree.children(nodes).slice().buffer)
 }
 
+const shards: Pick<LocalReplica, 'isResyncing' | 'compare' | 'read' | 'merge'> = {
+  isResyncing: () => false,
+  compare: (verb, _partition, payload, _timeoutMs, done) => {
+    if (verb === CompareVerb.damage) return done(undefined, new Uint8Array(4))
+    if (verb === CompareVerb.joinStable) return done(undefined, attested)
+    if (verb === CompareVerb.leafKeys) return done(undefined, keysOf(0))
+    done(undefined, verb === CompareVerb.children ? childrenOf(ownTree, payload) : clock)
+  },
+  read: (_bucketId, _key, _timeoutMs, done) => done(undefined, { set: emptySet, isDurable: true }),
+  merge: (_bucketId, _key, _set, _lww, _durability, _timeoutMs, done) => done(undefined, { isDurable: true }),
+}
+const gone = new SunwiseError('QUORUM_NOT_MET', 'Cannot reach n1')
+
 class Rig {
   /** Unanswered reads, with their partitions. */
   readonly reads: { readonly partition: number; readonly answer: () => void }[] = []
@@ -59,29 +74,9 @@ class Rig {
   begin(partition: number): ReplicaExchange {
     const begun = { partition, peer: 'n1', epoch: 1, number: 1, asOfMs: 0, monotonicMs: 0 }
     const exchange = new ReplicaExchange(begun, true, {
-      replica: {
-        compare: (verb, _partition, payload, _timeoutMs, done) => {
-          if (verb === CompareVerb.damage) return done(undefined, new Uint8Array(4))
-          if (verb === CompareVerb.joinStable) return done(undefined, attested)
-          if (verb === CompareVerb.leafKeys) return done(undefined, keysOf(0))
-          done(undefined, verb === CompareVerb.children ? childrenOf(ownTree, payload) : clock)
-        },
-        read: (_bucketId, _key, _timeoutMs, done) => done(undefined, { set: emptySet, isDurable: true }),
-        merge: (_bucketId, _key, _set, _lww, _durability, _timeoutMs, done) => done(undefined, { isDurable: true }),
-      },
-      routing: () => ({
-        epoch: 1,
-        readersOf: () => [],
-        writersOf: () => [],
-        fallbacksOf: () => [],
-        isDown: () => false,
-        isSuspect: () => false,
-        isAlive: () => true,
-        changedAt: () => 1,
-        standingOf: () => ({ epoch: 1, fence: 1 }),
-        accepts: () => true,
-        holds: () => true,
-      }),
+      replica: shards,
+      replicas: { own: replicasOf('n0', shards).own, of: () => this.#peer },
+      budget: { throttle: () => ({ admit: (_bytes, send) => send(), charge: () => {} }) },
       bucketOf: (id) => ({ id, conflict: 'siblings' }) as Bucket,
       isRetiredBucket: () => false,
       durability: 'sync',
@@ -89,7 +84,6 @@ class Rig {
       actors,
       attested: new Map(),
       underWay: this.#underWay,
-      ask: (_kind, _to, message, done) => this.#ask(partition, message, done),
       lost: () => assert.fail('Nothing was lost'),
       ended: (each) => this.ended.push(each),
     })
@@ -97,19 +91,18 @@ class Rig {
     return exchange
   }
 
-  #ask(partition: number, message: Unnumbered, done: (answer: Answer | undefined) => void): void {
-    const head = { requestId: 0, epoch: 1, fence: 0, timeoutMs: 0, life: 1, failure: undefined }
-    if (message.type === 'read' && this.isGone) return done(undefined)
-    if (message.type === 'read') {
-      const digest = { low: 0, high: 0 }
-      const answer = (): void => done({ type: 'found', ...head, isDurable: true, digest, set: emptySet })
-      this.reads.push({ partition, answer })
+  readonly #peer: Replica = {
+    read: ({ partition }, _call, done) => {
+      if (this.isGone) return done(gone, undefined)
+      this.reads.push({ partition, answer: () => done(undefined, { life: 1, isDurable: true, set: emptySet }) })
       this.mostReads = Math.max(this.mostReads, this.reads.length)
-      return
-    }
-    assert.ok(message.type === 'compare')
-    const answer = message.of === 'children' ? childrenOf(theirTree, message.numbers) : keysOf(this.keys)
-    done({ type: 'compared', ...head, isResyncing: false, clock, attested, answer })
+    },
+    compare: ({ of, numbers }, _call, done) => {
+      const answer = of === 'children' ? childrenOf(theirTree, numbers) : keysOf(this.keys)
+      done(undefined, { life: 1, isResyncing: false, clock, attested, answer })
+    },
+    merge: () => assert.fail('This node has nothing to send'),
+    page: () => assert.fail('An exchange reads no pages'),
   }
 }
 

@@ -4,7 +4,6 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { type ComparedPartition, Exchanges, type WantedPartition } from '../../../src/replication/repair/exchanges.ts'
 import { RepairBudget } from '../../../src/replication/repair/repair-budget.ts'
@@ -17,6 +16,7 @@ import { treeArity } from '../../../src/versions/hash-tree.ts'
 import { PartitionClock } from '../../../src/versions/partition-clock.ts'
 import { encodeAttested, encodeStable, nothingStable } from '../../../src/versions/stability.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
+import { replicasOf } from '../replicas-double.ts'
 
 const actors = new ActorRegistry()
 const noClock = new PartitionClock().encode(actors)
@@ -63,7 +63,11 @@ class Rig {
   readonly exchanges = new Exchanges({
     self: 'n0',
     clock: this.clock,
-    calls: this.calls,
+    replicas: replicasOf(
+      'n0',
+      { isResyncing: () => false, compare: (_verb, _partition, _numbers, _timeoutMs, done) => done(undefined, lanes) },
+      this.calls,
+    ),
     replica: {
       compare: (verb, partition, payload, _timeoutMs, done) => {
         if (verb !== CompareVerb.damage) return done(undefined, answerTo(verb))
@@ -72,8 +76,6 @@ class Rig {
         if (payload.length > 0 && generation.equals(payload)) this.lost.delete(partition)
         done(undefined, generation)
       },
-      read: (_bucketId, _key, _timeoutMs, done) => done(new SunwiseError('NOT_READY', 'no'), undefined),
-      merge: (_bucketId, _key, _set, _lww, _durability, _timeoutMs, done) => done(undefined, undefined),
     },
     routing: () => ({
       epoch: this.epoch,

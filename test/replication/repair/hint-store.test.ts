@@ -20,6 +20,7 @@ import { bucketOf, ShardRig } from '../../shard/shard-rig.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../../storage/store-rig.ts'
+import { replicasOf } from '../replicas-double.ts'
 
 const bucketId = 1
 const all = Array.from({ length: Limits.partitions }, (_, index) => index)
@@ -101,7 +102,7 @@ class HintRig {
     return new HintStore({
       self: 'n0',
       clock: this.clock,
-      calls: this.calls,
+      replicas: replicasOf('n0', rig.replica, this.calls, () => this.epoch),
       replica: rig.replica,
       routing: () => ({
         epoch: this.epoch,

@@ -14,6 +14,7 @@ import { decodePeerMessage, type ListMessage } from '../../../src/replication/re
 import { bucketOf } from '../../bucket.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
+import { replicasOf } from '../replicas-double.ts'
 
 const self = 'n9'
 const owners = ['n0', 'n1', 'n2']
@@ -52,17 +53,20 @@ class Rig {
       send: (to, bytes) => this.#send(to, decodePeerMessage(bytes) as ListMessage),
     })
     this.transfers = new Transfers({
-      calls: this.calls,
       self,
       clock: this.clock,
       catalog: this.catalog,
-      replica: {
-        merge: (bucketId, key, _set, _lww, _durability, _timeoutMs, done) => {
-          if (this.refusesMerges) return done(new SunwiseError('OVERLOADED', 'full'), undefined)
-          this.merged.push(`${bucketId} ${Buffer.from(key)}`)
-          done(undefined, { isDurable: true })
+      replicas: replicasOf(
+        self,
+        {
+          merge: (bucketId, key, _set, _lww, _durability, _timeoutMs, done) => {
+            if (this.refusesMerges) return done(new SunwiseError('OVERLOADED', 'full'), undefined)
+            this.merged.push(`${bucketId} ${Buffer.from(key)}`)
+            done(undefined, { isDurable: true })
+          },
         },
-      },
+        this.calls,
+      ),
       routing: () => ({
         epoch: 5,
         // The only replica of a bucket with n = 1 is on n1.

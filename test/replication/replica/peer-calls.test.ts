@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
+import { CallError, PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
 import { decodePeerMessage, type PeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 
@@ -40,9 +40,9 @@ class Rig {
     },
   })
 
-  ask(request: typeof read | typeof forward, purpose: 'client' | 'repair' = 'client'): boolean {
-    return this.calls.ask(purpose, 'b', request, (answer) =>
-      this.answers.push(typeof answer === 'string' ? answer : answer.type),
+  ask(request: typeof read | typeof forward, purpose: 'client' | 'repair' = 'client'): void {
+    this.calls.ask('b', request, { purpose, timeoutMs: 100 }, (error, reply) =>
+      this.answers.push(error instanceof CallError ? error.reason : reply!.type),
     )
   }
 
@@ -57,7 +57,7 @@ class Rig {
 
 test('PeerCalls: a request ends once, with the answer of the node that was asked', () => {
   const rig = new Rig()
-  assert.ok(rig.ask(read))
+  rig.ask(read)
   assert.equal(rig.answer('c'), false)
   assert.deepEqual(rig.answers, [])
   assert.equal(rig.answer('b'), true)
@@ -98,13 +98,14 @@ test('PeerCalls: a lost connection ends reads, but forwarded writes only if the 
   assert.deepEqual(rig.answers, ['lost', 'lost'])
 })
 
-test('PeerCalls: a request that cannot be sent is never answered', () => {
+test('PeerCalls: a request that cannot be sent fails at once, and only once', () => {
   const rig = new Rig()
   rig.isReachable = false
-  assert.equal(rig.ask(read), false)
+  rig.ask(read)
+  assert.deepEqual(rig.answers, ['unreachable'])
   rig.clock.advance(1000)
   rig.calls.tick()
-  assert.deepEqual(rig.answers, [])
+  assert.deepEqual(rig.answers, ['unreachable'])
 })
 
 test('PeerCalls: the receiver learns the purpose', () => {

@@ -116,7 +116,7 @@ export class RepairCostRig {
 
   /** Runs exchanges until both nodes are equal. Returns the bytes sent and received. */
   #round(): number {
-    const bytesBefore = this.#sum(({ bytesSent, bytesReceived }) => bytesSent + bytesReceived)
+    const bytesBefore = this.#bytesExchanged()
     const nowMs = this.#sim.nodes[0]!.clock.epochMs()
     const isThrough = (): boolean =>
       this.#sim.nodes.every(({ node }) => {
@@ -124,7 +124,12 @@ export class RepairCostRig {
         return statuses.length >= tags && statuses.every(({ equalAsOfMs = 0 }) => equalAsOfMs > nowMs)
       })
     assert.ok(this.#sim.passUntil(isThrough, roundMsMax), 'The replicas become equal')
-    return this.#sum(({ bytesSent, bytesReceived }) => bytesSent + bytesReceived) - bytesBefore
+    return this.#bytesExchanged() - bytesBefore
+  }
+
+  #bytesExchanged(): number {
+    const budgets = this.#sim.nodes.map(({ node }) => node.repairBudget)
+    return budgets.reduce((sum, { used }) => sum + used.exchanges + used.moves, 0)
   }
 
   #sum(of: (exchanges: SimNode['node']['exchanges']) => number): number {

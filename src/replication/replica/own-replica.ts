@@ -1,0 +1,112 @@
+/** Implements `Replica` with the shards of this node. */
+import { SunwiseError } from '../../base/errors.ts'
+import { CompareVerb } from '../../shard/command.ts'
+import type { ReplicaListRequest } from '../../shard/write-command.ts'
+import { ActorRegistry } from '../../versions/actor-registry.ts'
+import type { Callback } from '../requests.ts'
+import type { HeldPage, LocalReplica, LocalWrite, WrittenSet } from './local-replica.ts'
+import type {
+  Call,
+  CompareReply,
+  CompareRequest,
+  HintKeeper,
+  MergeReply,
+  MergeRequest,
+  ReadReply,
+  ReadRequest,
+  Replica,
+} from './replica.ts'
+import { readWithSeen } from './seen-dots.ts'
+
+export type OwnReplicaOptions = {
+  readonly replica: Pick<LocalReplica, 'write' | 'read' | 'merge' | 'list' | 'compare' | 'isResyncing'>
+  readonly hints: Pick<HintKeeper, 'keep'>
+}
+
+const nothing = new Uint8Array(0)
+
+export class OwnReplica implements Replica {
+  readonly #shards: OwnReplicaOptions['replica']
+  readonly #hints: OwnReplicaOptions['hints']
+  readonly #actors = new ActorRegistry()
+
+  constructor({ replica, hints }: OwnReplicaOptions) {
+    this.#shards = replica
+    this.#hints = hints
+  }
+
+  /** Returns whether a partition lost data that is not restored yet. */
+  isResyncing(partition: number): boolean {
+    return this.#shards.isResyncing(partition)
+  }
+
+  /**
+   * Applies a client's write and returns the key's versions. Remote replicas lack this call, because
+   * the node that creates a version also coordinates the write.
+   */
+  write(write: LocalWrite, call: Call, done: Callback<WrittenSet>): void {
+    this.#shards.write(write, call.timeoutMs, done)
+  }
+
+  /** Always returns the set. */
+  read(request: ReadRequest, { purpose, timeoutMs }: Call, done: Callback<ReadReply & { set: Uint8Array }>): void {
+    const { bucketId, key, dots } = request
+    if (dots === undefined) return this.#shards.read(bucketId, key, timeoutMs, done, purpose === 'repair')
+    readWithSeen(this.#shards, this.#actors, request, dots, timeoutMs, (error, held, seen) =>
+      done(error, held && { ...held, seen }),
+    )
+  }
+
+  /** With the `clock` of the set's source, also removes the versions that were deleted there. */
+  merge(request: MergeRequest, call: Call, done: Callback<MergeReply>, clock?: Uint8Array): void {
+    const { bucketId, key, set, lastWriteWins, durability, hintFor } = request
+    if (hintFor === undefined) {
+      return this.#shards.merge(bucketId, key, set, lastWriteWins, durability, call.timeoutMs, done, clock)
+    }
+    this.#hints.keep(hintFor, bucketId, key, set, durability, (error, isDurable) =>
+      done(error, error === undefined ? { isDurable } : undefined),
+    )
+  }
+
+  page(request: ReplicaListRequest, call: Call, done: Callback<HeldPage>): void {
+    this.#shards.list(request, call.timeoutMs, done)
+  }
+
+  /**
+   * Reads the clock before the tree. So a peer that merges everything in the tree has everything
+   * that the clock covers. The shard gets all commands at once, because waking it costs more than a
+   * reply. It replies in order.
+   */
+  compare(request: CompareRequest, { timeoutMs }: Call, done: Callback<CompareReply>): void {
+    const { partition } = request
+    const isResyncing = this.isResyncing(partition)
+    let clock: Uint8Array = nothing
+    let attested: Uint8Array = nothing
+    let isEnded = false
+    const end: Callback<CompareReply> = (error, reply) => {
+      if (isEnded) return
+      isEnded = true
+      done(error, reply)
+    }
+    const ask = (verb: number, payload: Uint8Array, use: (bytes: Uint8Array) => void): void =>
+      this.#shards.compare(verb, partition, payload, timeoutMs, (error, bytes) =>
+        bytes === undefined ? end(error, undefined) : use(bytes),
+      )
+    if (request.wantsClock) {
+      ask(CompareVerb.clock, nothing, (bytes) => {
+        clock = bytes
+        if (bytes.length === 0) end(noClock(partition), undefined)
+      })
+      // Both sides first learn what is stable, so that their trees leave out the same deletes.
+      ask(CompareVerb.joinStable, request.stable, (bytes) => {
+        attested = bytes
+      })
+    }
+    ask(CompareVerb[request.of], request.numbers, (answer) => end(undefined, { answer, clock, attested, isResyncing }))
+  }
+}
+
+function noClock(partition: number): SunwiseError {
+  const message = `Cannot compare partition ${partition}: its shard does not know of other replicas yet`
+  return new SunwiseError('NOT_READY', message, { outcome: 'none' })
+}

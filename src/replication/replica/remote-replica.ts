@@ -1,0 +1,80 @@
+/**
+ * Implements `Replica` with messages to another node. Each request carries this node's epoch and
+ * the partition's fence, so the other node can refuse it if their topologies are too far apart.
+ * Every error is a `CallError` (peer-calls.ts).
+ */
+import { partitionOfKey } from '../../cluster/slots.ts'
+import type { ReplicaListRequest } from '../../shard/write-command.ts'
+import type { Callback } from '../requests.ts'
+import type { HeldPage } from './local-replica.ts'
+import type { PeerCalls, PeerRequest } from './peer-calls.ts'
+import type { ForwardedMessage } from './peer-message.ts'
+import type {
+  Call,
+  CompareReply,
+  CompareRequest,
+  MergeReply,
+  MergeRequest,
+  ReadReply,
+  ReadRequest,
+  Replica,
+} from './replica.ts'
+import type { Routing } from './routing.ts'
+
+export type RemoteReplicaOptions = {
+  readonly calls: Pick<PeerCalls, 'ask'>
+  readonly routing: () => Pick<Routing, 'epoch' | 'standingOf'>
+}
+
+/** A client's request for another node to coordinate. */
+export type ForwardRequest = Omit<PeerRequest<'forward'>, 'type' | 'epoch' | 'fence' | 'timeoutMs'>
+
+export class RemoteReplica implements Replica {
+  readonly #node: string
+  readonly #options: RemoteReplicaOptions
+
+  constructor(node: string, options: RemoteReplicaOptions) {
+    this.#node = node
+    this.#options = options
+  }
+
+  read({ partition, bucketId, key, wantsSet, dots }: ReadRequest, call: Call, done: Callback<ReadReply>): void {
+    const { calls, routing } = this.#options
+    const { epoch, fence } = routing().standingOf(partition)
+    const { timeoutMs } = call
+    calls.ask(this.#node, { type: 'read', epoch, fence, timeoutMs, bucketId, key, wantsSet, dots }, call, done)
+  }
+
+  merge(request: MergeRequest, call: Call, done: Callback<MergeReply>): void {
+    const { calls, routing } = this.#options
+    const { partition, bucketId, key, set, lastWriteWins, durability, hintFor } = request
+    const { epoch, fence } = routing().standingOf(partition)
+    const { timeoutMs } = call
+    calls.ask(
+      this.#node,
+      { type: 'write', epoch, fence, timeoutMs, bucketId, lastWriteWins, durability, key, set, hintFor },
+      call,
+      done,
+    )
+  }
+
+  page(request: ReplicaListRequest, call: Call, done: Callback<HeldPage>): void {
+    const { calls, routing } = this.#options
+    const { epoch } = routing()
+    const fence = Math.max(...request.partitions.map((partition) => routing().standingOf(partition).fence))
+    calls.ask(this.#node, { ...request, type: 'list', epoch, fence, timeoutMs: call.timeoutMs }, call, done)
+  }
+
+  compare(request: CompareRequest, call: Call, done: Callback<CompareReply>): void {
+    const { calls, routing } = this.#options
+    const { epoch, fence } = routing().standingOf(request.partition)
+    calls.ask(this.#node, { ...request, type: 'compare', epoch, fence, timeoutMs: call.timeoutMs }, call, done)
+  }
+
+  /** Asks the node to apply a client's write and to replicate it (coordinator/forwards.ts). */
+  forward(request: ForwardRequest, call: Call, done: Callback<ForwardedMessage>): void {
+    const { calls, routing } = this.#options
+    const { epoch, fence } = routing().standingOf(partitionOfKey(request.key))
+    calls.ask(this.#node, { ...request, type: 'forward', epoch, fence, timeoutMs: call.timeoutMs }, call, done)
+  }
+}

@@ -1,0 +1,128 @@
+/**
+ * The calls that every replica answers. Coordinators, hints, exchanges and transfers get a replica
+ * from `replicas.of(node)` and need not know where it is:
+ *
+ *   this node      own-replica.ts -> shards
+ *   another node   remote-replica.ts -> peer-calls.ts -> replica-server.ts -> own-replica.ts
+ *
+ * Each call runs its callback exactly once, possibly before it returns. Version sets are encoded
+ * (versions/set-codec.ts).
+ */
+import type { SunwiseError } from '../../base/errors.ts'
+import type { Durability } from '../../config.ts'
+import type { Clock } from '../../env.ts'
+import type { ReplicaListRequest } from '../../shard/write-command.ts'
+import type { ContextEntry } from '../../versions/context.ts'
+import type { Digest } from '../../versions/version-set.ts'
+import type { Callback } from '../requests.ts'
+import type { HeldPage, Merged } from './local-replica.ts'
+import type { Purpose } from './peer-message.ts'
+
+export type Replica = {
+  /** Reads a key. Fails with RESYNCING if the partition lost data, unless the purpose is repair. */
+  read(request: ReadRequest, call: Call, done: Callback<ReadReply>): void
+  /** Merges versions of a key. Merging the same versions twice is harmless. */
+  merge(request: MergeRequest, call: Call, done: Callback<MergeReply>): void
+  /** Returns the next keys of partitions, including deleted keys. */
+  page(request: ReplicaListRequest, call: Call, done: Callback<HeldPage>): void
+  /** Returns a part of a partition's hash tree. */
+  compare(request: CompareRequest, call: Call, done: Callback<CompareReply>): void
+}
+
+export type Call = {
+  readonly purpose: Purpose
+  /** The deadline, in whole milliseconds after the request is sent. */
+  readonly timeoutMs: number
+  readonly throttle?: Throttle
+}
+
+/** Limits the traffic to other nodes (repair/repair-budget.ts). */
+export type Throttle = {
+  /** Calls `send` once a request of this size may be sent. */
+  admit(bytes: number, send: () => void): void
+  /** Counts the size of a reply. */
+  charge(bytes: number): void
+}
+
+/** Returns a call for a client's request that ends at `deadlineMs` on the monotonic clock. */
+export function clientCall(clock: Clock, deadlineMs: number): Call {
+  return { purpose: 'client', timeoutMs: Math.max(1, Math.ceil(deadlineMs - clock.monotonicMs())) }
+}
+
+type ReplicaKey = { readonly partition: number; readonly bucketId: number; readonly key: Uint8Array }
+
+export type ReadRequest = ReplicaKey & {
+  /** If false, the replica may return only the digest. */
+  readonly wantsSet: boolean
+  /** Writes that a client session saw. */
+  readonly dots?: readonly ContextEntry[] | undefined
+}
+
+export type ReadReply = {
+  readonly set: Uint8Array | undefined
+  /** Always present if `set` is not. */
+  readonly digest?: Digest
+  readonly isDurable: boolean
+  /** One bit for each of the request's `dots` that the replica has seen (seen-dots.ts). */
+  readonly seen?: number
+  /** Set by other nodes. Changes when the node may have lost data (peer-message.ts). */
+  readonly life?: number
+}
+
+export type MergeRequest = ReplicaKey & {
+  readonly set: Uint8Array
+  readonly lastWriteWins: boolean
+  readonly durability: Durability
+  /** If set, the node is a fallback: it stores the versions as a hint for this replica. */
+  readonly hintFor?: string | undefined
+}
+
+export type MergeReply = Merged & {
+  /** After a handoff to another node: the number of hints it accepts at a time (hint-credit.ts). */
+  readonly credit?: number
+}
+
+export type CompareRequest = {
+  readonly partition: number
+  /** What to return: the hashes of the children of tree nodes, or the keys of leaves. */
+  readonly of: 'children' | 'leafKeys'
+  /** The tree nodes or leaves, a u16 each. */
+  readonly numbers: Uint8Array
+  readonly wantsClock: boolean
+  /** With `wantsClock`: what the caller knows to be stable (versions/stability.ts). */
+  readonly stable: Uint8Array
+}
+
+export type CompareReply = {
+  /** The hashes or keys, in the shard's format (shard/command.ts). */
+  readonly answer: Uint8Array
+  /** The partition's clock from before the tree was read. Empty without `wantsClock`. */
+  readonly clock: Uint8Array
+  /** What the replica attests and knows to be stable. Empty without `wantsClock`. */
+  readonly attested: Uint8Array
+  /** The replica lost data, so it may lack keys that it acknowledged. */
+  readonly isResyncing: boolean
+  /** See `ReadReply`. */
+  readonly life?: number
+}
+
+/** Keeps hints for an unreachable replica and delivers them when it answers again. */
+export type HintKeeper = {
+  /**
+   * For a key that this node also replicates: delivery sends the key's state at that time. Never
+   * fails. If there is no room for the hint, an exchange repairs the replica.
+   */
+  missed(target: string, bucketId: number, key: Uint8Array): void
+  /**
+   * For a key that this node does not replicate: stores the versions themselves. `done` without an
+   * error means that they are stored with the requested durability.
+   */
+  keep(
+    target: string,
+    bucketId: number,
+    key: Uint8Array,
+    set: Uint8Array,
+    durability: Durability,
+    done: (error: SunwiseError | undefined, isDurable: boolean) => void,
+  ): void
+}
