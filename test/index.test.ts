@@ -1145,7 +1145,7 @@ test('An unknown option is refused with the correct name', async () => {
   const kept = await rejectsWith('BAD_REQUEST', store.backup(newDirectory(), unknown({ kept: 1 })))
   assert.match(kept.message, /'kept'; did you mean 'keep'/)
   const memory = await rejectsWith('BAD_CONFIG', openAt(newDirectory(), unknown({ memory: '5mb' })))
-  assert.match(memory.message, /'memory'; here it is 'memoryBytes'/)
+  assert.match(memory.message, /'memory'; use 'memoryBytes' instead/)
 })
 
 test('A store with one key takes about 1 MiB on disk, also after restarts', async () => {

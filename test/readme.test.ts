@@ -222,7 +222,7 @@ test('The library pages document exactly the methods and properties of a store',
 /** Returns the options that a call supports, from its error message for an unknown one. */
 async function knownOptions(call: (options: never) => unknown): Promise<readonly string[]> {
   const error = await (async () => call({ '': true } as never))().catch((error: Error) => error)
-  return /known are (.*)/.exec((error as Error).message)![1]!.split(', ')
+  return /valid names are (.*)/.exec((error as Error).message)![1]!.split(', ')
 }
 
 test('The option tables list options of open() and connect() that exist', async () => {
@@ -331,7 +331,7 @@ test('Every documented error code and header exists, and no prose mentions reser
   const prose = text.replace(sectionOf(pageWith('errors'), 'errors'), '')
   const reserved: readonly string[] = codesNotGivenYet()
   for (const [, code] of prose.matchAll(/`([A-Z]+_[A-Z_]+)`/g)) {
-    if (code!.startsWith('SUNWISE_')) continue
+    if (code!.startsWith('SUNWISE_') || code === 'NODE_COMPILE_CACHE') continue
     assert.ok(Object.hasOwn(ErrorTable, code!), `There is no code ${code}`)
     assert.ok(!reserved.includes(code!), `${code} is only reserved`)
   }

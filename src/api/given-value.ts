@@ -37,7 +37,7 @@ function jsonOf(value: Value): string {
   const refuse = (type: string, cause?: unknown): never => {
     throw new SunwiseError(
       'BAD_REQUEST',
-      `The value is ${type}; expected bytes, a string, or something with a JSON form`,
+      `The value is ${type}; expected bytes, a string, or a JSON-serializable value`,
       {
         cause,
       },
@@ -53,6 +53,6 @@ function jsonOf(value: Value): string {
     return JSON.stringify(value) ?? refuse(typeof value)
   } catch (error) {
     if (error instanceof SunwiseError) throw error
-    return refuse(`without a JSON form (${(error as Error).message})`, error)
+    return refuse(`not JSON-serializable (${(error as Error).message})`, error)
   }
 }

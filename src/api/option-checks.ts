@@ -72,5 +72,5 @@ export function checkOperation(given: BatchOperation): void {
 /** Returns the maximum number of keys of a list. @throws BAD_REQUEST */
 export function keysMaxOf({ limit = Number.POSITIVE_INFINITY }: ListOptions): number {
   if (limit === Number.POSITIVE_INFINITY || (Number.isSafeInteger(limit) && limit > 0)) return limit
-  throw new SunwiseError('BAD_REQUEST', `The option 'limit' is ${limit}; expected a number from 1`)
+  throw new SunwiseError('BAD_REQUEST', `The option 'limit' is ${limit}; expected a positive integer`)
 }

@@ -67,7 +67,11 @@ export class SessionCarrier {
       const abort = (): void =>
         end(new SunwiseError('ABORTED', 'The caller aborted the request', { outcome: 'none', cause: signal?.reason }))
       const late = (): void =>
-        end(new SunwiseError('TIMEOUT', 'Others of the session were under way until the deadline', { outcome: 'none' }))
+        end(
+          new SunwiseError('TIMEOUT', 'The request timed out while it waited for earlier requests of its session', {
+            outcome: 'none',
+          }),
+        )
       const timer = setTimeout(late, Math.max(0, deadline - performance.now()))
       this.#waiting.add(go)
       if (signal?.aborted === true) abort()

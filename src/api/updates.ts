@@ -171,7 +171,7 @@ async function settledBy<Result>(
     reject(new SunwiseError('ABORTED', 'The caller aborted the update', { outcome: 'none', cause: signal?.reason }))
   signal?.addEventListener('abort', abort)
   const timer = setTimeout(
-    () => reject(new SunwiseError('TIMEOUT', 'The update was not merged by its deadline', { outcome: 'none' })),
+    () => reject(new SunwiseError('TIMEOUT', 'The update timed out while it merged siblings', { outcome: 'none' })),
     Math.max(0, deadline - performance.now()),
   )
   try {

@@ -9,7 +9,7 @@ export class AsciiTexts {
   readonly #texts: (string | undefined)[]
 
   constructor(places = 256) {
-    assert(places > 0 && (places & (places - 1)) === 0, 'AsciiTexts takes a power of two')
+    assert(places > 0 && (places & (places - 1)) === 0, 'The size of AsciiTexts must be a power of two')
     this.#texts = new Array<string | undefined>(places).fill(undefined)
   }
 

@@ -104,7 +104,7 @@ export class ByteWriter {
 
   /** Writes an integer below 2^53 as eight bytes. */
   u64(value: number): void {
-    assert(Number.isSafeInteger(value) && value >= 0, 'u64() takes a safe integer')
+    assert(Number.isSafeInteger(value) && value >= 0, 'u64() requires a safe integer')
     this.u32(value >>> 0)
     this.u32(Math.floor(value / 0x1_0000_0000))
   }
@@ -127,7 +127,7 @@ export class ByteWriter {
     this.#room(text.length)
     for (let index = 0; index < text.length; index++) {
       const code = text.charCodeAt(index)
-      assert(code <= 0xff, 'rawText() takes characters of a byte')
+      assert(code <= 0xff, 'rawText() requires one-byte characters')
       this.#bytes[this.#length++] = code
     }
   }

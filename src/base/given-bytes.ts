@@ -41,7 +41,7 @@ export function bytesOfValue(value: string | BytesLike): Uint8Array {
 
 /** Returns the error for a string with an unpaired surrogate, which has no UTF-8 form. */
 export function malformedText(name: string, code: ErrorCode): SunwiseError {
-  return new SunwiseError(code, `The ${name} is not a well-formed string: it has half a surrogate pair`)
+  return new SunwiseError(code, `The ${name} is not a well-formed string: it has an unpaired surrogate`)
 }
 
 function bytesOf(data: string | BytesLike, name: string, code: ErrorCode): Uint8Array {
@@ -64,7 +64,7 @@ export function bytesOfBuffer(data: BytesLike, name: string, code: ErrorCode, ex
     throw new SunwiseError(code, `The ${name} is ${type}; expected ${expected}`)
   }
   if ('detached' in buffer && buffer.detached) {
-    throw new SunwiseError(code, `The ${name} has no bytes any more: its ArrayBuffer was transferred`)
+    throw new SunwiseError(code, `The ${name} is detached: its ArrayBuffer was transferred`)
   }
   return isView ? new Uint8Array(buffer, data.byteOffset, data.byteLength) : new Uint8Array(buffer)
 }

@@ -68,7 +68,7 @@ export class Histogram {
 
   /** `words` holds `histogramWords` words: zeros, or the words of another Histogram. */
   constructor(words: Uint32Array = new Uint32Array(histogramWords)) {
-    assert(words.length === histogramWords, 'A histogram stands over histogramWords words')
+    assert(words.length === histogramWords, 'A histogram requires histogramWords words')
     this.#words = words
   }
 
@@ -126,7 +126,7 @@ export class Histogram {
    * and `percentile(100)` is the exact maximum.
    */
   percentile(percent: number): number {
-    assert(percent >= 0 && percent <= 100, 'A percentile is from 0 to 100')
+    assert(percent >= 0 && percent <= 100, 'A percentile must be from 0 to 100')
     const count = this.count()
     if (count === 0) return 0
     const rank = Math.min(Math.max(Math.ceil((percent / 100) * count), 1), count)

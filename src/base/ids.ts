@@ -23,26 +23,26 @@ export type EpochMs = Branded<number, 'EpochMs'>
 export type MonotonicMs = Branded<number, 'MonotonicMs'>
 
 export function slotOf(value: number): Slot {
-  assert(Number.isInteger(value) && value >= 0 && value < 16384, 'A slot is an integer from 0 to 16383')
+  assert(Number.isInteger(value) && value >= 0 && value < 16384, 'A slot must be an integer from 0 to 16383')
   return value as Slot
 }
 
 export function partitionIdOf(value: number): PartitionId {
-  assert(Number.isInteger(value) && value >= 0 && value < 16384, 'A partition is an integer from 0 to 16383')
+  assert(Number.isInteger(value) && value >= 0 && value < 16384, 'A partition must be an integer from 0 to 16383')
   return value as PartitionId
 }
 
 export function shardIdOf(value: number): ShardId {
-  assert(Number.isInteger(value) && value >= 0 && value < 256, 'A shard is an integer from 0 to 255')
+  assert(Number.isInteger(value) && value >= 0 && value < 256, 'A shard must be an integer from 0 to 255')
   return value as ShardId
 }
 
 export function bucketIdOf(value: number): BucketId {
-  assert(Number.isInteger(value) && value >= 0 && value <= 0xffffffff, 'A bucket id is a u32')
+  assert(Number.isInteger(value) && value >= 0 && value <= 0xffffffff, 'A bucket id must be a u32')
   return value as BucketId
 }
 
 export function threadIdOf(value: number): ThreadId {
-  assert(Number.isInteger(value) && value >= 0 && value < 512, 'A thread is an integer from 0 to 511')
+  assert(Number.isInteger(value) && value >= 0 && value < 512, 'A thread must be an integer from 0 to 511')
   return value as ThreadId
 }

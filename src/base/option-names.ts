@@ -61,7 +61,7 @@ export class OptionNames<Options> {
   #refuse(name: string): never {
     const here = this.#elsewhere.get(name)
     const advice =
-      here === undefined || !this.#known.has(here) ? suggest(name, [...this.#known]) : `; here it is '${here}'`
+      here === undefined || !this.#known.has(here) ? suggest(name, [...this.#known]) : `; use '${here}' instead`
     throw new SunwiseError(this.#code, `There is no option ${quote(name)}${advice}`)
   }
 }

@@ -115,10 +115,10 @@ export function createRing(capacityBytes: number): RingRegion {
  */
 export function placeRing(buffer: SharedArrayBuffer, byteOffset: number, capacityBytes: number): RingRegion {
   assertCapacity(capacityBytes)
-  assert(byteOffset % lineBytes === 0, 'A ring starts at a multiple of 128 bytes')
-  assert(byteOffset + ringBytesTotal(capacityBytes) <= buffer.byteLength, 'A ring lies within its buffer')
+  assert(byteOffset % lineBytes === 0, 'A ring must start at a multiple of 128 bytes')
+  assert(byteOffset + ringBytesTotal(capacityBytes) <= buffer.byteLength, 'A ring must lie within its buffer')
   const header = new Int32Array(buffer, byteOffset, ringHeaderBytes >> 2)
-  assert(header[HeaderWord.magic] === 0, 'A ring is placed in fresh memory')
+  assert(header[HeaderWord.magic] === 0, 'A ring must be placed in fresh memory')
   header[HeaderWord.capacity] = capacityBytes
   Atomics.store(header, HeaderWord.magic, ringMagic)
   return { buffer, byteOffset, capacityBytes }
@@ -129,7 +129,7 @@ export function placeRing(buffer: SharedArrayBuffer, byteOffset: number, capacit
  * thread may call this. It wakes no thread, so ring the survivor's bell afterwards.
  */
 export function declareDead(region: RingRegion, side: 'producer' | 'consumer', epoch: number): void {
-  assert(Number.isInteger(epoch) && epoch !== 0, 'The epoch of a death is an integer other than 0')
+  assert(Number.isInteger(epoch) && epoch !== 0, 'declareDead() requires a non-zero integer epoch')
   const word = side === 'producer' ? HeaderWord.producerDeath : HeaderWord.consumerDeath
   Atomics.store(headerOf(region), word, epoch)
 }
@@ -138,7 +138,7 @@ function assertCapacity(capacityBytes: number): void {
   const isPowerOfTwo = Number.isInteger(capacityBytes) && (capacityBytes & (capacityBytes - 1)) === 0
   assert(
     isPowerOfTwo && capacityBytes >= capacityBytesMin && capacityBytes <= capacityBytesMax,
-    'The capacity of a ring is a power of two from 128 B to 1 GiB',
+    'The capacity of a ring must be a power of two from 128 B to 1 GiB',
   )
 }
 

@@ -60,7 +60,7 @@ export class RingConsumer {
     this.#u8 = new Uint8Array(region.buffer, region.byteOffset + ringHeaderBytes, region.capacityBytes)
     this.#i32 = new Int32Array(region.buffer, region.byteOffset + ringHeaderBytes, region.capacityBytes >> 2)
     this.#messageBytesMax = options.messageBytesMax
-    assert(Atomics.load(this.#header, HeaderWord.read) === 0, 'A ring has one consumer in its life')
+    assert(Atomics.load(this.#header, HeaderWord.read) === 0, 'A ring must never have a second consumer')
   }
 
   /**
@@ -160,13 +160,13 @@ export class RingConsumer {
     const kind = word >>> kindShift
     const bytes = word & frameBytesMask
     const frameBytes = frameHeaderBytes + pad8(bytes)
-    assert(this.#i32[(at >> 2) + 1] === (read ^ stampMask), 'A ring is corrupt: a frame has the stamp of another place')
+    assert(this.#i32[(at >> 2) + 1] === (read ^ stampMask), 'A ring is corrupt: a frame has the wrong position stamp')
     assert(
       frameBytes <= this.#capacityBytes - at && frameBytes <= ((write - read) | 0),
       'A ring is corrupt: a frame is longer than what was published',
     )
     if (kind === FrameKind.whole) {
-      assert(this.#messageReceived < 0, 'A ring is corrupt: a message stands between the pieces of another')
+      assert(this.#messageReceived < 0, 'A ring is corrupt: a message lies between the pieces of another')
       // Advance first: if the handler throws, its message counts as consumed.
       this.#read = (read + frameBytes) | 0
       handler(this.#u8, this.#i32, at + frameHeaderBytes, bytes)
@@ -201,7 +201,7 @@ export class RingConsumer {
   }
 
   #continueMessage(kind: number, start: number, bytes: number): void {
-    assert(kind === FrameKind.further, 'A ring is corrupt: a frame is of no known kind')
+    assert(kind === FrameKind.further, 'A ring is corrupt: a frame has an unknown kind')
     assert(this.#messageReceived >= 0, 'A ring is corrupt: a piece belongs to no message')
     assert(
       bytes > 0 && bytes <= this.#messageBytes - this.#messageReceived,

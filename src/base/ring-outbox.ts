@@ -42,7 +42,7 @@ export class RingOutbox {
 
   /** `chunkBytes` is a multiple of 8. If `bytesMax` is 0, every reservation fails. */
   constructor(chunkBytes: number, bytesMax: number) {
-    assert(chunkBytes % 8 === 0 && chunkBytes > headerBytes, 'An outbox chunk is a multiple of 8 bytes')
+    assert(chunkBytes % 8 === 0 && chunkBytes > headerBytes, 'An outbox chunk must be a multiple of 8 bytes')
     this.#chunkBytes = chunkBytes
     this.#bytesMax = bytesMax
   }
@@ -98,7 +98,7 @@ export class RingOutbox {
   commit(bytes: number): void {
     const chunk = this.#openChunk
     assert(chunk !== undefined, 'RingOutbox.commit() needs a reservation')
-    assert(bytes >= 0 && bytes <= this.#openBytes, 'RingOutbox.commit() takes no more bytes than reserved')
+    assert(bytes >= 0 && bytes <= this.#openBytes, 'RingOutbox.commit() must not exceed the reservation')
     if (this.#chunks.at(-1) !== chunk) {
       this.#chunks.push(chunk)
       this.#bytesHeld += chunk.u8.length

@@ -74,9 +74,9 @@ export class RingProducer {
     this.#outbox = new RingOutbox(region.capacityBytes >> 2, options.outboxBytesMax)
     assert(
       options.messageBytesMax <= this.frameBytesMax || options.outboxBytesMax > 0,
-      'A ring without an outbox carries no message larger than a frame',
+      'A message larger than a frame requires an outbox',
     )
-    assert(Atomics.load(this.#header, HeaderWord.write) === 0, 'A ring has one producer in its life')
+    assert(Atomics.load(this.#header, HeaderWord.write) === 0, 'A ring must never have a second producer')
   }
 
   /** The memory of the reserved message, as bytes. Valid until `commit`. */
@@ -110,7 +110,7 @@ export class RingProducer {
    * was not committed.
    */
   reserve(bytes: number): number {
-    assert(bytes >= 0 && bytes <= this.frameBytesMax, 'RingProducer.reserve() takes 0 to frameBytesMax bytes')
+    assert(bytes >= 0 && bytes <= this.frameBytesMax, 'RingProducer.reserve() requires 0 to frameBytesMax bytes')
     this.#openBytes = -1
     if (!this.#outbox.isEmpty) return -1
     return this.#reserveInRing(bytes)
@@ -122,7 +122,7 @@ export class RingProducer {
    * cannot be refused, such as replies, and for messages larger than a frame.
    */
   reserveOrQueue(bytes: number): number {
-    assert(bytes >= 0 && bytes <= this.#messageBytesMax, 'A message has 0 to messageBytesMax bytes')
+    assert(bytes >= 0 && bytes <= this.#messageBytesMax, 'A message must have 0 to messageBytesMax bytes')
     this.#openBytes = -1
     if (bytes <= this.frameBytesMax && this.#outbox.isEmpty) {
       const start = this.#reserveInRing(bytes)
@@ -141,7 +141,7 @@ export class RingProducer {
   /** Commits the first `bytes` of the reserved message. The consumer sees them after `publish`. */
   commit(bytes: number = this.#openBytes): void {
     assert(this.#openBytes >= 0, 'RingProducer.commit() needs a reservation')
-    assert(bytes >= 0 && bytes <= this.#openBytes, 'RingProducer.commit() takes no more bytes than reserved')
+    assert(bytes >= 0 && bytes <= this.#openBytes, 'RingProducer.commit() must not exceed the reservation')
     if (this.#isOpenInOutbox) {
       this.#outbox.commit(bytes)
       this.#openBytes = -1
@@ -152,7 +152,7 @@ export class RingProducer {
 
   /** Sends a copy of `bytes[start, end)`. Returns false if the ring and the outbox are full. */
   send(bytes: Uint8Array, start: number, end: number): boolean {
-    assert(start >= 0 && start <= end && end <= bytes.length, 'RingProducer.send() takes a range of its bytes')
+    assert(start >= 0 && start <= end && end <= bytes.length, 'RingProducer.send() requires a range within the buffer')
     const at = this.reserveOrQueue(end - start)
     if (at < 0) return false
     copyBytes(bytes, start, this.#targetU8, at, end - start)

@@ -26,7 +26,7 @@ export class SeededRandom {
    */
   constructor(seed: number | string) {
     if (typeof seed === 'number') {
-      assert(Number.isSafeInteger(seed), 'A seed is a safe integer or a text')
+      assert(Number.isSafeInteger(seed), 'A seed must be a safe integer or a string')
       this.#a = 0
       this.#b = seed >>> 0
       this.#c = Math.floor(seed / 2 ** 32) >>> 0
@@ -50,7 +50,7 @@ export class SeededRandom {
 
   /** Returns a uniform integer from 0 to `bound - 1`. `bound` is from 1 to 2^32. */
   below(bound: number): number {
-    assert(Number.isInteger(bound) && bound >= 1 && bound <= 0x1_0000_0000, 'A bound is an integer from 1 to 2^32')
+    assert(Number.isInteger(bound) && bound >= 1 && bound <= 0x1_0000_0000, 'A bound must be an integer from 1 to 2^32')
     // Reject draws above the greatest multiple of the bound: they would make some results more
     // likely.
     const limit = 0x1_0000_0000 - (0x1_0000_0000 % bound)
@@ -61,7 +61,7 @@ export class SeededRandom {
 
   /** Returns a uniform integer from `first` to `last`, both included. */
   between(first: number, last: number): number {
-    assert(Number.isSafeInteger(first) && first <= last, 'A range runs from an integer up to one not below it')
+    assert(Number.isSafeInteger(first) && first <= last, 'A range must have integer bounds in ascending order')
     return first + this.below(last - first + 1)
   }
 
@@ -70,7 +70,7 @@ export class SeededRandom {
    * result is certain, so that changing a rate does not shift the rest of a run.
    */
   chance(numerator: number, denominator: number): boolean {
-    assert(numerator >= 0 && numerator <= denominator, 'A chance is between none and all')
+    assert(numerator >= 0 && numerator <= denominator, 'A probability must be from 0 to 1')
     return this.below(denominator) < numerator
   }
 
@@ -91,7 +91,7 @@ export class SeededRandom {
 
   /** Returns a uniformly chosen item. `items` must not be empty. */
   pick<Item>(items: readonly Item[]): Item {
-    assert(items.length > 0, 'Cannot pick from nothing')
+    assert(items.length > 0, 'Cannot pick from an empty list')
     return items[this.below(items.length)] as Item
   }
 

@@ -34,7 +34,7 @@ export class SipHash {
 
   /** `key` has 16 bytes, which are copied. */
   constructor(key: Uint8Array) {
-    assert(key.length === sipHashKeyBytes, 'A SipHash key has 16 bytes')
+    assert(key.length === sipHashKeyBytes, 'A SipHash key must have 16 bytes')
     const k0Low = wordAt(key, 0)
     const k0High = wordAt(key, 4)
     const k1Low = wordAt(key, 8)
@@ -62,7 +62,7 @@ export class SipHash {
 
   /** Appends `bytes[start, end)`. */
   update(bytes: Uint8Array, start: number, end: number): void {
-    assert(start >= 0 && start <= end && end <= bytes.length, 'The range lies within the bytes')
+    assert(start >= 0 && start <= end && end <= bytes.length, 'The range must lie within the bytes')
     let at = start
     while (this.#tailBytes !== 0 && at < end) this.#byte(bytes[at++]!)
     const words = (end - at) >>> 3

@@ -11,7 +11,7 @@ export function suggest(unknown: string, known: readonly string[]): string {
   const candidates = known.filter((name) => name.length > 1)
   const nearest = isShort ? nearestName(unknown, candidates, Math.min(2, unknown.length - 1)) : undefined
   if (nearest !== undefined) return `; did you mean '${nearest}'?`
-  return known.length === 0 ? '; there are none here' : `; known are ${known.join(', ')}`
+  return known.length === 0 ? '; none are accepted here' : `; valid names are ${known.join(', ')}`
 }
 
 /** Quotes a user's text for an error message and cuts it to 64 characters. */

@@ -67,7 +67,7 @@ export class ReusedMemory implements WorkMemory {
 
   give(view: ArrayBufferView): void {
     const buffer = this.#taken.get(view.buffer)
-    assert(buffer !== undefined, 'A buffer is given back once, by who took it')
+    assert(buffer !== undefined, 'A buffer must be released exactly once')
     this.#taken.delete(view.buffer)
     const size = sizeOf(buffer.length)
     this.#free[size] ??= []

@@ -58,7 +58,7 @@ function directoryOf({ settings }: CommandContext): string {
 /** Adds a backup of --data-dir to `directory`. */
 export async function backupCreateCommand(context: CommandContext, directory: string): Promise<void> {
   const { terminal, output } = context
-  const keep = parsedOption(context, 'keep', '--keep', integerFrom(1, 1_000_000), 'a number of backups from 1')
+  const keep = parsedOption(context, 'keep', '--keep', integerFrom(1, 1_000_000), 'a positive number of backups')
   const { createBackup } = await import('../host/backup/backup-source.ts')
   const aborting = new AbortController()
   const release = terminal.onSignal(() => (aborting.signal.aborted ? terminal.exit(1) : aborting.abort()))
@@ -72,9 +72,8 @@ export async function backupCreateCommand(context: CommandContext, directory: st
     }),
   ).finally(release)
   const { number, files, bytes, bytesCopied, isMember, damaged } = result
-  for (const message of damaged) note(terminal, `warning: ${message}; no table is removed while it is there`)
-  if (isMember)
-    note(terminal, 'this node is a member of a cluster: what others hold, and what it missed, is not in its backup')
+  for (const message of damaged) note(terminal, `warning: ${message}; unused tables are not removed until then`)
+  if (isMember) note(terminal, 'this node is a member of a cluster: the backup contains only the data on this node')
   if (output === 'json') {
     await print(
       terminal.stdout,
@@ -117,7 +116,7 @@ export async function backupListCommand(context: CommandContext, directory: stri
 async function numberOf(context: CommandContext, directory: string): Promise<number> {
   const { backupNumbers } = await import('../host/backup/backup-manifest.ts')
   const numbers = backupNumbers(directory)
-  const wanted = parsedOption(context, 'number', '--number', integerFrom(1), 'the number of a backup, as list shows it')
+  const wanted = parsedOption(context, 'number', '--number', integerFrom(1), 'a backup number from "backup list"')
   const number = wanted ?? numbers.at(-1)
   if (number !== undefined && numbers.includes(number)) return number
   const which = wanted === undefined ? 'no backup' : `no backup ${wanted}`
@@ -164,7 +163,7 @@ export async function backupVerifyCommand(context: CommandContext, directory: st
   else {
     for (const finding of findings) await print(terminal.stdout, `${finding}\n`)
     if (findings.some((finding) => finding.startsWith('tables/'))) {
-      note(terminal, 'remove damaged files in tables/, and the next backup copies them anew if the node still has them')
+      note(terminal, 'remove damaged files in tables/; the next backup copies them again if the node still has them')
     }
     note(terminal, `backup ${number} is ${isWell ? 'whole' : 'damaged'}; read in ${formatDuration(elapsedMs)}`)
   }

@@ -65,7 +65,7 @@ export async function benchCommand(context: CommandContext, names: readonly stri
   }
   const keySize = integer('keySize', '--key-size', keySizeMin, Limits.keyBytesMax) ?? 16
   if (options['existing'] === true && context.settings.dataDir === undefined)
-    throw new SunwiseError('BAD_CONFIG', '--existing needs --data-dir: a store of its own has no records yet')
+    throw new SunwiseError('BAD_CONFIG', '--existing needs --data-dir: a temporary store has no records')
   const records = new BenchRecords(keySize, valueSize ?? (isSizing ? sizingValueSize : 100))
   const wanted = {
     readsPerSecond: integer('reads', '--reads', 0, numMax),
@@ -83,7 +83,10 @@ export async function benchCommand(context: CommandContext, names: readonly stri
     return sizingCommand(context, demand, records, settings)
   }
   if (Object.values(wanted).some((given) => given !== undefined))
-    throw new SunwiseError('BAD_CONFIG', '--reads, --writes and --pairs are for bench sizing, which runs alone')
+    throw new SunwiseError(
+      'BAD_CONFIG',
+      '--reads, --writes and --pairs apply only to bench sizing, which cannot be combined with other benchmarks',
+    )
   await using session = new BenchSession(context, settings, records, options['existing'] === true)
   for (const workload of list) {
     const result = await session.run(workload)
@@ -122,7 +125,7 @@ class BenchSession implements AsyncDisposable {
   async run(workload: Workload): Promise<BenchResult> {
     if (workload.isFresh && this.#temporary !== undefined && this.#isFilled) await this.#end()
     if (workload.needsRecords && !this.#isFilled) {
-      note(this.#context.terminal, `${workload.name} needs records: fillseq goes before it`)
+      note(this.#context.terminal, `${workload.name} needs records: running fillseq first`)
       await this.#measure(workloads.find(({ name }) => name === 'fillseq')!)
     }
     return this.#measure(workload)

@@ -35,7 +35,7 @@ export async function bucketCreateCommand(context: CommandContext, name: string)
   const ttl = textOption(context, 'ttl')
   const ttlMs = ttl === 'none' ? undefined : durationOption(context, 'ttl', '--ttl')
   const properties = {
-    n: parsedOption(context, 'n', '--n', integerFrom(1), 'a number from 1'),
+    n: parsedOption(context, 'n', '--n', integerFrom(1), 'a positive integer'),
     r: levelOption(context, 'r', '--r'),
     w: levelOption(context, 'w', '--w'),
     sloppy: typeof options['sloppy'] === 'boolean' ? options['sloppy'] : undefined,
@@ -51,10 +51,10 @@ export async function bucketCreateCommand(context: CommandContext, name: string)
 
 /** Deletes a bucket with all its keys, after a confirmation. */
 export async function bucketDeleteCommand(context: CommandContext, name: string): Promise<void> {
-  const what = `This deletes all keys of bucket "${name}" for good`
+  const what = `This permanently deletes all keys of bucket "${name}"`
   const isConfirmed =
-    context.options['yes'] === true || (await ask(context.terminal, `${what}. Type yes to go on: `)) === 'yes'
-  if (!isConfirmed) throw new SunwiseError('BAD_REQUEST', `${what}; say --yes`)
+    context.options['yes'] === true || (await ask(context.terminal, `${what}. Type yes to continue: `)) === 'yes'
+  if (!isConfirmed) throw new SunwiseError('BAD_REQUEST', `${what}; pass --yes to confirm`)
   await using client = clientOf(context)
   await client.deleteBucket(name)
   note(context.terminal, `bucket ${name} deleted`)

@@ -35,7 +35,7 @@ async function nodeOf(client: HttpClient, word: string): Promise<string> {
   const list = 'see "sunwise cluster members"'
   // A waiting node gets its name when it joins.
   const unknown = `There is no node ${given}: ${list}. A node that waits to join has no name yet: give its id, which "sunwise cluster plan" shows`
-  const why = found.size === 0 ? unknown : `There is more than one node ${given}: give the whole id, ${list}`
+  const why = found.size === 0 ? unknown : `More than one node matches ${given}: give the full id, ${list}`
   throw new SunwiseError('CONFLICT', why)
 }
 
@@ -52,8 +52,8 @@ async function confirm(context: CommandContext, plan: Row): Promise<void> {
     for (const { why } of risks) note(terminal, `${label} ${why}`)
   }
   if (options['yes'] === true) return
-  if ((await ask(terminal, 'Type yes to go on: ')) === 'yes') return
-  throw new SunwiseError('BAD_CONFIG', 'Nothing was changed: say --yes to take these risks', { extra: { risks } })
+  if ((await ask(terminal, 'Type yes to continue: ')) === 'yes') return
+  throw new SunwiseError('BAD_CONFIG', 'Nothing was changed: pass --yes to accept these risks', { extra: { risks } })
 }
 
 type Change = Parameters<HttpClient['changeCluster']>[0]
@@ -69,11 +69,11 @@ async function change(
   const isStaged = context.options['staged'] === true
   if (!isStaged) await confirm(context, (await client.changeCluster(name, { ...body, mode: 'preview' })) as Row)
   const changed = (await client.changeCluster(name, { ...body, mode: isStaged ? 'stage' : 'now' })) as Row
-  const next = isStaged ? 'planned; cluster plan shows what it comes to' : 'cluster status and tasks show how far it is'
+  const next = isStaged ? 'planned; review it with "cluster plan"' : 'see "cluster status" or "tasks" for progress'
   await show(
     context,
     changed,
-    () => `${done}, agreed on in epoch ${changed['epoch']}; ${next}\n${blockedText(changed)}`,
+    () => `${done}, committed in epoch ${changed['epoch']}; ${next}\n${blockedText(changed)}`,
   )
 }
 
@@ -90,7 +90,7 @@ export async function clusterInitCommand(context: CommandContext): Promise<void>
 
 async function foundAtServer(context: CommandContext): Promise<Row> {
   if (context.settings.endpoint.length > 1)
-    throw new SunwiseError('BAD_CONFIG', 'Cannot tell which node is to found the cluster: give one --endpoint')
+    throw new SunwiseError('BAD_CONFIG', 'Cannot tell which node should found the cluster: give one --endpoint')
   await using client = clientOf(context)
   return (await client.changeCluster('init')) as Row
 }
@@ -103,7 +103,7 @@ async function foundInDirectory(directory: string): Promise<Row> {
 /** Adds a waiting node, or the node at the endpoint. */
 export async function clusterAddCommand(context: CommandContext, node: string | undefined): Promise<void> {
   if (node === undefined && context.settings.endpoint.length > 1) {
-    throw new SunwiseError('BAD_CONFIG', 'Cannot tell which node is to join: name it, or give its --endpoint alone')
+    throw new SunwiseError('BAD_CONFIG', 'Cannot tell which node should join: name it, or give only its --endpoint')
   }
   await using client = clientOf(context)
   const body = node === undefined ? {} : { nodeId: await nodeOf(client, node) }
@@ -128,7 +128,7 @@ export async function clusterStayCommand(context: CommandContext, node: string):
 export async function clusterReplaceCommand(context: CommandContext, node: string, by: string): Promise<void> {
   await using client = clientOf(context)
   const [nodeId, joiner] = [await nodeOf(client, node), await nodeOf(client, by)]
-  await change(context, client, 'replace', { nodeId, by: joiner }, `${by} takes the place of ${node}`)
+  await change(context, client, 'replace', { nodeId, by: joiner }, `${by} replaces ${node}`)
 }
 
 /** Removes a node that is down and will not come back. */
@@ -136,7 +136,7 @@ export async function clusterRemoveCommand(context: CommandContext, node: string
   await using client = clientOf(context)
   const nodeId = await nodeOf(client, node)
   const force = context.options['force'] === true
-  await change(context, client, 'remove', { nodeId, force }, `${node} is to be taken out`)
+  await change(context, client, 'remove', { nodeId, force }, `${node} will be removed`)
 }
 
 /** Changes the weight or the zone of a node. */
@@ -144,14 +144,14 @@ export async function clusterAdjustCommand(context: CommandContext, node: string
   await using client = clientOf(context)
   const { weight, zone } = context.options
   if (weight === undefined && zone === undefined)
-    throw new SunwiseError('BAD_CONFIG', 'Nothing is to change: give --weight or --zone')
+    throw new SunwiseError('BAD_CONFIG', 'Nothing to change: give --weight or --zone')
   const nodeId = await nodeOf(client, node)
   const body = {
     nodeId,
     ...(weight === undefined ? {} : { weight: context.settings.weight }),
     ...(zone === undefined ? {} : { zone: context.settings.zone }),
   }
-  await change(context, client, 'adjust', body, `${node} is as asked for`)
+  await change(context, client, 'adjust', body, `${node} is adjusted`)
 }
 
 function changeText({ type, nodeId, leaver, joiner, address, weight, zone }: Row): string {
@@ -161,7 +161,7 @@ function changeText({ type, nodeId, leaver, joiner, address, weight, zone }: Row
       return `${nodeId} joins (${address}, weight ${weight}${zoneText})`
     case 'replace': {
       const next = joiner as Row
-      return `${next['nodeId']} (${next['address']}) takes the place of ${leaver}`
+      return `${next['nodeId']} (${next['address']}) replaces ${leaver}`
     }
     case 'adjust':
       return `${nodeId} gets weight ${weight}${zoneText}`
@@ -174,7 +174,7 @@ function planText(plan: Row): string {
   const changes = rowsOf(plan, 'changes')
   if (changes.length === 0) return 'nothing is planned\n'
   const head = `${changes.map((each) => `${changeText(each)}\n`).join('')}`
-  if (plan['isPossible'] !== true) return `${head}\nimpossible as things are: ${plan['why']}\n`
+  if (plan['isPossible'] !== true) return `${head}\ncannot be committed now: ${plan['why']}\n`
   const nodes = rowsOf(plan, 'nodes').map(({ nodeId, before, after, receives, bytes }) => [
     String(nodeId),
     String(before),
@@ -188,7 +188,7 @@ function planText(plan: Row): string {
   const risks = rowsOf(plan, 'risks').map(({ why }) => `risk: ${why}\n`)
   const verdict = risks.length === 0 ? 'no risks found\n' : risks.join('')
   const table = textTable(['node', 'partitions', 'then', 'to receive', 'bytes'], nodes)
-  const moves = `${formatCount(Number(replicasToMove))} replicas of partitions move${bytes}${time}`
+  const moves = `${formatCount(Number(replicasToMove))} partition replicas move${bytes}${time}`
   return `${head}\n${table}\n${moves}\n${verdict}`
 }
 
@@ -206,7 +206,7 @@ export async function clusterCommitCommand(context: CommandContext): Promise<voi
   if (context.output === 'text') note(context.terminal, planText(plan).trimEnd())
   await confirm(context, plan)
   const changed = (await client.changeCluster('commit', { plan: plan['plan'] })) as Row
-  const text = `agreed on in epoch ${changed['epoch']}; cluster status and tasks show how far it is\n`
+  const text = `committed in epoch ${changed['epoch']}; see "cluster status" or "tasks" for progress\n`
   await show(context, changed, () => `${text}${blockedText(changed)}`)
 }
 

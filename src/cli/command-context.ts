@@ -55,7 +55,7 @@ export function durationOption(context: CommandContext, name: string, flag: stri
 export function levelOption(context: CommandContext, name: string, flag: string): QuorumLevel | undefined {
   const parse = (text: string): QuorumLevel | undefined =>
     text === 'one' || text === 'quorum' || text === 'all' ? text : integerFrom(1)(text)
-  return parsedOption(context, name, flag, parse, 'one, quorum, all or a number from 1')
+  return parsedOption(context, name, flag, parse, 'one, quorum, all or a positive integer')
 }
 
 /** Parses `--durability`. @throws SunwiseError `BAD_CONFIG` */

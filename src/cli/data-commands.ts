@@ -106,7 +106,7 @@ async function readValue(stream: Readable): Promise<Uint8Array> {
 async function valueArgument(context: CommandContext, argument: string | undefined): Promise<Uint8Array> {
   const file = textOption(context, 'file')
   if ((argument === undefined) === (file === undefined)) {
-    throw new SunwiseError('BAD_REQUEST', 'put needs a value, - for standard input, or --file, and only one of them')
+    throw new SunwiseError('BAD_REQUEST', 'put needs exactly one of: a value, - for standard input, or --file')
   }
   if (file !== undefined) {
     await using handle = await open(file)
@@ -186,7 +186,7 @@ function lineText(bytes: Uint8Array): string {
 
 /** Prints one key per line. With `--values`, the winning value follows after a tab. */
 export async function listCommand(context: CommandContext, prefix?: string): Promise<void> {
-  const limit = parsedOption(context, 'limit', '--limit', integerFrom(1), 'a number from 1')
+  const limit = parsedOption(context, 'limit', '--limit', integerFrom(1), 'a positive integer')
   const values = context.options['values'] === true
   await using client = clientOf(context)
   const listed = client.list({

@@ -24,7 +24,7 @@ async function tablesVerdict(directory: string): Promise<Verdict> {
   const check = 'tables'
   const { tables, findings } = await glanceAtTables(directory)
   const detail = `${formatCount(tables)} tables`
-  if (findings.length === 0) return { check, state: 'ok', detail: `${detail}; "sunwise verify" reads them whole` }
-  const advice = 'restore a backup; "sunwise verify" names all damage'
+  if (findings.length === 0) return { check, state: 'ok', detail: `${detail}; "sunwise verify" checks them in full` }
+  const advice = 'restore a backup; "sunwise verify" lists all damage'
   return { check, state: 'bad', detail: `${detail}, ${findings.length} damaged: ${findings[0]}`, advice }
 }

@@ -67,10 +67,14 @@ function checkSettings({ settings }: CommandContext, count: number): void {
   if (peer !== undefined || isOwn)
     throw new SunwiseError(
       'BAD_CONFIG',
-      '--nodes makes a cluster of its own, without --peer, --join, --staged, --replaces, --advertise, --name and --zone: use start for those',
+      '--nodes cannot be combined with --peer, --join, --staged, --replaces, --advertise, --name or --zone: ' +
+        'use "sunwise start" for those',
     )
   if (http.port !== 0 && http.port + count - 1 > 65_535)
-    throw new SunwiseError('BAD_CONFIG', `--http ${formatAddress(http)} leaves no room for ${count} ports from there`)
+    throw new SunwiseError(
+      'BAD_CONFIG',
+      `--http ${formatAddress(http)} leaves no room for ${count} consecutive ports; choose a lower port`,
+    )
   if (existsSync(join(dataDir!, nameOf(count))))
     throw new SunwiseError(
       'BAD_CONFIG',
@@ -206,7 +210,7 @@ class DevCluster {
     if (this.#ports[0] === undefined && isThere(1))
       throw new SunwiseError(
         'DIRECTORY_UNUSABLE',
-        `The nodes in ${this.#directory} cannot find each other: its dev.json, which says where they were, is gone or damaged`,
+        `The nodes in ${this.#directory} cannot find each other: dev.json, which lists their ports, is missing or damaged`,
       )
     const ports: number[] = []
     const taken: number[] = []
@@ -220,7 +224,7 @@ class DevCluster {
     if (taken.length > 1)
       throw new SunwiseError(
         'ADDRESS_IN_USE',
-        `Ports ${taken.join(', ')}, by which the nodes in ${this.#directory} know each other, are in use: perhaps they run already`,
+        `Peer ports ${taken.join(', ')} of the nodes in ${this.#directory} are in use: check whether the nodes are already running`,
       )
     return ports
   }
@@ -258,7 +262,7 @@ class DevCluster {
     try {
       writePeerPorts(this.#directory, this.#ports)
     } catch (error) {
-      note(this.#context.terminal, `cannot keep where ${nameOf(index)} is: ${(error as Error).message}`)
+      note(this.#context.terminal, `cannot save the port of ${nameOf(index)}: ${(error as Error).message}`)
       this.#hasFailed = true
       this.stop()
     }
@@ -274,18 +278,15 @@ class DevCluster {
     const ends = ranMs < steadyMs ? (this.#ends[index] ?? 0) + 1 : 1
     this.#ends[index] = ends
     if (!this.#isReady || ends >= endsMax) {
-      note(terminal, `${name} ended by itself (${how}): the others are stopped`)
+      note(terminal, `${name} exited unexpectedly (${how}): stopping the other nodes`)
       this.#hasFailed = true
       return this.stop()
     }
-    note(
-      terminal,
-      `${name} ended by itself (${how}): the others go on, and it is started again in ${restartMs / 1000} s`,
-    )
+    note(terminal, `${name} exited unexpectedly (${how}): restarting it in ${restartMs / 1000} s`)
     const restart = setTimeout(() => {
       this.#restarts.delete(restart)
       this.#startAgain(index).catch((error: unknown) => {
-        note(terminal, `cannot start ${name} again: ${String(error)}`)
+        note(terminal, `cannot restart ${name}: ${String(error)}`)
         this.#hasFailed = true
         this.stop()
       })
@@ -327,7 +328,7 @@ export async function devClusterCommand(context: CommandContext, count: number):
       cluster.kill()
       terminal.exit(1)
     } else {
-      note(terminal, `${signal}: the nodes finish requests under way; once more ends them at once`)
+      note(terminal, `${signal}: the nodes are finishing active requests; repeat the signal to stop them immediately`)
       cluster.stop()
     }
   })

@@ -93,8 +93,8 @@ function checkContent(directory: string): Verdict {
   refuseBackups(directory)
   const nodes = devNodeDirectories(directory)
   if (nodes.length > 0) {
-    const advice = `look at each by itself: sunwise doctor --data-dir ${nodes[0]}`
-    return { check, state: 'ok', detail: `the data of ${nodes.length} nodes, as npm start begins them`, advice }
+    const advice = `check each node separately: sunwise doctor --data-dir ${nodes[0]}`
+    return { check, state: 'ok', detail: `the data of ${nodes.length} nodes, created by npm start`, advice }
   }
   if (!names.includes('catalog')) {
     const advice = 'use an empty directory, or the one that the server used before'
@@ -124,8 +124,8 @@ async function checkRunning(directory: string): Promise<Verdict> {
   try {
     const damage = await client.damage()
     if (damage.length === 0)
-      return { check, state: 'ok', detail: 'no damage is known; "sunwise verify" reads them whole' }
-    const advice = 'other replicas bring it back in a cluster; alone, restore a backup'
+      return { check, state: 'ok', detail: 'no damage is known; "sunwise verify" checks them in full' }
+    const advice = 'a cluster repairs this from other replicas; on a single node, restore a backup'
     return { check, state: 'bad', detail: `${damage.length} damaged: ${damage[0]}`, advice }
   } finally {
     client.close()
@@ -167,7 +167,7 @@ function checkSpace(directory: string): Verdict {
     return { check, state: bytes < FREE_BYTES_MIN / 16 ? 'bad' : 'warning', detail: formatBytes(bytes), advice }
   }
   if (kind !== undefined) {
-    const advice = 'use a local disk: syncs here are slow, or keep nothing'
+    const advice = 'use a local disk: syncs here are slow or not durable'
     return { check, state: 'warning', detail: `${formatBytes(bytes)} on ${kind}`, advice }
   }
   return { check, state: 'ok', detail: formatBytes(bytes) }
@@ -184,7 +184,7 @@ function checkPort(address: Address): Promise<Verdict> {
         check,
         state: isTaken ? 'warning' : 'bad',
         detail: isTaken ? `${detail} is in use` : `${detail}: ${error.message}`,
-        advice: isTaken ? 'stop what listens there, or choose another --http' : 'choose another --http',
+        advice: isTaken ? 'stop the process that listens there, or choose another --http' : 'choose another --http',
       })
     })
     probe.listen({ ...address, exclusive: true }, () => {
@@ -228,7 +228,12 @@ function checkShards(shards: number): Verdict {
   const cores = availableParallelism()
   const detail = `${shards === 0 ? 'one per core' : `${shards} shards`}, ${cores} cores`
   if (shards <= 2 * cores) return { check, state: 'ok', detail }
-  return { check, state: 'warning', detail, advice: `more than ${2 * cores} shards only wait for each other here` }
+  return {
+    check,
+    state: 'warning',
+    detail,
+    advice: `use at most ${2 * cores} shards; more would compete for the cores`,
+  }
 }
 
 async function verdictOf(check: string, look: () => Verdict | Promise<Verdict>): Promise<Verdict> {

@@ -8,7 +8,7 @@ export type Row = Readonly<Record<string, unknown>>
 /** Returns the list `name` of a document. @throws SunwiseError `INTERNAL` */
 export function rowsOf(document: unknown, name: string): readonly Row[] {
   const rows = (document as Row | undefined)?.[name]
-  if (!Array.isArray(rows)) throw new SunwiseError('INTERNAL', 'The server answered an unreadable document')
+  if (!Array.isArray(rows)) throw new SunwiseError('INTERNAL', 'The server returned an unreadable document')
   return rows as readonly Row[]
 }
 

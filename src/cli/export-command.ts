@@ -88,7 +88,7 @@ export async function exportCommand(context: CommandContext, file: string): Prom
   }
   const elapsedMs = performance.now() - started
   if (withSiblings > 0) {
-    note(terminal, `${formatCount(withSiblings)} keys have siblings; an import brings back the first of each only`)
+    note(terminal, `${formatCount(withSiblings)} keys have siblings; an import restores only the first value of each`)
   }
   if (output === 'json') {
     const summary = JSON.stringify({ records, bytes, withSiblings, elapsedMs: Math.round(elapsedMs) })

@@ -90,7 +90,7 @@ export async function importCommand(context: CommandContext, file: string): Prom
   }
   const release = terminal.onSignal((signal) => {
     if (interruption.signal.aborted) terminal.exit(1)
-    else progress.note(`${signal}: finishing what is under way; once more ends at once`)
+    else progress.note(`${signal}: finishing active batches; repeat the signal to stop immediately`)
     interruption.abort()
     input.stream.destroy()
   })
@@ -136,7 +136,7 @@ export async function importCommand(context: CommandContext, file: string): Prom
     const speed = `${formatCount(stored / (elapsedMs / 1000))}/s`
     note(terminal, `${parts.join(', ')}; ${formatBytes(bytes)} in ${formatDuration(elapsedMs)} (${speed})`)
   }
-  if (isCutShort) note(terminal, `not complete; go on with --skip ${resumeAfter}`)
+  if (isCutShort) note(terminal, `incomplete; resume with --skip ${resumeAfter}`)
   if (failure !== undefined) {
     reportFailure(terminal, failure, output)
     return exitCodeOf(failure)

@@ -125,12 +125,12 @@ function keyProblem(key: Uint8Array): string | undefined {
 }
 
 function keyedBy(field: string, text: string, members: Readonly<Record<string, unknown>>): ParsedRecord {
-  if (!Object.hasOwn(members, field)) return problem(`has no member ${JSON.stringify(field)}`)
+  if (!Object.hasOwn(members, field)) return problem(`has no field ${JSON.stringify(field)}`)
   const value = members[field]
   if (typeof value !== 'string' && typeof value !== 'number') {
     return problem(`${JSON.stringify(field)} is neither text nor a number`)
   }
-  if (typeof value === 'string' && !value.isWellFormed()) return problem('the key has half a surrogate pair')
+  if (typeof value === 'string' && !value.isWellFormed()) return problem('the key has an unpaired surrogate')
   // Use the source text of a number: 1e3 and 12345678901234567890 stay as written.
   const key = Buffer.from(typeof value === 'string' ? value : sourceOfMember(text, field))
   const wrong = keyProblem(key)
@@ -159,8 +159,8 @@ export function parseImportRecord(bytes: Uint8Array, keyField: string | undefine
 
   for (const name of Object.keys(members)) {
     if (!MEMBERS.includes(name)) {
-      const suggestion = suggestionFor(name, MEMBERS) || '; --key-field stores records whole'
-      return problem(`has an unknown member ${JSON.stringify(name.slice(0, 40))}${suggestion}`)
+      const suggestion = suggestionFor(name, MEMBERS) || '; use --key-field to store whole records'
+      return problem(`has an unknown field ${JSON.stringify(name.slice(0, 40))}${suggestion}`)
     }
   }
   const { key, key64, value, value64, contentType } = members
@@ -168,7 +168,7 @@ export function parseImportRecord(bytes: Uint8Array, keyField: string | undefine
   if ((value === undefined) === (value64 === undefined)) return problem('needs either value or value64')
   const keyText = key ?? key64
   if (typeof keyText !== 'string') return problem('the key is not text')
-  if (!keyText.isWellFormed()) return problem('the key has half a surrogate pair')
+  if (!keyText.isWellFormed()) return problem('the key has an unpaired surrogate')
   const keyBytes = key === undefined ? decodeBase64(keyText) : Buffer.from(keyText)
   if (keyBytes === undefined) return problem('key64 is not base64')
   const wrong = keyProblem(keyBytes)
@@ -180,7 +180,7 @@ export function parseImportRecord(bytes: Uint8Array, keyField: string | undefine
     valueBytes = typeof value64 === 'string' ? decodeBase64(value64) : undefined
     if (valueBytes === undefined) return problem('value64 is not base64')
   } else if (typeof value === 'string') {
-    if (!value.isWellFormed()) return problem('the value has half a surrogate pair')
+    if (!value.isWellFormed()) return problem('the value has an unpaired surrogate')
     valueBytes = Buffer.from(value)
   } else {
     valueBytes = Buffer.from(sourceOfMember(text, 'value'))

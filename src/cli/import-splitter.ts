@@ -135,7 +135,7 @@ export class ImportSplitter {
         else this.#break('a comma is missing between two elements of the JSON array')
         return true
       default:
-        this.#break('something follows the end of the JSON array')
+        this.#break('unexpected text after the JSON array')
         return true
     }
   }

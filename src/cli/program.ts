@@ -109,7 +109,7 @@ function readConfig(path: string | undefined): { path: string; content: unknown 
     })
   }
   if (text.length > CONFIG_BYTES_MAX)
-    throw new SunwiseError('BAD_CONFIG', `${path} is larger than a configuration can be`)
+    throw new SunwiseError('BAD_CONFIG', `${path} is too large for a configuration file`)
   try {
     return { path, content: JSON.parse(text) }
   } catch (cause) {

@@ -85,13 +85,13 @@ class Trial implements AsyncDisposable {
       this.#nodes.push(node)
       const ready = await node.ready
       if (ready === undefined)
-        throw new SunwiseError('NOT_READY', `${name} ended before it was ready; its lines say why`)
+        throw new SunwiseError('NOT_READY', `${name} exited before it was ready; see its output above`)
       this.#ready = [...this.#ready, ready]
     }
     const byMs = performance.now() + restWaitMs
     while (!(await this.#isAtRest())) {
       if (performance.now() > byMs)
-        throw new SunwiseError('TIMEOUT', 'The nodes did not share out their partitions in time')
+        throw new SunwiseError('TIMEOUT', 'The nodes did not distribute their partitions in time')
       await delay(pollMs)
     }
   }
@@ -182,7 +182,7 @@ export async function sizingCommand(
   if (!Number.isFinite(costs.indexBytesPerByte))
     throw new SunwiseError(
       'BAD_CONFIG',
-      'No node wrote a table, so nothing tells what finds data on a disk: give a higher --num',
+      'Cannot measure table indexes because no node wrote a table: give a higher --num',
     )
   const needs = needsOf(demand, costs)
   const machines = nodeShapes.map((shape) => ({ nodes: nodesNeeded(needs, shape, demand.replicas), ...shape }))
@@ -207,7 +207,7 @@ export async function sizingCommand(
   const { readsPerSecond, writesPerSecond } = demand
   const wanted = readsPerSecond + writesPerSecond
   const mixMicros = (readsPerSecond * reads.cpuMicros + writesPerSecond * writes.cpuMicros) / wanted
-  const mixRow = ['as they are wanted together', '', `${formatCount(mixMicros)} us`, formatCount(1e6 / mixMicros)]
+  const mixRow = ['requested mix', '', `${formatCount(mixMicros)} us`, formatCount(1e6 / mixMicros)]
   const rows = machines.map(({ nodes, cores, memoryBytes, diskBytes }) => [
     formatCount(nodes),
     formatCount(cores),
@@ -217,9 +217,9 @@ export async function sizingCommand(
   await print(
     stdout,
     [
-      `Measured: ${replicas} nodes on this machine, ${formatBytes(records.valueSize)} a value, one key a request\n`,
+      `Measured: ${replicas} nodes on this machine, ${formatBytes(records.valueSize)} per value, one key per request\n`,
       textTable(
-        ['OPERATION', 'PER SECOND', 'PROCESSOR TIME', 'A CORE, PER SECOND'],
+        ['OPERATION', 'PER SECOND', 'PROCESSOR TIME', 'PER CORE AND SECOND'],
         [measuredRow('read', reads), measuredRow('write', writes), mixRow],
       ),
       `\nExtrapolated, not measured: ${formatCount(demand.readsPerSecond)} reads/s, ${formatCount(demand.writesPerSecond)} writes/s, `,

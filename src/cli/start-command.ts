@@ -52,7 +52,7 @@ function certificatesOf({ peerCert, peerKey, peerCa }: CommandContext['settings'
   const files = [peerCert, peerKey, peerCa]
   if (!files.some(isGiven)) return undefined
   if (files.every(isGiven)) return { certificate: peerCert, key: peerKey, authority: peerCa }
-  throw new SunwiseError('BAD_CONFIG', '--peer-cert, --peer-key and --peer-ca belong together: give all three')
+  throw new SunwiseError('BAD_CONFIG', '--peer-cert, --peer-key and --peer-ca must be used together: give all three')
 }
 
 async function serve(
@@ -96,7 +96,7 @@ async function serve(
     signals++
     if (signals > 1) terminal.exit(1)
     else {
-      note(terminal, `${signal}: finishing requests under way; once more ends at once`)
+      note(terminal, `${signal}: finishing active requests; repeat the signal to stop immediately`)
       stop(0)
     }
   })

@@ -156,7 +156,7 @@ export function connect(options: ConnectOptions): Client {
   for (const name of ['connectionsMax', 'operationsMax', 'attemptsMax', 'batchMax'] as const) {
     const value = options[name]
     if (value !== undefined && !(Number.isSafeInteger(value) && value >= 1)) {
-      throw new SunwiseError('BAD_CONFIG', `${name} is ${value}; expected a whole number from 1`)
+      throw new SunwiseError('BAD_CONFIG', `${name} is ${value}; expected a positive integer`)
     }
   }
   const { timeoutMs = Limits.timeoutMsDefault } = options
@@ -198,7 +198,7 @@ class Connection {
     if (this.#operations > 0 && this.#operations + operations > this.#operationsMax) {
       throw new SunwiseError(
         'OVERLOADED',
-        `${this.#operations} operations of this client wait already; send fewer at a time`,
+        `This client already has ${this.#operations} pending operations; send fewer at a time`,
       )
     }
     this.#operations += operations

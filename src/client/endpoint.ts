@@ -147,7 +147,7 @@ export class Endpoint {
     const onError = (error: NodeJS.ErrnoException): void => {
       const reason = error.code ?? error.message
       if (!isConnected) fail('NOT_READY', `No connection to ${where}: ${reason}. Is the server running?`, error)
-      else if (reason.startsWith('HPE_')) fail('INTERNAL', `What answers at ${where} does not speak HTTP`, error)
+      else if (reason.startsWith('HPE_')) fail('INTERNAL', `The server at ${where} does not speak HTTP`, error)
       else fail('NOT_READY', `The connection to ${where} ended before the answer: ${reason}`, error)
     }
     const timer = setTimeout(

@@ -114,7 +114,7 @@ export function parseJson(bytes: Uint8Array): unknown {
   try {
     return JSON.parse(textOfBytes(bytes) ?? '')
   } catch (cause) {
-    throw new SunwiseError('INTERNAL', 'The server answered something that is not JSON', { cause, outcome: 'unknown' })
+    throw new SunwiseError('INTERNAL', 'The server returned a response that is not JSON', { cause, outcome: 'unknown' })
   }
 }
 
@@ -159,7 +159,7 @@ export function errorOfReply(reply: Reply, isRead: boolean): SunwiseError {
       // The body is not JSON. Use the status.
     }
   }
-  return errorOfStatus(reply.status, `The server answered HTTP status ${reply.status}`, isRead)
+  return errorOfStatus(reply.status, `The server returned HTTP status ${reply.status}`, isRead)
 }
 
 /** Returns the value of a header that occurs once. */

@@ -260,7 +260,7 @@ export class HttpClient {
     }
     const content = parseJson(reply.body)
     const values = valuesIn(isObject(content) ? (content['values'] ?? content['siblings']) : content)
-    if (values === undefined) throw new SunwiseError('INTERNAL', 'The server answered an unreadable list of siblings')
+    if (values === undefined) throw new SunwiseError('INTERNAL', 'The server returned an unreadable list of siblings')
     return { ...receipt, siblings: values.length, expiresAtMs: values[0]?.expiresAtMs, values }
   }
 
@@ -350,7 +350,7 @@ export class HttpClient {
     const content = parseJson(reply.body)
     const results = isObject(content) ? content['results'] : content
     if (!Array.isArray(results) || results.length !== operations.length) {
-      throw new SunwiseError('INTERNAL', 'The server answered an unreadable batch', {
+      throw new SunwiseError('INTERNAL', 'The server returned an unreadable batch', {
         outcome: isRead ? 'none' : 'unknown',
       })
     }
@@ -389,7 +389,7 @@ export class HttpClient {
     const content = parseJson(reply.body)
     const rows = isObject(content) ? content['keys'] : undefined
     if (!isObject(content) || !Array.isArray(rows)) {
-      throw new SunwiseError('INTERNAL', 'The server answered an unreadable list', { outcome: 'none' })
+      throw new SunwiseError('INTERNAL', 'The server returned an unreadable list', { outcome: 'none' })
     }
     const keys = rows.map((row: unknown): ListedEntry => {
       const key =

@@ -82,7 +82,8 @@ export class HttpSender {
    * @throws SunwiseError `BAD_CONFIG` if an endpoint is not an http or https URL, or there is none
    */
   constructor(options: SenderOptions) {
-    if (options.endpoints.length === 0) throw new SunwiseError('BAD_CONFIG', 'There is no endpoint')
+    if (options.endpoints.length === 0)
+      throw new SunwiseError('BAD_CONFIG', 'No endpoint was given; pass the URL of at least one server')
     this.#options = options
     this.#endpoints = options.endpoints.map((address) => new Endpoint(address, options.connectionsMax))
     // Start at a random server, so that clients that start together spread out.
@@ -122,7 +123,7 @@ export class HttpSender {
     ) {
       throw new SunwiseError(
         'OVERLOADED',
-        `${this.#pending} requests of this client wait already; send fewer at a time`,
+        `This client already has ${this.#pending} pending requests; send fewer at a time`,
       )
     }
     this.#pending++

@@ -207,7 +207,7 @@ export class Shard {
         this.#dropHint(thread, u8, i32, start)
         return
       default:
-        assert(false, 'A command frame has a known kind')
+        assert(false, 'A command frame must have a known kind')
     }
   }
 
@@ -284,13 +284,13 @@ export class Shard {
     if (this.#control[ControlWord.actorInDoubt] === 1) return this.#refuseStale(thread, requestId)
     if (((i32[word + 12]! - this.#clock.monotonicMs()) | 0) < 0) {
       // The write waited in a ring or for space. Its client may have written the key again since.
-      const message = 'The deadline passed before the write was begun'
+      const message = 'The deadline passed before the write started'
       return this.#refuse(thread, requestId, new SunwiseError('TIMEOUT', message, { outcome: 'none' }))
     }
     // This node was given the partition again and is its only holder, so no track command will
     // come.
     if (this.store.partitions.isDropped(partition) && !this.store.partitions.track([partition], true)) {
-      const message = `Partition ${partition} was given away, and what was here of it is not yet gone; try again`
+      const message = `Partition ${partition} has moved, and its old data is still being removed; try again`
       return this.#refuse(thread, requestId, new SunwiseError('NOT_READY', message))
     }
     let old = this.store.find(partition, hash, bucketId, u8, keyStart, keyBytes)
@@ -391,7 +391,11 @@ export class Shard {
     if (flags & CommandFlag.context) {
       context = readContext(this.store.actors, i32, at, hasDot ? contextCount - 1 : contextCount)
       if (context === undefined) {
-        this.#refuse(thread, requestId, new SunwiseError('OVERLOADED', 'Cannot note the actors of the context now'))
+        this.#refuse(
+          thread,
+          requestId,
+          new SunwiseError('OVERLOADED', 'Cannot register the actors of the context now; try again'),
+        )
         return
       }
     }
@@ -509,7 +513,7 @@ export class Shard {
     const setStart = keyStart + pad4(keyBytes)
     const clock = this.store.clockOf(partition)
     if (clock === undefined) {
-      const message = `Cannot merge into partition ${partition}: it is not known to have other replicas`
+      const message = `Cannot merge into partition ${partition}: it is not marked as replicated`
       return this.#refuse(thread, requestId, new SunwiseError('NOT_READY', message))
     }
     let old = this.store.find(partition, hash, bucketId, u8, keyStart, keyBytes)
@@ -536,7 +540,9 @@ export class Shard {
     const incoming = decodeSet(u8, setStart, setStart + (i32[word + 6]! >>> 0), indexOf)
     if (typeof incoming === 'string') {
       const isFull = incoming === 'actor'
-      const message = isFull ? 'Cannot note the actors of the versions now' : `The versions are malformed: ${incoming}`
+      const message = isFull
+        ? 'Cannot register the actors of the versions now; try again'
+        : `The versions are malformed: ${incoming}`
       return this.#refuse(thread, requestId, new SunwiseError(isFull ? 'OVERLOADED' : 'UNPROCESSABLE', message))
     }
     if (counterOf(incoming.vector, this.store.actor) >= this.store.nextCounter(partition)) {
@@ -565,7 +571,7 @@ export class Shard {
     const bytes = recordBytesOf(next, keyBytes)
     const oldBytes = old === 0 ? 0 : this.store.bytesAt(old)
     if (bytes > this.store.recordBytesMax) {
-      const message = `Cannot merge versions of ${bytes} bytes: a segment takes ${this.store.recordBytesMax}`
+      const message = `Cannot merge versions of ${bytes} bytes: a segment holds at most ${this.store.recordBytesMax}`
       return this.#refuse(thread, requestId, new SunwiseError('VERSION_SET_TOO_LARGE', message))
     }
     const address = this.store.allocate(bytes, bytes - oldBytes, bytes <= oldBytes ? 'delete' : 'grow')
@@ -589,7 +595,7 @@ export class Shard {
     const keyStart = start + writeCommandBytes
     const valueStart = keyStart + pad4(keyBytes)
     const durability = u8[start + 30]!
-    assert(bucketId === hintBucketId, 'A hint lies in the bucket of hints')
+    assert(bucketId === hintBucketId, 'A hint must lie in the bucket of hints')
     const incoming = u8.slice(valueStart, valueStart + (i32[word + 6]! >>> 0))
     if (!isHintValue(incoming)) {
       return this.#refuse(thread, requestId, new SunwiseError('UNPROCESSABLE', 'The versions are malformed'))
@@ -607,7 +613,7 @@ export class Shard {
     }
     const { recordBytesMax } = this.store
     if (simpleRecordBytes(RecordFlag.timestamp, keyBytes, 0, value.length) > recordBytesMax) {
-      const message = `Cannot keep versions of ${value.length} bytes: a segment takes ${recordBytesMax}`
+      const message = `Cannot keep versions of ${value.length} bytes: a segment holds at most ${recordBytesMax}`
       return this.#refuse(thread, requestId, new SunwiseError('VERSION_SET_TOO_LARGE', message))
     }
     const sync = this.#mustSync(durability)
@@ -772,7 +778,7 @@ export class Shard {
    */
   #refuseStale(thread: number, requestId: number): void {
     this.#events.actorIsStale()
-    this.#refuse(thread, requestId, new SunwiseError('NOT_READY', 'The node takes a new actor first; try again'))
+    this.#refuse(thread, requestId, new SunwiseError('NOT_READY', 'The node is switching to a new actor id; try again'))
   }
 
   /** Handles a command whose record found no space. It is parked if waiting will help. */

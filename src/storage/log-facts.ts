@@ -128,6 +128,6 @@ export function replayControl(
 function damaged(directory: string, what: string): SunwiseError {
   return new SunwiseError(
     'LOG_CORRUPT',
-    `Cannot recover the commit log in "${directory}": its ${what} record contradicts itself; restore a backup`,
+    `Cannot recover the commit log in "${directory}": its ${what} record is inconsistent; restore a backup`,
   )
 }

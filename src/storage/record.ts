@@ -320,7 +320,7 @@ export function encodeRecord(
       version.value.length,
     )
   }
-  assert(set.versions.length <= 0xffff && set.vector.length <= 0xffff, 'A record holds at most 65535 versions')
+  assert(set.versions.length <= 0xffff && set.vector.length <= 0xffff, 'A record must hold at most 65535 versions')
   const recordBytes = recordBytesOf(set, keyBytes)
   encodeHead(u8, i32, at, recordBytes, slot, bucketId, key, keyStart, keyBytes)
   let word = at >>> 2
@@ -360,7 +360,7 @@ export function encodeRecord(
       word += pad4(version.value.length) >>> 2
     }
   }
-  assert(word << 2 === at + recordBytes, 'A record is as long as it was said to be')
+  assert(word << 2 === at + recordBytes, 'An encoded record must have its computed length')
   return recordBytes
 }
 
@@ -497,5 +497,5 @@ export function translateActors(u8: Uint8Array, i32: Int32Array, at: number, ind
     versions: set.versions.map(renamed).sort(inOrder),
     vector: set.vector.map(renamed).sort(inOrder),
   })
-  assert(bytes === recordBytesAt(i32, at), 'A record with other actors is as long as before')
+  assert(bytes === recordBytesAt(i32, at), 'Remapping actors must not change the length of a record')
 }

@@ -179,7 +179,7 @@ export class Store {
 
   /** The commit log. It exists once the store has recovered. */
   get log(): CommitLog {
-    assert(this.#log !== undefined, 'The store has recovered')
+    assert(this.#log !== undefined, 'The store must have recovered')
     return this.#log
   }
 
@@ -763,7 +763,7 @@ export class Store {
       this.index.replaceFound(address)
     } else {
       const inserted = this.index.insert(partition, hash, address)
-      assert(inserted, 'The index has room for what was accepted')
+      assert(inserted, 'The index must have room for every accepted write')
     }
     this.live.add(address)
     return old
@@ -888,7 +888,10 @@ export class Store {
   close(done: (error: SunwiseError | undefined, end: LogPosition) => void): void {
     const log = this.#log
     if (log === undefined) return done(undefined, { sequence: 0, bytes: 0 })
-    assert(this.staged.published === this.staged.end && !log.syncing, 'Everything is published before the store closes')
+    assert(
+      this.staged.published === this.staged.end && !log.syncing,
+      'Everything must be published before the store closes',
+    )
     // A job that ends during the sync must not change the catalog any more.
     this.tables?.freeze()
     log.sync((error) => {

@@ -41,7 +41,7 @@ export class HashTree {
    * own at the first `add`.
    */
   constructor(words: Int32Array = zeros) {
-    assert(words.length === treeWords, 'A tree has its memory')
+    assert(words.length === treeWords, 'A tree must fit its buffer')
     this.#words = words
   }
 
@@ -91,7 +91,7 @@ export class HashTree {
    * tree's `children`.
    */
   differing(nodes: readonly number[], lanes: Int32Array): number[] {
-    assert(lanes.length === 2 * treeArity * nodes.length, 'There are lanes for all children')
+    assert(lanes.length === 2 * treeArity * nodes.length, 'There must be lanes for all children')
     const differing: number[] = []
     let at = 0
     for (const node of nodes) {
@@ -130,6 +130,6 @@ export function isLeaf(node: number): boolean {
 
 /** Returns the number of the leaf at this node. */
 export function leafOfNode(node: number): number {
-  assert(isLeaf(node) && node < treeNodes, 'The node is a leaf')
+  assert(isLeaf(node) && node < treeNodes, 'The node must be a leaf')
   return node - firstLeaf
 }

@@ -113,7 +113,7 @@ class ClockEntry {
 
   /** Fills an empty entry from its encoded form, which the caller has checked. */
   load(base: number, words: Uint32Array): void {
-    assert(this.top === 0, 'Two actor ids have two indices')
+    assert(this.top === 0, 'Two actor ids must not share an index')
     this.raiseBase(base)
     for (const [index, word] of words.entries()) {
       for (let bit = 0; bit < 32; bit++) if ((word & (1 << bit)) !== 0) this.add(base + 1 + index * 32 + bit)
@@ -222,7 +222,7 @@ export class PartitionClock {
    * arrive in order.
    */
   add(actor: ActorIndex, counter: number): boolean {
-    assert(Number.isInteger(counter) && counter > 0 && counter <= counterMax, 'A counter is 1 to 2^48 - 1')
+    assert(Number.isInteger(counter) && counter > 0 && counter <= counterMax, 'A counter must be 1 to 2^48 - 1')
     const entry = this.#findOrAdd(actor, counter <= dotsAheadMax)
     if (entry === undefined || counter - entry.base > dotsAheadMax) return false
     entry.add(counter)
@@ -231,7 +231,7 @@ export class PartitionClock {
 
   /** Records every dot of `actor` up to `counter`, after an exchange that delivered all of them. */
   raiseBase(actor: ActorIndex, counter: number): void {
-    assert(Number.isInteger(counter) && counter > 0 && counter <= counterMax, 'A counter is 1 to 2^48 - 1')
+    assert(Number.isInteger(counter) && counter > 0 && counter <= counterMax, 'A counter must be 1 to 2^48 - 1')
     this.#findOrAdd(actor, true)!.raiseBase(counter)
   }
 
@@ -356,8 +356,8 @@ export class PartitionClock {
     const found = this.#entries[at]
     if (found !== undefined && found.actor === actor) return found
     if (!mayAdd) return undefined
-    assert(Number.isInteger(actor) && actor >= 0 && actor <= 0xffff, 'An actor index is a u16')
-    assert(this.#entries.length < entriesMax, 'A clock has at most 65535 entries')
+    assert(Number.isInteger(actor) && actor >= 0 && actor <= 0xffff, 'An actor index must be a u16')
+    assert(this.#entries.length < entriesMax, 'A clock must have at most 65535 entries')
     const entry = new ClockEntry(actor)
     this.#entries.splice(at, 0, entry)
     return entry

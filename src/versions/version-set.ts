@@ -158,9 +158,9 @@ function compareDots(a: VectorEntry, b: VectorEntry): number {
  */
 export function update(set: VersionSet, context: Vector | undefined, version: Version, dot?: VectorEntry): VersionSet {
   const { actor, counter } = version
-  assert(Number.isInteger(counter) && counter > 0 && counter <= counterMax, 'A counter is 1 to 2^48 - 1')
+  assert(Number.isInteger(counter) && counter > 0 && counter <= counterMax, 'A counter must be 1 to 2^48 - 1')
   const past = context === undefined ? set.vector : joinVectors(set.vector, context)
-  assert(!covers(past, actor, counter), 'A new write has a dot that nobody has seen')
+  assert(!covers(past, actor, counter), 'A new write must have an unseen dot')
   const replaced = context ?? set.vector
   const versions: Version[] = []
   let isPlaced = false

@@ -150,7 +150,7 @@ test('Rings refuse invalid capacities and offsets, second owners and foreign mem
   assert.throws(() => new RingConsumer({ ...region, capacityBytes: 256 }, { messageBytesMax: 8 }), AssertionError)
   assert.throws(
     () => new RingProducer(createRing(128), { outboxBytesMax: 0, messageBytesMax: 25 }),
-    /carries no message larger than a frame/,
+    /larger than a frame requires an outbox/,
   )
   assert.throws(() => declareDead(region, 'consumer', 0), AssertionError)
 })

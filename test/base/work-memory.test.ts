@@ -27,7 +27,7 @@ test('ReusedMemory: buffers in use are not shared, and returned buffers are reus
   assert.equal(memory.take(first.length), first)
   assert.equal(memory.freeBytes, 0)
   assert.notEqual(memory.take(first.length), second)
-  assert.throws(() => memory.give(new Uint8Array(8192)), /given back once/)
+  assert.throws(() => memory.give(new Uint8Array(8192)), /released exactly once/)
 })
 
 test('ReusedMemory: end() frees all buffers of a job and keeps no more than the limit', () => {
@@ -35,7 +35,7 @@ test('ReusedMemory: end() frees all buffers of a job and keeps no more than the 
   const buffers = [1024, 4096, 32_768, 65_536].map((bytes) => memory.take(bytes))
   memory.end()
   assert.equal(memory.freeBytes, 1024 + 4096 + 32_768, 'The largest goes first')
-  assert.throws(() => memory.give(buffers[0]!), /given back once/)
+  assert.throws(() => memory.give(buffers[0]!), /released exactly once/)
   assert.equal(memory.take(32_768), buffers[2])
   assert.notEqual(memory.take(65_536), buffers[3])
 })

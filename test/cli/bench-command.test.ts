@@ -74,7 +74,7 @@ test('bench finds every key after fillseq, and removes its own directory (slow)'
 test('bench fills the store first if the first benchmark reads, and says so', { timeout: 60_000 }, async () => {
   const { code, output, errors } = await bench('readrandom', ...small)
   assert.equal(code, 0)
-  assert.match(errors, /readrandom needs records: fillseq goes before it/)
+  assert.match(errors, /readrandom needs records: running fillseq first/)
   assert.match(output, /^readrandom .*\(300 of 300 found\)\n$/)
 })
 

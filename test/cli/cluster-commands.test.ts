@@ -237,7 +237,7 @@ test('cluster accepts members by name, id, id prefix or address, and stages with
     '/v1/cluster/clear {}',
   ])
   for (const [word, reason] of [
-    ['00', /more than one node "00"/],
+    ['00', /More than one node matches "00"/],
     ['ff', /no node "ff"/],
     ['db4', /no node "db4".* waits to join has no name yet: give its id, which "sunwise cluster plan" shows/],
   ] as const) {
@@ -248,7 +248,7 @@ test('cluster accepts members by name, id, id prefix or address, and stages with
   const ambiguous = new FakeTerminal()
   const two = ['cluster', 'add', '--endpoint', 'http://127.0.0.1:1,http://127.0.0.1:2']
   assert.equal(await runCommandLine(two, ambiguous, { startServer: () => assert.fail('No server is started') }), 2)
-  assert.match(ambiguous.errorText, /which node is to join/)
+  assert.match(ambiguous.errorText, /which node should join/)
   const { code, terminal } = await stand.run(['cluster', 'remove', nodeId, '--forse'])
   assert.equal(code, 2)
   assert.match(terminal.errorText, /Did you mean --force\?/)
@@ -258,7 +258,7 @@ test('cluster plan prints moves and duration, and commit applies the plan that w
   await using stand = new Stand()
   const text = await stand.print('cluster', 'plan')
   assert.match(text, /^cc00000000000000 joins \(127\.0\.0\.1:7073, weight 1 in zone b\)\n/)
-  assert.match(text, /1,024 replicas of partitions move, about 3\.0 GiB in about 1m05s\nno risks found\n$/)
+  assert.match(text, /1,024 partition replicas move, about 3\.0 GiB in about 1m05s\nno risks found\n$/)
   assert.deepEqual(JSON.parse(await stand.print('cluster', 'plan', '-o', 'json')), plan)
   await stand.print('cluster', 'commit')
   assert.deepEqual(stand.bodies, ['/v1/cluster/commit {"plan":"1122334455667788"}'])
@@ -270,7 +270,7 @@ test('cluster requires --yes or a typed yes before it makes a risky change', asy
   for (const words of [leave, ['cluster', 'commit'], ['cluster', 'remove', member.nodeId, '--force']]) {
     const { code, terminal } = await stand.run(words)
     assert.equal(code, 2)
-    assert.match(terminal.errorText, /risk: 2 of 3 nodes would be left\n.*say --yes/)
+    assert.match(terminal.errorText, /risk: 2 of 3 nodes would be left\n.*pass --yes/)
   }
   const { terminal: told } = await stand.run([...leave, '-o', 'json'])
   assert.deepEqual(JSON.parse(told.errorText).risks, risks)

@@ -51,7 +51,7 @@ test('doctor recognizes a directory with several nodes and suggests one of them'
   for (const name of ['n1', 'n2', 'n3']) mkdirSync(join(nodes, name), { recursive: true })
   writePeerPorts(nodes, [1, 2, 3])
   const content = verdictOf(await examine({ ...settings, dataDir: nodes }, undefined), 'content')
-  assert.deepEqual([content.state, content.detail], ['ok', 'the data of 3 nodes, as npm start begins them'])
+  assert.deepEqual([content.state, content.detail], ['ok', 'the data of 3 nodes, created by npm start'])
   assert.match(content.advice!, /--data-dir .*n1$/)
 })
 
@@ -77,7 +77,7 @@ test('doctor reports a data directory that is a file, has foreign content or is 
   writeFileSync(join(logless, restoringName), '')
   const { state, detail } = verdictOf(await examine({ ...settings, dataDir: logless }, undefined), 'content')
   assert.equal(state, 'bad')
-  assert.match(detail, /did not end; restore to it again/)
+  assert.match(detail, /did not finish; run the restore again/)
 })
 
 test('doctor reports an unsupported format and a damaged catalog', async () => {

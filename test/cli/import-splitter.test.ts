@@ -102,7 +102,7 @@ test('ImportSplitter stops at the first syntax error between array elements', ()
     ['[{"a":1},]', ['{"a":1}', '! an element of the JSON array is missing']],
     ['[,{"a":1}]', ['! an element of the JSON array is missing']],
     ['[{"a":1}{"b":2}]', ['{"a":1}', '! a comma is missing between two elements of the JSON array']],
-    ['[{"a":1}] x', ['{"a":1}', '! something follows the end of the JSON array']],
+    ['[{"a":1}] x', ['{"a":1}', '! unexpected text after the JSON array']],
     ['[1}', ['1', '! a comma is missing between two elements of the JSON array']],
   ]
   for (const [input, expected] of faults) assert.deepEqual(texts(split(input)), expected, input)

@@ -47,7 +47,7 @@ test('bucket delete asks for confirmation on a terminal', async () => {
     })
   const refused = await answered('no\n')
   assert.equal(refused.code, 2)
-  assert.match(refused.errors, /all keys of bucket "old" for good\. Type yes/)
+  assert.match(refused.errors, /permanently deletes all keys of bucket "old"\. Type yes/)
   assert.ok(server.buckets.has('old'))
   assert.equal((await answered('yes\n')).code, 0)
   assert.ok(!server.buckets.has('old'))
@@ -617,7 +617,7 @@ test('start refuses inconsistent member settings before it starts a server', asy
   const refused: [string[], RegExp][] = [
     [['--advertise', 'a:1'], /give --join or --peer, too/],
     [['--peer-cert', 'c', '--peer-key', 'k', '--peer-ca', 'a'], /give --join or --peer, too/],
-    [['--peer', '127.0.0.1:0', '--peer-cert', 'c', '--peer-key', 'k'], /belong together: give all three/],
+    [['--peer', '127.0.0.1:0', '--peer-cert', 'c', '--peer-key', 'k'], /must be used together: give all three/],
   ]
   for (const [words, why] of refused) {
     const terminal = new FakeTerminal()
@@ -664,9 +664,9 @@ test('dev --nodes refuses invalid options before it starts a server', async () =
     [['--nodes', '0'], /--nodes is "0"; expected a number from 1 to 9/],
     [['--nodes', '10'], /--nodes is "10"; expected a number from 1 to 9/],
     [['--nodes', 'two'], /expected a number from 1 to 9/],
-    [['--nodes', '2', '--peer', '127.0.0.1:0'], /without --peer, --join/],
-    [['--nodes', '2', '--zone', 'a'], /without --peer, --join/],
-    [['--nodes', '3', '--http', '127.0.0.1:65534'], /leaves no room for 3 ports/],
+    [['--nodes', '2', '--peer', '127.0.0.1:0'], /cannot be combined with --peer, --join/],
+    [['--nodes', '2', '--zone', 'a'], /cannot be combined with --peer, --join/],
+    [['--nodes', '3', '--http', '127.0.0.1:65534'], /leaves no room for 3 consecutive ports/],
     [['--nodes', '2', '--data-dir', directory], /has more nodes than 2/],
   ]
   for (const [words, why] of refused) {
@@ -684,7 +684,7 @@ test('dev --nodes refuses to start if the peer ports are unknown or in use', asy
   const words = ['dev', '--nodes', '2', '--data-dir', directory]
   const lost = new FakeTerminal()
   assert.equal(await runCommandLine(words, lost, noServer), 1)
-  assert.match(lost.errorText, /its dev\.json, which says where they were, is gone or damaged \(DIRECTORY_UNUSABLE\)/)
+  assert.match(lost.errorText, /dev\.json, which lists their ports, is missing or damaged \(DIRECTORY_UNUSABLE\)/)
   const servers = [createServer(), createServer()]
   const ports: number[] = []
   for (const server of servers) {
@@ -695,7 +695,7 @@ test('dev --nodes refuses to start if the peer ports are unknown or in use', asy
     writePeerPorts(directory, ports)
     const taken = new FakeTerminal()
     assert.equal(await runCommandLine(words, taken, noServer), 1)
-    assert.match(taken.errorText, new RegExp(`Ports ${ports.join(', ')}, .* are in use.* \\(ADDRESS_IN_USE\\)`))
+    assert.match(taken.errorText, new RegExp(`Peer ports ${ports.join(', ')} .* are in use.* \\(ADDRESS_IN_USE\\)`))
   } finally {
     for (const server of servers) server.close()
   }

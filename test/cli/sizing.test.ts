@@ -45,7 +45,7 @@ test('nodesNeeded() returns the smallest sufficient number of nodes, at least on
 test('bench sizing runs alone, and other benchmarks refuse its options', async () => {
   for (const [words, message] of [
     [['sizing', 'fillseq'], /There is no benchmark "sizing"/],
-    [['fillseq', '--reads', '5'], /--reads, --writes and --pairs are for bench sizing/],
+    [['fillseq', '--reads', '5'], /--reads, --writes and --pairs apply only to bench sizing/],
     [['sizing', '--pairs', '0'], /--pairs is "0"/],
   ] as const) {
     const terminal = new FakeTerminal()

@@ -774,8 +774,8 @@ test('Client refuses an unknown option, suggests the right name and sends nothin
   const unknown = (options: object): object => options
   const refused = (promise: Promise<unknown>, message: RegExp) =>
     assert.rejects(promise, { code: 'BAD_REQUEST', outcome: 'none', message })
-  await refused(rig.client.put('k', 'v', unknown({ ttl: 1 })), /'ttl'; here it is 'ttlMs'/)
-  await refused(rig.client.get('k', unknown({ deadline: 1 })), /'deadline'; here it is 'timeoutMs'/)
+  await refused(rig.client.put('k', 'v', unknown({ ttl: 1 })), /'ttl'; use 'ttlMs' instead/)
+  await refused(rig.client.get('k', unknown({ deadline: 1 })), /'deadline'; use 'timeoutMs' instead/)
   await refused(rig.client.delete('k', unknown({ ifmatch: '*' })), /did you mean 'ifMatch'/)
   assert.throws(() => connect({ endpoints: [], ...unknown({ timeoutMz: 5 }) }), {
     code: 'BAD_CONFIG',

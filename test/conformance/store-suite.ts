@@ -314,12 +314,12 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
   storeTest('an unknown option is refused with the right name', async (store) => {
     const refused = (promise: Promise<unknown>, message: RegExp): Promise<void> =>
       rejectsWith(promise, 'BAD_REQUEST', 'none', message)
-    await refused(store.put('options', 'v', untyped({ ttl: 5 })), /'ttl'; here it is 'ttlMs'/)
+    await refused(store.put('options', 'v', untyped({ ttl: 5 })), /'ttl'; use 'ttlMs' instead/)
     await refused(store.get('options', untyped('one')), /'one'; expected an object/)
-    await refused(store.get('options', untyped({ deadline: 5 })), /'deadline'; here it is 'timeoutMs'/)
-    await refused(store.get('options', untyped({ timeout: 5 })), /'timeout'; here it is 'timeoutMs'/)
+    await refused(store.get('options', untyped({ deadline: 5 })), /'deadline'; use 'timeoutMs' instead/)
+    await refused(store.get('options', untyped({ timeout: 5 })), /'timeout'; use 'timeoutMs' instead/)
     await refused(store.delete('options', untyped({ ifmatch: '*' })), /did you mean 'ifMatch'/)
-    await refused(store.delete('options', untyped({ ttl: 5 })), /'ttl'; known are/)
+    await refused(store.delete('options', untyped({ ttl: 5 })), /'ttl'; valid names are/)
     await refused(
       store.update('options', () => 'v', untyped({ ttl: 5 })),
       /'ttlMs'/,

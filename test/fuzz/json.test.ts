@@ -100,7 +100,7 @@ fuzz('an array in any pieces has the elements that JSON.parse finds, or is refus
     assert.ok(error instanceof SunwiseError && ['BAD_REQUEST', 'REQUEST_TOO_LARGE'].includes(error.code))
     // A valid array may be refused only for limits and duplicate names.
     if (whole !== undefined && Array.isArray(whole.value)) {
-      assert.match(error.message, /name twice|deeper than|too many members|larger than|not valid UTF-8/)
+      assert.match(error.message, /duplicate name|deeper than|too many members|larger than|not valid UTF-8/)
     }
     return false
   },
@@ -128,7 +128,10 @@ fuzz('lines in any pieces have the elements that JSON.parse finds, or are refuse
     }
     assert.ok(['BAD_REQUEST', 'REQUEST_TOO_LARGE'].includes(error.code))
     if (lines.every((line) => line !== undefined)) {
-      assert.match(error.message, /name twice|deeper than|too many members|larger than|not valid UTF-8|empty place/)
+      assert.match(
+        error.message,
+        /duplicate name|deeper than|too many members|larger than|not valid UTF-8|missing element/,
+      )
     }
     return false
   },

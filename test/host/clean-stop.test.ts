@@ -82,7 +82,7 @@ for (const [index, [what, left, damage]] of damages.entries()) {
     const salvaging = await startServer({ ...serverOptions, directory: dir, log: (line) => said.push(line) })
     await salvaging.close()
     assert.ok(
-      said.some((line) => /[Ss]alvaged around damage/.test(line)),
+      said.some((line) => /[Ss]alvage skipped damage/.test(line)),
       said.join(),
     )
     await using store = await open({ ...options, dir })

@@ -166,7 +166,7 @@ test('A server on a full disk refuses growing writes with 507, and recovers when
     [507, 'DISK_FULL', 'none'],
   )
   assert.deepEqual(new Set(found.others), new Set([507]), 'On every shard')
-  const warned = { ok: true, reasons: [], warnings: ['the disk is full: writes that grow are refused'] }
+  const warned = { ok: true, reasons: [], warnings: ['the disk is full: writes that add data are refused'] }
   assert.deepEqual(found.ready, { status: 200, body: warned })
   assert.match(found.metrics, /^sunwise_disk_full 1$/m)
   assert.match(found.metrics, /^sunwise_disk_free_bytes \d+$/m)
@@ -178,6 +178,6 @@ test('A server on a full disk refuses growing writes with 507, and recovers when
   assert.deepEqual(found.restarted, { ready: warned, put: 507, wrong: 0 })
   assert.ok(found.recoveryMs < 3000, `${found.recoveryMs} ms`)
   assert.equal(found.wrongAtLast, 0)
-  assert.match(found.log, /The disk is full, \d+ MiB are free/)
-  assert.match(found.log, /There is room on the disk again/)
+  assert.match(found.log, /The disk is full: \d+ MiB are free/)
+  assert.match(found.log, /The disk has space again/)
 })

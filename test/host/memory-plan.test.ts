@@ -85,7 +85,7 @@ test('checkTableMemory() refuses too little memory, warns if tight, and advises 
       assert.equal(check(budgetBytes / 4, memoryBytes), undefined)
       const tight = Math.max(budgetBytes / 2, 9 * MiB)
       const warning = check(tight, memoryBytes)
-      assert.match(warning ?? '', /writes that grow are refused/)
+      assert.match(warning ?? '', /Writes that add data are refused/)
       assert.equal(check(tight, advised(warning!)), undefined)
       const tooMuch = Math.max(budgetBytes, 16 * MiB) + 1
       assert.throws(
@@ -140,7 +140,7 @@ test('A start with too little memory for its tables changes nothing and reports 
     const logs = readdirSync(join(dir, 'log'))
     await assert.rejects(open({ ...options, shards: 2, memoryBytes: 140 * MiB }), (error) => {
       assert.ok(error instanceof SunwiseError && error.code === 'BAD_CONFIG', String(error))
-      assert.match(error.message, /Cannot start in \d+ bytes of memory, .*: start with --memory \d+mb/)
+      assert.match(error.message, /Cannot start with \d+ bytes of memory: .*; start with --memory \d+mb/)
       return true
     })
     assert.deepEqual(readdirSync(join(dir, 'log')), logs)

@@ -122,7 +122,7 @@ test('A node joins by plan and commit, is removed by force, and rejoins only on 
   await atRest(a, 2)
   assert.equal(await isReady(b), true)
 
-  assert.match(await sunwise(a, 'cluster leave b:1', 2), /risk: 1 of 2 nodes would be left.*\n.*say --yes/)
+  assert.match(await sunwise(a, 'cluster leave b:1', 2), /risk: Only 1 of 2 nodes would be left.*\n.*pass --yes/)
   await sunwise(a, `cluster leave ${b.nodeId} --staged`)
   await sunwise(a, 'cluster clear b:1')
   assert.equal((await get(a, '/v1/cluster'))['isAtRest'], true, 'Nothing was changed')

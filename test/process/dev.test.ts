@@ -174,7 +174,7 @@ test('dev --nodes: a taken port is replaced, a third node joins, and a killed no
   process.kill(dev.nodes[1]!.pid, 'SIGKILL')
   await until(
     'the end of n2 is told',
-    () => /^n2 ended by itself \(SIGKILL\): the others go on, and it is started again in 5 s$/m.test(dev.said),
+    () => /^n2 exited unexpectedly \(SIGKILL\): restarting it in 5 s$/m.test(dev.said),
     { explain: () => dev.said },
   )
   await dev.write(0, 'without n2', 'through n1')

@@ -251,7 +251,7 @@ test('A start fails with the file and offset of log damage, unless --salvage is 
   const ending = await dealt.end()
   assert.equal(failureOf(ending).code, 'LOG_CORRUPT')
   await using salvaged = await ServerProcess.start(directory, { flags: ['--shards', '1', '--salvage'] })
-  assert.match(salvaged.said, new RegExp(`Salvaged around damage in .*${name}`))
+  assert.match(salvaged.said, new RegExp(`Salvage skipped damage in .*${name}`))
   let missing = 0
   for (let index = 0; index < count; index++) {
     const reply = await salvaged.ask('GET', pathOf(`key ${index}`))

@@ -228,7 +228,7 @@ test('A worker in an endless loop is detected and restarted while the other shar
   // Data in memory can still be read, because reads do not need the thread of the shard.
   const read = await askAt(server.ready.port, firstOne.agent, 'GET', pathOf(hung!))
   assert.equal(read.body.toString(), 'before')
-  const found = /Shard 1 crashed: .*did not turn for (\d+) s/
+  const found = /Shard 1 crashed: .*was unresponsive for (\d+) s/
   await until('the hang is told', () => found.test(server.said))
   // This excludes the time in which the worker had no processor, so a busy machine takes longer.
   assert.match(found.exec(server.said)![1]!, /^[567]$/)

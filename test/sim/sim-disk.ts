@@ -992,7 +992,7 @@ function namesOf(path: string): string[] {
 }
 
 function checkRange(buffer: Uint8Array, start: number, end: number, at: number): void {
-  assert.ok(start >= 0 && start <= end && end <= buffer.length && at >= 0, 'A range lies within its buffer')
+  assert.ok(start >= 0 && start <= end && end <= buffer.length && at >= 0, 'A range must lie within its buffer')
 }
 
 function ioError(action: string, path: string, code: string): SunwiseError {

@@ -108,8 +108,8 @@ test('update() without a context replaces all versions that the coordinator hold
 test('update() accepts the maximum counter and throws on a reused or out-of-range dot', () => {
   const set = update(emptyVersionSet, undefined, versionOf(1, 3))
   assert.deepEqual(dots(update(set, undefined, versionOf(1, counterMax))), [`1.${counterMax}`])
-  assert.throws(() => update(set, undefined, versionOf(1, 3)), /nobody has seen/)
-  assert.throws(() => update(set, vectorOf([1, 9]), versionOf(1, 9)), /nobody has seen/)
+  assert.throws(() => update(set, undefined, versionOf(1, 3)), /unseen dot/)
+  assert.throws(() => update(set, vectorOf([1, 9]), versionOf(1, 9)), /unseen dot/)
   for (const counter of [0, -1, 1.5, counterMax + 1]) {
     assert.throws(() => update(set, undefined, versionOf(1, counter)), /2\^48 - 1/)
   }

@@ -30,7 +30,7 @@ export class BenchRecords {
   readonly #pool: Buffer
 
   constructor(keySize: number, valueSize: number) {
-    assert(keySize >= keySizeMin && valueSize >= valueSizeMin, 'Keys and values hold their record number')
+    assert(keySize >= keySizeMin && valueSize >= valueSizeMin, 'Keys and values must have room for their record number')
     this.keySize = keySize
     this.valueSize = valueSize
     this.#pool = Buffer.allocUnsafeSlow(2 ** windowBits + valueSize)

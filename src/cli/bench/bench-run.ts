@@ -237,7 +237,7 @@ export class BenchRun {
     key[this.#key.length] = 46
     this.#reads++
     const judge = (length: number): void => {
-      if (length !== -1) throw this.#wrong(record, 'was found under a key nobody wrote')
+      if (length !== -1) throw this.#wrong(record, 'was found under a key that was never written')
     }
     const length = this.#store.readInto(key, this.#unwanted)
     if (typeof length !== 'number') return length.then(judge)

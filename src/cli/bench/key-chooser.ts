@@ -29,7 +29,7 @@ export class UniformChooser implements KeyChooser {
   #count: number
 
   constructor(draws: Draws, count: number) {
-    assert(count >= 1, 'There is a record to choose')
+    assert(count >= 1, 'There must be a record to choose')
     this.#draws = draws
     this.#count = count
   }
@@ -55,7 +55,7 @@ export class ZipfianChooser implements KeyChooser {
   #eta = 0
 
   constructor(draws: Draws, count: number) {
-    assert(count >= 1, 'There is a record to choose')
+    assert(count >= 1, 'There must be a record to choose')
     this.#draws = draws
     this.grow(count)
   }

@@ -256,7 +256,7 @@ export class Membership {
 
   /** Removes a member that the topology no longer has. It is no longer gossiped about. */
   forget(nodeId: string): void {
-    assert(nodeId !== this.#self.nodeId, 'A node does not forget itself')
+    assert(nodeId !== this.#self.nodeId, 'A node must not forget itself')
     const member = this.#members.get(nodeId)
     if (member === undefined) return
     this.#members.delete(nodeId)

@@ -168,7 +168,7 @@ function readId(reader: ByteReader): string {
 
 function writeAddress(writer: ByteWriter, address: string): void {
   const bytes = new TextEncoder().encode(address)
-  assert(bytes.length <= addressBytesMax, 'An address is short')
+  assert(bytes.length <= addressBytesMax, 'An address must fit its length field')
   writer.u8(bytes.length)
   writer.raw(bytes)
 }

@@ -210,7 +210,7 @@ export class Chain {
    * it must name all acceptors.
    */
   found(topology: Topology, done: (error: SunwiseError | undefined) => void): void {
-    assert(this.#epoch === undefined && this.#adopting === 0, 'A node founds a cluster only where it has none')
+    assert(this.#epoch === undefined && this.#adopting === 0, 'A node that has a cluster must not found another')
     const { nodeId } = this.#options
     const isNamed = topology.members.find((member) => member.nodeId === nodeId)?.acceptor !== undefined
     const members = isNamed ? topology.members : withAcceptor(topology.members, nodeId, this.#acceptor)
@@ -492,7 +492,7 @@ export class Chain {
   #decided(value: Uint8Array): void {
     const before = this.#epoch!.topology
     const topology = decodeTopology(value)
-    assert(topology?.epoch === before.epoch + 1, 'Voters accept only successors')
+    assert(topology?.epoch === before.epoch + 1, 'Voters must accept only a valid successor of the topology')
     this.#adopt(topology, value, (error) => {
       if (error === undefined && this.#epoch!.topology.epoch === topology.epoch) this.#tellAll(before)
     })

@@ -46,7 +46,7 @@ export function stage(topology: Topology, change: StageableChange): Topology | R
   if ('refused' in members) return members
   const after = nextOf(topology, { staged })
   if (digestOfStaged(after) === digestOfStaged(topology))
-    return refusal('NO_CHANGE', 'Cannot change the plan: it is as asked for')
+    return refusal('NO_CHANGE', 'Cannot change the plan: it already contains this change')
   return after
 }
 
@@ -62,7 +62,7 @@ export function unstage(topology: Topology, nodeId?: string): Topology | Refusal
 export function commitStaged(topology: Topology, seen?: string): Topology | Refusal {
   if (topology.staged.length === 0) return refusal('NOTHING_STAGED', 'Cannot commit the plan: no change is planned')
   if (seen !== undefined && seen !== digestOfStaged(topology))
-    return refusal('PLAN_CHANGED', 'Cannot commit the plan: it has changed since it was shown; look at it again')
+    return refusal('PLAN_CHANGED', 'Cannot commit the plan: it has changed since it was shown; review it again')
   return changeMembers(topology, topology.staged)
 }
 
@@ -151,7 +151,7 @@ export function forceRisks(topology: Topology, nodeId: string): readonly Risk[] 
   const oneOfTwo = held.filter((list) => list.length === 2).length
   const risks: Risk[] = []
   if (only > 0) {
-    const why = `${only} of ${partitions.length} partitions have no replica but that of ${nodeId}: all their keys are lost`
+    const why = `${only} of ${partitions.length} partitions have their only replica on ${nodeId}: all their keys are lost`
     risks.push({ risk: 'DATA_LOSS', why })
   }
   if (oneOfTwo > 0) {
@@ -162,11 +162,13 @@ export function forceRisks(topology: Topology, nodeId: string): readonly Risk[] 
     const first = held.filter((list) => list.length > n && list.slice(0, n).includes(nodeId)).length
     if (first === 0) continue
     const whose =
-      n === 1 ? 'to no other node: what was not copied since is lost' : 'to one other: what it missed is lost'
-    const why = `Keys of buckets with n=${n} are written in ${first} of ${partitions.length} partitions ${whose}`
+      n === 1
+        ? 'to no other node: writes that were not copied later are lost'
+        : 'to only one other node: writes that it missed are lost'
+    const why = `In ${first} of ${partitions.length} partitions, buckets with n=${n} write ${whose}`
     risks.push({ risk: 'DATA_LOSS', why })
   }
-  const why = `Writes that no other node has taken than ${nodeId} are lost`
+  const why = `Writes that only ${nodeId} has are lost`
   return risks.length > 0 ? risks : [{ risk: 'DATA_LOSS', why }]
 }
 
@@ -207,20 +209,24 @@ function risksOf(
   const present = before.members.filter(({ state }) => state === 'normal')
   const left = placedMembers(after)
   if (left.length < copies && left.length < present.length) {
-    const why = `${left.length} of ${present.length} nodes would be left: fewer than the ${copies} replicas that a bucket wants, so a key would have ${left.length}`
+    const why =
+      `Only ${left.length} of ${present.length} nodes would be left: a bucket needs ${copies} replicas, ` +
+      `but its keys would have ${left.length}`
     risks.push({ risk: 'TOO_FEW_NODES', why })
   }
   const [zones, zonesLeft] = [zonesOf(present), zonesOf(left)]
   if (Math.min(zonesLeft.size, copies) < Math.min(zones.size, copies)) {
     const lost = [...zones].filter((zone) => !zonesLeft.has(zone)).map((zone) => `"${zone}"`)
-    const why = `No node would be left in zone ${lost.join(', ')}: replicas of a key would stand in ${zonesLeft.size} instead of ${Math.min(zones.size, copies)} zones`
+    const why =
+      `No node would be left in zone ${lost.join(', ')}: ` +
+      `replicas of a key would span ${zonesLeft.size} instead of ${Math.min(zones.size, copies)} zones`
     risks.push({ risk: 'FEWER_ZONES', why })
   }
   for (const { nodeId } of nodes) {
     // A node that is not a member yet is not monitored, so its silence means nothing.
     const isMember = before.members.some((member) => member.nodeId === nodeId)
     if (!isMember || isAlive(nodeId) || !left.some((member) => member.nodeId === nodeId)) continue
-    risks.push({ risk: 'NODE_DOWN', why: `${nodeId} does not answer: keys that it holds have one replica less` })
+    risks.push({ risk: 'NODE_DOWN', why: `${nodeId} does not answer: its keys have one replica fewer` })
   }
   return [...risks, ...blockedRisks(after, answersOrJoins(before, isAlive))]
 }

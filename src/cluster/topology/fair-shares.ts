@@ -62,7 +62,10 @@ export function unevennessWarning(members: number, copies: number): string | und
   const unevenness = leastUnevenness(members, copies)
   if (unevenness <= unevennessMax) return undefined
   const percent = Math.round(100 * (unevenness - 1))
-  return `${members} members share ${Limits.partitions} partitions of ${copies} replicas: some hold ${percent}% more than their share, whatever is done`
+  return (
+    `${members} members share ${Limits.partitions} partitions of ${copies} replicas: even at best, ` +
+    `some hold ${percent}% more than their share`
+  )
 }
 
 /**
@@ -126,6 +129,6 @@ function fill(parts: readonly Bounded[], total: number): number[] {
     }
     low = bend
   }
-  assert(total - sumAt(low) < 1e-6 * total, 'All replicas find a place')
+  assert(total - sumAt(low) < 1e-6 * total, 'Every replica must be placed')
   return at(low)
 }

@@ -29,7 +29,7 @@ export function invariantsOf(topology: Topology): readonly string[] {
   const { length } = partitions
   if (length < 1 || length > Limits.partitionsMax || (length & (length - 1)) !== 0)
     problems.push(`There are ${length} partitions`)
-  if (changes.length > Limits.topologyChangesMax) problems.push(`It names ${changes.length} changes`)
+  if (changes.length > Limits.topologyChangesMax) problems.push(`The topology lists ${changes.length} changes`)
   checkMembers(topology, problems)
   checkStaged(topology, problems)
   checkBuckets(topology, problems)
@@ -51,7 +51,7 @@ export function memberProblem({ nodeId, address, weight, zone }: StagedMember): 
 function checkMembers({ members, voters, epoch }: Topology, problems: string[]): void {
   if (members.length > Limits.clusterMembersMax) problems.push(`There are ${members.length} members`)
   const ids = new Map(members.map((member) => [member.nodeId, member]))
-  if (ids.size !== members.length) problems.push('A member is there twice')
+  if (ids.size !== members.length) problems.push('A member is listed twice')
   for (const [index, member] of members.entries()) {
     const { nodeId, name, joinedAt, replaces } = member
     if (name !== undefined && !isMemberName(name)) problems.push(`Member ${nodeId} has a bad name`)
@@ -60,14 +60,14 @@ function checkMembers({ members, voters, epoch }: Topology, problems: string[]):
     if (!isEpoch(joinedAt) || joinedAt > epoch) problems.push(`Member ${nodeId} joined in epoch ${joinedAt}`)
     if (index > 0 && compareMembers(members[index - 1]!, member) >= 0) problems.push(`Member ${nodeId} is out of order`)
     if (replaces !== undefined && ids.get(replaces)?.state !== 'leaving')
-      problems.push(`Member ${nodeId} replaces ${replaces}, which does not leave`)
+      problems.push(`Member ${nodeId} replaces ${replaces}, which is not leaving`)
   }
   const replaced = members.flatMap(({ replaces }) => replaces ?? [])
   if (new Set(replaced).size !== replaced.length) problems.push('A member is replaced twice')
   if (![1, 3, 5].includes(voters.length) || new Set(voters).size !== voters.length)
     problems.push(`There are ${voters.length} voters`)
   for (const voter of voters)
-    if (ids.get(voter)?.state !== 'normal') problems.push(`Voter ${voter} is no normal member`)
+    if (ids.get(voter)?.state !== 'normal') problems.push(`Voter ${voter} is not a normal member`)
 }
 
 function checkStaged({ staged, members }: Topology, problems: string[]): void {
@@ -77,27 +77,27 @@ function checkStaged({ staged, members }: Topology, problems: string[]): void {
   for (const change of staged) {
     const joiner = change.type === 'join' ? change : change.type === 'replace' ? change.joiner : undefined
     const problem = joiner === undefined ? undefined : memberProblem(joiner)
-    if (problem !== undefined) problems.push(`A node is to join with ${problem}`)
+    if (problem !== undefined) problems.push(`A staged join has ${problem}`)
     for (const nodeId of nodesOfChange(change)) {
       const isMember = members.some((member) => member.nodeId === nodeId)
       if (isMember === (nodeId === joiner?.nodeId)) problems.push(`A change is staged that ${nodeId} cannot make`)
     }
     if (change.type !== 'adjust') continue
     const wrong = memberProblem({ ...change, address: '-', acceptor: undefined })
-    if (wrong !== undefined) problems.push(`Member ${change.nodeId} is to have ${wrong}`)
+    if (wrong !== undefined) problems.push(`A staged change gives member ${change.nodeId} ${wrong}`)
   }
 }
 
 function checkBuckets({ buckets, nextBucketId }: Topology, problems: string[]): void {
   if (buckets.length > Limits.bucketsMax) problems.push(`There are ${buckets.length} buckets`)
-  if (new Set(buckets.map(({ name }) => name)).size !== buckets.length) problems.push('Two buckets have one name')
+  if (new Set(buckets.map(({ name }) => name)).size !== buckets.length) problems.push('Two buckets have the same name')
   if (!buckets.some(({ name }) => name === defaultBucketName)) problems.push('The default bucket is missing')
-  if (!isEpoch(nextBucketId)) problems.push(`The next bucket would be ${nextBucketId}`)
+  if (!isEpoch(nextBucketId)) problems.push(`The next bucket id is ${nextBucketId}`)
   for (const [index, bucket] of buckets.entries()) {
     const problem = bucketProblem(bucket)
     if (problem !== undefined) problems.push(`Bucket ${bucket.id} has ${problem}`)
     if (bucket.id < 1 || bucket.id >= nextBucketId)
-      problems.push(`Bucket ${bucket.id} has an id that was not given out`)
+      problems.push(`Bucket ${bucket.id} has an id that was never assigned`)
     if (index > 0 && buckets[index - 1]!.id >= bucket.id) problems.push(`Bucket ${bucket.id} is out of order`)
   }
 }
@@ -114,20 +114,21 @@ function checkPartitions(topology: Topology, problems: string[]): void {
     for (const list of old === planned ? [old] : [old, planned]) {
       if (list.length < 1 || list.length > Limits.replicasMax) problems.push(`${name} has ${list.length} replicas`)
       if (new Set(list).size !== list.length) problems.push(`${name} has a replica twice`)
-      if (!list.every((nodeId) => ids.has(nodeId))) problems.push(`${name} has a replica that is no member`)
+      if (!list.every((nodeId) => ids.has(nodeId))) problems.push(`${name} has a replica that is not a member`)
     }
     if (!(isEpoch(fence) && fence <= since && since <= epoch)) problems.push(`${name} has epochs ${fence} and ${since}`)
     if (!isPlanDue && planned.length !== copies)
       problems.push(`${name} has or gets ${planned.length} replicas instead of ${copies}`)
-    if (!isPlanDue && !planned.every((nodeId) => placed.has(nodeId))) problems.push(`${name} is placed on who leaves`)
+    if (!isPlanDue && !planned.every((nodeId) => placed.has(nodeId)))
+      problems.push(`${name} is placed on a leaving member`)
     if (stage === 'stable') continue
     moving++
-    if (isSameList(old, planned)) problems.push(`${name} moves to where it is`)
-    if (since < batch) problems.push(`${name} moves since ${since}, before batch ${batch}`)
+    if (isSameList(old, planned)) problems.push(`${name} moves to its current replicas`)
+    if (since < batch) problems.push(`${name} has been moving since epoch ${since}, before batch ${batch}`)
   }
   if (moving > Limits.movingPartitionsMax) problems.push(`${moving} partitions move at once`)
   if (moving > 0 !== batch > 0 || batch > epoch) problems.push(`${moving} partitions move in batch ${batch}`)
-  if (isPlanDue && moving === 0) problems.push('A plan is due, and nothing stands in its way')
+  if (isPlanDue && moving === 0) problems.push('A plan is overdue although no partition is moving')
   const moved = partitions.filter(({ stage }) => stage !== 'stable')
   if (new Set(moved.map(({ stage }) => stage)).size > 1) problems.push('Partitions of a batch are at different stages')
 }
@@ -144,14 +145,14 @@ const followers: Readonly<Record<Stage, readonly Stage[]>> = {
 /** Returns what is wrong with the step from one epoch to the next; empty if it is valid. */
 export function stepInvariantsOf(before: Topology, after: Topology): readonly string[] {
   const problems: string[] = []
-  if (after.clusterId !== before.clusterId) problems.push('It is another cluster')
+  if (after.clusterId !== before.clusterId) problems.push('The cluster id has changed')
   if (after.epoch !== before.epoch + 1) problems.push(`Epoch ${after.epoch} follows ${before.epoch}`)
   if (after.partitions.length !== before.partitions.length) problems.push('The number of partitions has changed')
-  if (after.nextBucketId < before.nextBucketId) problems.push('Ids of buckets are given out again')
+  if (after.nextBucketId < before.nextBucketId) problems.push('Bucket ids would be reused')
   for (const { id, n, conflict, name } of before.buckets) {
     const same = after.buckets.find((bucket) => bucket.id === id)
     if (same !== undefined && (same.n !== n || same.conflict !== conflict || same.name !== name))
-      problems.push(`Bucket ${id} has another n, conflict or name`)
+      problems.push(`Bucket ${id} changed its n, conflict or name`)
   }
   const stayed = new Set(after.members.map(({ nodeId }) => nodeId))
   const gone = new Set(before.members.map(({ nodeId }) => nodeId).filter((nodeId) => !stayed.has(nodeId)))
@@ -174,19 +175,19 @@ function partitionStepProblem(
     // A replica was removed by force. It holds nothing any more, and requests from earlier epochs
     // are refused.
     const left = readSet(before).filter((nodeId) => !gone.has(nodeId))
-    if (after.stage !== 'stable') return 'goes on moving without who was removed'
-    if (left.length > 0 && !isSameList(after.old, left)) return 'changes its lists by more than who was removed'
-    return after.fence === epoch && after.since === epoch ? undefined : 'does not refuse who knows the removed replica'
+    if (after.stage !== 'stable') return 'keeps moving after a replica was removed'
+    if (left.length > 0 && !isSameList(after.old, left)) return 'changes replicas other than the removed one'
+    return after.fence === epoch && after.since === epoch ? undefined : 'is not fenced after a replica was removed'
   }
   if (!followers[before.stage].includes(after.stage)) return `goes from ${before.stage} to ${after.stage}`
   const wantedOld = before.stage === 'cleanUp' && after.stage === 'stable' ? before.new : before.old
-  if (!isSameList(after.old, wantedOld)) return `has another list of old replicas at ${after.stage}`
+  if (!isSameList(after.old, wantedOld)) return `changes its list of old replicas at ${after.stage}`
   const isPlanned = after.stage === 'stable'
-  if (!isPlanned && !isSameList(after.new, before.new)) return `has another list of new replicas at ${after.stage}`
+  if (!isPlanned && !isSameList(after.new, before.new)) return `changes its list of new replicas at ${after.stage}`
   if (after.stage === before.stage) {
     return after.since === before.since && after.fence === before.fence ? undefined : 'changes its fence'
   }
-  return after.since === epoch && after.fence === before.since ? undefined : 'does not note its change of stage'
+  return after.since === epoch && after.fence === before.since ? undefined : 'does not record its change of stage'
 }
 
 export function isEpoch(value: number): boolean {

@@ -50,11 +50,12 @@ export function beginMoves(
   canMove: (partition: PartitionState) => boolean = () => true,
 ): Topology | Refusal {
   if (topology.batch !== 0)
-    return refusal('MOVES_UNDER_WAY', 'Cannot begin to move: the moves under way have not ended')
+    return refusal('MOVES_UNDER_WAY', 'Cannot start moving partitions: earlier moves are still in progress')
   const waiting = [...topology.partitions.entries()].flatMap(([index, partition]) =>
     !isSettled(partition) && canMove(partition) ? [index] : [],
   )
-  if (waiting.length === 0) return refusal('NOTHING_TO_MOVE', 'Cannot begin to move: nothing is planned that can')
+  if (waiting.length === 0)
+    return refusal('NOTHING_TO_MOVE', 'Cannot start moving partitions: no planned move is possible')
   const taken = Math.min(Math.max(1, Math.floor(count)), Limits.movingPartitionsMax, waiting.length)
   const chosen = new Set(
     Array.from({ length: taken }, (_, place) => waiting[Math.floor((place * waiting.length) / taken)]!),
@@ -70,7 +71,7 @@ export function beginMoves(
 export function advanceMoves(topology: Topology, step: MoveStep): Topology | Refusal {
   const stage = stageOfMoves(topology)
   if (topology.batch === 0 || topology.batch !== step.batch || stage !== step.from)
-    return refusal('STAGE_PASSED', `Cannot go on from ${step.from} of batch ${step.batch}: it is not there any more`)
+    return refusal('STAGE_PASSED', `Cannot advance batch ${step.batch}: it is no longer at stage ${step.from}`)
   const epoch = topology.epoch + 1
   if (stage !== 'cleanUp') {
     const following = stages[stages.indexOf(stage) + 1]!
@@ -88,7 +89,7 @@ export function abortMoves(topology: Topology, batch: number): Topology | Refusa
   if (topology.batch === 0 || topology.batch !== batch)
     return refusal('STAGE_PASSED', `Cannot abort batch ${batch}: it has ended`)
   if (!canBeTakenBack(stageOfMoves(topology)))
-    return refusal('STAGE_PASSED', `Cannot abort batch ${batch}: the new replicas are read already`)
+    return refusal('STAGE_PASSED', `Cannot abort batch ${batch}: the new replicas already serve reads`)
   return ended(
     topology,
     moved(topology, (partition) => rolledBack(partition, topology.epoch + 1)),

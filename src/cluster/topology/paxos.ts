@@ -91,7 +91,7 @@ export class Proposer<Value> {
    * of every ballot this proposer has used before.
    */
   constructor(self: string, voters: readonly string[], own: Value, counter = 0) {
-    assert(voters.length > 0 && new Set(voters).size === voters.length, 'Voters are distinct')
+    assert(voters.length > 0 && new Set(voters).size === voters.length, 'Voters must be distinct')
     this.#self = self
     this.#voters = voters
     this.#own = own
@@ -116,7 +116,7 @@ export class Proposer<Value> {
    * to every voter.
    */
   begin(): PaxosRequest<Value> {
-    assert(this.#phase !== 'decided', 'A decision is for good')
+    assert(this.#phase !== 'decided', 'A decision must never change')
     this.#begunCounter = ++this.#counter
     this.#phase = 'preparing'
     this.#promises.clear()

@@ -60,7 +60,7 @@ export function place(
   before?: Placement,
   partitions: number = Limits.partitions,
 ): Placement {
-  assert(members.length > 0 && copies > 0, 'There is somebody to place replicas on')
+  assert(members.length > 0 && copies > 0, 'Placement requires at least one member')
   const sorted = [...members].sort((a, b) => (a.nodeId < b.nodeId ? -1 : 1))
   const placing = new Placing(sorted, copies, partitions)
   placing.keep(before)
@@ -100,10 +100,10 @@ class Placing {
     this.lists = Array.from({ length: partitions }, () => [])
     this.#kept = this.lists.map(() => 0)
     this.#members = new Map(members.map((member) => [member.nodeId, member]))
-    assert(this.#members.size === members.length, 'Members have distinct ids')
+    assert(this.#members.size === members.length, 'Members must have distinct ids')
     assert(
       members.every(({ weight }) => Number.isFinite(weight) && weight > 0),
-      'Weights are above 0',
+      'Weights must be above 0',
     )
     this.#zones = countBy(members)
     this.#spread = zoneSpreadOf(members, copies)
@@ -116,7 +116,7 @@ class Placing {
 
   keep(before: Placement | undefined): void {
     if (before === undefined) return
-    assert(before.length === this.#partitions, 'A placement has a list for every partition')
+    assert(before.length === this.#partitions, 'A placement must have a list for every partition')
     for (const [partition, list] of before.entries()) {
       for (const nodeId of list) {
         if (this.#members.has(nodeId) && this.#fits(partition, nodeId)) this.#add(partition, nodeId)
@@ -280,7 +280,7 @@ class Placing {
       if (this.#fits(partition, nodeId) && (least === undefined || this.#excess(nodeId) < this.#excess(least)))
         least = nodeId
     }
-    assert(least !== undefined, 'There are as many nodes as replicas of a partition')
+    assert(least !== undefined, 'A partition must not have more replicas than there are nodes')
     return least
   }
 

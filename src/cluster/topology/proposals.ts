@@ -129,7 +129,7 @@ export class Proposals {
   add(apply: TopologyChange, done: ChangeDone, nowMs: number): void {
     this.#nowMs = nowMs
     if (this.#queue.length >= Limits.topologyChangesPendingMax)
-      return done(failed('OVERLOADED', 'Cannot change the cluster: too many changes wait'))
+      return done(failed('OVERLOADED', 'Cannot change the cluster: too many changes are pending; try again'))
     const deadlineMs = nowMs + this.#options.parameters.changeTimeoutMs
     this.#queue.push({ change: newChange(this.#options.random), apply, done, deadlineMs })
     this.pursue()
@@ -153,7 +153,7 @@ export class Proposals {
         this.#settle(pending, { type: 'refused', refusal: outcome })
         continue
       }
-      assert(outcome.epoch === before.epoch + 1, 'A change makes the next epoch')
+      assert(outcome.epoch === before.epoch + 1, 'A change must advance the epoch by one')
       this.#propose(pending, before, encodeTopology(signed(outcome, pending.change)))
     }
   }
@@ -192,7 +192,7 @@ export class Proposals {
     // If the proposal lost, the change is applied again. If that cannot be known, it must not be.
     const isNamed = proposal.epoch > topology.epoch - topology.changes.length
     if (!isNamed && proposal.isOut)
-      this.#settle(pending, failed('TIMEOUT', 'The change may have been made or not', 'unknown'))
+      this.#settle(pending, failed('TIMEOUT', 'The change may or may not have been made', 'unknown'))
   }
 
   #propose(pending: Pending, before: Topology, value: Uint8Array): void {
@@ -256,8 +256,8 @@ export class Proposals {
       if (proposal !== undefined) this.#drop(proposal)
       const barred = [...(proposal?.barred ?? [])]
       const lost =
-        barred.length === 0 ? '' : `; without a vote, since they lost what they had voted: ${barred.join(', ')}`
-      const why = `No majority of the voters has decided the change in time${lost}`
+        barred.length === 0 ? '' : `; these voters lost their voting record and cannot vote: ${barred.join(', ')}`
+      const why = `The change did not reach a majority of the voters in time${lost}`
       this.#settle(pending, failed('TIMEOUT', why, proposal?.isOut === true ? 'unknown' : 'none', barred))
     }
   }

@@ -79,10 +79,13 @@ export type Creation = {
 /** Returns the topology of a cluster of one node, at epoch 1. */
 export function create(creation: Creation): Topology | Refusal {
   const { partitions = Limits.partitions, buckets = [], nextBucketId = 1 } = creation
-  assert(Number.isInteger(Math.log2(partitions)) && partitions <= Limits.partitionsMax, 'A ring has 2^k partitions')
+  assert(
+    Number.isInteger(Math.log2(partitions)) && partitions <= Limits.partitionsMax,
+    'A ring must have 2^k partitions',
+  )
   const member = memberOf(creation.member, 1, undefined)
   const problem = memberProblem(member)
-  if (problem !== undefined) return refusal('BAD_MEMBER', `Cannot create a cluster of a node with ${problem}`)
+  if (problem !== undefined) return refusal('BAD_MEMBER', `Cannot create a cluster with invalid node ${problem}`)
   const founder: TopologyMember = { ...member, state: 'normal' }
   const list = [member.nodeId]
   const hasDefault = buckets.some(({ name }) => name === defaultBucketName)
@@ -124,7 +127,8 @@ export function foundedWith(founded: Topology, others: readonly NewMember[]): To
 export function changeMembers(topology: Topology, changes: readonly MemberChange[]): Topology | Refusal {
   const members = membersAfter(topology, changes)
   if ('refused' in members) return members
-  if (members === topology.members) return refusal('NO_CHANGE', 'Cannot change the members: they are as asked for')
+  if (members === topology.members)
+    return refusal('NO_CHANGE', 'Cannot change the members: the request changes nothing')
   const staged = stagedWithout(topology, changes.flatMap(nodesOfChange))
   return planned(nextOf(changedFrom(topology, changes), { members, staged }))
 }
@@ -147,10 +151,13 @@ export function membersAfter(topology: Topology, changes: readonly MemberChange[
     members = outcome
   }
   if (members.length > Limits.clusterMembersMax) {
-    return refusal('TOO_MANY_MEMBERS', `Cannot have ${members.length} members: ${Limits.clusterMembersMax} is the most`)
+    return refusal(
+      'TOO_MANY_MEMBERS',
+      `Cannot have ${members.length} members: the limit is ${Limits.clusterMembersMax}`,
+    )
   }
   if (electableMembers(members).length === 0) {
-    return refusal('LAST_MEMBER', 'Cannot let the last member leave that takes part in decisions')
+    return refusal('LAST_MEMBER', 'Cannot remove the last member that can vote')
   }
   return members
 }
@@ -201,10 +208,10 @@ function joined(
   const present = members.find(({ nodeId }) => nodeId === joiner.nodeId)
   if (present?.state === 'leaving')
     return refusal('MEMBER_LEAVING', `Cannot let ${joiner.nodeId} join: it has not yet left`)
-  if (present !== undefined) return refusal('MEMBER_EXISTS', `Cannot let ${joiner.nodeId} join: it is a member`)
+  if (present !== undefined) return refusal('MEMBER_EXISTS', `Cannot let ${joiner.nodeId} join: it is already a member`)
   const member = memberOf(joiner, topology.epoch + 1, replaces)
   const problem = memberProblem(member)
-  if (problem !== undefined) return refusal('BAD_MEMBER', `Cannot let a node join with ${problem}`)
+  if (problem !== undefined) return refusal('BAD_MEMBER', `Cannot let a node join with invalid ${problem}`)
   const taken = nameTaken(members, member)
   if (taken !== undefined) return taken
   return [...members, member]
@@ -212,13 +219,15 @@ function joined(
 
 function left(topology: Topology, members: Members, nodeId: string, isDown: boolean): Members | Refusal {
   const leaver = members.find((member) => member.nodeId === nodeId)
-  if (leaver === undefined) return refusal('MEMBER_UNKNOWN', `Cannot let ${nodeId} leave: it is no member`)
-  if (leaver.state === 'leaving') return refusal('MEMBER_LEAVING', `Cannot let ${nodeId} leave: it does already`)
+  if (leaver === undefined) return refusal('MEMBER_UNKNOWN', `Cannot let ${nodeId} leave: it is not a member`)
+  if (leaver.state === 'leaving') return refusal('MEMBER_LEAVING', `Cannot let ${nodeId} leave: it is already leaving`)
   const missing = isDown ? bucketThatMisses(topology, nodeId) : undefined
   if (missing !== undefined) {
     return refusal(
       'FORCE_NEEDED',
-      `Cannot remove ${nodeId} while it is down: it is one of two replicas, or the only one, of some keys of bucket "${missing.name}", and may hold writes that no other has; start it, or use force and lose them`,
+      `Cannot remove ${nodeId} while it is down: ` +
+        `it may hold the only copy of some writes to bucket "${missing.name}". Start it, ` +
+        'or use force and lose them',
     )
   }
   // If it was replacing another member, that one still leaves.
@@ -227,7 +236,7 @@ function left(topology: Topology, members: Members, nodeId: string, isDown: bool
 
 function stayed(members: Members, nodeId: string): Members | Refusal {
   const leaver = members.find((member) => member.nodeId === nodeId)
-  if (leaver === undefined) return refusal('MEMBER_UNKNOWN', `Cannot let ${nodeId} stay: it is no member`)
+  if (leaver === undefined) return refusal('MEMBER_UNKNOWN', `Cannot let ${nodeId} stay: it is not a member`)
   if (leaver.state !== 'leaving') return members
   return members.map((member) => {
     if (member === leaver) return { ...member, state: 'normal' }
@@ -257,7 +266,7 @@ function nameTaken(members: Members, { nodeId, name }: TopologyMember): Refusal 
 
 function adjusted(members: Members, change: MemberChange & { readonly type: 'adjust' }): Members | Refusal {
   const member = members.find(({ nodeId }) => nodeId === change.nodeId)
-  if (member === undefined) return refusal('MEMBER_UNKNOWN', `Cannot change ${change.nodeId}: it is no member`)
+  if (member === undefined) return refusal('MEMBER_UNKNOWN', `Cannot change ${change.nodeId}: it is not a member`)
   const { weight = member.weight, zone = member.zone, address = member.address } = change
   const name = change.name ?? member.name
   const isSame = weight === member.weight && zone === member.zone && address === member.address && name === member.name
@@ -266,7 +275,7 @@ function adjusted(members: Members, change: MemberChange & { readonly type: 'adj
   const taken = nameTaken(members, after)
   if (taken !== undefined) return taken
   const problem = memberProblem(after)
-  if (problem !== undefined) return refusal('BAD_MEMBER', `Cannot give ${change.nodeId} ${problem}`)
+  if (problem !== undefined) return refusal('BAD_MEMBER', `Cannot change ${change.nodeId}: invalid ${problem}`)
   return members.map((other) => (other === member ? after : other))
 }
 
@@ -280,7 +289,7 @@ function adjusted(members: Members, change: MemberChange & { readonly type: 'adj
  */
 export function forceRemove(topology: Topology, nodeId: string): Topology | Refusal {
   if (!topology.members.some((member) => member.nodeId === nodeId))
-    return refusal('MEMBER_UNKNOWN', `Cannot remove ${nodeId}: it is no member`)
+    return refusal('MEMBER_UNKNOWN', `Cannot remove ${nodeId}: it is not a member`)
   const rest = topology.members
     .filter((member) => member.nodeId !== nodeId)
     .map((member) => (member.replaces === nodeId ? { ...member, replaces: undefined } : member))
@@ -313,8 +322,8 @@ export function forceRemove(topology: Topology, nodeId: string): Topology | Refu
  */
 export function nameAcceptor(topology: Topology, nodeId: string, acceptor: string): Topology | Refusal {
   const member = topology.members.find((other) => other.nodeId === nodeId)
-  if (member === undefined) return refusal('MEMBER_UNKNOWN', `Cannot let ${nodeId} vote: it is no member`)
-  if (member.acceptor === acceptor) return refusal('NO_CHANGE', `Cannot let ${nodeId} vote: it does already`)
+  if (member === undefined) return refusal('MEMBER_UNKNOWN', `Cannot let ${nodeId} vote: it is not a member`)
+  if (member.acceptor === acceptor) return refusal('NO_CHANGE', `Cannot let ${nodeId} vote: it is already a voter`)
   return nextOf(topology, { members: withAcceptor(topology.members, nodeId, acceptor) })
 }
 
@@ -328,7 +337,7 @@ export function finish(topology: Topology): Topology | Refusal {
   if (movesLeft(topology) > 0)
     return refusal('MOVES_LEFT', 'Cannot finish the change of members: some partitions have not moved yet')
   if (members.every(({ state }) => state === 'normal'))
-    return refusal('NOTHING_TO_FINISH', 'Cannot finish the change of members: nobody joins or leaves')
+    return refusal('NOTHING_TO_FINISH', 'Cannot finish the change of members: no node is joining or leaving')
   const stayed = members
     .filter(({ state }) => state !== 'leaving')
     .map((member) => ({ ...member, state: 'normal' as const, replaces: undefined }))
@@ -359,7 +368,7 @@ export function putBucket(topology: Topology, name: string, properties: BucketPr
   }
   const names = Object.keys(newBucketProperties) as (keyof BucketProperties)[]
   if (names.every((property) => bucket[property] === present[property]))
-    return refusal('NO_CHANGE', `Cannot change bucket "${name}": it is as asked for`)
+    return refusal('NO_CHANGE', `Cannot change bucket "${name}": it already has these properties`)
   return replanned(topology, { buckets: buckets.map((other) => (other === present ? bucket : other)) })
 }
 

@@ -75,7 +75,7 @@ export function backupNumbers(directory: string): number[] {
     const code = error instanceof Error && 'code' in error ? error.code : undefined
     if (code === 'ENOENT') return []
     if (code === 'ENOTDIR') {
-      throw new SunwiseError('DIRECTORY_UNUSABLE', `"${directory}" is no directory; name one for backups`, {
+      throw new SunwiseError('DIRECTORY_UNUSABLE', `"${directory}" is not a directory; give a backup directory`, {
         cause: error,
       })
     }
@@ -97,7 +97,7 @@ export function encodeManifest(manifest: BackupManifest): string {
 export function decodeManifest(text: string, name: string): BackupManifest {
   const [line, checksum] = text.split('\n')
   if (line === undefined || checksum === undefined || checksumOf(line) !== checksum) {
-    throw corrupt(name, 'its checksum does not fit')
+    throw corrupt(name, 'its checksum does not match')
   }
   let parsed: BackupManifest & { readonly format: number }
   try {
@@ -110,7 +110,8 @@ export function decodeManifest(text: string, name: string): BackupManifest {
     throw corrupt(name, `it has format ${format}, and this program reads ${manifestFormatVersion}`)
   }
   // These paths are used to read and write files, so none may point outside the backup.
-  for (const [path] of manifest.files) if (!pathPattern.test(path)) throw corrupt(name, `it names a file "${path}"`)
+  for (const [path] of manifest.files)
+    if (!pathPattern.test(path)) throw corrupt(name, `it lists an invalid file "${path}"`)
   return manifest
 }
 
@@ -159,7 +160,7 @@ export function refuseBackups(directory: string): void {
     throw new SunwiseError('DIRECTORY_UNUSABLE', message)
   }
   if (!existsSync(join(directory, restoringName))) return
-  const message = `The restore of a backup to "${directory}" did not end; restore to it again`
+  const message = `The restore of a backup to "${directory}" did not finish; run the restore again`
   throw new SunwiseError('DIRECTORY_UNUSABLE', message)
 }
 
@@ -170,6 +171,6 @@ function checksumOf(line: string): string {
 function corrupt(name: string, why: string): SunwiseError {
   return new SunwiseError(
     'BACKUP_CORRUPT',
-    `Cannot use the backup: "${name}" is damaged: ${why}; use another, and move this file away`,
+    `Cannot use the backup: "${name}" is damaged: ${why}; use another backup, and move this file away`,
   )
 }

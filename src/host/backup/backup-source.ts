@@ -63,7 +63,7 @@ export type OpenSource = {
 export async function openSource(dataDirectory: string): Promise<OpenSource> {
   const found = statSync(dataDirectory, { throwIfNoEntry: false })
   if (found === undefined) throw noData(dataDirectory, 'it does not exist')
-  if (!found.isDirectory()) throw noData(dataDirectory, 'it is no directory')
+  if (!found.isDirectory()) throw noData(dataDirectory, 'it is not a directory')
   checkAccess(dataDirectory)
   refuseBackups(dataDirectory)
   const holder = await holderOf(dataDirectory)
@@ -73,7 +73,7 @@ export async function openSource(dataDirectory: string): Promise<OpenSource> {
 async function openRunning(dataDirectory: string, holder: string): Promise<OpenSource> {
   const client = await ControlClient.connect(dataDirectory)
   if (client === undefined) {
-    const message = `Cannot read "${dataDirectory}": process ${holder} uses it and does not answer; try again when it serves`
+    const message = `Cannot read "${dataDirectory}": process ${holder} uses it and does not answer; try again when it is ready`
     throw new SunwiseError('NOT_READY', message)
   }
   try {

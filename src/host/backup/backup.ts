@@ -309,7 +309,9 @@ async function refuseOthers(directory: string): Promise<void> {
   for (const folder of ['', 'tables', 'logs'] as const) {
     const other = (await namesIn(join(directory, folder))).find((name) => !isOfBackups(folder, name))
     if (other === undefined) continue
-    const message = `Cannot back up to "${directory}": "${join(folder, other)}" is in it, which is no backup; name a directory that is new or empty`
+    const message =
+      `Cannot back up to "${directory}": it contains "${join(folder, other)}", which is not part of a backup; ` +
+      'use a new or empty directory'
     throw new SunwiseError('DIRECTORY_UNUSABLE', message)
   }
 }
@@ -322,7 +324,7 @@ async function refuseInside(directory: string, outer: string, action: string): P
   const whole = await realpath(outer)
   const inner = await presentPart(resolve(directory))
   if (inner !== whole && !inner.startsWith(whole.endsWith(sep) ? whole : whole + sep)) return
-  const message = `Cannot ${action} "${directory}": it lies in "${outer}"; name a directory outside of it`
+  const message = `Cannot ${action} "${directory}": it is inside "${outer}"; use a directory outside it`
   throw new SunwiseError('DIRECTORY_UNUSABLE', message)
 }
 
@@ -353,7 +355,7 @@ async function namesIn(directory: string): Promise<string[]> {
   } catch (error) {
     if (isMissing(error)) return []
     if (error instanceof Error && 'code' in error && error.code === 'ENOTDIR') {
-      throw new SunwiseError('DIRECTORY_UNUSABLE', `Cannot use "${directory}": it is no directory`, { cause: error })
+      throw new SunwiseError('DIRECTORY_UNUSABLE', `Cannot use "${directory}": it is not a directory`, { cause: error })
     }
     throw error
   }
@@ -419,7 +421,7 @@ async function checkFile(path: string, bytes: number, crc: number, buffer: Buffe
         found = crc32(buffer.subarray(0, bytesRead), found)
         at += bytesRead
       }
-      return found === crc ? undefined : 'its checksum does not fit'
+      return found === crc ? undefined : 'its checksum does not match'
     } finally {
       await file.close()
     }
@@ -475,7 +477,7 @@ export async function restoreBackup(
 async function refuseData(directory: string): Promise<void> {
   const names = (await namesIn(directory)).filter((name) => !name.startsWith('lock.'))
   if (names.length === 0 || names.includes(restoringName)) return
-  const message = `Cannot restore to "${directory}": there is data in it; name a directory that is new or empty`
+  const message = `Cannot restore to "${directory}": it already contains data; use a new or empty directory`
   throw new SunwiseError('DIRECTORY_UNUSABLE', message)
 }
 
@@ -538,7 +540,7 @@ function restoredPath(path: string, generation: number): string {
  * older values of its keys, or none.
  */
 function unusable(path: string, why: string): SunwiseError {
-  const message = `Cannot back up "${path}": ${why}; earlier backups stay as they are, restore one or start with --salvage`
+  const message = `Cannot back up "${path}": ${why}. Earlier backups are unchanged: restore one or start with --salvage`
   return new SunwiseError('TABLE_CORRUPT', message)
 }
 
@@ -553,7 +555,7 @@ function aborted(directory: string): SunwiseError {
 function foreign(directory: string, nodeId: string): SunwiseError {
   return new SunwiseError(
     'BACKUP_CORRUPT',
-    `Cannot back up to "${directory}": the backups in it are of another node (${nodeId}); name another directory`,
+    `Cannot back up to "${directory}": the backups in it belong to another node (${nodeId}); use another directory`,
   )
 }
 

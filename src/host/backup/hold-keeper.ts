@@ -54,7 +54,7 @@ export class HoldKeeper implements Omit<ControlNode, 'foundCluster'> {
    */
   diskIsFull(): void {
     this.#present?.cut(
-      'the disk of the node is full, and the backup kept files there that it does not need; free space',
+      'the disk of the node is full, and the backup prevented the removal of old files; free some space',
     )
   }
 
@@ -67,10 +67,10 @@ export class HoldKeeper implements Omit<ControlNode, 'foundCluster'> {
     if (this.#present !== undefined) {
       throw new SunwiseError(
         'OVERLOADED',
-        'Cannot begin a backup: another one, or a verify, is under way on this directory; begin when it has ended',
+        'Cannot start a backup: another backup or verify is running on this directory; wait until it finishes',
       )
     }
-    if (node.problem !== undefined) throw new SunwiseError('NOT_READY', `Cannot begin a backup: ${node.problem}`)
+    if (node.problem !== undefined) throw new SunwiseError('NOT_READY', `Cannot start a backup: ${node.problem}`)
     let cutFor: string | undefined
     const own = {
       cut: (why: string): void => {
@@ -98,12 +98,12 @@ export class HoldKeeper implements Omit<ControlNode, 'foundCluster'> {
     const awaitSign = (): void => {
       isLogHeld = false
       clearTimeout(timer)
-      timer = cutAfter(this.#silenceMs, `nothing was heard of the backup for ${this.#silenceMs / 1000} s; begin again`)
+      timer = cutAfter(this.#silenceMs, `the backup process was silent for ${this.#silenceMs / 1000} s; try again`)
     }
     const check = (): void => {
       if (cutFor !== undefined) throw new SunwiseError('OVERLOADED', `Cannot back up: ${cutFor}`)
       if (node.crashes !== crashesBefore) {
-        throw new SunwiseError('SHARD_UNAVAILABLE', 'Cannot back up: a shard crashed meanwhile; begin again')
+        throw new SunwiseError('SHARD_UNAVAILABLE', 'Cannot back up: a shard crashed during the backup; try again')
       }
       if (!isLogHeld && this.#present === own) awaitSign()
     }

@@ -160,13 +160,16 @@ class Conversation {
       case 'init':
         return this.#node.foundCluster()
       default:
-        throw new SunwiseError('BAD_REQUEST', 'The control socket knows hold, releaseLogs, check, damage and init')
+        throw new SunwiseError(
+          'BAD_REQUEST',
+          'Unknown control request; expected hold, releaseLogs, check, damage or init',
+        )
     }
   }
 
   /** Returns the connection's hold if it is still valid. Throws otherwise. */
   #checked(): Hold {
-    if (this.#hold === undefined) throw new SunwiseError('BAD_REQUEST', 'This connection holds nothing')
+    if (this.#hold === undefined) throw new SunwiseError('BAD_REQUEST', 'This connection holds no files')
     this.#hold.check()
     return this.#hold
   }
@@ -314,7 +317,7 @@ export class ControlClient {
       readonly error?: ErrorMessage
     }
     if (protocol !== protocolVersion) {
-      const message = `The node in "${this.#directory}" is of another release; use the program of that release`
+      const message = `The node in "${this.#directory}" runs another release; use the program of that release`
       throw new SunwiseError('DIRECTORY_LOCKED', message)
     }
     if (error !== undefined) throw errorOf(error)
@@ -333,7 +336,7 @@ export class ControlClient {
   }
 
   #gone(): SunwiseError {
-    const message = `The node in "${this.#directory}" has ended or broken off; look at its log and try again`
+    const message = `The node in "${this.#directory}" stopped or closed the connection; check its log and try again`
     return new SunwiseError('NOT_READY', message)
   }
 }

@@ -51,7 +51,10 @@ export function refuseMember(record: NodeRecord, directory: string): void {
  */
 export function refuseSalvage(record: NodeRecord, directory: string): void {
   if (!record.isMember) return
-  const message = `The data directory "${directory}" belongs to a member of a cluster, and what it lost lies with the others: start a node with an empty directory, --join and --replaces ${record.identity?.nodeId ?? ''}`
+  const message =
+    `Cannot salvage "${directory}": it belongs to a member of a cluster. ` +
+    'To recover its data from the other replicas, start a node with an empty directory, ' +
+    `--join and --replaces ${record.identity?.nodeId ?? ''}`
   throw new SunwiseError('DIRECTORY_UNUSABLE', message)
 }
 
@@ -171,7 +174,9 @@ function checkLogDirectories(
   for (const generation of disk.listNow('log')) {
     for (const shard of disk.listNow(`log/${generation}`)) {
       if (listSegments(disk, `log/${generation}/${shard}`).length === 0) continue
-      const message = `The catalog of "${directory}" is new, but there are commit logs in "log/${generation}", which it ought to describe; restore the catalog, or move the logs away`
+      const message =
+        `The catalog of "${directory}" is new, but "log/${generation}" already contains commit logs; ` +
+        'restore the catalog, or move the logs away'
       throw new SunwiseError('CATALOG_CORRUPT', message)
     }
   }

@@ -156,7 +156,10 @@ function locked(directory: string, holder: string): SunwiseError {
       : holder === String(process.pid)
         ? `this process (${holder})`
         : `process ${holder}`
-  return new SunwiseError('DIRECTORY_LOCKED', `The data directory "${directory}" is in use by ${who}; stop that first`)
+  return new SunwiseError(
+    'DIRECTORY_LOCKED',
+    `The data directory "${directory}" is in use by ${who}; stop that process first`,
+  )
 }
 
 /** Returns the highest number in use, or 0 if there is none. */

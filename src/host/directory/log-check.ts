@@ -53,7 +53,10 @@ export async function checkLogsOf(
 
 /** Returns the error for a missing shard log, whose directory is `path`. */
 export function missingLog(directory: string, path: string, shard: number): SunwiseError {
-  const message = `Cannot find the commit log of shard ${shard}, "${path}" in "${directory}"; restore a backup, or go on without its keys with "sunwise start --salvage"; for a member of a cluster start one with an empty directory, --join and --replaces`
+  const message =
+    `Cannot find the commit log of shard ${shard}, "${path}" in "${directory}". Restore a backup, ` +
+    'or continue without its keys with "sunwise start --salvage". In a cluster, ' +
+    'start a node with an empty directory, --join and --replaces'
   return new SunwiseError('LOG_CORRUPT', message, { extra: { path } })
 }
 

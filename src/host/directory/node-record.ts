@@ -179,7 +179,7 @@ export class NodeRecord {
   async putBucket(bucket: Omit<StoredBucket, 'id'> & { readonly id: Bucket['id'] | undefined }): Promise<StoredBucket> {
     const next = this.nextBucketId
     if (bucket.id === undefined && next >= hintBucketId) {
-      throw new SunwiseError('TOO_MANY_BUCKETS', `Cannot create bucket "${bucket.name}": all ids were given out`)
+      throw new SunwiseError('TOO_MANY_BUCKETS', `Cannot create bucket "${bucket.name}": no bucket ids are left`)
     }
     const stored: StoredBucket = { ...bucket, id: bucket.id ?? bucketIdOf(next) }
     const edits: CatalogEdit[] = [{ op: 'put', key: `buckets/${bucket.name}`, value: encode(stored) }]

@@ -61,7 +61,7 @@ export async function reshard(options: ReshardOptions): Promise<LogRow> {
           newSegmentBytes: segmentBytes,
           salvage,
           actor: record.actor,
-          skipped: ({ path, from, to }) => log(`Salvaged around damage in ${path}, bytes ${from} to ${to}`),
+          skipped: ({ path, from, to }) => log(`Salvage skipped damage in ${path}, bytes ${from} to ${to}`),
           shardOfSlot: (slot) => shardOfPartition(partitionOfSlot(slot), shards),
           partitionOfSlot,
         },
@@ -73,7 +73,7 @@ export async function reshard(options: ReshardOptions): Promise<LogRow> {
       await removeGeneration(disk, generation).catch(() => {})
       throw withAdvice(error, present.shards)
     })
-    log(`Dealt ${records} log records of ${present.shards} shards to ${shards}`)
+    log(`Redistributed ${records} log records from ${present.shards} shards to ${shards}`)
     const retired = salvage ? present.retired : [...present.retired, present.generation]
     row = { ...present, generation, shards, segmentBytes, retired }
     // The new logs number their segments from the start, so no flushed position is valid any more.
@@ -100,7 +100,7 @@ export async function reshard(options: ReshardOptions): Promise<LogRow> {
 /** Adds advice to a disk-full error: the node may still start with its old number of shards. */
 function withAdvice(error: unknown, shards: number): unknown {
   if (!(error instanceof SunwiseError) || error.code !== 'DISK_FULL') return error
-  const message = `${error.message}; the log cannot be dealt to another number of shards, so free some space or start with --shards ${shards}`
+  const message = `${error.message}. Cannot change the number of shards: free some space, or start with --shards ${shards}`
   return new SunwiseError('DISK_FULL', message, { outcome: 'none', cause: error })
 }
 

@@ -25,9 +25,9 @@ export function checkTableMemory(
   const budgetBytes = shardBudgetOf(config, hasFrontEnd)
   if (most <= indexBytesMax(budgetBytes)) return undefined
   const advice = `start with --memory ${memoryMiBFor(most, budgetBytes, memoryBytes)}mb`
-  const what = `filters and indexes of the tables of a shard take ${most} bytes`
+  const what = `the table filters and indexes of one shard need ${most} bytes`
   if (most <= indexBytesReserved(budgetBytes)) {
-    return `Memory is short, ${what}: writes that grow are refused; delete data, or ${advice}`
+    return `Memory is low: ${what}. Writes that add data are refused; delete data, or ${advice}`
   }
-  throw new SunwiseError('BAD_CONFIG', `Cannot start in ${memoryBytes} bytes of memory, ${what}: ${advice}`)
+  throw new SunwiseError('BAD_CONFIG', `Cannot start with ${memoryBytes} bytes of memory: ${what}; ${advice}`)
 }

@@ -48,9 +48,7 @@ export async function salvageTables(
         const { records } = facts.get(row.tableId)!
         const all =
           finding.endPartition >= Limits.partitions ? `all of its ${records} records` : `partition ${firstPartition}`
-        log(
-          `Salvaged around damage of ${pathOf(row.tableId)}: ${finding.detail}; ${all} of shard ${shard} are given up`,
-        )
+        log(`Salvage skipped damage in ${pathOf(row.tableId)}: ${finding.detail}; ${all} of shard ${shard} are lost`)
       }
     }
     const after = before.apply({ remove, add: [] })
@@ -71,7 +69,7 @@ export async function salvageTables(
     await new Promise<void>((resolve, reject) => {
       disk.rename(path, `${path}${asideSuffix}`, (error) => (error === undefined ? resolve() : reject(error)))
     })
-    log(`Put ${path} aside as ${path}${asideSuffix}`)
+    log(`Renamed ${path} to ${path}${asideSuffix}`)
   }
 }
 

@@ -44,11 +44,11 @@ export function bindErrorOf(host: string, port: number, error: NodeJS.ErrnoExcep
     return new SunwiseError('ADDRESS_IN_USE', message, { cause: error })
   }
   if (error.code === 'EADDRNOTAVAIL') {
-    const message = `${host}:${port} cannot be bound: this machine does not have the address, or not yet`
+    const message = `${host}:${port} cannot be bound: this machine does not currently have the address`
     return new SunwiseError('ADDRESS_UNAVAILABLE', message, { cause: error })
   }
   if (error.code === 'EAI_AGAIN' || error.code === 'ENOTFOUND') {
-    const message = `${host}:${port} cannot be bound: the name cannot be looked up, or not yet`
+    const message = `${host}:${port} cannot be bound: the name does not currently resolve`
     return new SunwiseError('ADDRESS_UNAVAILABLE', message, { cause: error })
   }
   return new SunwiseError('BAD_CONFIG', `${host}:${port} cannot be bound: ${error.code ?? 'unknown reason'}`, {

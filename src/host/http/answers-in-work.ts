@@ -67,5 +67,5 @@ export class AnswersInWork {
 }
 
 function noRoom(): SunwiseError {
-  return new SunwiseError('OVERLOADED', 'Too many large answers are being made: ask again, or for less at a time')
+  return new SunwiseError('OVERLOADED', 'Too many large responses are in progress; try again, or request less data')
 }

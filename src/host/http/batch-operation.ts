@@ -35,7 +35,7 @@ function textOf(object: Readonly<Record<string, unknown>>, name: string, code: E
   const value = object[name]
   if (value === undefined) return undefined
   if (typeof value !== 'string') refuse(`The field ${name} is not a string`, code)
-  if (!value.isWellFormed()) refuse(`The field ${name} holds half a surrogate pair: it has no UTF-8 form`, code)
+  if (!value.isWellFormed()) refuse(`The field ${name} has an unpaired surrogate, which UTF-8 cannot encode`, code)
   return value
 }
 
@@ -43,7 +43,7 @@ function keyOf(object: Readonly<Record<string, unknown>>): Uint8Array {
   const key = textOf(object, 'key', 'BAD_KEY')
   const key64 = textOf(object, 'key64', 'BAD_KEY')
   if ((key === undefined) === (key64 === undefined))
-    refuse('The operation has not exactly one of key and key64', 'BAD_KEY')
+    refuse('The operation needs exactly one of key and key64', 'BAD_KEY')
   const bytes = key === undefined ? decodeBase64Url(key64!) : Buffer.from(key)
   if (bytes === undefined) refuse('The field key64 is not base64url', 'BAD_KEY')
   checkKeyBytes(bytes.length)
@@ -53,7 +53,7 @@ function keyOf(object: Readonly<Record<string, unknown>>): Uint8Array {
 function putValueOf(object: Readonly<Record<string, unknown>>, valueBytesMax: number): Uint8Array {
   const value = textOf(object, 'value', 'UNPROCESSABLE')
   const value64 = textOf(object, 'value64', 'UNPROCESSABLE')
-  if ((value === undefined) === (value64 === undefined)) refuse('A put has not exactly one of value and value64')
+  if ((value === undefined) === (value64 === undefined)) refuse('A put needs exactly one of value and value64')
   const bytes = value === undefined ? decodeBase64(value64!) : Buffer.from(value)
   if (bytes === undefined) refuse('The field value64 is not base64 with padding')
   if (bytes.length > valueBytesMax) {
@@ -106,7 +106,7 @@ export function batchOperationOf(element: unknown, valueBytesMax: number): Batch
   if (op !== 'get' && op !== 'put' && op !== 'delete') refuse('The field op is not get, put or delete')
   for (const name in object) {
     if (!fieldsOf[op].includes(name)) {
-      refuse(`The field ${quote(name)} is not one of a ${op}${suggest(name, fieldsOf[op])}`)
+      refuse(`The field ${quote(name)} is not valid in a ${op}${suggest(name, fieldsOf[op])}`)
     }
   }
   const key = keyOf(object)

@@ -54,7 +54,7 @@ class ResultWriter {
     }
     const bytes = valueBytesOf(answer)
     if (this.#valueBytes + bytes > Limits.responseBytesMax) {
-      const detail = `The values of one answer stop at ${Limits.responseBytesMax} bytes; ask for this key again`
+      const detail = `The response reached its limit of ${Limits.responseBytesMax} bytes; request this key again`
       return `{"status":413,"problem":${problemText('RESPONSE_LIMIT', detail)}}`
     }
     this.#valueBytes += bytes
@@ -79,7 +79,7 @@ class BatchPlan {
   /** Adds one parsed element. Returns an error only if the whole request has to be refused. */
   add(element: unknown): SunwiseError | undefined {
     if (this.#errors.length === Limits.batchOperationsMax) {
-      return new SunwiseError('REQUEST_TOO_LARGE', `A batch has at most ${Limits.batchOperationsMax} operations`)
+      return new SunwiseError('REQUEST_TOO_LARGE', `A batch may have at most ${Limits.batchOperationsMax} operations`)
     }
     try {
       this.operations.push(batchOperationOf(element, this.#valueBytesMax))
@@ -109,7 +109,7 @@ export function answerBatch(front: Front, exchange: Exchange, bucketSegment: str
   checkBodyEncoding(exchange)
   const mediaType = mediaTypeOf(exchange.fields.contentType)
   if (mediaType !== 'application/json' && mediaType !== lineType) {
-    throw new SunwiseError('UNSUPPORTED_MEDIA_TYPE', `A batch is application/json (an array) or ${lineType}`)
+    throw new SunwiseError('UNSUPPORTED_MEDIA_TYPE', `A batch must be application/json (an array) or ${lineType}`)
   }
   const inLines = mediaType === lineType
   const session = exchange.fields.session === undefined ? undefined : parseSession(exchange.fields.session)

@@ -92,7 +92,7 @@ function propertyOf(name: PropertyName, value: unknown): BucketProperties {
  */
 export function bucketPropertiesOf(value: unknown): BucketProperties {
   if (typeof value !== 'object' || value === null || Array.isArray(value)) {
-    throw new SunwiseError('UNPROCESSABLE', 'The properties of a bucket are a JSON object')
+    throw new SunwiseError('UNPROCESSABLE', 'The properties of a bucket must be a JSON object')
   }
   let properties: BucketProperties = {}
   for (const [name, property] of Object.entries(value)) {
@@ -127,7 +127,7 @@ export function answerBucketPut(front: Front, exchange: Exchange, segment: strin
   const name = bucketNameOf(segment)
   checkBodyEncoding(exchange)
   if (exchange.hasBody && mediaTypeOf(exchange.fields.contentType) !== 'application/json') {
-    throw new SunwiseError('UNSUPPORTED_MEDIA_TYPE', 'The properties of a bucket are application/json')
+    throw new SunwiseError('UNSUPPORTED_MEDIA_TYPE', 'The properties of a bucket must be application/json')
   }
   collectBody(exchange, Limits.propertiesBytesMax, 'REQUEST_TOO_LARGE', (body) => {
     const limits = {

@@ -37,7 +37,7 @@ const checks: Readonly<Record<FieldName, { readonly isGood: (value: unknown) => 
     mode: { isGood: (value) => changeModes.some((mode) => mode === value), expected: changeModes.join(', ') },
     plan: {
       isGood: (value) => typeof value === 'string' && /^[0-9a-f]{16}$/.test(value),
-      expected: 'what /v1/cluster/plan calls plan',
+      expected: 'the "plan" value from /v1/cluster/plan',
     },
   }
 
@@ -61,7 +61,7 @@ export function clusterChangeOf(name: ClusterChangeName, content: unknown): Clus
   const { nodeId = '', by = '', force = false, weight, zone, mode = 'now', plan } = fieldsOf(name, content)
   const member = (wish: MemberWish): ClusterChange => {
     if (mode === 'stage' && (name === 'stay' || force))
-      throw new SunwiseError('UNPROCESSABLE', `"${name}"${force ? ' with force' : ''} is made at once or not at all`)
+      throw new SunwiseError('UNPROCESSABLE', `"${name}"${force ? ' with force' : ''} cannot be staged`)
     return { type: 'member', wish, mode }
   }
   switch (name) {
@@ -87,7 +87,7 @@ export function clusterChangeOf(name: ClusterChangeName, content: unknown): Clus
 
 function fieldsOf(name: ClusterChangeName, content: unknown): Fields {
   if (typeof content !== 'object' || content === null || Array.isArray(content))
-    throw new SunwiseError('UNPROCESSABLE', 'A change of the cluster is a JSON object')
+    throw new SunwiseError('UNPROCESSABLE', 'A cluster change must be a JSON object')
   const { required, optional } = changeFields[name]
   const known = [...required, ...optional]
   const given = content as Readonly<Record<string, unknown>>

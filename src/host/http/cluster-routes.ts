@@ -32,7 +32,7 @@ const decoder = new KeyDecoder()
 
 function doorOf({ cluster }: Front): ClusterDoor {
   if (cluster !== undefined) return cluster
-  throw new SunwiseError('CONFLICT', 'This node serves alone, without a cluster; start it with --peer')
+  throw new SunwiseError('CONFLICT', 'This node is not part of a cluster; start it with --peer')
 }
 
 function answering(exchange: Exchange): Callback<unknown> {
@@ -77,7 +77,7 @@ export function answerClusterChange(front: Front, exchange: Exchange, name: Clus
   const door = doorOf(front)
   checkBodyEncoding(exchange)
   if (exchange.hasBody && mediaTypeOf(exchange.fields.contentType) !== 'application/json')
-    throw new SunwiseError('UNSUPPORTED_MEDIA_TYPE', 'A change of the cluster is application/json')
+    throw new SunwiseError('UNSUPPORTED_MEDIA_TYPE', 'A cluster change must be application/json')
   collectBody(exchange, Limits.propertiesBytesMax, 'REQUEST_TOO_LARGE', (body) => {
     const limits = {
       bytesMax: Limits.propertiesBytesMax,

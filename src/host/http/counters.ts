@@ -156,7 +156,7 @@ export function renderHttpMetrics(counters: readonly HttpCounters[]): string {
   single(
     'sunwise_http_requests_abandoned_total',
     'counter',
-    'Requests whose client went away before the answer',
+    'Requests whose client disconnected before the response',
     abandonedAt,
   )
   single('sunwise_http_request_bytes_total', 'counter', 'Bytes of request bodies', bytesInAt)
@@ -186,7 +186,7 @@ export function renderHttpMetrics(counters: readonly HttpCounters[]): string {
     lines.push(`sunwise_http_request_duration_seconds_count{method="${method}"} ${cumulative}`)
   })
 
-  family('sunwise_http_problems_total', 'counter', 'Problem answers, by error code')
+  family('sunwise_http_problems_total', 'counter', 'Error responses, by error code')
   for (const [code, number] of errorNumberOf) {
     lines.push(`sunwise_http_problems_total{code="${code}"} ${total[problemsAt + number]}`)
   }

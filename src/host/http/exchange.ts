@@ -35,7 +35,7 @@ const dumpBytesMax = 64 * 1024
 const joinedBytesMax = 4096
 
 /** The error message of a read whose answer finds no room. */
-export const unreadDetail = 'The node holds too many answers that their clients have not taken yet'
+export const unreadDetail = 'Too many responses are waiting for slow clients; try again'
 
 /** What an exchange needs of its connection. */
 export type ExchangeConnection = {
@@ -295,8 +295,7 @@ export class Exchange {
       const timeoutMs = parseTimeoutMs(/[?&]timeout=([^&]*)/.exec(this.target)?.[1] ?? '')
       if (waitedMs < (timeoutMs ?? Limits.timeoutMsDefault)) return goOn()
       this.#connection.isDismissed = true
-      const detail =
-        'The node stood still until the deadline of the request had passed, and did nothing for it; send it again'
+      const detail = 'The node was paused past the deadline and did not start the request; send it again'
       this.failWith('TIMEOUT', detail, 'none', undefined, ['Connection', 'close'])
     })
   }
@@ -318,7 +317,7 @@ export class Exchange {
       this.abandon()
       return false
     }
-    assert(!this.#begun || this.#settled, 'A request is answered once')
+    assert(!this.#begun || this.#settled, 'A request must be answered once')
     if (this.#settled) return false
     this.#begun = true
     headers.push('Sunwise-Request-Id', this.requestId)

@@ -118,7 +118,7 @@ function checkNames(value: unknown, topMembers: number): void {
   if (typeof value !== 'object' || value === null || Array.isArray(value)) return
   let names = 0
   for (const _ in value) names++
-  if (names !== topMembers) throw refuse('The JSON object gives a name twice')
+  if (names !== topMembers) throw refuse('The JSON object has a duplicate name')
 }
 
 /**
@@ -220,7 +220,7 @@ export class JsonElements {
             break
           }
           if (byte === 0x5d || byte === 0x2c) {
-            return this.#parseRun(chunk) ?? refuse('The JSON array has an empty place')
+            return this.#parseRun(chunk) ?? refuse('The JSON array has a missing element')
           }
           this.#state = 'inside'
           this.#scan.reset()
@@ -242,7 +242,7 @@ export class JsonElements {
     if (this.#lines) {
       return this.#state === 'inside' ? this.#element(Buffer.alloc(0), 0, 0, this.#scan.topMembers) : undefined
     }
-    return this.#state === 'end' ? undefined : refuse('The JSON array does not end')
+    return this.#state === 'end' ? undefined : refuse('The JSON array is not closed')
   }
 
   /**

@@ -62,7 +62,10 @@ function writeOptionsOf(
   let ifNoneMatch: '*' | undefined
   if (fields.ifNoneMatch !== undefined) {
     if (fields.ifNoneMatch.trim() !== '*') {
-      throw new SunwiseError('BAD_REQUEST', 'A write takes If-None-Match only as *: apply if there is no value')
+      throw new SunwiseError(
+        'BAD_REQUEST',
+        'A write supports only If-None-Match: *, which requires that the key has no value',
+      )
     }
     ifNoneMatch = '*'
   }
@@ -114,10 +117,13 @@ export class KeyRoutes {
         this.#delete(exchange, slash, questionMark)
         break
       default:
-        exchange.failWith('METHOD_NOT_ALLOWED', `A key takes ${keyMethods}`, undefined, undefined, [
-          'Allow',
-          keyMethods,
-        ])
+        exchange.failWith(
+          'METHOD_NOT_ALLOWED',
+          `The allowed methods for a key are ${keyMethods}`,
+          undefined,
+          undefined,
+          ['Allow', keyMethods],
+        )
     }
   }
 
@@ -240,7 +246,7 @@ function answerRead(exchange: Exchange, { siblings, receipt: isWhole }: Readonly
     const condition = conditionOf(exchange, answer)
     if (condition === 'failed') {
       const extra = { etag: answer.etag }
-      const detail = 'The key has another version than If-Match asks for'
+      const detail = 'The ETag of the key does not match If-Match'
       pushSession(headers, answer.session)
       exchange.failWith('PRECONDITION_FAILED', detail, 'none', extra, headers)
       return

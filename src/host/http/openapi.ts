@@ -25,7 +25,8 @@ const queryParameters: Readonly<Record<QueryName, { readonly schema: Json; reado
   w: { schema: quorum, description: 'Replicas that must acknowledge a write' },
   ttl: {
     schema: ttl,
-    description: 'Time to live with its unit (250ms, 30s, 5m, 2h, 7d); none for no expiry, whatever the bucket has',
+    description:
+      'Time to live with its unit (250ms, 30s, 5m, 2h, 7d); none disables expiry, even if the bucket has a default',
   },
   timeout: {
     schema: duration,
@@ -33,19 +34,21 @@ const queryParameters: Readonly<Record<QueryName, { readonly schema: Json; reado
   },
   siblings: {
     schema: { enum: ['winner', 'all'] },
-    description: 'Where siblings exist: only the deterministic winner, or always the list with status 200',
+    description:
+      'winner returns only the deterministic winner among siblings; all always returns a list, with status 200',
   },
   sloppy: {
     schema: { enum: ['0', '1'] },
-    description: 'Whether other nodes may stand in for replicas that are out of reach; left out: as the bucket says',
+    description:
+      'Whether other nodes may act as fallbacks for unreachable replicas; defaults to the setting of the bucket',
   },
   receipt: {
     schema: { const: '1' },
-    description: 'Say which nodes answered, as JSON in the field Sunwise-Receipt, or in each result of a batch',
+    description: 'Reports which nodes answered, as JSON in the Sunwise-Receipt header or in each result of a batch',
   },
   key64: {
     schema: { const: '1' },
-    description: 'The key in the path is base64url: for . and .. and keys of odd bytes',
+    description: 'The key in the path is base64url. Use it for binary keys, and for the keys "." and ".."',
   },
   durability: {
     schema: { enum: ['sync', 'interval', 'os'] },
@@ -55,34 +58,38 @@ const queryParameters: Readonly<Record<QueryName, { readonly schema: Json; reado
   prefix64: { schema: base64url, description: 'The prefix as base64url, instead of prefix' },
   limit: {
     schema: { type: 'integer', minimum: 1, maximum: Limits.listLimitMax },
-    description: `Most keys of the answer; a page has ${Limits.listLimitDefault} by default, a stream all`,
+    description: `Maximum number of keys; the default is ${Limits.listLimitDefault} for a page, and unlimited for a stream`,
   },
-  cursor: { schema: base64url, description: 'Where the page before ended' },
-  values: { schema: { const: '1' }, description: 'Give values, etags and contexts, too' },
+  cursor: { schema: base64url, description: 'Cursor returned with the previous page' },
+  values: { schema: { const: '1' }, description: 'Also returns values, etags and contexts' },
 }
 
 const requestFields: Readonly<Record<RequestFieldName, string>> = {
   'Sunwise-Context':
-    'Causal context of an earlier answer: the write replaces exactly what that showed or wrote, and never fails for it',
+    'Causal context from an earlier response. The write replaces only the versions that it covers. ' +
+    'A stale context does not fail the write',
   'Sunwise-Session':
-    'Session token of the last answer, or "new": a read shows at least what the session has written and seen, or is 503 SESSION_NOT_MET',
+    'Session token from the last response, or "new". ' +
+    'A read reflects all earlier reads and writes of the session, or fails with 503 SESSION_NOT_MET',
   'If-Match': 'The request applies only if the key has one of these etags',
-  'If-None-Match': 'A read answers 304 if the key has one of these etags; a write takes only *: if there is no value',
-  'Content-Type': 'Of a value: stored with it and given back',
-  Prefer: 'return=representation answers a write with the value',
-  Accept: 'application/x-ndjson answers in lines',
+  'If-None-Match':
+    'A read returns 304 if the key has one of these etags. A write supports only *, which requires that the key has no value',
+  'Content-Type': 'Content type of the value; it is stored, and returned by reads',
+  Prefer: 'return=representation makes a write return the value',
+  Accept: 'application/x-ndjson returns one JSON object per line',
 }
 
 const responseFields: Readonly<Record<ResponseFieldName | 'Sunwise-Request-Id', string>> = {
-  ETag: 'Digest of the versions of the key; after a write that left siblings, of the written one alone',
+  ETag: 'Digest of the versions of the key. After a write that left siblings, it covers only the written version',
   'Sunwise-Context': 'Causal context, opaque base64url; a deleted key has one, too',
-  'Sunwise-Session': 'Where the request had one: the token for the next request of the session, opaque base64url',
-  'Sunwise-Siblings': 'Values of the key, where there is more than one',
+  'Sunwise-Session': 'Token for the next request of the session, opaque base64url. Present if the request had a token',
+  'Sunwise-Siblings': 'Number of values of the key, if there is more than one',
   'Sunwise-Expires': 'When the value expires, in milliseconds since 1970',
   'Sunwise-Acks': 'Replicas that answered in time, of those that hold the key',
-  'Sunwise-Sloppy': '1 where a fallback was counted',
+  'Sunwise-Sloppy': '1 if a fallback node counted toward the quorum',
   'Sunwise-Receipt':
-    'With receipt=1: acks, replicas, sloppy, durable, epoch, siblings, and where there are several replicas the nodes, as JSON',
+    'With receipt=1: JSON with acks, replicas, sloppy, durable, epoch and siblings. ' +
+    'Also lists the nodes if there are several replicas',
   'Preference-Applied': 'The preference that was honoured',
   Location: 'Path of the new bucket',
   'Sunwise-Request-Id': 'Id of the request in logs and problems',
@@ -193,7 +200,7 @@ const schemas: Readonly<Record<SchemaName, Json>> = {
     {
       status: integer,
       acks: { type: 'string', description: responseFields['Sunwise-Acks'] },
-      sloppy: { const: true, description: 'Present where a fallback was counted' },
+      sloppy: { const: true, description: 'Present if a fallback node counted toward the quorum' },
       receipt,
       ...versionMembers,
       ...storedMembers,
@@ -308,7 +315,7 @@ const problemSchema = object(
     detail: text,
     outcome: {
       enum: ['none', 'partial', 'unknown'],
-      description: 'What the failed request did to the data: nothing, some of it, or it is not known',
+      description: 'Whether the failed request changed data: not at all, partly, or unknown',
     },
     retryable: { type: 'boolean', description: 'The same request may succeed later without being changed' },
     requestId: text,

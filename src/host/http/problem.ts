@@ -15,7 +15,7 @@ import { encodeBase64Url } from './base64.ts'
 export const problemType = 'application/problem+json'
 
 /** The detail of an unexpected error. */
-export const internalDetail = 'An unexpected error; the log of the node has it under this request id'
+export const internalDetail = 'An unexpected error occurred; search the log of the node for this request id'
 
 /** Maximum length of the request path in a problem document. */
 const instanceCharactersMax = 512

@@ -190,7 +190,7 @@ function assign(query: Query, name: QueryName, text: string): void {
     }
     case 'cursor': {
       const cursor = text.length === 0 ? undefined : decodeBase64Url(text)
-      query.cursor = cursor ?? refuse('BAD_CURSOR', name, text, 'a cursor that a list gave')
+      query.cursor = cursor ?? refuse('BAD_CURSOR', name, text, 'a cursor returned by a list')
       break
     }
     case 'values':
@@ -219,7 +219,7 @@ export function parseQuery(target: string, questionMark: number, allowed: readon
     if (known === undefined) {
       throw new SunwiseError(
         'BAD_REQUEST',
-        `The query parameter ${quote(name)} is not one of this route${suggest(name, allowed)}`,
+        `The query parameter ${quote(name)} is not supported by this route${suggest(name, allowed)}`,
       )
     }
     const slot = known === 'prefix64' ? 'prefix' : known

@@ -37,10 +37,10 @@ function announcedBytesOf(exchange: Exchange): number {
 export function checkBodyEncoding(exchange: Exchange): void {
   const encoding = exchange.fields.contentEncoding
   if (encoding !== undefined && encoding.trim().toLowerCase() !== 'identity') {
-    throw new SunwiseError('UNSUPPORTED_MEDIA_TYPE', 'Content-Encoding is not supported: send the body as it is')
+    throw new SunwiseError('UNSUPPORTED_MEDIA_TYPE', 'Content-Encoding is not supported: send the body unencoded')
   }
   if (exchange.fields.contentRange !== undefined) {
-    throw new SunwiseError('BAD_REQUEST', 'Content-Range is not supported: a value is written whole')
+    throw new SunwiseError('BAD_REQUEST', 'Content-Range is not supported: send the whole value')
   }
 }
 
@@ -54,7 +54,7 @@ export function readBody(exchange: Exchange, bytesMax: number, tooLarge: ErrorCo
   const refuseSize = (): SunwiseError =>
     new SunwiseError(tooLarge, `The body is larger than ${bytesMax} bytes`, { extra: { bytesMax } })
   const refuseLoad = (): SunwiseError =>
-    new SunwiseError('OVERLOADED', 'The node holds too many request bodies at the moment', { outcome: 'none' })
+    new SunwiseError('OVERLOADED', 'The node is buffering too many request bodies; try again', { outcome: 'none' })
   if (!exchange.hasBody) {
     sink.end()
     return

@@ -120,7 +120,7 @@ export function checkContentType(text: string): string | undefined {
   if (text.length <= Limits.contentTypeBytesMax && isHeaderText(text) && text.trim() === text) return text
   throw new SunwiseError(
     'BAD_REQUEST',
-    `The content type ${quote(text)} is not at most ${Limits.contentTypeBytesMax} visible ASCII characters`,
+    `The content type ${quote(text)} must be at most ${Limits.contentTypeBytesMax} visible ASCII characters`,
   )
 }
 
@@ -148,7 +148,7 @@ export function parseContext(text: string): Uint8Array {
   const charactersMax = Math.ceil((Limits.contextBytesMax * 4) / 3)
   const context = text.length === 0 || text.length > charactersMax ? undefined : decodeBase64Url(text)
   if (context !== undefined) return context
-  throw new SunwiseError('BAD_CONTEXT', 'The context is not base64url as an answer gave it; read the key again')
+  throw new SunwiseError('BAD_CONTEXT', 'The context is not valid base64url; read the key again')
 }
 
 /**
@@ -163,7 +163,7 @@ export function parseSession(text: string): SessionTokens {
     const encoded = part.trim()
     const token = encoded.length === 0 || encoded.length > charactersMax ? undefined : decodeBase64Url(encoded)
     if (token !== undefined) return token
-    throw new SunwiseError('BAD_SESSION', 'The session is neither "new" nor a token as an answer gave it')
+    throw new SunwiseError('BAD_SESSION', 'The session must be "new" or the unchanged token of an earlier response')
   })
 }
 

@@ -128,7 +128,7 @@ const readAnswers = {
     fields: readFields,
     content: { 'application/json': 'Siblings' },
   },
-  304: { description: 'The key still has a version of If-None-Match', fields: versionFields },
+  304: { description: 'The ETag of the key matches If-None-Match', fields: versionFields },
 } as const satisfies Route['answers']
 
 export const getKeyRoute = {
@@ -161,7 +161,7 @@ export const putKeyRoute = {
   body: { required: false, content: { '*/*': 'Bytes' } },
   answers: {
     200: {
-      description: 'Written; the value as asked for with Prefer: return=representation',
+      description: 'Written; the body is the value, because of Prefer: return=representation',
       fields: [...readFields, 'Preference-Applied'],
       content: { '*/*': 'Bytes' },
     },
@@ -178,7 +178,7 @@ export const deleteKeyRoute = {
   summary: 'Deletes a key. Deleting an absent key succeeds',
   query: ['w', 'sloppy', 'timeout', 'durability', 'key64', 'receipt'],
   fields: ['Sunwise-Context', 'Sunwise-Session', 'If-Match', 'If-None-Match'],
-  answers: { 204: { description: 'Deleted, or there was nothing', fields: versionFields } },
+  answers: { 204: { description: 'Deleted, or the key did not exist', fields: versionFields } },
   errors: writeErrors,
 } as const satisfies Route
 
@@ -192,7 +192,7 @@ export const listRoute = {
   fields: ['Accept'],
   answers: {
     200: {
-      description: 'A page of keys, or one line per key; a stream that breaks off ends with a line {"problem":...}',
+      description: 'A page of keys, or one line per key; a stream that fails ends with a line {"problem":...}',
       fields: ['Sunwise-Acks'],
       content: { 'application/json': 'ListPage', 'application/x-ndjson': 'ListLine' },
     },
@@ -231,8 +231,8 @@ export const batchRoute = {
 } as const satisfies Route
 
 const health = {
-  200: { description: 'Well', content: { 'application/json': 'Health' } },
-  503: { description: 'Not well, with the reasons', content: { 'application/json': 'Health' } },
+  200: { description: 'Healthy', content: { 'application/json': 'Health' } },
+  503: { description: 'Unhealthy, with the reasons', content: { 'application/json': 'Health' } },
 } as const satisfies Route['answers']
 
 /** Returns a route without parameters that answers with one document about the node. */
@@ -252,7 +252,7 @@ const changeErrors = [
 
 /** Returns a route without parameters that only cluster members serve. */
 function clusterRoute<Id extends string>(operationId: Id, path: string, summary: string, schema: SchemaName) {
-  const answers = { 200: { description: 'As this node knows it', content: { 'application/json': schema } } }
+  const answers = { 200: { description: 'The current view of this node', content: { 'application/json': schema } } }
   const errors: readonly ErrorCode[] = clusterErrors
   return { operationId, method: 'GET', path, tag: 'cluster', summary, query: [], fields: [], answers, errors } as const
 }
@@ -261,7 +261,7 @@ function clusterRoute<Id extends string>(operationId: Id, path: string, summary:
 function changeRoute<Id extends string>(operationId: Id, name: ClusterChangeName, summary: string) {
   const answers = {
     200: {
-      description: 'Agreed on, and data moves from now on; with mode "preview" what it would come to',
+      description: 'The change is committed and data starts to move. With mode "preview": its expected effects',
       content: { 'application/json': 'ClusterChanged' },
     },
   } as const
@@ -356,7 +356,9 @@ export const routes = [
     summary: 'Returns where a key is stored, and what each replica has',
     query: ['key64'],
     fields: [],
-    answers: { 200: { description: 'The place of the key', content: { 'application/json': 'Explanation' } } },
+    answers: {
+      200: { description: 'The partition and replicas of the key', content: { 'application/json': 'Explanation' } },
+    },
     errors: [...clusterErrors, 'BAD_KEY', 'BAD_BUCKET', 'BUCKET_NOT_FOUND', 'URI_TOO_LONG'],
   },
   clusterRoute(
@@ -365,11 +367,11 @@ export const routes = [
     'Returns the staged changes, what they move, and their risks',
     'ClusterPlan',
   ),
-  changeRoute('foundCluster', 'init', 'Founds a cluster at the node that gets the request, which waits for one'),
+  changeRoute('foundCluster', 'init', 'Founds a cluster at the receiving node, which must be waiting for one'),
   changeRoute('joinCluster', 'join', 'Adds a waiting node, or the node that gets the request'),
   changeRoute('leaveCluster', 'leave', 'Lets a node hand over its data and leave, or cancels its join'),
-  changeRoute('stayInCluster', 'stay', 'Cancels that a node leaves or is replaced'),
-  changeRoute('replaceInCluster', 'replace', 'Gives the place of a node to a waiting node'),
+  changeRoute('stayInCluster', 'stay', 'Cancels the removal or replacement of a node'),
+  changeRoute('replaceInCluster', 'replace', 'Replaces a node with a waiting node'),
   changeRoute('adjustInCluster', 'adjust', 'Changes the weight or the zone of a node'),
   changeRoute(
     'removeFromCluster',
@@ -394,7 +396,7 @@ export const routes = [
     summary: 'Compares all replicas now',
     query: [],
     fields: [],
-    answers: { 200: { description: 'They are compared from now on', content: { 'application/json': 'Repair' } } },
+    answers: { 200: { description: 'The comparison has started', content: { 'application/json': 'Repair' } } },
     errors: [...clusterErrors, 'ORIGIN_REFUSED'],
   },
   plainRoute('getLiveness', '/healthz', 'Returns 200 if the process works', health),

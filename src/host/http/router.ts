@@ -45,7 +45,7 @@ function codeOfStatus(status: number | undefined): ErrorCode {
 }
 
 function compileNothing(): never {
-  throw new Error('No route has a schema')
+  throw new Error('Route schemas are not supported')
 }
 
 /** Stops fastify from answering the request, and returns its exchange. */
@@ -53,7 +53,7 @@ function exchangeOf(request: FastifyRequest, reply: FastifyReply): Exchange {
   reply.hijack()
   const known: KnownRequest = request.raw
   const exchange = known[exchangeKey]
-  assert(exchange !== undefined, 'fastify only gets requests that have an exchange')
+  assert(exchange !== undefined, 'A request passed to fastify must have an exchange')
   return exchange
 }
 
@@ -71,7 +71,11 @@ function failWithoutRoute(exchange: Exchange): void {
   const path = questionMark === -1 ? exchange.target : exchange.target.slice(0, questionMark)
   const allowed = allowedMethods(path)
   if (allowed === undefined) exchange.failWith('ROUTE_NOT_FOUND', 'There is no such route')
-  else exchange.failWith('METHOD_NOT_ALLOWED', `The route takes ${allowed}`, undefined, undefined, ['Allow', allowed])
+  else
+    exchange.failWith('METHOD_NOT_ALLOWED', `The allowed methods for this route are ${allowed}`, undefined, undefined, [
+      'Allow',
+      allowed,
+    ])
 }
 
 /**

@@ -298,7 +298,7 @@ export class HttpServer {
     server.on('drop', () => this.#front.counters.connectionDropped())
     server.on('connect', (_request, socket) => {
       socket.on('error', () => {})
-      this.#refuseRaw(socket as Socket, 'METHOD_NOT_ALLOWED', 'This server is no proxy')
+      this.#refuseRaw(socket as Socket, 'METHOD_NOT_ALLOWED', 'This server is not a proxy')
     })
     return server
   }
@@ -345,13 +345,13 @@ export class HttpServer {
   #onRequest(request: IncomingMessage, response: ServerResponse): void {
     this.#arrivals++
     const connection = connectionOf(request.socket)
-    assert(connection !== undefined, 'A request comes over a connection that was attached')
+    assert(connection !== undefined, 'The connection of a request must be attached')
     // The last answer of the connection was sent. The client takes it for the answer to this
     // request.
     if (connection.isDismissed) return
     const exchange = new Exchange(this.#front, connection, request, response)
     if (!connection.arrive(exchange)) {
-      exchange.failWith('OVERLOADED', 'Too many pipelined requests wait for the ones before them', 'none')
+      exchange.failWith('OVERLOADED', 'Too many pipelined requests are waiting on this connection', 'none')
     }
   }
 
@@ -407,7 +407,7 @@ export class HttpServer {
       )
     }
     if (!target.startsWith('/')) {
-      throw new SunwiseError('BAD_REQUEST', 'The request target is not a path; this server is no proxy')
+      throw new SunwiseError('BAD_REQUEST', 'The request target is not a path; this server is not a proxy')
     }
     if (fields.repeated !== undefined) {
       throw new SunwiseError('BAD_REQUEST', `The header field ${fields.repeated} is given twice`)
@@ -422,11 +422,11 @@ export class HttpServer {
     if (fields.origin !== undefined && method !== 'GET' && method !== 'HEAD') {
       const { origin, host } = fields
       if (origin !== `http://${host}` && origin !== `https://${host}`) {
-        throw new SunwiseError('ORIGIN_REFUSED', 'A web page of another origin may not change data here')
+        throw new SunwiseError('ORIGIN_REFUSED', 'Cross-origin requests may not change data')
       }
     }
     if (fields.expect !== undefined && fields.expect.toLowerCase() !== '100-continue') {
-      throw new SunwiseError('BAD_REQUEST', 'The only expectation that this server meets is 100-continue')
+      throw new SunwiseError('BAD_REQUEST', 'The Expect header supports only 100-continue')
     }
   }
 

@@ -52,7 +52,7 @@ export function decodePercent(text: string, start: number, end: number, into: Ui
 /** Throws the error for a negative result of `decodePercent`. */
 function refuseKey(fault: number): never {
   if (fault === malformedPercent) {
-    throw new SunwiseError('BAD_KEY', 'The key holds a % that two hexadecimal digits do not follow; write % as %25')
+    throw new SunwiseError('BAD_KEY', 'The key has a % that is not followed by two hexadecimal digits; write % as %25')
   }
   if (fault === characterRefused) {
     throw new SunwiseError('BAD_KEY', 'The key holds a character that must be percent-encoded')

@@ -71,7 +71,7 @@ export function checkCatalogFile(directory: string): void {
   const metas = [readMeta(bytes, 0, path), undefined]
   const { pageBytes } = metas[0]!
   metas[1] = readMeta(bytes, pageBytes, path)
-  if (metas[1].pageBytes !== pageBytes) throw damaged(path, 'its two meta pages differ about the page size')
+  if (metas[1].pageBytes !== pageBytes) throw damaged(path, 'its two meta pages disagree on the page size')
   // LMDB writes the two meta pages in turn. A wrong transaction number could bring back an old
   // state.
   const isInTurn = Math.abs(metas[0]!.transaction - metas[1].transaction) === 1 && metas[0]!.transaction % 2 === 0
@@ -81,7 +81,7 @@ export function checkCatalogFile(directory: string): void {
   const walk = new TreeWalk(bytes, pageBytes, path)
   for (const tree of newest.trees) walk.check(tree)
   if (newest.lastPage < walk.highestPage || newest.lastPage * pageBytes > bytes.length + bytesBehindMax) {
-    throw damaged(path, `its last page is said to be ${newest.lastPage}`)
+    throw damaged(path, `its last page number, ${newest.lastPage}, is invalid`)
   }
 }
 
@@ -185,7 +185,7 @@ class TreeWalk {
       this.#reached.add(next)
     }
     if (readU64(this.#bytes, start) !== page || this.#bytes.readUInt16LE(start + 18) !== flags) {
-      throw damaged(this.#path, `page ${page} is not what it should be`)
+      throw damaged(this.#path, `page ${page} has an invalid header`)
     }
     return start
   }
@@ -201,7 +201,7 @@ class TreeWalk {
       const node = body + this.#bytes.readUInt16LE(at)
       const keyEnd = node + nodeHeaderBytes
       if (node < body + lower || keyEnd > end || keyEnd + this.#bytes.readUInt16LE(node + 6) > end) {
-        throw damaged(this.#path, `page ${page} has an entry outside of it`)
+        throw damaged(this.#path, `page ${page} has an entry out of bounds`)
       }
       const key = this.#bytes.subarray(keyEnd, keyEnd + this.#bytes.readUInt16LE(node + 6))
       if (levels > 1) {
@@ -235,7 +235,7 @@ class TreeWalk {
     const value = node + nodeHeaderBytes + this.#bytes.readUInt16LE(node + 6)
     const heldBytes = flags === inOverflowPages ? 8 : valueBytes
     if ((flags !== 0 && flags !== inOverflowPages) || value + heldBytes > end) {
-      throw damaged(this.#path, `page ${page} has a value outside of it`)
+      throw damaged(this.#path, `page ${page} has a value out of bounds`)
     }
     if (flags !== inOverflowPages) return
     const pages = Math.ceil((pageHeaderBytes + valueBytes) / this.#pageBytes)

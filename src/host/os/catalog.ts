@@ -103,7 +103,7 @@ export class HostCatalog implements Catalog {
 
   /** @throws as `get` does */
   scan(prefix: string): [string, Uint8Array][] {
-    assert(!this.#isClosed, 'A closed catalog is not read')
+    assert(!this.#isClosed, 'A closed catalog must not be read')
     const rows: [string, Uint8Array][] = []
     try {
       for (const { key, value } of this.#database.getRange(prefix === '' ? {} : { start: prefix })) {
@@ -122,7 +122,10 @@ export class HostCatalog implements Catalog {
     if (this.#failure !== undefined) return done(this.#failure)
     if (this.#queue.length >= Limits.catalogCommitsPendingMax) {
       return done(
-        new SunwiseError('OVERLOADED', `Cannot commit to the catalog: ${Limits.catalogCommitsPendingMax} commits wait`),
+        new SunwiseError(
+          'OVERLOADED',
+          `Cannot commit to the catalog: ${Limits.catalogCommitsPendingMax} commits are already pending`,
+        ),
       )
     }
     this.#queue.push({
@@ -197,7 +200,7 @@ export class HostCatalog implements Catalog {
   }
 
   #get(key: string): Uint8Array | undefined {
-    assert(!this.#isClosed, 'A closed catalog is not read')
+    assert(!this.#isClosed, 'A closed catalog must not be read')
     try {
       const row = this.#database.get(key)
       return row === undefined ? undefined : this.#unseal(key, row)
@@ -224,7 +227,7 @@ export class HostCatalog implements Catalog {
 function checkKey(key: string): void {
   assert(
     /^[!-~ ]{1,500}$/.test(key) && !key.startsWith('#'),
-    'A catalog key is 1 to 500 printable ASCII characters without # first',
+    'A catalog key must be 1 to 500 printable ASCII characters and not start with #',
   )
 }
 

@@ -32,7 +32,7 @@ export class DiskWatch {
       reserveBytes,
       hasData: () => this.#hasData(),
       changed: (keeper: DiskKeeper) => this.#tell(keeper),
-      report: (error: SunwiseError) => log(`The disk is not watched as it should be: ${error.message}`),
+      report: (error: SunwiseError) => log(`Cannot monitor or reserve disk space: ${error.message}`),
     }
     this.#keeper = new DiskKeeper(keeperOptions, performance.now())
   }
@@ -90,8 +90,9 @@ export class DiskWatch {
     if (keeper.isFull) {
       becameFull()
       log(
-        `The disk is full, ${free}: writes that grow are refused with DISK_FULL, everything else goes on; free space, or delete data`,
+        `The disk is full: ${free}. Writes that add data fail with DISK_FULL; reads and deletes still work. ` +
+          'Free some space, or delete data',
       )
-    } else log(`There is room on the disk again, ${free}: writes are taken`)
+    } else log(`The disk has space again: ${free}. Writes are accepted`)
   }
 }

@@ -54,7 +54,7 @@ const directoryMode = 0o700
 export function diskError(action: string, path: string, error: unknown): SunwiseError {
   const code = codeOf(error)
   if (code === 'ENOSPC' || code === 'EDQUOT') {
-    const message = `Cannot ${action} "${path}": no space is left (${code}); free some, deletes go on meanwhile`
+    const message = `Cannot ${action} "${path}": no space is left (${code}); free some space. Deletes still work`
     return new SunwiseError('DISK_FULL', message, { outcome: 'none', cause: error })
   }
   if (isDescriptorShortage(error)) {
@@ -127,7 +127,7 @@ export class HostDisk implements Disk {
     bytes: number,
     done: (error: SunwiseError | undefined, file: DiskFile | undefined) => void,
   ): void {
-    assert(Number.isSafeInteger(bytes) && bytes >= 0, 'A file is created with a number of bytes')
+    assert(Number.isSafeInteger(bytes) && bytes >= 0, 'A new file must have a valid size')
     open(this.#resolve(path), modes.O_RDWR | modes.O_CREAT, fileMode, (error, descriptor) => {
       if (error !== null) return done(this.failure('create', path, error), undefined)
       zeroFill(descriptor, bytes, (cause) => {
@@ -145,7 +145,7 @@ export class HostDisk implements Disk {
   }
 
   readHandleNow(handle: number, buffer: Uint8Array, start: number, end: number, at: number): number {
-    assert(start >= 0 && start <= end && end <= buffer.length && at >= 0, 'A range lies within its buffer')
+    assert(start >= 0 && start <= end && end <= buffer.length && at >= 0, 'A range must lie within its buffer')
     this.counters.reads++
     let next = start
     try {
@@ -231,7 +231,7 @@ export class HostDisk implements Disk {
       const { bsize, bavail, blocks } = statfsSync(this.#root)
       return { freeBytes: bavail * bsize, totalBytes: blocks * bsize }
     } catch (error) {
-      throw this.failure('ask for the space of', '', error)
+      throw this.failure('get the free space of', '', error)
     }
   }
 
@@ -264,7 +264,7 @@ export class HostDisk implements Disk {
   }
 
   #resolve(path: string): string {
-    assert(!path.startsWith('/') && !path.split('/').includes('..'), 'A path stays below the root')
+    assert(!path.startsWith('/') && !path.split('/').includes('..'), 'A path must stay below the root')
     return join(this.#root, path)
   }
 }
@@ -402,7 +402,7 @@ class HostFile implements DiskFile {
     try {
       while (next < end) {
         const count = writeSync(this.#descriptor, buffer, next, end - next, at + next - start)
-        if (count === 0) throw new Error('The kernel took none of the bytes')
+        if (count === 0) throw new Error('The system call wrote 0 bytes')
         next += count
       }
     } catch (error) {
@@ -431,7 +431,7 @@ class HostFile implements DiskFile {
       if (next === end) return finish(undefined)
       write(this.#descriptor, buffer, next, end - next, at + next - start, (error, count) => {
         if (error !== null) return finish(error)
-        if (count === 0) return finish(new Error('The kernel took none of the bytes'))
+        if (count === 0) return finish(new Error('The system call wrote 0 bytes'))
         next += count
         more()
       })
@@ -504,12 +504,12 @@ class HostFile implements DiskFile {
   }
 
   #checkOpen(): void {
-    assert(!this.#isClosed, 'A closed file is not used')
+    assert(!this.#isClosed, 'A closed file must not be used')
   }
 
   #checkRange(buffer: Uint8Array, start: number, end: number, at: number): void {
-    assert(!this.#isClosed, 'A closed file is not used')
-    assert(start >= 0 && start <= end && end <= buffer.length && at >= 0, 'A range lies within its buffer')
+    assert(!this.#isClosed, 'A closed file must not be used')
+    assert(start >= 0 && start <= end && end <= buffer.length && at >= 0, 'A range must lie within its buffer')
   }
 
   /** Ends a pool operation. The last one after `close` closes the descriptor. */

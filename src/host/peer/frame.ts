@@ -70,7 +70,7 @@ export type TakeFrame = (type: number, bytes: Uint8Array, start: number, end: nu
  * `frameHeaderBytes` to `end`.
  */
 export function sealFrame(bytes: Uint8Array, end: number, version: number, type: number): void {
-  assert(end >= frameHeaderBytes && end <= bytes.length, 'A frame has a head and lies within its bytes')
+  assert(end >= frameHeaderBytes && end <= bytes.length, 'A frame must have a header and lie within its buffer')
   writeU32(bytes, 0, magic)
   bytes[8] = version
   bytes[9] = type

@@ -105,7 +105,7 @@ function load(files: CertificateFiles, nodeId: string, texts: readonly Buffer[])
     const isSigned = chain.some((one) => authorities.some((by) => one.checkIssued(by) && one.verify(by.publicKey)))
     if (!isSigned) throw new Error(`"${certificate}" is not signed by "${authority}"`)
     const own = chain[0]!
-    if (!isCertificateFor(own, nodeId)) throw new Error(`it is for another node than this one, ${nodeId}`)
+    if (!isCertificateFor(own, nodeId)) throw new Error(`it was not issued for this node, ${nodeId}`)
     return { texts, options, context: createSecureContext(options), own }
   } catch (error) {
     const why = error instanceof Error ? error.message : String(error)

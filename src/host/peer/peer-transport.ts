@@ -182,11 +182,14 @@ export class PeerTransport implements Network {
     }
     const isId = (id: string): boolean => /^[0-9a-f]{16}$/.test(id) && !/^0+$/.test(id)
     if (!isId(options.nodeId) || (options.clusterId !== undefined && !isId(options.clusterId)))
-      throw new SunwiseError('BAD_CONFIG', 'The ids of nodes and clusters are sixteen lower-case hexadecimal digits')
+      throw new SunwiseError('BAD_CONFIG', 'Node and cluster ids must be sixteen lower-case hexadecimal digits')
     if (advertised !== undefined && parsePeerAddress(advertised) === undefined)
-      throw new SunwiseError('BAD_CONFIG', `"${advertised}" is no address of a node; give host:port`)
+      throw new SunwiseError('BAD_CONFIG', `"${advertised}" is not a valid node address; give host:port`)
     if (advertised === undefined && /^(0\.0\.0\.0|\[?::\]?)$/.test(host))
-      throw new SunwiseError('BAD_CONFIG', `Nobody reaches a node at ${host}: say with --advertise where others do`)
+      throw new SunwiseError(
+        'BAD_CONFIG',
+        `Other nodes cannot connect to ${host}: set --advertise to an address that they can reach`,
+      )
     const certificates = files === undefined ? undefined : await PeerCertificates.read(files, options.nodeId)
     const transport = new PeerTransport(options, certificates)
     await transport.#open()
@@ -342,12 +345,12 @@ export class PeerTransport implements Network {
         for (const inlet of this.#inlets.values()) inlet.renew()
       }
     } catch (error) {
-      this.#warnings.say(`${error instanceof Error ? error.message : error}; what was read before goes on to count`)
+      this.#warnings.say(`${error instanceof Error ? error.message : error}; the previous certificates stay in use`)
     }
     const { endsMs } = certificates
     if (endsMs - this.#options.clock.epochMs() < certificateWarnMs)
       this.#warnings.say(
-        `The certificate of this node ends at ${new Date(endsMs).toISOString()}`,
+        `The certificate of this node expires at ${new Date(endsMs).toISOString()}`,
         certificateWarnRestMs,
       )
   }

@@ -56,7 +56,7 @@ export class SendQueue {
   isWithinMessage = false
 
   constructor(limits: SendQueueLimits, room: SharedRoom) {
-    assert(limits.frameBytesMax > 2 * bufferBytesMin, 'Frames have room for pieces')
+    assert(limits.frameBytesMax > 2 * bufferBytesMin, 'The frame limit must exceed two minimum buffers')
     this.#limits = limits
     this.#room = room
   }
@@ -120,7 +120,7 @@ export class SendQueue {
   /** Must be called when the last taken frame has been written. */
   written(): void {
     const frame = this.#underWay
-    assert(frame !== undefined, 'A frame was being written')
+    assert(frame !== undefined, 'written() requires a frame in progress')
     this.#underWay = undefined
     this.#release(frame)
     if (frame.bytes.length <= spareBytesMax) this.#spare = frame.bytes
@@ -150,7 +150,7 @@ export class SendQueue {
     this.#underWay = undefined
     this.#spare = undefined
     this.isWithinMessage = false
-    assert(this.bytes === 0, 'What waited is what was counted')
+    assert(this.bytes === 0, 'An empty send queue must count 0 bytes')
     return messages
   }
 

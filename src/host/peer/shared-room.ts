@@ -25,7 +25,7 @@ export class SharedRoom {
   }
 
   giveBack(bytes: number): void {
-    assert(bytes <= this.bytes, 'No more is given back than was taken')
+    assert(bytes <= this.bytes, 'Released bytes must not exceed reserved bytes')
     this.bytes -= bytes
   }
 }

@@ -47,7 +47,7 @@ export class Doorbell {
    * before `connect`.
    */
   onWake(callback: () => void): void {
-    assert(this.#onWake === undefined, 'A doorbell wakes one callback')
+    assert(this.#onWake === undefined, 'A doorbell must have only one callback')
     this.#onWake = callback
   }
 
@@ -56,7 +56,7 @@ export class Doorbell {
    * of that thread.
    */
   connect(peer: ThreadId, port: MessagePort): void {
-    assert(this.#onWake !== undefined, 'Doorbell.connect() comes after onWake()')
+    assert(this.#onWake !== undefined, 'Doorbell.connect() must come after onWake()')
     this.disconnect(peer)
     this.#ports[peer] = port
     port.on('message', this.#hear)

@@ -37,7 +37,10 @@ export class JobPool implements Jobs {
   run(kind: string, input: unknown, done: (error: SunwiseError | undefined, output: unknown) => void): void {
     if (this.#isClosed) return done(new SunwiseError('CLOSED', 'The node is stopping'), undefined)
     if (this.#running.size >= Limits.jobsMax) {
-      return done(new SunwiseError('OVERLOADED', `Cannot take job "${kind}": ${Limits.jobsMax} wait`), undefined)
+      return done(
+        new SunwiseError('OVERLOADED', `Cannot queue job "${kind}": ${Limits.jobsMax} jobs are already pending`),
+        undefined,
+      )
     }
     const isPaced = kind !== 'flush'
     if (isPaced) this.#background ??= makePool(mergeThreads())

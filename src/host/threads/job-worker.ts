@@ -43,7 +43,10 @@ export function runJob(task: JobTask): JobResult {
       return { error: { code: error.code, message: error.message }, output: undefined }
     }
     const message = error instanceof Error ? (error.stack ?? error.message) : String(error)
-    return { error: { code: 'INTERNAL', message: `Job "${task.kind}" broke: ${message}` }, output: undefined }
+    return {
+      error: { code: 'INTERNAL', message: `Job "${task.kind}" failed unexpectedly: ${message}` },
+      output: undefined,
+    }
   } finally {
     memory.end()
   }

@@ -181,7 +181,10 @@ export class ShardWorkers {
   async hold(): Promise<readonly HeldShard[]> {
     const down = this.#shards.find(({ isUp }) => !isUp)
     if (down !== undefined) {
-      throw new SunwiseError('SHARD_UNAVAILABLE', `Cannot hold the files: shard ${down.shard} is not up; begin again`)
+      throw new SunwiseError(
+        'SHARD_UNAVAILABLE',
+        `Cannot hold the files: shard ${down.shard} is not running; try again`,
+      )
     }
     const replies = this.#shards.map((shard) => this.#awaited.next(shard.shard, 'held'))
     this.tell({ type: 'hold' })
@@ -222,7 +225,7 @@ export class ShardWorkers {
       const heartbeat = Atomics.load(control, ControlWord.heartbeat)
       const stuckMs = shard.hangWatch.stuckMs(heartbeat, nowMs, runDelayMs(runDelayFile))
       if (stuckMs > Limits.workerHangMs)
-        this.#crashed(shard, shard.worker, new Error(`it did not turn for ${Math.round(stuckMs / 1000)} s`))
+        this.#crashed(shard, shard.worker, new Error(`it was unresponsive for ${Math.round(stuckMs / 1000)} s`))
     }
   }
 
@@ -338,7 +341,7 @@ export class ShardWorkers {
       )
     }
     for (const { path, from, to } of message.damages) {
-      log(`Shard ${shard.shard}: salvaged around damage in ${path}, bytes ${from} to ${to}`)
+      log(`Shard ${shard.shard}: salvage skipped damage in ${path}, bytes ${from} to ${to}`)
     }
   }
 
@@ -369,7 +372,9 @@ export class ShardWorkers {
     this.#crashTimesMs.push(nowMs)
     while (this.#crashTimesMs[0]! < nowMs - Limits.workerCrashWindowMs) this.#crashTimesMs.shift()
     if (this.#crashTimesMs.length >= Limits.workerCrashesMax) {
-      const message = `Shard workers crashed ${this.#crashTimesMs.length} times within ${Limits.workerCrashWindowMs / 1000} s, last: ${cause.message}; look at the log and start again`
+      const message =
+        `Shard workers crashed ${this.#crashTimesMs.length} times within ${Limits.workerCrashWindowMs / 1000} s, ` +
+        `last: ${cause.message}; check the log, then restart the node`
       void worker.terminate()
       this.#options.onFatal(new SunwiseError('WORKERS_FAILED', message, { cause }))
       return
@@ -382,7 +387,7 @@ export class ShardWorkers {
     if (shard.hasEnded) return
     const error = workerFailure(cause)
     this.#stopFailure ??= error
-    this.#options.log(`Shard ${shard.shard} crashed while the node stops: ${cause.message}`)
+    this.#options.log(`Shard ${shard.shard} crashed during shutdown: ${cause.message}`)
     this.#awaited.reject(shard.shard, error)
     this.broadcast({ type: 'shardDown', shard: shard.shard })
   }

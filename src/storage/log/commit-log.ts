@@ -263,7 +263,7 @@ export class CommitLog {
    * helps. Changing segments writes the open group first, and throws what `write` throws.
    */
   append(bytes: number): number {
-    assert((bytes & 3) === 0 && bytes + 4096 <= this.#options.arena.segmentBytes, 'A record fits into a segment')
+    assert((bytes & 3) === 0 && bytes + 4096 <= this.#options.arena.segmentBytes, 'A record must fit into a segment')
     if (this.#failure !== undefined) return 0
     if (this.#active === undefined || bytes > this.roomBytes) {
       if (!this.#openSegment()) return 0
@@ -358,7 +358,7 @@ export class CommitLog {
 
   /** Syncs everything written so far. Only one sync may run at a time: wait for `done`. */
   sync(done: (error: SunwiseError | undefined) => void): void {
-    assert(!this.#syncing, 'One sync at a time')
+    assert(!this.#syncing, 'Only one sync may run at a time')
     if (this.#failure !== undefined) return done(this.#failure)
     if (this.#unsynced.length === 0) return done(undefined)
     this.#syncing = true
@@ -445,7 +445,10 @@ export class CommitLog {
    */
   retireOldest(done: (error: SunwiseError | undefined) => void): void {
     const oldest = this.oldest
-    assert(oldest !== undefined && !this.#retiring, 'A full segment is retired, one at a time')
+    assert(
+      oldest !== undefined && !this.#retiring,
+      'Retirement requires a full segment and no other retirement in progress',
+    )
     if (this.#failure !== undefined) return done(this.#failure)
     this.#retiring = true
     if (this.#isHeld) {
@@ -550,7 +553,7 @@ export class CommitLog {
     this.#groupStart = 0
     this.#filledBytes = bytes
     const head = this.#options.segmentHead(this.#previousSequence, this.#previousBytes, this.#live[0]!.sequence)
-    assert(head.length + groupHeaderBytes + 4096 < arena.segmentBytes, 'A segment head leaves room for records')
+    assert(head.length + groupHeaderBytes + 4096 < arena.segmentBytes, 'A segment head must leave room for records')
     arena.u8[arena.slabOfSegment(segment)]!.set(head, arena.startOfSegment(segment) + groupHeaderBytes)
     this.#headEnd = groupHeaderBytes + head.length
     this.#groupEnd = this.#headEnd

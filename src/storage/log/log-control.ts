@@ -169,7 +169,7 @@ export function encodeTimestamps(through: number): Uint8Array {
 export function encodeDropped(partitions: Iterable<number>): Uint8Array {
   const bits = new Uint8Array(Limits.partitions / 8)
   for (const partition of partitions) {
-    assert(partition < Limits.partitions, 'The partition is one of the cluster')
+    assert(partition < Limits.partitions, 'The partition must be in range')
     bits[partition >>> 3]! |= 1 << (partition & 7)
   }
   return controlRecord(ControlKind.dropped, bits)

@@ -364,7 +364,8 @@ class SegmentWriter {
     if (bytes + 4096 > this.u8.length) {
       throw new SunwiseError(
         'BAD_CONFIG',
-        `Cannot deal the log to segments of ${this.u8.length} bytes: it holds a key of ${bytes} bytes; start with the --value-max and --memory of before`,
+        `Cannot redistribute the log into segments of ${this.u8.length} bytes: one key needs ${bytes} bytes; ` +
+          'start with the previous --value-max and --memory',
       )
     }
     if (this.#segment < 0) this.#open()

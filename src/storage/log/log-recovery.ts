@@ -264,7 +264,7 @@ class Recovery {
       if (segment >= arena.segments) {
         throw new SunwiseError(
           'LOG_CORRUPT',
-          `Cannot recover the commit log: "${path}" is none of its files, which are numbered up to ${arena.segments - 1}; move it away`,
+          `Cannot recover the commit log: "${path}" is not a valid segment name (numbers go up to ${arena.segments - 1}); move it away`,
           { extra: { path } },
         )
       }
@@ -635,7 +635,10 @@ class Recovery {
   #corrupt(path: string, offset: number): SunwiseError {
     return new SunwiseError(
       'LOG_CORRUPT',
-      `Cannot recover the commit log: "${path}" is damaged at byte ${offset}, before its synced end (segment ${this.#synced.sequence}, byte ${this.#synced.bytes}); restore a backup, or keep what is readable with "sunwise start --salvage"; for a member of a cluster start one with an empty directory, --join and --replaces`,
+      `Cannot recover the commit log: "${path}" is damaged at byte ${offset}, ` +
+        `before its synced end (segment ${this.#synced.sequence}, byte ${this.#synced.bytes}); restore a backup, ` +
+        'or keep what is readable with "sunwise start --salvage". In a cluster, ' +
+        'start a node with an empty directory, --join and --replaces',
       { extra: { path, offset } },
     )
   }

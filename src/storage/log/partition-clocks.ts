@@ -44,7 +44,7 @@ export class PartitionClocks {
   }
 
   useCounter(partition: number, counter: number): void {
-    assert(counter > this.#counters[partition]!, 'A counter never goes back')
+    assert(counter > this.#counters[partition]!, 'A counter must never decrease')
     this.#counters[partition] = counter
   }
 
@@ -93,7 +93,7 @@ export class PartitionClocks {
    * run must switch to a new actor.
    */
   reset(partition: number): void {
-    assert(this.#clocks[partition] !== undefined, 'The partition is tracked')
+    assert(this.#clocks[partition] !== undefined, 'The partition must be tracked')
     this.#clocks[partition] = new PartitionClock()
     if (this.#counters[partition]! > 0) this.#isReset[partition] = 1
   }
@@ -111,7 +111,7 @@ export class PartitionClocks {
 
   /** Removes a clock that was just started, because the log record for it was not written. */
   untrack(partition: number): void {
-    assert(this.#clocks[partition] !== undefined, 'The partition is tracked')
+    assert(this.#clocks[partition] !== undefined, 'The partition must be tracked')
     this.#clocks[partition] = undefined
     this.#trackedCount--
   }

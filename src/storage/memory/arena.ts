@@ -29,9 +29,9 @@ export const slabWordMask = (1 << wordsPerSlabBits) - 1
 
 /** Reserves `segments` segments of `segmentBytes` bytes, a power of two from 4 KiB to 1 GiB. */
 export function createArenaMemory(segmentBytes: number, segments: number): ArenaMemory {
-  assert(segmentBytes >= 4096 && segmentBytes <= Limits.slabBytesMax, 'A segment has 4 KiB to 1 GiB')
-  assert((segmentBytes & (segmentBytes - 1)) === 0, 'The size of a segment is a power of two')
-  assert(segments * segmentBytes <= Limits.arenaBytesMax, 'An arena has at most 16 GiB')
+  assert(segmentBytes >= 4096 && segmentBytes <= Limits.slabBytesMax, 'A segment must have 4 KiB to 1 GiB')
+  assert((segmentBytes & (segmentBytes - 1)) === 0, 'The size of a segment must be a power of two')
+  assert(segments * segmentBytes <= Limits.arenaBytesMax, 'An arena must have at most 16 GiB')
   const segmentsPerSlab = Limits.slabBytesMax / segmentBytes
   const slabs: SharedArrayBuffer[] = []
   for (let first = 0; first < segments; first += segmentsPerSlab) {

@@ -241,7 +241,7 @@ export class HashIndex {
 
   /** Adds an entry for a key that has none. Returns false if the reserved memory is used up. */
   insert(partition: number, hash: number, address: number): boolean {
-    assert(address !== 0, 'An entry points to a record')
+    assert(address !== 0, 'An entry must point to a record')
     if (!this.#insert(partition, hash, address)) return false
     this.#entries++
     Atomics.add(this.#partitions, partition * 4 + 2, 1)

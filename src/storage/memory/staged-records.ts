@@ -62,7 +62,7 @@ export class StagedRecords {
    * its ordinal.
    */
   add(address: number, hash: number, isCopy: boolean, old: number, place: IndexPlace): number {
-    assert(this.end - this.published < placesMax, 'The staged table has room')
+    assert(this.end - this.published < placesMax, 'The staged table must have room')
     const ordinal = this.end++
     const at = ordinal % placesMax
     const bucket = hash & (buckets - 1)

@@ -40,7 +40,7 @@ export type DiskKeeperOptions = {
 }
 
 /** Warning in the readiness response while the disk is full. */
-export const diskFullWarning = 'the disk is full: writes that grow are refused'
+export const diskFullWarning = 'the disk is full: writes that add data are refused'
 /** Name of the reserve in the data directory. */
 export const reservePath = 'reserve'
 const sectorBytes = 4096

@@ -48,7 +48,7 @@ export class DiskSpace {
 
   /** `holdsReserve`: the last run left a reserve of this size. */
   constructor(reserveBytes: number, slackBytes: number, holdsReserve: boolean) {
-    assert(reserveBytes > 0, 'A reserve has bytes')
+    assert(reserveBytes > 0, 'The size of the reserve must be positive')
     this.reserveBytes = reserveBytes
     this.lowBytes = reserveBytes + slackBytes
     this.highBytes = Math.ceil(this.lowBytes * highShare)

@@ -183,13 +183,13 @@ export class StoreRoom {
       return undefined
     if (!this.isDiskFull || this.willCome())
       return new SunwiseError('OVERLOADED', 'Cannot store the value now: memory is being recycled; try again')
-    const message = 'Cannot take the request: memory and disk are used up; free space on the disk'
+    const message = 'Cannot accept the request: memory and disk are full; free some disk space'
     return new SunwiseError('DISK_FULL', message)
   }
 
   #refusalOfGrowth(bytes: number, growthBytes: number): SunwiseError | undefined {
     if (growthBytes > 0 && this.isDiskFull) {
-      const message = `Cannot store ${bytes} bytes: the disk has no room for more; free some, or delete data, and writes are taken again by themselves`
+      const message = `Cannot store ${bytes} bytes: the disk is full. Free some space or delete data; writes then resume automatically`
       return new SunwiseError('DISK_FULL', message)
     }
     if (this.#flusher?.failure !== undefined && this.#log.segmentsUsed >= this.#segmentsUsable()) {
@@ -199,7 +199,7 @@ export class StoreRoom {
     if (growthBytes > 0 && this.isFullOfTables) return this.fullOfTables()
     if (this.#flusher !== undefined && !this.#index.hasRoom()) {
       const message =
-        'Cannot store the value now: the hash table in memory is full, and what is oldest in it is being written to a table; try again'
+        'Cannot store the value now: the in-memory index is full until older records are flushed to disk; try again'
       return new SunwiseError('OVERLOADED', message)
     }
     if (growthBytes > 0 && this.#isFull(growthBytes)) {
@@ -256,7 +256,10 @@ export class StoreRoom {
   /** Returns the error for growth while table filters and indexes exceed their limit. */
   fullOfTables(): SunwiseError {
     const taken = Math.ceil(this.#indexBytesWanted / (1024 * 1024))
-    const message = `Writes that grow are refused: filters and indexes of tables take ${taken} MiB of the shard's memory, and may not take more; delete data, or start with --memory ${this.memoryMiBWanted}mb`
+    const message =
+      'Writes that add data are refused: ' +
+      `table filters and indexes have reached their memory limit at ${taken} MiB in this shard; delete data, ` +
+      `or start with --memory ${this.memoryMiBWanted}mb`
     return new SunwiseError('STORE_FULL', message)
   }
 
@@ -327,6 +330,6 @@ export class StoreRoom {
 /** Returns the error for writes while memory cannot be flushed. Nothing of them was applied. */
 function refusalOf(failure: SunwiseError): SunwiseError {
   const code = failure.code === 'DISK_FULL' ? 'DISK_FULL' : 'OVERLOADED'
-  const message = `Cannot store the value: memory is used up, and cannot be written to tables: ${failure.message}`
+  const message = `Cannot store the value: memory is full and cannot be flushed to disk: ${failure.message}`
   return new SunwiseError(code, message, { outcome: 'none', cause: failure })
 }

@@ -90,7 +90,7 @@ test('BenchRun fails when the store returns a value for a key that was never wri
       return super.readInto(key.subarray(0, 16), into)
     }
   }
-  await assert.rejects(run(new Inventive(), 'fillseq', 'readmissing'), refused(/under a key nobody wrote/))
+  await assert.rejects(run(new Inventive(), 'fillseq', 'readmissing'), refused(/under a key that was never written/))
 })
 
 test('BenchRun fails when the store returns the value of another key or a truncated value', async () => {

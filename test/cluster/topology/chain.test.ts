@@ -425,7 +425,7 @@ test('Chain: the error of an undecided change names the voters that lost their v
   sim.run(5 * seconds)
   const answer = sim.marks.get(name)
   assert.ok(answer?.type === 'failed' && answer.error.code === 'TIMEOUT' && answer.error.outcome === 'none')
-  assert.match(answer.error.message, new RegExp(`lost what they had voted: .*${second.nodeId}`))
+  assert.match(answer.error.message, new RegExp(`lost their voting record and cannot vote: .*${second.nodeId}`))
   // Two of three voters have lost their data. The first still has the chain and forces an epoch.
   // Then the others vote again.
   const forced = sim.force(first, (before) => forceRemove(before, third.nodeId))

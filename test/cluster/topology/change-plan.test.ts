@@ -85,12 +85,12 @@ test('planOf() reports the risks of a change', () => {
 })
 
 test('forceRisks() reports which data may be lost with a node', () => {
-  assert.match(forceRisks(created(), idOf(0))[0]!.why, /16 of 16 partitions have no replica but/)
+  assert.match(forceRisks(created(), idOf(0))[0]!.why, /16 of 16 partitions have their only replica on/)
   assert.match(forceRisks(clusterOf(2), idOf(1))[0]!.why, /16 of 16 partitions have one other replica/)
-  assert.match(forceRisks(clusterOf(3), idOf(1))[0]!.why, /no other node has taken/)
+  assert.match(forceRisks(clusterOf(3), idOf(1))[0]!.why, /Writes that only .* has are lost/)
   const few = stepped(clusterOf(3), (topology) => putBucket(topology, 'cache', { n: 1 }))
   const first = few.partitions.filter(({ old }) => old[0] === idOf(1)).length
-  assert.match(forceRisks(few, idOf(1))[0]!.why, new RegExp(`n=1 .* ${first} of 16 partitions`))
+  assert.match(forceRisks(few, idOf(1))[0]!.why, new RegExp(`In ${first} of 16 partitions, buckets with n=1`))
 })
 
 const codeOf = (outcome: Topology | Refusal): string => (isRefusal(outcome) ? outcome.refused : 'accepted')

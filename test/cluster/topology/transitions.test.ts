@@ -218,7 +218,7 @@ test('Topology: a down node needs a forced removal if a bucket has no majority w
     const five = settled(stepped(clusterOf(5, 64), (before) => putBucket(before, 'cache', { n })))
     const outcome = changeMembers(five, [leaveOf(4, true)])
     assert.equal(codeOf(outcome), n <= 2 ? 'FORCE_NEEDED' : 'accepted')
-    if (isRefusal(outcome)) assert.match(outcome.why, /of bucket "cache"/)
+    if (isRefusal(outcome)) assert.match(outcome.why, /to bucket "cache"/)
     assert.equal(codeOf(changeMembers(five, [leaveOf(4)])), 'accepted')
   }
 })

@@ -384,7 +384,7 @@ test('an interrupted restore prevents a start, and can be repeated (slow)', asyn
   )
   assert.ok(existsSync(join(restored, restoringName)))
   const { message } = await rejectsWith('DIRECTORY_UNUSABLE', openStore(restored))
-  assert.match(message, /restore to it again/)
+  assert.match(message, /run the restore again/)
   await restoreBackup(present.backups, 1, restored, nothing)
   await using store = await openStore(restored)
   for (let key = 0; key < keys; key += 11) assert.equal(await textOf(store, key), contentOf(key, 1))

@@ -154,7 +154,7 @@ test('a missing log is reported by checkDirectory() and fails a backup', async (
   await (await open({ dir: data, shards: 1, memoryBytes: 72 * MiB })).close()
   rmSync(join(data, 'log'), { recursive: true })
   const { findings } = await checkDirectory(data, nothing)
-  assert.match(findings.join(), /^log of shard 0: Cannot find the commit log .*; restore a backup, or/)
+  assert.match(findings.join(), /^log of shard 0: Cannot find the commit log .*\. Restore a backup, or/)
   const verdict = (await deepCheck(data)).find(({ check }) => check === 'log of shard 0')
   assert.deepEqual([verdict?.state, verdict?.advice], ['bad', undefined])
   const options = { dataDirectory: data, directory: join(root, 'none'), keep: 1, onProgress: nothing }
@@ -168,6 +168,6 @@ test('checkDirectory() explains why a path is not a data directory', async () =>
   writeFileSync(file, '')
   mkdirSync(empty)
   await refuses(join(root, 'nowhere'), /^Cannot read the data directory .*nowhere": it does not exist; name one/)
-  await refuses(file, /it is no directory; name one/)
+  await refuses(file, /it is not a directory; name one/)
   await refuses(empty, /there is no catalog in it; name one/)
 })

@@ -131,7 +131,7 @@ test('HoldKeeper: tables are released if the backup goes silent or the disk is f
     assert.deepEqual(released, ['log'])
     mock.timers.tick(1)
     assert.deepEqual(released, ['log', 'all'])
-    assert.throws(() => silent.check(), { code: 'OVERLOADED', message: /nothing was heard of the backup for 5 s/ })
+    assert.throws(() => silent.check(), { code: 'OVERLOADED', message: /the backup process was silent for 5 s/ })
     const next = await keeper.hold()
     next.release('log')
     keeper.diskIsFull()

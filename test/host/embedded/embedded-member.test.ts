@@ -113,7 +113,7 @@ test('A reopened member catches up on missed writes, and a leaving member hands 
     await second.close()
   }
   // A connection attempt may meet the close of the other node. The log may say so.
-  const troubles = log.filter((line) => !line.includes('it ended the connection without a word'))
+  const troubles = log.filter((line) => !line.includes('it closed the connection without a reason'))
   assert.deepEqual(troubles, [], 'Nothing of that is a trouble')
   for (const key of ['kept', 'missed', 'last']) assert.ok(first.getSync(key) !== undefined, key)
 })

@@ -61,7 +61,7 @@ test('Cluster changes are validated before the node is asked', async () => {
     ['leave', { nodeId, force: true }, /no field 'force'/],
     ['leave', { nodeId, mod: 'now' }, /did you mean 'mode'/],
     ['remove', { nodeId, force: 1 }, /true or false/],
-    ['remove', { nodeId, force: true, mode: 'stage' }, /at once or not at all/],
+    ['remove', { nodeId, force: true, mode: 'stage' }, /cannot be staged/],
     ['remove', [nodeId], /JSON object/],
     ['replace', { nodeId }, /needs by/],
     ['adjust', { nodeId, weight: 0 }, /from 0.01 to 100/],

@@ -541,7 +541,7 @@ test('Members with certificates admit only nodes certified by the same authority
   await second.joined
   await until('both hold it', async () => (await ask(second, 'PUT', `${pathOf('two')}?w=2`, 'x')).status === 204)
   assert.equal(problemOf(await ask(stranger, 'GET', pathOf('two'))).code, 'NOT_READY')
-  assert.ok(log.some((line) => /no certificate that the other takes/.test(line)))
+  assert.ok(log.some((line) => /no certificate that the other trusts/.test(line)))
 })
 
 test('A node that is closed during its admission to a cluster starts no more work (slow)', async () => {

@@ -88,7 +88,10 @@ test('PeerTransport.listen() refuses unusable certificates and says why', async 
   const other = writeCertificates(join(directory, 'other'), stranger.issue(), [cluster])
   await refused(other, /is not signed by/)
   await refused({ ...good, key: other.key }, /key values mismatch/)
-  await refused(writeCertificates(join(directory, 'second'), cluster.issue([idOf(2)]), [cluster]), /for another node/)
+  await refused(
+    writeCertificates(join(directory, 'second'), cluster.issue([idOf(2)]), [cluster]),
+    /not issued for this node/,
+  )
   chmodSync(good.key, 0o644)
   const { warnings } = await open(t, 1, { certificates: good, host: '0.0.0.0', advertised: '127.0.0.1:7' })
   assert.match(warnings[0]!, /Every user of this machine can read the key/)
@@ -114,7 +117,7 @@ test('PeerTransport: only nodes with a certificate of the cluster are heard, eac
   await hasNoWay({ certificates: certify(cluster, [], [], Date.now() - 86_400_000) }, 'tls')
   const clear = await hasNoWay({}, 'tls')
   assert.match(clear.warnings[0]!, /only one of the two nodes has certificates/)
-  assert.ok(a.warnings.some((text) => /no certificate that the other takes \(CERT_HAS_EXPIRED\)/.test(text)))
+  assert.ok(a.warnings.some((text) => /no certificate that the other trusts \(CERT_HAS_EXPIRED\)/.test(text)))
   assert.equal(a.come.length, 0)
 
   const good = await open(t, 2, { certificates: certify(cluster, [idOf(2)]) })
@@ -208,8 +211,8 @@ test('PeerTransport keeps its certificates if new ones are invalid, and warns be
   const a = await open(t, 1, { clock, certificates })
   writeCertificates(directory, stranger.issue(), [cluster])
   clock.advance(Limits.peerCertificatesMs + 1)
-  await until('it says so', () => a.warnings.some((text) => /what was read before goes on to count/.test(text)))
-  assert.ok(a.warnings.some((text) => /The certificate of this node ends at/.test(text)))
+  await until('it says so', () => a.warnings.some((text) => /the previous certificates stay in use/.test(text)))
+  assert.ok(a.warnings.some((text) => /The certificate of this node expires at/.test(text)))
   const b = await open(t, 2, { certificates: writeCertificates(join(directory, 'b'), cluster.issue(), [cluster]) })
   b.transport.send(a.transport.address, textOf('x'), 'stream')
   await until('it goes on', () => a.come.length === 1)

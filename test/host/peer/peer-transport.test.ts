@@ -75,7 +75,7 @@ test('PeerTransport: a node with a copy of this directory is refused', async (t)
   const [a, b] = await pair(t, [{}, { nodeId: idOf(1) }])
   a.transport.send(b.transport.address, textOf('x'), 'stream')
   await until('it is refused', () => a.transport.counters.troubles('out', 'sameNode') === 1)
-  assert.match(a.warnings[0]!, /copy of the other/)
+  assert.match(a.warnings[0]!, /data directory was copied/)
   assert.equal(b.come.length, 0)
   const c = await openPeer({ nodeId: idOf(3) })
   t.after(() => c.transport.close(0))
@@ -188,8 +188,8 @@ test('PeerTransport: two releases speak the latest common version, or report tha
   const [a, b] = await pair(t, [speaks(1, 1), speaks(2, 3)])
   a.transport.send(b.transport.address, textOf('hello'), 'stream')
   await until('they do not talk', () => a.warnings.length > 0)
-  assert.match(a.warnings[0]!, /speaks no version .* \(versions 2 to 3, not version 1\)$/)
-  assert.match(b.warnings[0]!, /speaks no version .* \(version 1, not versions 2 to 3\)$/)
+  assert.match(a.warnings[0]!, /no protocol version in common .* \(versions 2 to 3, not version 1\)$/)
+  assert.match(b.warnings[0]!, /no protocol version in common .* \(version 1, not versions 2 to 3\)$/)
 })
 
 test('PeerTransport: an answer uses the connection of the request, not the advertised address', async (t) => {
@@ -313,7 +313,7 @@ test('PeerTransport.listen() refuses non-loopback addresses and ports in use', a
   assert.equal(open.transport.address, '127.0.0.1:7')
   const taken = { host: '0.0.0.0', insecure: true, advertised: '127.0.0.1:7', port: open.transport.port }
   await assert.rejects(openPeer(taken), { code: 'ADDRESS_IN_USE' })
-  await assert.rejects(openPeer({ host: '0.0.0.0', insecure: true }), /say with --advertise/)
+  await assert.rejects(openPeer({ host: '0.0.0.0', insecure: true }), /set --advertise/)
   await assert.rejects(openPeer({ nodeId: 'me' }), { code: 'BAD_CONFIG' })
   await assert.rejects(openPeer({ advertised: 'here' }), { code: 'BAD_CONFIG' })
 })

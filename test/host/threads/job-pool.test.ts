@@ -104,7 +104,7 @@ test('JobPool reports job errors by code and crashes as INTERNAL, and the next j
   await assert.rejects(run(pool, 'compact', compactionOf([4], 5)), { code: 'TABLE_CORRUPT' })
   await assert.rejects(run(pool, 'compact', compactionOf([99], 5)), { code: 'DISK_FAILED' })
   await assert.rejects(run(pool, 'no such job', {}), { code: 'INTERNAL', message: /no such job/ })
-  await assert.rejects(run(pool, 'compact', {}), { code: 'INTERNAL', message: /broke/ })
+  await assert.rejects(run(pool, 'compact', {}), { code: 'INTERNAL', message: /failed unexpectedly/ })
   makeTable(6, 10)
   const output = await run<CompactionOutput>(pool, 'compact', compactionOf([6], 7))
   assert.equal(output.tables[0]!.table.records, 10)

@@ -120,7 +120,7 @@ test('Store: writes fail with STORE_FULL when index memory is used up, until key
   assert.equal(run.put('{one}one more', 'v')?.code, 'STORE_FULL')
   assert.equal(run.store.room.writeRefusal, 'memory')
   const [report, ...others] = run.rig.reports.splice(0)
-  assert.match(report?.message ?? '', /filters and indexes of tables .* --memory \d+mb/)
+  assert.match(report?.message ?? '', /table filters and indexes .* --memory \d+mb/)
   assert.ok(others.length < 10, 'It is said once each time')
   run.check()
 
