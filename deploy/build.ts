@@ -36,6 +36,7 @@ if (!isProgramOnly) {
     stdio: 'inherit',
   })
   if (status !== 0) process.exit(status ?? 1)
+  rmSync(join(dist, 'base', 'planted-bug.d.ts'))
 }
 
 const builds = [...programGroups, ...(isProgramOnly ? [] : libraryGroups)].map((entries) =>

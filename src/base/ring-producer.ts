@@ -5,6 +5,7 @@
  */
 import { assert } from './assert.ts'
 import { copyBytes, copyWords } from './bytes.ts'
+import { plantedBug } from './planted-bug.ts'
 import type { RingRegion } from './ring-buffer.ts'
 import {
   FrameKind,
@@ -245,6 +246,7 @@ export class RingProducer {
   }
 
   #writeFrameHeader(index: number, kind: number, bytes: number): void {
+    BUG: if (plantedBug === 'does not pad the end of a ring' && kind === FrameKind.padding) return
     const word = (index & this.#indexMask) >> 2
     this.#i32[word] = (kind << kindShift) | bytes
     this.#i32[word + 1] = index ^ stampMask

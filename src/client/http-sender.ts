@@ -18,6 +18,7 @@
  */
 import { SunwiseError } from '../base/errors.ts'
 import { checkSignal } from '../base/option-names.ts'
+import { plantedBug } from '../base/planted-bug.ts'
 import { wholeMs } from '../base/whole-ms.ts'
 import { Limits } from '../config.ts'
 import { type Call, type CallOptions, Endpoint, type LatencyClass, RESPONSE_BYTES_MAX } from './endpoint.ts'
@@ -169,6 +170,7 @@ export class HttpSender {
       // unknown outcome.
       const leastMs = isElsewhere && call.isRead ? 0 : 2 * (now - startedAt)
       if (isOver || attempt >= this.#options.attemptsMax || now + pauseMs + leastMs >= deadline) {
+        BUG: if (plantedBug === 'reports a failed retry as not applied') throw error
         throw isUnsure && error.outcome === 'none' ? unsure(error) : error
       }
       isUnsure ||= error.outcome !== 'none' && !call.isRead

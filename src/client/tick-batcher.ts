@@ -8,6 +8,7 @@
  * deadline. This applies to reads, and to writes that changed nothing.
  */
 import type { SunwiseError } from '../base/errors.ts'
+import { plantedBug } from '../base/planted-bug.ts'
 import { Limits } from '../config.ts'
 import type { ClientEntry } from './http-answer.ts'
 import type { ClientBatchOperation, HttpClient } from './http-client.ts'
@@ -115,6 +116,7 @@ export class TickBatcher {
 }
 
 function mayRepeat(operation: ClientBatchOperation, { retryable, outcome }: SunwiseError): boolean {
+  BUG: if (plantedBug === 'repeats batch operations that may have been applied') return retryable
   return retryable && (operation.op === 'get' || outcome === 'none')
 }
 

@@ -10,6 +10,7 @@
  * read from a slow disk. All of this happens within one turn, so a page is a snapshot.
  */
 import { compareBytes, copyWords } from '../base/bytes.ts'
+import { plantedBug } from '../base/planted-bug.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
 import type { HashIndex } from '../storage/memory/hash-index.ts'
 import { compareRecords, type KeyOrder, type KeyPlace } from '../storage/memory/key-order.ts'
@@ -153,6 +154,7 @@ export class KeyLister {
       const last = order.lastOf(leaf)
       if (last === undefined || isBehind(last, range)) break
       const isEnough = records.length >= limit || visits >= 2 * residentMax
+      BUG: if (plantedBug === 'ends a list at the end of a leaf' && isEnough) break
       // The order may end before the partition does.
       if (isEnough || leaf + 1 === order.leaves) return { records, visits, through: last.key }
     }
@@ -225,6 +227,7 @@ function mergePage(
   const records: ListedRecord[] = []
   const { through } = resident
   let { visits } = resident
+  BUG: if (plantedBug === 'does not count visits in memory') visits = 0
   let taken = 0
   let next = 0
   let copiedBytes = 0

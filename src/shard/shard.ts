@@ -14,6 +14,7 @@
 import { assert } from '../base/assert.ts'
 import { pad4 } from '../base/bytes.ts'
 import { errorNumberOf, OutcomeNumber, SunwiseError } from '../base/errors.ts'
+import { plantedBug } from '../base/planted-bug.ts'
 import { firstPartitionOfShard } from '../cluster/slots.ts'
 import { DurabilityNumber, hintBucketId, Limits } from '../config.ts'
 import { slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
@@ -734,6 +735,7 @@ export class Shard {
 
   /** Whether the single version at `address` has a counter that the next write would reuse. */
   #isAhead(address: number, partition: number): boolean {
+    BUG: if (plantedBug === 'reuses a counter in a blind write') return false
     if (address === 0) return false
     const slab = address >>> wordsPerSlabBits
     const { u8, i32 } = this.store.arena

@@ -9,6 +9,7 @@
  */
 import { pad4 } from '../base/bytes.ts'
 import type { SunwiseError } from '../base/errors.ts'
+import { plantedBug } from '../base/planted-bug.ts'
 import { Limits } from '../config.ts'
 import type { Store } from '../storage/store.ts'
 import type { GivenBlock } from '../storage/tables/table-finder.ts'
@@ -167,6 +168,8 @@ export class WaitingCommands {
       this.#coldBytes -= command.u8.length
     }
     this.#resuming = undefined
+    BUG: if (plantedBug === 'releases a block that is in use' && this.#mustLoadMore)
+      this.#store.tables!.takeBack(cold.given)
     if (this.#mustLoadMore) this.#load(cold)
     else {
       this.#cold.delete(cold.hash)

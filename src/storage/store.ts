@@ -21,6 +21,7 @@ import { copyWords } from '../base/bytes.ts'
 import type { Crc32 } from '../base/crc32.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { type HashSeed, KeyHash } from '../base/key-hash.ts'
+import { plantedBug } from '../base/planted-bug.ts'
 import { hintBucketId, Limits } from '../config.ts'
 import type { Disk } from '../env.ts'
 import type { PartitionClock } from '../versions/partition-clock.ts'
@@ -615,6 +616,7 @@ export class Store {
     if (this.staged.published === this.staged.end && log.openBytes === 0) return
     if (this.#written !== this.staged.end || log.openBytes > 0) {
       try {
+        BUG: if (plantedBug === 'acknowledges before the log write') this.#publish(this.staged.end)
         log.write()
         this.#noteWritten()
         this.actors.noteWritten()
@@ -671,6 +673,7 @@ export class Store {
       if (failure !== undefined) this.failAll(failure)
       else {
         this.#publish(through)
+        BUG: if (plantedBug === 'publishes writes that came after a sync began') this.#publish(this.#written)
         this.recycler.retireIfDurable(through)
       }
       // A sync on the thread pool ends in a later turn, so continue from here.
@@ -855,6 +858,7 @@ export class Store {
         if (!this.#flusher.isResting || this.#flusher.isDue) return
       }
     }
+    BUG: if (plantedBug === 'deadlocks a flush with recycling' && this.#flusher?.isDue) return
     this.recycler.step(removalMs)
   }
 

@@ -35,6 +35,8 @@
  * all replicas. The token is not encrypted: it holds only hashes of keys, and counters. It does not
  * expire, and names no node or replica. So any member can read it, also after moves and restarts.
  */
+
+import { plantedBug } from '../base/planted-bug.ts'
 import type { SipHash } from '../base/siphash.ts'
 import type { ContextEntry } from './context.ts'
 import { type ActorTable, covers, type Digest, type Vector, type VersionSet } from './version-set.ts'
@@ -289,6 +291,7 @@ function bounded({ epoch, dropped, keys }: Session, bytesMax: number): Session {
       bytes -= keyHeadBytes + key.dots.length * dotBytes
     }
   }
+  BUG: if (plantedBug === 'forgets that a session token dropped keys') worst = dropped
   return { epoch, dropped: worst, keys: left.size === 0 ? short : short.filter((key) => !left.has(key)) }
 }
 

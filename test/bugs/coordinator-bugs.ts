@@ -1,6 +1,7 @@
 /** Deliberate bugs in quorum reads, writes, lists and sessions. */
 
 import { SunwiseError } from '../../src/base/errors.ts'
+import { CatchUp } from '../../src/replication/coordinator/catch-up.ts'
 import { Forwards } from '../../src/replication/coordinator/forwards.ts'
 import { PriorReads } from '../../src/replication/coordinator/prior-reads.ts'
 import { QuorumList } from '../../src/replication/coordinator/quorum-list.ts'
@@ -207,7 +208,8 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'counts comparisons from before a second cut',
-    hasSwitch: true,
+    plant: () =>
+      withOptions(CatchUp, ({ isCompared }) => ({ isCompared: (partition, node) => isCompared(partition, node, 0) })),
     test: {
       file: 'test/replication/coordinator/catch-up.test.ts',
       name: 'CatchUp: comparisons from before a node was cut off again do not count',

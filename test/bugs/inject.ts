@@ -48,14 +48,20 @@ export function wrapFunction<Callee extends AnyFunction>(original: Callee, wrapp
   rebind(original, (...args: Args<Callee>) => wrapper(original, ...args))
 }
 
+/** Changes the arguments of an exported class's constructor. */
+export function withArguments<List extends unknown[]>(
+  original: new (...args: List) => object,
+  change: NoInfer<(...args: List) => List>,
+): void {
+  rebind(original, new Proxy(original, { construct: (_, args) => new original(...change(...(args as List))) }))
+}
+
 /** Overrides members of the first argument of an exported class's constructor. */
 export function withOptions<Options extends object>(
   original: new (options: Options, ...rest: never[]) => object,
   change: NoInfer<(options: Options) => Partial<Options>>,
 ): void {
-  const construct = (_: unknown, [options, ...rest]: [Options, ...never[]]): object =>
-    new original(overriding(options, change(options)), ...rest)
-  rebind(original, new Proxy(original, { construct }))
+  withArguments(original, (options, ...rest) => [overriding(options, change(options)), ...rest])
 }
 
 /** Returns a view of `target` with some members replaced. Other users of `target` see no change. */

@@ -33,6 +33,7 @@
  */
 import { ByteReader, ByteWriter, copyOf, equalBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import { plantedBug } from '../../base/planted-bug.ts'
 import type { Random } from '../../env.ts'
 import { noId, readId, readText, writeId, writeText } from '../topology/topology-bytes.ts'
 import type { NewMember } from '../topology/transitions.ts'
@@ -190,6 +191,7 @@ export class Admission {
     if (message === undefined || this.#isOver) return undefined
     const { nonce } = message
     if (message.type === 'claim') return encodeAdmission(this.#answerClaim(from, message, nowMs))
+    BUG: if (plantedBug === 'accepts a welcome with any nonce') nonce.set(this.#nonce)
     if (!equalBytes(nonce, 0, this.#nonce, 0, nonceBytes)) return undefined
     if (message.type === 'vote') this.#takeVote(from, message, nowMs)
     if (message.type === 'welcome') this.#beAdmitted(from, message, nowMs)

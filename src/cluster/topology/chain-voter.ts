@@ -6,6 +6,8 @@
  * decided. So it may forget its vote, and answers later requests about that epoch with the
  * decision.
  */
+
+import { plantedBug } from '../../base/planted-bug.ts'
 import type { ChainReply, ChainRequest } from './chain-messages.ts'
 import { type ChainStore, encodeVote, type StoredVote } from './chain-store.ts'
 import { newVoter, type VoterState, vote } from './paxos.ts'
@@ -47,6 +49,7 @@ export class ChainVoter {
   /** Answers a request about the current epoch. Does not answer if the vote cannot be stored. */
   ask(request: ChainRequest, answer: (reply: ChainReply) => void): void {
     const { state, reply } = vote(this.#state, request)
+    BUG: if (plantedBug === 'answers a repeated vote too early' && state === this.#state) return answer(reply)
     if (reply.type === 'refused' || state === this.#durable) return answer(reply)
     if (this.#saves >= savesMax) return
     this.#state = state

@@ -32,6 +32,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import { plantedBug } from '../../base/planted-bug.ts'
 import { Limits } from '../../config.ts'
 import type { Random } from '../../env.ts'
 import {
@@ -346,6 +347,7 @@ export class Chain {
     const newest = Math.max(this.#adopting, this.#epoch?.topology.epoch ?? 0)
     if (topology.epoch <= newest) return done(undefined)
     this.#adopting = topology.epoch
+    BUG: if (plantedBug === 'uses an epoch before it is stored') this.#become(topology, bytes)
     this.#options.store.save({ topology: bytes }, (error) => {
       if (this.#adopting === topology.epoch) this.#adopting = 0
       // After an error the epoch is dropped. Other nodes will send it again.
@@ -416,7 +418,10 @@ export class Chain {
   #vote(epoch: number, request: ChainRequest, answer: (reply: ChainReply) => void): void {
     const { topology } = this.#epoch!
     const { nodeId } = this.#options
+    BUG: if (plantedBug === 'lets the new voters decide' && this.#voter!.epoch === epoch)
+      return this.#voter!.ask(request, answer)
     if (this.#voter!.epoch !== epoch || !topology.voters.includes(nodeId)) return
+    BUG: if (plantedBug === 'votes after losing its votes') return this.#voter!.ask(request, answer)
     // The epoch does not name this acceptor. What this node voted under an earlier one it may have
     // forgotten.
     if (!this.#isNamed(topology)) return answer({ type: 'barred', ballot: request.ballot })

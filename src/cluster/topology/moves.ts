@@ -12,6 +12,8 @@
  * nothing moves for those buckets, and no node is waited for. At every stage their requests go to
  * the same nodes.
  */
+
+import { plantedBug } from '../../base/planted-bug.ts'
 import { Limits } from '../../config.ts'
 import { majorityOf } from './paxos.ts'
 import {
@@ -117,6 +119,7 @@ function moved(topology: Topology, change: (partition: PartitionState) => Partit
 
 /** Ends the stage before. Requests from before that one began are refused from now on. */
 function atStage(partition: PartitionState, stage: Stage, epoch: number): PartitionState {
+  BUG: if (plantedBug === 'does not advance the fence') return { ...partition, stage, since: epoch }
   return { ...partition, stage, since: epoch, fence: partition.since }
 }
 

@@ -17,6 +17,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import { plantedBug } from '../../base/planted-bug.ts'
 import { Limits } from '../../config.ts'
 import type { Random } from '../../env.ts'
 import type { ChainReply, ChainRequest } from './chain-messages.ts'
@@ -196,6 +197,7 @@ export class Proposals {
   }
 
   #propose(pending: Pending, before: Topology, value: Uint8Array): void {
+    BUG: if (plantedBug === 'lets the new voters decide') before = { ...before, voters: decodeTopology(value)!.voters }
     this.#proposal = {
       pending,
       before,

@@ -7,6 +7,7 @@
  * join or leave during moves, the plan is updated when the moves have ended.
  */
 import { assert } from '../../base/assert.ts'
+import { plantedBug } from '../../base/planted-bug.ts'
 import { Limits } from '../../config.ts'
 import {
   type BucketProperties,
@@ -139,6 +140,7 @@ export function changeMembers(topology: Topology, changes: readonly MemberChange
  */
 export function changedFrom(topology: Topology, changes: readonly MemberChange[]): Topology {
   const isTakenBack = changes.some((change) => takesBack(topology, change))
+  BUG: if (plantedBug === 'takes back moves that serve reads' && isTakenBack) return withoutMoves(topology)
   return isTakenBack && canBeTakenBack(stageOfMoves(topology)) ? withoutMoves(topology) : topology
 }
 
@@ -221,6 +223,7 @@ function left(topology: Topology, members: Members, nodeId: string, isDown: bool
   const leaver = members.find((member) => member.nodeId === nodeId)
   if (leaver === undefined) return refusal('MEMBER_UNKNOWN', `Cannot let ${nodeId} leave: it is not a member`)
   if (leaver.state === 'leaving') return refusal('MEMBER_LEAVING', `Cannot let ${nodeId} leave: it is already leaving`)
+  BUG: if (plantedBug === 'removes a down member that may hold the only copy') isDown = false
   const missing = isDown ? bucketThatMisses(topology, nodeId) : undefined
   if (missing !== undefined) {
     return refusal(

@@ -15,6 +15,7 @@
  */
 import type { Socket } from 'node:net'
 import { SunwiseError } from '../../base/errors.ts'
+import { plantedBug } from '../../base/planted-bug.ts'
 import { type CertificateFiles, Limits } from '../../config.ts'
 import type { Clock, Network, Random } from '../../env.ts'
 import type { Answer, Peer } from '../../node.ts'
@@ -404,6 +405,7 @@ export class PeerTransport implements Network {
     const links = this.#linksOf(address)
     if (links === undefined) return false
     links.light ??= new PeerLink(this.#context, address, 'light')
+    BUG: if (plantedBug === 'queues gossip behind bulk data') return links.bulk.send(bytes)
     return links.light.send(bytes)
   }
 

@@ -19,6 +19,7 @@
  */
 import type { MessagePort } from 'node:worker_threads'
 import type { ThreadId } from '../../base/ids.ts'
+import { plantedBug } from '../../base/planted-bug.ts'
 import type { RingRegion } from '../../base/ring-buffer.ts'
 import { RingConsumer } from '../../base/ring-consumer.ts'
 import { RingProducer } from '../../base/ring-producer.ts'
@@ -147,6 +148,7 @@ export class ThreadLinks implements Shards, Replies {
   }
 
   isUp(shard: number): boolean {
+    BUG: if (plantedBug === 'reports a shard without a thread as up') return this.#isShardUp(shard)
     return this.#peers[threadOfShard(shard)] !== undefined && this.#isShardUp(shard)
   }
 
@@ -164,6 +166,7 @@ export class ThreadLinks implements Shards, Replies {
    */
   beginReply(caller: number, bytes: number): FrameTarget | undefined {
     const thread = caller & threadMask
+    BUG: if (plantedBug === 'sends old replies to a restarted thread') return this.beginTo(thread, bytes)
     const target = this.#peers[thread]?.caller === caller ? this.beginTo(thread, bytes) : undefined
     if (target === undefined) this.droppedReplies++
     return target

@@ -170,7 +170,6 @@ export class CatchUp {
     for (const peer of this.#peers.values()) {
       if (peer.isHere) continue
       peer.isLevel = false
-      BUG: if (plantedBug === 'counts comparisons from before a second cut') continue
       peer.awaySinceMs = nowMs
     }
   }

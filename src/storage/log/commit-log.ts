@@ -23,6 +23,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import { plantedBug } from '../../base/planted-bug.ts'
 import type { Disk, DiskFile } from '../../env.ts'
 import type { Arena } from '../memory/arena.ts'
 import {
@@ -424,6 +425,7 @@ export class CommitLog {
    * another.
    */
   #takeFree(): number {
+    BUG: if (plantedBug === 'overwrites the last retirement mark too early') this.#retired = undefined
     const retired = this.#retired
     const isNeeded = retired !== undefined && this.#syncedSequence <= retired.sequence
     // On a full disk, only segments whose files exist can be used.
@@ -470,6 +472,8 @@ export class CommitLog {
         if (error !== undefined) return end(error)
         live.file!.close()
         this.#live.shift()
+        BUG: if (plantedBug === 'retires segments out of order' && this.#live.length > 2)
+          this.#live.unshift(...this.#live.splice(1, 1))
         this.#options.arena.invalidateSegment(live.segment)
         // A hold that began meanwhile copies this file: do not reuse it before `release`.
         if (this.#isHeld) this.#freedInHold.push(live.segment)

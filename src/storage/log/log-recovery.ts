@@ -10,6 +10,7 @@
  *   nothing. With `salvage` it continues after the damage, and reports what was lost.
  */
 import { SunwiseError } from '../../base/errors.ts'
+import { plantedBug } from '../../base/planted-bug.ts'
 import { Limits } from '../../config.ts'
 import type { Disk, DiskFile } from '../../env.ts'
 import type { Arena } from '../memory/arena.ts'
@@ -442,6 +443,7 @@ class Recovery {
 
   /** Whether the segment has a retirement mark: neither its data nor anything older is needed. */
   #isRetired(sequence: number): boolean {
+    BUG: if (plantedBug === 'refuses a fully retired log' && sequence === this.#synced.sequence) return false
     return this.#files.some(
       (loaded) => loaded.retired === sequence || (loaded.head === undefined && loaded.retiredBefore === sequence),
     )
@@ -452,6 +454,7 @@ class Recovery {
    * groups left in the file are then of a retired segment, since no other file is ever overwritten.
    */
   #isTaken(loaded: LoadedFile): boolean {
+    BUG: if (plantedBug === 'misses that a torn segment reused a file') return false
     const { head, sequenceSeen, claimed } = loaded
     if (head !== undefined || claimed <= sequenceSeen || this.#isFirstGroupOf(loaded, sequenceSeen)) return false
     // A new segment has the highest sequence of all. If another file has one as high, this header
@@ -511,6 +514,12 @@ class Recovery {
    * ends in this segment.
    */
   #endAt(loaded: LoadedFile, position: LogPosition, limit: number): number {
+    BUG: if (
+      plantedBug === 'reads past a torn group' &&
+      this.#nextGroup(loaded, position.bytes + 4, loaded.sequence) >= 0
+    )
+      return this.#walkFrom(loaded, this.#nextGroup(loaded, position.bytes + 4, loaded.sequence), limit)
+    BUG: if (plantedBug === 'mistakes damage for a torn tail') return position.bytes
     if (!isBefore(position, this.#synced)) {
       this.#droppedBytes += this.#usedBehind(loaded, position.bytes)
       return position.bytes

@@ -16,6 +16,7 @@
  * has.
  */
 import { assert } from '../../base/assert.ts'
+import { plantedBug } from '../../base/planted-bug.ts'
 import { hintBucketId, Limits } from '../../config.ts'
 import { PartitionClock } from '../../versions/partition-clock.ts'
 import type { Stable } from '../../versions/stability.ts'
@@ -120,6 +121,7 @@ export class PartitionClocks {
   adopt(actor: number): void {
     this.#actor = actor
     for (const [partition, counters] of this.#others) {
+      BUG: if (plantedBug === 'counts dots from 0 after a start') counters.delete(actor)
       const counter = counters.get(actor) ?? 0
       this.#counters[partition] = counter
       counters.delete(actor)

@@ -15,6 +15,7 @@
  * while they are small, as finely as they must be in the end.
  */
 import { compareBytes } from '../../base/bytes.ts'
+import { plantedBug } from '../../base/planted-bug.ts'
 import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from './arena.ts'
 import type { HashIndex } from './hash-index.ts'
@@ -212,6 +213,7 @@ export class KeyOrder {
     const middle = kept.length <= leaf.count * keptShare ? 0 : kept.length >>> 1
     leaf.count = 0
     for (let entry = middle; entry < kept.length; entry++) leaf.hashes[leaf.count++] = kept[entry]!.hash
+    BUG: if (plantedBug === 'loses a key when a leaf splits' && middle > 0) leaf.count--
     if (middle === 0) return
     const lower = leafUpTo(this.#placeOf(kept[middle - 1]!.address))
     for (let entry = 0; entry < middle; entry++) lower.hashes[lower.count++] = kept[entry]!.hash

@@ -13,6 +13,7 @@
  * read-modify-write operations, because a plain load may be delayed past an acquire.
  */
 import { copyWords, pad4 } from '../../base/bytes.ts'
+import { plantedBug } from '../../base/planted-bug.ts'
 import type { ActorTable } from '../../versions/version-set.ts'
 import { RecordFlag, recordHeaderBytes } from '../record.ts'
 import { ControlWord, type ShardMemory, ShardState } from '../shard-memory.ts'
@@ -196,6 +197,7 @@ export class ResidentReader {
     for (let tries = 0; tries < triesMax; tries++) {
       const slab = this.#probe(partition, hash, bucketId, key, keyStart, keyBytes)
       if (slab === ReadResult.unavailable) return false
+      BUG: if (plantedBug === 'drops overwritten keys from tables') return slab >= 0
       const isTombstone = slab >= 0 && (this.#arena.i32[slab]![this.#recordWord + 3]! & RecordFlag.tombstone) !== 0
       if (slab !== ReadResult.contended && this.#isStill(partition)) return isTombstone
       this.retries++

@@ -13,6 +13,7 @@
  * that time, the table is rewritten without them.
  */
 import type { SunwiseError } from '../../base/errors.ts'
+import { plantedBug } from '../../base/planted-bug.ts'
 import type { KnownBuckets } from '../known-buckets.ts'
 import { ControlWord } from '../shard-memory.ts'
 import {
@@ -241,6 +242,7 @@ export class MergeSchedule {
       ...merge,
       newestSequence: merge.outputSequence,
     }))
+    BUG: if (plantedBug === 'merges the inputs of a running merge') held.splice(0, this.#underWay.size)
     for (let picks = 0; picks < picksPerStep && this.#tooLarge.length < tooLargeMax; picks++) {
       const busy = [...walls, ...this.#tooLarge, ...held]
       const picked = pickCompaction(rows, facts, { ...state, busy }, parameters)

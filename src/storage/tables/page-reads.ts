@@ -3,6 +3,8 @@
  * (read-pace.ts), they go directly to the file. On a slow disk, only blocks that `Tables.fetchPage`
  * has fetched are available. Sources then end after those blocks, and the page ends there too.
  */
+
+import { plantedBug } from '../../base/planted-bug.ts'
 import type { DiskFile } from '../../env.ts'
 import type { ReadPacing } from './read-pace.ts'
 
@@ -43,6 +45,7 @@ export class PageReads {
     const blocks = this.#fetched.get(tableId)
     if (blocks !== undefined && block >= blocks.first && block < blocks.end) return Math.min(end, blocks.end)
     const isUnreadable = blocks === undefined && this.#fetched.has(tableId)
+    BUG: if (plantedBug === 'blocks a list on a slow disk' && this.#fetched.size > 0) return end
     if (isUnreadable || this.#pace === undefined || this.#pace.mayWait()) return end
     this.isCut = true
     return block

@@ -17,6 +17,7 @@ import { copyWords } from '../../base/bytes.ts'
 import type { Crc32 } from '../../base/crc32.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { KeyHash } from '../../base/key-hash.ts'
+import { plantedBug } from '../../base/planted-bug.ts'
 import type { Disk } from '../../env.ts'
 import { sync, type VersionSet } from '../../versions/version-set.ts'
 import { FrameCache } from '../memory/frame-cache.ts'
@@ -290,6 +291,7 @@ export class TableFinder {
 
   /** Copies a record from a cache to the result buffer. False: it was evicted meanwhile. */
   #copyOut(cache: FrameCache, from: number, bytes: number): boolean {
+    BUG: if (plantedBug === 'truncates a cached record') bytes = Math.min(bytes, this.#buffer.length)
     this.#room(bytes)
     copyWords(cache.i32, from >>> 2, this.#words, 0, bytes >>> 2)
     if (!cache.isStill()) return false

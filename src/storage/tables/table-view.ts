@@ -23,6 +23,7 @@
 import { assert } from '../../base/assert.ts'
 import type { Crc32 } from '../../base/crc32.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import { plantedBug } from '../../base/planted-bug.ts'
 import { Limits } from '../../config.ts'
 import type { Disk, DiskFile, Done, ReadDone } from '../../env.ts'
 import type { ActorId } from '../log/log-control.ts'
@@ -339,6 +340,7 @@ export class TableView {
 
   /** Returns the version of the oldest pin. 0: no thread is reading. */
   #oldestPin(): number {
+    BUG: if (plantedBug === 'closes tables that other threads still read') return 0
     let oldest = 0
     for (let reader = 0; reader < readersMax; reader++) {
       const pin = Atomics.load(this.#pins, reader * pinWords)

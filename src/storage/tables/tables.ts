@@ -19,6 +19,7 @@ import { assert } from '../../base/assert.ts'
 import type { Crc32 } from '../../base/crc32.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import type { HashSeed } from '../../base/key-hash.ts'
+import { plantedBug } from '../../base/planted-bug.ts'
 import { hintBucketId, Limits } from '../../config.ts'
 import type { CatalogEdit, Disk, Jobs, Random } from '../../env.ts'
 import type { KnownBuckets } from '../known-buckets.ts'
@@ -733,6 +734,8 @@ export class Tables {
       ...added.map((facts): CatalogEdit => ({ op: 'put', key: factsKey(facts.tableId), value: encodeFacts(facts) })),
       ...others,
     ]
+    BUG: if (plantedBug === 'uses tables before they are committed') this.#rows = after
+    BUG: if (plantedBug === 'uses tables before they are committed') this.#publish()
     this.#options.commit(edits, unnamed, (error, orphans) => {
       if (error !== undefined) {
         takeBack()

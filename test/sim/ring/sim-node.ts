@@ -5,6 +5,7 @@
  */
 import assert from 'node:assert/strict'
 import type { SunwiseError } from '../../../src/base/errors.ts'
+import { plantedBug } from '../../../src/base/planted-bug.ts'
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfSlot } from '../../../src/cluster/slots.ts'
 import { encodeAcceptor } from '../../../src/cluster/topology/chain-store.ts'
@@ -213,7 +214,7 @@ export class SimNode {
     const mayLackWrites = this.#mayMissWrites
     this.#isActorInDoubt = this.#hasStarted && !mayLackWrites
     this.#hasStarted = true
-    if (mayLackWrites) this.#actor = this.#newActor()
+    if (mayLackWrites && plantedBug !== 'reuses dots after a power cut') this.#actor = this.#newActor()
     this.#mayMissWrites = false
     const { events, seeds, send } = this.#options
     this.#buckets = noBuckets
@@ -394,7 +395,7 @@ export class SimNode {
     this.#checkTrees(before)
     thread.shard = undefined
     // Drop the callbacks of the old shard's jobs, like the host does. Their memory is reused here.
-    this.#jobs = undefined
+    if (plantedBug !== 'finishes the flush of a shard that has ended') this.#jobs = undefined
     Atomics.store(new Int32Array(thread.memory.control), ControlWord.state, ShardState.down)
     links.takeDown(0)
     this.disk.kill(this.#random)

@@ -1,0 +1,248 @@
+/** Deliberate bugs in membership, the chain of epochs, and moves. */
+
+import { Membership } from '../../src/cluster/membership/membership.ts'
+import { Chain } from '../../src/cluster/topology/chain.ts'
+import { ChainVoter } from '../../src/cluster/topology/chain-voter.ts'
+import { commitStaged } from '../../src/cluster/topology/change-plan.ts'
+import { MoveDriver } from '../../src/cluster/topology/move-driver.ts'
+import { advanceMoves, canBeTakenBack, stageOfMoves, workOf } from '../../src/cluster/topology/moves.ts'
+import { majorityOf, Proposer } from '../../src/cluster/topology/paxos.ts'
+import { Proposals } from '../../src/cluster/topology/proposals.ts'
+import { ackGroups, fenceOf } from '../../src/cluster/topology/replica-sets.ts'
+import { stages } from '../../src/cluster/topology/topology.ts'
+import { forceRemove } from '../../src/cluster/topology/transitions.ts'
+import { Limits } from '../../src/config.ts'
+import type { Bug } from './bug.ts'
+import { bucketsTest, chainCrashes, chainLives, chainTest, topologyCase, topologyRegression } from './catchers.ts'
+import { withOptions, wrap, wrapFunction } from './inject.ts'
+
+export const bugs: readonly Bug[] = [
+  {
+    name: 'answers a vote before it is durable',
+    plant: () =>
+      withOptions(ChainVoter, (store) => ({
+        save(rows, done) {
+          store.save(rows, () => {})
+          done(undefined)
+        },
+      })),
+    test: chainLives,
+  },
+  {
+    name: 'answers a repeated vote too early',
+    hasSwitch: true,
+    test: chainLives,
+  },
+  {
+    name: 'forgets its vote in a restart',
+    plant: () => withOptions(Chain, ({ stored }) => ({ stored: { ...stored, vote: undefined } })),
+    test: chainCrashes,
+  },
+  {
+    name: 'lets the new voters decide',
+    hasSwitch: true,
+    test: chainCrashes,
+  },
+  {
+    name: 'reuses a ballot after a restart',
+    plant: () => withOptions(Proposals, () => ({ counter: 0 })),
+    test: chainLives,
+  },
+  {
+    name: 'repeats a change that is already decided',
+    plant: () =>
+      wrap(Proposals, 'conclude', (original, topology) =>
+        original({ ...topology, changes: topology.changes.map(() => '') }),
+      ),
+    test: chainLives,
+  },
+  {
+    name: 'uses an epoch before it is stored',
+    hasSwitch: true,
+    test: chainLives,
+  },
+  {
+    name: 'skips a stage of a move',
+    plant: () =>
+      wrapFunction(advanceMoves, (original, topology, step) => {
+        if (step.from !== 'streaming') return original(topology, step)
+        const from = stages[stages.indexOf(step.from) + 1]!
+        const partitions = topology.partitions.map((each) =>
+          each.stage === step.from ? { ...each, stage: from } : each,
+        )
+        return original({ ...topology, partitions }, { ...step, from })
+      }),
+    test: chainCrashes,
+  },
+  {
+    name: 'takes back moves that serve reads',
+    hasSwitch: true,
+    test: {
+      file: 'test/cluster/topology/change-plan.test.ts',
+      name: 'Taking back: a reverted join or leave restores the members and aborts unread moves',
+    },
+  },
+  {
+    name: 'commits a plan that has changed since it was shown',
+    plant: () => wrapFunction(commitStaged, (original, topology) => original(topology)),
+    test: {
+      file: 'test/cluster/topology/change-plan.test.ts',
+      name: 'Staging: a commit fails if the plan has changed since it was shown',
+    },
+  },
+  {
+    name: 'advances a move from any stage',
+    plant: () =>
+      wrapFunction(advanceMoves, (original, topology, step) =>
+        original(topology, { ...step, from: stageOfMoves(topology) }),
+      ),
+    test: {
+      file: 'test/cluster/topology/transitions.test.ts',
+      name: 'Topology: a step for another batch or stage is refused',
+    },
+  },
+  {
+    name: 'counts only acks of the old replicas during a move',
+    plant: () => wrapFunction(ackGroups, (original, ...args) => original(...args).slice(0, 1)),
+    test: {
+      file: 'test/cluster/topology/replica-sets.test.ts',
+      name: 'Fences: if a request is accepted, read and write majorities overlap',
+    },
+    foundBySeed: 1_000_016,
+  },
+  {
+    name: 'does not advance the fence',
+    hasSwitch: true,
+    test: {
+      file: 'test/cluster/topology/replica-sets.test.ts',
+      name: 'Fences: a replica accepts requests only from its own and adjacent stages',
+    },
+  },
+  {
+    name: 'accepts a welcome with any nonce',
+    hasSwitch: true,
+    test: {
+      file: 'test/cluster/membership/admission.test.ts',
+      name: 'Admission asks all seeds repeatedly, and accepts the first welcome with its nonce',
+    },
+  },
+  {
+    name: 'asks voters at their old addresses',
+    plant: () => withOptions(Chain, () => ({ addressOf: () => undefined })),
+    test: chainTest('messages go to the current addresses of members that have moved'),
+  },
+  {
+    name: 'ignores buckets with fewer replicas in a move',
+    plant: () =>
+      wrapFunction(workOf, (original, partition, nodeId) => original(partition, nodeId, [Limits.replicasMax])),
+    test: bucketsTest('a bucket with fewer replicas loses no keys when a node leaves'),
+  },
+  {
+    name: 'votes after losing its votes',
+    hasSwitch: true,
+    test: chainTest('a voter that lost its disk votes again only after an epoch names its new id'),
+  },
+  {
+    name: 'trusts an old copy of its votes',
+    plant: () => withOptions(Chain, () => ({ place: '' })),
+    test: chainTest('a voter restored from an earlier copy does not vote under its old id'),
+  },
+  {
+    name: 'names ballots by node id, which survives a lost disk',
+    plant() {
+      let latest = ''
+      withOptions(Chain, ({ nodeId }) => {
+        latest = nodeId
+        return {}
+      })
+      withOptions(Proposals, () => {
+        const nodeId = latest
+        return { acceptor: () => nodeId }
+      })
+    },
+    test: chainTest('a node that lost its disk does not reuse its ballots'),
+  },
+  {
+    name: 'fills a new replica from only one old replica',
+    plant: () =>
+      wrapFunction(workOf, (original, partition, ...rest) =>
+        original(partition, ...rest)?.map((work) => (partition.stage === 'streaming' ? { ...work, needed: 1 } : work)),
+      ),
+    test: {
+      file: 'test/cluster/topology/moves.test.ts',
+      name: 'workOf(): a new replica compares its data with a majority of the old replicas',
+    },
+  },
+  {
+    name: 'decides an epoch without a majority',
+    plant: () => wrapFunction(majorityOf, (_, nodes) => Math.ceil(nodes / 2) - 1 || 1),
+    test: topologyRegression('reconfiguration in a partition. In every shape, nodes agree and writes survive'),
+  },
+  {
+    name: 'removes a down member that may hold the only copy',
+    hasSwitch: true,
+    test: topologyRegression('reconfiguration in a partition. Where a majority is gone, changes must be forced'),
+  },
+  {
+    name: 'asks for the ring after every message of a later epoch',
+    plant: () => withOptions(Chain, ({ parameters }) => ({ parameters: { ...parameters, questionIntervalMs: 0 } })),
+    test: topologyRegression('all fetch the ring at once. Nodes catch up within 10 s with few messages'),
+  },
+  {
+    name: 'proposes its own value over an accepted one',
+    plant: () =>
+      wrap(Proposer, 'receive', (original, voter, reply) =>
+        original(voter, reply.type === 'promised' ? { ...reply, accepted: undefined } : reply),
+      ),
+    test: topologyRegression('reads of what is being decided. A change is visible only once it is decided'),
+  },
+  {
+    name: 'waits forever for a new member that died',
+    plant: () =>
+      withOptions(MoveDriver, ({ parameters }) => ({
+        parameters: { ...parameters, abortAfterMs: Number.POSITIVE_INFINITY },
+      })),
+    test: topologyCase('a move to a dead node aborts after a minute, and completes when it returns'),
+  },
+  {
+    name: 'does not roll back moves in a forced removal',
+    plant() {
+      let isForcing = false
+      wrapFunction(canBeTakenBack, (original, at) => !isForcing && original(at))
+      wrapFunction(forceRemove, (original, ...args) => {
+        isForcing = true
+        const after = original(...args)
+        isForcing = false
+        return after
+      })
+    },
+    test: topologyCase('a forced removal during a move loses no quorum writes'),
+  },
+  {
+    name: 'refuses requests that are one stage behind',
+    plant: () =>
+      wrapFunction(fenceOf, (original, replica, request) => original({ ...replica, fence: replica.epoch }, request)),
+    test: topologyCase('writes from a coordinator that is one stage behind survive the move'),
+  },
+  {
+    name: 'reports a defeated change as decided',
+    plant: () =>
+      wrap(Proposals, 'conclude', (original, topology) =>
+        original({ ...topology, changes: Object.assign([...topology.changes], { includes: () => true }) }),
+      ),
+    test: topologyRegression('split brain without a fault. Only one of many concurrent changes succeeds'),
+  },
+  {
+    name: 'blames other nodes for its own pause',
+    plant: () =>
+      withOptions(Membership, ({ parameters }) => ({
+        parameters: { ...parameters, pauseMs: Number.POSITIVE_INFINITY },
+      })),
+    test: topologyRegression('slow member. A node that stalls for 5 s does not make others look dead'),
+  },
+  {
+    name: 'never contacts members that were silent since its start',
+    plant: () => withOptions(Membership, () => ({ expected: () => new Map() })),
+    test: topologyRegression('nodes that restarted during a network partition find each other afterwards'),
+  },
+]

@@ -1,0 +1,124 @@
+/** Deliberate bugs in threads, the data directory, the peer transport and the client. */
+
+import { crc32 } from 'node:zlib'
+import { Updates } from '../../src/api/updates.ts'
+import { Endpoint } from '../../src/client/endpoint.ts'
+import { HttpSender } from '../../src/client/http-sender.ts'
+import { loadActor } from '../../src/host/directory/data-directory.ts'
+import { isOwnRow } from '../../src/host/directory/node-record.ts'
+import { decodeDatagram } from '../../src/host/peer/datagram.ts'
+import { isCertificateFor } from '../../src/host/peer/peer-certificates.ts'
+import type { Bug } from './bug.ts'
+import { certificateTest, clientTest, topologyRegression } from './catchers.ts'
+import { overriding, wrap, wrapFunction } from './inject.ts'
+
+export const bugs: readonly Bug[] = [
+  {
+    name: 'keeps its actor after unsynced writes may have been lost',
+    plant: () =>
+      wrapFunction(loadActor, (original, record, ...rest) =>
+        original(overriding(record, { isUnsynced: false }), ...rest),
+      ),
+    test: {
+      file: 'test/process/incarnation.test.ts',
+      name: 'Node: after a life of os, then kill, its actor is new',
+    },
+  },
+  {
+    name: 'does not pad the end of a ring',
+    hasSwitch: true,
+    test: {
+      file: 'test/base/ring-buffer.test.ts',
+      name: 'A ring behaves as a queue for any run of reservations, publications, drains, throws and sleeps',
+    },
+  },
+  {
+    name: 'sends old replies to a restarted thread',
+    hasSwitch: true,
+    test: {
+      file: 'test/host/threads/thread-links.test.ts',
+      name: 'ThreadLinks drops replies to a peer that has restarted',
+    },
+  },
+  {
+    name: 'reports a shard without a thread as up',
+    hasSwitch: true,
+    test: {
+      file: 'test/host/threads/thread-links-door.test.ts',
+      name: 'ThreadLinks: a shard that is down takes nothing, and its successor nothing that was meant for it',
+    },
+  },
+  {
+    name: 'ignores the checksum of a catalog row',
+    hasSwitch: true,
+    test: {
+      file: 'test/host/os/catalog.test.ts',
+      name: 'HostCatalog: a corrupt row is CATALOG_CORRUPT, never a wrong value',
+    },
+  },
+  {
+    name: 'keeps the actor of the original in a backup',
+    plant() {
+      wrapFunction(isOwnRow, (original, key) => key === 'actor' || original(key))
+      wrapFunction(loadActor, async (original, record, ...rest) => record.actor ?? original(record, ...rest))
+    },
+    test: {
+      file: 'test/host/backup/backup.test.ts',
+      name: 'Store.backup() contains every write acknowledged before it, despite concurrent writes',
+    },
+  },
+  {
+    name: 'accepts the certificate of another node',
+    plant: () => wrapFunction(isCertificateFor, () => true),
+    test: certificateTest(': a node with the certificate of another node is refused in both directions'),
+  },
+  {
+    name: 'queues gossip behind bulk data',
+    hasSwitch: true,
+    test: {
+      file: 'test/host/peer/peer-liveness.test.ts',
+      name: 'PeerTransport with certificates: who is alive is heard past all that waits to be sent',
+    },
+  },
+  {
+    name: 'repeats a write whose outcome is unknown',
+    plant: () => wrap(HttpSender, 'call', (original, call) => original({ ...call, isRepeatable: true })),
+    test: clientTest('Client never repeats a write whose outcome is unknown'),
+  },
+  {
+    name: 'reports a write on a broken connection as not applied',
+    plant: () => wrap(Endpoint, 'attempt', (original, call, limits) => original({ ...call, isRead: true }, limits)),
+    test: clientTest('Client.update() does not retry a write whose outcome is unknown'),
+  },
+  {
+    name: 'reports a failed retry as not applied',
+    hasSwitch: true,
+    test: clientTest('Client retries a write with an etag precondition, and reports a failed retry as unknown'),
+  },
+  {
+    name: 'repeats batch operations that may have been applied',
+    hasSwitch: true,
+    test: clientTest('Operations of a batch fail individually, and only retryable ones are retried'),
+  },
+  {
+    name: 'updates a key without a precondition',
+    plant: () =>
+      wrap(Updates, 'run', (original, bucket, ...rest) =>
+        original(
+          overriding(bucket, { put: (key, value, { ifMatch: _, ...options } = {}) => bucket.put(key, value, options) }),
+          ...rest,
+        ),
+      ),
+    test: clientTest('Client.update() retries after conflicting writes until its deadline'),
+  },
+  {
+    name: 'ignores the checksum of a datagram',
+    plant: () =>
+      wrapFunction(decodeDatagram, (original, bytes, ...rest) => {
+        const sealed = Buffer.from(bytes)
+        if (sealed.length >= 4) sealed.writeUInt32LE(crc32(sealed.subarray(0, -4)), sealed.length - 4)
+        return original(sealed, ...rest)
+      }),
+    test: topologyRegression('gossip with a flipped bit. Every single-bit error is detected'),
+  },
+]

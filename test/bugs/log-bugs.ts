@@ -1,0 +1,258 @@
+/** Deliberate bugs in the commit log, its recovery, and the retirement of segments. */
+
+import { SunwiseError } from '../../src/base/errors.ts'
+import type { Disk, DiskFile, Done } from '../../src/env.ts'
+import { CommitLog } from '../../src/storage/log/commit-log.ts'
+import { endsInMark, isGroup, retiredSynced } from '../../src/storage/log/log-group.ts'
+import { recoverLog } from '../../src/storage/log/log-recovery.ts'
+import { PartitionClocks } from '../../src/storage/log/partition-clocks.ts'
+import { ReservedTimes } from '../../src/storage/log/reserved-times.ts'
+import { Recycler } from '../../src/storage/space/recycler.ts'
+import { Store } from '../../src/storage/store.ts'
+import { TimestampClock } from '../../src/versions/timestamp-clock.ts'
+import type { Bug } from './bug.ts'
+import {
+  anyDurability,
+  coldKeys,
+  diskFull,
+  heldShards,
+  ioError,
+  regression,
+  retirement,
+  synced,
+  syncedLater,
+} from './catchers.ts'
+import { overriding, withArguments, withOptions, wrap, wrapFunction, wrapGetter } from './inject.ts'
+
+/** Returns a disk whose files are synced by `sync`. */
+function syncingBy(disk: Disk, sync: (file: DiskFile, done: Done) => void): Disk {
+  const changed = (file: DiskFile) => overriding(file, { sync: (done) => sync(file, done) })
+  return overriding(disk, {
+    openNow: (...args) => changed(disk.openNow(...args)),
+    create: (path, bytes, done) => disk.create(path, bytes, (error, file) => done(error, file && changed(file))),
+  })
+}
+
+export const bugs: readonly Bug[] = [
+  {
+    name: 'acknowledges before the log write',
+    hasSwitch: true,
+    test: diskFull,
+  },
+  {
+    name: 'acknowledges a synced write before its sync',
+    plant: () =>
+      wrap(Store, 'stage', (original, address, hash, _sync, isCopy) => original(address, hash, false, isCopy)),
+    test: synced,
+  },
+  {
+    name: 'publishes writes that came after a sync began',
+    hasSwitch: true,
+    test: syncedLater,
+  },
+  {
+    name: 'gives two writes the same dot',
+    plant: () => wrap(PartitionClocks, 'useCounter', () => {}),
+    test: synced,
+  },
+  {
+    name: 'counts dots from 0 after a start',
+    hasSwitch: true,
+    test: synced,
+  },
+  {
+    name: 'ignores the checksum of a group',
+    plant: () =>
+      wrapFunction(isGroup, (original, u8, i32, start, end, seal) =>
+        original(u8, i32, start, end, { ...seal, crc32: () => i32[(start >>> 2) + 1]! ^ seal.low }),
+      ),
+    test: { file: 'test/storage/log/log-group.test.ts', name: 'LogGroup: any flipped bit in a group is detected' },
+  },
+  {
+    name: 'accepts groups that were sealed without the secret of the log',
+    plant: () =>
+      wrapFunction(isGroup, (original, u8, i32, start, end, seal) =>
+        [seal.low, 0].some((low) => original(u8, i32, start, end, { ...seal, low, high: i32[(start >>> 2) + 7]! })),
+      ),
+    test: {
+      file: 'test/storage/log/log-recovery.test.ts',
+      name: 'Log recovery: values in which a client stored groups are only values',
+    },
+  },
+  {
+    name: 'flushes a segment that is being retired',
+    plant: () => wrapGetter(CommitLog, 'full', (full, log) => (log.retiring ? [log.oldest!, ...full] : full)),
+    test: {
+      file: 'test/storage/tables/flush-beside-retirement.test.ts',
+      name: 'Store: a flush that starts during a retirement leaves the retiring segment alone',
+    },
+  },
+  {
+    name: 'reads past a torn group',
+    hasSwitch: true,
+    test: {
+      file: 'test/storage/log/log-recovery.test.ts',
+      name: 'Log recovery: damaged sectors are reported or end the log, and never create records',
+    },
+  },
+  {
+    name: 'mistakes damage for a torn tail',
+    hasSwitch: true,
+    test: {
+      file: 'test/storage/log/log-recovery.test.ts',
+      name: 'Log recovery: salvage skips only the damaged group if it was synced, and reports it',
+    },
+  },
+  {
+    name: 'ignores an error of fsync',
+    plant: () =>
+      withOptions(CommitLog, ({ disk }) => ({
+        disk: syncingBy(disk, (file, done) => file.sync(() => done(undefined))),
+      })),
+    test: ioError,
+  },
+  {
+    name: 'retries a failed fsync on a new descriptor',
+    plant: () =>
+      withOptions(CommitLog, ({ disk }) => ({
+        disk: syncingBy(disk, (file, done) =>
+          file.sync((error) => {
+            if (error === undefined) return done(undefined)
+            const again = disk.openNow(file.path)
+            again.sync((failure) => {
+              again.close()
+              done(failure)
+            })
+          }),
+        ),
+      })),
+    test: ioError,
+  },
+  {
+    name: 'reports a write whose sync failed as not applied',
+    plant: () =>
+      withArguments(Store, (options, events) => [
+        options,
+        overriding(events, {
+          failed: (from, { code, message }) =>
+            events.failed(from, new SunwiseError(code, message, { outcome: 'none' })),
+        }),
+      ]),
+    test: ioError,
+  },
+  {
+    name: 'retires a segment before the copies of its records are synced',
+    plant: () => wrap(Recycler, 'retireIfDurable', (original) => original(Number.POSITIVE_INFINITY)),
+    test: retirement('with a record that is still live'),
+  },
+  {
+    name: 'retires a segment before overwrites are synced',
+    hasSwitch: true,
+    test: retirement('all of whose records were overwritten'),
+  },
+  {
+    name: 'mistakes a mark under a torn first group for damage',
+    plant: () => wrapFunction(endsInMark, () => false),
+    test: {
+      file: 'test/storage/store-retirement.test.ts',
+      name: 'Store: a log opens after a power cut tears the first groups in a reused segment file',
+    },
+  },
+  {
+    name: 'mistakes damaged copies of retired records for a torn tail',
+    plant: () => wrapFunction(retiredSynced, () => ({ sequence: 0, bytes: 0 })),
+    test: {
+      file: 'test/storage/store-retirement.test.ts',
+      name: 'Store: detects lost copies of live records by the mark of their retired segment',
+    },
+  },
+  {
+    name: 'waits for copies that have no room',
+    hasSwitch: true,
+    test: {
+      file: 'test/storage/log/log-succession.test.ts',
+      name: 'Store: accepts writes after a restart with less memory and a mostly dead log',
+    },
+  },
+  {
+    name: 'retires the last segment that holds the dot counters',
+    plant: () => wrap(Store, 'hasSuccessor', () => true),
+    test: {
+      file: 'test/storage/log/log-succession.test.ts',
+      name: 'Store: flushing the whole log after a start keeps dot counters through a power cut',
+    },
+  },
+  {
+    name: 'overwrites the last retirement mark too early',
+    hasSwitch: true,
+    test: {
+      file: 'test/storage/store-retirement.test.ts',
+      name: 'CommitLog: the last retirement mark stays until newer data is synced',
+    },
+  },
+  {
+    name: 'forgets where a clean stop ended the log',
+    plant: () =>
+      wrapFunction(recoverLog, (original, options, ...rest) => original({ ...options, syncedEnd: undefined }, ...rest)),
+    test: {
+      file: 'test/host/clean-stop.test.ts',
+      name: 'A log whose newest segment is gone is refused after a clean stop; salvage keeps the rest',
+    },
+  },
+  {
+    name: 'retires segments out of order',
+    hasSwitch: true,
+    test: synced,
+  },
+  {
+    name: 'starts without syncing the recovered log',
+    plant: () =>
+      wrapFunction(recoverLog, (original, options, ...rest) =>
+        original({ ...options, disk: syncingBy(options.disk, (_, done) => done(undefined)) }, ...rest),
+      ),
+    test: anyDurability,
+  },
+  {
+    name: 'deadlocks a flush with recycling',
+    hasSwitch: true,
+    test: coldKeys,
+  },
+  {
+    name: 'refuses a fully retired log',
+    hasSwitch: true,
+    test: {
+      file: 'test/storage/store-retirement.test.ts',
+      name: 'Store: the segment of the last clean stop may be retired, but not missing',
+    },
+  },
+  {
+    name: 'misses that a torn segment reused a file',
+    hasSwitch: true,
+    test: {
+      file: 'test/storage/log/log-recovery.test.ts',
+      name: 'Log recovery: a torn first group is ignored if all older segments were retired',
+    },
+  },
+  {
+    name: 'reuses segments during a backup',
+    plant: () => wrap(CommitLog, 'hold', () => {}),
+    test: heldShards,
+  },
+  {
+    name: 'forgets reserved timestamps in a restart',
+    plant: () => wrap(TimestampClock, 'begin', () => {}),
+    test: regression('clock set back. The last write wins over an older one that arrives late'),
+  },
+  {
+    name: 'acknowledges timestamps before their reservation is synced',
+    plant: () =>
+      wrap(ReservedTimes, 'takeOrder', (original) => {
+        original()
+        return false
+      }),
+    test: {
+      file: 'test/shard/shard-last-write.test.ts',
+      name: 'Shard: with lww, timestamps keep increasing after a power cut with the clock set back',
+    },
+  },
+]

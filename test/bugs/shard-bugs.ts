@@ -1,0 +1,243 @@
+/** Deliberate bugs in the commands, lists and memory of a shard. */
+
+import { hintBucketId } from '../../src/config.ts'
+import { CommandFlag, FrameKind } from '../../src/shard/command.ts'
+import { mergeHintValues } from '../../src/shard/hint-record.ts'
+import { KeyLister } from '../../src/shard/key-lister.ts'
+import { KeyOrders } from '../../src/shard/key-orders.ts'
+import { Shard } from '../../src/shard/shard.ts'
+import { WaitingCommands } from '../../src/shard/waiting-commands.ts'
+import { isForgettable } from '../../src/storage/forgettable.ts'
+import { PartitionClocks } from '../../src/storage/log/partition-clocks.ts'
+import { ExpirySweep } from '../../src/storage/memory/expiry-sweep.ts'
+import { HashIndex } from '../../src/storage/memory/hash-index.ts'
+import { KeyOrder } from '../../src/storage/memory/key-order.ts'
+import { StagedRecords } from '../../src/storage/memory/staged-records.ts'
+import { HeldPartitions } from '../../src/storage/partitions/held-partitions.ts'
+import { recordBucket, simpleActor } from '../../src/storage/record.ts'
+import { Store } from '../../src/storage/store.ts'
+import { PageReads } from '../../src/storage/tables/page-reads.ts'
+import { Seek } from '../../src/storage/tables/table-finder.ts'
+import { Tables } from '../../src/storage/tables/tables.ts'
+import { update } from '../../src/versions/version-set.ts'
+import type { Bug } from './bug.ts'
+import {
+  beyondMemory,
+  coldKeys,
+  hintRecord,
+  hintStoreTest,
+  largeLists,
+  listsOfOthers,
+  mergeCommand,
+  regression,
+  ringTest,
+  synced,
+  topologyRegression,
+} from './catchers.ts'
+import { during, stubIf, wrap, wrapFunction } from './inject.ts'
+
+/** Returns a probe that tells whether a shard is handling a command of one of these kinds. */
+function handling(...kinds: number[]): () => boolean {
+  const receiving = during(Shard, 'receive')
+  return () => {
+    const args = receiving()
+    return args !== undefined && kinds.includes(args[1][args[3]]!)
+  }
+}
+
+/** Changes the flags of the commands of these kinds. */
+function changeFlags(kinds: readonly number[], change: (flags: number) => number): void {
+  wrap(Shard, 'receive', (original, thread, u8, i32, start, bytes) => {
+    if (kinds.includes(u8[start]!)) u8[start + 1] = change(u8[start + 1]!)
+    original(thread, u8, i32, start, bytes)
+  })
+}
+
+function ignoreUnknownOwnDots(): void {
+  stubIf(handling(FrameKind.merge), Store, 'nextCounter', Number.POSITIVE_INFINITY)
+}
+
+export const bugs: readonly Bug[] = [
+  {
+    name: 'hides a rebuilt index from readers',
+    hasSwitch: true,
+    test: {
+      file: 'test/storage/memory/resident-reader-threads.test.ts',
+      name: 'ResidentReader finds existing keys while partitions are rebuilt, even with long delays',
+    },
+  },
+  {
+    name: 'ignores earlier writes of the same group',
+    plant: () => wrap(StagedRecords, 'find', () => 0),
+    test: {
+      file: 'test/index.test.ts',
+      name: 'Store.batch() applies operations and returns their results in order',
+    },
+  },
+  {
+    name: 'ignores If-Match',
+    plant: () => changeFlags([FrameKind.put, FrameKind.delete], (flags) => flags & ~CommandFlag.ifMatch),
+    test: synced,
+  },
+  {
+    name: 'ignores the context of a write',
+    plant() {
+      const isWriting = handling(FrameKind.put, FrameKind.delete)
+      wrapFunction(update, (original, set, context, ...rest) =>
+        original(set, isWriting() ? undefined : context, ...rest),
+      )
+    },
+    test: synced,
+  },
+  {
+    name: 'skips the delete of a key that is only in tables',
+    plant: () => stubIf(handling(FrameKind.delete), Store, 'mayBeInTables', false),
+    test: beyondMemory,
+  },
+  {
+    name: 'checks preconditions and contexts against memory only',
+    plant: () => stubIf(handling(FrameKind.put, FrameKind.delete), Store, 'seekTables', Seek.absent),
+    test: beyondMemory,
+  },
+  {
+    name: 'lets a write overtake a read of the same cold key',
+    plant: () =>
+      wrap(WaitingCommands, 'takes', function (original, thread, u8, i32, start) {
+        return (u8[start] === FrameKind.get || this.hasParked) && original(thread, u8, i32, start)
+      }),
+    test: coldKeys,
+  },
+  {
+    name: 'releases a block that is in use',
+    hasSwitch: true,
+    test: {
+      file: 'test/shard/cold-keys.test.ts',
+      name: 'Shard: keeps a table block while a command needs it, then reuses its buffer',
+    },
+  },
+  {
+    name: 'never releases the buffers of blocks',
+    plant: () => wrap(Tables, 'takeBack', () => {}),
+    test: {
+      file: 'test/shard/cold-keys.test.ts',
+      name: 'Shard: keeps a table block while a command needs it, then reuses its buffer',
+    },
+  },
+  {
+    name: 'does not add new keys to the key order',
+    plant: () => stubIf(during(HashIndex, 'insert'), KeyOrder, 'add', undefined),
+    test: largeLists('Lists: each turn visits a bounded number of records, even for a hash tag with many keys'),
+  },
+  {
+    name: 'ends a list at the end of a leaf',
+    hasSwitch: true,
+    test: largeLists('Lists of large hash tags miss no key and invent none while keys are written and deleted'),
+  },
+  {
+    name: 'scans a whole large partition for each page',
+    plant: () => wrap(KeyOrders, 'isNeeded', () => false),
+    test: largeLists('Lists: each turn visits a bounded number of records, even for a hash tag with many keys'),
+  },
+  {
+    name: 'does not count visits in memory',
+    hasSwitch: true,
+    test: largeLists('Lists with a prefix that matches no key visit a bounded number of records per turn'),
+  },
+  {
+    name: 'skips the keys that a slow disk did not deliver',
+    plant: () =>
+      wrap(PageReads, 'reach', function (original, ...args) {
+        const end = original(...args)
+        this.isCut = false
+        return end
+      }),
+    test: largeLists('Lists are complete when some disk reads are slow'),
+  },
+  {
+    name: 'blocks a list on a slow disk',
+    hasSwitch: true,
+    test: largeLists('Lists do not block on reads of a slow disk'),
+  },
+  {
+    name: 'loses a key when a leaf splits',
+    hasSwitch: true,
+    test: {
+      file: 'test/storage/memory/key-order.test.ts',
+      name: 'KeyOrder lists all keys in order while keys are added, moved and removed',
+    },
+  },
+  {
+    name: 'reuses dots after a power cut',
+    hasSwitch: true,
+    plant: () => ignoreUnknownOwnDots(),
+    test: ringTest('a node that lost unsynced writes never reuses a dot'),
+  },
+  {
+    name: 'reuses a counter in a blind write',
+    hasSwitch: true,
+    test: mergeCommand('a blind write that would reuse a counter is refused, and requests a new actor'),
+  },
+  {
+    name: 'replaces the versions of a hint instead of merging them',
+    plant: () => wrapFunction(mergeHintValues, (_, _held, incoming) => incoming),
+    test: hintStoreTest('merges new hints with stored ones that are not loaded yet'),
+  },
+  {
+    name: 'uses a counter of the partition for a hint',
+    plant: () =>
+      wrap(PartitionClocks, 'notePublished', function (original, partition, u8, i32, at) {
+        original(partition, u8, i32, at)
+        if (recordBucket(i32, at) === hintBucketId) this.useCounter(partition, this.nextCounter(partition))
+      }),
+    test: hintRecord('storing a hint does not change the counter or the clock of its partition'),
+  },
+  {
+    name: 'adds a hint to the clock of its partition',
+    plant: () =>
+      wrap(PartitionClocks, 'notePublished', function (original, partition, u8, i32, at) {
+        original(partition, u8, i32, at)
+        if (recordBucket(i32, at) === hintBucketId) this.clockOf(partition)?.raiseBase(simpleActor(u8, at), 7)
+      }),
+    test: hintRecord('storing a hint does not change the counter or the clock of its partition'),
+  },
+  {
+    name: 'keeps the tombstones of hints',
+    plant: () =>
+      wrapFunction(
+        isForgettable,
+        (original, u8, i32, at, stable) => recordBucket(i32, at) !== hintBucketId && original(u8, i32, at, stable),
+      ),
+    test: hintRecord('memory and log reclaim the space of dropped hints'),
+  },
+  {
+    name: 'turns expired values into tombstones although replicas compare them',
+    plant: () => stubIf(during(ExpirySweep, 'step'), HeldPartitions, 'isCompared', false),
+    test: regression('expiry. Clock skew does not bring expired values back or trigger repairs'),
+  },
+  {
+    name: 'ignores dots of its own actor that it never issued',
+    plant: () => ignoreUnknownOwnDots(),
+    test: mergeCommand('merging an unknown version of its own actor makes the shard take a new actor'),
+  },
+  {
+    name: 'lets the last write win in every merge',
+    plant: () => changeFlags([FrameKind.merge], (flags) => flags | CommandFlag.lastWriteWins),
+    test: topologyRegression('split brain with both sides writing. Acknowledged writes become siblings'),
+  },
+  {
+    name: 'hides dead keys from other replicas in a list',
+    plant: () =>
+      wrap(KeyLister, 'smallest', (original, partition, range, ...rest) =>
+        original(partition, { ...range, withDead: false }, ...rest),
+      ),
+    test: listsOfOthers,
+  },
+  {
+    name: 'finishes the flush of a shard that has ended',
+    hasSwitch: true,
+    test: {
+      file: 'test/sim/ring/shard-loss.test.ts',
+      name: 'Ring: a shard that ends during a flush recovers the records from its log',
+    },
+  },
+]

@@ -1,0 +1,270 @@
+/** Deliberate bugs in tables, flushes, merges and disk space. */
+
+import { SunwiseError } from '../../src/base/errors.ts'
+import { Limits } from '../../src/config.ts'
+import { FrameCache } from '../../src/storage/memory/frame-cache.ts'
+import { HashIndex } from '../../src/storage/memory/hash-index.ts'
+import { DiskKeeper } from '../../src/storage/space/disk-keeper.ts'
+import { Flusher } from '../../src/storage/space/flusher.ts'
+import { Recycler } from '../../src/storage/space/recycler.ts'
+import { Store } from '../../src/storage/store.ts'
+import { addToFilter } from '../../src/storage/tables/bloom-filter.ts'
+import { compact } from '../../src/storage/tables/compaction.ts'
+import { pickCompaction } from '../../src/storage/tables/compaction-policy.ts'
+import { flush } from '../../src/storage/tables/flush.ts'
+import { Merge } from '../../src/storage/tables/merge.ts'
+import { MergeSchedule } from '../../src/storage/tables/merge-schedule.ts'
+import { isBlock } from '../../src/storage/tables/sstable.ts'
+import { TableWriter } from '../../src/storage/tables/sstable-writer.ts'
+import { strayFiles } from '../../src/storage/tables/table-catalog.ts'
+import { flushedEdit, Tables } from '../../src/storage/tables/tables.ts'
+import type { Bug } from './bug.ts'
+import { beyondMemory, beyondMemoryOfAll, fullDisk, heldShards, tableFaults } from './catchers.ts'
+import { during, overriding, stubIf, withOptions, wrap, wrapFunction } from './inject.ts'
+
+export const bugs: readonly Bug[] = [
+  {
+    name: 'never releases the disk reserve',
+    plant: () =>
+      withOptions(DiskKeeper, ({ disk }) => ({
+        disk: overriding(disk, { remove: (_, done) => disk.remove('nothing', done) }),
+      })),
+    test: {
+      file: 'test/storage/space/disk-full-recovery.test.ts',
+      name: '2 shards fill a disk of 4096 KiB with a reserve of 128: growth is refused, deletes go on, merges make room, writes are taken again',
+    },
+  },
+  {
+    name: 'rewrites a table of tombstones forever',
+    plant: () =>
+      wrapFunction(pickCompaction, (original, ...args) => {
+        const merge = original(...args)
+        return merge?.reason === 'rewrite' ? { ...merge, reason: 'dead' } : merge
+      }),
+    test: fullDisk('Merges on a full disk stop even if other programs use the space that they free'),
+  },
+  {
+    name: 'ignores deletes in memory when the disk is full',
+    plant() {
+      wrapFunction(compact, (original, input, ...rest) => original({ ...input, deletions: undefined }, ...rest))
+      wrapFunction(pickCompaction, (original, rows, facts, state, ...rest) =>
+        original(rows, facts, { ...state, hiddenRecords: undefined }, ...rest),
+      )
+    },
+    test: fullDisk('Deletes make room on a full disk even if all tombstones fit into memory'),
+  },
+  {
+    name: 'drops keys from tables before their deletes are synced',
+    plant: () => wrap(Store, 'whenSynced', (_, done) => done(undefined)),
+    test: fullDisk('A merge that drops keys deleted in memory commits only once those deletes are synced'),
+  },
+  {
+    name: 'drops overwritten keys from tables',
+    hasSwitch: true,
+    test: {
+      file: 'test/storage/tables/memory-deletions.test.ts',
+      name: 'compact() drops exactly the keys that are deleted in memory',
+    },
+  },
+  {
+    name: 'keeps rewriting expired data that other replicas still need',
+    plant: () =>
+      wrapFunction(pickCompaction, (original, rows, facts, state, ...rest) =>
+        original(rows, facts, { ...state, resting: new Set() }, ...rest),
+      ),
+    test: {
+      file: 'test/sim/ring/expired-tables.test.ts',
+      name: 'Ring: while a replica is down, tables with expired data are not rewritten repeatedly',
+    },
+  },
+  {
+    name: 'merges records from outside the runs of a table',
+    plant: () =>
+      wrapFunction(compact, (original, input, ...rest) =>
+        original(
+          { ...input, runs: input.runs.map((run) => ({ ...run, firstPartition: 0, endPartition: Limits.partitions })) },
+          ...rest,
+        ),
+      ),
+    test: beyondMemory,
+  },
+  {
+    name: 'keeps the oldest record of a key in a merge',
+    plant: () => withOptions(Merge, ({ inputs }) => ({ inputs: inputs.toReversed() })),
+    test: {
+      file: 'test/storage/tables/merge.test.ts',
+      name: 'Merge: gives the same result as merging whole version sets',
+    },
+  },
+  {
+    name: 'drops tombstones above older runs',
+    plant: () =>
+      wrapFunction(compact, (original, input, ...rest) => original({ ...input, dropsTombstones: true }, ...rest)),
+    test: beyondMemory,
+  },
+  {
+    name: 'drops tombstones in a flush',
+    plant: () =>
+      wrapFunction(flush, (original, input, ...rest) => original({ ...input, dropsTombstones: true }, ...rest)),
+    test: beyondMemory,
+  },
+  {
+    name: 'recycles tombstones of keys that are in tables',
+    plant: () => stubIf(during(Recycler, 'step'), Store, 'mayBeInTables', false),
+    test: beyondMemory,
+  },
+  {
+    name: 'commits a flush before overwrites are synced',
+    plant: () => withOptions(Flusher, ({ log }) => ({ log: overriding(log, { hasUnsynced: false }) })),
+    test: beyondMemoryOfAll,
+  },
+  {
+    name: 'commits an unsynced table',
+    plant: () => withOptions(TableWriter, ({ file }) => ({ file: overriding(file, { syncNow: () => {} }) })),
+    test: beyondMemory,
+  },
+  {
+    name: 'commits a table without syncing its directory',
+    plant: () =>
+      wrapFunction(flush, (original, input, world, tools) =>
+        original(input, overriding(world, { disk: overriding(world.disk, { syncDirectoryNow: () => {} }) }), tools),
+      ),
+    test: beyondMemory,
+  },
+  {
+    name: 'keeps index entries of flushed segments',
+    plant: () =>
+      wrap(HashIndex, 'removeSegments', (original, partition, position, isGone) =>
+        original(partition, position, new Uint8Array(isGone.length)),
+      ),
+    test: beyondMemory,
+  },
+  {
+    name: 'closes tables that other threads still read',
+    hasSwitch: true,
+    test: {
+      file: 'test/storage/tables/table-view.test.ts',
+      name: 'TableFinder on other threads finds every key while tables are replaced',
+    },
+  },
+  {
+    name: 'truncates a cached record',
+    hasSwitch: true,
+    test: {
+      file: 'test/storage/tables/table-view.test.ts',
+      name: 'TableFinder: a new finder reads intact records from caches that another finder filled',
+    },
+  },
+  {
+    name: 'trusts a cache frame that was displaced during the read',
+    plant: () => wrap(FrameCache, 'isStill', () => true),
+    test: {
+      file: 'test/storage/memory/frame-cache.test.ts',
+      name: 'FrameCache never returns torn or wrong pieces to concurrent threads',
+    },
+  },
+  {
+    name: 'retires a segment before its table is committed',
+    hasSwitch: true,
+    test: tableFaults('the end of the process at any commit of the catalog loses nothing'),
+  },
+  {
+    name: 'uses tables before they are committed',
+    hasSwitch: true,
+    test: tableFaults('ENOSPC of any commit of the catalog loses nothing'),
+  },
+  {
+    name: 'removes the files of a commit that may have succeeded',
+    plant: () =>
+      withOptions(Tables, ({ commit }) => ({
+        commit: (edits, unnamed, done) =>
+          commit(edits, unnamed, (error, orphans) =>
+            done(error && new SunwiseError('OVERLOADED', error.message), orphans),
+          ),
+      })),
+    test: tableFaults('EIO of any commit of the catalog loses nothing'),
+  },
+  {
+    name: 'leaves the files of interrupted flushes and merges',
+    plant: () => wrapFunction(strayFiles, () => []),
+    test: tableFaults('the end of the process at any call of the disk loses nothing'),
+  },
+  {
+    name: 'leaves the oldest run out of a merge',
+    plant: () =>
+      wrapFunction(compact, (original, input, ...rest) =>
+        original({ ...input, runs: input.runs.slice(0, Math.max(1, input.runs.length - 1)) }, ...rest),
+      ),
+    test: beyondMemory,
+  },
+  {
+    name: 'expires values early in a merge',
+    plant: () =>
+      wrapFunction(compact, (original, input, ...rest) =>
+        original({ ...input, nowMs: input.nowMs + 50_000, graceMs: 0 }, ...rest),
+      ),
+    test: beyondMemory,
+  },
+  {
+    name: 'records one segment too many as flushed',
+    plant: () => wrapFunction(flushedEdit, (original, shard, through) => original(shard, through + 1)),
+    test: tableFaults('the end of the process at any commit of the catalog loses nothing'),
+  },
+  {
+    name: 'leaves some keys out of Bloom filters',
+    plant() {
+      let keys = 0
+      wrapFunction(addToFilter, (original, ...args) => {
+        if (++keys % 64 !== 0) original(...args)
+      })
+    },
+    test: beyondMemory,
+  },
+  {
+    name: 'ignores the checksum of a block',
+    plant: () =>
+      wrapFunction(isBlock, (original, u8, i32, start, bytes, tableIdLow, block) =>
+        original(u8, i32, start, bytes, tableIdLow, block, () => i32[start >>> 2]! >>> 0),
+      ),
+    test: {
+      file: 'test/storage/tables/sstable.test.ts',
+      name: 'SSTable: every flipped bit in a small table is detected',
+    },
+  },
+  {
+    name: 'merges the inputs of a running merge',
+    hasSwitch: true,
+    test: beyondMemory,
+  },
+  {
+    name: 'removes tables during a backup',
+    plant: () => wrap(Tables, 'hold', () => {}),
+    test: heldShards,
+  },
+  {
+    name: 'keeps retrying a merge that is too large for a table',
+    plant: () =>
+      wrap(MergeSchedule, 'failed', (original, merge, error, nowMs) =>
+        original(merge, error.code === 'TABLE_TOO_LARGE' ? new SunwiseError('INTERNAL', error.message) : error, nowMs),
+      ),
+    test: {
+      file: 'test/storage/tables/table-limit.test.ts',
+      name: 'Tables: a merge over the table size limit is reported once and retried a day later',
+    },
+  },
+  {
+    name: 'checks only the first frame of a large cached piece',
+    plant() {
+      const copying = during(FrameCache, 'copyLarge')
+      wrap(
+        FrameCache,
+        'find',
+        (original, owner, piece) => original(owner, piece) || piece !== (copying()?.[1] ?? piece),
+      )
+    },
+    test: {
+      file: 'test/storage/memory/frame-cache.test.ts',
+      name: 'FrameCache stores pieces larger than a frame completely or not at all',
+    },
+  },
+]
