@@ -24,17 +24,19 @@ import type { HashSeed } from './base/key-hash.ts'
 import { ClockWatch } from './cluster/clock-watch.ts'
 import { decodeAdmission, encodeAdmission } from './cluster/membership/admission.ts'
 import { Membership, type MembershipParameters } from './cluster/membership/membership.ts'
+import { bucketInForce } from './cluster/topology/buckets.ts'
 import { Chain } from './cluster/topology/chain.ts'
 import { CatalogChainStore } from './cluster/topology/chain-store.ts'
 import { MoveDriver, type MoveParameters } from './cluster/topology/move-driver.ts'
 import { waitsOf } from './cluster/topology/moves.ts'
 import type { ChangeDone, TopologyChange } from './cluster/topology/proposals.ts'
 import { replicasOf } from './cluster/topology/replica-sets.ts'
-import { isRetiredBucket, type Topology, type TopologyBucket } from './cluster/topology/topology.ts'
+import { isRetiredBucket, type Topology } from './cluster/topology/topology.ts'
 import { type Durability, Limits } from './config.ts'
 import type { Catalog, Clock, Done, Network, Random, Shards } from './env.ts'
 import { CatchUp } from './replication/coordinator/catch-up.ts'
-import { QuorumCoordinator } from './replication/coordinator/quorum-coordinator.ts'
+import { Coordinator } from './replication/coordinator/coordinator.ts'
+import { Quorums } from './replication/coordinator/quorums.ts'
 import { Backlog } from './replication/repair/backlog.ts'
 import { Exchanges } from './replication/repair/exchanges.ts'
 import { HintStore } from './replication/repair/hint-store.ts'
@@ -64,6 +66,7 @@ import { refusalOf } from './replication/replica/returned-message.ts'
 import { TopologyRouting } from './replication/replica/topology-routing.ts'
 import type { Bucket } from './replication/requests.ts'
 import type { ActorId } from './storage/log/log-control.ts'
+import type { Allocate } from './storage/record.ts'
 import type { KeyReader } from './storage/shard-reader.ts'
 
 export type NodeOptions = {
@@ -116,8 +119,10 @@ export type NodeOptions = {
   readonly moves?: Partial<MoveParameters>
   /** Returns the size of this node's data and the free space of its disk. Default: both unknown. */
   readonly storage?: () => Pick<NodeReport, 'dataBytes' | 'diskFreeBytes'>
-  /** Shows other threads of this node which reads they may answer. Default: none. */
-  readonly board?: ReplicaBoard
+  /** Shows all threads of this node which requests need no other node. */
+  readonly board: ReplicaBoard
+  /** Allocates memory for values and contexts of answers. Default: a new array for each. */
+  readonly allocate?: Allocate
   /** Called when this node has switched to another epoch. */
   readonly adopted?: (topology: Topology) => void
   /** Called each time another node shows a different topology for the same epoch. */
@@ -162,7 +167,8 @@ const strangersMax = 64
 export class Node {
   readonly replica: LocalReplica
   readonly calls: PeerCalls
-  readonly coordinator: QuorumCoordinator
+  readonly coordinator: Coordinator
+  readonly quorums: Quorums
   readonly hints: HintStore
   readonly exchanges: Exchanges
   readonly transfers: Transfers
@@ -203,7 +209,7 @@ export class Node {
   constructor(options: NodeOptions) {
     const { nodeId, clock, random, catalog, network, board } = options
     this.#options = options
-    if (board !== undefined) board.clusterKey = options.clusterKey
+    board.clusterKey = options.clusterKey
     const nowMs = clock.monotonicMs()
     this.membership = new Membership({
       nodeId,
@@ -271,7 +277,8 @@ export class Node {
       return version === undefined || version >= dotsVersion
     }
     const ofWrites = { replica: this.replica, hints: this.hints, isClockAstray, isBehind, takesDots }
-    this.coordinator = new QuorumCoordinator({ ...common, ...ofWrites })
+    this.quorums = new Quorums({ ...common, ...ofWrites })
+    this.coordinator = new Coordinator({ ...options, member: nodeId, replica: this.replica, quorums: this.quorums })
     this.#lost = new LostPartitions(catalog)
     this.keeper = new PartitionKeeper({
       self: nodeId,
@@ -486,7 +493,7 @@ export class Node {
   }
 
   #trackAnew(): void {
-    this.#options.board?.hide()
+    this.#options.board.hide()
     this.keeper.trackAnew()
     this.#showReplicas()
   }
@@ -494,7 +501,7 @@ export class Node {
   #showReplicas(): void {
     const { board, nodeId } = this.#options
     const { topology } = this
-    if (board === undefined || topology === undefined) return
+    if (topology === undefined) return
     this.#isAllShown = board.show(topology, nodeId, (partition) => !this.keeper.isLost(partition))
   }
 
@@ -559,7 +566,7 @@ export class Node {
   #dispatch(from: string, message: PeerMessage, ageMs: number): void {
     if (message.type === 'write' || message.type === 'read' || message.type === 'compare' || message.type === 'list') {
       this.#server.receive(from, message)
-    } else if (message.type === 'forward') this.coordinator.coordinate(from, message, ageMs)
+    } else if (message.type === 'forward') this.quorums.coordinate(from, message, ageMs)
     else this.calls.receive(from, message)
   }
 
@@ -586,7 +593,7 @@ export class Node {
       return
     }
     this.replica.tick()
-    this.coordinator.tick()
+    this.quorums.tick()
     this.calls.tick()
     this.repairBudget.tick()
     this.hints.tick()
@@ -669,9 +676,9 @@ export class Node {
   #adopt(topology: Topology, before: Topology | undefined): void {
     const { valueBytesMax = Limits.valueBytesDefault, board } = this.#options
     // No thread may answer under the old epoch once this node acts under the new one.
-    board?.hide()
+    board.hide()
     if (topology.buckets !== before?.buckets)
-      this.#buckets = new Map(topology.buckets.map((bucket) => [bucket.id, bucketOf(bucket, valueBytesMax)]))
+      this.#buckets = new Map(topology.buckets.map((bucket) => [bucket.id, bucketInForce(bucket, valueBytesMax)]))
     this.#routing = new TopologyRouting(topology, this.#options.nodeId, this.membership)
     this.#noteMembers(topology)
     this.keeper.adopt(topology, before)
@@ -739,11 +746,6 @@ function storeNumber(catalog: Catalog, key: string, value: number, done: Done = 
   const writer = new ByteWriter(4)
   writer.u32(value)
   catalog.commit([{ op: 'put', key, value: writer.toBytes() }], done)
-}
-
-function bucketOf(bucket: TopologyBucket, valueBytesMax: number): Bucket {
-  const own = Math.min(bucket.valueBytesMax ?? valueBytesMax, valueBytesMax)
-  return { ...bucket, id: bucket.id as Bucket['id'], valueBytesMax: own }
 }
 
 /** Adds the channel byte to an admission message. */

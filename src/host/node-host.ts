@@ -27,7 +27,7 @@ import { commitTables, loadTables, notedDamage } from '../storage/tables/table-c
 import { ViewWord } from '../storage/tables/table-view.ts'
 import { refuseBackups } from './backup/backup-manifest.ts'
 import { HoldKeeper } from './backup/hold-keeper.ts'
-import { type BucketChanges, BucketRegistry } from './bucket-registry.ts'
+import { BucketRegistry } from './bucket-registry.ts'
 import { type ControlSocket, openControlSocket } from './directory/control-socket.ts'
 import {
   loadActor,
@@ -39,14 +39,7 @@ import {
   refuseSalvage,
 } from './directory/data-directory.ts'
 import { acquireDirectoryLock, type DirectoryLock } from './directory/directory-lock.ts'
-import {
-  type ActorRow,
-  type Identity,
-  isOwnRow,
-  type LogRow,
-  NodeRecord,
-  type StoredBucket,
-} from './directory/node-record.ts'
+import { type ActorRow, type Identity, isOwnRow, type LogRow, NodeRecord } from './directory/node-record.ts'
 import { logDirectoryOf, partitionsOf } from './directory/reshard.ts'
 import { RunActor } from './directory/run-actor.ts'
 import { checkTableMemory } from './directory/table-memory-check.ts'
@@ -110,7 +103,7 @@ export class NodeHost {
   identity: Identity
   readonly #actor: RunActor
   readonly #logRow: LogRow
-  readonly #buckets: BucketRegistry
+  readonly buckets: BucketRegistry
   readonly #jobs: JobPool
   readonly #jobPace = new JobPace()
   readonly #diskWatch: DiskWatch
@@ -129,7 +122,6 @@ export class NodeHost {
     onFatal: (cause) => this.#fatal(cause),
   })
   readonly #bucketNews = new BucketNews(this.#workers.all, (message) => this.#workers.broadcast(message))
-  #bucketAdmin: BucketChanges
   /** Shared memory of a cluster member, the same for all workers. */
   readonly #member: Omit<MemberSeed, 'nodeId'> | undefined
   /** Resolves when all commits of table rows so far have ended. */
@@ -164,10 +156,9 @@ export class NodeHost {
     this.#threads = threads
     this.#jobs = new JobPool(options.config.directory)
     this.#diskWatch = this.#makeDiskWatch()
-    this.#buckets = new BucketRegistry(record, options.config.valueBytesMax, (buckets) =>
-      this.#bucketNews.tell(buckets, this.#buckets.below),
+    this.buckets = new BucketRegistry(record, options.config.valueBytesMax, (buckets) =>
+      this.#bucketNews.tell(buckets, this.buckets.stored.nextBucketId),
     )
-    this.#bucketAdmin = this.#buckets
     const board = MemberBoard.create()
     const replicas = new SharedArrayBuffer(ReplicaBoard.bytes)
     this.#member = options.isMember === true ? { board, replicas } : undefined
@@ -208,7 +199,7 @@ export class NodeHost {
       const isActorKept = before?.low === actor.low && before.high === actor.high
       node = new NodeHost(options, lock, catalog, record, identity, actor, isActorKept, logRow, counters, threads)
       node.#mayLackWrites = before !== undefined && !isActorKept
-      await node.#buckets.ensureDefault()
+      await node.buckets.ensureDefault()
       if (config.durability !== 'sync') await node.#actor.noteUnsynced()
       await node.#startWorkers()
       await record.clearEnds()
@@ -277,19 +268,17 @@ export class NodeHost {
    */
   attachApplication(mailbox: Mailbox): {
     readonly seed: ThreadSeed
-    readonly member: MemberSeed
     readonly transfer: readonly BellPort[]
   } {
     assert(this.#member !== undefined, 'The node is a member')
     const application = this.#workers.attachApplication(mailbox)
-    const member = { ...this.#member, nodeId: this.identity.nodeId }
-    return { seed: this.#seed(applicationThread, [application]), member, transfer: [application.port!] }
+    return { seed: this.#seed(applicationThread, [application]), transfer: [application.port!] }
   }
 
   /** Creates, changes or deletes a bucket for another thread. */
   async admin(request: AdminRequest): Promise<unknown> {
-    if (request.op === 'putBucket') return this.#bucketAdmin.put(request.name, request.properties as BucketProperties)
-    return this.#bucketAdmin.delete(request.name)
+    if (request.op === 'putBucket') return this.buckets.put(request.name, request.properties as BucketProperties)
+    return this.buckets.delete(request.name)
   }
 
   // For the cluster member (cluster-member.ts).
@@ -338,24 +327,9 @@ export class NodeHost {
     return this.#record.isJoining
   }
 
-  /** The buckets in the catalog, and the lowest bucket id that was never used. */
-  get storedBuckets(): { readonly buckets: readonly StoredBucket[]; readonly below: number } {
-    return { buckets: this.#buckets.stored, below: this.#buckets.below }
-  }
-
-  /** Sends all later bucket changes to `changes`. */
-  decideBuckets(changes: BucketChanges): void {
-    this.#bucketAdmin = changes
-  }
-
   /** Founds a cluster at this node. The cluster member replaces this function. */
   foundCluster: () => Promise<string> = async () => {
     throw new SunwiseError('CONFLICT', 'Cannot found a cluster: this node serves alone')
-  }
-
-  /** Replaces the buckets. Resolves when the catalog has them and every thread uses them. */
-  adoptBuckets(buckets: readonly StoredBucket[], below: number): Promise<void> {
-    return this.#buckets.adopt(buckets, below)
   }
 
   /** Where the member publishes its state for the workers (member-board.ts). */
@@ -482,8 +456,9 @@ export class NodeHost {
       clusterKey: Buffer.from(this.identity.clusterKey, 'base64'),
       durability: this.#options.config.durability,
       unsyncedNoted: this.#actor.isUnsyncedNoted,
-      buckets: this.#buckets.all,
-      bucketsBelow: this.#buckets.below,
+      member: this.#member && { ...this.#member, nodeId: this.identity.nodeId },
+      buckets: this.buckets.all,
+      bucketsBelow: this.buckets.stored.nextBucketId,
     }
   }
 
@@ -508,7 +483,6 @@ export class NodeHost {
         syncedEnd: this.#record.cleanEnds(this.#logRow.generation)?.[shard.shard],
         tables: this.#tablesOf(shard.shard),
         lost: lostPartitions(this.#catalog).filter((each) => shardOfPartition(each, this.shards) === shard.shard),
-        member: this.#member === undefined ? undefined : { ...this.#member, nodeId: this.identity.nodeId },
         http,
       },
     }

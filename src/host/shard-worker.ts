@@ -8,9 +8,6 @@ import { parentPort, workerData } from 'node:worker_threads'
 import { assert } from '../base/assert.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { partitionOfSlot } from '../cluster/slots.ts'
-import { OwnReads } from '../replication/coordinator/own-reads.ts'
-import { ReplicaBoard } from '../replication/replica/replica-board.ts'
-import { FrameKind } from '../shard/command.ts'
 import { Shard } from '../shard/shard.ts'
 import { isRetired, type KnownBuckets, retiresMore } from '../storage/known-buckets.ts'
 import type { ActorId } from '../storage/log/log-control.ts'
@@ -19,7 +16,6 @@ import { TableRows } from '../storage/tables/table-rows.ts'
 import { partitionsOf, tablesDirectory } from './directory/reshard.ts'
 import type { HttpServer, ListenAddress, ListenOptions } from './http/server.ts'
 import { MemberBoard } from './member/member-board.ts'
-import { MemberClient } from './member/member-client.ts'
 import { HostDisk } from './os/disk.ts'
 import { GroupPace } from './os/group-pace.ts'
 import { nativeCrc32, zstd } from './os/native-codes.ts'
@@ -29,7 +25,6 @@ import type {
   ErrorMessage,
   FromThread,
   HttpSeed,
-  MemberSeed,
   ThreadSeed,
   ToThread,
   WorkerData,
@@ -60,17 +55,13 @@ function knownBuckets(told: Pick<ThreadSeed, 'buckets' | 'bucketsBelow'>): Known
   return { live: new Set(told.buckets.map((bucket) => bucket.id as number)), below: told.bucketsBelow }
 }
 
-function ownReads({ nodeId, replicas }: MemberSeed): OwnReads {
-  return new OwnReads({ self: nodeId, board: new ReplicaBoard(replicas), coordinator: runtime.coordinatorOptions })
-}
-
 const memory = seed.memories[own.shard]!
 const control = new Int32Array(memory.control)
 Atomics.store(control, ControlWord.runDelayFile, runDelayFile())
 // HTTP responses need Buffers. Small ones come from Node's pool.
 const runtime = new ThreadRuntime(seed, post, Buffer.allocUnsafe)
-if (own.member !== undefined) {
-  const board = new MemberBoard(own.member.board)
+if (seed.member !== undefined) {
+  const board = new MemberBoard(seed.member.board)
   runtime.clock.follow(() => board.clockCorrectionMs)
 }
 let buckets = knownBuckets(seed)
@@ -154,17 +145,9 @@ const loop = new TurnLoop(runtime.links, runtime.bell, () => {
   if (!shard.canAccept) return shard.waitsForOthers ? 'heldUp' : 'worked'
   return messages > 0 || wasHeldUp ? 'worked' : 'idle'
 })
-/** Sends client requests to the node thread of a cluster member, which knows the other nodes. */
-const member =
-  own.member === undefined ? undefined : new MemberClient(runtime.links, runtime.clock, ownReads(own.member))
 runtime.links.handle(
   (thread, u8, i32, start, bytes) => shard.receive(thread, u8, i32, start, bytes),
-  member === undefined
-    ? (u8, i32, start) => runtime.coordinator.receive(u8, i32, start)
-    : (u8, i32, start) => {
-        if (u8[start] === FrameKind.answer) member.receive(u8, i32, start)
-        else runtime.coordinator.receive(u8, i32, start)
-      },
+  runtime.receiveReply,
   loop.schedule,
 )
 runtime.connect(seed)
@@ -184,11 +167,9 @@ function beginService(): void {
     lastTickMs = nowMs
     const messages = runtime.links.drain(() => shard.canAccept, isLate ? Number.POSITIVE_INFINITY : turnMsMax)
     shard.tick()
-    runtime.coordinator.tick()
-    member?.tick()
+    runtime.tick()
     Atomics.add(control, ControlWord.heartbeat, 1)
-    const { pendingCount } = runtime.coordinator
-    const isAtRest = messages === 0 && pendingCount === 0 && shard.isIdle && shard.store.isDurableOncePublished
+    const isAtRest = messages === 0 && !runtime.isWaiting && shard.isIdle && shard.store.isDurableOncePublished
     // Frames that a tick sends schedule a turn themselves. A stop needs a turn that finds the shard
     // idle.
     if (!isAtRest || closing !== undefined) loop.schedule()
@@ -229,7 +210,7 @@ async function listen(
       http,
       listener: own.shard,
       runtime,
-      member: member === undefined ? undefined : { door: member, board: own.member!.board },
+      memberBoard: seed.member?.board,
       controls: () => controls,
       report: (message) => post({ type: 'trouble', error: { code: 'INTERNAL', message } }),
     },

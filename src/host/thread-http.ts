@@ -1,11 +1,6 @@
-/**
- * The HTTP listener of one thread. It runs the server of `http/` with this thread's coordinator or,
- * on a cluster member, with the member's.
- */
-
+/** The HTTP listener of one thread, with that thread's coordinator. */
 import { setTimeout as delay } from 'node:timers/promises'
 import { clockOffsetMsMax } from '../cluster/clock-watch.ts'
-import type { Coordinator } from '../replication/requests.ts'
 import { ControlWord } from '../storage/shard-memory.ts'
 import { diskFullWarning } from '../storage/space/disk-keeper.ts'
 import { HttpCounters, renderHttpMetrics } from './http/counters.ts'
@@ -19,7 +14,6 @@ import {
 import { warmUp } from './http/warm-up.ts'
 import { clockWarning, MemberBoard, type Standing } from './member/member-board.ts'
 import { initCommandOf, waitsForCluster } from './member/no-cluster.ts'
-import type { ClusterDoor } from './member-frames.ts'
 import { renderProcessMetrics, renderShardMetrics } from './metrics.ts'
 import type { HttpSeed } from './threads/messages.ts'
 import type { ThreadRuntime } from './threads/thread-runtime.ts'
@@ -30,8 +24,8 @@ export type ThreadHttpOptions = {
   /** Number of this listener within the node. */
   readonly listener: number
   readonly runtime: ThreadRuntime
-  /** Cluster members only: `door` handles client requests, and `board` shows the member's state. */
-  readonly member: { readonly door: Coordinator & ClusterDoor; readonly board: SharedArrayBuffer } | undefined
+  /** Shows the state of a cluster member. Undefined if the node is in no cluster. */
+  readonly memberBoard: SharedArrayBuffer | undefined
   /** Control words of all shards. */
   readonly controls: () => readonly Int32Array[]
   /** Writes a line to the operator's log. */
@@ -49,11 +43,11 @@ const standingProblems: Readonly<Record<Exclude<Standing, 'noCluster'>, string |
 
 /** Starts listening. Rejects with a coded error such as ADDRESS_IN_USE. */
 export async function startThreadHttp(
-  { http, listener, runtime, member, controls, report }: ThreadHttpOptions,
+  { http, listener, runtime, memberBoard, controls, report }: ThreadHttpOptions,
   where: ListenOptions,
 ): Promise<{ readonly server: HttpServer; readonly address: ListenAddress }> {
   const counters = http.counters.map((buffer) => new HttpCounters(buffer))
-  const board = member === undefined ? undefined : new MemberBoard(member.board)
+  const board = memberBoard && new MemberBoard(memberBoard)
   const unready = (): string[] => {
     const down = runtime.readers.flatMap((reader, shard) => (reader.isUp ? [] : [`shard ${shard} is recovering`]))
     const standing = board?.standing ?? 'member'
@@ -72,8 +66,8 @@ export async function startThreadHttp(
     return problems.length === 0 && isWarmingUp() ? ['the node is warming up'] : problems
   }
   const options: HttpServerOptions = {
-    coordinator: member?.door ?? runtime.coordinator,
-    cluster: member?.door,
+    coordinator: runtime.coordinator,
+    cluster: runtime.cluster,
     buckets: runtime.buckets,
     clock: runtime.clock,
     limits: http.limits,

@@ -1,9 +1,36 @@
-/** Validates requests before any work is done. All coordinators share these errors. No I/O. */
+/** Validates requests before any work is done. No I/O. */
 import { type ErrorCode, ErrorTable, SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
 import type { Digest } from '../versions/version-set.ts'
 import { checkLevel } from './quorum.ts'
-import type { ETag, QuorumLevel } from './requests.ts'
+import type { Bucket, ETag, ListOptions, QuorumLevel, ReadOptions, WriteOptions } from './requests.ts'
+
+export function checkRead(bucket: Bucket, key: Uint8Array, { r, timeoutMs }: ReadOptions): SunwiseError | undefined {
+  return checkKey(key) ?? checkCall(r, bucket, 'r', timeoutMs)
+}
+
+export function checkWrite(
+  bucket: Bucket,
+  key: Uint8Array,
+  value: Uint8Array,
+  options: WriteOptions,
+): SunwiseError | undefined {
+  if (value.length > bucket.valueBytesMax) {
+    const message = `Cannot store a value of ${value.length} bytes: bucket "${bucket.name}" takes at most ${bucket.valueBytesMax}`
+    return new SunwiseError('VALUE_TOO_LARGE', message, { extra: { limit: bucket.valueBytesMax } })
+  }
+  return (
+    checkKey(key) ??
+    checkCall(options.w, bucket, 'w', options.timeoutMs) ??
+    checkContentType(options.contentType ?? '') ??
+    checkTtl(options.ttlMs) ??
+    checkIfMatch(options.ifMatch)
+  )
+}
+
+export function checkList(bucket: Bucket, { r, timeoutMs, limit, prefix }: ListOptions): SunwiseError | undefined {
+  return checkCall(r, bucket, 'r', timeoutMs) ?? checkListLimit(limit) ?? (prefix && checkListPrefix(prefix))
+}
 
 export function checkKey(key: Uint8Array): SunwiseError | undefined {
   if (key.length >= 1 && key.length <= Limits.keyBytesMax) return undefined
@@ -15,21 +42,20 @@ function isDuration(durationMs: number, maxMs: number): boolean {
   return typeof durationMs === 'number' && durationMs > 0 && durationMs <= maxMs
 }
 
-/**
- * Checks a timeout, and a quorum level against the bucket's `n` and the current number of replicas.
- */
-export function checkRequest(
-  level: QuorumLevel,
-  n: number,
-  replicas: number,
+/** Checks a timeout, and a quorum level against the bucket's `n`. */
+function checkCall(
+  level: QuorumLevel | undefined,
+  { n }: Bucket,
   name: 'r' | 'w',
   timeoutMs: number | undefined,
 ): SunwiseError | undefined {
-  if (timeoutMs !== undefined && !isDuration(timeoutMs, Limits.timeoutMsMax)) {
-    const message = `Cannot use a timeout of ${timeoutMs} ms: it must be above 0 and at most ${Limits.timeoutMsMax}`
-    return new SunwiseError('BAD_TIMEOUT', message)
-  }
-  return typeof level === 'number' ? checkLevel(level, n, replicas, name) : undefined
+  return checkTimeout(timeoutMs) ?? checkLevel(level ?? 'one', n, n, name)
+}
+
+export function checkTimeout(timeoutMs: number | undefined): SunwiseError | undefined {
+  if (timeoutMs === undefined || isDuration(timeoutMs, Limits.timeoutMsMax)) return undefined
+  const message = `Cannot use a timeout of ${timeoutMs} ms: it must be above 0 and at most ${Limits.timeoutMsMax}`
+  return new SunwiseError('BAD_TIMEOUT', message)
 }
 
 /** Checks the number of operations in a batch. */
@@ -40,19 +66,19 @@ export function checkBatch(operations: number): SunwiseError | undefined {
 }
 
 /** Checks the page size of a list. */
-export function checkListLimit(limit: number): SunwiseError | undefined {
+function checkListLimit(limit: number): SunwiseError | undefined {
   if (Number.isInteger(limit) && limit >= 1 && limit <= Limits.listLimitMax) return undefined
   const message = `Cannot list with limit ${limit}: it must be an integer from 1 to ${Limits.listLimitMax}`
   return new SunwiseError('UNPROCESSABLE', message)
 }
 
-export function checkListPrefix(prefix: Uint8Array): SunwiseError | undefined {
+function checkListPrefix(prefix: Uint8Array): SunwiseError | undefined {
   if (prefix.length <= Limits.keyBytesMax) return undefined
   return new SunwiseError('BAD_KEY', `Cannot list with a prefix of ${prefix.length} bytes: no key is that long`)
 }
 
 /** Allows visible ASCII and spaces, as in an HTTP header, so that it can be returned. */
-export function checkContentType(contentType: string): SunwiseError | undefined {
+function checkContentType(contentType: string): SunwiseError | undefined {
   let isPlain = contentType.length <= Limits.contentTypeBytesMax
   for (let index = 0; index < contentType.length && isPlain; index++) {
     const code = contentType.charCodeAt(index)
@@ -64,7 +90,7 @@ export function checkContentType(contentType: string): SunwiseError | undefined 
 }
 
 /** Checks a time to live. */
-export function checkTtl(ttlMs: number | undefined): SunwiseError | undefined {
+function checkTtl(ttlMs: number | undefined): SunwiseError | undefined {
   if (ttlMs === undefined || ttlMs === Infinity || isDuration(ttlMs, Limits.ttlMsMax)) return undefined
   return new SunwiseError(
     'BAD_TTL',
@@ -73,15 +99,15 @@ export function checkTtl(ttlMs: number | undefined): SunwiseError | undefined {
 }
 
 /** Checks the length of an If-Match list. A truncated list would refuse allowed writes. */
-export function checkIfMatch(ifMatch: readonly ETag[] | '*' | undefined): SunwiseError | undefined {
+function checkIfMatch(ifMatch: readonly ETag[] | '*' | undefined): SunwiseError | undefined {
   if (ifMatch === undefined || ifMatch === '*' || ifMatch.length <= Limits.ifMatchETagsMax) return undefined
   const message = `Cannot use an If-Match list of ${ifMatch.length} ETags: the limit is ${Limits.ifMatchETagsMax}`
   return new SunwiseError('BAD_REQUEST', message)
 }
 
 /** Parses a checked If-Match list. Drops ETags of another format, since they match nothing. */
-export function parseETags(ifMatch: readonly ETag[] | '*' | undefined): readonly Digest[] {
-  if (ifMatch === undefined || ifMatch === '*') return []
+export function parseETags(ifMatch: readonly ETag[] | '*' | undefined): readonly Digest[] | '*' | undefined {
+  if (ifMatch === undefined || ifMatch === '*') return ifMatch
   return ifMatch
     .filter((etag) => /^[0-9a-f]{16}$/.test(etag))
     .map((etag) => ({ high: Number.parseInt(etag.slice(0, 8), 16), low: Number.parseInt(etag.slice(8), 16) }))

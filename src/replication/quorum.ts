@@ -17,7 +17,7 @@ export function acksNeeded(level: QuorumLevel, replicas: number): number {
  * the present number of replicas.
  */
 export function checkLevel(level: QuorumLevel, n: number, replicas: number, name: 'r' | 'w'): SunwiseError | undefined {
-  if (typeof level !== 'number') return undefined
+  if (level === 'one' || level === 'quorum' || level === 'all') return undefined
   if (!Number.isInteger(level) || level < 1 || level > n) {
     return new SunwiseError(
       'BAD_QUORUM',

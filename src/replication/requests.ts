@@ -114,7 +114,7 @@ export type Receipt = {
   readonly durable: boolean
   /** Epoch of the topology that the request used. */
   readonly epoch: number
-  /** The nodes that answered. Undefined if the partition has one replica. */
+  /** The nodes that answered. Undefined outside of a cluster. */
   readonly nodes?: readonly ReceiptNode[] | undefined
   /** Number of live values of the key. Undefined for a page of a list. */
   readonly siblings?: number | undefined
@@ -204,7 +204,7 @@ export type ListPage = {
   readonly cursor: Uint8Array | undefined
   /**
    * Receipt of the partition with the fewest acks. It is durable only if the whole page is.
-   * Undefined if partitions have one replica, or if none was read.
+   * Undefined outside of a cluster, or if no partition was read.
    */
   readonly receipt?: Receipt | undefined
 }
@@ -215,7 +215,7 @@ export type Callback<Answer> = (error: SunwiseError | undefined, answer: Answer 
  * All requests for data. Keys and values of single-key requests are copied before the call returns,
  * so the caller may reuse their memory.
  */
-export type Coordinator = {
+export type DataRequests = {
   get(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadAnswer>): void
   put(bucket: Bucket, key: Uint8Array, value: Uint8Array, options: WriteOptions, done: Callback<WriteAnswer>): void
   delete(bucket: Bucket, key: Uint8Array, options: WriteOptions, done: Callback<WriteAnswer>): void
@@ -231,6 +231,34 @@ export type Coordinator = {
   ): void
   list(bucket: Bucket, options: ListOptions, done: Callback<ListPage>): void
 }
+
+/** One call of `DataRequests` as a value. The value of a delete is empty. */
+export type DataRequest = { readonly bucketId: number } & (
+  | { readonly op: 'get'; readonly key: Uint8Array; readonly options: ReadOptions }
+  | {
+      readonly op: 'put' | 'delete'
+      readonly key: Uint8Array
+      readonly value: Uint8Array
+      readonly options: WriteOptions
+    }
+  | { readonly op: 'batch'; readonly operations: readonly BatchOperation[]; readonly options: BatchOptions }
+  | { readonly op: 'list'; readonly options: ListOptions }
+)
+
+/** The answer to each kind of request. */
+export type DataAnswers = {
+  readonly get: ReadAnswer
+  readonly put: WriteAnswer
+  readonly delete: WriteAnswer
+  readonly batch: readonly BatchResult[]
+  readonly list: ListPage
+}
+
+/** Has the node thread of a cluster member coordinate a request. */
+export type Coordinate = <Request extends DataRequest>(
+  request: Request,
+  done: Callback<DataAnswers[Request['op']]>,
+) => void
 
 /** All requests for buckets. Names have 1 to 128 bytes of A-Z a-z 0-9 . _ - */
 export type BucketAdmin = {

@@ -107,7 +107,7 @@
  *        The sets have values only with ListFlag.withValues.
  *
  * The kinds ask and answer never reach a shard. A worker's front and the node thread of a cluster
- * member exchange them (host/member-frames.ts).
+ * member exchange them (host/threads/request-link.ts).
  */
 
 /** First byte of a frame. */
@@ -163,6 +163,8 @@ export const CommandFlag = {
    * leaves a tombstone even if there was no value.
    */
   replicated: 32,
+  /** Refuse the write with WRONG_EPOCH if another node holds the partition, too, or did so. */
+  ifAlone: 64,
 } as const
 
 /** Second byte of a compare command. */

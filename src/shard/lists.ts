@@ -291,7 +291,8 @@ export class Lists {
     const end = goesOn === ListEnd.behindLastRecord ? keyOf(chosen.at(-1)!) : stoppedAt
     const visits = found.visits + visited
     const covered = found.partitions + index
-    if (isFull || bytes >= wanted.bytesMax || visits >= visitsPerAnswerMax) {
+    // In a later turn, the rest of the answer might be too small for a whole partition.
+    if (isFull || wanted.wholePartitions || bytes >= wanted.bytesMax || visits >= visitsPerAnswerMax) {
       this.#unanswered--
       const parts = [...found.entries, entries]
       return this.#replyEntries(wanted, parts, end === undefined ? covered : covered + 1, end)

@@ -281,7 +281,10 @@ export class Shard {
     const hash = i32[word + 3]! >>> 0
     const keyBytes = i32[word + 5]! & 0xffff
     const keyStart = start + writeCommandBytes
-    const flags = u8[start + 1]!
+    const flags = u8[start + 1]! & ~CommandFlag.ifAlone
+    if ((u8[start + 1]! & CommandFlag.ifAlone) !== 0 && this.store.partitions.isCompared(partition)) {
+      return this.#refuse(thread, requestId, new SunwiseError('WRONG_EPOCH', 'The partition has other replicas now'))
+    }
     if (this.#control[ControlWord.actorInDoubt] === 1) return this.#refuseStale(thread, requestId)
     if (((i32[word + 12]! - this.#clock.monotonicMs()) | 0) < 0) {
       // The write waited in a ring or for space. Its client may have written the key again since.

@@ -274,6 +274,8 @@ export type ReplicaListRequest = {
   /** Approximate size of the answer. It has at least one key. */
   readonly bytesMax: number
   readonly withValues: boolean
+  /** Does not split partitions between answers. Only this node's own replica supports it. */
+  readonly wholePartitions?: boolean
 }
 
 /** Returns the size of a list command from another replica. */
@@ -285,11 +287,14 @@ export function replicaListSize({ partitions, prefix, after }: ReplicaListReques
 export function encodeReplicaListCommand(
   { u8, i32, start }: FrameTarget,
   requestId: number,
-  { partitions, bucketId, prefix, after, limit, bytesMax, withValues }: ReplicaListRequest,
+  { partitions, bucketId, prefix, after, limit, bytesMax, withValues, wholePartitions }: ReplicaListRequest,
 ): void {
   const word = start >>> 2
   const flags =
-    ListFlag.forReplica | (withValues ? ListFlag.withValues : 0) | (after === undefined ? 0 : ListFlag.behindKey)
+    ListFlag.forReplica |
+    (wholePartitions === true ? ListFlag.whole : 0) |
+    (withValues ? ListFlag.withValues : 0) |
+    (after === undefined ? 0 : ListFlag.behindKey)
   i32.fill(0, word, word + listCommandBytes / 4)
   i32[word] = FrameKind.list | (flags << 8)
   i32[word + 1] = requestId

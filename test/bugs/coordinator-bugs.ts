@@ -326,8 +326,8 @@ export const bugs: readonly Bug[] = [
     name: 'counts a late stale reply',
     hasSwitch: true,
     test: {
-      file: 'test/replication/coordinator/quorum-coordinator.test.ts',
-      name: 'QuorumCoordinator: a late, stale replica counts for a read only after it was repaired',
+      file: 'test/replication/coordinator/quorums.test.ts',
+      name: 'Quorums: a late, stale replica counts for a read only after it was repaired',
     },
   },
   {

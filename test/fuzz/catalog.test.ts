@@ -4,8 +4,9 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { SunwiseError } from '../../src/base/errors.ts'
+import { newBucketProperties } from '../../src/cluster/topology/buckets.ts'
 import type { CatalogEdit } from '../../src/env.ts'
-import { defaultBucket, NodeRecord } from '../../src/host/directory/node-record.ts'
+import { NodeRecord } from '../../src/host/directory/node-record.ts'
 import { HostCatalog } from '../../src/host/os/catalog.ts'
 import { catalogFileName, checkCatalogFile } from '../../src/host/os/catalog-file.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
@@ -56,7 +57,7 @@ fuzz('a row of the node of any bytes is CATALOG_CORRUPT, or JSON', () => {
     { format: 1, nodeId: 'a', clusterId: 'b', clusterKey: 'AAAA' },
     { generation: 1, shards: 2, segmentBytes: 65536, secret: { low: 1, high: 2 }, retired: [] },
     { low: 1, high: 2, device: 3, inode: 4 },
-    { id: 1, ...defaultBucket() },
+    { id: 1, ...newBucketProperties, name: 'default' },
   ]
   const catalog = new SimCatalog()
   const record = new NodeRecord(catalog)

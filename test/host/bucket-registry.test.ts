@@ -69,7 +69,7 @@ test('BucketRegistry never assigns or retires the reserved bucket id of hints', 
   assert.equal(bucket.id, hintBucketId - 1)
   await assert.rejects(registry.put('more', {}), { code: 'TOO_MANY_BUCKETS' })
   await registry.delete('last')
-  const known = { live: new Set<number>(), below: registry.below }
+  const known = { live: new Set<number>(), below: registry.stored.nextBucketId }
   assert.equal(isRetired(known, bucket.id), true)
   assert.equal(isRetired(known, hintBucketId), false)
 })

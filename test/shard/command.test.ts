@@ -67,6 +67,7 @@ test('Command: frame kinds, flags and header sizes have fixed values', () => {
     lastWriteWins: 8,
     ifMatch: 16,
     replicated: 32,
+    ifAlone: 64,
   })
   assert.deepEqual(
     [writeCommandBytes, listCommandBytes, writeReplyBytes, recordsReplyBytes, vectorEntryBytes],
@@ -159,18 +160,18 @@ test('Command: deletes, reads and lists have a fixed encoding', () => {
     '6b65792d31',
     padding(rig.sent[1]!, 57, 3),
   ])
-  rig.clock.jumpEpoch(0x0000_0200_0000_1000 - rig.clock.epochMs())
   rig.coordinator.list(bucket, { limit: 77, values: true, prefix: bytesOf('ke') }, ignored)
   assertFrame(rig.sent[2]!, [
-    '04 01 0000', // list, with values, from partition 0
+    '04 09 0000', // list; with values, as version sets
     u32(rig.sent[2]!.i32[1]!),
     '07000080',
     '4d000000', // limit
-    '00004000', // greatest answer
+    '00001000', // greatest answer
     '0200 0000', // bytes of the prefix, of the key before
-    '00100000 00020000', // now
+    '40000000 00000000', // number of partitions
     '6b65',
     padding(rig.sent[2]!, 34, 2),
+    ...Array.from({ length: 64 }, (_, partition) => u16(partition)),
   ])
 })
 
@@ -282,10 +283,10 @@ function tagInPartitionBelow(partition: number): string {
   }
 }
 
-test('Command: a list reply contains records and the place to continue', () => {
+test('Command: a list reply contains version sets and the place to continue', () => {
   const rig = new CoordinatorRig(1)
   const { shard, replies } = openShard()
-  const tag = tagInPartitionBelow(256)
+  const tag = tagInPartitionBelow(64)
   const names = [`${tag}a`, `${tag}b`, `${tag}c`]
   for (const name of names) rig.coordinator.put(bucket, bytesOf(name), bytesOf('val'), {}, ignored)
   rig.coordinator.list(bucket, { limit: 2, values: false }, ignored)
@@ -295,32 +296,29 @@ test('Command: a list reply contains records and the place to continue', () => {
   for (const frame of rig.sent) tell(shard, frame)
   const of = (text: string): number => slotOfKey(bytesOf(text), 0, text.length)
   const partition = partitionOfSlot(of(tag))
-  const record = (bytes: number, text: string, counter: number): string =>
+  const entry = (text: string, counter: number, value: string): string =>
     [
-      u32(bytes),
-      u16(of(text)),
       u16(text.length),
-      '07000080',
-      '11 00 0000', // simple, one byte of padding behind the value; content type; actor
-      u32(counter),
-      '0000 0000',
+      u32(38 + value.length),
       bytesOf(text).toHex(),
-      '000000', // padding of the key
+      `0100 0100 01000000 11111111 22222292 ${u32(counter)} 00000000`, // head and vector of the set
+      `0000 ${u32(counter)} 00000000 ${u32(value.length)}`, // its version
+      bytesOf(value).toHex(),
     ].join('')
+  const end = (text: string): string => `${u32(text.length)} ${bytesOf(text).toHex()} a5a5a5`
   const id = (index: number): string => u32(rig.sent[index]!.i32[1]!)
   const head = (index: number, bytes: number, next: number): string =>
     `82 00 0000 ${id(index)} ${u32(bytes)} ${u32(next)}`
-  const more = partition | (1 << 16)
-  const value = `${bytesOf('val').toHex()}00`
+  const more = (partition + 1) | (2 << 16)
   assert.deepEqual(
     replies.slice(3).map(({ hex }) => hex),
     [
-      head(3, 64, more) + record(32, names[0]!, 1) + record(32, names[1]!, 2),
-      head(4, 36, more) + record(36, names[0]!, 1) + value,
-      // The shard stops after 256 partitions, and returns the next one.
-      head(5, 0, 256),
+      `${head(3, 98, more)} ${entry(names[0]!, 1, '')} ${entry(names[1]!, 2, '')} a5a5 ${end(names[1]!)}`,
+      head(4, 52, more) + entry(names[0]!, 1, 'val') + end(names[0]!),
+      // The first round asks for 64 partitions.
+      head(5, 0, 64),
       // All keys of a hash tag are in one partition.
-      head(6, 0, partitionOfSlot(of('{none}')) + 1),
+      head(6, 0, 1),
     ].map((hex) => hex.replaceAll(' ', '')),
   )
 })

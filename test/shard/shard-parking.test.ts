@@ -20,7 +20,7 @@ function openRig(): { readonly rig: ShardRig; readonly disk: SimDisk; readonly s
   const random = new SeededRandom(1)
   const rig = new ShardRig({ disk, clock: new SimClock() }).open(() => disk.drain(random))
   const settle = (): void => {
-    for (let round = 0; rig.coordinator.pendingCount > 0; round++) {
+    for (let round = 0; rig.front.pendingCount > 0; round++) {
       assert.ok(round < 1000, 'Every command is answered in the end')
       disk.drain(random)
       rig.turn()

@@ -10,7 +10,7 @@ import { firstPartitionOfShard, partitionOfSlot, shardOfPartition } from '../../
 import type { Durability } from '../../src/config.ts'
 import type { FrameTarget, Shards } from '../../src/env.ts'
 import { zstd } from '../../src/host/os/native-codes.ts'
-import { ShardCoordinator } from '../../src/replication/coordinator/coordinator.ts'
+import type { Coordinator } from '../../src/replication/coordinator/coordinator.ts'
 import { LocalReplica } from '../../src/replication/replica/local-replica.ts'
 import type { Bucket, ReadAnswer, WriteAnswer, WriteOptions } from '../../src/replication/requests.ts'
 import { Shard } from '../../src/shard/shard.ts'
@@ -23,6 +23,7 @@ import type { ReadPacing } from '../../src/storage/tables/read-pace.ts'
 import { commitTables, loadTables, strayFiles } from '../../src/storage/tables/table-catalog.ts'
 import { TableFinder } from '../../src/storage/tables/table-finder.ts'
 import { bucketOf as anyBucketOf } from '../bucket.ts'
+import { SingleNode } from '../replication/coordinator/single-node.ts'
 import type { SimCatalog } from '../sim/sim-catalog.ts'
 import type { SimClock } from '../sim/sim-clock.ts'
 import type { SimDisk } from '../sim/sim-disk.ts'
@@ -94,7 +95,8 @@ export class ShardRig {
   readonly options: ShardRigOptions
   readonly shards: Shard[] = []
   readonly memories: ShardMemory[] = []
-  readonly coordinator: ShardCoordinator
+  readonly front: SingleNode
+  readonly coordinator: Coordinator
   /** The node thread's access to the shards. The coordinator belongs to the front end. */
   readonly replica: LocalReplica
   readonly failures: SunwiseError[] = []
@@ -185,7 +187,7 @@ export class ShardRig {
       })
       return new ShardReader(new ResidentReader(memory, false), finder)
     })
-    this.coordinator = new ShardCoordinator({
+    this.front = new SingleNode({
       clock,
       shards: this.#door(count, 0),
       readerOf: (shard) => readers[shard]!,
@@ -193,6 +195,7 @@ export class ShardRig {
       clusterKey: new Uint8Array(16).fill(3),
       durability: options.durability ?? 'sync',
     })
+    this.coordinator = this.front.coordinator
     this.replica = new LocalReplica({
       clock,
       shards: this.#door(count, replicaThread),
@@ -268,7 +271,7 @@ export class ShardRig {
     this.#setState(shard, ShardState.down)
     this.#inboxes[shard] = []
     this.#queuedBytes[shard] = 0
-    this.coordinator.shardDown(shard)
+    this.front.shardDown(shard)
   }
 
   #door(count: number, thread: number): Shards {
@@ -322,7 +325,7 @@ export class ShardRig {
     if (drop) return
     for (const reply of replies) {
       if (reply.thread === replicaThread) this.replica.receive(reply.u8, reply.i32, 0)
-      else this.coordinator.receive(reply.u8, reply.i32, 0)
+      else this.front.receive(reply.u8, reply.i32, 0)
       reply.u8.fill(0xbd)
     }
   }
@@ -334,13 +337,13 @@ export class ShardRig {
 
   tick(): void {
     for (const shard of this.shards) shard.tick()
-    this.coordinator.tick()
+    this.front.tick()
     this.turn()
   }
 
   /** Runs turns until no request is pending. Fails if that takes too long. */
   settle(): void {
-    for (let round = 0; this.coordinator.pendingCount + this.replica.pendingCount > 0; round++) {
+    for (let round = 0; this.front.pendingCount + this.replica.pendingCount > 0; round++) {
       assert.ok(round < 2000, 'Every request is answered in the end')
       this.turn()
       if (round % 8 === 7) {

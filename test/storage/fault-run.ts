@@ -321,7 +321,7 @@ export class FaultRun {
   }
 
   #settle(): void {
-    for (let round = 0; this.rig.coordinator.pendingCount > 0; round++) {
+    for (let round = 0; this.rig.front.pendingCount > 0; round++) {
       assert.ok(round < 3000, 'Every request is answered in the end')
       this.#carry()
       if (round % 8 === 7) this.tick()

@@ -261,7 +261,7 @@ class ModelRun {
   }
 
   settle(): void {
-    for (let round = 0; this.rig.coordinator.pendingCount > 0; round++) {
+    for (let round = 0; this.rig.front.pendingCount > 0; round++) {
       assert.ok(round < 3000, 'Every request is answered in the end')
       this.turn(true)
       if (round % 8 === 7) this.tick(20)

@@ -1,6 +1,7 @@
-/** The properties that a bucket may have. */
-import { Limits } from '../../config.ts'
-import type { BucketLevel, TopologyBucket } from './topology.ts'
+/** The properties that a bucket may have, and the rules for changing buckets. */
+import { type BucketId, bucketIdOf } from '../../base/ids.ts'
+import { hintBucketId, Limits } from '../../config.ts'
+import { type BucketLevel, type Refusal, refusal, type Topology, type TopologyBucket } from './topology.ts'
 
 type Properties = Omit<TopologyBucket, 'id' | 'name'>
 
@@ -28,6 +29,63 @@ export const newBucketProperties = {
   ttlMs: undefined,
   valueBytesMax: undefined,
 } as const satisfies Omit<TopologyBucket, 'id' | 'name'>
+
+/** All buckets in the order of their ids, and the id of the next one. */
+export type BucketSet = Pick<Topology, 'buckets' | 'nextBucketId'>
+export type BucketChange = (before: BucketSet) => BucketSet | Refusal
+
+/** Creates a bucket or changes its properties. */
+export function withBucket(
+  { buckets, nextBucketId }: BucketSet,
+  name: string,
+  properties: BucketProperties,
+): BucketSet | Refusal {
+  const present = buckets.find((bucket) => bucket.name === name)
+  if (present === undefined && buckets.length >= Limits.bucketsMax)
+    return refusal('TOO_MANY_BUCKETS', `Cannot create bucket "${name}": there are ${Limits.bucketsMax} already`)
+  if (present === undefined && nextBucketId >= hintBucketId)
+    return refusal('TOO_MANY_BUCKETS', `Cannot create bucket "${name}": all bucket ids are used`)
+  const base: TopologyBucket = present ?? { ...newBucketProperties, id: nextBucketId, name }
+  // Ignore an id and a name in `properties`: clients may send back a whole bucket that they have
+  // read.
+  const bucket = { ...withProperties(base, properties), id: base.id, name }
+  const problem = bucketProblem(bucket)
+  if (problem !== undefined) return refusal('BAD_BUCKET', `Cannot give a bucket ${problem}`)
+  if (present === undefined) {
+    return { buckets: [...buckets, bucket], nextBucketId: nextBucketId + 1 }
+  }
+  if (bucket.n !== present.n || bucket.conflict !== present.conflict) {
+    return refusal(
+      'BUCKET_IMMUTABLE',
+      `Cannot change n or conflict of bucket "${name}": create another bucket and copy`,
+    )
+  }
+  const names = Object.keys(newBucketProperties) as (keyof BucketProperties)[]
+  if (names.every((property) => bucket[property] === present[property]))
+    return refusal('NO_CHANGE', `Cannot change bucket "${name}": it already has these properties`)
+  return { buckets: buckets.map((other) => (other === present ? bucket : other)), nextBucketId }
+}
+
+/** Deletes a bucket. Its id is retired and never used again. */
+export function withoutBucket({ buckets, nextBucketId }: BucketSet, name: string): BucketSet | Refusal {
+  if (name === defaultBucketName)
+    return refusal('BUCKET_NEEDED', `Cannot delete bucket "${defaultBucketName}": it always exists`)
+  if (!buckets.some((bucket) => bucket.name === name))
+    return refusal('BUCKET_UNKNOWN', `Cannot delete bucket "${name}": there is none`)
+  return { buckets: buckets.filter((bucket) => bucket.name !== name), nextBucketId }
+}
+
+/** Returns a bucket as requests use it: its value size limit is capped at the server's. */
+export function bucketInForce(
+  bucket: TopologyBucket,
+  serverBytesMax: number,
+): TopologyBucket & { readonly id: BucketId; readonly valueBytesMax: number } {
+  return {
+    ...bucket,
+    id: bucketIdOf(bucket.id),
+    valueBytesMax: Math.min(bucket.valueBytesMax ?? serverBytesMax, serverBytesMax),
+  }
+}
 
 /** Returns the bucket with the requested properties. */
 export function withProperties<Bucket extends object>(bucket: Bucket, properties: BucketProperties): Bucket {

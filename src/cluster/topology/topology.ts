@@ -25,6 +25,7 @@
  *
  * Topologies are immutable, and share the parts that they have in common.
  */
+import { SunwiseError } from '../../base/errors.ts'
 import { type Durability, Limits } from '../../config.ts'
 import { place } from './placement.ts'
 
@@ -300,4 +301,18 @@ export function refusal(refused: RefusalCode, why: string): Refusal {
 
 export function isRefusal(outcome: object): outcome is Refusal {
   return 'refused' in outcome
+}
+
+/** Converts a refusal to the client's error. */
+export function errorOfRefusal({ refused, why }: Refusal): SunwiseError {
+  const extra = { refused }
+  switch (refused) {
+    case 'BAD_BUCKET':
+    case 'TOO_MANY_BUCKETS':
+      return new SunwiseError(refused, why)
+    case 'BUCKET_UNKNOWN':
+      return new SunwiseError('BUCKET_NOT_FOUND', why)
+    default:
+      return new SunwiseError('CONFLICT', why, { extra })
+  }
 }

@@ -10,11 +10,12 @@ import { assert } from '../../base/assert.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import { Limits } from '../../config.ts'
 import {
+  type BucketChange,
   type BucketProperties,
-  bucketProblem,
   defaultBucketName,
   newBucketProperties,
-  withProperties,
+  withBucket,
+  withoutBucket,
 } from './buckets.ts'
 import { memberProblem } from './invariants.ts'
 import { canBeTakenBack, movesLeft, rolledBack, stageOfMoves } from './moves.ts'
@@ -350,42 +351,17 @@ export function finish(topology: Topology): Topology | Refusal {
 
 /** Creates a bucket, or changes the properties that may change. */
 export function putBucket(topology: Topology, name: string, properties: BucketProperties): Topology | Refusal {
-  const { buckets, nextBucketId } = topology
-  const present = buckets.find((bucket) => bucket.name === name)
-  if (present === undefined && buckets.length >= Limits.bucketsMax)
-    return refusal('TOO_MANY_BUCKETS', `Cannot create bucket "${name}": there are ${Limits.bucketsMax} already`)
-  const base: TopologyBucket = present ?? { ...newBucketProperties, id: nextBucketId, name }
-  // Ignore an id and a name in `properties`: clients may send back a whole bucket that they have
-  // read.
-  const bucket = { ...withProperties(base, properties), id: base.id, name }
-  const problem = bucketProblem(bucket)
-  if (problem !== undefined) return refusal('BAD_BUCKET', `Cannot give a bucket ${problem}`)
-  if (present === undefined) {
-    return replanned(topology, { buckets: [...buckets, bucket], nextBucketId: nextBucketId + 1 })
-  }
-  if (bucket.n !== present.n || bucket.conflict !== present.conflict) {
-    return refusal(
-      'BUCKET_IMMUTABLE',
-      `Cannot change n or conflict of bucket "${name}": create another bucket and copy`,
-    )
-  }
-  const names = Object.keys(newBucketProperties) as (keyof BucketProperties)[]
-  if (names.every((property) => bucket[property] === present[property]))
-    return refusal('NO_CHANGE', `Cannot change bucket "${name}": it already has these properties`)
-  return replanned(topology, { buckets: buckets.map((other) => (other === present ? bucket : other)) })
+  return changeBuckets(topology, (before) => withBucket(before, name, properties))
 }
 
-/** Deletes a bucket. Its id is retired and never used again. */
 export function deleteBucket(topology: Topology, name: string): Topology | Refusal {
-  if (name === defaultBucketName)
-    return refusal('BUCKET_NEEDED', `Cannot delete bucket "${defaultBucketName}": it always exists`)
-  if (!topology.buckets.some((bucket) => bucket.name === name))
-    return refusal('BUCKET_UNKNOWN', `Cannot delete bucket "${name}": there is none`)
-  return replanned(topology, { buckets: topology.buckets.filter((bucket) => bucket.name !== name) })
+  return changeBuckets(topology, (before) => withoutBucket(before, name))
 }
 
-/** Makes a new plan if the change of buckets makes preference lists longer or shorter. */
-function replanned(topology: Topology, changed: Pick<Partial<Topology>, 'buckets' | 'nextBucketId'>): Topology {
+/** Changes the buckets. Makes a new plan if that makes preference lists longer or shorter. */
+export function changeBuckets(topology: Topology, change: BucketChange): Topology | Refusal {
+  const changed = change(topology)
+  if ('refused' in changed) return changed
   const next = nextOf(topology, changed)
   return copiesOf(next) === copiesOf(topology) ? next : planned(next)
 }

@@ -23,11 +23,9 @@
  *   topology/     the topology chain of a member: cluster/topology/chain-store.ts
  */
 import { SunwiseError } from '../../base/errors.ts'
-import { bucketIdOf } from '../../base/ids.ts'
-import { defaultBucketName, newBucketProperties } from '../../cluster/topology/buckets.ts'
-import { hintBucketId } from '../../config.ts'
+import type { BucketSet } from '../../cluster/topology/buckets.ts'
+import type { TopologyBucket } from '../../cluster/topology/topology.ts'
 import type { Catalog, CatalogEdit } from '../../env.ts'
-import type { Bucket } from '../../replication/requests.ts'
 import type { LogPosition, LogSecret } from '../../storage/log/log-group.ts'
 
 /** Format version of the data directory. */
@@ -60,9 +58,6 @@ export type ActorRow = {
   readonly catalogInode: number
   readonly catalogBornMs: number
 }
-
-/** A bucket as the user defined it. Without a value limit it uses the server's limit. */
-export type StoredBucket = Omit<Bucket, 'valueBytesMax'> & { readonly valueBytesMax: number | undefined }
 
 const encode = (value: unknown): Uint8Array => new TextEncoder().encode(JSON.stringify(value))
 
@@ -99,8 +94,8 @@ export class NodeRecord {
     return row?.generation === generation ? row.ends : undefined
   }
 
-  buckets(): StoredBucket[] {
-    return this.#catalog.scan('buckets/').map(([, bytes]) => this.#parse<StoredBucket>('buckets', bytes))
+  buckets(): TopologyBucket[] {
+    return this.#catalog.scan('buckets/').map(([, bytes]) => this.#parse<TopologyBucket>('buckets', bytes))
   }
 
   /** The id for the next new bucket. Ids are assigned in order and never reused. */
@@ -138,13 +133,15 @@ export class NodeRecord {
     ])
   }
 
-  /** Replaces all buckets. */
-  replaceBuckets(buckets: readonly StoredBucket[], next: number): Promise<void> {
+  /** Stores the difference between two sets of buckets. */
+  replaceBuckets(before: BucketSet, { buckets, nextBucketId: next }: BucketSet): Promise<void> {
     const names = new Set(buckets.map(({ name }) => name))
-    const gone = this.buckets().filter(({ name }) => !names.has(name))
+    const gone = before.buckets.filter(({ name }) => !names.has(name))
+    const unchanged = new Set(before.buckets)
+    const changed = buckets.filter((bucket) => !unchanged.has(bucket))
     return this.#commit([
       ...gone.map(({ name }) => ({ op: 'delete' as const, key: `buckets/${name}` })),
-      ...buckets.map((bucket) => ({ op: 'put' as const, key: `buckets/${bucket.name}`, value: encode(bucket) })),
+      ...changed.map((bucket) => ({ op: 'put' as const, key: `buckets/${bucket.name}`, value: encode(bucket) })),
       { op: 'put', key: 'bucketId', value: encode({ next }) },
     ])
   }
@@ -175,23 +172,6 @@ export class NodeRecord {
     return this.#commit([{ op: 'delete', key: 'ends' }])
   }
 
-  /** Stores a bucket. A new one (`id` undefined) gets the next id. */
-  async putBucket(bucket: Omit<StoredBucket, 'id'> & { readonly id: Bucket['id'] | undefined }): Promise<StoredBucket> {
-    const next = this.nextBucketId
-    if (bucket.id === undefined && next >= hintBucketId) {
-      throw new SunwiseError('TOO_MANY_BUCKETS', `Cannot create bucket "${bucket.name}": no bucket ids are left`)
-    }
-    const stored: StoredBucket = { ...bucket, id: bucket.id ?? bucketIdOf(next) }
-    const edits: CatalogEdit[] = [{ op: 'put', key: `buckets/${bucket.name}`, value: encode(stored) }]
-    if (bucket.id === undefined) edits.push({ op: 'put', key: 'bucketId', value: encode({ next: next + 1 }) })
-    await this.#commit(edits)
-    return stored
-  }
-
-  deleteBucket(name: string): Promise<void> {
-    return this.#commit([{ op: 'delete', key: `buckets/${name}` }])
-  }
-
   #read<Row>(key: string): Row | undefined {
     const bytes = this.#catalog.get(key)
     return bytes === undefined ? undefined : this.#parse<Row>(key, bytes)
@@ -218,9 +198,4 @@ export class NodeRecord {
  */
 export function isOwnRow(key: string): boolean {
   return ['identity', 'log', 'bucketId'].includes(key) || key.startsWith('buckets/')
-}
-
-/** Returns the bucket that always exists. */
-export function defaultBucket(): Omit<StoredBucket, 'id'> {
-  return { name: defaultBucketName, ...newBucketProperties }
 }

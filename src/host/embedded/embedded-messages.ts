@@ -1,7 +1,7 @@
 /** Messages between an application's thread and the node thread of its embedded store. */
 import type { Config } from '../../config.ts'
 import type { TcpPeersOptions } from '../member/tcp-peers.ts'
-import type { AdminRequest, ErrorMessage, MemberSeed, ThreadSeed, ToThread } from '../threads/messages.ts'
+import type { AdminRequest, ErrorMessage, ThreadSeed, ToThread } from '../threads/messages.ts'
 
 /** How the store takes part in a cluster. */
 export type EmbeddedMember = {
@@ -27,7 +27,7 @@ export type Started = {
   readonly nodeId: string
   readonly recoveredRecords: number
   /** Undefined unless the store is a cluster member. */
-  readonly member: (MemberSeed & { readonly peerAddress: string }) | undefined
+  readonly peerAddress: string | undefined
 }
 
 export type FromNode =

@@ -52,14 +52,9 @@ function end({ node, member }: Running): Promise<void> {
 
 function tellStarted({ node, member }: Running): void {
   const mailbox: Mailbox = { post: (message, ports) => port.postMessage(message, [...ports]) }
-  const facts = { nodeId: node.identity.nodeId, recoveredRecords: node.recoveredRecords }
-  if (member === undefined) {
-    const { seed, transfer } = node.attachFrontEnd(mailbox)
-    const started: Started = { seed, ...facts, member: undefined }
-    return port.postMessage({ type: 'started', ...started }, [...transfer])
-  }
-  const { seed, member: board, transfer } = node.attachApplication(mailbox)
-  const started: Started = { seed, ...facts, member: { ...board, peerAddress: member.address } }
+  const { seed, transfer } = member === undefined ? node.attachFrontEnd(mailbox) : node.attachApplication(mailbox)
+  const { identity, recoveredRecords } = node
+  const started: Started = { seed, nodeId: identity.nodeId, recoveredRecords, peerAddress: member?.address }
   port.postMessage({ type: 'started', ...started }, [...transfer])
 }
 

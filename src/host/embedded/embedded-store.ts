@@ -7,16 +7,14 @@
 import { Worker } from 'node:worker_threads'
 import { BytePool } from '../../base/byte-pool.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import type { ClusterRequests } from '../../cluster/admin-requests.ts'
 import type { Config } from '../../config.ts'
 import { LocalReads } from '../../replication/coordinator/local-reads.ts'
 import { MemberReads } from '../../replication/coordinator/member-reads.ts'
-import { OwnReads } from '../../replication/coordinator/own-reads.ts'
 import { ReplicaBoard } from '../../replication/replica/replica-board.ts'
-import type { Callback, Coordinator } from '../../replication/requests.ts'
-import { FrameKind } from '../../shard/command.ts'
+import type { Callback, DataRequests } from '../../replication/requests.ts'
 import type { ShardReader } from '../../storage/shard-reader.ts'
 import { MemberBoard } from '../member/member-board.ts'
-import { MemberClient } from '../member/member-client.ts'
 import type { ErrorMessage, FromThread } from '../threads/messages.ts'
 import { moduleUrl } from '../threads/module-url.ts'
 import { ThreadRuntime } from '../threads/thread-runtime.ts'
@@ -41,7 +39,7 @@ const pauseMs = 1
 export class EmbeddedStore {
   readonly runtime: ThreadRuntime
   /** Handles asynchronous requests. */
-  readonly coordinator: Coordinator
+  readonly coordinator: DataRequests
   /** Reads on this thread. They block it while the disk is read. */
   readonly reads: SynchronousReads
   /** Reads on this thread that fail with NOT_RESIDENT instead of blocking it. */
@@ -53,7 +51,6 @@ export class EmbeddedStore {
   readonly directory: string
   readonly recoveredRecords: number
   readonly #worker: Worker
-  readonly #member: MemberClient | undefined
   readonly #board: MemberBoard | undefined
   readonly #loop: TurnLoop
   readonly #timer: NodeJS.Timeout
@@ -125,16 +122,16 @@ export class EmbeddedStore {
     this.directory = directory
     this.nodeId = started.nodeId
     this.recoveredRecords = started.recoveredRecords
-    const { seed, member } = started
-    this.peerAddress = member?.peerAddress
+    const { seed } = started
+    this.peerAddress = started.peerAddress
     const pool = new BytePool()
     this.runtime = new ThreadRuntime(
       seed,
       (message) => this.#ask(message),
       (bytes) => pool.allocate(bytes),
     )
-    const { links, coordinator, coordinatorOptions, bell, buckets, readers, clock } = this.runtime
-    const { shards, hashSeed } = seed
+    const { links, coordinator, bell, buckets, readers, clock } = this.runtime
+    const { shards, hashSeed, member } = seed
     const common = { shards, hashSeed, epochMs: () => clock.epochMs() }
     const readerOf = (shard: number): ShardReader => readers[shard]!
     this.promptReads = new LocalReads({ ...common, readerOf })
@@ -149,20 +146,15 @@ export class EmbeddedStore {
       const readsOf = (reads: SynchronousReads) => new MemberReads({ reads, board, shards, readerOf, replicasOf })
       this.promptReads = readsOf(this.promptReads)
       this.reads = readsOf(this.reads)
-      const ownReads = new OwnReads({ self: member.nodeId, board, coordinator: coordinatorOptions })
-      this.#member = new MemberClient(links, clock, ownReads)
       const memberBoard = new MemberBoard(member.board)
       this.#board = memberBoard
       clock.follow(() => memberBoard.clockCorrectionMs)
     }
-    this.coordinator = this.#member ?? coordinator
+    this.coordinator = coordinator
     this.#loop = new TurnLoop(links, bell, () => (links.drain(() => true, turnMsMax) > 0 ? 'worked' : 'idle'))
     links.handle(
       () => {},
-      (u8, i32, start) => {
-        if (u8[start] === FrameKind.answer) this.#member?.receive(u8, i32, start)
-        else coordinator.receive(u8, i32, start)
-      },
+      this.runtime.receiveReply,
       () => this.#onSend(),
     )
     this.runtime.connect(seed)
@@ -208,12 +200,12 @@ export class EmbeddedStore {
     }
   }
 
-  #ofMember(ask: (member: MemberClient, done: Callback<unknown>) => void): Promise<unknown> {
+  #ofMember(ask: (member: ClusterRequests, done: Callback<unknown>) => void): Promise<unknown> {
     return new Promise((resolve, reject) => {
       if (this.#failure !== undefined) throw this.#failure
-      if (this.#member === undefined)
+      if (this.runtime.cluster === undefined)
         throw new SunwiseError('CONFLICT', 'The store serves alone, without a cluster; open it with `peer` or `join`')
-      ask(this.#member, (error, answer) => (error === undefined ? resolve(answer) : reject(error)))
+      ask(this.runtime.cluster, (error, answer) => (error === undefined ? resolve(answer) : reject(error)))
     })
   }
 
@@ -248,20 +240,13 @@ export class EmbeddedStore {
   /** Waits for the answers of all pending requests. Every request has a deadline, so this ends. */
   async #drain(): Promise<void> {
     this.#timer.ref()
-    const { buckets } = this.runtime
-    while (this.#pendingCount + buckets.waitingCount > 0) await new Promise((resolve) => setTimeout(resolve, 1))
-  }
-
-  get #pendingCount(): number {
-    return this.runtime.coordinator.pendingCount + (this.#member?.pendingCount ?? 0)
+    while (this.runtime.isWaiting) await new Promise((resolve) => setTimeout(resolve, 1))
   }
 
   /** Fails the remaining requests and releases everything that could keep the event loop alive. */
   #release(error: SunwiseError): void {
     clearInterval(this.#timer)
-    this.runtime.coordinator.close()
-    this.#member?.close()
-    this.runtime.buckets.fail(error)
+    this.runtime.close(error)
     this.#loop.stop()
     this.runtime.bell[Symbol.dispose]()
   }
@@ -291,11 +276,9 @@ export class EmbeddedStore {
     // If the application was blocked, answers may be waiting that arrived in time. Take them before
     // checking deadlines.
     this.runtime.links.drain(() => true)
-    this.runtime.coordinator.tick()
-    this.#member?.tick()
+    this.runtime.tick()
     this.runtime.links.publish()
-    const isWaiting = this.#pendingCount + this.runtime.buckets.waitingCount > 0
-    if (!isWaiting && this.#isTimerHeld && this.#failure === undefined) {
+    if (!this.runtime.isWaiting && this.#isTimerHeld && this.#failure === undefined) {
       this.#isTimerHeld = false
       this.#timer.unref()
     }
@@ -324,7 +307,7 @@ export class EmbeddedStore {
   #fail(error: SunwiseError): void {
     if (this.#ended === undefined) {
       this.#ended = error
-      for (let shard = 0; shard < this.runtime.readers.length; shard++) this.runtime.coordinator.shardDown(shard)
+      for (let shard = 0; shard < this.runtime.readers.length; shard++) this.runtime.replica.shardDown(shard)
       this.#release(error)
       if (this.#failure === undefined) this.#log(error.message)
       this.#failure ??= error

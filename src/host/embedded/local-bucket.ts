@@ -392,8 +392,7 @@ function settling(resolve: (written: Written) => void, reject: (error: SunwiseEr
   }
 }
 
-// Classes instead of object literals, for the reason given at KeyRequest in
-// replication/coordinator/coordinator.ts.
+// Classes instead of object literals, for the reason given in sole-write.ts.
 
 class PutOperation {
   readonly op = 'put'

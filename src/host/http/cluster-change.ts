@@ -1,9 +1,9 @@
 /** Parses cluster changes from JSON objects, and defines the fields of each change. */
 import { SunwiseError } from '../../base/errors.ts'
 import { quote, suggest } from '../../base/suggestion.ts'
+import { type ChangeMode, type ClusterChange, changeModes, type MemberWish } from '../../cluster/admin-requests.ts'
 import { isNodeId } from '../../cluster/topology/topology.ts'
 import { Limits } from '../../config.ts'
-import { type ChangeMode, type ClusterChange, changeModes, type MemberWish } from '../member-frames.ts'
 
 /** The last part of the path of each cluster change. */
 export type ClusterChangeName = MemberWish['type'] | 'init' | 'commit' | 'clear'

@@ -10,9 +10,9 @@
  */
 import { copyOf } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import type { ClusterQuestion, ClusterRequests } from '../../cluster/admin-requests.ts'
 import { Limits } from '../../config.ts'
 import type { Callback } from '../../replication/requests.ts'
-import type { ClusterDoor, ClusterQuestion } from '../member-frames.ts'
 import { type ClusterChangeName, clusterChangeOf } from './cluster-change.ts'
 import type { Exchange } from './exchange.ts'
 import type { Front } from './front.ts'
@@ -30,7 +30,7 @@ export const explainPathStart = '/v1/explain/'
 const changeMembersMax = 8
 const decoder = new KeyDecoder()
 
-function doorOf({ cluster }: Front): ClusterDoor {
+function clusterOf({ cluster }: Front): ClusterRequests {
   if (cluster !== undefined) return cluster
   throw new SunwiseError('CONFLICT', 'This node is not part of a cluster; start it with --peer')
 }
@@ -52,7 +52,7 @@ export type ClusterSubject = Exclude<ClusterQuestion['about'], 'key'>
 /** Answers a GET about the cluster as a whole. */
 export function answerAbout(front: Front, exchange: Exchange, about: ClusterSubject): void {
   parseQuery(exchange.target, exchange.target.indexOf('?'), [])
-  doorOf(front).question({ about }, answering(exchange))
+  clusterOf(front).question({ about }, answering(exchange))
 }
 
 /** Answers `GET /v1/explain/{bucket}/{key}`. */
@@ -62,7 +62,7 @@ export function answerExplain(front: Front, exchange: Exchange): void {
   const query = parseQuery(target, questionMark, ['key64'])
   const end = questionMark === -1 ? target.length : questionMark
   const slash = target.indexOf('/', explainPathStart.length)
-  const door = doorOf(front)
+  const door = clusterOf(front)
   const bucket = findBucket(front, target.slice(explainPathStart.length, slash))
   const decoded = query.key64 ? decoder.decode64(target, slash + 1, end) : decoder.decode(target, slash + 1, end)
   door.question({ about: 'key', bucketId: bucket.id, key: copyOf(decoded) }, answering(exchange))
@@ -74,7 +74,7 @@ export function answerExplain(front: Front, exchange: Exchange): void {
  */
 export function answerClusterChange(front: Front, exchange: Exchange, name: ClusterChangeName): void {
   parseQuery(exchange.target, exchange.target.indexOf('?'), [])
-  const door = doorOf(front)
+  const door = clusterOf(front)
   checkBodyEncoding(exchange)
   if (exchange.hasBody && mediaTypeOf(exchange.fields.contentType) !== 'application/json')
     throw new SunwiseError('UNSUPPORTED_MEDIA_TYPE', 'A cluster change must be application/json')
@@ -92,5 +92,5 @@ export function answerClusterChange(front: Front, exchange: Exchange, name: Clus
 /** Answers `POST /v1/repair`, which starts a comparison of all replicas. */
 export function answerRepair(front: Front, exchange: Exchange): void {
   parseQuery(exchange.target, exchange.target.indexOf('?'), [])
-  doorOf(front).change({ type: 'repair' }, answering(exchange))
+  clusterOf(front).change({ type: 'repair' }, answering(exchange))
 }

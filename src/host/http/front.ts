@@ -2,10 +2,11 @@
  * State shared by all requests of one HTTP server: the interfaces to the node, the limits, and a
  * few counters such as the next request id and the bytes of request bodies.
  */
+
+import type { ClusterRequests } from '../../cluster/admin-requests.ts'
 import { type Config, httpBytesMax, Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
-import type { BucketAdmin, Coordinator } from '../../replication/requests.ts'
-import type { ClusterDoor } from '../member-frames.ts'
+import type { BucketAdmin, DataRequests } from '../../replication/requests.ts'
 import { AnswersInWork } from './answers-in-work.ts'
 import type { HttpCounters } from './counters.ts'
 import { PauseWatch } from './pause-watch.ts'
@@ -71,10 +72,10 @@ const bodyBytesPerMsLeast = 64
 const bodyGraceMs = 1000
 
 export type FrontOptions = {
-  readonly coordinator: Coordinator
+  readonly coordinator: DataRequests
   readonly buckets: BucketAdmin
   /** Only on a cluster member. */
-  readonly cluster?: ClusterDoor | undefined
+  readonly cluster?: ClusterRequests | undefined
   readonly clock: Clock
   readonly limits: HttpLimits
   readonly counters: HttpCounters
@@ -88,9 +89,9 @@ export type FrontOptions = {
 
 /** The shared state of one server's requests. */
 export class Front {
-  readonly coordinator: Coordinator
+  readonly coordinator: DataRequests
   readonly buckets: BucketAdmin
-  readonly cluster: ClusterDoor | undefined
+  readonly cluster: ClusterRequests | undefined
   readonly clock: Clock
   readonly pauses: PauseWatch
   readonly limits: HttpLimits

@@ -4,8 +4,8 @@
  */
 import { formatDurationMs } from '../../base/duration.ts'
 import { type ErrorCode, ErrorTable } from '../../base/errors.ts'
+import { changeModes } from '../../cluster/admin-requests.ts'
 import { Limits } from '../../config.ts'
-import { changeModes } from '../member-frames.ts'
 import type { QueryName } from './query.ts'
 import { type RequestFieldName, type ResponseFieldName, type Route, routes, type SchemaName } from './route-table.ts'
 

@@ -1,6 +1,6 @@
 /**
  * Runs a cluster member on the node thread, as thread 0 of the rings. It coordinates the client
- * requests that workers pass on (member-client.ts), answers other nodes, and keeps the buckets
+ * requests that workers pass on (request-link.ts), answers other nodes, and keeps the buckets
  * equal to the topology's.
  *
  * At a start the node founds, joins or rejoins a cluster:
@@ -20,32 +20,31 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Admission, type ClusterIdentity } from '../../cluster/membership/admission.ts'
+import type { BucketChange } from '../../cluster/topology/buckets.ts'
 import { unevennessWarning } from '../../cluster/topology/fair-shares.ts'
 import { MoveWatch } from '../../cluster/topology/moves.ts'
-import { copiesOf, type Topology } from '../../cluster/topology/topology.ts'
+import type { ChangeDone } from '../../cluster/topology/proposals.ts'
+import { copiesOf, type Refusal, type Topology } from '../../cluster/topology/topology.ts'
 import { decodeTopology } from '../../cluster/topology/topology-bytes.ts'
-import { create, foundedWith, type NewMember } from '../../cluster/topology/transitions.ts'
+import { changeBuckets, create, foundedWith, type NewMember } from '../../cluster/topology/transitions.ts'
 import type { Config } from '../../config.ts'
 import type { Network } from '../../env.ts'
 import { type Answer, admissionMessage, admissionOf, Node, type NodeOptions, type Peer } from '../../node.ts'
-import { FrameKind } from '../../shard/command.ts'
 import { ControlWord } from '../../storage/shard-memory.ts'
 import type { HttpServer } from '../http/server.ts'
-import { decodeRequest, memberFrameBytes, requestIdOf, waitedMsOf, writeMemberFrame } from '../member-frames.ts'
 import type { NodeHost } from '../node-host.ts'
 import { HostClock } from '../os/clock.ts'
 import { HostRandom } from '../os/random.ts'
 import { namesVersion } from '../peer/frame.ts'
 import type { FromThread, ToThread } from '../threads/messages.ts'
+import { type AskNode, endingOnBugs, requestServer } from '../threads/request-link.ts'
 import { errorMessageOf } from '../threads/thread-errors.ts'
 import { applicationThread } from '../threads/thread-links.ts'
 import { ThreadRuntime } from '../threads/thread-runtime.ts'
 import { TurnLoop, turnMsMax } from '../threads/turn-loop.ts'
-import { ClusterBuckets } from './cluster-buckets.ts'
+import { ClusterAdmin } from './cluster-admin.ts'
 import { isAtRest } from './cluster-report.ts'
-import { answerRequest } from './member-answers.ts'
 import { clockWarning, MemberBoard, type PeerTraffic, type Standing } from './member-board.ts'
-import { MemberDesk } from './member-desk.ts'
 import { waitsForCluster } from './no-cluster.ts'
 import { OwnStanding, type WantedPlace } from './own-standing.ts'
 
@@ -135,11 +134,13 @@ export class ClusterMember {
   readonly #board: MemberBoard
   #nextBoardMs = 0
   readonly #moves = new MoveWatch()
-  readonly #desk: MemberDesk
+  readonly #admin: ClusterAdmin
   /** Set if this thread listens for HTTP. */
   #http: HttpServer | undefined
   readonly #standing: OwnStanding
-  readonly #buckets: ClusterBuckets
+  #buckets: Topology['buckets'] | undefined
+  /** Resolves when the catalog has `#buckets` and all threads use them. */
+  #bucketsAdopted: Promise<void> = Promise.resolve()
   #isClosed = false
   #isStopAnnounced = false
   #isMoving = false
@@ -200,28 +201,25 @@ export class ClusterMember {
     })
     this.joined.catch(() => {})
     const { seed } = host.attachFrontEnd({ post: (message) => this.#receiveHost(message) })
-    this.#runtime = new ThreadRuntime(seed, (message) => this.#answerAdmin(message), Buffer.allocUnsafe)
+    this.#runtime = new ThreadRuntime(
+      seed,
+      (message) => this.#answerAdmin(message),
+      Buffer.allocUnsafe,
+      endingOnBugs(this.#run),
+    )
     const { links, bell, clock } = this.#runtime
     clock.follow(() => this.#board.clockCorrectionMs)
     const { nodeId } = host.identity
-    this.#desk = new MemberDesk({
+    this.#admin = new ClusterAdmin({
       nodeId,
-      node: () => this.#node,
       clock,
       moves: this.#moves,
       protocolWith: (address) => this.#peers?.protocolWith(address),
       self: () => this.#self(),
-      found: (done) => {
-        this.#foundCluster().then(
-          ({ clusterId, epoch }) => done(undefined, { clusterId, epoch }),
-          (error: SunwiseError) => done(error, undefined),
-        )
-      },
-      whyNotReady: () => this.#whyNotReady(),
     })
     this.#loop = new TurnLoop(links, bell, () => (links.drain(() => true, turnMsMax) > 0 ? 'worked' : 'idle'))
     links.handle(
-      (caller, u8, i32, start) => this.#receiveAsk(caller, u8, i32, start),
+      requestServer(links, clock, this.#run),
       (u8, i32, start) => this.#node?.receiveReply(u8, i32, start),
       this.#loop.schedule,
     )
@@ -247,14 +245,7 @@ export class ClusterMember {
       fail: (error) => this.#fail(error),
       log: options.log,
     })
-    this.#buckets = new ClusterBuckets({
-      node: () => this.#node,
-      whyNotReady: () => this.#whyNotReady(),
-      takeOver: (buckets, nextBucketId) => host.adoptBuckets(buckets, nextBucketId),
-      schedule: this.#loop.schedule,
-      fail: (error) => this.#fail(error),
-    })
-    host.decideBuckets(this.#buckets)
+    host.buckets.decide = (change) => this.#decideBuckets(change)
     host.foundCluster = async () => (await this.#foundCluster()).clusterId
     this.#timer = setTimeout(() => this.#tick(), tickMs)
     this.#loop.schedule()
@@ -307,13 +298,12 @@ export class ClusterMember {
    */
   async listen(host: string, port: number): Promise<void> {
     const { host: node } = this.#options
-    const { http, memberBoard: board } = node
+    const { http, memberBoard } = node
     assert(http !== undefined, 'The node serves HTTP')
     const controls = (): readonly Int32Array[] => node.memories.map(({ control }) => new Int32Array(control))
-    const member = { door: this.#desk, board }
     const { startThreadHttp } = await import('../thread-http.ts')
     const { server } = await startThreadHttp(
-      { http, listener: 0, runtime: this.#runtime, member, controls, report: this.#options.log },
+      { http, listener: 0, runtime: this.#runtime, memberBoard, controls, report: this.#options.log },
       { host, port },
     )
     this.#http = server
@@ -347,7 +337,7 @@ export class ClusterMember {
       if (this.#hasOthers) await delay(hearMs)
     }
     const endMs = performance.now() + answerMs
-    while ((this.#node?.coordinator.pendingCount ?? 0) > 0 && performance.now() < endMs) await delay(1)
+    while ((this.#node?.quorums.pendingCount ?? 0) > 0 && performance.now() < endMs) await delay(1)
     this.#isClosed = true
     this.#standing.close()
     clearTimeout(this.#timer)
@@ -357,7 +347,7 @@ export class ClusterMember {
     this.#admission = undefined
     await this.#peers?.close()
     // Bucket changes must end before the caller closes the catalog.
-    await this.#buckets.settled()
+    await Promise.allSettled([this.#bucketsAdopted])
     this.#runtime.bell[Symbol.dispose]()
   }
 
@@ -448,12 +438,10 @@ export class ClusterMember {
   /** Returns the topology of a new cluster with only this node, and with its buckets. */
   #founded(): Topology {
     const { host, name } = this.#options
-    const { buckets, below } = host.storedBuckets
     const topology = create({
       clusterId: host.identity.clusterId,
       member: { ...this.#self(), ...(name === undefined ? {} : { name }) },
-      buckets: [...buckets].sort((a, b) => a.id - b.id),
-      nextBucketId: below,
+      ...host.buckets.stored,
     })
     if ('refused' in topology) throw new SunwiseError('BAD_CONFIG', topology.why)
     return topology
@@ -503,6 +491,7 @@ export class ClusterMember {
       seeds: this.#seeds,
       storage: () => storageOf(host),
       board: host.replicaBoard,
+      allocate: Buffer.allocUnsafe,
       adopted: (topology) => this.#adopt(topology),
       forked: (epoch, nodeId) => this.#noteFork(epoch, nodeId),
     })
@@ -531,7 +520,11 @@ export class ClusterMember {
     this.#isMoving = !isAtRest(topology)
     this.#moves.adopt(topology, this.#runtime.clock.monotonicMs())
     this.#standing.adopt(topology)
-    this.#buckets.adopt(topology)
+    if (topology.buckets !== this.#buckets) {
+      this.#buckets = topology.buckets
+      this.#bucketsAdopted = this.#options.host.buckets.adopt(topology)
+      this.#bucketsAdopted.catch((error: unknown) => this.#fail(error))
+    }
     const warning = unevennessWarning(topology.members.length, copiesOf(topology))
     if (warning !== undefined && warning !== this.#unevenness) this.#options.log(warning)
     this.#unevenness = warning
@@ -603,16 +596,36 @@ export class ClusterMember {
     )
   }
 
-  #receiveAsk(caller: number, u8: Uint8Array, i32: Int32Array, start: number): void {
-    const { links, clock } = this.#runtime
-    const requestId = requestIdOf(i32, start)
-    const waitedMs = waitedMsOf(i32, start, clock.monotonicMs())
-    answerRequest(this.#desk, decodeRequest(u8, i32, start), waitedMs, (answer) => {
-      const target = links.beginReply(caller, memberFrameBytes(answer))
-      if (target === undefined) return
-      writeMemberFrame(target, FrameKind.answer, requestId, answer, clock.monotonicMs())
-      links.commitReply(caller)
-    })
+  /** Runs a request of a client or an operator, from any thread. */
+  readonly #run: AskNode = (request, done) => {
+    if (request.op === 'change' && request.change.type === 'init') {
+      this.#foundCluster().then(
+        ({ clusterId, epoch }) => done(undefined, { clusterId, epoch }),
+        (error: SunwiseError) => done(error, undefined),
+      )
+      return
+    }
+    const node = this.#node
+    if (node?.topology === undefined) return done(new SunwiseError('NOT_READY', this.#whyNotReady()), undefined)
+    if (request.op === 'question') return this.#admin.question(node, request.question, done)
+    if (request.op === 'change') return this.#admin.change(node, request.change, done)
+    // The sender's copy of the bucket may be older or newer than the topology.
+    const bucket = node.bucket(request.bucketId)
+    if (bucket === undefined) done(new SunwiseError('BUCKET_NOT_FOUND', 'The bucket was deleted'), undefined)
+    else node.coordinator.coordinate(bucket, request, done)
+  }
+
+  /** Proposes a change of buckets. Resolves when all threads of this node use the result. */
+  async #decideBuckets(change: BucketChange): Promise<Refusal | undefined> {
+    const node = this.#node
+    if (node === undefined) throw new SunwiseError('NOT_READY', this.#whyNotReady())
+    const { promise, resolve } = Promise.withResolvers<Parameters<ChangeDone>[0]>()
+    node.change((before) => changeBuckets(before, change), resolve)
+    this.#loop.schedule()
+    const outcome = await promise
+    if (outcome.type === 'failed') throw outcome.error
+    await this.#bucketsAdopted
+    return outcome.type === 'refused' ? outcome.refusal : undefined
   }
 }
 

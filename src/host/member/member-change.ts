@@ -1,7 +1,8 @@
 /** Converts an operator's request to a change of the current topology. */
+
+import type { MemberWish } from '../../cluster/admin-requests.ts'
 import { nodesOfChange, type Refusal, refusal, type Topology } from '../../cluster/topology/topology.ts'
 import type { MemberChange, NewMember } from '../../cluster/topology/transitions.ts'
-import type { MemberWish } from '../member-frames.ts'
 
 /** All requests but a forced removal, which may have to bypass the voters. */
 export type OrderlyWish =

@@ -33,6 +33,8 @@ export type ThreadSeed = {
   readonly buckets: readonly Bucket[]
   /** Upper bound of all bucket ids assigned so far (exclusive). */
   readonly bucketsBelow: number
+  /** Undefined if the node is in no cluster. */
+  readonly member: MemberSeed | undefined
 }
 
 /** Additional initial data of a shard worker. */
@@ -65,8 +67,6 @@ export type ShardSeed = {
   }
   /** Partitions of this shard that may lack writes known to other nodes. */
   readonly lost: readonly number[]
-  /** Set in a cluster member, where client requests go to the node thread. */
-  readonly member: MemberSeed | undefined
   readonly http: HttpSeed | undefined
 }
 

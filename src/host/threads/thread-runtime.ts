@@ -3,8 +3,14 @@
  * readers of all shards' memory, a coordinator, and the bucket table.
  */
 import { SunwiseError } from '../../base/errors.ts'
-import { type CoordinatorOptions, ShardCoordinator } from '../../replication/coordinator/coordinator.ts'
-import type { Bucket, BucketAdmin, BucketProperties, Callback } from '../../replication/requests.ts'
+import type { ClusterRequests } from '../../cluster/admin-requests.ts'
+import { Coordinator } from '../../replication/coordinator/coordinator.ts'
+import type { Quorums } from '../../replication/coordinator/quorums.ts'
+import { ringOfOne } from '../../replication/coordinator/ring-of-one.ts'
+import { LocalReplica } from '../../replication/replica/local-replica.ts'
+import { ReplicaBoard } from '../../replication/replica/replica-board.ts'
+import type { Bucket, BucketAdmin, BucketProperties, Callback, Coordinate } from '../../replication/requests.ts'
+import { FrameKind } from '../../shard/command.ts'
 import { ResidentReader } from '../../storage/memory/resident-reader.ts'
 import type { Allocate } from '../../storage/record.ts'
 import type { ShardMemory } from '../../storage/shard-memory.ts'
@@ -17,6 +23,7 @@ import { HostDisk } from '../os/disk.ts'
 import { nativeCrc32, zstd } from '../os/native-codes.ts'
 import { Doorbell } from './doorbell.ts'
 import type { AdminRequest, FromThread, ThreadSeed, ToThread } from './messages.ts'
+import { type AskNode, RequestLink } from './request-link.ts'
 import { errorOf } from './thread-errors.ts'
 import { ThreadLinks, threadOfShard } from './thread-links.ts'
 
@@ -31,8 +38,14 @@ export class ThreadRuntime {
   readonly readPace: ReadPace = new ReadPace(this.clock, deviceBytesRead)
   readonly bell: Doorbell = new Doorbell()
   readonly links: ThreadLinks
-  readonly coordinator: ShardCoordinator
-  readonly coordinatorOptions: CoordinatorOptions
+  readonly coordinator: Coordinator
+  /** Undefined if the node is in no cluster. */
+  readonly cluster: ClusterRequests | undefined
+  readonly replica: LocalReplica
+  /** Set in a ring of one. */
+  readonly #quorums: Quorums | undefined
+  /** Set in a cluster member, except on its node thread. */
+  readonly #toNode: RequestLink | undefined
   readonly buckets: BucketTable
   readonly readers: ShardReader[]
   readonly #memories: ShardMemory[]
@@ -46,23 +59,62 @@ export class ThreadRuntime {
   /** The root does not matter: tables are read through handles that the shards opened. */
   readonly #disk = new HostDisk('/')
 
-  /** `allocate` provides the memory for values and contexts in results. */
-  constructor(seed: ThreadSeed, post: (message: FromThread) => void, allocate: Allocate) {
+  /**
+   * `allocate` provides the memory for values and contexts in results. The node thread of a cluster
+   * member passes `askNode`, because it needs no link to itself.
+   */
+  constructor(seed: ThreadSeed, post: (message: FromThread) => void, allocate: Allocate, askNode?: AskNode) {
     this.#thread = seed.thread
     this.#memories = [...seed.memories]
     this.readers = seed.memories.map((memory) => this.#readerOf(memory, this.readPace))
     this.links = new ThreadLinks(seed.shards, this.bell, (shard) => this.readers[shard]!.isUp)
-    this.coordinatorOptions = {
-      clock: this.clock,
-      shards: this.links,
-      readerOf: (shard) => this.readers[shard]!,
-      hashSeed: seed.hashSeed,
-      clusterKey: seed.clusterKey,
-      durability: seed.durability,
-      allocate,
-    }
-    this.coordinator = new ShardCoordinator(this.coordinatorOptions)
     this.buckets = new BucketTable(seed.buckets, post)
+    const { clock, links } = this
+    const { member, hashSeed, clusterKey, durability } = seed
+    // On the node thread the rings belong to the `Node`, which gets all their replies.
+    const shards = askNode === undefined ? links : new ThreadLinks(seed.shards, this.bell, () => false)
+    this.replica = new LocalReplica({ clock, shards, hashSeed, readerOf: (shard) => this.readers[shard]! })
+    const own = { clock, replica: this.replica, durability, allocate }
+    if (member === undefined) {
+      const ring = ringOfOne({ ...own, clusterKey })
+      this.#quorums = ring.quorums
+      this.coordinator = new Coordinator({ ...own, ...ring })
+      return
+    }
+    if (askNode === undefined) this.#toNode = new RequestLink(links, clock)
+    const ask = askNode ?? this.#toNode!.ask
+    const board = new ReplicaBoard(member.replicas)
+    this.coordinator = new Coordinator({ ...own, member: member.nodeId, board, nodeThread: ask as Coordinate })
+    this.cluster = {
+      question: (question, done) => ask({ op: 'question', question }, done),
+      change: (change, done) => ask({ op: 'change', change }, done),
+    }
+  }
+
+  /** Whether a request of this thread waits for its answer. */
+  get isWaiting(): boolean {
+    const others = (this.#quorums ?? this.#toNode)?.pendingCount ?? 0
+    return this.replica.pendingCount + others + this.buckets.waitingCount > 0
+  }
+
+  /** Handles a reply of a shard or of the node thread. */
+  readonly receiveReply = (u8: Uint8Array, i32: Int32Array, start: number): void => {
+    if (u8[start] === FrameKind.answer) this.#toNode?.receive(u8, i32, start)
+    else this.replica.receive(u8, i32, start)
+  }
+
+  /** Fails requests whose deadline has passed. */
+  tick(): void {
+    this.replica.tick()
+    this.#quorums?.tick()
+    this.#toNode?.tick()
+  }
+
+  /** Fails all requests, because the store is closing or has failed. */
+  close(error: SunwiseError): void {
+    this.replica.close()
+    this.#toNode?.close()
+    this.buckets.fail(error)
   }
 
   /**
@@ -102,7 +154,7 @@ export class ThreadRuntime {
         return true
       case 'shardDown':
         this.links.disconnect(threadOfShard(message.shard))
-        this.coordinator.shardDown(message.shard)
+        this.replica.shardDown(message.shard)
         return true
       case 'shardMemory':
         this.readers[message.shard] = this.#readerOf(message.memory, this.readPace)

@@ -1,7 +1,7 @@
 /**
- * Runs a batch through a coordinator of single operations. A batch is not atomic. Operations on the
- * same key run one after the other, in request order. Operations on different keys run
- * concurrently, so that their messages to a peer share a frame.
+ * Runs a batch as single operations. A batch is not atomic. Operations on the same key apply in
+ * request order. Operations on different keys run concurrently, so that their messages to a peer
+ * share a frame.
  *
  * All operations share one deadline. An operation that has not started by then fails with
  * `TIMEOUT`, outcome `none`. Reads fail with `RESPONSE_LIMIT` once the values in the answer exceed
@@ -11,139 +11,153 @@ import { copyOf } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
-import { checkBatch } from '../checks.ts'
 import type {
   BatchOperation,
   BatchOptions,
   BatchResult,
-  Bucket,
   Callback,
-  Coordinator,
   ReadAnswer,
+  ReadOptions,
   WriteAnswer,
   WriteOptions,
 } from '../requests.ts'
 
-const noOptions: WriteOptions = {}
+/** Runs single operations in the bucket of a batch. */
+export type BatchTarget = {
+  /** Whether writes apply in the order of their calls. They need not wait for each other then. */
+  readonly keepsOrder: boolean
+  get(key: Uint8Array, options: ReadOptions, done: Callback<ReadAnswer>): void
+  write(
+    op: 'put' | 'delete',
+    key: Uint8Array,
+    value: Uint8Array,
+    options: WriteOptions,
+    done: Callback<WriteAnswer>,
+  ): void
+}
 
-/** Maximum number of operations of one batch in flight. The others wait in order. */
+const noOptions: WriteOptions = {}
+const noBytes = new Uint8Array(0)
+/** Maximum number of operations of one batch in flight to other nodes. The others wait in order. */
 const underWayMax = 256
 
 export function runBatch(
-  coordinator: Pick<Coordinator, 'get' | 'put' | 'delete'>,
+  target: BatchTarget,
   clock: Clock,
-  bucket: Bucket,
   operations: readonly BatchOperation[],
-  options: Omit<BatchOptions, 'session'>,
+  options: BatchOptions,
   done: Callback<readonly BatchResult[]>,
 ): void {
-  const problem = checkBatch(operations.length)
-  if (problem !== undefined) return done(problem, undefined)
-  if (operations.length === 0) return done(undefined, [])
-  new Batch(coordinator, clock, bucket, operations, options, done).run()
-}
-
-/** Returns the write's own options, with those of the batch as defaults. */
-export function writeOptionsWithin(
-  { w, sloppy, durability }: BatchOptions,
-  own: WriteOptions = noOptions,
-): WriteOptions {
-  if (w === undefined && sloppy === undefined && durability === undefined) return own
-  return { ...own, w: own.w ?? w, sloppy: own.sloppy ?? sloppy, durability: own.durability ?? durability }
+  new Batch(target, clock, operations, options, done).run()
 }
 
 class Batch {
-  readonly #coordinator: Pick<Coordinator, 'get' | 'put' | 'delete'>
+  readonly #target: BatchTarget
   readonly #clock: Clock
-  readonly #bucket: Bucket
-  readonly #operations: readonly BatchOperation[]
-  readonly #options: Omit<BatchOptions, 'session'>
+  readonly #operations: BatchOperation[]
+  readonly #options: BatchOptions
   readonly #deadlineMs: number
   readonly #done: Callback<readonly BatchResult[]>
   readonly #results: BatchResult[]
-  /** For each operation, the index of the next operation on the same key. 0: none. */
-  readonly #followers: Uint32Array
-  /** Operations that may start, in the order they became ready. */
+  /** For an operation, the next one on the same key, if that has to wait for it. */
+  readonly #followers = new Map<number, number>()
+  /** Waiting operations that may start, in the order they became ready. */
   readonly #ready: number[] = []
   #left: number
   #underWay = 0
-  #isBeginning = false
+  /** Prevents recursion when an operation completes synchronously. */
+  #isStarting = true
   #valueBytes = 0
 
   constructor(
-    coordinator: Pick<Coordinator, 'get' | 'put' | 'delete'>,
+    target: BatchTarget,
     clock: Clock,
-    bucket: Bucket,
     operations: readonly BatchOperation[],
-    options: Omit<BatchOptions, 'session'>,
+    options: BatchOptions,
     done: Callback<readonly BatchResult[]>,
   ) {
-    this.#coordinator = coordinator
+    this.#target = target
     this.#clock = clock
-    this.#bucket = bucket
-    // The caller may reuse its bytes once this call returns, but some operations start later.
-    this.#operations = operations.map((operation) => {
-      const key = copyOf(operation.key)
-      return operation.op === 'put' ? { ...operation, key, value: copyOf(operation.value) } : { ...operation, key }
-    })
+    this.#operations = [...operations]
     this.#options = options
     this.#deadlineMs = clock.monotonicMs() + (options.timeoutMs ?? Limits.timeoutMsDefault)
     this.#done = done
     this.#results = new Array(operations.length)
-    this.#followers = new Uint32Array(operations.length)
     this.#left = operations.length
   }
 
   run(): void {
-    const latest = new Map<string, number>()
-    for (const [index, { key }] of this.#operations.entries()) {
-      const text = keyText(key)
-      const before = latest.get(text)
-      if (before === undefined) this.#ready.push(index)
-      else this.#followers[before] = index
-      latest.set(text, index)
+    const operations = this.#operations
+    const reads = operations.filter(({ op }) => op === 'get')
+    // For each key whose operations wait for each other, the latest one so far. Reads need no order
+    // among themselves. Neither do writes, if the target keeps it.
+    const latest = new Map<string, number | undefined>()
+    if (reads.length < operations.length) {
+      for (const { key } of this.#target.keepsOrder ? reads : operations) latest.set(keyText(key), undefined)
     }
-    this.#begin()
+    for (let index = 0; index < operations.length; index++) {
+      const isFollower = latest.size > 0 && this.#follows(latest, index)
+      if (!isFollower && this.#hasRoom) this.#start(index, this.#options.timeoutMs)
+      else {
+        // The caller may reuse its bytes once this call returns.
+        operations[index] = copyOfOperation(operations[index]!)
+        if (!isFollower) this.#ready.push(index)
+      }
+    }
+    this.#startReady()
   }
 
-  /**
-   * Starts ready operations. The flag prevents recursion when an operation completes synchronously.
-   */
-  #begin(): void {
-    if (this.#isBeginning) return
-    this.#isBeginning = true
-    while (this.#ready.length > 0 && this.#underWay < underWayMax) {
-      this.#underWay++
-      this.#operate(this.#ready.shift()!)
+  get #hasRoom(): boolean {
+    return this.#target.keepsOrder || this.#underWay < underWayMax
+  }
+
+  /** Queues an operation behind an unfinished one on its key. Returns false if there is none. */
+  #follows(latest: Map<string, number | undefined>, index: number): boolean {
+    const text = keyText(this.#operations[index]!.key)
+    if (!latest.has(text)) return false
+    const before = latest.get(text)
+    latest.set(text, index)
+    if (before === undefined || this.#results[before] !== undefined) return false
+    this.#followers.set(before, index)
+    return true
+  }
+
+  #startReady(): void {
+    this.#isStarting = true
+    while (this.#ready.length > 0 && this.#hasRoom) {
+      const index = this.#ready.shift()!
+      const leftMs = Math.ceil(this.#deadlineMs - this.#clock.monotonicMs())
+      if (leftMs > 0) this.#start(index, Math.min(leftMs, Limits.timeoutMsMax))
+      else {
+        this.#underWay++
+        this.#settle(index, { op: this.#operations[index]!.op, error: notStarted() })
+      }
     }
-    this.#isBeginning = false
+    this.#isStarting = false
     if (this.#left === 0) this.#done(undefined, this.#results)
   }
 
-  #operate(index: number): void {
+  #start(index: number, timeoutMs: number | undefined): void {
     const operation = this.#operations[index]!
     const { op, key } = operation
-    const leftMs = Math.ceil(this.#deadlineMs - this.#clock.monotonicMs())
-    // An invalid timeout is passed on, so that the common check rejects every operation.
-    const wanted = this.#options.timeoutMs
-    const isUsable = wanted === undefined || wanted > 0
-    if (isUsable && leftMs <= 0) {
-      const message = 'The deadline of the batch passed before this operation was begun'
-      return this.#settle(index, { op, error: new SunwiseError('TIMEOUT', message, { outcome: 'none' }) })
-    }
-    const timeoutMs = isUsable ? leftMs : wanted
+    this.#underWay++
     if (op === 'get') {
       if (this.#valueBytes > Limits.responseBytesMax) return this.#settle(index, { op, error: responseLimit() })
-      this.#coordinator.get(this.#bucket, key, { r: this.#options.r, timeoutMs }, (error, answer) =>
+      return this.#target.get(key, { r: this.#options.r, timeoutMs }, (error, answer) =>
         this.#settle(index, error === undefined ? this.#read(answer!) : { op, error }),
       )
-      return
     }
-    const answered: Callback<WriteAnswer> = (error, answer) =>
-      this.#settle(index, error === undefined ? { op, answer: answer! } : { op, error })
-    const options = { ...writeOptionsWithin(this.#options, operation.options), timeoutMs }
-    if (op === 'put') this.#coordinator.put(this.#bucket, key, operation.value, options, answered)
-    else this.#coordinator.delete(this.#bucket, key, options, answered)
+    const options = this.#writeOptions(operation.options ?? noOptions, timeoutMs)
+    this.#target.write(op, key, op === 'put' ? operation.value : noBytes, options, (error, answer) =>
+      this.#settle(index, error === undefined ? new WriteResult(op, answer!) : { op, error }),
+    )
+  }
+
+  /** Returns the write's own options, with those of the batch as defaults. */
+  #writeOptions(own: WriteOptions, timeoutMs: number | undefined): WriteOptions {
+    const { w, sloppy, durability } = this.#options
+    if (w === undefined && sloppy === undefined && durability === undefined && timeoutMs === undefined) return own
+    return { ...own, w: own.w ?? w, sloppy: own.sloppy ?? sloppy, durability: own.durability ?? durability, timeoutMs }
   }
 
   #read(answer: ReadAnswer): BatchResult {
@@ -155,36 +169,36 @@ class Batch {
     this.#results[index] = result
     this.#left--
     this.#underWay--
-    const follower = this.#followers[index]!
-    if (follower > 0) this.#ready.push(follower)
-    this.#begin()
+    const follower = this.#followers.size === 0 ? undefined : this.#followers.get(index)
+    if (follower !== undefined) this.#ready.push(follower)
+    if (!this.#isStarting) this.#startReady()
   }
 }
 
-/**
- * Returns the answer to a write with a session token added. Lists the fields because a spread would
- * drop `etag` and `context` where they are getters.
- */
-export function writtenInSession(answer: WriteAnswer, session: Uint8Array): WriteAnswer {
-  const { etag, context, siblings, expiresAtMs, receipt } = answer
-  return { etag, context, siblings, expiresAtMs, receipt, session }
+/** A class for the reason given in sole-write.ts. */
+class WriteResult {
+  readonly op: 'put' | 'delete'
+  readonly answer: WriteAnswer
+
+  constructor(op: 'put' | 'delete', answer: WriteAnswer) {
+    this.op = op
+    this.answer = answer
+  }
 }
 
-/**
- * Adds the session token of the whole batch to each answer, so that a client can use any of them.
- */
-export function inSession(results: readonly BatchResult[], session: Uint8Array): readonly BatchResult[] {
-  return results.map((result): BatchResult => {
-    if ('error' in result) return result
-    return result.op === 'get'
-      ? { op: result.op, answer: { ...result.answer, session } }
-      : { op: result.op, answer: writtenInSession(result.answer, session) }
+function copyOfOperation(operation: BatchOperation): BatchOperation {
+  const key = copyOf(operation.key)
+  return operation.op === 'put' ? { ...operation, key, value: copyOf(operation.value) } : { ...operation, key }
+}
+
+function notStarted(): SunwiseError {
+  return new SunwiseError('TIMEOUT', 'The deadline of the batch passed before this operation started', {
+    outcome: 'none',
   })
 }
 
-/** The error for reads that no longer fit in the batch's answer. */
-export function responseLimit(): SunwiseError {
-  const message = `The values of one batch stop at ${Limits.responseBytesMax} bytes; ask for this key again`
+function responseLimit(): SunwiseError {
+  const message = `The values of one batch are limited to ${Limits.responseBytesMax} bytes; read this key again`
   return new SunwiseError('RESPONSE_LIMIT', message)
 }
 

@@ -1,5 +1,5 @@
 /**
- * Lists keys whose partitions have replicas on several nodes. A page is built in rounds. Each round
+ * Lists the keys of a bucket from a quorum of its replicas. A page is built in rounds. Each round
  * reads some adjacent partitions. R replicas of each partition return their next keys, including
  * dead ones, and the answers are merged by key.
  *
@@ -35,26 +35,17 @@ import type { Clock } from '../../env.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
 import { decodeSet } from '../../versions/set-codec.ts'
 import { liveVersions, resolveLastWriteWins, sync, type VersionSet } from '../../versions/version-set.ts'
-import { badCursor, checkListLimit, checkListPrefix, checkRequest } from '../checks.ts'
+import { badCursor } from '../checks.ts'
 import { acksNeeded } from '../quorum.ts'
 import type { HeldPage } from '../replica/local-replica.ts'
 import { askAgainMs, isReadLater } from '../replica/quorum-failures.ts'
 import { mergePages, type PageRange, type ReplicaPage, readPages } from '../replica/replica-pages.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
-import type {
-  Bucket,
-  Callback,
-  ListedKey,
-  ListOptions,
-  ListPage,
-  QuorumLevel,
-  ReadAnswer,
-  Receipt,
-  ReceiptNode,
-} from '../requests.ts'
+import type { Bucket, Callback, ListOptions, ListPage, QuorumLevel, Receipt, ReceiptNode } from '../requests.ts'
 import { CursorCodec } from './cursor.ts'
 import { LatencyEstimate } from './latency-estimate.ts'
+import type { Found } from './quorum-read.ts'
 
 export type QuorumListOptions = {
   /** This node. */
@@ -64,9 +55,13 @@ export type QuorumListOptions = {
   readonly routing: () => Routing
   readonly clusterKey: Uint8Array
   readonly actors: ActorRegistry
-  /** Builds the answer that the client gets for a key. */
-  readonly answerOf: (bucket: Bucket, key: Uint8Array, set: VersionSet, receipt: Receipt) => ReadAnswer
+  /** Maximum number of pages being built. Default: `Limits.listsPendingMax`. */
+  readonly listsMax?: number
 }
+
+/** A live key. `found` is undefined in a list without values. */
+type FoundKey = { readonly key: Uint8Array; readonly found: Found | undefined }
+export type FoundPage = Omit<ListPage, 'keys'> & { readonly keys: readonly FoundKey[] }
 
 /** A partition of a round. */
 type PartitionRead = {
@@ -96,6 +91,8 @@ type List = {
   readonly prefix: Uint8Array
   readonly limit: number
   readonly withValues: boolean
+  /** See `ListOptions`. */
+  readonly wholePartitions: boolean
   readonly level: QuorumLevel
   readonly deadlineMs: number
   /** After this time, the page ends with the keys that it has. */
@@ -116,15 +113,17 @@ type List = {
   hedgeAtMs: number
   /** When to repeat the round, because too few replicas could answer. Otherwise infinite. */
   againAtMs: number
+  /** Unanswered questions of the round. */
+  readonly questions: Set<Question>
   /** Nodes that were slow. */
   readonly slow: Set<string>
-  readonly keys: ListedKey[]
+  readonly keys: FoundKey[]
   bytes: number
   /** Number of dead keys skipped. */
   dead: number
   receipt: Receipt | undefined
   isEnded: boolean
-  readonly done: Callback<ListPage>
+  readonly done: Callback<FoundPage>
 }
 
 /**
@@ -132,7 +131,7 @@ type List = {
  * more round may read all others.
  */
 const firstWindow = 64
-/** Maximum number of keys in one answer. A replica needs about a millisecond for them. */
+/** Maximum keys in an answer that is merged with others. They take about a millisecond. */
 const keysPerAsk = 256
 /** Maximum size of all answers of a round together. */
 const roundBytesMax = 1024 * 1024
@@ -147,7 +146,6 @@ export class QuorumList {
   readonly #options: QuorumListOptions
   readonly #cursors: CursorCodec
   readonly #lists = new Set<List>()
-  readonly #questions = new Set<Question>()
   /** Response times of other nodes. */
   readonly #latency = new LatencyEstimate()
 
@@ -161,15 +159,11 @@ export class QuorumList {
     return this.#lists.size
   }
 
-  list(bucket: Bucket, options: ListOptions, done: Callback<ListPage>): void {
+  list(bucket: Bucket, options: ListOptions, done: Callback<FoundPage>): void {
     const { limit, timeoutMs = Limits.timeoutMsDefault } = options
     const prefix = copyOf(options.prefix ?? noBytes)
     const level = options.r ?? bucket.r
-    const problem =
-      checkRequest(level, bucket.n, bucket.n, 'r', options.timeoutMs) ??
-      checkListLimit(limit) ??
-      checkListPrefix(prefix) ??
-      this.#isFull()
+    const problem = this.#isFull()
     if (problem !== undefined) return done(problem, undefined)
     let partition = 0
     let after: Uint8Array | undefined
@@ -192,6 +186,7 @@ export class QuorumList {
       prefix,
       limit,
       withValues: options.values,
+      wholePartitions: options.wholePartitions === true,
       level,
       deadlineMs: nowMs + timeoutMs,
       softDeadlineMs: nowMs + timeoutMs / 2,
@@ -202,6 +197,7 @@ export class QuorumList {
       round: [],
       hedgeAtMs: 0,
       againAtMs: Number.POSITIVE_INFINITY,
+      questions: new Set(),
       slow: new Set(),
       keys: [],
       bytes: 0,
@@ -281,17 +277,20 @@ export class QuorumList {
     BUG: if (plantedBug === 'applies the cursor key to later partitions') range.after = list.after
     const askedMs = clock.monotonicMs()
     const question = { list, node, reads, range, askedMs }
-    this.#questions.add(question)
+    list.questions.add(question)
     const timeoutMs = Math.max(1, Math.ceil(list.deadlineMs - askedMs))
-    const limit = Math.min(keysPerAsk, list.limit - list.keys.length)
-    const request = { ...range, bucketId: list.bucket.id, limit, bytesMax, withValues: list.withValues }
+    const isAlone = node === this.#options.self && reads.every(({ replicas }) => replicas === 1)
+    const limit = Math.min(isAlone ? Limits.listLimitDefault : keysPerAsk, list.limit - list.keys.length)
+    const asked = { ...range, bucketId: list.bucket.id, limit, bytesMax, withValues: list.withValues }
+    const isWhole = isAlone && list.wholePartitions
+    const request = isWhole ? { ...asked, bytesMax: Limits.listReplyBytesMax, wholePartitions: true } : asked
     replicas
       .of(node)
       .page(request, { purpose: 'client', timeoutMs }, (error, page) => this.#take(question, page ?? error!))
   }
 
   #take(question: Question, answer: HeldPage | SunwiseError): void {
-    if (!this.#questions.delete(question)) return
+    if (!question.list.questions.delete(question)) return
     const { list, node, reads, range, askedMs } = question
     for (const { waiting } of reads) waiting.delete(node)
     const pages = answer instanceof SunwiseError ? answer : (readPages(range, answer) ?? unreadable(node))
@@ -324,7 +323,7 @@ export class QuorumList {
   #failRound(list: List, read: PartitionRead, failure: SunwiseError): void {
     // A node that did not answer may still run. Then it can be asked again over a new connection.
     if (isReadLater(failure) || failure.code === 'TIMEOUT') {
-      this.#forgetQuestions(list)
+      list.questions.clear()
       list.hedgeAtMs = Number.POSITIVE_INFINITY
       list.againAtMs = this.#options.clock.monotonicMs() + askAgainMs
       return
@@ -335,7 +334,7 @@ export class QuorumList {
 
   #hedge(list: List, nowMs: number): void {
     list.hedgeAtMs = nowMs + this.#latency.hedgeMs
-    for (const question of this.#questions) if (question.list === list) list.slow.add(question.node)
+    for (const question of list.questions) list.slow.add(question.node)
     this.#ask(
       list,
       list.round.filter((read) => !isEnough(read)),
@@ -346,7 +345,7 @@ export class QuorumList {
   #endRoundIfAnswered(list: List): void {
     const { round } = list
     if (list.isEnded || !round.every((read) => isEnough(read))) return
-    this.#forgetQuestions(list)
+    list.questions.clear()
     for (const read of round) {
       const isThrough = this.#takePartition(list, read)
       if (list.isEnded) return
@@ -354,7 +353,7 @@ export class QuorumList {
     }
     const isLate = list.softDeadlineMs <= this.#options.clock.monotonicMs()
     if (isFull(list) || isLate || list.dead >= deadKeysMax) return this.#answer(list)
-    list.window = Limits.partitions
+    list.window = round.length < list.window ? Math.max(firstWindow, 2 * round.length) : Limits.partitions
     this.#beginRound(list)
   }
 
@@ -367,21 +366,22 @@ export class QuorumList {
     const receipt = receiptOf(read)
     list.receipt = list.receipt === undefined ? receipt : leastReceipt(list.receipt, receipt)
     const { keys, reach } = mergePages([...read.pages.values()])
+    const nowMs = this.#options.clock.epochMs()
     for (const [index, { key, sets }] of keys.entries()) {
       const set = this.#merged(bucket, sets)
       if (set === undefined) {
         this.#fail(list, ofPartition(read.partition, unreadable('a replica')))
         return false
       }
-      if (liveVersions(set, this.#options.clock.epochMs()).length === 0) {
+      const live = liveVersions(set, nowMs)
+      if (live.length === 0) {
         list.dead++
         continue
       }
-      const answer = list.withValues ? this.#options.answerOf(bucket, key, set, receipt) : undefined
-      list.keys.push({ key, answer })
+      list.keys.push({ key, found: list.withValues ? { set, receipt } : undefined })
       list.bytes += key.length
-      for (const { value } of answer?.values ?? []) list.bytes += value.length
-      if (!isFull(list) || (index === keys.length - 1 && reach === undefined)) continue
+      for (const { value } of live) list.bytes += value.length
+      if (!isFull(list) || staysWhole(list, read) || (index === keys.length - 1 && reach === undefined)) continue
       list.partition = read.partition
       list.after = key
       BUG: if (plantedBug === 'skips the rest of a partition after a page') list.partition++
@@ -436,16 +436,13 @@ export class QuorumList {
     list.isEnded = true
     list.round = []
     this.#lists.delete(list)
-    this.#forgetQuestions(list)
-  }
-
-  #forgetQuestions(list: List): void {
-    for (const question of this.#questions) if (question.list === list) this.#questions.delete(question)
+    list.questions.clear()
   }
 
   #isFull(): SunwiseError | undefined {
-    if (this.#lists.size < Limits.listsPendingMax) return undefined
-    const message = `Cannot take the list: ${Limits.listsPendingMax} are under way here`
+    const { listsMax = Limits.listsPendingMax } = this.#options
+    if (this.#lists.size < listsMax) return undefined
+    const message = `Cannot take the list: ${listsMax} are under way here`
     return new SunwiseError('OVERLOADED', message, { outcome: 'none' })
   }
 }
@@ -453,6 +450,11 @@ export class QuorumList {
 /** Returns whether enough replicas answered. `more` further answers are assumed. */
 function isEnough({ pages, needed }: PartitionRead, more = 0): boolean {
   return pages.size + more >= needed
+}
+
+/** Returns whether the page takes all keys that a partition's answer has, even beyond its limit. */
+function staysWhole({ wholePartitions }: List, { replicas }: PartitionRead): boolean {
+  return wholePartitions && replicas === 1
 }
 
 function isInRound({ round, partition }: List, read: PartitionRead): boolean {
@@ -495,5 +497,5 @@ function ofPartition(partition: number, { code, message }: SunwiseError): Sunwis
 }
 
 function unreadable(node: string): SunwiseError {
-  return new SunwiseError('INTERNAL', `Cannot read the keys that ${node} told`, { outcome: 'none' })
+  return new SunwiseError('INTERNAL', `Cannot read the keys that ${node} sent`, { outcome: 'none' })
 }

@@ -27,7 +27,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { type Durability, versionSetBytesMax } from '../../config.ts'
-import type { Random } from '../../env.ts'
+import type { Clock, Random } from '../../env.ts'
 import { type ContextEntry, contextTimeOf } from '../../versions/context.ts'
 import { encodeSet } from '../../versions/set-codec.ts'
 import type { VersionSet } from '../../versions/version-set.ts'
@@ -202,9 +202,8 @@ export class QuorumWrites {
     if (problem !== undefined) return done(problem, undefined)
     const context = this.#options.contextOf(bucket, key, request.context)
     if (context instanceof SunwiseError) return done(context, undefined)
-    const ttlMs = request.ttlMs ?? bucket.ttlMs ?? Number.POSITIVE_INFINITY
-    const expires = request.operation === 'put' && ttlMs !== Number.POSITIVE_INFINITY
-    if ((expires || bucket.conflict === 'lww') && isClockAstray()) return done(clockUnsure(), undefined)
+    const expiresAtMs = expiryOf(request.operation, request.ttlMs, bucket, clock)
+    if ((expiresAtMs !== 0 || bucket.conflict === 'lww') && isClockAstray()) return done(clockUnsure(), undefined)
     const asked = {
       bucket,
       key,
@@ -217,7 +216,6 @@ export class QuorumWrites {
       groups,
       epoch: routing.epoch,
     }
-    const expiresAtMs = expires ? clock.epochMs() + Math.ceil(ttlMs) : 0
     if (nodesOf(groups).includes(this.#options.self)) this.#apply(request, asked, context, expiresAtMs, done)
     else this.#standIn(request, asked, context, expiresAtMs, done)
   }
@@ -248,7 +246,7 @@ export class QuorumWrites {
         ifNoneMatch: request.ifNoneMatch,
         contentType: request.contentType,
         expiresAtMs,
-        notBeforeMs: notBefore(request, bucket),
+        notBeforeMs: notBefore(request.context, bucket),
         durability,
       },
       clientCall(this.#options.clock, deadlineMs),
@@ -289,7 +287,14 @@ export class QuorumWrites {
     if (tombstone && context?.some(({ isDot }) => isDot === true)) return done(deletesNothing(), undefined)
     const { contentType, value } = request
     const version = { tombstone, expiresAtMs, contentType, value }
-    const made = this.#standIns.write(partition, bucket, asked.key, context, version, notBefore(request, bucket))
+    const made = this.#standIns.write(
+      partition,
+      bucket,
+      asked.key,
+      context,
+      version,
+      notBefore(request.context, bucket),
+    )
     if (made instanceof SunwiseError) return done(made, undefined)
     this.#begin(asked, made.set, made.place, encodeSet(made.set, this.#options.actors), new NodeMap(), done, made)
   }
@@ -600,8 +605,19 @@ function unreachable(
  * Returns the earliest timestamp of the write. For last-write-wins, it is later than anything that
  * the client saw.
  */
-function notBefore({ context }: WriteRequest, { conflict }: Bucket): number {
+export function notBefore(context: Uint8Array | undefined, { conflict }: Bucket): number {
   return context === undefined || conflict !== 'lww' ? 0 : contextTimeOf(context) + 1
+}
+
+/** Returns when a value that is written now expires, in ms since 1970. 0: never. */
+export function expiryOf(
+  operation: 'put' | 'delete',
+  ownTtlMs: number | undefined,
+  bucket: Bucket,
+  clock: Clock,
+): number {
+  const ttlMs = ownTtlMs ?? bucket.ttlMs ?? Number.POSITIVE_INFINITY
+  return operation === 'put' && ttlMs !== Number.POSITIVE_INFINITY ? clock.epochMs() + Math.ceil(ttlMs) : 0
 }
 
 function deletesNothing(): SunwiseError {

@@ -22,7 +22,7 @@ import {
 import type { ActorTable, Digest, VersionSet } from '../../versions/version-set.ts'
 import { acksNeeded } from '../quorum.ts'
 import type { Routing } from '../replica/routing.ts'
-import type { Bucket, QuorumLevel, Receipt, SessionTokens } from '../requests.ts'
+import type { BatchResult, Bucket, QuorumLevel, ReadAnswer, Receipt, SessionTokens, WriteAnswer } from '../requests.ts'
 
 /** Joins several tokens of one session. Returns a new session if there is none, or BAD_SESSION. */
 export function sessionOf(siphash: SipHash, tokens: SessionTokens, epoch: number): Session | SunwiseError {
@@ -116,4 +116,24 @@ export class OpenSession {
       .writersOf(partitionOfKey(key), bucket.n)
       .every((group) => group.filter((node) => answered.has(node)).length >= acksNeeded('quorum', group.length))
   }
+}
+
+export function readInSession(answer: ReadAnswer, session: Uint8Array): ReadAnswer {
+  return { ...answer, session }
+}
+
+/** Lists the fields, because a spread would drop `etag` and `context` where they are getters. */
+export function writtenInSession(answer: WriteAnswer, session: Uint8Array): WriteAnswer {
+  const { etag, context, siblings, expiresAtMs, receipt } = answer
+  return { etag, context, siblings, expiresAtMs, receipt, session }
+}
+
+/** Adds the token of the whole batch to each answer, so that a client can use any of them. */
+export function resultsInSession(results: readonly BatchResult[], session: Uint8Array): readonly BatchResult[] {
+  return results.map((result): BatchResult => {
+    if ('error' in result) return result
+    return result.op === 'get'
+      ? { op: result.op, answer: readInSession(result.answer, session) }
+      : { op: result.op, answer: writtenInSession(result.answer, session) }
+  })
 }

@@ -46,6 +46,7 @@ import {
 import type { ActorId } from '../../storage/log/log-control.ts'
 import { ReadResult } from '../../storage/memory/resident-reader.ts'
 import {
+  type Allocate,
   contentTypeCodeOf,
   decodeRecord,
   recordBytesAt,
@@ -134,7 +135,15 @@ export type Merged = { readonly isDurable: boolean; readonly hasOthers?: boolean
 
 type Done<Answer> = (error: SunwiseError | undefined, answer: Answer | undefined) => void
 
+/** Decodes the shard's reply to `writeAlone`. `done` gets the errors that come without a reply. */
+export type SummaryReader = {
+  readonly kind: 'summary'
+  readonly done: Done<never>
+  receive(errorNumber: number, u8: Uint8Array, i32: Int32Array, start: number): void
+}
+
 type Pending =
+  | SummaryReader
   | { readonly kind: 'write'; readonly done: Done<WrittenSet> }
   | { readonly kind: 'merge'; readonly done: Done<Merged> }
   | { readonly kind: 'compare'; readonly done: Done<Uint8Array> }
@@ -148,6 +157,7 @@ const noClock = new Uint8Array(0)
 export const emptySet = encodeSet(emptyVersionSet, { lowOf: () => 0, highOf: () => 0 })
 
 const emptyBytes = new Uint8Array(0)
+const none: readonly never[] = []
 const hintsPerPage = 256
 
 export class LocalReplica {
@@ -206,29 +216,55 @@ export class LocalReplica {
     })
   }
 
+  /** Fails all requests, because the store is closing. */
+  close(): void {
+    this.#pending.failShard(-1, (request) => {
+      const outcome = outcomeFor(request)
+      request.done(new SunwiseError('CLOSED', 'The store closed before the answer', { outcome }), undefined)
+    })
+  }
+
+  /** Whether this thread can send commands to the shard of a slot now. */
+  reaches(slot: number): boolean {
+    return this.#options.shards.isUp(this.#shardOf(slot))
+  }
+
   /** Applies a write and returns the resulting version set of the key. */
   write(write: LocalWrite, timeoutMs: number, done: Done<WrittenSet>): void {
-    const { key, value, contentType, ifMatch, ifNoneMatch } = write
-    const context = write.context ?? []
-    const matches = ifMatch === undefined || ifMatch === '*' ? [] : ifMatch
-    const typeCode = contentType === '' ? 0 : contentTypeCodeOf(contentType)
-    const typeBytes = spelledBytes(typeCode, contentType)
-    const slot = slotOfKey(key, 0, key.length)
+    const slot = slotOfKey(write.key, 0, write.key.length)
     const partition = partitionOfSlot(slot)
     // A precondition depends on earlier data, which may be missing here.
-    const isJudged = ifMatch !== undefined || ifNoneMatch
+    const isJudged = write.ifMatch !== undefined || write.ifNoneMatch
     if (isJudged && this.isResyncing(partition)) return done(this.#refusal(partition), undefined)
     this.touch(partition)
+    this.#sendWrite(write, slot, CommandFlag.replicated, timeoutMs, { kind: 'write', done })
+  }
+
+  /**
+   * Applies a write that no other replica will get. In a cluster (`isMember`), it fails with
+   * WRONG_EPOCH if the partition has other replicas by the time that the shard gets it.
+   */
+  writeAlone(write: LocalWrite, slot: number, isMember: boolean, timeoutMs: number, reader: SummaryReader): void {
+    this.#sendWrite(write, slot, isMember ? CommandFlag.ifAlone : 0, timeoutMs, reader)
+  }
+
+  #sendWrite(write: LocalWrite, slot: number, mode: number, timeoutMs: number, request: Pending): void {
+    const { key, value, contentType, ifMatch, ifNoneMatch } = write
+    const context = write.context ?? none
+    const matches = ifMatch === undefined || ifMatch === '*' ? none : ifMatch
+    const typeCode = contentType === '' ? 0 : contentTypeCodeOf(contentType)
+    const typeBytes = spelledBytes(typeCode, contentType)
     const shard = this.#shardOf(slot)
     const target = this.#begin(
       shard,
       writeCommandSize(key.length, context.length, matches.length, typeBytes, value.length),
     )
-    if (target instanceof SunwiseError) return done(target, undefined)
-    const requestId = this.#add({ kind: 'write', done }, shard, timeoutMs)
+    if (target instanceof SunwiseError) return request.done(target, undefined)
+    const deadlineMs = this.#options.clock.monotonicMs() + timeoutMs
+    const requestId = this.#pending.add(request, shard, deadlineMs)
     this.#hash.update(write.bucketId, key, 0, key.length)
     const flags =
-      CommandFlag.replicated |
+      mode |
       (write.context !== undefined ? CommandFlag.context : 0) |
       (ifMatch === '*' ? CommandFlag.ifMatchAny : 0) |
       (ifMatch !== undefined && ifMatch !== '*' ? CommandFlag.ifMatch : 0) |
@@ -252,7 +288,7 @@ export class LocalReplica {
       DurabilityNumber[write.durability],
       write.expiresAtMs,
       write.notBeforeMs ?? 0,
-      this.#options.clock.monotonicMs() + timeoutMs,
+      deadlineMs,
       value,
     )
     this.#options.shards.commit(shard)
@@ -315,15 +351,15 @@ export class LocalReplica {
     const shard = this.#shardOf(slot)
     const partition = partitionOfSlot(slot)
     if (!isForRepair && this.isResyncing(partition)) return done(this.#refusal(partition), undefined)
-    let found: Uint8Array | undefined
+    let found: VersionSet | undefined
     try {
-      found = this.#readResident(shard, partition, bucketId, key)
+      found = this.#readResident(partition, bucketId, key, briefBytes)
     } catch (error) {
       // A table or the disk is damaged. Other keys may still be readable.
       if (error instanceof SunwiseError) return done(error, undefined)
       throw error
     }
-    if (found !== undefined) return done(undefined, this.#held(found, shard))
+    if (found !== undefined) return done(undefined, this.#held(this.#encoded(found, shard), shard))
     const target = this.#begin(shard, writeCommandBytes + pad4(key.length))
     if (target instanceof SunwiseError) return done(target, undefined)
     const requestId = this.#add({ kind: 'read', shard, done }, shard, timeoutMs)
@@ -449,6 +485,10 @@ export class LocalReplica {
     const request = this.#pending.take(i32[word + 1]! >>> 0)
     if (request === undefined) return false
     const errorNumber = u8[start + 2]! | (u8[start + 3]! << 8)
+    if (request.kind === 'summary') {
+      request.receive(errorNumber, u8, i32, start)
+      return true
+    }
     if (errorNumber !== 0) {
       const code = errorCodeOf(errorNumber)
       const outcome = isRead(request) ? 'none' : outcomeOf(u8[start + 1]!)
@@ -580,14 +620,30 @@ export class LocalReplica {
     return shardOfPartition(partitionOfSlot(slot), this.#options.shards.count)
   }
 
-  /** Reads a key on this thread. Returns undefined if only the shard that owns it can read it. */
-  #readResident(shard: number, partition: number, bucketId: number, key: Uint8Array): Uint8Array | undefined {
-    const reader = this.#options.readerOf(shard)
+  /** Returns this thread's reader of a partition. Its actors are those of `readNow`. */
+  readerOf(partition: number): KeyReader {
+    return this.#options.readerOf(shardOfPartition(partition, this.#options.shards.count))
+  }
+
+  /** Reads a key on this thread. Returns undefined if `read` would wait or fail. */
+  readNow(partition: number, bucketId: number, key: Uint8Array, allocate: Allocate): VersionSet | undefined {
+    if (this.isResyncing(partition)) return undefined
+    try {
+      return this.#readResident(partition, bucketId, key, allocate)
+    } catch (error) {
+      if (error instanceof SunwiseError) return undefined
+      throw error
+    }
+  }
+
+  /** Returns undefined if only the shard that owns the key can read it. */
+  #readResident(partition: number, bucketId: number, key: Uint8Array, allocate: Allocate): VersionSet | undefined {
+    const reader = this.readerOf(partition)
     this.#hash.update(bucketId, key, 0, key.length)
     for (;;) {
       const bytes = reader.readRecord(partition, this.#hash.low, bucketId, key, 0, key.length, this.#scratch)
-      if (bytes > 0) return this.#encoded(decodeRecord(this.#scratchBytes, this.#scratch, 0, briefBytes), shard)
-      if (bytes === ReadResult.absent) return emptySet
+      if (bytes > 0) return decodeRecord(this.#scratchBytes, this.#scratch, 0, allocate)
+      if (bytes === ReadResult.absent) return emptyVersionSet
       if (bytes !== ReadResult.tooSmall) return undefined
       this.#scratch = new Int32Array(1 << Math.ceil(Math.log2(reader.neededBytes >>> 2) + 0.01))
       this.#scratchBytes = new Uint8Array(this.#scratch.buffer)
@@ -599,7 +655,9 @@ export class LocalReplica {
   }
 
   #encoded(set: VersionSet | undefined, shard: number): Uint8Array {
-    return set === undefined ? emptySet : encodeSet(set, this.#options.readerOf(shard).actors)
+    return set === undefined || set === emptyVersionSet
+      ? emptySet
+      : encodeSet(set, this.#options.readerOf(shard).actors)
   }
 
   #add(request: Pending, shard: number, timeoutMs: number): number {

@@ -7,7 +7,8 @@
  *  16 u32 for each partition, 0: ask the node thread
  *       bits 0-2   place of this node among the replicas that serve reads, from 1 on
  *       bits 3-5   number of these replicas
- *       bits 6-31  epoch of the topology
+ *       bit 6      the cluster has no other member, and no other node ever held the partition
+ *       bits 7-31  epoch of the topology
  *
  * One word describes a partition, so no reader sees half of an update. All words are cleared before
  * the node adopts another epoch. A reader checks the word before and after its read. If it is the
@@ -22,16 +23,29 @@ import { Limits } from '../../config.ts'
 const keyBytes = 16
 const countBits = 3
 const countMask = 2 ** countBits - 1
-const epochBits = 32 - 2 * countBits
+const soleBit = 1 << (2 * countBits)
+const epochShift = 2 * countBits + 1
+const epochBits = 32 - epochShift
+const firstEpoch = 1
 
 export class ReplicaBoard {
   static readonly bytes = keyBytes + 4 * Limits.partitions
   readonly #key: Uint8Array
   readonly #shown: Uint32Array
+  /** The word of all partitions if the board never changes, otherwise 0. Saves atomic loads. */
+  #fixed = 0
 
-  constructor(memory: SharedArrayBuffer) {
+  constructor(memory = new SharedArrayBuffer(ReplicaBoard.bytes)) {
     this.#key = new Uint8Array(memory, 0, keyBytes)
     this.#shown = new Uint32Array(memory, keyBytes)
+  }
+
+  /** Returns the board of a node that is in no cluster. */
+  static ofOne(clusterKey: Uint8Array, epoch: number): ReplicaBoard {
+    const board = new ReplicaBoard()
+    board.clusterKey = clusterKey
+    board.#fixed = wordOf(epoch, true, 1, 1)
+    return board
   }
 
   /** A copy of the cluster's key. */
@@ -45,7 +59,7 @@ export class ReplicaBoard {
 
   /** Returns the word of a partition. 0: it is not shown. */
   at(partition: number): number {
-    return Atomics.load(this.#shown, partition)
+    return this.#fixed || Atomics.load(this.#shown, partition)
   }
 
   /** Clears the board. Readers ask the node thread about every partition. */
@@ -57,15 +71,15 @@ export class ReplicaBoard {
    * Shows the partitions that this node may serve reads of. Returns false if it left out some that
    * the node holds, because they are not complete.
    */
-  show({ epoch, partitions }: Topology, self: string, isWhole: (partition: number) => boolean): boolean {
+  show({ epoch, partitions, members }: Topology, self: string, isWhole: (partition: number) => boolean): boolean {
     let isAll = true
     for (const [partition, state] of partitions.entries()) {
       const readers = readSet(state)
       const place = 1 + readers.indexOf(self)
       const isShown = place > 0 && epoch < 2 ** epochBits && isWhole(partition)
       if (place > 0 && !isShown) isAll = false
-      const word = isShown ? ((epoch << (2 * countBits)) | (readers.length << countBits) | place) >>> 0 : 0
-      Atomics.store(this.#shown, partition, word)
+      const isSole = members.length === 1 && readers.length === 1 && state.since === firstEpoch
+      Atomics.store(this.#shown, partition, isShown ? wordOf(epoch, isSole, readers.length, place) : 0)
     }
     return isAll
   }
@@ -80,5 +94,13 @@ export function replicasShown(word: number, n: number): number {
 }
 
 export function epochShown(word: number): number {
-  return word >>> (2 * countBits)
+  return word >>> epochShift
+}
+
+export function isSoleHolder(word: number): boolean {
+  return (word & soleBit) !== 0
+}
+
+function wordOf(epoch: number, isSole: boolean, readers: number, place: number): number {
+  return ((epoch << epochShift) | (isSole ? soleBit : 0) | (readers << countBits) | place) >>> 0
 }

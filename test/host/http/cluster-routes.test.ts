@@ -1,18 +1,18 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
-import type { ClusterDoor } from '../../../src/host/member-frames.ts'
+import type { ClusterRequests } from '../../../src/cluster/admin-requests.ts'
 import { Harness } from './http-harness.ts'
 
 /** Records each question and change, and answers with their number so far. */
-class DoorDouble implements ClusterDoor {
+class DoorDouble implements ClusterRequests {
   readonly asked: unknown[] = []
   error: SunwiseError | undefined
 
-  question: ClusterDoor['question'] = (question, done) => this.#answer(question, done)
-  change: ClusterDoor['change'] = (change, done) => this.#answer(change, done)
+  question: ClusterRequests['question'] = (question, done) => this.#answer(question, done)
+  change: ClusterRequests['change'] = (change, done) => this.#answer(change, done)
 
-  #answer(asked: unknown, done: Parameters<ClusterDoor['change']>[1]): void {
+  #answer(asked: unknown, done: Parameters<ClusterRequests['change']>[1]): void {
     this.asked.push(asked)
     if (this.error === undefined) done(undefined, { asked: this.asked.length })
     else done(this.error, undefined)

@@ -14,7 +14,7 @@ import type {
   BucketAdmin,
   BucketProperties,
   Callback,
-  Coordinator,
+  DataRequests,
   ListOptions,
   ListPage,
   ReadAnswer,
@@ -44,7 +44,7 @@ function answerOf(entry: Entry): ReadAnswer {
   return { values, etag: entry.seen.toString(16).padStart(16, '0'), context: contextOf(entry.seen), receipt }
 }
 
-export class FakeCoordinator implements Coordinator {
+export class FakeCoordinator implements DataRequests {
   readonly #entries = new Map<string, Entry>()
   #version = 0
   /** Number of writes applied. */

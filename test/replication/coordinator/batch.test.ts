@@ -1,15 +1,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { SunwiseError } from '../../../src/base/errors.ts'
-import type { BucketId } from '../../../src/base/ids.ts'
+import type { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Limits } from '../../../src/config.ts'
 import { runBatch } from '../../../src/replication/coordinator/batch.ts'
-import type { BatchOperation, BatchResult, Bucket, ReadAnswer, WriteAnswer } from '../../../src/replication/requests.ts'
+import type { BatchOperation, BatchResult, ReadAnswer, WriteAnswer } from '../../../src/replication/requests.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { scale } from '../../tier.ts'
 
-const bucket = { id: 1 as BucketId, name: 'default', valueBytesMax: 1000 } as unknown as Bucket
 const receipt = { acks: 1, replicas: 1, sloppy: false, durable: true, epoch: 1 }
 const written: WriteAnswer = { etag: undefined, context: undefined, siblings: 1, expiresAtMs: undefined, receipt }
 const bytesOf = (text: string): Uint8Array => new Uint8Array(Buffer.from(text))
@@ -20,8 +18,9 @@ class SlowMap {
   readonly waiting: (() => void)[] = []
   most = 0
   isAtOnce = false
+  readonly keepsOrder = false
 
-  get(_: Bucket, key: Uint8Array, __: object, done: (error: undefined, answer: ReadAnswer) => void): void {
+  get(key: Uint8Array, __: object, done: (error: undefined, answer: ReadAnswer) => void): void {
     this.#later(() => {
       const value = this.values.get(Buffer.from(key).toString())
       const values =
@@ -30,22 +29,17 @@ class SlowMap {
     })
   }
 
-  put(
-    _: Bucket,
+  write(
+    op: 'put' | 'delete',
     key: Uint8Array,
     value: Uint8Array,
     __: object,
     done: (error: undefined, answer: WriteAnswer) => void,
   ): void {
+    const [name, own] = [Buffer.from(key).toString(), value.slice()]
     this.#later(() => {
-      this.values.set(Buffer.from(key).toString(), value)
-      done(undefined, written)
-    })
-  }
-
-  delete(_: Bucket, key: Uint8Array, __: object, done: (error: undefined, answer: WriteAnswer) => void): void {
-    this.#later(() => {
-      this.values.delete(Buffer.from(key).toString())
+      if (op === 'put') this.values.set(name, own)
+      else this.values.delete(name)
       done(undefined, written)
     })
   }
@@ -63,7 +57,7 @@ function start(map: SlowMap, operations: readonly BatchOperation[], clock = new 
     results: undefined,
     times: 0,
   }
-  runBatch(map, clock, bucket, operations, { timeoutMs }, (error, results) => {
+  runBatch(map, clock, operations, { timeoutMs }, (error, results) => {
     said.error = error
     said.results = results
     said.times++
@@ -140,15 +134,9 @@ test('runBatch(): operations not started by the deadline fail with TIMEOUT and o
   assert.equal(Buffer.from(map.values.get('key')!).toString(), 'first')
 })
 
-test('runBatch(): refuses batches with too many operations, and reads beyond the response limit', () => {
+test('runBatch(): refuses reads beyond the response limit', () => {
   const map = new SlowMap()
   map.isAtOnce = true
-  const many = Array.from(
-    { length: Limits.batchOperationsMax + 1 },
-    (): BatchOperation => ({ op: 'get', key: bytesOf('key') }),
-  )
-  const refused = start(map, many)
-  assert.ok(refused.error instanceof SunwiseError && refused.error.code === 'REQUEST_TOO_LARGE')
   map.values.set('key', new Uint8Array(Limits.responseBytesMax / 2))
   const said = start(
     map,
@@ -177,18 +165,18 @@ test('runBatch() copies the keys and values of waiting operations', () => {
 
 test('runBatch() applies the options of the batch unless an operation sets its own', () => {
   const seen: object[] = []
-  const noting = (_: Bucket, key: Uint8Array, ...rest: unknown[]): void => {
+  const noting = (_: string, key: Uint8Array, ...rest: unknown[]): void => {
     const [done, options] = [rest.pop() as (error: undefined, answer: WriteAnswer) => void, rest.pop() as object]
     seen.push({ key: Buffer.from(key).toString(), ...options })
     done(undefined, written)
   }
   const coordinator = {
-    get: (_: Bucket, key: Uint8Array, options: object, done: (error: undefined, answer: ReadAnswer) => void) => {
+    get: (key: Uint8Array, options: object, done: (error: undefined, answer: ReadAnswer) => void) => {
       seen.push({ key: Buffer.from(key).toString(), ...options })
       done(undefined, { values: [], etag: undefined, context: undefined, receipt })
     },
-    put: noting,
-    delete: noting,
+    write: noting,
+    keepsOrder: false,
   }
   const operations: BatchOperation[] = [
     { op: 'get', key: bytesOf('a') },
@@ -196,7 +184,7 @@ test('runBatch() applies the options of the batch unless an operation sets its o
     { op: 'delete', key: bytesOf('c') },
   ]
   const levels = { r: 'all', w: 2, sloppy: true, durability: 'os', timeoutMs: 50 } as const
-  runBatch(coordinator, new SimClock(), bucket, operations, levels, (error) => assert.equal(error, undefined))
+  runBatch(coordinator, new SimClock(), operations, levels, (error) => assert.equal(error, undefined))
   const common = { sloppy: true, durability: 'os', timeoutMs: 50 }
   assert.deepEqual(seen, [
     { key: 'a', r: 'all', timeoutMs: 50 },

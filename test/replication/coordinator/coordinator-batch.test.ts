@@ -3,10 +3,11 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { bucketIdOf, type EpochMs, type MonotonicMs } from '../../../src/base/ids.ts'
 import { Limits } from '../../../src/config.ts'
-import { ShardCoordinator } from '../../../src/replication/coordinator/coordinator.ts'
+import type { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
 import type { BatchResult, Bucket } from '../../../src/replication/requests.ts'
 import type { ResidentReader } from '../../../src/storage/memory/resident-reader.ts'
 import { encodeRecord } from '../../../src/storage/record.ts'
+import { SingleNode } from './single-node.ts'
 
 const bucket: Bucket = {
   id: bucketIdOf(1),
@@ -26,7 +27,7 @@ const key = new Uint8Array([107])
  * Creates a coordinator over one key with a value of `valueBytes`. `copies` returns how often its
  * record was copied.
  */
-function coordinatorOver(valueBytes: number): { coordinator: ShardCoordinator; copies: () => number } {
+function coordinatorOver(valueBytes: number): { coordinator: Coordinator; copies: () => number } {
   let copies = 0
   const version = {
     actor: 0,
@@ -57,10 +58,10 @@ function coordinatorOver(valueBytes: number): { coordinator: ShardCoordinator; c
     clusterKey: new Uint8Array(16),
     durability: 'sync',
   } as const
-  return { coordinator: new ShardCoordinator(options), copies: () => copies }
+  return { coordinator: new SingleNode(options).coordinator, copies: () => copies }
 }
 
-function getMany(coordinator: ShardCoordinator, count: number): readonly BatchResult[] {
+function getMany(coordinator: Coordinator, count: number): readonly BatchResult[] {
   let results: readonly BatchResult[] = []
   const operations = Array.from({ length: count }, () => ({ op: 'get', key }) as const)
   coordinator.batch(bucket, operations, {}, (_error, answers) => {
@@ -69,7 +70,7 @@ function getMany(coordinator: ShardCoordinator, count: number): readonly BatchRe
   return results
 }
 
-test('ShardCoordinator.batch() answers values up to the limit and refuses the rest without reading it', () => {
+test('Coordinator.batch() answers values up to the limit and refuses the rest without reading it', () => {
   const { coordinator, copies } = coordinatorOver(1024 * 1024)
   const results = getMany(coordinator, Limits.batchOperationsMax)
   const fitting = Limits.responseBytesMax / (1024 * 1024)
@@ -82,7 +83,7 @@ test('ShardCoordinator.batch() answers values up to the limit and refuses the re
   assert.equal(copies(), fitting + 1)
 })
 
-test('ShardCoordinator.batch() answers every read of small values', () => {
+test('Coordinator.batch() answers every read of small values', () => {
   const { coordinator, copies } = coordinatorOver(100)
   const results = getMany(coordinator, Limits.batchOperationsMax)
   assert.ok(results.every((result) => 'answer' in result))

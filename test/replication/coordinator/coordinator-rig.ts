@@ -2,17 +2,19 @@
 import assert from 'node:assert/strict'
 import { type ErrorCode, errorNumberOf, type Outcome, OutcomeNumber } from '../../../src/base/errors.ts'
 import type { FrameTarget } from '../../../src/env.ts'
-import { ShardCoordinator } from '../../../src/replication/coordinator/coordinator.ts'
+import type { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
 import { LocalReplica } from '../../../src/replication/replica/local-replica.ts'
 import { FrameKind } from '../../../src/shard/command.ts'
 import { ReadResult, type ResidentReader } from '../../../src/storage/memory/resident-reader.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
+import { SingleNode } from './single-node.ts'
 
 export type SentFrame = { readonly shard: number; readonly u8: Uint8Array; readonly i32: Int32Array }
 
 export class CoordinatorRig {
   readonly clock = new SimClock()
-  readonly coordinator: ShardCoordinator
+  readonly coordinator: Coordinator
+  readonly front: SingleNode
   readonly replica: LocalReplica
   /** Frames that were sent, oldest first. */
   readonly sent: SentFrame[] = []
@@ -60,7 +62,8 @@ export class CoordinatorRig {
       durability: 'sync',
       mayHoldUnsynced: () => false,
     } as const
-    this.coordinator = new ShardCoordinator(options)
+    this.front = new SingleNode(options)
+    this.coordinator = this.front.coordinator
     this.replica = new LocalReplica(options)
   }
 
@@ -85,7 +88,7 @@ export class CoordinatorRig {
     i32[2] = siblings | (isDurable ? 1 << 16 : 0) | (isPresent ? 1 << 24 : 0)
     i32[3] = isPresent ? 1 : 0
     i32.set([1, 2, 9, 0], 8)
-    this.coordinator.receive(new Uint8Array(i32.buffer), i32, 0)
+    this.front.receive(new Uint8Array(i32.buffer), i32, 0)
   }
 
   /** Replies to a read or list, without records. */
@@ -94,12 +97,12 @@ export class CoordinatorRig {
     i32[0] = FrameKind.recordsReply | ((error === undefined ? 0 : errorNumberOf.get(error)!) << 16)
     i32[1] = frame.i32[1]!
     i32[3] = next
-    this.coordinator.receive(new Uint8Array(i32.buffer), i32, 0)
+    this.front.receive(new Uint8Array(i32.buffer), i32, 0)
   }
 
   /** Advances the clock and checks deadlines. */
   pass(durationMs: number): void {
     this.clock.advance(durationMs)
-    this.coordinator.tick()
+    this.front.tick()
   }
 }

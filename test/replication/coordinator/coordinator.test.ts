@@ -4,7 +4,7 @@ import type { ErrorCode } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfSlot, slotOfKey } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
-import type { ShardCoordinator } from '../../../src/replication/coordinator/coordinator.ts'
+import type { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
 import type {
   BatchOperation,
   BatchResult,
@@ -41,7 +41,7 @@ const contendedGet = (rig: CoordinatorRig, timeoutMs?: number): Result<ReadAnswe
 const failureOf = ({ error, calls }: Result<unknown>): string | undefined =>
   calls === 0 ? 'none yet' : error === undefined ? undefined : `${error.code} ${error.outcome}`
 
-test('ShardCoordinator.tick() times out writes with outcome unknown and reads with outcome none', () => {
+test('Coordinator: tick() times out writes with outcome unknown and reads with outcome none', () => {
   const rig = new CoordinatorRig()
   const requests = [
     { result: put(rig, { timeoutMs: 100 }), atMs: 100, failure: 'TIMEOUT unknown' },
@@ -50,17 +50,17 @@ test('ShardCoordinator.tick() times out writes with outcome unknown and reads wi
     { result: put(rig), atMs: Limits.timeoutMsDefault, failure: 'TIMEOUT unknown' },
     { result: put(rig, { timeoutMs: 30_000 }), atMs: 30_000, failure: 'TIMEOUT unknown' },
   ]
-  assert.equal(rig.coordinator.pendingCount, requests.length)
+  assert.equal(rig.front.pendingCount, requests.length)
   for (const { result, atMs, failure } of requests) {
     rig.pass(atMs - 1 - rig.clock.monotonicMs())
     assert.equal(result.calls, 0, 'Not before its time')
     rig.pass(1)
     assert.equal(failureOf(result), failure)
   }
-  assert.equal(rig.coordinator.pendingCount, 0)
+  assert.equal(rig.front.pendingCount, 0)
 })
 
-test('ShardCoordinator.put() copies the value before it returns', () => {
+test('Coordinator.put() copies the value before it returns', () => {
   const disk = new SimDisk()
   const rig = new ShardRig({ disk, clock: new SimClock() }).open()
   const own = bytesOf('own value')
@@ -71,7 +71,7 @@ test('ShardCoordinator.put() copies the value before it returns', () => {
   assert.equal(textOf(rig.get(key).values[0]!.value), 'own value')
 })
 
-test('ShardCoordinator.receive() ignores late, duplicate and unknown replies', () => {
+test('Coordinator: receive() ignores late, duplicate and unknown replies', () => {
   const rig = new CoordinatorRig()
   const late = put(rig, { timeoutMs: 100 })
   rig.pass(100)
@@ -85,10 +85,10 @@ test('ShardCoordinator.receive() ignores late, duplicate and unknown replies', (
   rig.answerWrite(rig.sent[1]!)
   const forged = { ...rig.sent[1]!, i32: Int32Array.of(0, -1) }
   rig.answerWrite(forged)
-  assert.equal(rig.coordinator.pendingCount, 0)
+  assert.equal(rig.front.pendingCount, 0)
 })
 
-test('ShardCoordinator.shardDown() fails only the requests that wait for that shard', () => {
+test('Coordinator: shardDown() fails only the requests that wait for that shard', () => {
   const rig = new CoordinatorRig(2)
   const keyOf = (shard: number): Uint8Array => {
     for (let index = 0; ; index++) {
@@ -105,7 +105,7 @@ test('ShardCoordinator.shardDown() fails only the requests that wait for that sh
     [0, 1, 0],
   )
   rig.down.add(0)
-  rig.coordinator.shardDown(0)
+  rig.front.shardDown(0)
   assert.equal(failureOf(first), 'SHARD_UNAVAILABLE unknown')
   assert.equal(failureOf(page), 'SHARD_UNAVAILABLE none')
   assert.equal(second.calls, 0)
@@ -118,21 +118,21 @@ test('ShardCoordinator.shardDown() fails only the requests that wait for that sh
   assert.equal(failureOf(second), undefined)
 })
 
-test('ShardCoordinator.close() fails all pending requests with CLOSED', () => {
+test('Coordinator: close() fails all pending requests with CLOSED', () => {
   const rig = new CoordinatorRig()
   const results = [put(rig), contendedGet(rig), list(rig)]
-  rig.coordinator.close()
+  rig.front.close()
   assert.deepEqual(results.map(failureOf), ['CLOSED unknown', 'CLOSED none', 'CLOSED none'])
-  assert.equal(rig.coordinator.pendingCount, 0)
+  assert.equal(rig.front.pendingCount, 0)
 })
 
-test('ShardCoordinator: refuses requests with OVERLOADED when its queue or request table is full', () => {
+test('Coordinator: refuses requests with OVERLOADED when its queue or request table is full', () => {
   const rig = new CoordinatorRig()
   rig.isQueueFull = true
   assert.equal(failureOf(put(rig)), 'OVERLOADED none')
   assert.equal(failureOf(list(rig)), 'OVERLOADED none')
   assert.equal(failureOf(contendedGet(rig)), 'OVERLOADED none')
-  assert.equal(rig.coordinator.pendingCount, 0)
+  assert.equal(rig.front.pendingCount, 0)
   rig.isQueueFull = false
   const taken = Array.from({ length: Limits.pendingRequestsMax }, () => put(rig))
   assert.equal(failureOf(put(rig)), 'OVERLOADED none')
@@ -144,11 +144,13 @@ test('ShardCoordinator: refuses requests with OVERLOADED when its queue or reque
   assert.equal(put(rig).calls, 0, 'There is room again')
 })
 
-test('ShardCoordinator.get() fails while the shard recovers, and asks the shard for contended keys', () => {
+test('Coordinator.get() fails while the shard recovers, and asks the shard for contended keys', () => {
   const rig = new CoordinatorRig()
   rig.readResult = ReadResult.unavailable
+  rig.down.add(0).add(1)
   const refused = send<ReadAnswer>((done) => rig.coordinator.get(bucket, key, {}, done))
   assert.equal(failureOf(refused), 'SHARD_UNAVAILABLE none')
+  rig.down.clear()
   const asked = contendedGet(rig)
   assert.equal(asked.calls, 0)
   assert.equal(rig.sent.at(-1)!.u8[0], FrameKind.get)
@@ -159,7 +161,7 @@ test('ShardCoordinator.get() fails while the shard recovers, and asks the shard 
   assert.equal(failureOf(failed), 'DISK_FAILED none')
 })
 
-test('ShardCoordinator forwards the errors of a shard with their outcome', () => {
+test('Coordinator forwards the errors of a shard with their outcome', () => {
   const rig = new CoordinatorRig()
   for (const [error, outcome] of [
     ['STORE_FULL', 'none'],
@@ -181,7 +183,7 @@ test('ShardCoordinator forwards the errors of a shard with their outcome', () =>
   assert.equal(failed.error!.extra?.['context'], undefined, 'its client was shown no value')
 })
 
-test('ShardCoordinator: the receipt of a write says whether it is on stable storage', () => {
+test('Coordinator: the receipt of a write says whether it is on stable storage', () => {
   const rig = new CoordinatorRig()
   for (const isDurable of [true, false]) {
     const result = put(rig)
@@ -197,7 +199,7 @@ function etags(count: number): ETag[] {
 }
 
 /** Requests that are refused before anything is sent: description, error code and call. */
-type Refused = readonly [string, ErrorCode, (coordinator: ShardCoordinator) => Result<unknown>]
+type Refused = readonly [string, ErrorCode, (coordinator: Coordinator) => Result<unknown>]
 const refusals: readonly Refused[] = [
   ['an empty key', 'BAD_KEY', (c) => send<ReadAnswer>((done) => c.get(bucket, new Uint8Array(0), {}, done))],
   [
@@ -293,16 +295,16 @@ const refusals: readonly Refused[] = [
   ],
 ]
 
-test('ShardCoordinator refuses invalid requests before it sends anything', () => {
+test('Coordinator refuses invalid requests before it sends anything', () => {
   const rig = new CoordinatorRig()
   for (const [what, code, request] of refusals) {
     assert.equal(failureOf(request(rig.coordinator)), `${code} none`, what)
-    assert.equal(rig.coordinator.pendingCount, 0, what)
+    assert.equal(rig.front.pendingCount, 0, what)
     assert.equal(rig.sent.length, 0, what)
   }
 })
 
-test('ShardCoordinator accepts requests that are exactly at the limits', () => {
+test('Coordinator accepts requests that are exactly at the limits', () => {
   const rig = new CoordinatorRig()
   const longest = new Uint8Array(Limits.keyBytesMax)
   const requests = [
@@ -318,7 +320,7 @@ test('ShardCoordinator accepts requests that are exactly at the limits', () => {
   )
 })
 
-test('ShardCoordinator: a context is valid only for its own key and bucket', () => {
+test('Coordinator: a context is valid only for its own key and bucket', () => {
   const rig = new CoordinatorRig()
   const first = put(rig)
   rig.answerWrite(rig.sent[0]!)
@@ -339,7 +341,7 @@ test('ShardCoordinator: a context is valid only for its own key and bucket', () 
 
 // Batches.
 
-test('ShardCoordinator.batch() returns one result per operation after all have ended', () => {
+test('Coordinator.batch() returns one result per operation after all have ended', () => {
   const rig = new CoordinatorRig()
   const operations: BatchOperation[] = [
     { op: 'put', key, value },
@@ -366,7 +368,7 @@ test('ShardCoordinator.batch() returns one result per operation after all have e
   )
 })
 
-test('ShardCoordinator.batch(): a full queue fails operations with OVERLOADED and outcome none', () => {
+test('Coordinator.batch(): a full queue fails operations with OVERLOADED and outcome none', () => {
   const rig = new CoordinatorRig()
   rig.isQueueFull = true
   const operations: BatchOperation[] = [
@@ -382,7 +384,7 @@ test('ShardCoordinator.batch(): a full queue fails operations with OVERLOADED an
   assert.deepEqual(empty.answer, [])
 })
 
-test('ShardCoordinator.batch(): operations on the same key take effect in batch order', () => {
+test('Coordinator.batch(): operations on the same key take effect in batch order', () => {
   const operation = fc.record({
     op: fc.constantFrom('get', 'put', 'put', 'delete'),
     key: fc.nat(5),
@@ -454,7 +456,7 @@ function pageOf(rig: ShardRig, options: ListOptions, of = bucket): ListPage {
   return answer!
 }
 
-test('ShardCoordinator.list() lists keys in order for any page size, prefix and number of shards', () => {
+test('Coordinator.list() lists keys in order for any page size, prefix and number of shards', () => {
   fc.assert(
     fc.property(
       fc.array(keyText, { maxLength: 150 }),
@@ -496,7 +498,7 @@ test('ShardCoordinator.list() lists keys in order for any page size, prefix and 
   )
 })
 
-test('ShardCoordinator.list(): writes and deletes between pages neither skip nor repeat other keys', () => {
+test('Coordinator.list(): writes and deletes between pages neither skip nor repeat other keys', () => {
   fc.assert(
     fc.property(fc.integer(), fc.integer({ min: 1, max: 20 }), (seed, limit) => {
       const random = new SeededRandom(seed)
@@ -536,7 +538,7 @@ test('ShardCoordinator.list(): writes and deletes between pages neither skip nor
   )
 })
 
-test('ShardCoordinator.list() refuses modified cursors and cursors of other buckets', () => {
+test('Coordinator.list() refuses modified cursors and cursors of other buckets', () => {
   const rig = new ShardRig({ disk: new SimDisk(), clock: new SimClock() }).open()
   for (let index = 0; index < 10; index++) rig.put(bytesOf(`{one}${index}`), value)
   const { cursor } = pageOf(rig, { limit: 3, values: false })
@@ -551,13 +553,13 @@ test('ShardCoordinator.list() refuses modified cursors and cursors of other buck
   }
 })
 
-test('ShardCoordinator.list() applies one deadline to all requests for a page', () => {
+test('Coordinator.list() applies one deadline to all requests for a page', () => {
   const rig = new CoordinatorRig()
   const page = list(rig, { timeoutMs: 100 })
-  rig.pass(60)
-  // The shard found nothing in its first partitions, so the coordinator continues after them.
-  rig.answerRead(rig.sent[0]!, undefined, 256)
-  assert.equal(rig.sent.length, 2)
   rig.pass(40)
+  // The shard found nothing in its first partitions, so the coordinator continues after them.
+  rig.answerRead(rig.sent[0]!, undefined, 64)
+  assert.equal(rig.sent.length, 2)
+  rig.pass(60)
   assert.equal(failureOf(page), 'TIMEOUT none')
 })

@@ -4,10 +4,10 @@ import { test } from 'node:test'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
 import { create } from '../../../src/cluster/topology/transitions.ts'
-import type { CoordinatorOptions } from '../../../src/replication/coordinator/coordinator.ts'
-import { OwnReads } from '../../../src/replication/coordinator/own-reads.ts'
+import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
+import { LocalReplica, type LocalReplicaOptions } from '../../../src/replication/replica/local-replica.ts'
 import { epochShown, ReplicaBoard, replicasShown } from '../../../src/replication/replica/replica-board.ts'
-import type { ReadAnswer, ReadOptions } from '../../../src/replication/requests.ts'
+import type { BatchOperation, Bucket, DataRequest, ReadAnswer, ReadOptions } from '../../../src/replication/requests.ts'
 import { ReadResult } from '../../../src/storage/memory/resident-reader.ts'
 import { bucketOf } from '../../bucket.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
@@ -41,17 +41,25 @@ class Rig {
   result: number = ReadResult.absent
   whileReading = (): void => {}
   reads = 0
-  readonly ownReads: OwnReads
+  readonly coordinator: Coordinator
+  /** Requests that went to the node thread. */
+  readonly sent: DataRequest[] = []
 
   constructor(epoch = 7, replicas: readonly string[] = [second, self, third]) {
-    const coordinator = {
+    const options = {
       clock: new SimClock(),
       shards: { count: 1 },
       readerOf: () => this.reader,
       hashSeed: { low: 5, high: 6 },
+    } as unknown as LocalReplicaOptions
+    this.coordinator = new Coordinator({
+      member: self,
+      clock: options.clock,
+      replica: new LocalReplica(options),
+      board: this.board,
       durability: 'sync',
-    } as unknown as Omit<CoordinatorOptions, 'clusterKey'>
-    this.ownReads = new OwnReads({ self, board: this.board, coordinator })
+      nodeThread: (request) => this.sent.push(request),
+    })
     this.show(epoch, replicas)
   }
 
@@ -60,11 +68,15 @@ class Rig {
   }
 
   read(options: ReadOptions = { r: 1 }, bucket = bucketOf({ n: 3 })): ReadAnswer | undefined {
-    return this.ownReads.read(bucket, key, options)
+    let found: ReadAnswer | undefined
+    this.coordinator.get(bucket, key, options, (_, answer) => {
+      found = answer
+    })
+    return found
   }
 }
 
-test('OwnReads answers r=one reads with a receipt of epoch, replicas and durability', () => {
+test('A worker answers r=one reads with a receipt of epoch, replicas and durability', () => {
   const rig = new Rig()
   const receipt = {
     acks: 1,
@@ -89,12 +101,15 @@ test('OwnReads answers r=one reads with a receipt of epoch, replicas and durabil
   }
 })
 
-test('OwnReads leaves invalid reads and reads that need other replicas to the node thread', () => {
+test('A worker leaves reads that need other replicas to the node thread', () => {
   const rig = new Rig()
-  const others: ReadOptions[] = [{}, { r: 2 }, { r: 'quorum' }, { r: 'all' }, { r: 0 }, { r: 1, timeoutMs: -1 }]
-  for (const options of [...others, { r: 1, later: 'any' } as ReadOptions]) assert.equal(rig.read(options), undefined)
-  assert.ok(rig.read({ r: 1, later: undefined } as ReadOptions))
-  assert.equal(rig.ownReads.read(bucketOf({ n: 3 }), Buffer.alloc(0), { r: 1 }), undefined)
+  const others: ReadOptions[] = [{}, { r: 2 }, { r: 'quorum' }, { r: 'all' }, { r: 1, session: [] }]
+  const invalid: ReadOptions[] = [{ r: 0 }, { r: 1, timeoutMs: -1 }]
+  for (const options of [...others, ...invalid]) assert.equal(rig.read(options), undefined)
+  assert.deepEqual(
+    rig.sent.map(({ options }) => options),
+    others,
+  )
   assert.equal(rig.read({ r: 1 }, bucketOf({ n: 1 })), undefined, 'It is the second, and the bucket has one')
   assert.equal(rig.read({ r: 1 }, bucketOf({ n: 2 }))?.receipt.replicas, 2)
   for (const result of [ReadResult.contended, ReadResult.notResident, ReadResult.unavailable]) {
@@ -103,7 +118,7 @@ test('OwnReads leaves invalid reads and reads that need other replicas to the no
   }
 })
 
-test('OwnReads does not answer from partitions that are incomplete, moved away or being dropped', () => {
+test('A worker does not answer from partitions that are incomplete, moved away or being dropped', () => {
   const rig = new Rig()
   rig.isResyncing = true
   assert.equal(rig.read(), undefined)
@@ -124,20 +139,28 @@ test('OwnReads does not answer from partitions that are incomplete, moved away o
   assert.notEqual(rig.board.at(partition ^ 1), 0)
 })
 
-test('OwnReads accepts only batches of gets that this replica can answer alone', () => {
+test('A worker sends a batch whole to the node thread, unless this replica can answer all of it', () => {
   const rig = new Rig()
   const one = bucketOf({ n: 3, r: 'one' })
   const get = { op: 'get', key } as const
-  assert.equal(rig.ownReads.mayReadAll(one, [get, get], { timeoutMs: 5 }), true)
-  assert.equal(rig.ownReads.mayReadAll(one, [get, { op: 'delete', key }], {}), false)
-  assert.equal(rig.ownReads.mayReadAll(bucketOf({ n: 3 }), [get], {}), false)
+  const isHere = (bucket: Bucket, operations: readonly BatchOperation[], options: ReadOptions): boolean => {
+    let isAnswered = false
+    rig.coordinator.batch(bucket, operations, options, (_, results) => {
+      isAnswered = results!.every((result) => 'answer' in result)
+    })
+    assert.deepEqual(rig.sent.splice(0), isAnswered ? [] : [{ op: 'batch', bucketId: bucket.id, operations, options }])
+    return isAnswered
+  }
+  assert.equal(isHere(one, [get, get], { timeoutMs: 5 }), true)
+  assert.equal(isHere(one, [get, { op: 'delete', key }], {}), false)
+  assert.equal(isHere(bucketOf({ n: 3 }), [get], {}), false)
   rig.board.hide()
-  assert.equal(rig.ownReads.mayReadAll(one, [get], {}), false)
+  assert.equal(isHere(one, [get], {}), false)
 })
 
 test('ReplicaBoard shows epochs up to the largest that fits, and nothing beyond', () => {
   const { board } = new Rig()
-  const last = 2 ** 26 - 1
+  const last = 2 ** 25 - 1
   board.show(topologyOf(last, [second, third, self]), self, () => true)
   assert.deepEqual(
     [epochShown(board.at(0)), replicasShown(board.at(0), 3), replicasShown(board.at(0), 2)],

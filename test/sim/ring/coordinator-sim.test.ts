@@ -144,7 +144,7 @@ test('Coordinator: a write is retried at a replica that refuses it temporarily',
     assert.equal(refused, 3)
     sim.network.deliver = deliver
     for (const { node } of sim.nodes) assert.equal(node.hints.count, 0, 'Nobody missed it')
-    assert.ok(sim.passUntil(() => first!.node.coordinator.pendingCount === 0, 5000))
+    assert.ok(sim.passUntil(() => first!.node.quorums.pendingCount === 0, 5000))
   }
 })
 
@@ -162,7 +162,7 @@ test('Coordinator: a write that one replica keeps refusing fails at its deadline
   const error = put(sim, first!, { w: 'all', timeoutMs: 500 })
   assert.equal(error?.code, 'QUORUM_NOT_MET')
   assert.equal(error?.outcome, 'partial')
-  assert.ok(sim.passUntil(() => first!.node.coordinator.pendingCount === 0, 5000))
+  assert.ok(sim.passUntil(() => first!.node.quorums.pendingCount === 0, 5000))
 })
 
 test('Coordinator: the sibling limit applies to clients but not to repair', () => {

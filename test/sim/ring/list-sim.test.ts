@@ -187,7 +187,7 @@ test('Lists: a page fails with the partition that lacks replicas, unless r asks 
   assert.ok('code' in late)
   assert.deepEqual([late.code, late.outcome, late.extra], ['TIMEOUT', 'none', { partition: 0 }])
   assert.deepEqual(listed(client, first!, { r: 'one' }), ['key7'])
-  assert.equal(first!.node.coordinator.pendingCount, 0)
+  assert.equal(first!.node.quorums.pendingCount, 0)
   const bad = page(client, first!, { r: 4 })
   assert.ok('code' in bad && bad.code === 'BAD_QUORUM')
   const foreign = page(client, first!, { cursor: new Uint8Array(30) })

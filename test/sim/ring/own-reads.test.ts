@@ -20,8 +20,11 @@ function ring(seed: string, options: Partial<RingSimOptions> = {}): RingClient {
 
 /** Reads locally. Returns the values, or undefined if the node thread must be asked. */
 function own({ sim }: RingClient, { ownReads }: SimNode, key: string): string | undefined {
-  const answer = ownReads.read(sim.bucket, Buffer.from(key), { r: 1 })
-  return answer?.values.map(({ value }) => Buffer.from(value).toString()).join(' ')
+  let values: string | undefined
+  ownReads.get(sim.bucket, Buffer.from(key), { r: 1 }, (_, answer) => {
+    values = answer?.values.map(({ value }) => Buffer.from(value).toString()).join(' ')
+  })
+  return values
 }
 
 /** Reads all keys locally at all nodes. Returns the number of answers. */

@@ -31,7 +31,7 @@ export const ringBugs: readonly DeliberateBug[] = [
     ],
     test: {
       file: 'test/replication/coordinator/own-reads.test.ts',
-      name: 'OwnReads does not answer from partitions that are incomplete, moved away or being dropped',
+      name: 'A worker does not answer from partitions that are incomplete, moved away or being dropped',
     },
   },
   {
@@ -52,7 +52,7 @@ export const ringBugs: readonly DeliberateBug[] = [
     what: 'gives a write that may have been done to the next replica',
     patches: [
       {
-        of: 'QuorumCoordinator',
+        of: 'Quorums',
         from: "if (error === undefined || error.outcome !== 'none') return done(error, written)",
         to: 'if (error === undefined) return done(error, written)',
       },

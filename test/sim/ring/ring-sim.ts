@@ -497,9 +497,9 @@ export class RingSim {
   /** Checks that all queues are within their limits. */
   #checkLimits(): void {
     for (const { name, node } of this.nodes.filter(({ isUp }) => isUp)) {
-      const { coordinator, replica, hints } = node
+      const { quorums, replica, hints } = node
       const isWithin =
-        coordinator.pendingCount <= Limits.pendingRequestsMax &&
+        quorums.pendingCount <= Limits.pendingRequestsMax &&
         replica.pendingCount <= Limits.pendingRequestsMax &&
         hints.bytes <= Limits.hintBytesMax
       assert.ok(isWithin, `Of ${name} more waits than may`)
@@ -823,8 +823,8 @@ export class RingSim {
     const isQuiet = (): boolean =>
       this.#isNoticed &&
       this.nodes.every(
-        ({ node: { coordinator, hints, repairs } }) =>
-          coordinator.pendingCount === 0 && hints.count === 0 && !hints.isLoading && repairs.markCount === 0,
+        ({ node: { quorums, hints, repairs } }) =>
+          quorums.pendingCount === 0 && hints.count === 0 && !hints.isLoading && repairs.markCount === 0,
       )
     // By then each waiting request has an answer or has failed, and all messages have arrived.
     do this.pass(quietStepMs)
@@ -939,8 +939,8 @@ export class RingSim {
     this.#checkAgreement()
     for (const node of this.nodes) node.checkTrees()
     for (const { name, node } of this.nodes) {
-      assert.equal(node.coordinator.pendingCount, 0, `${name} has operations left`)
-      assert.equal(node.coordinator.pendingBytes, 0, `${name} counts bytes of operations that ended`)
+      assert.equal(node.quorums.pendingCount, 0, `${name} has operations left`)
+      assert.equal(node.quorums.pendingBytes, 0, `${name} counts bytes of operations that ended`)
       assert.equal(node.hints.count, 0, `${name} has hints left`)
       const isResting = (): boolean => node.exchanges.isResting && node.replica.pendingCount === 0
       assert.ok(this.passUntil(isResting, 20_000), `${name} has something under way for ever`)

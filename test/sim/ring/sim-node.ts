@@ -14,8 +14,9 @@ import { type Durability, Limits } from '../../../src/config.ts'
 import { zstd } from '../../../src/host/os/native-codes.ts'
 import { protocolVersions } from '../../../src/host/peer/frame.ts'
 import { Node, type Peer } from '../../../src/node.ts'
-import { OwnReads } from '../../../src/replication/coordinator/own-reads.ts'
+import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
 import { allLostEdit, lostPartitions } from '../../../src/replication/repair/lost-partitions.ts'
+import { LocalReplica } from '../../../src/replication/replica/local-replica.ts'
 import { ReplicaBoard } from '../../../src/replication/replica/replica-board.ts'
 import { FrameKind } from '../../../src/shard/command.ts'
 import { Shard } from '../../../src/shard/shard.ts'
@@ -106,8 +107,8 @@ const noBuckets: KnownBuckets = { live: new Set(), below: 0 }
 type Run = {
   readonly node: Node
   readonly links: SimShards
-  /** Reads of the other threads of the node. */
-  readonly ownReads: OwnReads
+  /** Returns the coordinator of another thread. It drops what it cannot read by itself. */
+  readonly ownReads: () => Coordinator
   readonly thread: ShardThread
 }
 
@@ -202,9 +203,9 @@ export class SimNode {
     return shard
   }
 
-  get ownReads(): OwnReads {
+  get ownReads(): Coordinator {
     assert.ok(this.#run !== undefined, `${this.name} is up`)
-    return this.#run.ownReads
+    return this.#run.ownReads()
   }
 
   /** Starts the node from its disk. */
@@ -263,7 +264,17 @@ export class SimNode {
       adopted: ({ buckets, nextBucketId }) =>
         this.#adoptBuckets({ live: new Set(buckets.map(({ id }) => id)), below: nextBucketId }),
     })
-    const ownReads = new OwnReads({ self: this.nodeId, board, coordinator: common })
+    let worker: Coordinator | undefined
+    const ownReads = (): Coordinator => {
+      worker ??= new Coordinator({
+        ...common,
+        member: this.nodeId,
+        board,
+        replica: new LocalReplica(common),
+        nodeThread: () => {},
+      })
+      return worker
+    }
     const run: Run = { node, links, ownReads, thread }
     const failure = this.#openShard(run)
     if (failure !== undefined) {

@@ -1,42 +1,25 @@
 /**
- * Handles the requests of clients and operators to a cluster member: keys, documents about the
- * cluster, and changes of it. Front ends on the node thread call it directly, those on other
- * threads over a ring (member-client.ts, member-answers.ts). `Node` does the actual work, and pure
- * functions build the documents.
+ * Answers the questions of operators about a cluster, and proposes their changes. `Node` does the
+ * actual work, and pure functions build the documents.
  */
 import { SunwiseError } from '../../base/errors.ts'
+import type { ClusterChange, ClusterQuestion } from '../../cluster/admin-requests.ts'
 import { commitStaged, stage, unstage } from '../../cluster/topology/change-plan.ts'
 import { answersOrJoins, type MoveWatch } from '../../cluster/topology/moves.ts'
 import type { ChangeDone, TopologyChange } from '../../cluster/topology/proposals.ts'
-import { isRefusal, type Refusal, type Topology } from '../../cluster/topology/topology.ts'
+import { errorOfRefusal, isRefusal, type Refusal, type Topology } from '../../cluster/topology/topology.ts'
 import { changeMembers, forceRemove, type MemberChange, type NewMember } from '../../cluster/topology/transitions.ts'
 import type { Clock } from '../../env.ts'
 import type { Node } from '../../node.ts'
 import type { ReportWish } from '../../replication/repair/node-report.ts'
-import type {
-  BatchOperation,
-  BatchOptions,
-  BatchResult,
-  Bucket,
-  Callback,
-  Coordinator,
-  ListOptions,
-  ListPage,
-  ReadAnswer,
-  ReadOptions,
-  WriteAnswer,
-  WriteOptions,
-} from '../../replication/requests.ts'
-import type { ClusterChange, ClusterDoor, ClusterQuestion } from '../member-frames.ts'
+import type { Callback } from '../../replication/requests.ts'
 import { forcePlanDocument, planDocument } from './cluster-plan.ts'
 import { blockedPart, clusterDocument, keyDocument, nodesDocument, ringDocument } from './cluster-report.ts'
 import { type ClusterWork, repairDocument, silentOf, tasksDocument, transfersDocument } from './cluster-work.ts'
 import { memberChangeOf } from './member-change.ts'
 
-export type MemberDeskOptions = {
+export type ClusterAdminOptions = {
   readonly nodeId: string
-  /** Returns undefined while this node is in no cluster. */
-  readonly node: () => Node | undefined
   readonly clock: Clock
   readonly moves: MoveWatch
   /**
@@ -46,103 +29,18 @@ export type MemberDeskOptions = {
   readonly protocolWith: (address: string) => number | undefined
   /** Returns this node as it would join. */
   readonly self: () => NewMember
-  /** Founds a cluster at this node. */
-  readonly found: (done: Callback<unknown>) => void
-  /** Message for clients while this node is in no cluster. */
-  readonly whyNotReady: () => string
 }
 
-/** The caller only gives the bucket's id. Its properties come from the topology. */
-type AskedBucket = { readonly id: number }
+/** Its methods take a node that has a topology. */
+export class ClusterAdmin {
+  readonly #options: ClusterAdminOptions
 
-export class MemberDesk implements Coordinator, ClusterDoor {
-  readonly #options: MemberDeskOptions
-
-  constructor(options: MemberDeskOptions) {
+  constructor(options: ClusterAdminOptions) {
     this.#options = options
   }
 
-  get(bucket: AskedBucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadAnswer>): void {
-    this.#within(bucket, done, (coordinator, own) => coordinator.get(own, key, options, done))
-  }
-
-  put(
-    bucket: AskedBucket,
-    key: Uint8Array,
-    value: Uint8Array,
-    options: WriteOptions,
-    done: Callback<WriteAnswer>,
-  ): void {
-    this.#within(bucket, done, (coordinator, own) => coordinator.put(own, key, value, options, done))
-  }
-
-  delete(bucket: AskedBucket, key: Uint8Array, options: WriteOptions, done: Callback<WriteAnswer>): void {
-    this.#within(bucket, done, (coordinator, own) => coordinator.delete(own, key, options, done))
-  }
-
-  batch(
-    bucket: AskedBucket,
-    operations: readonly BatchOperation[],
-    options: BatchOptions,
-    done: Callback<readonly BatchResult[]>,
-  ): void {
-    this.#within(bucket, done, (coordinator, own) => coordinator.batch(own, operations, options, done))
-  }
-
-  list(bucket: AskedBucket, options: ListOptions, done: Callback<ListPage>): void {
-    this.#within(bucket, done, (coordinator, own) => coordinator.list(own, options, done))
-  }
-
-  question(question: ClusterQuestion, done: Callback<unknown>): void {
-    const node = this.#serving(done)
-    if (node !== undefined) this.#run(() => this.#tell(node, node.topology!, question, done))
-  }
-
-  change(change: ClusterChange, done: Callback<unknown>): void {
-    if (change.type === 'init') return this.#options.found(done)
-    const node = this.#serving(done)
-    if (node !== undefined) this.#run(() => this.#change(node, node.topology!, change, done))
-  }
-
-  /** Returns this node. If it is in no cluster, fails the request and returns undefined. */
-  #serving(done: Callback<never>): Node | undefined {
-    const node = this.#options.node()
-    if (node?.topology !== undefined) return node
-    done(new SunwiseError('NOT_READY', this.#options.whyNotReady()), undefined)
-    return undefined
-  }
-
-  /**
-   * Runs an action with the bucket's properties in the topology. The caller's copy may be older or
-   * newer.
-   */
-  #within({ id }: AskedBucket, done: Callback<never>, act: (coordinator: Coordinator, bucket: Bucket) => void): void {
-    const node = this.#serving(done)
-    if (node === undefined) return
-    const bucket = node.bucket(id)
-    if (bucket === undefined) done(new SunwiseError('BUCKET_NOT_FOUND', 'There is no such bucket any more'), undefined)
-    else this.#run(() => act(node.coordinator, bucket))
-  }
-
-  /**
-   * An unexpected exception is a bug and may leave the node in an inconsistent state. The front end
-   * answers the request, and then the process ends, just as for requests over a ring.
-   */
-  #run(act: () => void): void {
-    try {
-      act()
-    } catch (thrown) {
-      if (thrown instanceof SunwiseError) throw thrown
-      queueMicrotask(() => {
-        throw thrown
-      })
-      throw thrown
-    }
-  }
-
-  // The cluster.
-
-  #tell(node: Node, topology: Topology, question: ClusterQuestion, done: Callback<unknown>): void {
+  question(node: Node, question: ClusterQuestion, done: Callback<unknown>): void {
+    const topology = node.topology!
     const isAlive = (nodeId: string): boolean => node.isAlive(nodeId)
     const known = { isAlive, protocolWith: this.#options.protocolWith }
     switch (question.about) {
@@ -157,7 +55,7 @@ export class MemberDesk implements Coordinator, ClusterDoor {
         if (bucket === undefined)
           return done(new SunwiseError('BUCKET_NOT_FOUND', 'There is no such bucket any more'), undefined)
         const { key } = question
-        return node.coordinator.inspect(bucket, key, (error, looks) => {
+        return node.quorums.inspect(bucket, key, (error, looks) => {
           if (looks === undefined) done(error, undefined)
           else done(undefined, keyDocument(topology, bucket, key, isAlive, looks))
         })
@@ -192,16 +90,13 @@ export class MemberDesk implements Coordinator, ClusterDoor {
     )
   }
 
-  #change(
-    node: Node,
-    topology: Topology,
-    change: Exclude<ClusterChange, { type: 'init' }>,
-    done: Callback<unknown>,
-  ): void {
+  /** Makes any change but `init`. */
+  change(node: Node, change: ClusterChange, done: Callback<unknown>): void {
+    const topology = node.topology!
     const isAlive = (nodeId: string): boolean => node.isAlive(nodeId)
     const changed: ChangeDone = (outcome) => {
-      if (outcome.type !== 'decided')
-        return done(withSilentVoters(errorOfOutcome(outcome), topology, isAlive), undefined)
+      if (outcome.type === 'refused') return done(errorOfRefusal(outcome.refusal), undefined)
+      if (outcome.type === 'failed') return done(withSilentVoters(outcome.error, topology, isAlive), undefined)
       done(undefined, {
         epoch: outcome.topology.epoch,
         ...blockedPart(outcome.topology, answersOrJoins(topology, isAlive)),
@@ -239,7 +134,7 @@ export class MemberDesk implements Coordinator, ClusterDoor {
     if (mode === 'preview') {
       const wanted = resolve(topology)
       if (!isRefusal(wanted)) return this.#plan(node, [wanted], done)
-      return done(errorOfOutcome({ type: 'refused', refusal: wanted }), undefined)
+      return done(errorOfRefusal(wanted), undefined)
     }
     node.change((before) => {
       const wanted = resolve(before)
@@ -277,24 +172,4 @@ function withSilentVoters(
   const help = `start ${them}, or take out for good what is lost: sunwise cluster remove NODE --force`
   const message = `Cannot decide the change: of ${voters.length} voters ${silent.join(' and ')} do not answer; ${help}`
   return new SunwiseError('TIMEOUT', message, { outcome: error.outcome, extra: { ...error.extra, silent } })
-}
-
-/** Converts a refused or failed topology change to the client's error. */
-export function errorOfOutcome(
-  outcome:
-    | { readonly type: 'refused'; readonly refusal: Refusal }
-    | { readonly type: 'failed'; readonly error: SunwiseError },
-): SunwiseError {
-  if (outcome.type === 'failed') return outcome.error
-  const { refused, why } = outcome.refusal
-  const extra = { refused }
-  switch (refused) {
-    case 'BAD_BUCKET':
-    case 'TOO_MANY_BUCKETS':
-      return new SunwiseError(refused, why)
-    case 'BUCKET_UNKNOWN':
-      return new SunwiseError('BUCKET_NOT_FOUND', why)
-    default:
-      return new SunwiseError('CONFLICT', why, { extra })
-  }
 }

@@ -1,5 +1,5 @@
 /**
- * Coordinates requests for keys with replicas on several nodes (Dynamo, DeCandia et al., SOSP
+ * Runs requests on a quorum of their key's replicas (Dynamo, DeCandia et al., SOSP
  * 2007). Any node coordinates a read, but only a replica coordinates a put or delete:
  *
  * put    A replica gets the request (forwards.ts), applies it to its own shard and sends the result
@@ -22,20 +22,10 @@ import { partitionOfKey } from '../../cluster/slots.ts'
 import { type Durability, Limits } from '../../config.ts'
 import type { Clock, Random } from '../../env.ts'
 import { ActorRegistry } from '../../versions/actor-registry.ts'
-import { type ContextEntry, decodeContext, encodeContext } from '../../versions/context.ts'
-import { dotAtPlace, encodeSet } from '../../versions/set-codec.ts'
-import {
-  digest,
-  digestText,
-  latestOf,
-  liveVersions,
-  type ShownSet,
-  shownToWriter,
-  type VersionSet,
-  winnerFirst,
-} from '../../versions/version-set.ts'
-import { checkContentType, checkIfMatch, checkKey, checkRequest, checkTtl, parseETags } from '../checks.ts'
-import { nodesOf } from '../quorum.ts'
+import type { ContextEntry } from '../../versions/context.ts'
+import { encodeSet } from '../../versions/set-codec.ts'
+import { parseETags } from '../checks.ts'
+import { checkLevel, nodesOf } from '../quorum.ts'
 import type { LocalReplica } from '../replica/local-replica.ts'
 import type { PeerCalls } from '../replica/peer-calls.ts'
 import { encodePeerMessage, type ForwardMessage } from '../replica/peer-message.ts'
@@ -52,33 +42,25 @@ import type { HintKeeper } from '../replica/replica.ts'
 import { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 import type {
-  BatchOperation,
-  BatchOptions,
-  BatchResult,
   Bucket,
   Callback,
-  Coordinator,
   ListOptions,
-  ListPage,
   QuorumLevel,
-  ReadAnswer,
   ReadOptions,
   SessionTokens,
-  StoredValue,
-  WriteAnswer,
   WriteOptions,
 } from '../requests.ts'
-import { inSession, runBatch } from './batch.ts'
+import { checkedContext } from './answers.ts'
 import { Forwards } from './forwards.ts'
 import { type InspectedReplica, KeyInspector } from './key-inspector.ts'
 import { PendingRoom } from './pending-room.ts'
-import { QuorumList } from './quorum-list.ts'
-import { QuorumReads } from './quorum-read.ts'
+import { type FoundPage, QuorumList } from './quorum-list.ts'
+import { type Found, QuorumReads } from './quorum-read.ts'
 import { QuorumWrites, type WriteRequest, type Written } from './quorum-write.ts'
 import { suspectWaitMs, waitsForSuspects } from './reachable.ts'
 import { OpenSession, sessionOf } from './sessions.ts'
 
-export type QuorumCoordinatorOptions = {
+export type QuorumsOptions = {
   /** This node. */
   readonly self: string
   readonly clock: Clock
@@ -102,6 +84,8 @@ export type QuorumCoordinatorOptions = {
    * `Limits.pendingBytesMax`.
    */
   readonly pendingBytesMax?: number
+  /** Maximum number of lists in progress. Default: `Limits.listsPendingMax`. */
+  readonly listsMax?: number
   /** Maximum bytes of a session token. Default: `Limits.sessionBytesMax`. */
   readonly sessionBytesMax?: number
   /** Returns whether this node may have missed writes to a partition that these nodes hold. */
@@ -114,8 +98,6 @@ export type QuorumCoordinatorOptions = {
   /** Returns whether a node accepts contexts with a dot. Default: all do. */
   readonly takesDots?: (node: string) => boolean
 }
-
-const emptyBytes = new Uint8Array(0)
 
 /** Errors that concern a single replica. The next one may be able to take the write. */
 const ownTroubles: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
@@ -142,12 +124,12 @@ type Reachable = {
 /** A request that begins, or begins again, at `atMs`. Nothing was done for it yet. */
 type Postponed = { readonly atMs: number; readonly heldBytes: number; readonly begin: () => void }
 
-export class QuorumCoordinator implements Coordinator {
-  readonly #options: QuorumCoordinatorOptions
+export class Quorums {
+  readonly #options: QuorumsOptions
   readonly #mac: SipHash
-  readonly #actors = new ActorRegistry()
+  /** Names the actors in the version sets of results. */
+  readonly actors = new ActorRegistry()
   readonly #room: PendingRoom
-  readonly #contextScratch = new Uint8Array(Limits.contextBytesMax + 64)
   readonly #reads: QuorumReads
   readonly #writes: QuorumWrites
   readonly #forwards: Forwards
@@ -155,13 +137,13 @@ export class QuorumCoordinator implements Coordinator {
   readonly #inspector: KeyInspector
   #postponed: Postponed[] = []
 
-  constructor(options: QuorumCoordinatorOptions) {
+  constructor(options: QuorumsOptions) {
     this.#options = options
     this.#mac = new SipHash(options.clusterKey)
     this.#room = new PendingRoom(options.pendingBytesMax ?? Limits.pendingBytesMax)
     const common = {
       ...options,
-      actors: this.#actors,
+      actors: this.actors,
       replicas: new Replicas(options),
       room: this.#room,
       refusal: (bytes: number) => this.#refusal(bytes),
@@ -170,14 +152,11 @@ export class QuorumCoordinator implements Coordinator {
     this.#writes = new QuorumWrites({
       ...common,
       reads: this.#reads,
-      contextOf: (bucket, key, token) => this.#contextOf(bucket, key, token),
+      contextOf: (bucket, key, token) => checkedContext(this.#mac, bucket.id, key, token),
     })
     this.#forwards = new Forwards(common)
     this.#inspector = new KeyInspector(common)
-    this.#lists = new QuorumList({
-      ...common,
-      answerOf: (bucket, key, set, receipt) => this.#readAnswer(bucket, key, { set, receipt }),
-    })
+    this.#lists = new QuorumList(common)
   }
 
   /** Number of unfinished requests, including answered writes that still wait for replicas. */
@@ -190,41 +169,33 @@ export class QuorumCoordinator implements Coordinator {
     return this.#room.bytes
   }
 
-  get(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadAnswer>): void {
-    if (options.session === undefined) return this.#get(bucket, key, options, undefined, done)
-    this.#within(options.session, done, (session, answered) => this.#get(bucket, key, options, session, answered))
-  }
-
-  #get(
+  /** Reads a key. The caller has checked the request, and does not change `key` any more. */
+  read(
     bucket: Bucket,
     key: Uint8Array,
     options: ReadOptions,
     session: OpenSession | undefined,
-    done: Callback<ReadAnswer>,
+    done: Callback<Found>,
   ): void {
-    const problem = checkKey(key) ?? this.#checkLevel(bucket, key, options.r, 'r', options.timeoutMs)
-    if (problem !== undefined) return done(problem, undefined)
     const level = options.r ?? bucket.r
+    const problem = this.#checkLevel(bucket, key, level, 'r')
+    if (problem !== undefined) return done(problem, undefined)
     const deadlineMs = this.#deadline(options.timeoutMs)
-    const own = briefCopyOf(key)
-    if (session !== undefined) return this.#getSeen(bucket, own, level, deadlineMs, session, done)
-    this.#read(bucket, own, level, deadlineMs, (error, found) => {
-      if (found === undefined) done(error, undefined)
-      else done(undefined, this.#readAnswer(bucket, own, found))
-    })
+    if (session === undefined) this.#read(bucket, key, level, deadlineMs, done)
+    else this.#readSeen(bucket, key, level, deadlineMs, session, done)
   }
 
   /**
    * Reads a key for a session. The answer includes all writes that the session saw, or what
    * replaced them. Otherwise it is SESSION_NOT_MET.
    */
-  #getSeen(
+  #readSeen(
     bucket: Bucket,
     key: Uint8Array,
     level: QuorumLevel,
     deadlineMs: number,
     session: OpenSession,
-    done: Callback<ReadAnswer>,
+    done: Callback<Found>,
   ): void {
     const hash = session.hashOf(bucket, key)
     const need = session.needOf(bucket, key, hash, level)
@@ -232,91 +203,25 @@ export class QuorumCoordinator implements Coordinator {
     const read: Callback<Written> = (error, found) => {
       if (found !== undefined) {
         session.hasRead(bucket, key, hash, found)
-        return done(undefined, this.#readAnswer(bucket, key, found))
+        return done(undefined, found)
       }
       const isForSession = need.level !== level && error?.code === 'QUORUM_NOT_MET'
-      const message = `${error?.message}: the session is too long to name this key, and so asks more of them`
+      const message = `${error?.message}: the session token no longer lists this key, so the read needs more replicas`
       const { extra = {} } = error ?? {}
       done(isForSession ? new SunwiseError('SESSION_NOT_MET', message, { extra }) : error, undefined)
     }
     this.#read(bucket, key, need.level, deadlineMs, read, need.dots)
   }
 
-  /**
-   * Runs a request within the session that the tokens describe. Its answer carries the new token.
-   */
-  #within<Answer extends { readonly session?: Uint8Array | undefined }>(
-    tokens: SessionTokens,
-    done: Callback<Answer>,
-    begin: (session: OpenSession, answered: Callback<Answer>) => void,
-  ): void {
-    const session = this.#open(tokens)
-    if (session instanceof SunwiseError) return done(session, undefined)
-    begin(session, (error, answer) =>
-      done(error, answer === undefined ? undefined : { ...answer, session: session.token }),
-    )
-  }
-
-  #open(tokens: SessionTokens): OpenSession | SunwiseError {
+  /** Returns the session that the tokens describe, or BAD_SESSION. */
+  openSession(tokens: SessionTokens): OpenSession | SunwiseError {
     const { routing, sessionBytesMax = Limits.sessionBytesMax } = this.#options
     const session = sessionOf(this.#mac, tokens, routing().epoch)
     if (session instanceof SunwiseError) return session
-    return new OpenSession({ siphash: this.#mac, actors: this.#actors, routing, bytesMax: sessionBytesMax }, session)
+    return new OpenSession({ siphash: this.#mac, actors: this.actors, routing, bytesMax: sessionBytesMax }, session)
   }
 
-  put(bucket: Bucket, key: Uint8Array, value: Uint8Array, options: WriteOptions, done: Callback<WriteAnswer>): void {
-    if (options.session === undefined) return this.#put(bucket, key, value, options, undefined, done)
-    this.#within(options.session, done, (session, answered) =>
-      this.#put(bucket, key, value, options, session, answered),
-    )
-  }
-
-  #put(
-    bucket: Bucket,
-    key: Uint8Array,
-    value: Uint8Array,
-    options: WriteOptions,
-    session: OpenSession | undefined,
-    done: Callback<WriteAnswer>,
-  ): void {
-    if (value.length > bucket.valueBytesMax) {
-      const message = `Cannot store a value of ${value.length} bytes: bucket "${bucket.name}" takes at most ${bucket.valueBytesMax}`
-      return done(new SunwiseError('VALUE_TOO_LARGE', message, { extra: { limit: bucket.valueBytesMax } }), undefined)
-    }
-    this.#write('put', bucket, key, value, options, session, done)
-  }
-
-  delete(bucket: Bucket, key: Uint8Array, options: WriteOptions, done: Callback<WriteAnswer>): void {
-    if (options.session === undefined) {
-      return this.#write('delete', bucket, key, emptyBytes, options, undefined, done)
-    }
-    this.#within(options.session, done, (session, answered) =>
-      this.#write('delete', bucket, key, emptyBytes, options, session, answered),
-    )
-  }
-
-  batch(
-    bucket: Bucket,
-    operations: readonly BatchOperation[],
-    options: BatchOptions,
-    done: Callback<readonly BatchResult[]>,
-  ): void {
-    const { clock } = this.#options
-    if (options.session === undefined) return runBatch(this, clock, bucket, operations, options, done)
-    const session = this.#open(options.session)
-    if (session instanceof SunwiseError) return done(session, undefined)
-    // All operations share one session, so each sees the earlier ones on its key.
-    const within: Pick<Coordinator, 'get' | 'put' | 'delete'> = {
-      get: (_, key, own, answered) => this.#get(bucket, key, own, session, answered),
-      put: (_, key, value, own, answered) => this.#put(bucket, key, value, own, session, answered),
-      delete: (_, key, own, answered) => this.#write('delete', bucket, key, emptyBytes, own, session, answered),
-    }
-    runBatch(within, clock, bucket, operations, options, (error, results) =>
-      done(error, results === undefined ? undefined : inSession(results, session.token)),
-    )
-  }
-
-  list(bucket: Bucket, options: ListOptions, done: Callback<ListPage>): void {
+  list(bucket: Bucket, options: ListOptions, done: Callback<FoundPage>): void {
     this.#lists.list(bucket, options, done)
   }
 
@@ -335,44 +240,31 @@ export class QuorumCoordinator implements Coordinator {
 
   // Writes.
 
-  #write(
+  /** Writes a key. The caller has checked the request, and does not change `key` any more. */
+  write(
     operation: 'put' | 'delete',
     bucket: Bucket,
     key: Uint8Array,
     value: Uint8Array,
     options: WriteOptions,
-    session: OpenSession | undefined,
-    done: Callback<WriteAnswer>,
+    done: Callback<Written>,
   ): void {
-    const contentType = options.contentType ?? ''
-    const problem =
-      checkKey(key) ??
-      this.#checkLevel(bucket, key, options.w, 'w', options.timeoutMs) ??
-      checkContentType(contentType) ??
-      checkTtl(options.ttlMs) ??
-      checkIfMatch(options.ifMatch)
+    const problem = this.#checkLevel(bucket, key, options.w ?? bucket.w, 'w')
     if (problem !== undefined) return done(problem, undefined)
-    const ifMatch = options.ifMatch === '*' ? '*' : parseETags(options.ifMatch)
     const request: WriteRequest = {
       operation,
-      key: briefCopyOf(key),
+      key,
       value: briefCopyOf(value),
-      contentType,
+      contentType: options.contentType ?? '',
       context: options.context === undefined ? undefined : briefCopyOf(options.context),
-      ifMatch: options.ifMatch === undefined ? undefined : ifMatch,
+      ifMatch: parseETags(options.ifMatch),
       ifNoneMatch: options.ifNoneMatch === '*',
       ttlMs: options.ttlMs,
       durability: options.durability,
       sloppy: options.sloppy,
       level: options.w,
     }
-    const answered: Callback<Written> = (error, written) => {
-      if (written === undefined) return done(error, undefined)
-      session?.hasWritten(bucket, request.key, session.hashOf(bucket, request.key), written)
-      done(undefined, this.#writeAnswer(bucket, request.key, written))
-    }
-    const deadlineMs = this.#deadline(options.timeoutMs)
-    this.#entrust(bucket, request, deadlineMs, [], answered)
+    this.#entrust(bucket, request, this.#deadline(options.timeoutMs), [], done)
   }
 
   /**
@@ -510,7 +402,7 @@ export class QuorumCoordinator implements Coordinator {
           fence: written?.place ?? 0,
           timeoutMs: 0,
           failure: error === undefined ? undefined : toldOf(error),
-          set: written === undefined ? undefined : encodeSet(written.set, this.#actors),
+          set: written === undefined ? undefined : encodeSet(written.set, this.actors),
           sloppy: receipt?.sloppy ?? false,
           isDurable: receipt?.durable ?? false,
           repaired: receipt?.repaired ?? 0,
@@ -531,91 +423,14 @@ export class QuorumCoordinator implements Coordinator {
 
   // Shared by reads and writes.
 
-  #readAnswer(bucket: Bucket, key: Uint8Array, { set, receipt }: Written): ReadAnswer {
-    const live = liveVersions(set, this.#options.clock.epochMs())
-    const values = winnerFirst(live, this.#actors).map(
-      ({ value, contentType, expiresAtMs }): StoredValue => ({
-        value,
-        contentType,
-        expiresAtMs: expiresAtMs === 0 ? undefined : expiresAtMs,
-      }),
-    )
-    const isUnknown = set.vector.length === 0
-    return {
-      values,
-      etag: isUnknown ? undefined : this.#etagOf(set),
-      context: isUnknown ? undefined : this.#tokenOf(bucket, key, set),
-      receipt: { ...receipt, siblings: values.length },
-    }
-  }
-
-  #writeAnswer(bucket: Bucket, key: Uint8Array, { set, receipt, place = 0 }: Written): WriteAnswer {
-    const live = liveVersions(set, this.#options.clock.epochMs())
-    const expiresAtMs = live.length === 1 ? live[0]!.expiresAtMs : 0
-    const shown = shownToWriter(set, dotAtPlace(set, place, this.#actors))
-    return {
-      etag: this.#etagOf(shown),
-      context: this.#tokenOf(bucket, key, shown),
-      siblings: live.length,
-      expiresAtMs: expiresAtMs === 0 ? undefined : expiresAtMs,
-      receipt: { ...receipt, siblings: live.length },
-    }
-  }
-
-  #etagOf(set: VersionSet): string {
-    return digestText(digest(set, this.#actors))
-  }
-
-  /**
-   * Returns undefined if the vector has more actors than a token can hold. The next write then has
-   * no context.
-   */
-  #tokenOf(bucket: Bucket, key: Uint8Array, set: ShownSet): Uint8Array | undefined {
-    const into = this.#contextScratch
-    const partition = partitionOfKey(key)
-    const { length } = key
-    const latestMs = latestOf(set)
-    const bytes = encodeContext(
-      this.#mac,
-      into,
-      0,
-      partition,
-      bucket.id,
-      key,
-      0,
-      length,
-      set.vector,
-      this.#actors,
-      latestMs,
-      set.dot,
-    )
-    return bytes === 0 ? undefined : into.slice(0, bytes)
-  }
-
-  #contextOf(
-    bucket: Bucket,
-    key: Uint8Array,
-    token: Uint8Array | undefined,
-  ): Exclude<ReturnType<typeof decodeContext>, string> | undefined | SunwiseError {
-    if (token === undefined) return undefined
-    const decoded = decodeContext(this.#mac, token, 0, token.length, partitionOfKey(key), bucket.id, key, 0, key.length)
-    if (typeof decoded !== 'string') return decoded
-    const message = `Cannot use the context (${decoded}): send the one of the last read of this key, unchanged`
-    return new SunwiseError('BAD_CONTEXT', message)
-  }
-
-  #checkLevel(
-    bucket: Bucket,
-    key: Uint8Array,
-    level: QuorumLevel | undefined,
-    name: 'r' | 'w',
-    timeoutMs: number | undefined,
-  ): SunwiseError | undefined {
+  /** Checks a level against the number of replicas that the key has now. */
+  #checkLevel(bucket: Bucket, key: Uint8Array, level: QuorumLevel, name: 'r' | 'w'): SunwiseError | undefined {
+    if (typeof level !== 'number') return undefined
     const routing = this.#options.routing()
     const partition = partitionOfKey(key)
     const groups = name === 'r' ? [routing.readersOf(partition, bucket.n)] : routing.writersOf(partition, bucket.n)
     const replicas = Math.min(...groups.map((group) => group.length))
-    return checkRequest(level ?? bucket[name], bucket.n, replicas, name, timeoutMs)
+    return checkLevel(level, bucket.n, replicas, name)
   }
 
   #refusal(bytes: number): SunwiseError | undefined {

@@ -1,5 +1,5 @@
 /**
- * Tests the limits of a QuorumCoordinator alone. Its messages are only recorded, and tests answer
+ * Tests the limits of a coordinator with quorums. Its messages are only recorded, and tests answer
  * the requests to its own replica.
  */
 import assert from 'node:assert/strict'
@@ -9,10 +9,12 @@ import { runInNewContext } from 'node:vm'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Limits } from '../../../src/config.ts'
-import { QuorumCoordinator } from '../../../src/replication/coordinator/quorum-coordinator.ts'
+import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
+import { Quorums } from '../../../src/replication/coordinator/quorums.ts'
 import type { LocalReplica } from '../../../src/replication/replica/local-replica.ts'
 import { PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
 import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
+import { ReplicaBoard } from '../../../src/replication/replica/replica-board.ts'
 import type { Receipt } from '../../../src/replication/requests.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { encodeSet } from '../../../src/versions/set-codec.ts'
@@ -32,7 +34,7 @@ function rig(self: string, replicas: readonly string[] = ['a', 'b', 'c'], pendin
   const random = new SeededRandom('coordinator')
   const send = (node: string, bytes: Uint8Array): boolean => targets.push(node) > 0 && sent.push(bytes) > 0
   const calls = new PeerCalls({ clock, random, send })
-  const coordinator = new QuorumCoordinator({
+  const quorums = new Quorums({
     self,
     clock,
     random,
@@ -64,19 +66,28 @@ function rig(self: string, replicas: readonly string[] = ['a', 'b', 'c'], pendin
     isBehind: () => false,
     pendingBytesMax,
   })
+  // The board is empty, so every request needs the quorums.
+  const coordinator = new Coordinator({
+    member: self,
+    clock,
+    replica: {} as LocalReplica,
+    board: new ReplicaBoard(),
+    durability: 'sync',
+    quorums,
+  })
   const failures: (SunwiseError | undefined)[] = []
   const put = (bytes: number): void =>
     coordinator.put(bucket, key, new Uint8Array(bytes), {}, (error) => failures.push(error))
-  return { clock, calls, coordinator, writes, sent, targets, failures, put }
+  return { clock, calls, coordinator, quorums, writes, sent, targets, failures, put }
 }
 
-test('QuorumCoordinator: limits the bytes of pending writes and releases them afterwards', () => {
-  const { coordinator, writes, failures, put } = rig('a')
+test('Quorums: limits the bytes of pending writes and releases them afterwards', () => {
+  const { quorums, writes, failures, put } = rig('a')
   put(20_000)
   assert.equal(writes.length, 1, 'One of any size is taken where there is no other')
   writes.shift()!(new SunwiseError('TIMEOUT', 'No answer'), undefined)
   assert.equal(failures.shift()?.code, 'TIMEOUT')
-  assert.equal(coordinator.pendingBytes, 0)
+  assert.equal(quorums.pendingBytes, 0)
   put(6_000)
   put(6_000)
   assert.equal(failures.length, 1)
@@ -84,13 +95,13 @@ test('QuorumCoordinator: limits the bytes of pending writes and releases them af
   assert.equal(writes.length, 1, 'What is refused does not reach the replica')
   put(3_000)
   assert.equal(writes.length, 2)
-  assert.equal(coordinator.pendingBytes, 9_000 + 2 * key.length)
+  assert.equal(quorums.pendingBytes, 9_000 + 2 * key.length)
   for (const done of writes) done(new SunwiseError('TIMEOUT', 'No answer'), undefined)
-  assert.equal(coordinator.pendingBytes, 0)
-  assert.equal(coordinator.pendingCount, 0)
+  assert.equal(quorums.pendingBytes, 0)
+  assert.equal(quorums.pendingCount, 0)
 })
 
-test('QuorumCoordinator copies the key and value before put() returns', () => {
+test('Quorums copies the key and value before put() returns', () => {
   const { coordinator, writes, sent, failures } = rig('a')
   const actors = new ActorRegistry()
   const version = { actor: actors.indexOf(1, 2), counter: 1, tombstone: false, expiresAtMs: 0, timestamp: 0 }
@@ -112,12 +123,12 @@ test('QuorumCoordinator copies the key and value before put() returns', () => {
   assert.equal(writes.length, 1)
 })
 
-test('QuorumCoordinator: writes that wait for a hung replica retain only their own memory', () => {
+test('Quorums: writes that wait for a hung replica retain only their own memory', () => {
   setFlagsFromString('--expose-gc')
   const collect = runInNewContext('gc') as () => void
   const actors = new ActorRegistry()
   const actor = actors.indexOf(1, 2)
-  const { calls, coordinator, writes, sent, targets } = rig('a', ['a', 'b', 'c'], 1 << 20)
+  const { calls, coordinator, quorums, writes, sent, targets } = rig('a', ['a', 'b', 'c'], 1 << 20)
   const version = { actor, tombstone: false, expiresAtMs: 0, timestamp: 0, contentType: '' }
   const bytesHeld = (): number => {
     // The first pass finds unused memory, the second one has released it.
@@ -138,16 +149,16 @@ test('QuorumCoordinator: writes that wait for a hung replica retain only their o
       if (!isSilent) calls.receive(targets[0]!, { ...answer, type: 'written' })
       targets.shift()
     }
-    if (index % 100 === 0) coordinator.tick()
+    if (index % 100 === 0) quorums.tick()
   }
-  coordinator.tick()
-  assert.equal(coordinator.pendingCount, count / waitingOfEach)
+  quorums.tick()
+  assert.equal(quorums.pendingCount, count / waitingOfEach)
   const held = bytesHeld() - before
   assert.ok(held < 2 * 1024 * 1024, `${count / waitingOfEach} writes of ${valueBytes} bytes hold ${held} bytes`)
 })
 
-test('QuorumCoordinator: forwarded requests count as pending until the answer or the deadline', () => {
-  const { clock, calls, coordinator, sent, failures, put } = rig('elsewhere')
+test('Quorums: forwarded requests count as pending until the answer or the deadline', () => {
+  const { clock, calls, coordinator, quorums, sent, failures, put } = rig('elsewhere')
   put(6_000)
   put(6_000)
   assert.deepEqual(
@@ -159,19 +170,19 @@ test('QuorumCoordinator: forwarded requests count as pending until the answer or
     ['forward'],
   )
   coordinator.get(bucket, key, {}, (error) => failures.push(error))
-  assert.equal(coordinator.pendingCount, 2, 'A read that brings a key finds room')
+  assert.equal(quorums.pendingCount, 2, 'A read that brings a key finds room')
   clock.advance(Limits.timeoutMsDefault + 1)
-  coordinator.tick()
+  quorums.tick()
   calls.tick()
   assert.deepEqual(
     failures.slice(1).map((error) => error?.code),
     ['TIMEOUT', 'TIMEOUT'],
   )
-  assert.equal(coordinator.pendingBytes, 0)
-  assert.equal(coordinator.pendingCount, 0)
+  assert.equal(quorums.pendingBytes, 0)
+  assert.equal(quorums.pendingCount, 0)
 })
 
-test('QuorumCoordinator: refuses writes with more ETags than the limit', () => {
+test('Quorums: refuses writes with more ETags than the limit', () => {
   const etags = (count: number): string[] =>
     Array.from({ length: count }, (_, index) => index.toString(16).padStart(16, '0'))
   for (const self of ['a', 'elsewhere']) {
@@ -199,14 +210,14 @@ test('QuorumCoordinator: refuses writes with more ETags than the limit', () => {
   }
 })
 
-test('QuorumCoordinator: a late, stale replica counts for a read only after it was repaired', () => {
+test('Quorums: a late, stale replica counts for a read only after it was repaired', () => {
   const actors = new ActorRegistry()
   const actor = actors.indexOf(1, 1)
   const version = { actor, tombstone: false, expiresAtMs: 0, timestamp: 0, contentType: '', value: Buffer.from('v') }
   const older = update(emptyVersionSet, undefined, { ...version, counter: 1 })
   const newer = update(older, undefined, { ...version, counter: 2 })
   for (const isRepaired of [true, false]) {
-    const { clock, calls, coordinator, sent, targets } = rig('elsewhere')
+    const { clock, calls, coordinator, quorums, sent, targets } = rig('elsewhere')
     let failure: SunwiseError | undefined
     let receipt: Receipt | undefined
     coordinator.get(bucket, key, {}, (error, answer) => {
@@ -225,7 +236,7 @@ test('QuorumCoordinator: a late, stale replica counts for a read only after it w
     }
     tell('a', newer, true)
     clock.advance(Limits.timeoutMsDefault / 2)
-    coordinator.tick()
+    quorums.tick()
     tell('c', older, false)
     tell('c', older, true)
     assert.deepEqual(
@@ -242,9 +253,9 @@ test('QuorumCoordinator: a late, stale replica counts for a read only after it w
     if (!isRepaired) {
       assert.deepEqual(targets.slice(5), ['a', 'b'], 'Only one replica has it: the others are asked anew')
       clock.advance(Limits.timeoutMsDefault)
-      coordinator.tick()
+      quorums.tick()
     }
     assert.equal(failure?.code, isRepaired ? undefined : 'TIMEOUT')
-    assert.equal(coordinator.pendingCount, 0)
+    assert.equal(quorums.pendingCount, 0)
   }
 })

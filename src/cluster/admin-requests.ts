@@ -1,0 +1,61 @@
+/** The requests of operators about a cluster. */
+import type { SunwiseError } from '../base/errors.ts'
+
+/**
+ * A change of the members that an operator requests:
+ *
+ *   join      the node that gets the request, or one that waits to be admitted
+ *   leave     the node hands over its data; if it is still joining, the join is cancelled
+ *   stay      cancels a leave
+ *   remove    the node is down and will not come back; `force`: even if it may have the only copy
+ *   replace   `by`, which waits to be admitted, takes the place of the node
+ *   adjust    changes the node's share of the data, or its zone
+ */
+export type MemberWish =
+  | { readonly type: 'join'; readonly nodeId?: string | undefined }
+  | { readonly type: 'leave' | 'stay'; readonly nodeId: string }
+  | { readonly type: 'remove'; readonly nodeId: string; readonly force: boolean }
+  | { readonly type: 'replace'; readonly nodeId: string; readonly by: string }
+  | {
+      readonly type: 'adjust'
+      readonly nodeId: string
+      readonly weight?: number | undefined
+      readonly zone?: string | undefined
+    }
+
+/**
+ * `now` makes the change. `stage` plans it until a `commit`, together with others. `preview`
+ * changes nothing and returns the expected effects.
+ */
+export const changeModes = ['now', 'stage', 'preview'] as const
+export type ChangeMode = (typeof changeModes)[number]
+
+/** A change of the cluster that an operator requests. */
+export type ClusterChange =
+  | { readonly type: 'member'; readonly wish: MemberWish; readonly mode: ChangeMode }
+  /** Founds a cluster at this node, which must be waiting for one. */
+  | { readonly type: 'init' }
+  /** Makes the planned changes. `plan` identifies those that the operator has seen. */
+  | { readonly type: 'commit'; readonly plan: string | undefined }
+  /** Drops all planned changes, or that of one node. */
+  | { readonly type: 'clear'; readonly nodeId: string | undefined }
+  /** Starts to compare all replicas now. */
+  | { readonly type: 'repair' }
+
+/** A question about the cluster. */
+export type ClusterQuestion =
+  | { readonly about: 'cluster' | 'ring' | 'nodes' | 'plan' | 'tasks' | 'transfers' | 'repair' }
+  | { readonly about: 'key'; readonly bucketId: number; readonly key: Uint8Array }
+
+export type ClusterRequest =
+  | { readonly op: 'question'; readonly question: ClusterQuestion }
+  | { readonly op: 'change'; readonly change: ClusterChange }
+
+/** The answer is a JSON document. */
+type Done = (error: SunwiseError | undefined, answer: unknown) => void
+
+export type ClusterRequests = {
+  question(question: ClusterQuestion, done: Done): void
+  /** Calls back when the change is agreed on, before any data has moved. */
+  change(change: ClusterChange, done: Done): void
+}

@@ -1,0 +1,166 @@
+/**
+ * Carries requests from other threads to the node thread of a cluster member, and answers back:
+ *
+ *    0 u8 kind (ask, answer)   4 u32 requestId   8 u32 messageBytes
+ *   12 i32 low bits of the monotonic send time in ms, which all threads of a process share
+ *   16 the request, its answer or its error (request-codec.ts)
+ *
+ * The node thread answers every request by its deadline. If an answer finds no room in the ring, the
+ * request times out at its sender a little later.
+ */
+import { pad4 } from '../../base/bytes.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import type { ClusterRequest } from '../../cluster/admin-requests.ts'
+import { Limits } from '../../config.ts'
+import type { Clock, FrameTarget } from '../../env.ts'
+import { PendingTable } from '../../replication/replica/pending.ts'
+import { tooLate } from '../../replication/replica/quorum-failures.ts'
+import type { Callback, DataRequest } from '../../replication/requests.ts'
+import { FrameKind } from '../../shard/command.ts'
+import { decodeMessage, encodeMessage } from './request-codec.ts'
+import type { ThreadLinks } from './thread-links.ts'
+
+export type NodeRequest = DataRequest | ClusterRequest
+/** Runs a request on the node thread. Calls `done` once. */
+export type AskNode = (request: NodeRequest, done: Callback<unknown>) => void
+
+const nodeThread = 0
+const headBytes = 16
+/** Time after its deadline at which a request fails at its sender. */
+const graceMs = 2000
+/** A change of the cluster takes several rounds between its voters. */
+const changeMs = 60_000
+
+type Pending = { readonly outcome: 'none' | 'unknown'; readonly done: Callback<unknown> }
+
+/** The sending end. */
+export class RequestLink {
+  readonly #links: Pick<ThreadLinks, 'beginTo' | 'commitTo'>
+  readonly #clock: Clock
+  readonly #pending = new PendingTable<Pending>()
+
+  constructor(links: Pick<ThreadLinks, 'beginTo' | 'commitTo'>, clock: Clock) {
+    this.#links = links
+    this.#clock = clock
+  }
+
+  get pendingCount(): number {
+    return this.#pending.count
+  }
+
+  /** Sends a copy of the request. Fails with OVERLOADED if too many requests wait. */
+  readonly ask: AskNode = (request, done) => {
+    const message = encodeMessage(request)
+    const target = this.#pending.isFull ? undefined : this.#links.beginTo(nodeThread, pad4(headBytes + message.length))
+    if (target === undefined) {
+      return done(new SunwiseError('OVERLOADED', 'Too many requests wait for the node', { outcome: 'none' }), undefined)
+    }
+    const nowMs = this.#clock.monotonicMs()
+    const pending: Pending = { outcome: isWrite(request) ? 'unknown' : 'none', done }
+    writeFrame(
+      target,
+      FrameKind.ask,
+      this.#pending.add(pending, 0, nowMs + timeoutOf(request) + graceMs),
+      message,
+      nowMs,
+    )
+    this.#links.commitTo(nodeThread)
+  }
+
+  /** Handles an answer of the node thread. */
+  receive(u8: Uint8Array, i32: Int32Array, start: number): void {
+    const pending = this.#pending.take(i32[(start >> 2) + 1]! >>> 0)
+    if (pending === undefined) return
+    const answer = messageAt(u8, i32, start)
+    if (answer instanceof SunwiseError) pending.done(answer, undefined)
+    else pending.done(undefined, answer)
+  }
+
+  /** Fails requests whose deadline has passed. */
+  tick(): void {
+    this.#pending.sweep(this.#clock.monotonicMs(), ({ outcome, done }) =>
+      done(new SunwiseError('TIMEOUT', 'The node did not answer before the deadline', { outcome }), undefined),
+    )
+  }
+
+  /** Fails all requests, because the store is closing or its node thread has ended. */
+  close(): void {
+    this.#pending.failShard(-1, ({ outcome, done }) =>
+      done(new SunwiseError('CLOSED', 'The store closed before the answer', { outcome }), undefined),
+    )
+  }
+}
+
+/** Returns the receiving end: a handler of frames that runs their requests with `run`. */
+export function requestServer(
+  links: Pick<ThreadLinks, 'beginReply' | 'commitReply'>,
+  clock: Clock,
+  run: AskNode,
+): (caller: number, u8: Uint8Array, i32: Int32Array, start: number) => void {
+  return (caller, u8, i32, start) => {
+    const requestId = i32[(start >> 2) + 1]!
+    const reply: Callback<unknown> = (error, answer) => {
+      const message = encodeMessage(error ?? answer)
+      const target = links.beginReply(caller, pad4(headBytes + message.length))
+      if (target === undefined) return
+      writeFrame(target, FrameKind.answer, requestId, message, 0)
+      links.commitReply(caller)
+    }
+    const request = messageAt(u8, i32, start) as NodeRequest
+    // The time in the ring counts towards the deadline.
+    const waitedMs = (Math.floor(clock.monotonicMs()) - i32[(start >> 2) + 3]!) | 0
+    if (waitedMs > 0 && 'options' in request) {
+      const timeoutMs = timeoutOf(request) - waitedMs
+      if (timeoutMs <= 0) return reply(tooLate(), undefined)
+      Object.assign(request.options, { timeoutMs })
+    }
+    run(request, reply)
+  }
+}
+
+/**
+ * Wraps `run` for callers on the node thread itself, which catch exceptions. An exception without a
+ * code is a bug and may leave the node inconsistent. The caller answers its client, and then the
+ * process ends, as it does for requests from other threads.
+ */
+export function endingOnBugs(run: AskNode): AskNode {
+  return (request, done) => {
+    try {
+      run(request, done)
+    } catch (thrown) {
+      if (thrown instanceof SunwiseError) throw thrown
+      queueMicrotask(() => {
+        throw thrown
+      })
+      throw thrown
+    }
+  }
+}
+
+function writeFrame(
+  { u8, i32, start }: FrameTarget,
+  kind: number,
+  id: number,
+  message: Uint8Array,
+  nowMs: number,
+): void {
+  i32[start >> 2] = kind
+  i32[(start >> 2) + 1] = id
+  i32[(start >> 2) + 2] = message.length
+  i32[(start >> 2) + 3] = nowMs
+  u8.set(message, start + headBytes)
+}
+
+function messageAt(u8: Uint8Array, i32: Int32Array, start: number): unknown {
+  return decodeMessage(u8, start + headBytes, start + headBytes + i32[(start >> 2) + 2]!)
+}
+
+function timeoutOf(request: NodeRequest): number {
+  if (request.op === 'change') return changeMs
+  return (request.op === 'question' ? undefined : request.options.timeoutMs) ?? Limits.timeoutMsDefault
+}
+
+function isWrite(request: NodeRequest): boolean {
+  if (request.op === 'batch') return request.operations.some(({ op }) => op !== 'get')
+  return request.op === 'put' || request.op === 'delete' || request.op === 'change'
+}

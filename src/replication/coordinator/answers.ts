@@ -1,0 +1,183 @@
+/** Builds the answers for clients from version sets: live values, ETag, context and receipt. */
+import { copyBytes } from '../../base/bytes.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import { SipHash } from '../../base/siphash.ts'
+import { partitionOfKey } from '../../cluster/slots.ts'
+import { Limits } from '../../config.ts'
+import type { Clock } from '../../env.ts'
+import type { Allocate } from '../../storage/record.ts'
+import type { KeyReader } from '../../storage/shard-reader.ts'
+import { type ContextEntry, decodeContext, encodeContext } from '../../versions/context.ts'
+import { dotAtPlace } from '../../versions/set-codec.ts'
+import {
+  type ActorTable,
+  digest,
+  digestText,
+  latestOf,
+  liveVersions,
+  type ShownSet,
+  shownToWriter,
+  type VersionSet,
+  winnerFirst,
+} from '../../versions/version-set.ts'
+import { epochShown, type ReplicaBoard, replicasShown } from '../replica/replica-board.ts'
+import type { Bucket, ListPage, ReadAnswer, Receipt, StoredValue, WriteAnswer } from '../requests.ts'
+import type { FoundPage } from './quorum-list.ts'
+import type { Found } from './quorum-read.ts'
+import type { Written } from './quorum-write.ts'
+
+/** See `CoordinatorOptions`. */
+type AnswersOptions = {
+  readonly member: string | undefined
+  readonly clock: Clock
+  readonly board: Pick<ReplicaBoard, 'clusterKey'>
+  readonly allocate?: Allocate | undefined
+}
+
+export class Answers {
+  readonly allocate: Allocate
+  readonly #options: AnswersOptions
+  readonly #contextScratch = new Uint8Array(Limits.contextBytesMax + 64)
+  #knownMac: SipHash | undefined
+  /** Receipts of this node's own replica in one epoch. Nearly all answers share a few. */
+  #receipts: Receipt[] = []
+  #receiptsEpoch = 0
+
+  constructor(options: AnswersOptions) {
+    this.#options = options
+    this.allocate = options.allocate ?? ((bytes) => new Uint8Array(bytes))
+  }
+
+  /** Created on first use, because a joining node learns the cluster's key after its start. */
+  get #mac(): SipHash {
+    this.#knownMac ??= new SipHash(this.#options.board.clusterKey)
+    return this.#knownMac
+  }
+
+  /** Returns the answer to a read of shared memory. `shown` is the partition's word on the board. */
+  ofOwnReplica(
+    bucket: Bucket,
+    key: Uint8Array,
+    partition: number,
+    set: VersionSet,
+    reader: KeyReader,
+    shown: number,
+  ): ReadAnswer {
+    const values = this.#valuesOf(set, reader.actors)
+    const receipt = this.ownReceipt(shown, bucket.n, !reader.mayHoldUnsynced, values.length)
+    return this.#readAnswer(bucket.id, key, partition, set, reader.actors, values, receipt)
+  }
+
+  ofFound(bucketId: number, key: Uint8Array, { set, receipt }: Found, actors: ActorTable): ReadAnswer {
+    const values = this.#valuesOf(set, actors)
+    const siblings = values.length
+    const shown =
+      this.#options.member === undefined
+        ? this.#receipt(receipt.epoch, 1, receipt.durable, siblings)
+        : { ...receipt, siblings }
+    return this.#readAnswer(bucketId, key, partitionOfKey(key), set, actors, values, shown)
+  }
+
+  ofWritten(bucketId: number, key: Uint8Array, { set, receipt, place = 0 }: Written, actors: ActorTable): WriteAnswer {
+    const live = liveVersions(set, this.#options.clock.epochMs())
+    const expiresAtMs = live.length === 1 ? live[0]!.expiresAtMs : 0
+    const shown = shownToWriter(set, dotAtPlace(set, place, actors))
+    return {
+      etag: digestText(digest(shown, actors)),
+      context: this.contextOf(bucketId, key, partitionOfKey(key), shown, actors),
+      siblings: live.length,
+      expiresAtMs: expiresAtMs === 0 ? undefined : expiresAtMs,
+      receipt: { ...receipt, siblings: live.length },
+    }
+  }
+
+  ofPage(bucketId: number, { keys, cursor, receipt }: FoundPage, actors: ActorTable): ListPage {
+    const listed = keys
+      .map(({ key, found }) => ({ key, answer: found && this.ofFound(bucketId, key, found, actors) }))
+      // A value may have expired while the page was collected.
+      .filter(({ answer }) => answer?.values.length !== 0)
+    return this.#options.member === undefined ? { keys: listed, cursor } : { keys: listed, cursor, receipt }
+  }
+
+  #readAnswer(
+    bucketId: number,
+    key: Uint8Array,
+    partition: number,
+    set: VersionSet,
+    actors: ActorTable,
+    values: readonly StoredValue[],
+    receipt: Receipt,
+  ): ReadAnswer {
+    if (set.vector.length === 0) return { values, etag: undefined, context: undefined, receipt }
+    const context = this.contextOf(bucketId, key, partition, set, actors)
+    return { values, etag: digestText(digest(set, actors)), context, receipt }
+  }
+
+  #valuesOf(set: VersionSet, actors: ActorTable): readonly StoredValue[] {
+    const live = liveVersions(set, this.#options.clock.epochMs())
+    return (live.length > 1 ? winnerFirst(live, actors) : live).map(({ value, contentType, expiresAtMs }) => ({
+      value,
+      contentType,
+      expiresAtMs: expiresAtMs === 0 ? undefined : expiresAtMs,
+    }))
+  }
+
+  /** Returns the receipt for an answer of this node alone, in a bucket with `n` replicas. */
+  ownReceipt(shown: number, n: number, durable: boolean, siblings: number): Receipt {
+    return this.#receipt(epochShown(shown), replicasShown(shown, n), durable, siblings)
+  }
+
+  #receipt(epoch: number, replicas: number, durable: boolean, siblings: number): Receipt {
+    if (this.#receiptsEpoch !== epoch) this.#receipts = []
+    this.#receiptsEpoch = epoch
+    const at = (replicas << 2) | (durable ? 2 : 0) | siblings
+    const known = siblings > 1 ? undefined : this.#receipts[at]
+    if (known !== undefined) return known
+    const { member } = this.#options
+    const ofMember = member && { nodes: [{ node: member, isFallback: false, isDurable: durable }], repaired: 0 }
+    const receipt = Object.freeze({ acks: 1, replicas, sloppy: false, durable, epoch, siblings, ...ofMember })
+    if (siblings <= 1) this.#receipts[at] = receipt
+    return receipt
+  }
+
+  /** Returns undefined if a context cannot hold all actors. The next write then has no context. */
+  contextOf(
+    bucketId: number,
+    key: Uint8Array,
+    partition: number,
+    set: ShownSet,
+    actors: ActorTable,
+  ): Uint8Array | undefined {
+    const into = this.#contextScratch
+    const { vector, dot } = set
+    const { length } = key
+    const latestMs = latestOf(set)
+    const bytes = encodeContext(this.#mac, into, 0, partition, bucketId, key, 0, length, vector, actors, latestMs, dot)
+    return bytes === 0 ? undefined : this.copyOf(into, bytes)
+  }
+
+  /** Decodes the context of an earlier answer. */
+  contextIn(bucketId: number, key: Uint8Array, token: Uint8Array | undefined): ReturnType<typeof checkedContext> {
+    return token && checkedContext(this.#mac, bucketId, key, token)
+  }
+
+  copyOf(bytes: Uint8Array, length: number = bytes.length): Uint8Array {
+    const copy = this.allocate(length)
+    copyBytes(bytes, 0, copy, 0, length)
+    return copy
+  }
+}
+
+/** Decodes the context that a client sent for a key. Returns BAD_CONTEXT if it is invalid. */
+export function checkedContext(
+  mac: SipHash,
+  bucketId: number,
+  key: Uint8Array,
+  token: Uint8Array | undefined,
+): readonly ContextEntry[] | undefined | SunwiseError {
+  if (token === undefined) return undefined
+  const decoded = decodeContext(mac, token, 0, token.length, partitionOfKey(key), bucketId, key, 0, key.length)
+  if (typeof decoded !== 'string') return decoded
+  const message = `Cannot use the context (${decoded}): send the context from the last read of this key, unchanged`
+  return new SunwiseError('BAD_CONTEXT', message)
+}

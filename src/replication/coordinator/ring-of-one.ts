@@ -1,0 +1,54 @@
+/** A node that is in no cluster: a ring with one member, which holds every partition for ever. */
+import { assert } from '../../base/assert.ts'
+import { SeededRandom } from '../../base/seeded-random.ts'
+import { Limits } from '../../config.ts'
+import { PeerCalls } from '../replica/peer-calls.ts'
+import { ReplicaBoard } from '../replica/replica-board.ts'
+import type { Routing } from '../replica/routing.ts'
+import { Quorums, type QuorumsOptions } from './quorums.ts'
+
+const self = 'this node'
+const replicas = [self]
+const epoch = 1
+
+const routing: Routing = {
+  epoch,
+  readersOf: () => replicas,
+  writersOf: () => [replicas],
+  fallbacksOf: () => [],
+  isAlive: () => true,
+  isSuspect: () => false,
+  changedAt: () => epoch,
+  standingOf: () => ({ epoch, fence: epoch }),
+  accepts: () => true,
+  holds: () => true,
+}
+
+function noPeers(): never {
+  assert(false, 'A ring of one has no other nodes')
+}
+
+/** Returns what a coordinator needs to know about the ring. */
+export function ringOfOne(options: Pick<QuorumsOptions, 'clock' | 'replica' | 'clusterKey' | 'durability'>): {
+  readonly member: undefined
+  readonly board: ReplicaBoard
+  readonly quorums: Quorums
+} {
+  const random = new SeededRandom(0)
+  const quorums = new Quorums({
+    ...options,
+    self,
+    random,
+    routing: () => routing,
+    // Its lists hold no answers while they wait for other replicas.
+    listsMax: Limits.pendingRequestsMax,
+    calls: new PeerCalls({ clock: options.clock, random, send: noPeers }),
+    send: noPeers,
+    hints: { missed: noPeers, keep: noPeers },
+    bucketOf: noPeers,
+    isRetiredBucket: noPeers,
+    isBehind: () => false,
+    isClockAstray: () => false,
+  })
+  return { member: undefined, board: ReplicaBoard.ofOne(options.clusterKey, epoch), quorums }
+}

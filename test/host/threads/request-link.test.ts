@@ -1,0 +1,150 @@
+/** Requests to the node thread and their answers, over plain memory instead of rings. */
+import assert from 'node:assert/strict'
+import { spawnSync } from 'node:child_process'
+import { test } from 'node:test'
+import { SunwiseError } from '../../../src/base/errors.ts'
+import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
+import type { FrameTarget } from '../../../src/env.ts'
+import { type NodeRequest, RequestLink, requestServer } from '../../../src/host/threads/request-link.ts'
+import type { Callback, WriteOptions } from '../../../src/replication/requests.ts'
+import { fc } from '../../property.ts'
+
+/** Both ends of a link. A frame is overwritten once it was read, as in a ring. */
+class Rig {
+  /** Close to where the send time of a frame wraps around. */
+  nowMs = 2 ** 32 - 100.5
+  isFull = false
+  /** Time that a request waits in the ring. */
+  waitMs = 0
+  readonly asked: { readonly request: NodeRequest; readonly done: Callback<unknown> }[] = []
+  readonly answers: unknown[] = []
+  readonly link: RequestLink
+  readonly #frames: FrameTarget[] = []
+
+  constructor() {
+    const clock = { monotonicMs: () => this.nowMs as MonotonicMs, epochMs: () => 0 as EpochMs }
+    const begin = (_thread: number, bytes: number): FrameTarget | undefined => {
+      if (this.isFull) return undefined
+      const buffer = new SharedArrayBuffer(16 + bytes)
+      this.#frames.push({ u8: new Uint8Array(buffer).fill(0xee), i32: new Int32Array(buffer), start: 16 })
+      return this.#frames.at(-1)
+    }
+    const commitReply = (): void => this.#deliver((u8, i32, start) => this.link.receive(u8, i32, start))
+    const serve = requestServer({ beginReply: begin, commitReply }, clock, (request, done) =>
+      this.asked.push({ request, done }),
+    )
+    const commitTo = (): void => {
+      this.nowMs += this.waitMs
+      this.#deliver((u8, i32, start) => serve(1, u8, i32, start))
+    }
+    this.link = new RequestLink({ beginTo: begin, commitTo }, clock)
+  }
+
+  ask(request: NodeRequest): void {
+    this.link.ask(request, (error, answer) => this.answers.push(error ?? answer))
+  }
+
+  takeErrors(): string[] {
+    return (this.answers.splice(0) as SunwiseError[]).map(({ code, outcome }) => `${code} ${outcome}`)
+  }
+
+  #deliver(receive: (u8: Uint8Array, i32: Int32Array, start: number) => void): void {
+    const { u8, i32, start } = this.#frames.pop()!
+    receive(u8, i32, start)
+    u8.fill(0xdd)
+  }
+}
+
+const key = Uint8Array.of(1, 2)
+const put = (options: WriteOptions): NodeRequest => ({ op: 'put', bucketId: 7, key, value: Uint8Array.of(3), options })
+
+const { data } = fc.letrec((tie) => ({
+  data: fc.oneof(
+    { maxDepth: 3 },
+    fc.constantFrom(null, true, false, 0, -3, 0.5, 2 ** 32 - 1, 2 ** 41, Number.POSITIVE_INFINITY, Number.NaN),
+    fc.constantFrom('', 'text/plain', 'Grüße', 'a\nb', '€', 'x'.repeat(70_000)),
+    fc.uint8Array(),
+    fc.array(tie('data'), { maxLength: 4 }),
+    fc.dictionary(fc.constantFrom('op', 'isDurable', 'rare', 'größe', ''), tie('data'), { noNullPrototype: true }),
+  ),
+}))
+
+test('RequestLink carries any plain data, and each side owns its copy', () => {
+  const rig = new Rig()
+  fc.assert(
+    fc.property(data, data, (option, answer) => {
+      const request = put({ ttlMs: option as number })
+      rig.ask(request)
+      const asked = rig.asked.pop()!
+      assert.deepEqual(asked.request, request)
+      asked.done(undefined, answer)
+      assert.deepEqual(rig.answers.splice(0), [answer])
+    }),
+  )
+})
+
+test('RequestLink carries errors, also within the results of a batch', () => {
+  const rig = new Rig()
+  const error = new SunwiseError('QUORUM_NOT_MET', 'Too few', { outcome: 'partial', extra: { needed: 2 } })
+  rig.ask(put({}))
+  rig.asked.pop()!.done(error, undefined)
+  rig.ask(put({}))
+  rig.asked.pop()!.done(undefined, [{ op: 'get', error }, { toJSON: () => ({ etag: 'computed' }) }])
+  assert.deepEqual(rig.answers, [error, [{ op: 'get', error }, { etag: 'computed' }]])
+})
+
+test('RequestLink settles each request exactly once, even when the answer is lost or late', () => {
+  const rig = new Rig()
+  rig.isFull = true
+  rig.ask(put({}))
+  assert.deepEqual(rig.takeErrors(), ['OVERLOADED none'])
+  rig.isFull = false
+  rig.ask(put({ timeoutMs: 100 }))
+  rig.ask({ op: 'get', bucketId: 7, key, options: { timeoutMs: 100 } })
+  rig.nowMs += 100
+  rig.link.tick()
+  assert.deepEqual(rig.takeErrors(), [], 'An answer may still be on its way')
+  rig.nowMs += 5000
+  rig.link.tick()
+  assert.deepEqual(rig.takeErrors(), ['TIMEOUT unknown', 'TIMEOUT none'])
+  rig.ask(put({}))
+  rig.link.close()
+  for (const { done } of rig.asked) done(undefined, {})
+  assert.deepEqual(rig.takeErrors(), ['CLOSED unknown'])
+  assert.equal(rig.link.pendingCount, 0)
+})
+
+test('RequestLink: the time that a request waited in its ring counts towards its deadline', () => {
+  const rig = new Rig()
+  for (const [timeoutMs, waitMs] of [
+    [3000, 0],
+    [3000, 1000],
+    [undefined, 1000],
+    [3000, 3000],
+    [undefined, 12_000],
+  ]) {
+    rig.waitMs = waitMs!
+    rig.ask(put({ timeoutMs }))
+  }
+  assert.deepEqual(
+    rig.asked.map(({ request }) => 'options' in request && request.options.timeoutMs),
+    [3000, 2000, 4000],
+  )
+  assert.deepEqual(rig.takeErrors(), ['TIMEOUT none', 'TIMEOUT none'])
+})
+
+test('endingOnBugs: an error without a code ends the process after the caller has caught it', () => {
+  const source = (path: string): string => JSON.stringify(import.meta.resolve(`../../../src/${path}`))
+  const throwing = (thrown: string) => {
+    const script = `
+      import { endingOnBugs } from ${source('host/threads/request-link.ts')}
+      import { SunwiseError } from ${source('base/errors.ts')}
+      try { endingOnBugs(() => { throw ${thrown} })() } catch (error) { console.log(error.message) }`
+    return spawnSync(process.execPath, ['--input-type=module', '-e', script], { encoding: 'utf8' })
+  }
+  const broken = throwing(`new TypeError('a bug')`)
+  assert.deepEqual([broken.status, broken.stdout], [1, 'a bug\n'])
+  assert.match(broken.stderr, /TypeError: a bug/)
+  const coded = throwing(`new SunwiseError('OVERLOADED', 'full')`)
+  assert.deepEqual([coded.status, coded.stdout, coded.stderr], [0, 'full\n', ''])
+})

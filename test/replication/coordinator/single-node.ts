@@ -1,0 +1,21 @@
+/** The coordinator of a node that is in no cluster, with the parts that a test has to drive. */
+import type { Durability } from '../../../src/config.ts'
+import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
+import { ringOfOne } from '../../../src/replication/coordinator/ring-of-one.ts'
+import { LocalReplica, type LocalReplicaOptions } from '../../../src/replication/replica/local-replica.ts'
+
+export class SingleNode extends LocalReplica {
+  readonly coordinator: Coordinator
+  readonly #ring: ReturnType<typeof ringOfOne>
+
+  constructor(options: LocalReplicaOptions & { readonly clusterKey: Uint8Array; readonly durability: Durability }) {
+    super(options)
+    this.#ring = ringOfOne({ ...options, replica: this })
+    this.coordinator = new Coordinator({ ...options, replica: this, ...this.#ring })
+  }
+
+  override tick(): void {
+    super.tick()
+    this.#ring.quorums.tick()
+  }
+}

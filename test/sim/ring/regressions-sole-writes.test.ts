@@ -1,0 +1,60 @@
+/** Writes that a thread sends straight to a shard, while a cluster of one gets more members. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { changeMembers, type MemberChange } from '../../../src/cluster/topology/transitions.ts'
+import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
+import { ReplicaBoard } from '../../../src/replication/replica/replica-board.ts'
+import type { Callback } from '../../../src/replication/requests.ts'
+import { askForChange, RingClient } from './ring-client.ts'
+import { idOf, RingSim } from './ring-sim.ts'
+
+test('Sole writes: a thread that has not noticed a new member loses no write', () => {
+  const { sim } = new RingClient(new RingSim({ seed: 'sole', nodes: 2, members: 1, operations: 0, faults: [] })).start()
+  const [founder, other] = [sim.nodes[0]!, sim.nodes[1]!]
+  // This board is never updated. So each write is as late as that of a thread that was paused.
+  const board = new ReplicaBoard()
+  board.show(founder.node.topology!, founder.nodeId, () => true)
+  let replicated = 0
+  const worker = new Coordinator({
+    member: founder.nodeId,
+    clock: founder.clock,
+    replica: founder.node.replica,
+    board,
+    durability: 'sync',
+    nodeThread: (request, done) => {
+      replicated++
+      founder.node.coordinator.coordinate(sim.bucket, request, done as Callback<unknown>)
+    },
+  })
+  const acknowledged: Buffer[] = []
+  let count = 0
+  const write = (): void => {
+    const key = Buffer.from(`{${count % 20}}${count++}`)
+    worker.put(sim.bucket, key, key, {}, (error) => error ?? acknowledged.push(key))
+    sim.pass(100)
+  }
+  while (count < 10) write()
+  assert.deepEqual([acknowledged.length, replicated], [10, 0])
+
+  const changes: MemberChange[] = [
+    { type: 'join', nodeId: idOf('n1'), address: 'n1' },
+    { type: 'leave', nodeId: founder.nodeId },
+  ]
+  for (const change of changes) {
+    const asked = askForChange(founder, (topology) => changeMembers(topology, [change]))
+    while (asked.outcome === undefined || !sim.isAtRest) {
+      assert.ok(count < 6000, 'The move ends')
+      write()
+    }
+  }
+  sim.pass(5000)
+  const found: Buffer[] = []
+  for (const key of acknowledged) {
+    other.node.coordinator.get(sim.bucket, key, {}, (_, answer) =>
+      found.push(...answer!.values.map(({ value }) => Buffer.from(value))),
+    )
+    sim.pass(20)
+  }
+  assert.deepEqual(found.map(String), acknowledged.map(String))
+  assert.ok(replicated > 0 && acknowledged.length > 0.9 * count, `${acknowledged.length} of ${count}`)
+})
