@@ -284,10 +284,11 @@ export class Node {
       self: nodeId,
       replica: this.replica,
       lost: this.#lost,
+      isAlive: (other) => routing().isAlive(other),
       exchangedIn: (partition, peer, isGiven) => this.repairs.exchangedIn(partition, peer, isGiven),
       bringUp: (partition) => this.exchanges.bringUp(partition),
       isCompared: (partition) => this.exchanges.comparedWith(partition) !== undefined,
-      isFilling: (partition) => this.transfers.isFilling(partition),
+      isCopying: (partition) => this.transfers.isCopying(partition),
       forget: (partition) => this.repairs.forget(partition),
     })
     this.exchanges = new Exchanges({
@@ -681,7 +682,7 @@ export class Node {
       this.#buckets = new Map(topology.buckets.map((bucket) => [bucket.id, bucketInForce(bucket, valueBytesMax)]))
     this.#routing = new TopologyRouting(topology, this.#options.nodeId, this.membership)
     this.#noteMembers(topology)
-    this.keeper.adopt(topology, before)
+    this.keeper.adopt(topology)
     this.transfers.adopt(topology)
     this.#showReplicas()
     for (const { nodeId } of before?.members ?? []) {

@@ -1,10 +1,11 @@
 /** Deliberate bugs in the life of a partition replica: moves, drops, loss and damage. */
 
 import { ByteReader } from '../../src/base/bytes.ts'
+import { majorityOf } from '../../src/cluster/topology/paxos.ts'
 import { NodeRecord } from '../../src/host/directory/node-record.ts'
-import { Exchanges } from '../../src/replication/repair/exchanges.ts'
 import { LostPartitions } from '../../src/replication/repair/lost-partitions.ts'
 import { PartitionKeeper } from '../../src/replication/repair/partition-keeper.ts'
+import { PartitionReplica } from '../../src/replication/repair/partition-replica.ts'
 import { RepairLedger } from '../../src/replication/repair/repair-ledger.ts'
 import { LocalReplica } from '../../src/replication/replica/local-replica.ts'
 import { encodePeerMessage } from '../../src/replication/replica/peer-message.ts'
@@ -116,7 +117,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'never hands over partitions that moved away',
-    hasSwitch: true,
+    plant: () => wrapGetter(PartitionReplica, 'state', (state) => (state === 'leaving' ? 'empty' : state)),
     test: topologyCase('a node removed while it was down catches up and hands over its own writes'),
   },
   {
@@ -134,23 +135,22 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'waits in a resync for a lost member that is being replaced',
-    plant: () =>
-      withOptions(Exchanges, ({ partitions }) => ({ partitions: overriding(partitions, { canSpare: () => false }) })),
+    plant: () => wrap(PartitionReplica, 'canSpare', () => false),
     test: exchangesTest('a replica that lost data is complete after comparison with all current replicas'),
   },
   {
     name: 'ends a resync without a member that may hold the only copy',
-    plant: () =>
-      wrap(PartitionKeeper, 'canSpare', function (original, partition, lost, isWhole) {
-        return original(partition, lost, () => this.othersOf(partition).some(isWhole))
-      }),
+    plant() {
+      const sparing = during(PartitionReplica, 'canSpare')
+      wrapFunction(majorityOf, (original, count) => (sparing() ? count : original(count)))
+    },
     test: lossTest('after a lost disk, a move waits until a majority has the acknowledged writes'),
   },
   {
     name: 'ends a resync after one of two peers',
     plant: () =>
-      wrap(PartitionKeeper, 'canSpare', function (_, partition, _lost, isWhole) {
-        return this.othersOf(partition).some(isWhole)
+      wrap(PartitionReplica, 'canSpare', function () {
+        return this.others.some((peer) => this.isRefilledFrom(peer))
       }),
     test: damageAlone,
   },
@@ -208,7 +208,10 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'resyncs only from whole replicas',
-    hasSwitch: true,
+    plant: () =>
+      wrap(PartitionReplica, 'noteSource', (original, generation, peer, source) => {
+        if (source.isWhole) original(generation, peer, source)
+      }),
     test: damageTest('damage of two replicas at once is repaired without a deadlock'),
   },
   {
@@ -234,7 +237,15 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'forgets a loss in a restart',
-    hasSwitch: true,
+    plant: () =>
+      withOptions(PartitionKeeper, ({ replica, lost }) => ({
+        replica: overriding(replica, {
+          track(partitions, ...rest) {
+            for (const partition of partitions) lost.delete(partition)
+            replica.track(partitions, ...rest)
+          },
+        }),
+      })),
     test: lossTest('a node with an old disk image stays in resync across restarts'),
   },
   {
@@ -285,7 +296,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'trusts an old copy of a former sole node',
-    hasSwitch: true,
+    plant: () =>
+      wrap(PartitionReplica, 'adopt', function (original, place, ring) {
+        original(place, ring)
+        if (this.firstClock === 'lost' && place.old.length === 1) this.firstClock = 'all'
+      }),
     test: {
       file: 'test/sim/ring/shard-loss.test.ts',
       name: 'Ring: a former sole node restored from an old copy resyncs before it serves reads',

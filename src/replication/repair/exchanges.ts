@@ -18,15 +18,9 @@
  * were replaced before they were sent, or their messages were lost and their keys repaired. The
  * step is skipped if anything was left out.
  *
- * A partition that lost data (storage/tables/damaged-partitions.ts) is compared with all other
- * replicas at once. It is whole again when all these comparisons were complete. Until then it may
- * lack acknowledged writes, so an exchange with it proves nothing to a healthy peer: no move counts
- * it, and no mark is cleared. Two rules keep recovery from blocking:
- *
- * - A replica that lost data counts exchanges with others that did. What it had acknowledged is
- *   still on some other replica, and the two would otherwise wait for each other forever.
- * - It does not wait for a lost node that is being replaced, if the other replicas have everything
- *   that the lost node can have acknowledged.
+ * A fenced replica (partition-replica.ts) is compared with all other replicas at once. It may lack
+ * acknowledged writes, so an exchange with it proves nothing to a healthy peer: no move counts it,
+ * and no mark is cleared.
  *
  * If the peer restarts or loses data, the exchange ends, because the peer's clock is no longer
  * valid. If this node loses data, the clock is not joined.
@@ -41,7 +35,6 @@
  */
 import { ByteWriter } from '../../base/bytes.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
-import type { MoveWork } from '../../cluster/topology/moves.ts'
 import { type Durability, Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import { CompareVerb } from '../../shard/command.ts'
@@ -52,6 +45,7 @@ import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 import type { Bucket } from '../requests.ts'
 import { answerMs, type ExchangeOptions, ReplicaExchange, type Way } from './exchange.ts'
+import type { PartitionReplica, WantedPartition } from './partition-replica.ts'
 import type { RepairBudget } from './repair-budget.ts'
 import type { RepairLedger } from './repair-ledger.ts'
 
@@ -77,15 +71,6 @@ export type ExchangesOptions = {
 /** A partition that this node holds, and the other nodes that hold it. */
 export type ComparedPartition = { readonly partition: number; readonly others: readonly string[] }
 
-/** A partition that a move or hand-over waits for. Only exchanges since epoch `since` count. */
-export type WantedPartition = {
-  readonly partition: number
-  readonly work: readonly MoveWork[]
-  readonly since: number
-  /** Whether the other nodes must get this node's data. Otherwise this node must get theirs. */
-  readonly isHandingOver: boolean
-}
-
 /** The partitions to compare (partition-keeper.ts). */
 export type ComparedPartitions = {
   /** All partitions that this node shares with others. */
@@ -98,15 +83,11 @@ export type ComparedPartitions = {
   readonly alone: readonly number[]
   /** Whether the partition may have data here. */
   isTouched(partition: number): boolean
-  /** Whether the whole partition is being copied to this node (transfers.ts). */
-  isFilling(partition: number): boolean
+  /** Whether exchanges must wait, as for a transfer of the partition (transfers.ts). */
+  isBusy(partition: number): boolean
   /** The other nodes that hold a partition. Empty if this node does not hold it. */
   othersOf(partition: number): readonly string[]
-  /**
-   * Whether a lost node is leaving or being replaced, and the nodes accepted by `others` have every
-   * write that it acknowledged.
-   */
-  canSpare(partition: number, lost: string, others: (node: string) => boolean): boolean
+  replicaOf(partition: number): PartitionReplica
 }
 
 /** Enough concurrent exchanges to hide the waiting times of each. */
@@ -116,11 +97,6 @@ const turnsApart = 8
 /** Pauses before marked and wanted pairs are tried again: if none could begin, if one failed. */
 const urgentRestMs = 100
 const failedRestMs = 1000
-
-/**
- * A complete comparison with a peer: the epoch in which it began, and whether the peer was whole.
- */
-type Resynced = { readonly epoch: number; readonly isWhole: boolean }
 
 const nothing = new Uint8Array(0)
 
@@ -146,8 +122,6 @@ export class Exchanges {
   readonly #actors = new ActorRegistry()
   /** The latest attestation, by partition and peer. */
   readonly #attested = new Map<string, Attested>()
-  /** For each partition that lost data, its complete comparisons since then, by peer. */
-  readonly #resyncs = new Map<number, { readonly generation: number; readonly peers: Map<string, Resynced> }>()
   /** Exchanges that ended, that left something out, and that found differences. Keys repaired. */
   ended = 0
   partial = 0
@@ -162,7 +136,7 @@ export class Exchanges {
       actors: this.#actors,
       attested: this.#attested,
       underWay: { keys: 0 },
-      lost: (exchange) => this.#beginResync(exchange),
+      lost: (exchange) => this.#beginRefill(exchange),
       ended: (exchange) => this.#ended(exchange),
     }
     // A node that starts has more urgent work, and so have nodes that start at the same time.
@@ -241,7 +215,7 @@ export class Exchanges {
     for (let passed = 0; passed <= held.length; ) {
       const next = held[this.#heldAt]
       const peer = next?.others[this.#otherAt]
-      const isDue = next !== undefined && partitions.isTouched(next.partition) && !partitions.isFilling(next.partition)
+      const isDue = next !== undefined && partitions.isTouched(next.partition) && !partitions.isBusy(next.partition)
       if (!isDue || peer === undefined) {
         this.#heldAt = next === undefined ? 0 : this.#heldAt + 1
         this.#otherAt = 0
@@ -268,7 +242,7 @@ export class Exchanges {
       const isHeld = partitions.othersOf(partition).includes(peer)
       // A peer that no longer holds the partition hands over its data, which includes a comparison.
       ledger.passOver(mark, isHeld)
-      if (!isHeld || partitions.isFilling(partition) || !routing().isAlive(peer)) continue
+      if (!isHeld || partitions.isBusy(partition) || !routing().isAlive(peer)) continue
       this.#begin(partition, peer, true)
       return true
     }
@@ -321,57 +295,39 @@ export class Exchanges {
    */
   bringUp(partition: number): void {
     const { ledger, partitions } = this.#options
-    if (this.#endResync(partition)) return
+    if (this.#endRefill(partition)) return
     for (const other of partitions.othersOf(partition)) {
-      if (this.comparedWith(partition) === other || this.#isResyncedWith(partition, other)) continue
+      if (this.comparedWith(partition) === other || partitions.replicaOf(partition).isRefilledFrom(other)) continue
       if (ledger.statusOf(partition, other).state !== 'marked') ledger.mark(partition, other)
     }
   }
 
   /** Marks all other replicas for comparison, so that they restore the lost data. */
-  #beginResync({ partition, peer, generation }: ReplicaExchange): void {
-    if (this.#resyncs.get(partition)?.generation === generation) return
-    this.#resyncs.set(partition, { generation, peers: new Map() })
+  #beginRefill({ partition, peer, generation }: ReplicaExchange): void {
+    if (!this.#options.partitions.replicaOf(partition).beginRefill(generation)) return
     for (const other of this.#options.partitions.othersOf(partition)) {
       if (other !== peer) this.#options.ledger.mark(partition, other)
     }
   }
 
-  #noteResynced({ begun, partition, peer, generation, isPeerResyncing }: ReplicaExchange): void {
-    const resync = this.#resyncs.get(partition)
-    BUG: if (plantedBug === 'resyncs only from whole replicas' && isPeerResyncing) return
-    if (resync === undefined || resync.generation !== generation) return
-    resync.peers.set(peer, { epoch: begun.epoch, isWhole: !isPeerResyncing })
-    this.#endResync(partition)
+  #noteSource({ begun, partition, peer, generation, isPeerResyncing }: ReplicaExchange): void {
+    if (generation === 0) return
+    const source = { epoch: begun.epoch, isWhole: !isPeerResyncing }
+    this.#options.partitions.replicaOf(partition).noteSource(generation, peer, source)
+    this.#endRefill(partition)
   }
 
-  /**
-   * Whether the comparison with this node still counts. One from before the last change of the
-   * partition's replicas does not: a new replica had no data then.
-   */
-  #isResyncedWith(partition: number, other: string): boolean {
-    const peer = this.#resyncs.get(partition)?.peers.get(other)
-    return peer !== undefined && peer.epoch >= this.#options.routing().changedAt(partition)
-  }
-
-  /** Declares the replica whole once it was compared with all others. False: not yet. */
-  #endResync(partition: number): boolean {
-    const resync = this.#resyncs.get(partition)
-    const others = this.#options.partitions.othersOf(partition)
-    if (resync === undefined || others.length === 0) return false
-    const { routing, partitions } = this.#options
-    const isWhole = (other: string): boolean =>
-      this.#isResyncedWith(partition, other) && resync.peers.get(other)?.isWhole === true
-    // Otherwise a lost node could never be replaced: its replacement waits for whole replicas.
-    const isSpared = (other: string): boolean =>
-      !routing().isAlive(other) && partitions.canSpare(partition, other, isWhole)
-    if (!others.every((other) => this.#isResyncedWith(partition, other) || isSpared(other))) return false
+  /** Tells the shard to lift the fence if the refill is complete. Returns whether it is. */
+  #endRefill(partition: number): boolean {
+    const own = this.#options.partitions.replicaOf(partition)
+    const generation = own.fenceToLift
+    if (generation === undefined) return false
     const writer = new ByteWriter(4)
-    writer.u32(resync.generation)
-    this.#options.replica.compare(CompareVerb.damage, partition, writer.toBytes(), answerMs, () => {
-      // If the shard did not receive this, the next exchange restarts the recovery.
-      if (this.#resyncs.get(partition) === resync) this.#resyncs.delete(partition)
-    })
+    writer.u32(generation)
+    // If the shard does not receive this, the next exchange restarts the refill.
+    this.#options.replica.compare(CompareVerb.damage, partition, writer.toBytes(), answerMs, () =>
+      own.endRefill(generation),
+    )
     return true
   }
 
@@ -385,7 +341,7 @@ export class Exchanges {
     const { begun, partition, peer, isUrgent, isPartial, isPeerResyncing, isCut, generation, repaired } = exchange
     const { lacksHere, lacksThere } = exchange
     const nowMs = clock.monotonicMs()
-    if (!lacksHere) this.#noteResynced(exchange)
+    if (!lacksHere) this.#noteSource(exchange)
     this.#underWay.delete(partition)
     if (!isUrgent) this.#nextMs = nowMs + restMs
     this.ended++

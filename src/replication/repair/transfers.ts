@@ -161,7 +161,7 @@ export class Transfers {
   }
 
   /** Returns whether a transfer is filling the partition. Exchanges must wait for it. */
-  isFilling(partition: number): boolean {
+  isCopying(partition: number): boolean {
     return this.#transfers.get(partition)?.place !== undefined
   }
 

@@ -5,7 +5,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { type ComparedPartition, Exchanges, type WantedPartition } from '../../../src/replication/repair/exchanges.ts'
+import { type ComparedPartition, Exchanges } from '../../../src/replication/repair/exchanges.ts'
+import type { PartitionReplica, WantedPartition } from '../../../src/replication/repair/partition-replica.ts'
 import { RepairBudget } from '../../../src/replication/repair/repair-budget.ts'
 import { RepairLedger } from '../../../src/replication/repair/repair-ledger.ts'
 import { PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
@@ -17,6 +18,7 @@ import { PartitionClock } from '../../../src/versions/partition-clock.ts'
 import { encodeAttested, encodeStable, nothingStable } from '../../../src/versions/stability.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { replicasOf } from '../replicas-double.ts'
+import { ReplicaRig } from './replica-rig.ts'
 
 const actors = new ActorRegistry()
 const noClock = new PartitionClock().encode(actors)
@@ -36,8 +38,9 @@ class Rig {
   /** Ids of all requests to peers. */
   readonly requestIds = new Set<number>()
   readonly ledger = new RepairLedger(this.clock)
-  readonly spared = new Set<string>()
-  readonly alive = new Set(['n1', 'n2'])
+  /** The replica of partition 2, the only one that loses data. */
+  readonly own = new ReplicaRig()
+  readonly alive = this.own.alive
   readonly failing = new Set<string>()
   held: ComparedPartition[] = [1, 2, 3].map((partition) => ({
     partition,
@@ -105,11 +108,11 @@ class Rig {
     return partition !== 2
   }
 
-  canSpare(_partition: number, lost: string, others: (node: string) => boolean): boolean {
-    return this.spared.has(lost) && this.othersOf(2).filter(others).length === 2
+  replicaOf(): PartitionReplica {
+    return this.own.replica
   }
 
-  isFilling(partition: number): boolean {
+  isBusy(partition: number): boolean {
     return this.filling.has(partition)
   }
 
@@ -263,6 +266,7 @@ test('Exchanges: a replica that lost data is complete after comparison with all 
   const untouched = 2
   const hold = (others: readonly string[]): void => {
     rig.held = [{ partition: untouched, others }]
+    rig.own.place(['n0', ...others])
   }
   /** Peers request the missing data until this node has it. */
   const passAsked = (): string[] =>
@@ -294,7 +298,7 @@ test('Exchanges: a replica that lost data is complete after comparison with all 
   hold(['n1', 'n2', 'n3'])
   assert.deepEqual(passAsked().sort(), ['2 n1', '2 n2'])
   assert.equal(rig.lost.size, 1)
-  rig.spared.add('n3')
+  rig.own.remove('n3')
   assert.deepEqual(passAsked(), [])
   assert.equal(rig.lost.size, 0)
 })

@@ -137,13 +137,13 @@ test('Transfers: fills a new partition bucket by bucket from the replicas of eac
   rig.transfers.adopt(topologyAt('writeBothReadOld', 4))
   assert.equal(rig.pass(1000).asked.length, 0, 'Writes do not reach it for sure yet')
   assert.equal(rig.transfers.progress.partitionsLeft, 1)
-  assert.equal(rig.transfers.isFilling(partition), false)
+  assert.equal(rig.transfers.isCopying(partition), false)
   rig.transfers.adopt(topologyAt('streaming', 5))
-  assert.ok(rig.transfers.isFilling(partition))
+  assert.ok(rig.transfers.isCopying(partition))
   rig.transfers.tick(false)
   assert.equal(rig.asked.length, 0, 'Nor does the shard know of it')
   rig.pass(1000)
-  assert.equal(rig.transfers.isFilling(partition), false)
+  assert.equal(rig.transfers.isCopying(partition), false)
   assert.deepEqual(rig.merged, [...keys.map((key) => `1 ${key}`), ...keys.map((key) => `4 ${key}`)])
   assert.deepEqual(
     rig.asked.map(({ to, bucketId }) => `${bucketId} ${to}`),
@@ -189,7 +189,7 @@ test('Transfers: a restarted node continues a transfer, but starts a later move 
   assert.equal(next.merged.length, 1488)
   const done = new Rig(next)
   done.transfers.adopt(topologyAt('streaming', 5))
-  assert.equal(done.transfers.isFilling(partition), false)
+  assert.equal(done.transfers.isCopying(partition), false)
   assert.equal(done.pass(1000).asked.length, 0, 'It is done')
   const again = new Rig(next)
   again.transfers.adopt(topologyAt('streaming', 9))
@@ -208,14 +208,14 @@ test('Transfers: retries refused pages, and leaves the rest to exchanges if all 
   rig.transfers.adopt(topologyAt('streaming', 9))
   for (const owner of owners) rig.failing.add(owner)
   rig.pass(3000)
-  assert.ok(rig.transfers.isFilling(partition))
+  assert.ok(rig.transfers.isCopying(partition))
   rig.pass(10_000)
-  assert.equal(rig.transfers.isFilling(partition), false)
+  assert.equal(rig.transfers.isCopying(partition), false)
   // If all replicas are down, the transfer waits, because no exchange could run either.
   rig.alive.clear()
   rig.transfers.adopt(topologyAt('streaming', 12))
   rig.pass(60_000)
-  assert.ok(rig.transfers.isFilling(partition))
+  assert.ok(rig.transfers.isCopying(partition))
 })
 
 test('Transfers: an unreachable bucket that this node will not hold does not block the transfer', () => {
@@ -223,7 +223,7 @@ test('Transfers: an unreachable bucket that this node will not hold does not blo
   rig.alive.delete('n1')
   rig.transfers.adopt(topologyAt('streaming', 5))
   rig.pass(1000)
-  assert.equal(rig.transfers.isFilling(partition), false)
+  assert.equal(rig.transfers.isCopying(partition), false)
   assert.deepEqual(
     rig.merged,
     keys.map((key) => `1 ${key}`),

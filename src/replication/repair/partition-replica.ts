@@ -1,0 +1,290 @@
+/**
+ * The state machine of this node's replica of one partition. It makes the decisions and does no
+ * I/O: partition-keeper.ts and exchanges.ts report events to it and carry out what it asks for.
+ *
+ *            assigned           filled          unassigned           handedOver
+ *     empty ---------> filling -------> whole ------------> leaving -----------> gone
+ *       ^                 ^      lost     |                                        |
+ *       |                 +---------------+         dropped                        |
+ *       +--------------------------------------------------------------------------+
+ *
+ *   state     reads            its clock counts   its data
+ *   empty     no               no                 none, except hints
+ *   filling   unless fenced    unless fenced      is completed from the other replicas
+ *   whole     yes              yes                is compared with the other replicas in turn
+ *   leaving   no               no                 is handed over to the new replicas
+ *   gone      no               no                 is being deleted
+ *
+ * A replica fills for one of two reasons. If it is new, the topology keeps readers away until the
+ * move has filled it. If it lost data, readers still come, so it is fenced: it answers only repair,
+ * attests nothing, and counts for no move. The shard holds the fence, because it must empty the
+ * clock in the same step (storage/partitions/held-partitions.ts).
+ *
+ * docs/design/partitions.md gives the reasons.
+ */
+import { assert } from '../../base/assert.ts'
+import { type MoveWork, workOf } from '../../cluster/topology/moves.ts'
+import { majorityOf } from '../../cluster/topology/paxos.ts'
+import { readSet, replicasOf } from '../../cluster/topology/replica-sets.ts'
+import type { PartitionState, Topology } from '../../cluster/topology/topology.ts'
+
+export type ReplicaState = 'empty' | 'filling' | 'whole' | 'leaving' | 'gone'
+
+type ReplicaEvent =
+  | 'assigned' // The topology gives the partition to this node.
+  | 'filled' // The replica is among the readers and is not fenced.
+  | 'lost' // The replica was fenced, or is new to the partition again.
+  | 'unassigned' // The topology takes the partition away.
+  | 'withdrawn' // The same, before the shard is known to have a clock for it.
+  | 'found' // The shard may have data of a partition that this node does not hold.
+  | 'handedOver' // A majority of the new replicas has all data of this one.
+  | 'dropped' // The drop is on stable storage.
+
+const transitions: Record<ReplicaState, Partial<Record<ReplicaEvent, ReplicaState>>> = {
+  empty: { assigned: 'filling', found: 'leaving' },
+  filling: { filled: 'whole', unassigned: 'leaving', withdrawn: 'empty' },
+  whole: { lost: 'filling', unassigned: 'leaving', withdrawn: 'empty' },
+  leaving: { handedOver: 'gone', assigned: 'filling', found: 'leaving' },
+  gone: { dropped: 'empty', assigned: 'filling' },
+}
+
+/** What the rest of the node knows. */
+export type ReplicaFacts = {
+  readonly self: string
+  /** Whether the catalog lists the partition as lost (lost-partitions.ts). */
+  readonly isListedLost: (partition: number) => boolean
+  /** Whether the shard has fenced the partition. */
+  readonly isFenced: (partition: number) => boolean
+  readonly isAlive: (node: string) => boolean
+  /**
+   * Returns the epoch in which the last exchange began that gave the peer all data of this node
+   * (`isGiven`), or this node all data of the peer. 0: none.
+   */
+  readonly exchangedIn: (partition: number, peer: string, isGiven: boolean) => number
+}
+
+/** The part of a topology that concerns every replica. `counts` are the buckets' replica counts. */
+export type Ring = Pick<Topology, 'epoch' | 'members'> & { readonly counts: readonly number[] }
+
+/** How a clock starts: it covers all data here, covers nothing, or covers nothing and is fenced. */
+export type FirstClock = 'all' | 'nothing' | 'lost'
+
+/** Exchanges that a move or hand-over waits for. Only those since epoch `since` count. */
+export type WantedPartition = {
+  readonly partition: number
+  readonly work: readonly MoveWork[]
+  readonly since: number
+  /** Whether the other nodes must get this node's data. Otherwise this node must get theirs. */
+  readonly isHandingOver: boolean
+}
+
+/** A complete exchange with a peer: the epoch in which it began, and whether the peer was whole. */
+type Source = { readonly epoch: number; readonly isWhole: boolean }
+
+export class PartitionReplica {
+  readonly partition: number
+  readonly #facts: ReplicaFacts
+  #state: ReplicaState = 'empty'
+  #ring!: Ring
+  #place!: PartitionState
+  /** Whether a move is still bringing the partition here. */
+  #isNew = false
+  /** Whether the shard keeps a clock. `stale`: it did, but must be told again. */
+  #tracked: 'no' | 'yes' | 'stale' = 'no'
+  /** The exchanges since the shard's fence with this number, by peer. */
+  #refill: { readonly generation: number; readonly sources: Map<string, Source> } | undefined
+
+  /** The other nodes that hold the partition. Empty if this node does not hold it. */
+  others: readonly string[] = []
+  /** The clock that the shard must start before it accepts data from other nodes, if any. */
+  firstClock: FirstClock | undefined
+  wanted: WantedPartition | undefined
+  /** Number of drops in this run. Each voids what this node has said about the partition. */
+  drops = 0
+
+  constructor(partition: number, facts: ReplicaFacts) {
+    this.partition = partition
+    this.#facts = facts
+  }
+
+  /** The current state. Checks the fence first, because the shard sets it from another thread. */
+  get state(): ReplicaState {
+    if (!this.isHeld) return this.#state
+    const lacksData = this.#isNew || this.isFenced
+    if (this.#state === 'whole' && lacksData) this.#on('lost')
+    if (this.#state === 'filling' && !lacksData) this.#on('filled')
+    return this.#state
+  }
+
+  get isHeld(): boolean {
+    return this.#state === 'filling' || this.#state === 'whole'
+  }
+
+  get isAlone(): boolean {
+    return this.isHeld && this.others.length === 0
+  }
+
+  get isTracked(): boolean {
+    return this.#tracked === 'yes'
+  }
+
+  /** Whether the replica may lack writes that it acknowledged. A missing key proves nothing then. */
+  get isFenced(): boolean {
+    return this.firstClock === 'lost' || this.#facts.isFenced(this.partition)
+  }
+
+  #on(event: ReplicaEvent): void {
+    const next = transitions[this.#state][event]
+    assert(next !== undefined, 'A replica follows its table of transitions')
+    this.#state = next
+  }
+
+  // The topology and the shard.
+
+  /** Switches to the partition's place in another topology. */
+  adopt(place: PartitionState, ring: Ring): void {
+    const { self } = this.#facts
+    const before = this.#place
+    this.#place = place
+    this.#ring = ring
+    this.others = []
+    this.firstClock = undefined
+    const holders = replicasOf(place, 'stability')
+    if (!holders.includes(self)) return this.#release(before)
+    if (!this.isHeld) this.#on('assigned')
+    this.others = holders.filter((other) => other !== self)
+    this.#isNew = !place.old.includes(self) && !readSet(place).includes(self)
+    if (!this.isAlone && !this.isTracked) this.firstClock = this.#chooseFirstClock()
+    const work = this.isAlone ? undefined : workOf(place, self, ring.counts)
+    const isHandingOver = place.stage === 'cleanUp'
+    this.wanted = work && { partition: this.partition, work, since: place.since, isHandingOver }
+  }
+
+  #chooseFirstClock(): FirstClock {
+    const { self, isListedLost } = this.#facts
+    const { old } = this.#place
+    // A node outside the read set is filled before it is read from. A sole reader has no replica to
+    // restore data from.
+    const readers = readSet(this.#place)
+    if (isListedLost(this.partition) && readers.length > 1 && readers.includes(self)) return 'lost'
+    // The only replica has everything ever written to the partition.
+    return old.length === 1 && old[0] === self ? 'all' : 'nothing'
+  }
+
+  #release(before: PartitionState): void {
+    if (this.#state === 'leaving') return this.#handOverSince(this.wanted!.since)
+    if (!this.isHeld) return
+    this.wanted = undefined
+    if (this.#tracked === 'no') return this.#on('withdrawn')
+    this.#on('unassigned')
+    // In the clean-up stage, some of the data may already have been handed over.
+    this.#handOverSince(before.stage === 'cleanUp' ? before.since : this.#ring.epoch)
+  }
+
+  /** Notes that the shard has a clock: one that it was told to start, or one of an earlier run. */
+  noteClock(started?: FirstClock): void {
+    if (this.#state === 'gone') return
+    // The loss became known after the shard was asked, so the shard has set no fence yet.
+    const needsFence = this.firstClock === 'lost' && started !== 'lost'
+    this.#tracked = needsFence ? 'stale' : 'yes'
+    if (!needsFence) this.firstClock = undefined
+    if (this.isHeld) return
+    this.#on('found')
+    this.#handOverSince(this.#ring.epoch)
+  }
+
+  /** Makes the next `adopt` tell the shard again, because it restarted or its files are old. */
+  doubtClock(): void {
+    if (this.isTracked) this.#tracked = 'stale'
+  }
+
+  // Filling after a loss.
+
+  /** Whether the replica is fenced although no other node will refill it. */
+  get isFencedInVain(): boolean {
+    return (this.isAlone || this.#state === 'empty') && this.isFenced
+  }
+
+  /** Notes the number of the shard's fence. Returns true if it is new: the refill starts over. */
+  beginRefill(generation: number): boolean {
+    if (this.#refill?.generation === generation) return false
+    this.#refill = { generation, sources: new Map() }
+    return true
+  }
+
+  /**
+   * Notes an exchange that brought all data of a peer here. A fenced peer counts too. Otherwise two
+   * fenced replicas would wait for each other forever.
+   */
+  noteSource(generation: number, peer: string, source: Source): void {
+    if (this.#refill?.generation === generation) this.#refill.sources.set(peer, source)
+  }
+
+  /** Ignores exchanges from before the replicas last changed: a new replica had no data then. */
+  isRefilledFrom(peer: string): boolean {
+    const source = this.#refill?.sources.get(peer)
+    return source !== undefined && source.epoch >= this.#place.since
+  }
+
+  /**
+   * The number of the fence that may be lifted now, if any. That takes an exchange with every other
+   * replica, since each may have the only other copy of a write.
+   */
+  get fenceToLift(): number | undefined {
+    if (this.#refill === undefined || this.others.length === 0) return undefined
+    const isDone = this.others.every((other) => this.isRefilledFrom(other) || this.canSpare(other))
+    return isDone ? this.#refill.generation : undefined
+  }
+
+  endRefill(generation: number): void {
+    if (this.#refill?.generation === generation) this.#refill = undefined
+  }
+
+  /**
+   * Whether a node is dead and being removed, and every majority with it includes a whole source.
+   * Without this rule it could never be replaced: its replacement waits for whole replicas.
+   */
+  canSpare(dead: string): boolean {
+    const { members, counts } = this.#ring
+    const isGoing = members.some(
+      ({ nodeId, state, replaces }) => replaces === dead || (nodeId === dead && state === 'leaving'),
+    )
+    if (!isGoing || this.#facts.isAlive(dead)) return false
+    const isWhole = (peer: string): boolean => this.isRefilledFrom(peer) && this.#refill!.sources.get(peer)!.isWhole
+    return counts
+      .flatMap((count) => [this.#place.old.slice(0, count), this.#place.new.slice(0, count)])
+      .filter((group) => group.includes(dead))
+      .every((group) => group.filter(isWhole).length > group.length - majorityOf(group.length))
+  }
+
+  // Moving and leaving.
+
+  #handOverSince(since: number): void {
+    const others = replicasOf(this.#place, 'write')
+    const work = [{ others, needed: majorityOf(others.length) }]
+    this.wanted = { partition: this.partition, work, since, isHandingOver: true }
+  }
+
+  /** Whether all exchanges in `wanted` are complete. */
+  get hasExchanged(): boolean {
+    if (this.wanted === undefined) return true
+    const { work, since, isHandingOver } = this.wanted
+    const isDone = (peer: string): boolean => this.#facts.exchangedIn(this.partition, peer, isHandingOver) >= since
+    return work.every(({ others, needed }) => others.filter(isDone).length >= needed)
+  }
+
+  /** Goes from `leaving` to `gone` if the data was handed over. Returns whether it did. */
+  tryToGo(): boolean {
+    if (this.#state !== 'leaving' || !this.hasExchanged) return false
+    this.#on('handedOver')
+    // If this node gets the partition back before the drop ends, it starts from nothing.
+    this.#tracked = 'no'
+    this.wanted = undefined
+    this.drops++
+    return true
+  }
+
+  noteDropped(): void {
+    if (this.#state === 'gone') this.#on('dropped')
+  }
+}

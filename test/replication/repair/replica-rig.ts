@@ -1,0 +1,34 @@
+import type { PartitionState } from '../../../src/cluster/topology/topology.ts'
+import { PartitionReplica, type Ring } from '../../../src/replication/repair/partition-replica.ts'
+
+type Member = Ring['members'][number]
+
+/** The replica of partition 2 on node n0, with facts that a test sets. */
+export class ReplicaRig {
+  readonly alive = new Set(['n1', 'n2'])
+  /** Epoch of the last exchange that gave each peer all data. */
+  readonly given = new Map<string, number>()
+  readonly #members: Member[] = []
+  isListedLost = false
+  isFenced = false
+  epoch = 1
+  readonly replica = new PartitionReplica(2, {
+    self: 'n0',
+    isListedLost: () => this.isListedLost,
+    isFenced: () => this.isFenced,
+    isAlive: (node) => this.alive.has(node),
+    exchangedIn: (_partition, peer, isGiven) => (isGiven ? (this.given.get(peer) ?? 0) : 0),
+  })
+
+  /** Places the partition on these nodes, as of `epoch`. */
+  place(old: readonly string[], stage: PartitionState['stage'] = 'stable', added = old): void {
+    const { epoch } = this
+    const ring = { epoch, members: this.#members, counts: [5] }
+    this.replica.adopt({ stage, old, new: added, since: epoch, fence: epoch }, ring)
+  }
+
+  /** Starts to remove a member from the cluster. */
+  remove(nodeId: string): void {
+    this.#members.push({ nodeId, state: 'leaving' } as Member)
+  }
+}
