@@ -15,50 +15,11 @@ import type { Row, Size } from './case.ts'
 import { measureRow, type RowResult } from './harness.ts'
 import { machineNow } from './machine.ts'
 import { pasteReport, type Report, ratioTable, reportIn, withRowsOf, writeReport } from './report.ts'
-import { rows } from './rows.ts'
-
-const sizes: Record<Size['mode'], Omit<Size, 'scratch' | 'mode'>> = {
-  smoke: {
-    roundMs: 20,
-    keySets: [500],
-    writtenKeys: 500,
-    tableKeys: [50_000],
-    servedKeys: 500,
-    connections: 4,
-    threads: [1, 2],
-  },
-  default: {
-    roundMs: 500,
-    keySets: [10_000, 1_000_000],
-    writtenKeys: 200_000,
-    tableKeys: [2_000_000],
-    servedKeys: 10_000,
-    connections: 64,
-    threads: [1, 2],
-  },
-  full: {
-    roundMs: 1000,
-    keySets: [10_000, 1_000_000, 10_000_000],
-    writtenKeys: 1_000_000,
-    tableKeys: [5_000_000, 20_000_000],
-    servedKeys: 10_000,
-    connections: 64,
-    threads: [1, 2],
-  },
-}
+import { chosenRows, sizes } from './rows.ts'
 
 const here = import.meta.dirname
 const latest = join(here, 'results', 'latest')
 const progress = (line: string): void => void process.stderr.write(`${line}\n`)
-
-function chosenRows(names: readonly string[]): readonly Row[] {
-  for (const name of names) {
-    if (!rows.some((row) => matches(row, name))) throw new Error(`There is no row ${name}`)
-  }
-  return names.length === 0 ? rows : rows.filter((row) => names.some((name) => matches(row, name)))
-}
-
-const matches = (row: Row, name: string): boolean => row.name.toLowerCase().startsWith(name.toLowerCase())
 
 /** A row that broke does not take the others with it, but the run has failed. */
 function failure({ name, title, group }: Row, error: unknown): RowResult {

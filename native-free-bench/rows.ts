@@ -1,5 +1,5 @@
 /** All rows in the order in which they are measured and reported. */
-import type { Row } from './case.ts'
+import type { Row, Size } from './case.ts'
 import { row as e1a } from './rows/e1a.ts'
 import { row as e1b } from './rows/e1b.ts'
 import { row as e2 } from './rows/e2.ts'
@@ -51,3 +51,43 @@ export const rows: readonly Row[] = [
   l2,
   m1,
 ]
+
+export const sizes: Record<Size['mode'], Omit<Size, 'scratch' | 'mode'>> = {
+  smoke: {
+    roundMs: 20,
+    keySets: [500],
+    writtenKeys: 500,
+    tableKeys: [50_000],
+    servedKeys: 500,
+    connections: 4,
+    threads: [1, 2],
+  },
+  default: {
+    roundMs: 500,
+    keySets: [10_000, 1_000_000],
+    writtenKeys: 200_000,
+    tableKeys: [2_000_000],
+    servedKeys: 10_000,
+    connections: 64,
+    threads: [1, 2],
+  },
+  full: {
+    roundMs: 1000,
+    keySets: [10_000, 1_000_000, 10_000_000],
+    writtenKeys: 1_000_000,
+    tableKeys: [5_000_000, 20_000_000],
+    servedKeys: 10_000,
+    connections: 64,
+    threads: [1, 2],
+  },
+}
+
+/** Returns the rows whose names begin with one of `names`, or all rows. */
+export function chosenRows(names: readonly string[]): readonly Row[] {
+  for (const name of names) {
+    if (!rows.some((row) => matches(row, name))) throw new Error(`There is no row ${name}`)
+  }
+  return names.length === 0 ? rows : rows.filter((row) => names.some((name) => matches(row, name)))
+}
+
+const matches = (row: Row, name: string): boolean => row.name.toLowerCase().startsWith(name.toLowerCase())
