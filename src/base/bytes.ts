@@ -26,7 +26,7 @@ export function copyWords(source: Int32Array, from: number, target: Int32Array, 
 /** Copies bytes of any alignment. */
 export function copyBytes(source: Uint8Array, from: number, target: Uint8Array, to: number, bytes: number): void {
   if (bytes > 64) {
-    target.set(source.subarray(from, from + bytes), to)
+    target.set(bytes === source.length && from === 0 ? source : source.subarray(from, from + bytes), to)
     return
   }
   for (let index = 0; index < bytes; index++) target[to + index] = source[from + index]!

@@ -6,6 +6,7 @@
  * also waits, without blocking other work, for the key order of a large partition (key-orders.ts)
  * and for table blocks from a slow disk (storage/tables/page-reads.ts).
  */
+import { briefBytes } from '../base/byte-pool.ts'
 import { ByteWriter, pad4 } from '../base/bytes.ts'
 import { errorNumberOf, SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
@@ -317,8 +318,9 @@ export class Lists {
     const entries = this.#entries
     entries.clear(entriesBytesKept)
     for (const record of chosen) {
-      const key = keyOf(record)
-      const held = decodeRecord(record.u8, record.i32, record.at, withValues ? undefined : withoutValues)
+      const keyStart = record.at + recordHeaderBytes
+      const key = record.u8.subarray(keyStart, keyStart + recordKeyBytes(record.u8, record.at))
+      const held = decodeRecord(record.u8, record.i32, record.at, withValues ? briefBytes : withoutValues)
       const set = encodeSet(held, this.#options.actors)
       entries.u16(key.length)
       entries.u32(set.length)

@@ -296,7 +296,7 @@ export class Coordinator implements DataRequests {
     }
   }
 
-  // Sessions. The closures are in separate methods, so that other requests allocate nothing for them.
+  // Sessions. These are separate methods, so that other requests allocate no closures.
 
   #writeInSession(
     op: WriteKind,

@@ -27,6 +27,7 @@ export function mergePages(pages: readonly ReplicaPage[]): {
 } {
   let reach: Uint8Array | undefined
   for (const { end } of pages) if (end !== undefined && (reach === undefined || compare(end, reach) < 0)) reach = end
+  if (pages.length === 1) return { keys: pages[0]!.entries.map(({ key, set }) => ({ key, sets: [set] })), reach }
   const places = pages.map(() => 0)
   const keys: MergedKey[] = []
   for (;;) {
@@ -66,14 +67,15 @@ export function readPages(
 ): readonly ReplicaPage[] | undefined {
   if (covered < 1 || covered > partitions.length) return undefined
   const told: PageEntry[][] = Array.from({ length: covered }, () => [])
-  const reader = new ByteReader(bytes)
+  // The sets are views of this one copy.
+  const reader = new ByteReader(copyOf(bytes))
   let index = 0
   let before = after
   while (reader.remaining > 0) {
     const keyBytes = reader.u16()
     const setBytes = reader.u32()
     const key = reader.raw(keyBytes)
-    const set = reader.raw(setBytes)
+    const set = reader.view(setBytes)
     if (reader.failed || keyBytes === 0 || keyBytes > Limits.keyBytesMax) return undefined
     const partition = partitionOfKey(key)
     while (partitions[index] !== partition) {
