@@ -87,6 +87,15 @@ export function newClusterId(): string {
   return randomBytes(8).toString('hex')
 }
 
+/** Identifies the files of a data directory. A copy of the directory has another place. */
+export function placeOf(directory: string): Omit<ActorRow, 'low' | 'high'> {
+  const { dev, ino } = statSync(directory)
+  // A backup restored into the same directory brings new files, but they may reuse the old inode
+  // numbers.
+  const file = statSync(join(directory, 'catalog', catalogFileName))
+  return { device: dev, inode: ino, catalogInode: file.ino, catalogBornMs: file.birthtimeMs }
+}
+
 /**
  * Returns the actor of this run, which is durable before the first write. Keeps the last run's
  * actor, unless some of its writes may be lost. That is so after an unclean stop with unsynced
@@ -94,11 +103,7 @@ export function newClusterId(): string {
  * creates a new actor.
  */
 export async function loadActor(record: NodeRecord, directory: string, salvage: boolean): Promise<ActorRow> {
-  const { dev, ino } = statSync(directory)
-  // A backup restored into the same directory brings new files, but they may reuse the old inode
-  // numbers.
-  const file = statSync(join(directory, 'catalog', catalogFileName))
-  const place = { device: dev, inode: ino, catalogInode: file.ino, catalogBornMs: file.birthtimeMs }
+  const place = placeOf(directory)
   const present = record.actor
   const isSame =
     present !== undefined &&
