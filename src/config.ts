@@ -155,8 +155,8 @@ export const Limits = {
    */
   hintBytesMax: 64 * MiB,
   /**
-   * Counters that a node remembers of writes in hints. Beyond it, the node no longer answers other
-   * nodes that ask how far their writes went.
+   * Maximum number of write counters that a node tracks for its hints. Beyond it, the node stops
+   * answering the rollback checks of other nodes.
    */
   hintedCountersMax: 65_536,
   /**
@@ -240,8 +240,8 @@ export const Limits = {
   catalogCommitsPendingMax: 1024,
   /**
    * Maximum size of the reserve file. It is released when the disk is full, so that flushes and
-   * merges can go on. If less than its size is free beside it, writes that grow the data get 507
-   * DISK_FULL. The file is smaller if the memory budget or the disk is small.
+   * merges can go on. If the remaining free space is smaller than the reserve, writes that grow the
+   * data get 507 DISK_FULL. The file is smaller if the memory budget or the disk is small.
    */
   diskReserveBytesMax: 128 * MiB,
   diskReserveMemoryShare: 1 / 8,
@@ -260,7 +260,7 @@ export const Limits = {
   controlConnectionsMax: 8,
   /**
    * How long a backup may hold the logs, whose memory cannot be reused meanwhile. After that, the
-   * backup fails with OVERLOADED. Large logs get as much time as copying them takes at
+   * backup fails with OVERLOADED. For large logs, the limit is their size divided by
    * `backupLogBytesPerSecond`.
    */
   backupLogHoldMs: 60_000,
@@ -291,10 +291,10 @@ export const Limits = {
    * Lists and batches of one thread that can wait for memory for their answers. Further ones get
    * 503 OVERLOADED.
    */
-  answersInWorkWaitingMax: 1024,
+  answerBudgetWaitingMax: 1024,
   /**
-   * Minimum that each thread may hold in bodies, and in answers: slightly more than the largest
-   * batch.
+   * Lower bound of each thread's budget for bodies, and of its budget for answers: slightly more
+   * than the largest batch.
    */
   httpBytesLeast: 24 * MiB,
   /** Longest request target (path and query). A longer one is 414 URI_TOO_LONG. */
@@ -374,8 +374,6 @@ export const Limits = {
    * smallest usual MTU minus the overhead of tunnels.
    */
   peerDatagramBytesMax: 1_400,
-  /** Longest uninterrupted work on a serving thread, except for single values above 256 KiB. */
-  stretchMsMax: 2,
   /** A worker whose last heartbeat is older than this is considered hung and is restarted. */
   workerHangMs: 5_000,
   /** This many worker crashes within `workerCrashWindowMs` end the process. */

@@ -1,5 +1,5 @@
 /**
- * Branded number types, so that the compiler catches a slot passed as a partition. Each brand has
+ * Branded number types, so that the compiler catches a slot passed as a bucket id. Each brand has
  * one constructor, which checks the range.
  */
 import { assert } from './assert.ts'
@@ -9,10 +9,6 @@ type Branded<Base, Name extends string> = Base & { readonly [brand]: Name }
 
 /** CRC16 of a key (or of its hash tag) modulo 16384. */
 export type Slot = Branded<number, 'Slot'>
-/** A fixed range of slots: `slot >> 4` with the 1024 partitions of a default cluster. */
-export type PartitionId = Branded<number, 'PartitionId'>
-/** Index of a shard within its node, from 0 to shards-1. */
-export type ShardId = Branded<number, 'ShardId'>
 /** A u32 that identifies a bucket in stored keys. It is never reused. */
 export type BucketId = Branded<number, 'BucketId'>
 /** Index of a thread that is connected by the rings of a node. */
@@ -25,16 +21,6 @@ export type MonotonicMs = Branded<number, 'MonotonicMs'>
 export function slotOf(value: number): Slot {
   assert(Number.isInteger(value) && value >= 0 && value < 16384, 'A slot must be an integer from 0 to 16383')
   return value as Slot
-}
-
-export function partitionIdOf(value: number): PartitionId {
-  assert(Number.isInteger(value) && value >= 0 && value < 16384, 'A partition must be an integer from 0 to 16383')
-  return value as PartitionId
-}
-
-export function shardIdOf(value: number): ShardId {
-  assert(Number.isInteger(value) && value >= 0 && value < 256, 'A shard must be an integer from 0 to 255')
-  return value as ShardId
 }
 
 export function bucketIdOf(value: number): BucketId {

@@ -134,8 +134,7 @@ export class RingConsumer {
   }
 
   /**
-   * Withdraws the announcement, whatever woke the thread, so that the producer does not ring the
-   * bell.
+   * Cancels `prepareSleep`, so that the producer does not ring the bell. Call it after any wake-up.
    */
   awake(): void {
     if (Atomics.load(this.#header, HeaderWord.consumerSleeps) !== 0) {

@@ -3,8 +3,8 @@
  * the tokens that clients carry, such as causal contexts and cursors. Without the key, a forged
  * 64-bit code is valid with a chance of 1 in 2^64, and each attempt costs a request.
  *
- * 64-bit words are pairs of 32-bit halves, because BigInt would allocate. The code does not depend
- * on how a message is split into updates. Do not use it for passwords or as a file digest.
+ * 64-bit words are pairs of 32-bit halves, because BigInt would allocate. The result does not
+ * depend on how a message is split into updates. Do not use it for passwords or as a file digest.
  */
 import { assert } from './assert.ts'
 

@@ -7,6 +7,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { SunwiseError } from '../base/errors.ts'
+import { suggestionFor } from '../base/suggestion.ts'
 import { Limits } from '../config.ts'
 import type { LocalStore } from '../index.ts'
 import { sizing, usualNames } from './bench/bench-help.ts'
@@ -18,7 +19,6 @@ import { type CommandContext, integerFrom, parsedOption } from './command-contex
 import { Progress } from './progress.ts'
 import { parseBytes } from './quantity.ts'
 import { sizingCommand, usualDemand } from './sizing-command.ts'
-import { suggestionFor } from './suggestion.ts'
 import { note, print } from './terminal.ts'
 
 const numDefault = 1_000_000

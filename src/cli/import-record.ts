@@ -15,10 +15,10 @@
  */
 
 import { durationExpected, parseDurationMs } from '../base/duration.ts'
+import { suggestionFor } from '../base/suggestion.ts'
 import type { ClientEntry } from '../client/http-answer.ts'
 import { textOfBytes } from '../client/key-bytes.ts'
 import { Limits } from '../config.ts'
-import { suggestionFor } from './suggestion.ts'
 
 /** A value to store under a key. */
 export type ImportRecord = {

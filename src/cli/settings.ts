@@ -8,13 +8,13 @@
  */
 import { durationExpected, parseDurationMs } from '../base/duration.ts'
 import { SunwiseError } from '../base/errors.ts'
+import { suggestionFor } from '../base/suggestion.ts'
 import { isMemberName } from '../cluster/topology/topology.ts'
 import type { Compression, Durability } from '../config.ts'
 import { ConfigDefaults, Limits } from '../config.ts'
 import { parsePeerAddress } from '../host/peer/peer-address.ts'
 import type { Address } from './quantity.ts'
 import { parseAddress, parseBytes } from './quantity.ts'
-import { suggestionFor } from './suggestion.ts'
 
 /** The format in which commands print results. */
 export type OutputFormat = 'text' | 'json'

@@ -71,7 +71,7 @@ export type HttpClientOptions = {
 export type GetOptions = CallOptions & {
   readonly r?: QuorumLevel
   /**
-   * Fetches only the winner, which every replica chooses alike. By default, all siblings are
+   * Fetches only the winner, which is the same on every replica. By default, all siblings are
    * fetched.
    */
   readonly siblings?: 'winner'

@@ -50,7 +50,7 @@ import { HostCatalog } from './os/catalog.ts'
 import { HostDisk } from './os/disk.ts'
 import { DiskWatch } from './os/disk-watch.ts'
 import { ShardThreads } from './shard-threads.ts'
-import { BucketNews } from './threads/bucket-news.ts'
+import { BucketBroadcast } from './threads/bucket-broadcast.ts'
 import { JobPace } from './threads/job-pace.ts'
 import { JobPool } from './threads/job-pool.ts'
 import type {
@@ -121,7 +121,7 @@ export class NodeHost {
     log: (line) => this.#options.log(line),
     onFatal: (cause) => this.#fatal(cause),
   })
-  readonly #bucketNews = new BucketNews(this.#workers.all, (message) => this.#workers.broadcast(message))
+  readonly #bucketNews = new BucketBroadcast(this.#workers.all, (message) => this.#workers.broadcast(message))
   /** Shared memory of a cluster member, the same for all workers. */
   readonly #member: Omit<MemberSeed, 'nodeId'> | undefined
   /** Resolves when all commits of table rows so far have ended. */

@@ -1,12 +1,11 @@
 /**
- * Starts the threads of shards. A thread takes most of its start to load its code. So a node creates its threads first, and
- * gives them their data when it has opened its files.
+ * Starts the threads of shards. A thread spends most of its startup loading code. So a node creates
+ * its threads first, and gives them their data when it has opened its files.
  */
 import { MessageChannel, type MessagePort, type ResourceLimits, Worker } from 'node:worker_threads'
 import type { WorkerData, WorkerStart } from './threads/messages.ts'
-import { moduleUrl } from './threads/module-url.ts'
 import type { Link } from './threads/thread-links.ts'
-import { workerOptions } from './threads/worker-options.ts'
+import { moduleUrl, workerOptions } from './threads/worker-options.ts'
 
 type WaitingThread = { readonly worker: Worker; readonly port: MessagePort }
 

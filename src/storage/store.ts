@@ -46,7 +46,7 @@ import { decodeRecord, recordBucket, recordBytesAt, recordHeaderBytes, recordKey
 import { ControlWord, type ShardMemory } from './shard-memory.ts'
 import { Flusher } from './space/flusher.ts'
 import { Recycler } from './space/recycler.ts'
-import { type Purpose, StoreRoom } from './space/store-room.ts'
+import { type AllocationKind, StoreRoom } from './space/store-room.ts'
 import { type GivenBlock, Seek } from './tables/table-finder.ts'
 import { Tables, type TablesOptions } from './tables/tables.ts'
 
@@ -513,7 +513,7 @@ export class Store {
    * Allocates room for a record of `bytes` in the open group and returns its address. Returns 0 and
    * sets `refusal` if there is no room. `growthBytes` is the increase in live data.
    */
-  allocate(bytes: number, growthBytes: number, purpose: Purpose): number {
+  allocate(bytes: number, growthBytes: number, purpose: AllocationKind): number {
     const log = this.log
     this.refusal = log.failure ?? this.room.refusal(bytes, growthBytes, purpose)
     if (this.refusal !== undefined) return 0

@@ -289,7 +289,7 @@ test('Flags and environment override the configuration file, and its errors are 
   assert.equal(await bucketOf(['--config', file], { SUNWISE_BUCKET: 'fromenv' }), '/v1/kv/fromenv/k')
   assert.equal(await bucketOf(['--config', file, '-b', 'default'], { SUNWISE_BUCKET: 'fromenv' }), '/v1/kv/default/k')
   writeFileSync(file, '{"buckt":"x"}')
-  assert.match((await run(server, ['get', 'k', '--config', file])).errors, /Unknown key "buckt".*did you mean bucket/)
+  assert.match((await run(server, ['get', 'k', '--config', file])).errors, /Unknown key "buckt".*did you mean 'bucket'/)
   writeFileSync(file, '{')
   assert.equal((await run(server, ['get', 'k', '--config', file])).code, 2)
 })

@@ -116,10 +116,10 @@ test('Settings: the error for a bad value names its source, the value and the ex
 
 test('Settings: unknown names in environment and file are errors with a suggestion', () => {
   assert.throws(() => resolve({ environment: { SUNWISE_DURABILTY: 'sync' } }), {
-    message: 'Unknown environment variable SUNWISE_DURABILTY (did you mean SUNWISE_DURABILITY?)',
+    message: "Unknown environment variable SUNWISE_DURABILTY; did you mean 'SUNWISE_DURABILITY'?",
   })
   assert.throws(() => resolve({ file: fileOf({ memroy: '1gb' }) }), {
-    message: 'Unknown key "memroy" in sunwise.json (did you mean memory?)',
+    message: 'Unknown key "memroy" in sunwise.json; did you mean \'memory\'?',
   })
   assert.throws(() => resolve({ file: fileOf({ ['__proto__x']: 1 }) }), /Unknown key/)
   assert.throws(() => resolve({ file: fileOf(JSON.parse('{"__proto__":1}')) }), /Unknown key "__proto__"/)

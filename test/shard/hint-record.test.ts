@@ -6,7 +6,7 @@ import { partitionOfSlot, shardOfPartition, slotOfKey } from '../../src/cluster/
 import { hintBucketId, Limits } from '../../src/config.ts'
 import type { HeldHint, HintPage, HintPlace, ListedHint } from '../../src/replication/replica/local-replica.ts'
 import { decodeHintKey, encodeHintKey, mergeHintValues } from '../../src/shard/hint-record.ts'
-import { dealLogs } from '../../src/storage/log/log-dealer.ts'
+import { reshardLogs } from '../../src/storage/log/log-resharder.ts'
 import { compact } from '../../src/storage/tables/compaction.ts'
 import { flush } from '../../src/storage/tables/flush.ts'
 import { ActorRegistry } from '../../src/versions/actor-registry.ts'
@@ -324,7 +324,7 @@ test('Shard: changing the number of shards moves each hint with its key', () => 
   const newDirectories = [0, 1, 2].map((shard) => directoryOf(shard, 1))
   for (const directory of newDirectories) disk.makeDirectoryNow(directory)
   let failure: unknown = 'not dealt'
-  dealLogs(
+  reshardLogs(
     {
       disk,
       seal,

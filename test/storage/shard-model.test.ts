@@ -14,7 +14,7 @@ import { firstPartitionOfShard, partitionOfSlot, shardOfPartition } from '../../
 import { type Durability, Limits } from '../../src/config.ts'
 import { zstd } from '../../src/host/os/native-codes.ts'
 import type { ReadAnswer, WriteAnswer, WriteOptions } from '../../src/replication/requests.ts'
-import { dealLogs } from '../../src/storage/log/log-dealer.ts'
+import { reshardLogs } from '../../src/storage/log/log-resharder.ts'
 import { ControlWord } from '../../src/storage/shard-memory.ts'
 import { compact } from '../../src/storage/tables/compaction.ts'
 import { flush } from '../../src/storage/tables/flush.ts'
@@ -212,7 +212,7 @@ class ModelRun {
     const newDirectories = Array.from({ length: shards }, (_, shard) => directoryOf(shard, generation + 1))
     for (const directory of newDirectories) disk.makeDirectoryNow(directory)
     let outcome: { readonly error: SunwiseError | undefined } | undefined
-    dealLogs(
+    reshardLogs(
       {
         disk,
         seal,

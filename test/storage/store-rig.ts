@@ -23,7 +23,7 @@ import {
   recordKeyBytes,
 } from '../../src/storage/record.ts'
 import { createShardMemory, type ShardMemory } from '../../src/storage/shard-memory.ts'
-import type { Purpose } from '../../src/storage/space/store-room.ts'
+import type { AllocationKind } from '../../src/storage/space/store-room.ts'
 import { Store } from '../../src/storage/store.ts'
 import type { VersionSet } from '../../src/versions/version-set.ts'
 import { logSecret, seal } from './seal.ts'
@@ -110,7 +110,7 @@ export class StoreRig {
   put(
     key: string,
     value: Uint8Array,
-    { sync = false, purpose = 'grow' as Purpose, bucketId = 1, tombstone = false, expiresAtMs = 0 } = {},
+    { sync = false, purpose = 'grow' as AllocationKind, bucketId = 1, tombstone = false, expiresAtMs = 0 } = {},
   ): number | SunwiseError {
     const partition = this.partitionOf(key)
     const counter = this.store.nextCounter(partition)
@@ -138,7 +138,7 @@ export class StoreRig {
   putSet(
     key: string,
     set: VersionSet,
-    { sync = false, purpose = 'grow' as Purpose, bucketId = 1 } = {},
+    { sync = false, purpose = 'grow' as AllocationKind, bucketId = 1 } = {},
   ): number | SunwiseError {
     const { store } = this
     const keyBytes = bytesOf(key)

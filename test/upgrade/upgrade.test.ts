@@ -106,7 +106,9 @@ for (const release of releases) {
     test(`Upgrade from ${release}: the backup of ${kind} can be restored`, async () => {
       const root = unpack(release, `${name}-backup`, `${name}.json`)
       const dir = join(root, 'restored')
-      execFileSync(process.execPath, [program, 'backup', 'restore', join(root, `${name}-backup`), '--data-dir', dir])
+      execFileSync(process.execPath, [program, 'backup', 'restore', join(root, `${name}-backup`), '--data-dir', dir], {
+        stdio: 'pipe',
+      })
       await using store = await open({ ...smallStore, dir })
       await checkContents(store, recordedOf(root, name))
       await checkWrites(store, (await store.get('siblings'))!.context)

@@ -75,7 +75,7 @@ export type ProposalsOptions = {
   /** The highest counter of any ballot that this node has used. */
   readonly counter: number
   /**
-   * Returns the topology that the next epoch follows. Undefined: there is none yet, or a newer one
+   * Returns the current topology. Undefined: there is none yet, or a newer one
    * is being stored.
    */
   present(): Topology | undefined
@@ -86,7 +86,7 @@ export type ProposalsOptions = {
 }
 
 type Pending = {
-  /** Names it in the chain. */
+  /** Id of the change, recorded in the epoch that applies it. */
   readonly change: string
   readonly apply: TopologyChange
   readonly done: ChangeDone
@@ -139,7 +139,7 @@ export class Proposals {
   tick(nowMs: number): void {
     this.#nowMs = nowMs
     this.#endLate()
-    this.#goOn()
+    this.#retry()
     this.pursue()
   }
 
@@ -178,7 +178,7 @@ export class Proposals {
       else this.#ask(proposal)
     } else if (wasAsking && proposer.request === undefined) {
       const { backoffMs, backoffMsMax } = this.#options.parameters
-      proposal.nextMs = nowMs + this.#about(Math.min(backoffMsMax, backoffMs * 2 ** proposal.defeats))
+      proposal.nextMs = nowMs + this.#jittered(Math.min(backoffMsMax, backoffMs * 2 ** proposal.defeats))
       proposal.defeats++
     }
   }
@@ -190,7 +190,7 @@ export class Proposals {
     this.#drop(proposal)
     const { pending } = proposal
     if (topology.changes.includes(pending.change)) return this.#settle(pending, { type: 'decided', topology })
-    // If the proposal lost, the change is applied again. If that cannot be known, it must not be.
+    // Retry the change only if the proposal is known to have lost.
     const isNamed = proposal.epoch > topology.epoch - topology.changes.length
     if (!isNamed && proposal.isOut)
       this.#settle(pending, failed('TIMEOUT', 'The change may or may not have been made', 'unknown'))
@@ -224,7 +224,7 @@ export class Proposals {
     store.save({ ballot: encodeCounter(this.#counter) }, (error) => {
       proposal.isStoring = false
       if (this.#proposal !== proposal) return
-      proposal.nextMs = this.#nowMs + this.#about(parameters.resendMs)
+      proposal.nextMs = this.#nowMs + this.#jittered(parameters.resendMs)
       if (error === undefined) this.#ask(proposal)
       else proposal.resends = parameters.resendsMax
     })
@@ -239,16 +239,16 @@ export class Proposals {
   }
 
   /** Repeats the request, or starts a new ballot. */
-  #goOn(): void {
+  #retry(): void {
     const proposal = this.#proposal
     if (proposal === undefined || proposal.isStoring || this.#nowMs < proposal.nextMs) return
     const { proposer, resends } = proposal
     const { resendMs, resendsMax } = this.#options.parameters
-    // The value was decided, but could not be stored then.
+    // The value was decided, but storing it failed. Try again.
     if (proposer.isDecided) return this.#options.decided(proposer.decision!)
     if (proposer.request === undefined || resends >= resendsMax) return this.#begin(proposal)
     proposal.resends++
-    proposal.nextMs = this.#nowMs + this.#about(resendMs)
+    proposal.nextMs = this.#nowMs + this.#jittered(resendMs)
     this.#ask(proposal)
   }
 
@@ -277,7 +277,7 @@ export class Proposals {
   /**
    * Returns a random time around `ms`, plus or minus half of it, so that nodes do not act in step.
    */
-  #about(ms: number): number {
+  #jittered(ms: number): number {
     return ms * (0.5 + this.#options.random.u32() / 2 ** 32)
   }
 }

@@ -20,7 +20,7 @@ import type { PartitionState, Topology } from './topology.ts'
  * `stability`: all nodes that may hold data of the partition. A tombstone must have reached them
  * before it is dropped.
  */
-export type Purpose = 'read' | 'write' | 'stability'
+export type ReplicaUse = 'read' | 'write' | 'stability'
 
 /**
  * Returns the replicas that reads go to: the first `n` of a list, as a bucket uses it. A reader
@@ -46,7 +46,7 @@ export function ackGroups(partition: PartitionState, n: number = Limits.replicas
 /** Returns the nodes that a request goes to, those that reads go to first. */
 export function replicasOf(
   partition: PartitionState,
-  purpose: Purpose,
+  purpose: ReplicaUse,
   n: number = Limits.replicasMax,
 ): readonly string[] {
   const readers = readSet(partition, n)

@@ -45,7 +45,7 @@ export type NewMember = {
   readonly address: string
   readonly weight?: number
   readonly zone?: string
-  /** Default: the node has its acceptor recorded when it learns that it is a member. */
+  /** If absent, the node registers its acceptor once it learns that it is a member. */
   readonly acceptor?: string | undefined
 }
 
@@ -124,7 +124,7 @@ export function foundedWith(founded: Topology, others: readonly NewMember[]): To
 /**
  * Lets members join, leave, replace one another or change, all in one step and with one plan.
  * Staged changes of the same nodes are dropped. A cancelled join or removal also rolls back the
- * moves under way, unless their new replicas are read already. Such moves end first.
+ * moves under way, unless their new replicas already serve reads. Such moves finish first.
  */
 export function changeMembers(topology: Topology, changes: readonly MemberChange[]): Topology | Refusal {
   const members = membersAfter(topology, changes)
@@ -249,8 +249,8 @@ function stayed(members: Members, nodeId: string): Members | Refusal {
 }
 
 /**
- * Returns a bucket that cannot spare this node. In some partition the other replicas are no
- * majority, and may lack writes.
+ * Returns a bucket that cannot spare this node. In some partition, the other replicas do not form a
+ * majority and may lack writes.
  */
 function bucketThatMisses(topology: Topology, nodeId: string): TopologyBucket | undefined {
   const isMissed = ({ stage, old, new: added }: PartitionState, n: number): boolean =>
@@ -288,8 +288,8 @@ function adjusted(members: Members, change: MemberChange & { readonly type: 'adj
  * is down and will not come back, when nothing else helps.
  *
  * A partition that only this member held starts empty on another node. Moves are rolled back if
- * their new replicas are not read yet. Otherwise the replicas that are read keep the partition, and
- * nothing waits for the removed member.
+ * their new replicas do not serve reads yet. Otherwise the replicas that serve reads keep the
+ * partition, and nothing waits for the removed member.
  */
 export function forceRemove(topology: Topology, nodeId: string): Topology | Refusal {
   if (!topology.members.some((member) => member.nodeId === nodeId))

@@ -12,7 +12,7 @@
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { HeldSegment, HeldShard } from '../../storage/hold.ts'
-import type { ControlNode, HeldNode, Hold } from '../directory/control-socket.ts'
+import type { ControlNode, HeldNode, NodeHold } from '../directory/control-socket.ts'
 
 /** The node whose files are held. */
 export type HoldingNode = {
@@ -62,7 +62,7 @@ export class HoldKeeper implements Omit<ControlNode, 'foundCluster'> {
     return this.#node.damage()
   }
 
-  async hold(): Promise<Hold> {
+  async hold(): Promise<NodeHold> {
     const node = this.#node
     if (this.#present !== undefined) {
       throw new SunwiseError(

@@ -43,7 +43,7 @@ export type HeldNode = {
 }
 
 /** Keeps a node's files unchanged until it is released. */
-export type Hold = {
+export type NodeHold = {
   readonly held: HeldNode
   /** Throws if the files are no longer held. */
   check(): void
@@ -54,7 +54,7 @@ export type Hold = {
 /** The operations of the node behind the socket. */
 export type ControlNode = {
   /** Rejects if the node cannot hold its files, or if another hold exists. */
-  hold(): Promise<Hold>
+  hold(): Promise<NodeHold>
   /** Returns known damage, one line each. */
   damage(): readonly string[]
   /** Founds a cluster at this node, which must be waiting for one. Returns the cluster id. */
@@ -72,7 +72,7 @@ export async function openControlSocket(directory: string, node: ControlNode): P
     if (open.size >= Limits.controlConnectionsMax) return void socket.destroy()
     open.add(socket)
     socket.on('close', () => open.delete(socket))
-    new Conversation(socket, node)
+    new ControlConnection(socket, node)
   })
   try {
     const name = join(path.directory, socketName)
@@ -105,12 +105,12 @@ function listening(server: Server, path: string): Promise<void> {
 }
 
 /** Server side of one connection. */
-class Conversation {
+class ControlConnection {
   readonly #socket: Socket
   readonly #node: ControlNode
   #request = ''
   #isAsked = false
-  #hold: Hold | undefined
+  #hold: NodeHold | undefined
   #isEnded = false
 
   constructor(socket: Socket, node: ControlNode) {
@@ -168,7 +168,7 @@ class Conversation {
   }
 
   /** Returns the connection's hold if it is still valid. Throws otherwise. */
-  #checked(): Hold {
+  #checked(): NodeHold {
     if (this.#hold === undefined) throw new SunwiseError('BAD_REQUEST', 'This connection holds no files')
     this.#hold.check()
     return this.#hold

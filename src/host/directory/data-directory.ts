@@ -46,7 +46,7 @@ export function refuseMember(record: NodeRecord, directory: string): void {
 
 /**
  * Refuses to salvage a cluster member. Its partition clocks would still cover the records that a
- * salvage drops. The other replicas would take these records for deleted, and delete them too. A
+ * salvage drops. The other replicas would treat these records as deleted, and delete them too. A
  * new member in its place gets all data from the others.
  */
 export function refuseSalvage(record: NodeRecord, directory: string): void {
@@ -98,9 +98,8 @@ export function placeOf(directory: string): Omit<ActorRow, 'low' | 'high'> {
 
 /**
  * Returns the actor of this run, which is durable before the first write. Keeps the last run's
- * actor, unless some of its writes may be lost. That is so after an unclean stop with unsynced
- * acknowledgements, in another directory than the recorded one, and after a salvage. When in doubt,
- * creates a new actor.
+ * actor, unless some of its writes may be lost. Writes may be lost after a crash with unsynced
+ * writes, in a copied directory, or after a salvage. When in doubt, creates a new actor.
  */
 export async function loadActor(record: NodeRecord, directory: string, salvage: boolean): Promise<ActorRow> {
   const place = placeOf(directory)

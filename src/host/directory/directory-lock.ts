@@ -7,7 +7,7 @@
  * process takes it in these steps:
  *
  * 1. List the directory and connect to the highest name. Fail if a process listens there.
- * 2. Link an own listening socket to the next number. `link` succeeds for only one process.
+ * 2. Link this process's listening socket to the next number. `link` succeeds for only one process.
  * 3. List again. Withdraw if there is a higher number now.
  *
  * The holder removes lower names, except the one just below its own. A release closes the socket
@@ -185,9 +185,9 @@ function tryLink(existing: string, name: string): boolean {
 }
 
 /**
- * Removes the names of earlier holders. The name just below the own one stays. Thus a process that
- * lists the directory during two changes of holder still finds one of the names. Also removes
- * unnumbered sockets on which no process listens.
+ * Removes the names of earlier holders. Keeps the name just below this process's number. Thus a
+ * process that lists the directory during two changes of holder still finds one of the names. Also
+ * removes unnumbered sockets on which no process listens.
  */
 async function removeOldNames(directory: string, path: string, own: number): Promise<void> {
   for (const name of readdirSync(path)) {

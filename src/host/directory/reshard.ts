@@ -6,7 +6,7 @@
 import { SunwiseError } from '../../base/errors.ts'
 import { firstPartitionOfShard, partitionOfSlot, shardOfPartition } from '../../cluster/slots.ts'
 import type { Catalog, Disk, Done } from '../../env.ts'
-import { dealLogs } from '../../storage/log/log-dealer.ts'
+import { reshardLogs } from '../../storage/log/log-resharder.ts'
 import { reshardTables } from '../../storage/tables/table-catalog.ts'
 import type { PartitionRange } from '../../storage/tables/table-rows.ts'
 import { nativeCrc32 } from '../os/native-codes.ts'
@@ -50,7 +50,7 @@ export async function reshard(options: ReshardOptions): Promise<LogRow> {
     const newDirectories = range(shards).map((shard) => logDirectoryOf(generation, shard))
     for (const directory of newDirectories) disk.makeDirectoryNow(directory)
     const records = await new Promise<number>((resolve, reject) => {
-      dealLogs(
+      reshardLogs(
         {
           disk,
           seal: { crc32: nativeCrc32, ...present.secret },
@@ -65,7 +65,7 @@ export async function reshard(options: ReshardOptions): Promise<LogRow> {
           shardOfSlot: (slot) => shardOfPartition(partitionOfSlot(slot), shards),
           partitionOfSlot,
         },
-        (error, dealt) => (error === undefined ? resolve(dealt) : reject(error)),
+        (error, count) => (error === undefined ? resolve(count) : reject(error)),
       )
     }).catch(async (error: unknown) => {
       // The present generation is unchanged. On a full disk, the incomplete new one takes most of

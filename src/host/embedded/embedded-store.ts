@@ -16,10 +16,9 @@ import type { Callback, DataRequests } from '../../replication/requests.ts'
 import type { ShardReader } from '../../storage/shard-reader.ts'
 import { MemberBoard } from '../member/member-board.ts'
 import type { ErrorMessage, FromThread } from '../threads/messages.ts'
-import { moduleUrl } from '../threads/module-url.ts'
 import { ThreadRuntime } from '../threads/thread-runtime.ts'
 import { TurnLoop, turnMsMax } from '../threads/turn-loop.ts'
-import { workerOptions } from '../threads/worker-options.ts'
+import { moduleUrl, workerOptions } from '../threads/worker-options.ts'
 import type { EmbeddedData, EmbeddedMember, FromNode, Started, ToNode } from './embedded-messages.ts'
 
 const tickMs = 20

@@ -6,7 +6,7 @@
  * - `/v1/tasks`, `/v1/transfers` and `/v1/repair` show the pending work of all members.
  * - `POST` routes change the cluster for an operator.
  *
- * A node that serves alone answers 409.
+ * A node without a cluster answers 409.
  */
 import { copyOf } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'

@@ -171,8 +171,8 @@ export class Exchange {
    * half of the request's timeout.
    */
   whenRoom(bytes: number, timeoutMs: number | undefined, act: (ended: () => void) => void): void {
-    const { answersInWork } = this.front
-    const ended = (): void => answersInWork.end(bytes)
+    const { answerBudget } = this.front
+    const ended = (): void => answerBudget.end(bytes)
     const begin = (): void => {
       if (this.gone) {
         this.abandon()
@@ -186,7 +186,7 @@ export class Exchange {
       }
     }
     const waitMs = (timeoutMs ?? Limits.timeoutMsDefault) / 2
-    answersInWork.take(bytes, waitMs, begin, (error) => this.crash(error))
+    answerBudget.take(bytes, waitMs, begin, (error) => this.crash(error))
   }
 
   /** Releases what `holdAnswer` reserved. */

@@ -7,7 +7,7 @@ import type { ClusterRequests } from '../../cluster/admin-requests.ts'
 import { type Config, httpBytesMax, Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { BucketAdmin, DataRequests } from '../../replication/requests.ts'
-import { AnswersInWork } from './answers-in-work.ts'
+import { AnswerBudget } from './answer-budget.ts'
 import type { HttpCounters } from './counters.ts'
 import { PauseWatch } from './pause-watch.ts'
 
@@ -97,7 +97,7 @@ export class Front {
   readonly limits: HttpLimits
   readonly counters: HttpCounters
   readonly logger: HttpLogger | undefined
-  readonly answersInWork: AnswersInWork
+  readonly answerBudget: AnswerBudget
   /** Average bytes that recent reads of batches returned. */
   batchReadBytes = 0
   /** Whether the server is stopping. Every answer then closes its connection. */
@@ -119,7 +119,7 @@ export class Front {
     this.limits = options.limits
     this.counters = options.counters
     this.logger = options.logger
-    this.answersInWork = new AnswersInWork(options.limits.pendingAnswerBytesMax)
+    this.answerBudget = new AnswerBudget(options.limits.pendingAnswerBytesMax)
     this.#requestIdPrefix = options.requestIdPrefix
   }
 

@@ -48,12 +48,12 @@ export class GatheredBytes {
         const room = expected === 0 ? 2 * this.#length : roomBytesFor(length, expected)
         const grown = Buffer.allocUnsafeSlow(Math.max(length, room))
         this.#whole.copy(grown, 0, 0, this.#length)
-        if (this.#owned || this.#ownsChunks) giveBack(this.#whole)
+        if (this.#owned || this.#ownsChunks) freeBuffer(this.#whole)
         this.#whole = grown
         this.#owned = true
       }
       chunk.copy(this.#whole, this.#length)
-      if (this.#ownsChunks) giveBack(chunk)
+      if (this.#ownsChunks) freeBuffer(chunk)
     }
     this.#length = length
   }
@@ -72,6 +72,6 @@ export class GatheredBytes {
  * Frees the memory of a Buffer that is no longer used. Does nothing if the Buffer shares its memory
  * with others.
  */
-export function giveBack({ buffer, length }: Buffer): void {
+export function freeBuffer({ buffer, length }: Buffer): void {
   if (buffer instanceof ArrayBuffer && buffer.byteLength === length && length >= givenBackLeast) buffer.transfer(0)
 }

@@ -10,7 +10,7 @@ import { checkQuorum } from '../../replication/quorum.ts'
 import type { Bucket, ReadAnswer, ReadOptions, WriteAnswer, WriteOptions } from '../../replication/requests.ts'
 import type { Exchange } from './exchange.ts'
 import type { Front } from './front.ts'
-import { giveBack } from './gathered-bytes.ts'
+import { freeBuffer } from './gathered-bytes.ts'
 import { parseQuery, type Query } from './query.ts'
 import { checkBodyEncoding, collectBody } from './request-body.ts'
 import { checkContentType, parseContext, parseEntityTags, parseSession, strongTagsOf } from './request-fields.ts'
@@ -187,7 +187,7 @@ export class KeyRoutes {
       })
       // The coordinator has copied the value, unless the write waits for a session. The answer may
       // still need it if the client sent a Prefer field.
-      if (options.session === undefined && fields.prefer === undefined) giveBack(value)
+      if (options.session === undefined && fields.prefer === undefined) freeBuffer(value)
     })
   }
 

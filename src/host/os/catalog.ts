@@ -253,8 +253,8 @@ function messageOf(error: unknown): string {
 }
 
 function openEnvironment(directory: string): RootDatabase<Buffer, string> {
-  // Loaded here, while the threads of the shards load their code. The ES module of LMDB is many files
-  // and would take 40 ms longer.
+  // Loaded here, while the threads of the shards load their code. The ES module of LMDB is many
+  // files and would take 40 ms longer.
   const { open }: typeof import('lmdb') = require('lmdb')
   try {
     return open<Buffer, string>({

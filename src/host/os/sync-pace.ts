@@ -4,9 +4,9 @@
  * over the sync. A slow one would block everything else on the thread.
  *
  * Inline durations exclude the time that the thread waited for a processor (run-delay.ts). On the
- * pool that time cannot be separated, so on a busy machine most syncs look slow there. The way back
- * to inline is therefore easier: few syncs were slow, or some were fast. If an inline period ends
- * early, the next attempt waits longer.
+ * pool that time cannot be separated, so on a busy machine most syncs look slow there. So syncs
+ * return to inline on weaker evidence: if few were slow, or if some were fast. If an inline period
+ * ends early, the next attempt waits longer.
  */
 
 const durationsKept = 128

@@ -28,7 +28,7 @@
  */
 import { crc32 } from 'node:zlib'
 import { assert } from '../../base/assert.ts'
-import type { SharedRoom } from './shared-room.ts'
+import type { MemoryBudget } from './memory-budget.ts'
 
 export const frameHeaderBytes = 16
 /**
@@ -93,14 +93,14 @@ export class FrameDecoder {
   version = 0
   /** Maximum payload length. */
   payloadBytesMax: number
-  readonly #room: SharedRoom
+  readonly #room: MemoryBudget
   /** A partly received frame, and the number of bytes received. */
   #held: Uint8Array = new Uint8Array(frameHeaderBytes)
   #heldBytes = 0
   #roomTaken = 0
   #isEnded = false
 
-  constructor(payloadBytesMax: number, room: SharedRoom) {
+  constructor(payloadBytesMax: number, room: MemoryBudget) {
     this.payloadBytesMax = payloadBytesMax
     this.#room = room
   }
@@ -180,7 +180,7 @@ export class FrameDecoder {
   }
 
   #forget(): void {
-    this.#room.giveBack(this.#roomTaken)
+    this.#room.release(this.#roomTaken)
     this.#roomTaken = 0
     this.#held = new Uint8Array(frameHeaderBytes)
     this.#heldBytes = 0

@@ -38,9 +38,9 @@ export type Welcome = { readonly version: number; readonly clusterId: string | u
 
 /** Reasons to refuse a node. The index is the number on the wire. */
 export const refusals = ['', 'version', 'cluster', 'sameNode', 'certificate', 'full', 'closing'] as const
-export type Refusal = Exclude<(typeof refusals)[number], ''>
+export type HandshakeRefusal = Exclude<(typeof refusals)[number], ''>
 
-export type Refused = { readonly reason: Refusal; readonly versions: Versions }
+export type Refused = { readonly reason: HandshakeRefusal; readonly versions: Versions }
 
 /** Maximum payload length during the handshake. */
 export const handshakeBytesMax = 21 + Limits.memberAddressBytesMax
@@ -117,7 +117,7 @@ export function commonVersion(a: Versions, b: Versions): number | undefined {
 export function strangeness(
   self: { readonly clusterId: string | undefined; readonly nodeId: string },
   other: { readonly clusterId: string | undefined; readonly nodeId: string },
-): Refusal | undefined {
+): HandshakeRefusal | undefined {
   if (self.nodeId === other.nodeId) return 'sameNode'
   const areOfOne = self.clusterId === undefined || other.clusterId === undefined || self.clusterId === other.clusterId
   return areOfOne ? undefined : 'cluster'

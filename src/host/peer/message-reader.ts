@@ -5,7 +5,7 @@
  */
 import { copyOf } from '../../base/bytes.ts'
 import { type FrameFault, readU32 } from './frame.ts'
-import type { SharedRoom } from './shared-room.ts'
+import type { MemoryBudget } from './memory-budget.ts'
 
 export const pieceBytesMin = 4096
 /** Size of the header of each entry. */
@@ -14,12 +14,12 @@ export const goesOnBit = 0x8000_0000
 
 export class MessageReader {
   readonly #messageBytesMax: number
-  readonly #room: SharedRoom
+  readonly #room: MemoryBudget
   #pieces: Uint8Array[] = []
   #piecesBytes = 0
   #isEnded = false
 
-  constructor(messageBytesMax: number, room: SharedRoom) {
+  constructor(messageBytesMax: number, room: MemoryBudget) {
     this.#messageBytesMax = messageBytesMax
     this.#room = room
   }
@@ -76,7 +76,7 @@ export class MessageReader {
   }
 
   #forget(): void {
-    this.#room.giveBack(this.#piecesBytes)
+    this.#room.release(this.#piecesBytes)
     this.#pieces = []
     this.#piecesBytes = 0
   }

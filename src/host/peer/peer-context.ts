@@ -3,10 +3,10 @@ import type { Socket } from 'node:net'
 import type { Random } from '../../env.ts'
 import type { Answer, Peer } from '../../node.ts'
 import type { Versions } from './handshake.ts'
+import type { MemoryBudget } from './memory-budget.ts'
 import type { NameLookup } from './name-lookup.ts'
 import type { PeerAddress } from './peer-address.ts'
 import type { PeerCounters, PeerTrouble } from './peer-counters.ts'
-import type { SharedRoom } from './shared-room.ts'
 
 export type PeerContext = {
   readonly nodeId: string
@@ -19,8 +19,8 @@ export type PeerContext = {
   readonly random: Random
   readonly names: NameLookup
   readonly counters: PeerCounters
-  readonly sendRoom: SharedRoom
-  readonly receiveRoom: SharedRoom
+  readonly sendRoom: MemoryBudget
+  readonly receiveRoom: MemoryBudget
   /**
    * Opens a connection. `ready` is called once it is writable. It ends only when both sides have
    * ended it.

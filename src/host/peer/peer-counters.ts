@@ -1,11 +1,11 @@
 /** Counters of a transport. */
 import type { FrameFault } from './frame.ts'
-import type { Refusal } from './handshake.ts'
+import type { HandshakeRefusal } from './handshake.ts'
 
 /** Reasons for closing a connection, or for dropping a datagram or message. */
 export type PeerTrouble =
   | FrameFault
-  | Refusal
+  | HandshakeRefusal
   | 'handshakeTimeout'
   | 'silent'
   | 'dead'
@@ -45,10 +45,5 @@ export class PeerCounters {
   /** Returns how often a problem occurred in one direction. */
   troubles(direction: 'in' | 'out' | 'datagram', trouble: PeerTrouble): number {
     return this.#troubles.get(`${direction} ${trouble}`) ?? 0
-  }
-
-  /** Number of occurrences by `direction trouble`. */
-  get allTroubles(): ReadonlyMap<string, number> {
-    return this.#troubles
   }
 }

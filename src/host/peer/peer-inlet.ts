@@ -22,9 +22,9 @@ import {
   decodeHello,
   encodeRefused,
   encodeWelcome,
+  type HandshakeRefusal,
   type Hello,
   handshakeBytesMax,
-  type Refusal,
   strangeness,
   wordsOf,
 } from './handshake.ts'
@@ -48,7 +48,7 @@ const clockBaseMs = 2 ** 40
 export class PeerInlet {
   readonly #context: PeerContext
   readonly #socket: Socket
-  readonly #admit: (inlet: PeerInlet, hello: Hello) => Refusal | undefined
+  readonly #admit: (inlet: PeerInlet, hello: Hello) => HandshakeRefusal | undefined
   readonly #decoder: FrameDecoder
   readonly #messages: MessageReader
   readonly #openedMs: number
@@ -62,7 +62,11 @@ export class PeerInlet {
   peer: Hello | undefined
 
   /** `admit` is called after all other checks and may refuse the peer. */
-  constructor(context: PeerContext, socket: Socket, admit: (inlet: PeerInlet, hello: Hello) => Refusal | undefined) {
+  constructor(
+    context: PeerContext,
+    socket: Socket,
+    admit: (inlet: PeerInlet, hello: Hello) => HandshakeRefusal | undefined,
+  ) {
     this.#context = context
     this.#socket = socket
     this.#admit = admit
@@ -214,7 +218,7 @@ export class PeerInlet {
   }
 
   /** Sends the reason to the peer and closes the connection. */
-  #refuse(reason: Refusal, more?: string): void {
+  #refuse(reason: HandshakeRefusal, more?: string): void {
     const { counters, warn, versions } = this.#context
     counters.count('in', reason)
     warn(this.#remote(), reason, more)

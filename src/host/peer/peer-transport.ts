@@ -23,7 +23,8 @@ import { isLoopback } from '../http/address.ts'
 import { datagramHeadBytes } from './datagram.ts'
 import { DatagramPort } from './datagram-port.ts'
 import { protocolVersions } from './frame.ts'
-import type { Hello, Lane, Refusal, Versions } from './handshake.ts'
+import type { HandshakeRefusal, Hello, Lane, Versions } from './handshake.ts'
+import { MemoryBudget } from './memory-budget.ts'
 import { NameLookup } from './name-lookup.ts'
 import { formatPeerAddress, parsePeerAddress } from './peer-address.ts'
 import { PeerCertificates } from './peer-certificates.ts'
@@ -33,7 +34,6 @@ import { PeerInlet } from './peer-inlet.ts'
 import { PeerLink } from './peer-link.ts'
 import { PeerSockets } from './peer-sockets.ts'
 import { PeerWarnings } from './peer-warnings.ts'
-import { SharedRoom } from './shared-room.ts'
 
 export type PeerTransportOptions = {
   /** Sixteen lower-case hexadecimal digits. */
@@ -152,8 +152,8 @@ export class PeerTransport implements Network {
       random,
       names,
       counters: this.counters,
-      sendRoom: new SharedRoom(Limits.peerQueueBytesAllMax),
-      receiveRoom: new SharedRoom(Limits.peerReceiveBytesAllMax),
+      sendRoom: new MemoryBudget(Limits.peerQueueBytesAllMax),
+      receiveRoom: new MemoryBudget(Limits.peerReceiveBytesAllMax),
       dial: (address, ready) => this.#sockets.dial(address, ready),
       isProven: (socket, id) => this.#sockets.isProven(socket, id),
       receive: (from, message, ageMs, answer) => {
@@ -381,7 +381,7 @@ export class PeerTransport implements Network {
    * Decides whether to admit a peer that has identified itself. A peer that connects again has lost
    * its previous connection, even if this side has not noticed.
    */
-  #admit(inlet: PeerInlet, hello: Hello): Refusal | undefined {
+  #admit(inlet: PeerInlet, hello: Hello): HandshakeRefusal | undefined {
     if (this.#isClosing) return 'closing'
     const place = placeOf(hello)
     const before = this.#inlets.get(place)

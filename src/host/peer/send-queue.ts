@@ -7,8 +7,8 @@
  */
 import { assert } from '../../base/assert.ts'
 import { FrameType, frameHeaderBytes, sealFrame, timedVersion, writeTime, writeU32 } from './frame.ts'
+import { MemoryBudget } from './memory-budget.ts'
 import { entryHeaderBytes, goesOnBit, MessageReader } from './message-reader.ts'
-import { SharedRoom } from './shared-room.ts'
 
 export type SendQueueLimits = {
   readonly frameBytesMax: number
@@ -37,7 +37,7 @@ const spareBytesMax = 64 * 1024
 
 export class SendQueue {
   readonly #limits: SendQueueLimits
-  readonly #room: SharedRoom
+  readonly #room: MemoryBudget
   readonly #whole: Frame[] = []
   #open: Uint8Array | undefined
   #end = entriesStart
@@ -55,7 +55,7 @@ export class SendQueue {
    */
   isWithinMessage = false
 
-  constructor(limits: SendQueueLimits, room: SharedRoom) {
+  constructor(limits: SendQueueLimits, room: MemoryBudget) {
     assert(limits.frameBytesMax > 2 * bufferBytesMin, 'The frame limit must exceed two minimum buffers')
     this.#limits = limits
     this.#room = room
@@ -133,7 +133,7 @@ export class SendQueue {
   giveBack(): Uint8Array[] {
     this.#close()
     const messages: Uint8Array[] = []
-    const reader = new MessageReader(this.#limits.messageBytesMax, new SharedRoom(Number.POSITIVE_INFINITY))
+    const reader = new MessageReader(this.#limits.messageBytesMax, new MemoryBudget(Number.POSITIVE_INFINITY))
     for (const { bytes, end } of this.#whole) reader.read(bytes, entriesStart, end, (message) => messages.push(message))
     this.clear()
     return messages
@@ -157,7 +157,7 @@ export class SendQueue {
   #release({ end, messages }: Frame): void {
     this.messages -= messages
     this.bytes -= end - entriesStart
-    this.#room.giveBack(end - entriesStart)
+    this.#room.release(end - entriesStart)
   }
 
   #append(message: Uint8Array, start: number, end: number, goesOn: boolean, nowMs: number): void {

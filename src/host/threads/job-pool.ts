@@ -11,9 +11,8 @@ import { mergeThreads } from '../memory-plan.ts'
 import { isShortage } from '../os/system-shortage.ts'
 import type { JobRate } from './job-pace.ts'
 import { JobControl, type JobResult, type JobTask } from './job-task.ts'
-import { moduleUrl } from './module-url.ts'
 import { errorOf } from './thread-errors.ts'
-import { workerOptions } from './worker-options.ts'
+import { moduleUrl, workerOptions } from './worker-options.ts'
 
 const idleMs = 10_000
 /** Time that cancelled jobs have to stop. */

@@ -9,19 +9,31 @@ import { SunwiseError } from '../../base/errors.ts'
 import { ReusedMemory } from '../../base/work-memory.ts'
 import { Limits } from '../../config.ts'
 import type { JobWorld } from '../../env.ts'
+import { type CompactionInput, type CompactionOutput, compact } from '../../storage/tables/compaction.ts'
+import { type FlushInput, type FlushOutput, flush, type StorageTools } from '../../storage/tables/flush.ts'
+import { checkTableFile, type TableCheck, type TableCheckInput } from '../../storage/tables/table-check.ts'
 import { HostDisk } from '../os/disk.ts'
+import { nativeCrc32, zstd } from '../os/native-codes.ts'
 import { JobBursts } from './job-pace.ts'
-import { jobTable } from './job-table.ts'
 import { JobControl, type JobResult, type JobTask } from './job-task.ts'
+
+const tools: StorageTools = { crc32: nativeCrc32, codec: zstd }
+
+/** The jobs of the pool, by kind. */
+const jobs: Readonly<Record<string, (input: never, world: JobWorld) => unknown>> = {
+  flush: (input: FlushInput, world: JobWorld): FlushOutput => flush(input, world, tools),
+  check: (input: TableCheckInput, world: JobWorld): TableCheck => checkTableFile(input, world, tools),
+  compact: (input: CompactionInput, world: JobWorld): CompactionOutput => compact(input, world, tools),
+}
 
 const niceness = 10
 const memory = new ReusedMemory(Limits.jobMemoryBytes)
-let hasGivenWay = false
+let isPriorityLowered = false
 
 /** Lowers the priority of this thread. Only Linux has priorities per thread. */
-function giveWay(): void {
-  if (hasGivenWay) return
-  hasGivenWay = true
+function lowerPriority(): void {
+  if (isPriorityLowered) return
+  isPriorityLowered = true
   try {
     const thread = Number(readlinkSync('/proc/thread-self').split('/').at(-1))
     if (Number.isSafeInteger(thread)) setPriority(thread, niceness)
@@ -32,8 +44,8 @@ function giveWay(): void {
 
 /** Runs a task. The pool calls this function by its name. */
 export function runJob(task: JobTask): JobResult {
-  giveWay()
-  const job = jobTable[task.kind]
+  lowerPriority()
+  const job = jobs[task.kind]
   if (job === undefined)
     return { error: { code: 'INTERNAL', message: `There is no job "${task.kind}"` }, output: undefined }
   try {

@@ -1,4 +1,4 @@
-/** Node's arguments and environment for worker threads. */
+/** The module, arguments and environment of a new worker thread. */
 import { compileCacheDirectory } from '../os/compile-cache.ts'
 
 /**
@@ -9,4 +9,9 @@ import { compileCacheDirectory } from '../os/compile-cache.ts'
 export function workerOptions(): { readonly execArgv?: string[]; readonly env: Record<string, string> } {
   const env = { ...process.env, NODE_COMPILE_CACHE: compileCacheDirectory }
   return process.execArgv.some((argument) => argument.startsWith('--input-type')) ? { execArgv: [], env } : { env }
+}
+
+/** Returns the URL of a sibling module: `.ts` in the repository, `.js` in the built package. */
+export function moduleUrl(name: string, importer: string): URL {
+  return new URL(`./${name}${importer.endsWith('.ts') ? '.ts' : '.js'}`, importer)
 }

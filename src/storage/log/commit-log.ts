@@ -172,10 +172,6 @@ export class CommitLog {
     return this.#live.length
   }
 
-  get segmentsFree(): number {
-    return this.#free.length + (this.#spare === undefined ? 0 : 1)
-  }
-
   /** Whether the file of the next segment is being created. */
   get isPreparing(): boolean {
     return this.#preparing

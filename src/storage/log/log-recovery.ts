@@ -39,7 +39,7 @@ import {
 } from './log-group.ts'
 
 /** A damaged range that salvage skipped. */
-export type Damage = { readonly path: string; readonly from: number; readonly to: number }
+export type LogDamage = { readonly path: string; readonly from: number; readonly to: number }
 
 export type RecoveredLog = {
   /**
@@ -56,7 +56,7 @@ export type RecoveredLog = {
   /** The newest segment with a retirement mark. */
   readonly retired: RetiredSegment | undefined
   /** Empty without `salvage`. */
-  readonly damages: readonly Damage[]
+  readonly damages: readonly LogDamage[]
 }
 
 export type RecoveryOptions = {
@@ -145,7 +145,7 @@ export function recoverLog(
 class Recovery {
   readonly #options: RecoveryOptions
   readonly #files: LoadedFile[] = []
-  readonly #damages: Damage[] = []
+  readonly #damages: LogDamage[] = []
   /** Files whose content is dropped. They must be marked before anything new is written. */
   readonly #dropped: LoadedFile[] = []
   readonly #kept: LoadedFile[] = []

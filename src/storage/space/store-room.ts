@@ -42,12 +42,12 @@ export type RoomyStore = {
 type Open = { readonly log: CommitLog; readonly tables: Tables | undefined; readonly flusher: Flusher | undefined }
 
 /** What a record is for. It decides how much of the segment reserve the record may use. */
-export type Purpose = 'grow' | 'delete' | 'recycle'
+export type AllocationKind = 'grow' | 'delete' | 'recycle'
 /**
  * Number of allowed segments that each purpose must leave free. A recycling pass needs at most two,
  * so it always ends, and deletes always find room.
  */
-const reservedSegments: Record<Purpose, number> = { grow: growthReserve, delete: 2, recycle: 0 }
+const reservedSegments: Record<AllocationKind, number> = { grow: growthReserve, delete: 2, recycle: 0 }
 const segmentsAllowedMin = 6
 /** Maximum share of the budget for segments in a store with tables. */
 const segmentsShareMax = 5 / 8
@@ -167,7 +167,7 @@ export class StoreRoom {
    * Returns why there is no room for a record of `bytes`, or undefined if there is. `growthBytes`
    * is the increase in live data.
    */
-  refusal(bytes: number, growthBytes: number, purpose: Purpose): SunwiseError | undefined {
+  refusal(bytes: number, growthBytes: number, purpose: AllocationKind): SunwiseError | undefined {
     if (purpose === 'grow') {
       const refusal = this.#refusalOfGrowth(bytes, growthBytes)
       if (refusal !== undefined) return refusal

@@ -17,7 +17,7 @@
  *
  *   meta: loaded into memory unchanged; starts at a multiple of 4; a multiple of 64 long;
  *   its words have 4 bytes:
- *      0 magic 'SWM1'        1 crc32 of bytes [8, metaBytes)   2 metaBytes     3 flags (1: complete)
+ *      0 magic 'SWM1'        1 crc32 of bytes [8, metaBytes)   2 metaBytes     3 flags (1 complete)
  *      4, 5 table id         6 firstPartition                  7 partitions
  *      8 blocks              9 filterLines                    10 filterProbes  11 actors
  *     12 directory          13 index                          14 heap          15 heapBytes

@@ -4,10 +4,10 @@ import type { Socket } from 'node:net'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Limits } from '../../../src/config.ts'
+import { MemoryBudget } from '../../../src/host/peer/memory-budget.ts'
 import type { PeerContext } from '../../../src/host/peer/peer-context.ts'
 import { PeerCounters } from '../../../src/host/peer/peer-counters.ts'
 import { PeerLink } from '../../../src/host/peer/peer-link.ts'
-import { SharedRoom } from '../../../src/host/peer/shared-room.ts'
 
 /** A socket that never connects. Everything written to it is lost. */
 class LostSocket extends EventEmitter {
@@ -27,8 +27,8 @@ test('PeerLink redials when the peer is heard again after a cut, and keeps queue
     nowMs: () => nowMs,
     random: new SeededRandom('dial'),
     counters: new PeerCounters(),
-    sendRoom: new SharedRoom(1 << 20),
-    receiveRoom: new SharedRoom(1 << 20),
+    sendRoom: new MemoryBudget(1 << 20),
+    receiveRoom: new MemoryBudget(1 << 20),
     dial: () => {
       const socket = new LostSocket()
       dialed.push(socket)

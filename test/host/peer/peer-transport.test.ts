@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { Limits } from '../../../src/config.ts'
 import { encodeFrame, FrameDecoder, FrameType, protocolVersions } from '../../../src/host/peer/frame.ts'
 import { decodeRefused } from '../../../src/host/peer/handshake.ts'
-import { SharedRoom } from '../../../src/host/peer/shared-room.ts'
+import { MemoryBudget } from '../../../src/host/peer/memory-budget.ts'
 import { networkSuite } from '../../conformance/network-suite.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { until } from '../../wait.ts'
@@ -215,7 +215,7 @@ test('PeerTransport: a peer with unsupported versions is told the supported ones
   socket.write(helloFrame({ versions: { lowest: 7, highest: 9 } }))
   await until('the connection is closed', closed)
   let refused: unknown
-  new FrameDecoder(100, new SharedRoom(1000)).push(Buffer.concat(came), (type, bytes, start, end) => {
+  new FrameDecoder(100, new MemoryBudget(1000)).push(Buffer.concat(came), (type, bytes, start, end) => {
     assert.equal(type, FrameType.refused)
     refused = decodeRefused(bytes.subarray(start, end))
     return undefined

@@ -13,7 +13,7 @@ import type { ToThread } from './messages.ts'
  */
 type Listener = { readonly isUp: boolean; readonly bucketsTaken: number }
 
-export class BucketNews {
+export class BucketBroadcast {
   readonly #listeners: readonly Listener[]
   readonly #broadcast: (message: ToThread) => void
   readonly #waiting: { readonly version: number; readonly resolve: () => void }[] = []

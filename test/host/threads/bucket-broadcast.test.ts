@@ -1,15 +1,15 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setImmediate as turn } from 'node:timers/promises'
-import { BucketNews } from '../../../src/host/threads/bucket-news.ts'
+import { BucketBroadcast } from '../../../src/host/threads/bucket-broadcast.ts'
 
-test('BucketNews.tell() resolves when every running worker has taken the table', async () => {
+test('BucketBroadcast.tell() resolves when every running worker has taken the table', async () => {
   const workers = [
     { isUp: true, bucketsTaken: 0 },
     { isUp: true, bucketsTaken: 0 },
     { isUp: false, bucketsTaken: 0 },
   ]
-  const news = new BucketNews(workers, () => {})
+  const news = new BucketBroadcast(workers, () => {})
   const told: number[] = []
   for (const version of [1, 2]) void news.tell([], 5).then(() => told.push(version))
   workers[0]!.bucketsTaken = 2

@@ -1,7 +1,7 @@
 /**
- * Deals the records of old logs to new ones, when the number of shards or the segment size changes.
- * Every old log is read once, and its records are written in order to the logs of their new owners.
- * All records of a key are in one old log, so their order is kept.
+ * Redistributes the records of old logs to new ones, when the number of shards or the segment size
+ * changes. Every old log is read once, and its records are written in order to the logs of their
+ * new owners. All records of a key are in one old log, so their order is kept.
  *
  * Each new log is written one segment at a time, from its own buffer. The actor tables of the old
  * logs are merged into one.
@@ -52,13 +52,13 @@ import {
   trackedClocksBytesMax,
 } from './log-control.ts'
 import { groupHeaderBytes, type LogPosition, type LogSeal, sealGroup } from './log-group.ts'
-import { type Damage, recoverLog, segmentsOnDisk } from './log-recovery.ts'
+import { type LogDamage, recoverLog, segmentsOnDisk } from './log-recovery.ts'
 import { fittingClocks } from './partition-clocks.ts'
 
 /** Records are collected into groups of about this size. */
 const groupBytesWanted = 64 * 1024
 
-export type DealOptions = {
+export type ReshardOptions = {
   readonly disk: Disk
   /** Used for both the old and the new logs. */
   readonly seal: LogSeal
@@ -79,28 +79,33 @@ export type DealOptions = {
    * are kept as far as the heads of segments have room.
    */
   readonly actor?: ActorId | undefined
-  readonly skipped: (damage: Damage) => void
+  readonly skipped: (damage: LogDamage) => void
   readonly shardOfSlot: (slot: number) => number
   readonly partitionOfSlot: (slot: number) => number
 }
 
 /**
- * Deals all old logs. Calls `done` when every new file and its directory entry are on stable
- * storage.
+ * Redistributes all old logs. Calls `done` when every new file and its directory entry are on
+ * stable storage.
  */
-export function dealLogs(options: DealOptions, done: (error: SunwiseError | undefined, records: number) => void): void {
-  const dealer = new LogDealer(options)
+export function reshardLogs(
+  options: ReshardOptions,
+  done: (error: SunwiseError | undefined, records: number) => void,
+): void {
+  const resharder = new LogResharder(options)
   let index = 0
   const next = (): void => {
     const directory = options.oldDirectories[index++]
-    if (directory === undefined) return dealer.finish(done)
-    dealer.deal(directory, options.oldEnds?.[index - 1], (error) => (error === undefined ? next() : done(error, 0)))
+    if (directory === undefined) return resharder.finish(done)
+    resharder.addLog(directory, options.oldEnds?.[index - 1], (error) =>
+      error === undefined ? next() : done(error, 0),
+    )
   }
   next()
 }
 
-class LogDealer {
-  readonly #options: DealOptions
+class LogResharder {
+  readonly #options: ReshardOptions
   readonly #writers: SegmentWriter[]
   readonly #actors: ActorId[] = []
   readonly #actorOfId = new Map<string, number>()
@@ -114,14 +119,14 @@ class LogDealer {
   #timestampsThrough = 0
   #records = 0
 
-  constructor(options: DealOptions) {
+  constructor(options: ReshardOptions) {
     this.#options = options
     this.#writers = options.newDirectories.map(
       (directory, shard) => new SegmentWriter(options, directory, shard, () => this.#head(shard)),
     )
   }
 
-  deal(directory: string, syncedEnd: LogPosition | undefined, done: (error: SunwiseError | undefined) => void): void {
+  addLog(directory: string, syncedEnd: LogPosition | undefined, done: (error: SunwiseError | undefined) => void): void {
     const { disk, seal, oldSegmentBytes } = this.#options
     const segments = segmentsOnDisk(disk, directory, oldSegmentBytes)
     const arena = new Arena(createArenaMemory(oldSegmentBytes, Math.max(1, segments)))
@@ -335,7 +340,7 @@ class LogDealer {
 class SegmentWriter {
   readonly u8: Uint8Array
   readonly i32: Int32Array
-  readonly #options: DealOptions
+  readonly #options: ReshardOptions
   readonly #directory: string
   readonly #shard: number
   readonly #head: () => Uint8Array[]
@@ -346,7 +351,7 @@ class SegmentWriter {
   #end = 0
   #previousBytes = 0
 
-  constructor(options: DealOptions, directory: string, shard: number, head: () => Uint8Array[]) {
+  constructor(options: ReshardOptions, directory: string, shard: number, head: () => Uint8Array[]) {
     this.#options = options
     this.#directory = directory
     this.#shard = shard

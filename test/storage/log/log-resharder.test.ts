@@ -10,8 +10,8 @@ import { partitionOfSlot, shardOfPartition } from '../../../src/cluster/slots.ts
 import { Limits } from '../../../src/config.ts'
 import type { ReadAnswer } from '../../../src/replication/requests.ts'
 import { type ActorId, clockEntriesMax } from '../../../src/storage/log/log-control.ts'
-import { dealLogs } from '../../../src/storage/log/log-dealer.ts'
-import type { Damage } from '../../../src/storage/log/log-recovery.ts'
+import type { LogDamage } from '../../../src/storage/log/log-recovery.ts'
+import { reshardLogs } from '../../../src/storage/log/log-resharder.ts'
 import { fc } from '../../property.ts'
 import { bucketOf, directoryOf, ShardRig } from '../../shard/shard-rig.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
@@ -95,12 +95,12 @@ function deal(
   to: Shape,
   salvage = false,
   actor?: ActorId,
-): { readonly error: SunwiseError | undefined; readonly records: number; readonly skipped: readonly Damage[] } {
+): { readonly error: SunwiseError | undefined; readonly records: number; readonly skipped: readonly LogDamage[] } {
   const newDirectories = Array.from({ length: to.shards }, (_, shard) => `next/${shard}`)
   for (const directory of newDirectories) disk.makeDirectoryNow(directory)
-  const skipped: Damage[] = []
+  const skipped: LogDamage[] = []
   let outcome: { error: SunwiseError | undefined; records: number } | undefined
-  dealLogs(
+  reshardLogs(
     {
       disk,
       seal,
@@ -156,7 +156,7 @@ const shapes = fc.record({
   segmentBytes: fc.constantFrom(16384, 32768, 65536),
 })
 
-test('dealLogs() preserves all records and counters for any number of shards (slow)', () => {
+test('reshardLogs() preserves all records and counters for any number of shards (slow)', () => {
   fc.assert(
     fc.property(fc.integer(), shapes, shapes, shapes, (seed, first, second, third) => {
       const { disk, clock } = sample(first, seed)
@@ -213,7 +213,7 @@ function leaveOnlyCounters(disk: SimDisk, shape: Shape, actor: number, clock: Si
   return rig
 }
 
-test('dealLogs() preserves counters whose records no longer exist', () => {
+test('reshardLogs() preserves counters whose records no longer exist', () => {
   const shape = { shards: 1, segmentBytes: 16384 }
   const disk = new SimDisk()
   const clock = new SimClock()
@@ -226,7 +226,7 @@ test('dealLogs() preserves counters whose records no longer exist', () => {
   assert.deepEqual(countersOf(openRig(disk, to, 1, clock)), counters)
 })
 
-test('dealLogs() preserves the counters of the current actor when others exceed the limit', () => {
+test('reshardLogs() preserves the counters of the current actor when others exceed the limit', () => {
   const shape = { shards: 1, segmentBytes: 16384 }
   const disk = new SimDisk()
   const clock = new SimClock()
@@ -247,7 +247,7 @@ test('dealLogs() preserves the counters of the current actor when others exceed 
   assert.deepEqual(countersOf(openRig(disk, shape, 7, clock)), counters)
 })
 
-test('dealLogs(): after a power cut or disk error, the old logs are intact and a retry succeeds (slow)', () => {
+test('reshardLogs(): after a power cut or disk error, the old logs are intact and a retry succeeds (slow)', () => {
   const from = { shards: 2, segmentBytes: 16384 }
   const to = { shards: 3, segmentBytes: 32768 }
   const { disk, clock } = sample(from, 5, 60)
@@ -303,7 +303,7 @@ test('dealLogs(): after a power cut or disk error, the old logs are intact and a
   }
 })
 
-test('dealLogs() refuses a damaged log; with salvage it skips the damage and reports it', () => {
+test('reshardLogs() refuses a damaged log; with salvage it skips the damage and reports it', () => {
   const from = { shards: 2, segmentBytes: 16384 }
   const to = { shards: 1, segmentBytes: 32768 }
   const { disk } = sample(from, 9)
@@ -324,7 +324,7 @@ test('dealLogs() refuses a damaged log; with salvage it skips the damage and rep
   assert.ok(keys.filter((key) => rig.get(bytesOf(key)).etag !== undefined).length > 20)
 })
 
-test('dealLogs() fails with BAD_CONFIG if a record does not fit into the new segments', () => {
+test('reshardLogs() fails with BAD_CONFIG if a record does not fit into the new segments', () => {
   const from = { shards: 1, segmentBytes: 65536 }
   const disk = new SimDisk()
   const rig = openRig(disk, from, 1)
@@ -336,7 +336,7 @@ test('dealLogs() fails with BAD_CONFIG if a record does not fit into the new seg
   assert.equal(openRig(disk, from, 1).get(bytesOf('large')).values[0]!.value.length, 20_000)
 })
 
-test('dealLogs() creates no files for empty logs', () => {
+test('reshardLogs() creates no files for empty logs', () => {
   const disk = new SimDisk()
   disk.makeDirectoryNow('log/0')
   const { error, records } = deal(disk, { shards: 1, segmentBytes: 16384 }, { shards: 4, segmentBytes: 16384 })
@@ -345,7 +345,7 @@ test('dealLogs() creates no files for empty logs', () => {
   assert.deepEqual(disk.paths(), [])
 })
 
-test('dealLogs() keeps timestamps increasing in every new shard, even if the clock went back', () => {
+test('reshardLogs() keeps timestamps increasing in every new shard, even if the clock went back', () => {
   const disk = new SimDisk()
   const from = { shards: 2, segmentBytes: 8192 }
   const to = { shards: 3, segmentBytes: 16384 }

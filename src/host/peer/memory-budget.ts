@@ -5,7 +5,7 @@
  */
 import { assert } from '../../base/assert.ts'
 
-export class SharedRoom {
+export class MemoryBudget {
   readonly #bytesMax: number
   /** Bytes in use. */
   bytes = 0
@@ -24,7 +24,7 @@ export class SharedRoom {
     return true
   }
 
-  giveBack(bytes: number): void {
+  release(bytes: number): void {
     assert(bytes <= this.bytes, 'Released bytes must not exceed reserved bytes')
     this.bytes -= bytes
   }

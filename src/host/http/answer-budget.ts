@@ -15,7 +15,7 @@ type Waiting = {
   readonly timer: NodeJS.Timeout
 }
 
-export class AnswersInWork {
+export class AnswerBudget {
   readonly #bytesMax: number
   #bytes = 0
   readonly #waiting = new Set<Waiting>()
@@ -34,7 +34,7 @@ export class AnswersInWork {
       this.#bytes += bytes
       return begin()
     }
-    if (this.#waiting.size >= Limits.answersInWorkWaitingMax) return refuse(noRoom())
+    if (this.#waiting.size >= Limits.answerBudgetWaitingMax) return refuse(noRoom())
     const timer = setTimeout(() => {
       this.#waiting.delete(waiting)
       refuse(noRoom())
