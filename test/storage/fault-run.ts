@@ -50,6 +50,8 @@ export type FaultRunOptions = {
   readonly durabilities: readonly Durability[]
   readonly completions: 'immediate' | 'queued'
   readonly preallocate: boolean
+  /** Default: 8 KiB. */
+  readonly segmentBytes?: number
   /** Error codes that requests and starts may fail with. */
   readonly codes: readonly ErrorCode[]
   /** Whether a failing shard drops cached pages whose sync failed. */
@@ -211,13 +213,14 @@ export class FaultRun {
     this.#planCrash()
     for (let attempt = 0; ; attempt++) {
       assert.ok(attempt < 20, 'A node starts in the end')
+      const { segmentBytes = 8192 } = this.options
       const rig = new ShardRig({
         disk: this.disk,
         clock: this.clock,
         preallocate: this.options.preallocate,
-        segmentBytes: 8192,
+        segmentBytes,
         segments: 20,
-        budgetBytes: 8 * 8192,
+        budgetBytes: 8 * segmentBytes,
         actor: { low: this.#actor, high: 7 },
         unsyncedNoted: this.options.durabilities.some((durability) => durability !== 'sync'),
       })

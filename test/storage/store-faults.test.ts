@@ -132,6 +132,25 @@ for (const [name, mode] of Object.entries(modes)) {
   })
 }
 
+test('Store: a power cut or full disk while log files grow loses nothing that was promised (slow)', () => {
+  const mode = { ...modes['sync']!, seed: 1, segmentBytes: 64 * 1024 }
+  const plain = new FaultRun({ ...mode, codes: [] })
+  plain.run()
+  for (let nth = 1; nth <= plain.disk.changesTotal; nth++) {
+    const cut = new FaultRun({ ...mode, crashAtChange: nth, codes: [] })
+    const full = new FaultRun({ ...mode, codes: ['DISK_FULL', 'OVERLOADED'] })
+    full.disk.fail({ kind: 'write', error: 'ENOSPC', nth, times: 2 })
+    explain(`fault ${nth}`, () => {
+      assert.throws(() => cut.run(), SimCrash)
+      full.run()
+      for (const run of [cut, full]) {
+        run.powerCut()
+        run.goOn()
+      }
+    })
+  }
+})
+
 /** Adds the place of the fault to error messages. */
 function explain(place: string, body: () => void): void {
   try {

@@ -61,7 +61,14 @@ export type CoordinatorOptions = {
   | { readonly quorums?: undefined; readonly nodeThread: Coordinate }
 )
 
-type WriteKind = 'put' | 'delete'
+/** A put, or a delete with an empty value. */
+type Write = {
+  readonly op: 'put' | 'delete'
+  readonly bucket: Bucket
+  readonly key: Uint8Array
+  readonly value: Uint8Array
+  readonly options: WriteOptions
+}
 
 const noBytes = new Uint8Array(0)
 
@@ -77,46 +84,35 @@ export class Coordinator implements DataRequests {
   // Writes.
 
   put(bucket: Bucket, key: Uint8Array, value: Uint8Array, options: WriteOptions, done: Callback<WriteAnswer>): void {
-    if (options.session === undefined) this.#write('put', bucket, key, value, options, undefined, done)
-    else this.#writeInSession('put', bucket, key, value, options, done)
+    const write: Write = { op: 'put', bucket, key, value, options }
+    if (options.session === undefined) this.#write(write, undefined, done)
+    else this.#writeInSession(write, done)
   }
 
   delete(bucket: Bucket, key: Uint8Array, options: WriteOptions, done: Callback<WriteAnswer>): void {
-    if (options.session === undefined) this.#write('delete', bucket, key, noBytes, options, undefined, done)
-    else this.#writeInSession('delete', bucket, key, noBytes, options, done)
+    const write: Write = { op: 'delete', bucket, key, value: noBytes, options }
+    if (options.session === undefined) this.#write(write, undefined, done)
+    else this.#writeInSession(write, done)
   }
 
-  #write(
-    op: WriteKind,
-    bucket: Bucket,
-    key: Uint8Array,
-    value: Uint8Array,
-    options: WriteOptions,
-    session: OpenSession | undefined,
-    done: Callback<WriteAnswer>,
-  ): void {
+  #write(write: Write, session: OpenSession | undefined, done: Callback<WriteAnswer>): void {
+    const { op, bucket, key, value, options } = write
     const problem = checkWrite(bucket, key, value, options)
     if (problem !== undefined) return done(problem, undefined)
     const { board, member, replica } = this.#options
     const slot = slotOfKey(key, 0, key.length)
     const shown = board.at(partitionOfSlot(slot))
-    if (member === undefined) return this.#writeAlone(op, bucket, key, value, options, slot, shown, done)
+    if (member === undefined) return this.#writeAlone(write, slot, shown, done)
     const isAlone =
       isSoleHolder(shown) && options.session === undefined && session === undefined && replica.reaches(slot)
-    if (isAlone) this.#tryAlone(op, bucket, briefCopyOf(key), briefCopyOf(value), options, slot, shown, done)
-    else this.#replicate(op, bucket, key, value, options, session, done)
+    if (isAlone)
+      this.#tryAlone({ op, bucket, key: briefCopyOf(key), value: briefCopyOf(value), options }, slot, shown, done)
+    else this.#replicate(write, session, done)
   }
 
   /** Writes to a quorum of the key's replicas. */
-  #replicate(
-    op: WriteKind,
-    bucket: Bucket,
-    key: Uint8Array,
-    value: Uint8Array,
-    options: WriteOptions,
-    session: OpenSession | undefined,
-    done: Callback<WriteAnswer>,
-  ): void {
+  #replicate(write: Write, session: OpenSession | undefined, done: Callback<WriteAnswer>): void {
+    const { op, bucket, key, value, options } = write
     const { quorums, nodeThread } = this.#options
     if (quorums === undefined) return nodeThread({ op, bucketId: bucket.id, key, value, options }, done)
     const ownKey = briefCopyOf(key)
@@ -131,43 +127,27 @@ export class Coordinator implements DataRequests {
    * Writes in a cluster of one. Another node may join before the shard gets the write. The shard
    * then refuses it, and it is replicated instead.
    */
-  #tryAlone(
-    op: WriteKind,
-    bucket: Bucket,
-    key: Uint8Array,
-    value: Uint8Array,
-    options: WriteOptions,
-    slot: number,
-    shown: number,
-    done: Callback<WriteAnswer>,
-  ): void {
+  #tryAlone(write: Write, slot: number, shown: number, done: Callback<WriteAnswer>): void {
+    const { options } = write
     const { clock } = this.#options
     const deadlineMs = clock.monotonicMs() + (options.timeoutMs ?? Limits.timeoutMsDefault)
     const context = options.context && briefCopyOf(options.context)
-    this.#writeAlone(op, bucket, key, value, options, slot, shown, (error, answer) => {
+    this.#writeAlone(write, slot, shown, (error, answer) => {
       if (error?.code !== 'WRONG_EPOCH') return done(error, answer)
       const timeoutMs = Math.floor(deadlineMs - clock.monotonicMs())
-      if (timeoutMs > 0) this.#replicate(op, bucket, key, value, { ...options, context, timeoutMs }, undefined, done)
+      if (timeoutMs > 0) this.#replicate({ ...write, options: { ...options, context, timeoutMs } }, undefined, done)
       else done(error, undefined)
     })
   }
 
   /** Writes to a partition that no other node holds. `shown` is its word on the board. */
-  #writeAlone(
-    op: WriteKind,
-    bucket: Bucket,
-    key: Uint8Array,
-    value: Uint8Array,
-    options: WriteOptions,
-    slot: number,
-    shown: number,
-    done: Callback<WriteAnswer>,
-  ): void {
+  #writeAlone(write: Write, slot: number, shown: number, done: Callback<WriteAnswer>): void {
+    const { op, bucket, key, value, options } = write
     const { replica, member, clock, durability } = this.#options
     const context =
       checkLevel(options.w ?? bucket.w, bucket.n, 1, 'w') ?? this.#answers.contextIn(bucket.id, key, options.context)
     if (context instanceof SunwiseError) return done(context, undefined)
-    const write = {
+    const command = {
       isDelete: op === 'delete',
       bucketId: bucket.id,
       versionSetBytesMax: versionSetBytesMax(bucket.valueBytesMax, member === undefined ? 1 : bucket.n),
@@ -184,7 +164,7 @@ export class Coordinator implements DataRequests {
     }
     const ownKey = options.ownsKey === true ? key : this.#answers.copyOf(key)
     const pending = new SoleWrite(this.#answers, shown, bucket.id, ownKey, done)
-    replica.writeAlone(write, slot, member !== undefined, options.timeoutMs ?? Limits.timeoutMsDefault, pending)
+    replica.writeAlone(command, slot, member !== undefined, options.timeoutMs ?? Limits.timeoutMsDefault, pending)
   }
 
   // Reads.
@@ -264,7 +244,8 @@ export class Coordinator implements DataRequests {
       const target: BatchTarget = {
         keepsOrder: member === undefined,
         get: (key, own, got) => this.#get(bucket, key, own, session, got),
-        write: (op, key, value, own, written) => this.#write(op, bucket, key, value, own, session, written),
+        write: (op, key, value, own, written) =>
+          this.#write({ op, bucket, key, value, options: own }, session, written),
       }
       runBatch(target, clock, operations, options, answered)
     })
@@ -298,16 +279,9 @@ export class Coordinator implements DataRequests {
 
   // Sessions. These are separate methods, so that other requests allocate no closures.
 
-  #writeInSession(
-    op: WriteKind,
-    bucket: Bucket,
-    key: Uint8Array,
-    value: Uint8Array,
-    options: WriteOptions,
-    done: Callback<WriteAnswer>,
-  ): void {
-    this.#inSession(options.session, writtenInSession, done, (session, answered) =>
-      this.#write(op, bucket, key, value, options, session, answered),
+  #writeInSession(write: Write, done: Callback<WriteAnswer>): void {
+    this.#inSession(write.options.session, writtenInSession, done, (session, answered) =>
+      this.#write(write, session, answered),
     )
   }
 
