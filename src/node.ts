@@ -5,20 +5,7 @@
  *
  * The class has no thread. Requests go to `coordinator` and `change`. `receive` handles messages of
  * peers, `receiveReply` handles replies of shards, and `tick` passes time.
- *
- * A message between nodes is one byte for the channel, then a body in that channel's format:
- *
- *   1 data         replication/replica/peer-message.ts
- *   2 membership   cluster/membership/messages.ts
- *   3 chain        cluster/topology/chain-messages.ts
- *   4 moves        cluster/topology/move-driver.ts
- *   5 admission    cluster/membership/admission.ts; from nodes that have not joined yet
- *   6 clock        cluster/clock-watch.ts
- *   7 reports      replication/repair/node-report.ts
- *   8 catchUp      replication/coordinator/catch-up.ts
- *   9 rollback     replication/repair/rollback-check.ts
  */
-import { briefBytes } from './base/byte-pool.ts'
 import { ByteReader, ByteWriter } from './base/bytes.ts'
 import type { HashSeed } from './base/key-hash.ts'
 import { ClockWatch } from './cluster/clock-watch.ts'
@@ -51,18 +38,17 @@ import { Transfers } from './replication/repair/transfers.ts'
 import { repairReportOf, transfersOf } from './replication/repair/work-report.ts'
 import { HintCredit } from './replication/replica/hint-credit.ts'
 import { LocalReplica } from './replication/replica/local-replica.ts'
-import { PeerCalls } from './replication/replica/peer-calls.ts'
+import { PeerCalls, RepeatedRequests } from './replication/replica/peer-calls.ts'
 import {
   decodePeerMessage,
   encodePeerMessage,
   type PeerMessage,
-  toOlderVersion,
+  refusalOf,
 } from './replication/replica/peer-message.ts'
-import { RepeatedRequests } from './replication/replica/repeated-requests.ts'
+import { admissionMessage, Channel, type Peer, PeerNetwork, type Respond } from './replication/replica/peer-network.ts'
 import type { ReplicaBoard } from './replication/replica/replica-board.ts'
 import { ReplicaServer } from './replication/replica/replica-server.ts'
 import { Replicas } from './replication/replica/replicas.ts'
-import { refusalOf } from './replication/replica/returned-message.ts'
 import { TopologyRouting } from './replication/replica/topology-routing.ts'
 import type { Bucket } from './replication/requests.ts'
 import type { ActorId } from './storage/log/log-control.ts'
@@ -129,12 +115,6 @@ export type NodeOptions = {
   readonly forked?: (epoch: number, nodeId: string) => void
 }
 
-/** The sender of a message, as identified by the transport. */
-export type Peer = { readonly nodeId: string; readonly address: string }
-
-/** Sends a short answer on the connection that the message came on. False: impossible. */
-export type Answer = (bytes: Uint8Array) => boolean
-
 /** Repair state of a partition with one peer. `isUnderWay`: they are being compared. */
 export type PartitionRepairStatus = RepairStatus & {
   readonly partition: number
@@ -142,27 +122,10 @@ export type PartitionRepairStatus = RepairStatus & {
   readonly isUnderWay: boolean
 }
 
-const Channel = {
-  data: 1,
-  membership: 2,
-  chain: 3,
-  moves: 4,
-  admission: 5,
-  clock: 6,
-  reports: 7,
-  catchUp: 8,
-  rollback: 9,
-} as const
-/** The first protocol version whose nodes accept contexts with a dot (versions/context.ts). */
-const dotsVersion = 2
-/** The first protocol version whose nodes read the purpose of a request (peer-message.ts). */
-const purposeVersion = 4
 /** Interval at which the backlog is measured. */
 const backlogMs = 1_000
 const incarnationKey = 'incarnation'
 const markKey = 'mark'
-/** Maximum number of non-members whose addresses are remembered for answers. */
-const strangersMax = 64
 
 export class Node {
   readonly replica: LocalReplica
@@ -197,9 +160,8 @@ export class Node {
   /** Wall-clock time of the latest request to compare everything held here. */
   #repairBeganMs: number | undefined
   #routing: TopologyRouting | undefined
-  #addresses: ReadonlyMap<string, string> = new Map()
+  readonly #peers: PeerNetwork
   #buckets: ReadonlyMap<number, Bucket> = new Map()
-  readonly #strangers = new Map<string, string>()
   /** Whether the board shows all partitions that this node may answer from. */
   #isAllShown = true
   /** Number of messages from peers that could not be decoded. */
@@ -207,25 +169,25 @@ export class Node {
 
   /** @throws CATALOG_CORRUPT, DISK_FAILED */
   constructor(options: NodeOptions) {
-    const { nodeId, clock, random, catalog, network, board } = options
+    const { nodeId, clock, random, catalog, board } = options
     this.#options = options
     board.clusterKey = options.clusterKey
     const nowMs = clock.monotonicMs()
+    this.#peers = new PeerNetwork({ ...options, announcedAddressOf: (other) => this.membership.addressOf(other) })
     this.membership = new Membership({
       nodeId,
       address: options.address,
       incarnation: nextIncarnation(catalog),
       random,
       nowMs,
-      // A datagram also carries the channel byte.
-      parameters: { ...options.membership, datagramBytesMax: network.datagramBytesMax - 1 },
-      send: (address, bytes, kind) => network.send(address, framed(Channel.membership, bytes), kind),
+      parameters: { ...options.membership, datagramBytesMax: this.#peers.datagramBytesMax },
+      send: (address, bytes, kind) => this.#peers.sendTo(address, Channel.membership, bytes, kind),
       refuted: (incarnation) => storeNumber(catalog, incarnationKey, incarnation),
-      isWanted: (other) => this.#routing === undefined || this.#addresses.has(other),
-      expected: () => this.#addresses,
+      isWanted: (other) => this.#routing === undefined || this.#peers.members.has(other),
+      expected: () => this.#peers.members,
     })
     const routing = (): TopologyRouting => this.#routing!
-    const send = (to: string, bytes: Uint8Array): boolean => this.#send(to, Channel.data, bytes)
+    const send = (to: string, bytes: Uint8Array): boolean => this.#peers.send(to, Channel.data, bytes)
     const buckets = {
       bucketOf: (id: number): Bucket | undefined => this.#buckets.get(id),
       isRetiredBucket: (id: number): boolean => !this.#buckets.has(id) && isRetiredBucket(routing().topology, id),
@@ -253,29 +215,26 @@ export class Node {
     this.clockWatch = new ClockWatch({
       clock: options.wallClock ?? clock,
       random,
-      peers: () => [...this.#addresses.keys()].filter((other) => this.membership.isAlive(other) && other !== nodeId),
-      send: (to, bytes) => this.#send(to, Channel.clock, bytes),
+      peers: () =>
+        [...this.#peers.members.keys()].filter((other) => this.membership.isAlive(other) && other !== nodeId),
+      send: (to, bytes) => this.#peers.send(to, Channel.clock, bytes),
     })
     const isClockAstray = (): boolean => this.clockWatch.isAstray
     this.#catchUp = new CatchUp({
       self: nodeId,
       partners: () => this.keeper.partners,
       isAlive: (other) => this.membership.isAlive(other),
-      keepsNow: () => {
+      pendingNow: () => {
         const marked = this.repairs.peersThatMissed()
-        return (other) => this.hints.keepsFor(other) || marked.has(other)
+        return (other) => this.hints.hasPendingFor(other) || marked.has(other)
       },
       isCompared: (partition, other, sinceMs) => this.repairs.hasReceivedSince(partition, other, sinceMs),
       clock,
-      send: (to, bytes) => this.#send(to, Channel.catchUp, bytes),
+      send: (to, bytes) => this.#peers.send(to, Channel.catchUp, bytes),
     })
-    if (options.mayLackWrites === true) this.#catchUp.doubt()
+    if (options.mayLackWrites === true) this.#catchUp.markUncertain()
     const isBehind = (partition: number, nodes: readonly string[]): boolean => this.#catchUp.isBehind(partition, nodes)
-    const takesDots = (other: string): boolean => {
-      const address = this.#addressOf(other)
-      const version = address === undefined ? undefined : options.protocolWith?.(address)
-      return version === undefined || version >= dotsVersion
-    }
+    const takesDots = (other: string): boolean => this.#peers.takesDots(other)
     const ofWrites = { replica: this.replica, hints: this.hints, isClockAstray, isBehind, takesDots }
     this.quorums = new Quorums({ ...common, ...ofWrites })
     this.coordinator = new Coordinator({ ...options, member: nodeId, replica: this.replica, quorums: this.quorums })
@@ -306,7 +265,7 @@ export class Node {
     const dropsOf = (partition: number): number => this.keeper.dropsOf(partition)
     this.#life = random.u32()
     const life = (): number => this.#life
-    this.#server = new ReplicaServer({ ...common, life, replica, hints, credit, bringUp, dropsOf })
+    this.#server = new ReplicaServer({ ...common, life, replica, credit, bringUp, dropsOf })
     const liveBuckets = (): Iterable<Bucket> => this.#buckets.values()
     this.transfers = new Transfers({ ...common, buckets: liveBuckets })
     this.#rollback = new RollbackCheck({
@@ -315,12 +274,12 @@ export class Node {
       mark: storedNumber(catalog, markKey),
       isNew: catalog.get('topology/topology') === undefined,
       clock,
-      random,
+      calls: this.calls,
       replica,
       hints,
       lacksData: () => this.#lacksData(),
       storeMark: (mark, done) => storeNumber(catalog, markKey, mark, done),
-      send: (to, bytes) => this.#send(to, Channel.rollback, bytes),
+      send: (to, bytes) => this.#peers.send(to, Channel.rollback, bytes),
       concluded: (verdict) => this.#concludeRollback(verdict),
     })
     const store = new CatalogChainStore(catalog)
@@ -338,7 +297,7 @@ export class Node {
       remembersVotes: (voters) => this.#rollback.remembersVotes(voters),
       stored: store.read(),
       ...(options.place === undefined ? {} : { place: options.place }),
-      send: (address, bytes) => network.send(address, framed(Channel.chain, bytes), 'stream'),
+      send: (address, bytes) => this.#peers.sendTo(address, Channel.chain, bytes, 'stream'),
       addressOf: (other) => this.membership.addressOf(other),
       changed: (topology, before) => this.#adopt(topology, before),
       forked: (epoch, other) => options.forked?.(epoch, other),
@@ -349,23 +308,22 @@ export class Node {
       progress: () => this.keeper.progress,
       isAlive: (other) => this.membership.isAlive(other),
       change: (apply, done) => this.chain.change(apply, done),
-      send: (to, bytes) => this.#send(to, Channel.moves, bytes),
+      send: (to, bytes) => this.#peers.send(to, Channel.moves, bytes),
       ...(options.moves === undefined ? {} : { parameters: options.moves }),
     })
     this.reports = new Reports({
       self: nodeId,
-      clock,
-      random,
+      calls: this.calls,
       report: () => this.#report(),
       repair: () => this.#repair(),
-      send: (to, bytes) => this.#send(to, Channel.reports, bytes),
+      send: (to, bytes) => this.#peers.send(to, Channel.reports, bytes),
     })
     if (this.chain.topology !== undefined) this.#noteMembers(this.chain.topology)
     else if (options.founds !== undefined) this.#found(options.founds)
     else if (options.isClusterNew === true) this.chain.follow(options.seeds)
     // The cluster may already count on data of this node. All of that is lost.
     else this.#lost.addAll(() => this.chain.follow(options.seeds))
-    const others = [...this.#addresses.values()].filter((address) => address !== options.address)
+    const others = [...this.#peers.members.values()].filter((address) => address !== options.address)
     this.membership.join([...new Set([...others, ...options.seeds])], nowMs)
   }
 
@@ -416,7 +374,7 @@ export class Node {
    * Handles a message of another node that was in transit for at most `ageMs`. `answer` is set if
    * the message came on a connection.
    */
-  receive(from: Peer, bytes: Uint8Array, ageMs: number, answer?: Answer): void {
+  receive(from: Peer, bytes: Uint8Array, ageMs: number, answer?: Respond): void {
     const nowMs = this.#options.clock.monotonicMs()
     const body = bytes.subarray(1)
     switch (bytes[0]) {
@@ -447,15 +405,13 @@ export class Node {
    * Tells a node that wants to join which cluster this is. Answers on the same connection, not at
    * the address that the node claims to have.
    */
-  #welcome(bytes: Uint8Array, answer: Answer | undefined): void {
+  #welcome(bytes: Uint8Array, answer: Respond | undefined): void {
     const { topology } = this
     const message = decodeAdmission(bytes)
     if (topology === undefined || message?.type !== 'ask') return
     const { clusterKey } = this.#options
     const { clusterId } = topology
-    answer?.(
-      framed(Channel.admission, encodeAdmission({ type: 'welcome', nonce: message.nonce, clusterId, clusterKey })),
-    )
+    answer?.(admissionMessage(encodeAdmission({ type: 'welcome', nonce: message.nonce, clusterId, clusterKey })))
   }
 
   /** Returns a bucket of the current topology. */
@@ -482,7 +438,7 @@ export class Node {
     this.#life = this.#options.random.u32()
     this.exchanges.cut()
     this.repairs.doubt()
-    this.#catchUp.doubt()
+    this.#catchUp.markUncertain()
   }
 
   /**
@@ -516,10 +472,10 @@ export class Node {
     if (message.type === 'forward' && this.#repeated.isRepeated(from.nodeId, message.requestId)) return
     if (this.#isChecking) {
       const refusal = refusalOf(message, this.chain.topology!.epoch)
-      if (refusal !== undefined) this.#send(from.nodeId, Channel.data, encodePeerMessage(refusal))
+      if (refusal !== undefined) this.#peers.send(from.nodeId, Channel.data, encodePeerMessage(refusal))
     }
     if (this.#routing === undefined) return
-    this.#meet(from)
+    this.#peers.remember(from)
     // A sender with a newer epoch has the topology that this node lacks.
     if (message.epoch > this.#routing.epoch) this.chain.heardOf(message.epoch, from.address)
     this.#dispatch(from.nodeId, message, ageMs)
@@ -531,16 +487,10 @@ export class Node {
    * earlier messages.
    */
   lost(address: string, hasEnded: boolean): void {
-    const nodeId = this.#idAt(address)
+    const nodeId = this.#peers.memberAt(address)
     if (nodeId === undefined) return
     this.calls.lost(nodeId, hasEnded)
     this.#catchUp.lost(nodeId)
-  }
-
-  #idAt(address: string): string | undefined {
-    return [...this.#addresses].find(
-      ([nodeId, agreed]) => (this.membership.addressOf(nodeId) ?? agreed) === address,
-    )?.[0]
   }
 
   /**
@@ -549,7 +499,7 @@ export class Node {
    */
   returned(address: string, bytes: Uint8Array): void {
     const routing = this.#routing
-    const nodeId = this.#idAt(address)
+    const nodeId = this.#peers.memberAt(address)
     if (routing === undefined || nodeId === undefined) return
     if (bytes[0] === Channel.catchUp) this.#catchUp.lost(nodeId)
     if (bytes[0] !== Channel.data) return
@@ -560,7 +510,7 @@ export class Node {
 
   #receiveFromMember(from: Peer, bytes: Uint8Array, to: Pick<Reports | CatchUp, 'receive'>): void {
     if (this.#routing === undefined) return
-    this.#meet(from)
+    this.#peers.remember(from)
     to.receive(from.nodeId, bytes)
   }
 
@@ -584,6 +534,7 @@ export class Node {
     this.#rollback.tick()
     if (this.#isChecking) {
       this.replica.tick()
+      this.calls.tick()
       this.hints.load()
       return
     }
@@ -605,7 +556,6 @@ export class Node {
     this.#moves.tick(nowMs)
     this.clockWatch.tick(nowMs)
     this.#catchUp.tick(nowMs)
-    this.reports.tick()
     if (nowMs >= this.#nextBacklogMs) {
       this.#nextBacklogMs = nowMs + backlogMs
       this.#noteBacklog()
@@ -686,45 +636,15 @@ export class Node {
     this.transfers.adopt(topology)
     this.#showReplicas()
     for (const { nodeId } of before?.members ?? []) {
-      if (!this.#addresses.has(nodeId) && nodeId !== this.#options.nodeId) this.membership.forget(nodeId)
+      if (!this.#peers.members.has(nodeId) && nodeId !== this.#options.nodeId) this.membership.forget(nodeId)
     }
     this.#options.adopted?.(topology)
   }
 
   #noteMembers({ members }: Topology): void {
-    this.#addresses = new Map(members.map(({ nodeId, address }) => [nodeId, address]))
-    this.#rollback.adopt([...this.#addresses.keys()].filter((nodeId) => nodeId !== this.#options.nodeId))
+    this.#peers.adopt(members)
+    this.#rollback.adopt([...this.#peers.members.keys()].filter((nodeId) => nodeId !== this.#options.nodeId))
   }
-
-  #meet({ nodeId, address }: Peer): void {
-    if (this.#addresses.has(nodeId)) return
-    this.#strangers.delete(nodeId)
-    this.#strangers.set(nodeId, address)
-    if (this.#strangers.size > strangersMax) this.#strangers.delete(this.#strangers.keys().next().value!)
-  }
-
-  #addressOf(nodeId: string): string | undefined {
-    const agreed = this.#addresses.get(nodeId)
-    // The address that a member announces is newer than the agreed one.
-    return agreed === undefined ? this.#strangers.get(nodeId) : (this.membership.addressOf(nodeId) ?? agreed)
-  }
-
-  #send(to: string, channel: number, bytes: Uint8Array): boolean {
-    const address = this.#addressOf(to)
-    if (address === undefined) return false
-    const message = framed(channel, bytes)
-    // All nodes read the older version. Use it until the connection tells which one the peer knows.
-    const version = this.#options.protocolWith?.(address) ?? 0
-    if (channel === Channel.data && version < purposeVersion) toOlderVersion(message, 1)
-    return this.#options.network.send(address, message, 'stream')
-  }
-}
-
-function framed(channel: number, bytes: Uint8Array): Uint8Array {
-  const message = briefBytes(1 + bytes.length)
-  message[0] = channel
-  message.set(bytes, 1)
-  return message
 }
 
 /**
@@ -747,14 +667,4 @@ function storeNumber(catalog: Catalog, key: string, value: number, done: Done = 
   const writer = new ByteWriter(4)
   writer.u32(value)
   catalog.commit([{ op: 'put', key, value: writer.toBytes() }], done)
-}
-
-/** Adds the channel byte to an admission message. */
-export function admissionMessage(bytes: Uint8Array): Uint8Array {
-  return framed(Channel.admission, bytes)
-}
-
-/** Returns the body of an admission message. Undefined for messages of other channels. */
-export function admissionOf(bytes: Uint8Array): Uint8Array | undefined {
-  return bytes[0] === Channel.admission ? bytes.subarray(1) : undefined
 }

@@ -1,5 +1,4 @@
 /** Deliberate bugs in quorum reads, writes, lists and sessions. */
-
 import { SunwiseError } from '../../src/base/errors.ts'
 import { CatchUp } from '../../src/replication/coordinator/catch-up.ts'
 import { Forwards } from '../../src/replication/coordinator/forwards.ts'
@@ -7,9 +6,8 @@ import { PriorReads } from '../../src/replication/coordinator/prior-reads.ts'
 import { QuorumList } from '../../src/replication/coordinator/quorum-list.ts'
 import { QuorumWrites } from '../../src/replication/coordinator/quorum-write.ts'
 import { OpenSession } from '../../src/replication/coordinator/sessions.ts'
-import { PeerCalls } from '../../src/replication/replica/peer-calls.ts'
+import { PeerCalls, RepeatedRequests } from '../../src/replication/replica/peer-calls.ts'
 import { bucketNotHere, isReadLater, quorumNotMet } from '../../src/replication/replica/quorum-failures.ts'
-import { RepeatedRequests } from '../../src/replication/replica/repeated-requests.ts'
 import { ReplicaBoard } from '../../src/replication/replica/replica-board.ts'
 import { mergePages } from '../../src/replication/replica/replica-pages.ts'
 import { ReplicaServer } from '../../src/replication/replica/replica-server.ts'

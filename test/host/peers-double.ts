@@ -2,11 +2,10 @@
  * An in-process double of the peer network, for tests. Messages arrive a little later, unless an
  * address is cut off.
  */
-
 import { Limits } from '../../src/config.ts'
 import type { OpenPeers } from '../../src/host/member/cluster-member.ts'
 import { PeerCounters } from '../../src/host/peer/peer-counters.ts'
-import type { Answer, Peer } from '../../src/node.ts'
+import type { Peer, Respond } from '../../src/replication/replica/peer-network.ts'
 
 type Received = Parameters<OpenPeers>[0]['received']
 
@@ -15,7 +14,7 @@ export class PeersDouble {
   /** Addresses that can neither send nor receive. */
   readonly cut = new Set<string>()
 
-  #carry(from: Peer, to: string, bytes: Uint8Array, answer: Answer | undefined): true {
+  #carry(from: Peer, to: string, bytes: Uint8Array, answer: Respond | undefined): true {
     const copy = bytes.slice()
     const sentMs = performance.now()
     setImmediate(() => {

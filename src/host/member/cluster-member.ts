@@ -29,7 +29,8 @@ import { decodeTopology } from '../../cluster/topology/topology-bytes.ts'
 import { changeBuckets, create, foundedWith, type NewMember } from '../../cluster/topology/transitions.ts'
 import type { Config } from '../../config.ts'
 import type { Network } from '../../env.ts'
-import { type Answer, admissionMessage, admissionOf, Node, type NodeOptions, type Peer } from '../../node.ts'
+import { Node, type NodeOptions } from '../../node.ts'
+import { admissionMessage, admissionOf, type Peer, type Respond } from '../../replication/replica/peer-network.ts'
 import { ControlWord } from '../../storage/shard-memory.ts'
 import type { HttpServer } from '../http/server.ts'
 import type { NodeHost } from '../node-host.ts'
@@ -73,7 +74,7 @@ export type OpenPeers = (options: {
   /** Undefined if the node has not joined a cluster. */
   readonly cluster: ClusterIdentity | undefined
   /** `ageMs`: upper bound of the time that the message was under way. */
-  readonly received: (from: Peer, bytes: Uint8Array, ageMs: number, answer: Answer | undefined) => void
+  readonly received: (from: Peer, bytes: Uint8Array, ageMs: number, answer: Respond | undefined) => void
   /**
    * Called with each accepted message that was not sent, because the other node was unreachable.
    */
@@ -564,7 +565,7 @@ export class ClusterMember {
 
   // Incoming messages.
 
-  #receivePeer(from: Peer, bytes: Uint8Array, ageMs: number, answer: Answer | undefined): void {
+  #receivePeer(from: Peer, bytes: Uint8Array, ageMs: number, answer: Respond | undefined): void {
     const admission = admissionOf(bytes)
     const reply =
       admission === undefined ? undefined : this.#admission?.receive(from, admission, this.#runtime.clock.monotonicMs())

@@ -1,7 +1,7 @@
 /** State and callbacks that the connections of a transport share. */
 import type { Socket } from 'node:net'
 import type { Random } from '../../env.ts'
-import type { Answer, Peer } from '../../node.ts'
+import type { Peer, Respond } from '../../replication/replica/peer-network.ts'
 import type { Versions } from './handshake.ts'
 import type { MemoryBudget } from './memory-budget.ts'
 import type { NameLookup } from './name-lookup.ts'
@@ -36,7 +36,7 @@ export type PeerContext = {
    * 0 if the peer cannot tell. `answer` replies on the message's connection. Undefined if the
    * message did not come on one that allows it.
    */
-  readonly receive: (from: Peer, message: Uint8Array, ageMs: number, answer: Answer | undefined) => void
+  readonly receive: (from: Peer, message: Uint8Array, ageMs: number, answer: Respond | undefined) => void
   /** Called with each accepted message that never left this process. */
   readonly returned: (address: string, message: Uint8Array) => void
   /**

@@ -5,7 +5,7 @@
  */
 import type { Socket } from 'node:net'
 import { Limits } from '../../config.ts'
-import type { Answer } from '../../node.ts'
+import type { Respond } from '../../replication/replica/peer-network.ts'
 import {
   encodeFrame,
   FrameDecoder,
@@ -159,7 +159,7 @@ export class PeerInlet {
   }
 
   /** One function for all messages of the connection, because each message is passed with it. */
-  readonly #answer: Answer = (message) => {
+  readonly #answer: Respond = (message) => {
     const isRead = this.#socket.writableLength <= unreadBytesMax
     if (this.#isEnded || !this.#socket.writable || !isRead || message.length > handshakeBytesMax) return false
     this.#write(encodeFrame(this.#decoder.version, FrameType.answer, message))

@@ -18,7 +18,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import { type CertificateFiles, Limits } from '../../config.ts'
 import type { Clock, Network, Random } from '../../env.ts'
-import type { Answer, Peer } from '../../node.ts'
+import type { Peer, Respond } from '../../replication/replica/peer-network.ts'
 import { isLoopback } from '../http/address.ts'
 import { datagramHeadBytes } from './datagram.ts'
 import { DatagramPort } from './datagram-port.ts'
@@ -60,7 +60,7 @@ export type PeerTransportOptions = {
    * Called with each message and the maximum milliseconds that it was under way (peer-context.ts).
    * The bytes do not change, but may be part of a larger buffer. Copy them to keep them for long.
    */
-  readonly receive: (from: Peer, message: Uint8Array, ageMs: number, answer: Answer | undefined) => void
+  readonly receive: (from: Peer, message: Uint8Array, ageMs: number, answer: Respond | undefined) => void
   /**
    * Called with each accepted message that never left this process, because the other node was
    * unreachable.

@@ -3,27 +3,26 @@
  * without a context replaces all current versions. A coordinator that may lack some of them reads
  * them from other replicas first (prior-reads.ts).
  *
- * A node that misses a write is left a hint, or a mark for an exchange. Each node therefore tells
+ * A node that misses a write gets a hint, or a mark for an exchange. Each node therefore tells
  * the nodes it shares partitions with whether it keeps anything for them. It does so when that
  * changes and when they ask, which they do every second. A node that hears nothing from a live peer
  * may be cut off from that peer alone.
  *
- *   behind    a peer keeps something for this node, or has not recently said that it does not
- *   level     no other replica of the partition keeps anything for this node
- *   in doubt  this node may have lost data that it had itself, for which no peer keeps a hint
+ *   behind     a peer keeps something for this node, or has not recently said that it does not
+ *   caught up  no other replica of the partition keeps anything for this node
+ *   uncertain  this node may have lost data that it had itself, for which no peer keeps a hint
  *
  * A peer that is down cannot answer. But the writes it acknowledged are also on other replicas. So
  * the partition is complete again once this node, after it was last cut off, has compared it with
- * every replica that answers. This also ends a doubt.
+ * every replica that answers. This also ends the uncertainty.
  *
  * Successive writers can still leave siblings around a failover, for two reasons. This node notices
- * a lost connection between two nodes only after some seconds (`levelMs`). And marks for hints that
+ * a lost connection between two nodes only after some seconds (`validMs`). And marks for hints that
  * found no room are lost when the node that holds them restarts.
  *
- * Messages: u8 version, u8 type (1 ask, 2 kept, 3 nothing). The class has no thread, clock or
- * socket: `receive` and `tick` drive it.
+ * Messages: u8 version, u8 type (1 ask, 2 kept, 3 nothing). They announce a state, so they have
+ * no request ids or deadlines. `receive` and `tick` drive the class.
  */
-
 import { plantedBug } from '../../base/planted-bug.ts'
 import type { Clock } from '../../env.ts'
 
@@ -33,7 +32,7 @@ export type CatchUpOptions = {
   readonly partners: () => ReadonlySet<string>
   readonly isAlive: (nodeId: string) => boolean
   /** Returns a test of whether this node keeps anything for a peer, valid for one moment. */
-  readonly keepsNow: () => (nodeId: string) => boolean
+  readonly pendingNow: () => (nodeId: string) => boolean
   /** Whether a complete comparison with a peer began at `sinceMs` (monotonic) or later. */
   readonly isCompared: (partition: number, nodeId: string, sinceMs: number) => boolean
   readonly clock: Clock
@@ -44,22 +43,22 @@ const version = 1
 const ask = 1
 const kept = 2
 const nothing = 3
-const lookMs = 100
+const checkMs = 100
 const askAgainMs = 1000
 /**
  * How long a peer's answer stays valid, by both clocks, because the monotonic clock may stop while
  * a machine sleeps. Peers are asked several times within this period.
  */
-const levelMs = 3500
+const validMs = 3500
 
 type Peer = {
   /** Whether the peer was alive when last checked. */
-  isHere: boolean
+  wasAlive: boolean
   /** Whether the peer's last answer was that it keeps nothing for this node. */
-  isLevel: boolean
+  isCaughtUp: boolean
   heardMs: number
   heardEpochMs: number
-  /** If the peer is down and not level: the latest possible time of a write missed here. */
+  /** If the peer is down and not caught up: the latest possible time of a write missed here. */
   awaySinceMs: number
   /** The last answer sent to the peer. Undefined: the peer may not have received it. */
   told: boolean | undefined
@@ -69,9 +68,9 @@ type Peer = {
 export class CatchUp {
   readonly #options: CatchUpOptions
   readonly #peers = new Map<string, Peer>()
-  #nextLookMs = 0
-  /** Time since which this node may lack data that it had itself. -1: no doubt. */
-  #doubtMs = -1
+  #nextCheckMs = 0
+  /** Time since which this node may lack data that it had itself. -1: it lacks none. */
+  #uncertainSinceMs = -1
 
   constructor(options: CatchUpOptions) {
     this.#options = options
@@ -81,41 +80,41 @@ export class CatchUp {
   isBehind(partition: number, nodes: readonly string[]): boolean {
     const { self, isAlive, isCompared, clock } = this.#options
     const nowMs = clock.monotonicMs()
-    let areLevel = this.#doubtMs < 0
-    let sinceMs = this.#doubtMs
+    let areCaughtUp = this.#uncertainSinceMs < 0
+    let sinceMs = this.#uncertainSinceMs
     for (const node of nodes) {
-      if (node === self || this.#isLevel(node, nowMs)) continue
-      areLevel = false
+      if (node === self || this.#isCaughtUp(node, nowMs)) continue
+      areCaughtUp = false
       sinceMs = Math.max(sinceMs, this.#peers.get(node)?.awaySinceMs ?? Number.POSITIVE_INFINITY)
     }
-    if (areLevel) return false
-    const tellsAll = (node: string): boolean => this.#isLevel(node, nowMs) && isCompared(partition, node, sinceMs)
-    return nodes.some((node) => node !== self && isAlive(node) && !tellsAll(node))
+    if (areCaughtUp) return false
+    const isSettled = (node: string): boolean => this.#isCaughtUp(node, nowMs) && isCompared(partition, node, sinceMs)
+    return nodes.some((node) => node !== self && isAlive(node) && !isSettled(node))
   }
 
-  #isLevel(nodeId: string, nowMs: number): boolean {
+  #isCaughtUp(nodeId: string, nowMs: number): boolean {
     const { isAlive, clock } = this.#options
     const peer = this.#peers.get(nodeId)
-    if (peer?.isLevel !== true) return false
+    if (peer?.isCaughtUp !== true) return false
     // The answer of a peer that went down stays valid. If `isAlive` is true here, the peer has
-    // returned but `#look` has not run yet.
-    return peer.isHere ? isFresh(peer, clock, nowMs) : !isAlive(nodeId)
+    // returned but `#updatePeers` has not run yet.
+    return peer.wasAlive ? isFresh(peer, clock, nowMs) : !isAlive(nodeId)
   }
 
   /** Call this when this node may have lost data that it held. */
-  doubt(): void {
-    this.#doubtMs = this.#options.clock.monotonicMs()
+  markUncertain(): void {
+    this.#uncertainSinceMs = this.#options.clock.monotonicMs()
   }
 
   /** Handles a message from another member. */
   receive(from: string, bytes: Uint8Array): void {
     const peer = this.#peers.get(from)
     if (peer === undefined || bytes.length !== 2 || bytes[0] !== version) return
-    if (bytes[1] === ask) this.#tell(from, peer, this.#options.keepsNow()(from))
-    else if (bytes[1] === kept) peer.isLevel = false
+    if (bytes[1] === ask) this.#tell(from, peer, this.#options.pendingNow()(from))
+    else if (bytes[1] === kept) peer.isCaughtUp = false
     else if (bytes[1] === nothing) {
       const { clock } = this.#options
-      peer.isLevel = true
+      peer.isCaughtUp = true
       peer.heardMs = clock.monotonicMs()
       peer.heardEpochMs = clock.epochMs()
     }
@@ -129,47 +128,47 @@ export class CatchUp {
 
   /** Call this every 20 to 100 ms. */
   tick(nowMs: number): void {
-    if (nowMs < this.#nextLookMs) return
-    this.#nextLookMs = nowMs + lookMs
-    const { partners, keepsNow, send } = this.#options
-    this.#look(partners(), nowMs)
-    const keepsFor = keepsNow()
+    if (nowMs < this.#nextCheckMs) return
+    this.#nextCheckMs = nowMs + checkMs
+    const { partners, pendingNow, send } = this.#options
+    this.#updatePeers(partners(), nowMs)
+    const hasPendingFor = pendingNow()
     for (const [nodeId, peer] of this.#peers) {
-      const keeps = keepsFor(nodeId)
+      const keeps = hasPendingFor(nodeId)
       // A peer that seems down may only be paused. It then reads this message when it resumes.
-      const isNews = peer.isHere ? peer.told !== keeps : keeps && peer.told === false
+      const isNews = peer.wasAlive ? peer.told !== keeps : keeps && peer.told === false
       if (isNews) this.#tell(nodeId, peer, keeps)
-      if (!peer.isHere || nowMs < peer.askAtMs) continue
+      if (!peer.wasAlive || nowMs < peer.askAtMs) continue
       peer.askAtMs = nowMs + askAgainMs
       send(nodeId, Uint8Array.of(version, ask))
     }
   }
 
   /** Updates which peers are alive. A returning peer may have taken writes without this node. */
-  #look(partners: ReadonlySet<string>, nowMs: number): void {
+  #updatePeers(partners: ReadonlySet<string>, nowMs: number): void {
     for (const nodeId of this.#peers.keys()) if (!partners.has(nodeId)) this.#peers.delete(nodeId)
     let isAnyBack = false
     for (const nodeId of partners) {
       const peer = this.#peers.get(nodeId) ?? unknownPeer(nowMs)
       this.#peers.set(nodeId, peer)
-      const isHere = this.#options.isAlive(nodeId)
-      if (isHere === peer.isHere) continue
-      if (isHere) {
+      const isAlive = this.#options.isAlive(nodeId)
+      if (isAlive === peer.wasAlive) continue
+      if (isAlive) {
         isAnyBack = true
-        peer.isLevel = false
+        peer.isCaughtUp = false
         peer.told = undefined
         peer.askAtMs = nowMs
       } else {
-        peer.isLevel &&= isFresh(peer, this.#options.clock, nowMs)
+        peer.isCaughtUp &&= isFresh(peer, this.#options.clock, nowMs)
         peer.awaySinceMs = nowMs
       }
-      peer.isHere = isHere
+      peer.wasAlive = isAlive
     }
     if (!isAnyBack) return
     // Perhaps this node was the one cut off. Then peers that are still away may also have writes.
     for (const peer of this.#peers.values()) {
-      if (peer.isHere) continue
-      peer.isLevel = false
+      if (peer.wasAlive) continue
+      peer.isCaughtUp = false
       peer.awaySinceMs = nowMs
     }
   }
@@ -182,9 +181,9 @@ export class CatchUp {
 /** Whether the peer's last answer is still valid. */
 function isFresh({ heardMs, heardEpochMs }: Peer, clock: Clock, nowMs: number): boolean {
   BUG: if (plantedBug === 'trusts the last report of a silent peer forever') return true
-  return nowMs - heardMs < levelMs && Math.abs(clock.epochMs() - heardEpochMs) < levelMs
+  return nowMs - heardMs < validMs && Math.abs(clock.epochMs() - heardEpochMs) < validMs
 }
 
 function unknownPeer(awaySinceMs: number): Peer {
-  return { isHere: false, isLevel: false, heardMs: 0, heardEpochMs: 0, awaySinceMs, told: undefined, askAtMs: 0 }
+  return { wasAlive: false, isCaughtUp: false, heardMs: 0, heardEpochMs: 0, awaySinceMs, told: undefined, askAtMs: 0 }
 }

@@ -176,7 +176,7 @@ export class HintStore implements HintKeeper {
    * Whether this node may keep something that the target missed, including hints of earlier runs.
    * If loading is paused because memory is full, hints that are not loaded yet do not count.
    */
-  keepsFor(target: string): boolean {
+  hasPendingFor(target: string): boolean {
     return this.#queues.has(target) || (this.isLoading && !this.#loader.isFull)
   }
 

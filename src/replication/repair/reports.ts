@@ -4,16 +4,13 @@
  *
  * Concurrent callers with the same question for the same nodes share one round of messages. Nodes
  * that do not answer in time are missing from the result.
- *
- * Has no thread of its own: the caller drives it with `receive` and `tick`.
  */
-import type { Clock, Random } from '../../env.ts'
+import type { PeerCalls, SideCalls } from '../replica/peer-calls.ts'
 import { decodeReportMessage, encodeReportMessage, type NodeReport, type ReportWish } from './node-report.ts'
 
 export type ReportsOptions = {
   readonly self: string
-  readonly clock: Clock
-  readonly random: Random
+  readonly calls: Pick<PeerCalls, 'side'>
   /** Returns the report of this node. */
   readonly report: () => NodeReport
   /** Starts a comparison of everything that this node holds with the other replicas. */
@@ -24,28 +21,17 @@ export type ReportsOptions = {
 /** Reports by node. Nodes that did not answer are missing. */
 export type GatheredReports = ReadonlyMap<string, NodeReport>
 
-type Round = {
-  readonly question: number
-  readonly deadlineMs: number
-  readonly left: Set<string>
-  readonly reports: Map<string, NodeReport>
-  readonly waiting: ((reports: GatheredReports) => void)[]
-}
-
 const answerMs = 1000
 
 export class Reports {
   readonly #options: ReportsOptions
-  /** By wish and nodes. */
-  readonly #rounds = new Map<string, Round>()
-  /**
-   * Starts at a random number, so that answers to an earlier process match no question of this one.
-   */
-  #questions: number
+  readonly #calls: SideCalls<NodeReport>
+  /** The callers that wait for each round, by wish and nodes. */
+  readonly #rounds = new Map<string, ((reports: GatheredReports) => void)[]>()
 
   constructor(options: ReportsOptions) {
     this.#options = options
-    this.#questions = options.random.u32()
+    this.#calls = options.calls.side()
   }
 
   /**
@@ -56,47 +42,39 @@ export class Reports {
     const name = `${wish} ${nodes.join()}`
     const present = this.#rounds.get(name)
     if (present !== undefined) {
-      present.waiting.push(done)
+      present.push(done)
       return
     }
-    const { self, clock } = this.#options
-    const question = this.#questions++ >>> 0
-    const left = new Set(nodes.filter((nodeId) => nodeId !== self))
-    const deadlineMs = clock.monotonicMs() + answerMs
-    const round: Round = { question, deadlineMs, left, reports: new Map(), waiting: [done] }
-    this.#rounds.set(name, round)
-    if (wish === 'repair') this.#options.repair()
-    if (nodes.includes(self)) round.reports.set(self, this.#options.report())
-    for (const nodeId of left) this.#options.send(nodeId, encodeReportMessage({ type: 'ask', question, wish }))
-    if (left.size === 0) this.#end(name, round)
+    const { self, repair, report, send } = this.#options
+    const waiting = [done]
+    this.#rounds.set(name, waiting)
+    const reports = new Map<string, NodeReport>()
+    const others = nodes.filter((nodeId) => nodeId !== self)
+    let left = others.length + 1
+    const settle = (): void => {
+      if (--left > 0) return
+      this.#rounds.delete(name)
+      for (const each of waiting) each(reports)
+    }
+    if (wish === 'repair') repair()
+    if (nodes.includes(self)) reports.set(self, report())
+    for (const nodeId of others) {
+      const ask = (question: number): void => send(nodeId, encodeReportMessage({ type: 'ask', question, wish }))
+      this.#calls.ask(nodeId, answerMs, ask, (_error, reply) => {
+        if (reply !== undefined) reports.set(nodeId, reply)
+        settle()
+      })
+    }
+    settle()
   }
 
   receive(from: string, bytes: Uint8Array): void {
     const message = decodeReportMessage(bytes)
     if (message === undefined) return
     const { question } = message
-    if (message.type === 'ask') {
-      if (message.wish === 'repair') this.#options.repair()
-      const report = this.#options.report()
-      return this.#options.send(from, encodeReportMessage({ type: 'answer', question, report }))
-    }
-    for (const [name, round] of this.#rounds) {
-      if (round.question !== question || !round.left.delete(from)) continue
-      round.reports.set(from, message.report)
-      if (round.left.size === 0) this.#end(name, round)
-    }
-  }
-
-  /** Call this every 20 to 100 ms. */
-  tick(): void {
-    const nowMs = this.#options.clock.monotonicMs()
-    for (const [name, round] of this.#rounds) if (nowMs >= round.deadlineMs) this.#end(name, round)
-  }
-
-  #end(name: string, round: Round): void {
-    // The last answer may have arrived while the questions were still being sent.
-    if (this.#rounds.get(name) !== round) return
-    this.#rounds.delete(name)
-    for (const done of round.waiting) done(round.reports)
+    if (message.type !== 'ask') return this.#calls.receive(from, question, message.report)
+    const { repair, report, send } = this.#options
+    if (message.wish === 'repair') repair()
+    send(from, encodeReportMessage({ type: 'answer', question, report: report() }))
   }
 }

@@ -30,9 +30,10 @@
  */
 import { ByteReader, ByteWriter } from '../../base/bytes.ts'
 import { majorityOf } from '../../cluster/topology/paxos.ts'
-import type { Clock, Done, Random } from '../../env.ts'
+import type { Clock, Done } from '../../env.ts'
 import type { ActorId } from '../../storage/log/log-control.ts'
 import type { LocalReplica } from '../replica/local-replica.ts'
+import type { PeerCalls, SideCalls } from '../replica/peer-calls.ts'
 import type { HintStore } from './hint-store.ts'
 
 export type RollbackVerdict = 'old' | 'current' | 'unknown'
@@ -46,7 +47,7 @@ export type RollbackCheckOptions = {
   /** The node was never a member with these files, so they cannot be old. */
   readonly isNew: boolean
   readonly clock: Clock
-  readonly random: Random
+  readonly calls: Pick<PeerCalls, 'side'>
   readonly replica: Pick<LocalReplica, 'countersOf'>
   readonly hints: Pick<HintStore, 'hinted' | 'isLoading'>
   /**
@@ -60,12 +61,14 @@ export type RollbackCheckOptions = {
   readonly concluded: (verdict: RollbackVerdict) => void
 }
 
+type Counters = readonly (readonly [partition: number, counter: number])[]
+
 export type RollbackMessage =
   | { readonly type: 'ask'; readonly question: number; readonly actor: ActorId }
   | {
       readonly type: 'tell'
       readonly question: number
-      readonly counters: readonly (readonly [partition: number, counter: number])[]
+      readonly counters: Counters
     }
   | { readonly type: 'mark'; readonly mark: number; readonly known: number }
 
@@ -76,6 +79,8 @@ const mark = 3
 
 /** Time limit for the shards to return their counters. */
 const answerMs = 1000
+/** Time limit for a member's reply. The question is repeated meanwhile. */
+const replyMs = 10_000
 /** Interval between two questions, before and after the node serves. */
 const askMs = 100
 const askLateMs = 1000
@@ -124,7 +129,7 @@ export function decodeRollbackMessage(bytes: Uint8Array): RollbackMessage | unde
 
 export class RollbackCheck {
   readonly #options: RollbackCheckOptions
-  readonly #question: number
+  readonly #calls: SideCalls<Counters>
   readonly #beganMs: number
   #verdict: RollbackVerdict | undefined
   #mark: number
@@ -142,7 +147,7 @@ export class RollbackCheck {
     this.#options = options
     this.#mark = options.mark
     if (options.isNew) this.#verdict = 'current'
-    this.#question = options.random.u32()
+    this.#calls = options.calls.side()
     this.#beganMs = options.clock.monotonicMs()
   }
 
@@ -178,7 +183,7 @@ export class RollbackCheck {
     else if (message.type === 'ask') {
       this.#tellMark(from)
       this.#tellCounters(from, message.question, message.actor)
-    } else if (message.question === this.#question) this.#compare(from, message.counters)
+    } else this.#calls.receive(from, message.question, message.counters)
   }
 
   /** Call this every 20 to 100 ms. */
@@ -192,7 +197,10 @@ export class RollbackCheck {
     const { actor, send } = this.#options
     for (const other of this.#others) {
       if (this.#toldCounters.has(other)) continue
-      send(other, encodeRollbackMessage({ type: 'ask', question: this.#question, actor }))
+      const request = (question: number): void => send(other, encodeRollbackMessage({ type: 'ask', question, actor }))
+      this.#calls.ask(other, replyMs, request, (_error, counters) => {
+        if (counters !== undefined) this.#compare(other, counters)
+      })
     }
   }
 
@@ -226,7 +234,7 @@ export class RollbackCheck {
     })
   }
 
-  #compare(from: string, told: readonly (readonly [partition: number, counter: number])[]): void {
+  #compare(from: string, told: Counters): void {
     this.#withOwn((own) => {
       this.#toldCounters.add(from)
       if (told.some(([partition, counter]) => counter > own[partition]!)) this.#conclude('old')

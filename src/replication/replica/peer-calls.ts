@@ -14,26 +14,22 @@ import { messageOf } from '../checks.ts'
 import type { Callback } from '../requests.ts'
 import {
   type ComparedMessage,
-  type CompareMessage,
   encodeNumbered,
   type ForwardedMessage,
-  type ForwardMessage,
   type FoundMessage,
   firstRequestIds,
   type ListedMessage,
-  type ListMessage,
   type PeerFailure,
   type Purpose,
-  type ReadMessage,
+  type ReplyMessage,
+  type RequestMessage,
   type Unnumbered,
-  type WriteMessage,
   type WrittenMessage,
 } from './peer-message.ts'
 import type { Call, Throttle } from './replica.ts'
 
-type RequestMessage = WriteMessage | ReadMessage | ForwardMessage | CompareMessage | ListMessage
 type RequestType = RequestMessage['type']
-type Answers = {
+type Replies = {
   readonly write: WrittenMessage
   readonly read: FoundMessage
   readonly forward: ForwardedMessage
@@ -42,8 +38,6 @@ type Answers = {
 }
 /** A request without its id and purpose. */
 export type PeerRequest<Type extends RequestType = RequestType> = Unnumbered<Extract<RequestMessage, { type: Type }>>
-
-type Reply = Answers[RequestType]
 
 /** A failed call to another node. */
 export class CallError extends SunwiseError {
@@ -62,9 +56,18 @@ export class CallError extends SunwiseError {
   }
 }
 
+/** Calls whose messages have their own channel and format. */
+export type SideCalls<Reply> = {
+  /** Starts a call. `send` sends the request with this id. Calls `done` exactly once. */
+  ask(to: string, timeoutMs: number, send: (requestId: number) => void, done: Callback<Reply>): void
+  /** Ends the call that a reply belongs to, if it is still pending. */
+  receive(from: string, requestId: number, reply: Reply): void
+}
+
 type PendingCall = {
   readonly to: string
-  readonly type: RequestType
+  /** The type of the reply, or the `SideCalls` that expects it. */
+  readonly expects: ReplyMessage['type'] | object
   readonly deadlineMs: number
   readonly throttle: Throttle | undefined
   readonly done: Callback<never>
@@ -77,7 +80,7 @@ export type PeerCallsOptions = {
   readonly send: (node: string, bytes: Uint8Array) => boolean
 }
 
-const answerTypes = {
+const replyTypes = {
   write: 'written',
   read: 'found',
   forward: 'forwarded',
@@ -108,7 +111,7 @@ export class PeerCalls {
     to: string,
     request: Request,
     call: Call,
-    done: Callback<Answers[Request['type']]>,
+    done: Callback<Replies[Request['type']]>,
   ): void {
     const { purpose, throttle } = call
     const { type } = request
@@ -116,6 +119,20 @@ export class PeerCalls {
     const bytes = encodeNumbered(request, requestId, purpose === 'client' ? undefined : purpose)
     if (throttle === undefined) this.#send(to, type, requestId, bytes, call, done)
     else throttle.admit(bytes.length, () => this.#send(to, type, requestId, bytes, call, done))
+  }
+
+  /** Returns the calls of another channel. Its replies cannot end the calls of other channels. */
+  side<Reply>(): SideCalls<Reply> {
+    const side: SideCalls<Reply> = {
+      ask: (to, timeoutMs, send, done) => {
+        const requestId = this.#nextId('repair')
+        const deadlineMs = this.#options.clock.monotonicMs() + timeoutMs
+        this.#calls.set(requestId | 0, { to, expects: side, deadlineMs, throttle: undefined, done })
+        send(requestId)
+      },
+      receive: (from, requestId, reply) => this.#take(from, requestId, side)?.done(undefined, reply as never),
+    }
+    return side
   }
 
   #nextId(purpose: Purpose): number {
@@ -127,7 +144,8 @@ export class PeerCalls {
     const { clock, send } = this.#options
     if (!send(to, bytes)) return done(this.#cannotReach(to), undefined)
     const { timeoutMs, throttle } = call
-    this.#calls.set(requestId | 0, { to, type, deadlineMs: clock.monotonicMs() + timeoutMs, throttle, done })
+    const deadlineMs = clock.monotonicMs() + timeoutMs
+    this.#calls.set(requestId | 0, { to, expects: replyTypes[type], deadlineMs, throttle, done })
   }
 
   #cannotReach(to: string): CallError {
@@ -139,10 +157,9 @@ export class PeerCalls {
   }
 
   /** Handles a reply. Returns false if no request here waits for it. */
-  receive(from: string, reply: Reply): boolean {
-    const call = this.#calls.get(reply.requestId | 0)
-    if (call === undefined || call.to !== from || answerTypes[call.type] !== reply.type) return false
-    this.#calls.delete(reply.requestId | 0)
+  receive(from: string, reply: ReplyMessage): boolean {
+    const call = this.#take(from, reply.requestId, reply.type)
+    if (call === undefined) return false
     call.throttle?.charge(sizeOf(reply))
     const { failure } = reply
     if (failure === undefined) call.done(undefined, reply as never)
@@ -153,13 +170,20 @@ export class PeerCalls {
     return true
   }
 
+  #take(from: string, requestId: number, type: PendingCall['expects']): PendingCall | undefined {
+    const call = this.#calls.get(requestId | 0)
+    if (call === undefined || call.to !== from || call.expects !== type) return undefined
+    this.#calls.delete(requestId | 0)
+    return call
+  }
+
   /**
-   * The connection to a node was lost. `hasEnded`: its process has ended. Otherwise it may still
-   * begin a forwarded write, so that one waits for its deadline.
+   * Fails the calls to a node whose connection was lost. Unless its process `hasEnded`, the node may
+   * still start a forwarded write, so such a call waits for its deadline.
    */
   lost(node: string, hasEnded: boolean): void {
     for (const [requestId, call] of this.#calls) {
-      if (call.to === node && (hasEnded || call.type !== 'forward')) this.#abort(requestId, call, 'lost')
+      if (call.to === node && (hasEnded || call.expects !== 'forwarded')) this.#abort(requestId, call, 'lost')
     }
   }
 
@@ -170,19 +194,76 @@ export class PeerCalls {
     }
   }
 
-  #abort(requestId: number, { to, type, done }: PendingCall, reason: 'timeout' | 'lost'): void {
+  #abort(requestId: number, { to, expects, done }: PendingCall, reason: 'timeout' | 'lost'): void {
     this.#calls.delete(requestId)
     const message =
       reason === 'lost' ? `Lost the connection to ${to} before it answered` : `${to} did not answer before the deadline`
     // The node may have applied a write.
-    const outcome = type === 'write' || type === 'forward' ? 'unknown' : 'none'
+    const outcome = expects === 'written' || expects === 'forwarded' ? 'unknown' : 'none'
     done(new CallError(reason, message, { code: 'TIMEOUT', outcome }), undefined)
   }
 }
 
 /** Returns the approximate size of a reply in bytes. */
-function sizeOf(reply: Reply): number {
+function sizeOf(reply: ReplyMessage): number {
   if (reply.type === 'compared') return 64 + reply.clock.length + reply.attested.length + reply.answer.length
   if (reply.type === 'listed') return 64 + reply.entries.length
   return 64 + (reply.type === 'found' ? (reply.set?.length ?? 0) : 0)
+}
+
+const requestsMax = 8192
+const sendersMax = 4096
+
+/**
+ * Detects forwarded requests that arrive twice. Otherwise a request could be applied the first time
+ * and refused the second time, and its sender would learn that nothing was done. Remembers a fixed
+ * number of recent requests.
+ */
+export class RepeatedRequests {
+  readonly #latest = new RecentIds(requestsMax)
+  /** A number for each sender. */
+  readonly #senders = new Map<string, number>()
+  #lastSender = 0
+
+  /** Returns whether the request came before, and remembers it. `requestId` has 32 bits. */
+  isRepeated(from: string, requestId: number): boolean {
+    return !this.#latest.add(this.#numberOf(from) * 0x1_0000_0000 + requestId)
+  }
+
+  /**
+   * Returns the number of a node. If the table is full, it is cleared, and all nodes get new
+   * numbers. No request is repeated after such a long time.
+   */
+  #numberOf(node: string): number {
+    const known = this.#senders.get(node)
+    if (known !== undefined) return known
+    if (this.#senders.size >= sendersMax) this.#senders.clear()
+    const number = this.#lastSender++
+    this.#senders.set(node, number)
+    return number
+  }
+}
+
+/**
+ * A fixed-size set of recent ids. A ring keeps their order, because
+ * finding the oldest entry of a `Set` scans all entries deleted before it.
+ */
+export class RecentIds {
+  readonly #inOrder: Float64Array
+  readonly #known = new Set<number>()
+  #count = 0
+
+  constructor(size: number) {
+    this.#inOrder = new Float64Array(size)
+  }
+
+  /** Returns false if the id is already present. */
+  add(id: number): boolean {
+    if (this.#known.has(id)) return false
+    const place = this.#count++ % this.#inOrder.length
+    if (this.#count > this.#inOrder.length) this.#known.delete(this.#inOrder[place]!)
+    this.#inOrder[place] = id
+    this.#known.add(id)
+    return true
+  }
 }

@@ -150,7 +150,7 @@ export type FoundMessage = Head & {
   readonly digest: Digest
   readonly set: Uint8Array | undefined
   /** If the request named dots: one bit for each dot that the replica has seen (seen-dots.ts). */
-  readonly seen?: number
+  readonly seen?: number | undefined
 }
 export type ForwardMessage = Head & {
   readonly type: 'forward'
@@ -227,17 +227,9 @@ export type ListedMessage = Head & {
   readonly end: Uint8Array | undefined
   readonly entries: Uint8Array
 }
-export type PeerMessage =
-  | WriteMessage
-  | ReadMessage
-  | WrittenMessage
-  | FoundMessage
-  | ForwardMessage
-  | ForwardedMessage
-  | CompareMessage
-  | ComparedMessage
-  | ListMessage
-  | ListedMessage
+export type RequestMessage = WriteMessage | ReadMessage | ForwardMessage | CompareMessage | ListMessage
+export type ReplyMessage = WrittenMessage | FoundMessage | ForwardedMessage | ComparedMessage | ListedMessage
+export type PeerMessage = RequestMessage | ReplyMessage
 
 /** A message without its request id. */
 export type Unnumbered<Message extends PeerMessage = PeerMessage> = Message extends PeerMessage
@@ -277,6 +269,7 @@ const nameBytesMax = 256
 const othersMark = 0xffff
 /** Maximum number of tree nodes or leaves in one message. */
 export const comparedNodesMax = 64
+const nothing = new Uint8Array(0)
 const texts = new AsciiTexts()
 const noQuorum = { needed: 0, acks: 0, replicas: 0 }
 
@@ -287,6 +280,45 @@ const noQuorum = { needed: 0, acks: 0, replicas: 0 }
 const scratchBytesMax = 512 * 1024
 /** Every message is written here and copied once. */
 const writer = new ByteWriter(scratchBytesMax)
+
+export function isRequest(message: PeerMessage): message is RequestMessage {
+  const { type } = message
+  return type === 'write' || type === 'read' || type === 'forward' || type === 'compare' || type === 'list'
+}
+
+/** Returns the reply that reports a failure of a request. `epoch` is that of this node. */
+export function failedReply({ type, requestId }: RequestMessage, epoch: number, failure: PeerFailure): ReplyMessage {
+  const head = { requestId, epoch, fence: 0, timeoutMs: 0, failure, isDurable: false }
+  switch (type) {
+    case 'write':
+      return { ...head, type: 'written', credit: 0 }
+    case 'read':
+      return { ...head, type: 'found', life: 0, digest: { low: 0, high: 0 }, set: undefined }
+    case 'forward':
+      return { ...head, type: 'forwarded', set: undefined, sloppy: false, repaired: 0, replicas: 0, acks: [] }
+    case 'compare':
+      return {
+        ...head,
+        type: 'compared',
+        life: 0,
+        isResyncing: false,
+        clock: nothing,
+        attested: nothing,
+        answer: nothing,
+      }
+    case 'list':
+      return { ...head, type: 'listed', covered: 0, end: undefined, entries: nothing }
+  }
+}
+
+/**
+ * Returns the reply to a request whose target is down or does not serve yet, so that the caller need
+ * not wait for its deadline. Comparisons get no reply, because they are repeated in any case.
+ */
+export function refusalOf(message: PeerMessage, epoch: number): ReplyMessage | undefined {
+  if (!isRequest(message) || message.type === 'compare') return undefined
+  return failedReply(message, epoch, { code: 'SHARD_UNAVAILABLE', outcome: 'none' })
+}
 
 export function encodePeerMessage(message: PeerMessage): Uint8Array {
   return encodeNumbered(message, message.requestId, message.purpose)
@@ -641,7 +673,7 @@ function writeForward(writer: ByteWriter, message: Omit<ForwardMessage, 'request
   writer.text(message.contentType)
   if (context !== undefined) writer.bytes(context)
   if (ifMatch !== undefined && ifMatch !== '*') {
-    assert(ifMatch.length <= Limits.ifMatchETagsMax, 'Whoever forwards a write has counted its ETags')
+    assert(ifMatch.length <= Limits.ifMatchETagsMax, 'The number of ETags was checked before forwarding')
     writer.u8(ifMatch.length)
     for (const { low, high } of ifMatch) {
       writer.u32(low)

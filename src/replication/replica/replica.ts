@@ -64,7 +64,7 @@ export type ReadReply = {
   readonly digest?: Digest
   readonly isDurable: boolean
   /** One bit for each of the request's `dots` that the replica has seen (seen-dots.ts). */
-  readonly seen?: number
+  readonly seen?: number | undefined
   /** Set by other nodes. Changes when the node may have lost data (peer-message.ts). */
   readonly life?: number
 }

@@ -34,7 +34,7 @@ class Peers {
       self,
       partners: () => new Set([...this.nodes.keys()].filter((name) => name !== self)),
       isAlive: (other) => !this.silent.has(self) && !this.silent.has(other),
-      keepsNow: () => (other) => this.kept.has(`${self} ${other}`),
+      pendingNow: () => (other) => this.kept.has(`${self} ${other}`),
       isCompared: (_partition, other, sinceMs) => (this.compared.get(`${self} ${other}`) ?? -1) >= sinceMs,
       clock: this.clock,
       send: (to, bytes) => {
@@ -130,7 +130,7 @@ test('CatchUp: a node is behind when a peer returns, until the peer reports agai
 test('CatchUp: a node that may have lost data is behind until it was compared with its peers', () => {
   const peers = new Peers(['a', 'b', 'c'])
   peers.pass()
-  peers.nodes.get('a')!.doubt()
+  peers.nodes.get('a')!.markUncertain()
   peers.pass()
   assert.ok(peers.isBehind('a'))
   assert.equal(peers.isBehind('b'), false)

@@ -9,6 +9,7 @@ import { nothingLeft } from '../../../src/replication/repair/backlog.ts'
 import type { NodeReport } from '../../../src/replication/repair/node-report.ts'
 import { type GatheredReports, Reports } from '../../../src/replication/repair/reports.ts'
 import { repairReportOf, worstOf } from '../../../src/replication/repair/work-report.ts'
+import { PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 
 const nodes = ['00000000000000aa', '00000000000000bb', '00000000000000cc'] as const
@@ -16,6 +17,7 @@ const empty = repairReportOf([], undefined, () => true)
 
 class Rig {
   readonly clock = new SimClock()
+  readonly calls = new PeerCalls({ clock: this.clock, random: new SeededRandom('reports'), send: () => false })
   readonly away = new Set<string>()
   readonly repaired: string[] = []
   readonly members = new Map<string, Reports>()
@@ -39,10 +41,7 @@ class Rig {
         if (!this.away.has(to)) this.members.get(to)!.receive(self, bytes)
       }
       const repair = (): void => void this.repaired.push(self)
-      this.members.set(
-        self,
-        new Reports({ self, clock: this.clock, random: new SeededRandom(self), report, repair, send }),
-      )
+      this.members.set(self, new Reports({ self, calls: this.calls, report, repair, send }))
     }
   }
 
@@ -67,10 +66,10 @@ test('Reports: leaves out nodes that do not answer within 1 s, and shares one ro
   const asked = Array.from({ length: 100 }, () => rig.ask())
   assert.ok(rig.sent <= 4, `${rig.sent} messages`)
   rig.clock.advance(999)
-  rig.members.get(nodes[0])!.tick()
+  rig.calls.tick()
   assert.ok(asked.every(({ told }) => told.length === 0))
   rig.clock.advance(1)
-  rig.members.get(nodes[0])!.tick()
+  rig.calls.tick()
   for (const { told } of asked) assert.deepEqual(told, [nodes.slice(0, 2)])
   // Late answers are ignored.
   rig.away.clear()

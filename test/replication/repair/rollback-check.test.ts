@@ -10,6 +10,7 @@ import {
   type RollbackMessage,
   type RollbackVerdict,
 } from '../../../src/replication/repair/rollback-check.ts'
+import { PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 
 const actor = { low: 7, high: 9 }
@@ -38,7 +39,7 @@ class Members {
       mark: files.mark,
       isNew,
       clock: this.clock,
-      random: new SeededRandom(self),
+      calls: new PeerCalls({ clock: this.clock, random: new SeededRandom(self), send: () => false }),
       replica: {
         countersOf: (_actor, _timeoutMs, done) => {
           const counters = new Array<number>(Limits.partitions).fill(0)

@@ -1,8 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { CallError, PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
+import { CallError, PeerCalls, RecentIds, RepeatedRequests } from '../../../src/replication/replica/peer-calls.ts'
 import { decodePeerMessage, type PeerMessage } from '../../../src/replication/replica/peer-message.ts'
+import type { Throttle } from '../../../src/replication/replica/replica.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 
 const standing = { epoch: 1, fence: 1 }
@@ -116,4 +117,57 @@ test('PeerCalls: the receiver learns the purpose', () => {
     rig.sent.map(({ purpose }) => purpose),
     [undefined, 'repair'],
   )
+})
+
+test('PeerCalls: only the channel that started a side call can answer it', () => {
+  const { calls } = new Rig()
+  const [side, other] = [calls.side<string>(), calls.side<string>()]
+  const ids: number[] = []
+  const results: unknown[] = []
+  for (const to of ['b', 'c'])
+    side.ask(
+      to,
+      100,
+      (id) => ids.push(id),
+      (error, reply) => results.push(reply ?? error?.code),
+    )
+  other.receive('b', ids[0]!, 'wrong channel')
+  side.receive('c', ids[0]!, 'wrong node')
+  side.receive('b', ids[0]!, 'right')
+  side.receive('b', ids[0]!, 'duplicate')
+  calls.lost('c', false)
+  assert.deepEqual(results, ['right', 'TIMEOUT'])
+  assert.equal(calls.pendingCount, 0)
+})
+
+test('PeerCalls: the timeout of a throttled request starts when it is sent', () => {
+  const rig = new Rig()
+  const waiting: (() => void)[] = []
+  const charged: number[] = []
+  const throttle: Throttle = { admit: (_bytes, send) => waiting.push(send), charge: (bytes) => charged.push(bytes) }
+  rig.calls.ask('b', read, { purpose: 'repair', timeoutMs: 100, throttle }, (error) => assert.equal(error, undefined))
+  rig.clock.advance(1000)
+  assert.deepEqual(rig.sent, [])
+  waiting[0]!()
+  rig.calls.tick()
+  assert.ok(rig.answer('b'))
+  assert.equal(charged.length, 1)
+})
+
+test('RepeatedRequests.isRepeated() detects duplicate request ids per node', () => {
+  const requests = new RepeatedRequests()
+  const ids = [0, 1, 0xffff_ffff]
+  for (const from of ['a', 'b']) for (const id of ids) assert.equal(requests.isRepeated(from, id), false)
+  for (const from of ['a', 'b']) for (const id of ids) assert.equal(requests.isRepeated(from, id), true)
+})
+
+test('RecentIds.add() detects duplicates among the latest numbers and forgets older ones', () => {
+  const names = new RecentIds(3)
+  for (const name of [7, 2 ** 52, 0]) assert.equal(names.add(name), true)
+  for (const name of [7, 2 ** 52, 0]) assert.equal(names.add(name), false)
+  assert.equal(names.add(5), true)
+  assert.equal(names.add(2 ** 52), false)
+  assert.equal(names.add(7), true, 'it was the oldest')
+  assert.equal(names.add(2 ** 52), true)
+  assert.equal(names.add(5), false)
 })

@@ -8,6 +8,7 @@ import type { LocalReplica } from '../../../src/replication/replica/local-replic
 import { type ComparedMessage, decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { ReplicaServer, type ReplicaServerOptions } from '../../../src/replication/replica/replica-server.ts'
 import type { Routing } from '../../../src/replication/replica/routing.ts'
+import { replicasOf } from '../replicas-double.ts'
 
 class Rig {
   drops = 0
@@ -15,18 +16,20 @@ class Rig {
   /** Unanswered requests to the shard. */
   readonly questions: (() => void)[] = []
   readonly said: ComparedMessage[] = []
+  readonly #shards: Pick<LocalReplica, 'isResyncing' | 'compare'> = {
+    isResyncing: () => false,
+    compare: (_verb, _partition, _payload, _timeoutMs, done) => {
+      this.questions.push(() => done(undefined, new Uint8Array(4)))
+    },
+  }
   readonly #replica = new ReplicaServer({
     life: () => this.life,
     dropsOf: () => this.drops,
     bringUp: () => {},
     isRetiredBucket: () => false,
     routing: () => ({ epoch: 1, accepts: () => true, holds: () => true }) as unknown as Routing,
-    replica: {
-      isResyncing: () => false,
-      compare: (_verb, _partition, _payload, _timeoutMs, done) => {
-        this.questions.push(() => done(undefined, new Uint8Array(4)))
-      },
-    } as Pick<LocalReplica, 'isResyncing' | 'compare'> as LocalReplica,
+    replica: this.#shards,
+    replicas: replicasOf('n0', this.#shards),
     send: (_to, bytes) => this.said.push(decodePeerMessage(bytes) as ComparedMessage) > 0,
   } as Partial<ReplicaServerOptions> as ReplicaServerOptions)
 

@@ -1,7 +1,7 @@
 /** Intercepts messages between the nodes of a simulated ring, for tests that drop some of them. */
 import type { RingSim } from './ring-sim.ts'
 
-/** First byte of a message between nodes (src/node.ts). */
+/** First byte of a message between nodes (src/replication/replica/peer-network.ts). */
 export const Channel = { data: 1, membership: 2, chain: 3, moves: 4 } as const
 
 export type Passing = {

@@ -323,8 +323,8 @@ test('Coordinator: an acked write leaves a hint for a silent replica long before
   third!.pause(2500)
   assert.equal(put(sim, first!, 'value', { timeoutMs: 60_000 }).error, undefined)
   assert.ok(first!.node.quorums.pendingCount > 0)
-  assert.ok(sim.passUntil(() => first!.node.hints.keepsFor(third!.nodeId), 1500))
-  assert.equal(second!.node.hints.keepsFor(third!.nodeId), false)
+  assert.ok(sim.passUntil(() => first!.node.hints.hasPendingFor(third!.nodeId), 1500))
+  assert.equal(second!.node.hints.hasPendingFor(third!.nodeId), false)
 })
 
 test('Coordinator: a precondition is checked against R replicas, not a stale first replica', () => {

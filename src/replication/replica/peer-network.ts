@@ -1,0 +1,133 @@
+/**
+ * Sends messages to other nodes by their ids. Knows their addresses and protocol versions.
+ *
+ * A message between nodes is one byte for the channel, then a body in that channel's format:
+ *
+ *   1 data         replication/replica/peer-message.ts
+ *   2 membership   cluster/membership/messages.ts
+ *   3 chain        cluster/topology/chain-messages.ts
+ *   4 moves        cluster/topology/move-driver.ts
+ *   5 admission    cluster/membership/admission.ts; from nodes that have not joined yet
+ *   6 clock        cluster/clock-watch.ts
+ *   7 reports      replication/repair/node-report.ts
+ *   8 catchUp      replication/coordinator/catch-up.ts
+ *   9 rollback     replication/repair/rollback-check.ts
+ */
+import { briefBytes } from '../../base/byte-pool.ts'
+import type { Network } from '../../env.ts'
+import { toOlderVersion } from './peer-message.ts'
+
+export type PeerNetworkOptions = {
+  readonly network: Network
+  /** Returns the address that a member announces by gossip. */
+  readonly announcedAddressOf: (nodeId: string) => string | undefined
+  /** Returns the protocol version in use with an address. Undefined: unknown or not connected. */
+  readonly protocolWith?: (address: string) => number | undefined
+}
+
+/** The sender of a message, as identified by the transport. */
+export type Peer = { readonly nodeId: string; readonly address: string }
+
+/** Sends a short reply on the connection of a message. Returns false if that is impossible. */
+export type Respond = (bytes: Uint8Array) => boolean
+
+export const Channel = {
+  data: 1,
+  membership: 2,
+  chain: 3,
+  moves: 4,
+  admission: 5,
+  clock: 6,
+  reports: 7,
+  catchUp: 8,
+  rollback: 9,
+} as const
+/** The first protocol version whose nodes accept contexts with a dot (versions/context.ts). */
+const dotsVersion = 2
+/** The first protocol version whose nodes read the purpose of a request (peer-message.ts). */
+const purposeVersion = 4
+/** Maximum number of non-members whose addresses are remembered for answers. */
+const strangersMax = 64
+
+export class PeerNetwork {
+  readonly #options: PeerNetworkOptions
+  #members: ReadonlyMap<string, string> = new Map()
+  /** Addresses of non-members, least recent first. */
+  readonly #strangers = new Map<string, string>()
+
+  constructor(options: PeerNetworkOptions) {
+    this.#options = options
+  }
+
+  /** The addresses in the topology, by node id. Includes this node. */
+  get members(): ReadonlyMap<string, string> {
+    return this.#members
+  }
+
+  /** Maximum size of a datagram without its channel byte. */
+  get datagramBytesMax(): number {
+    return this.#options.network.datagramBytesMax - 1
+  }
+
+  adopt(members: readonly Peer[]): void {
+    this.#members = new Map(members.map(({ nodeId, address }) => [nodeId, address]))
+  }
+
+  /** Remembers a sender's address, so that it gets replies before it is known as a member. */
+  remember({ nodeId, address }: Peer): void {
+    if (this.#members.has(nodeId)) return
+    this.#strangers.delete(nodeId)
+    this.#strangers.set(nodeId, address)
+    if (this.#strangers.size > strangersMax) this.#strangers.delete(this.#strangers.keys().next().value!)
+  }
+
+  /** Returns the id of the member at an address. */
+  memberAt(address: string): string | undefined {
+    return [...this.#members.keys()].find((nodeId) => this.#addressOf(nodeId) === address)
+  }
+
+  /** Returns whether a node accepts contexts with a dot. True while its version is unknown. */
+  takesDots(nodeId: string): boolean {
+    const address = this.#addressOf(nodeId)
+    const version = address === undefined ? undefined : this.#options.protocolWith?.(address)
+    return version === undefined || version >= dotsVersion
+  }
+
+  /** Queues a message for a node. Returns false if it cannot be sent now. */
+  send(nodeId: string, channel: number, bytes: Uint8Array): boolean {
+    const address = this.#addressOf(nodeId)
+    return address !== undefined && this.sendTo(address, channel, bytes, 'stream')
+  }
+
+  /** Like `send`, for an address. */
+  sendTo(address: string, channel: number, bytes: Uint8Array, kind: Parameters<Network['send']>[2]): boolean {
+    const { network, protocolWith } = this.#options
+    const message = framed(channel, bytes)
+    // All nodes read the older version. Use it until the handshake shows the peer's version.
+    if (channel === Channel.data && (protocolWith?.(address) ?? 0) < purposeVersion) toOlderVersion(message, 1)
+    return network.send(address, message, kind)
+  }
+
+  #addressOf(nodeId: string): string | undefined {
+    const agreed = this.#members.get(nodeId)
+    // The address that a member announces is newer than the agreed one.
+    return agreed === undefined ? this.#strangers.get(nodeId) : (this.#options.announcedAddressOf(nodeId) ?? agreed)
+  }
+}
+
+function framed(channel: number, bytes: Uint8Array): Uint8Array {
+  const message = briefBytes(1 + bytes.length)
+  message[0] = channel
+  message.set(bytes, 1)
+  return message
+}
+
+/** Adds the channel byte to an admission message. */
+export function admissionMessage(bytes: Uint8Array): Uint8Array {
+  return framed(Channel.admission, bytes)
+}
+
+/** Returns the body of an admission message. Undefined for messages of other channels. */
+export function admissionOf(bytes: Uint8Array): Uint8Array | undefined {
+  return bytes[0] === Channel.admission ? bytes.subarray(1) : undefined
+}
