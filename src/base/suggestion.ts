@@ -2,12 +2,12 @@
 
 /**
  * Returns `; did you mean 'ttl'?` for the most similar known name, or an empty string if none is
- * similar. At most 2 mistakes are allowed, and fewer than half of the letters. Ignores names of
+ * similar. At most 2 mistakes are allowed, in at most half of the letters. Ignores names of
  * more than 32 characters, which bounds the cost of hostile input.
  */
 export function suggestionFor(unknown: string, known: Iterable<string>): string {
   if (unknown.length > 32) return ''
-  const nearest = nearestName(unknown, known, Math.min(2, Math.ceil(unknown.length / 2) - 1))
+  const nearest = nearestName(unknown, known, Math.min(2, Math.floor(unknown.length / 2)))
   return nearest === undefined ? '' : `; did you mean '${nearest}'?`
 }
 

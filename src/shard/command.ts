@@ -58,7 +58,7 @@
  *                 -> u32 generation of the damage that is being repaired, or 0
  *                    (storage/tables/damaged-partitions.ts)
  *     joinStable  the writes known to be on every replica, or empty
- *                 -> what this replica has, and its own such knowledge (versions/stability.ts)
+ *                 -> this replica's clock and its stable writes (versions/stability.ts)
  *     trace       u8 count
  *                 -> u8 Trace x count, for this partition and those after it
  *     isWhole     empty, or u8 1: no other node has data of the partition, 2: this node does not

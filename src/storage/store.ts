@@ -372,7 +372,9 @@ export class Store {
     return this.#foundOld
   }
 
-  /** Whether a table may have the key, judged by the filters alone. False is certain. */
+  /**
+   * Whether a table may have the key, judged by the filters alone. There are no false negatives.
+   */
   mayBeInTables(partition: number, bucketId: number, key: Uint8Array, keyStart: number, keyBytes: number): boolean {
     const finder = this.tables?.finder
     return finder !== undefined && !finder.isEmpty && finder.mayHold(partition, bucketId, key, keyStart, keyBytes)
@@ -818,7 +820,7 @@ export class Store {
   #forget(from: number): void {
     this.staged.forget(from)
     if (this.#syncThrough > from) this.#syncThrough = from
-    // The recycler must copy the records among them again.
+    // Some may be copies made by the recycler, which must make them again.
     this.recycler.forget(from)
   }
 
