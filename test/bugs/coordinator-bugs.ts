@@ -1,11 +1,14 @@
 /** Deliberate bugs in quorum reads, writes, lists and sessions. */
 import { SunwiseError } from '../../src/base/errors.ts'
+import { keyText } from '../../src/replication/coordinator/batch.ts'
 import { CatchUp } from '../../src/replication/coordinator/catch-up.ts'
+import { Coordinator } from '../../src/replication/coordinator/coordinator.ts'
 import { Forwards } from '../../src/replication/coordinator/forwards.ts'
 import { PriorReads } from '../../src/replication/coordinator/prior-reads.ts'
 import { QuorumList } from '../../src/replication/coordinator/quorum-list.ts'
 import { QuorumWrites } from '../../src/replication/coordinator/quorum-write.ts'
 import { OpenSession } from '../../src/replication/coordinator/sessions.ts'
+import { LocalReplica } from '../../src/replication/replica/local-replica.ts'
 import { PeerCalls, RepeatedRequests } from '../../src/replication/replica/peer-calls.ts'
 import { bucketNotHere, isReadLater, quorumNotMet } from '../../src/replication/replica/quorum-failures.ts'
 import { ReplicaBoard } from '../../src/replication/replica/replica-board.ts'
@@ -13,6 +16,7 @@ import { mergePages } from '../../src/replication/replica/replica-pages.ts'
 import { ReplicaServer } from '../../src/replication/replica/replica-server.ts'
 import { readWithSeen } from '../../src/replication/replica/seen-dots.ts'
 import { TopologyRouting } from '../../src/replication/replica/topology-routing.ts'
+import { ShardReader } from '../../src/storage/shard-reader.ts'
 import { contextHasDot, contextTimeOf } from '../../src/versions/context.ts'
 import { shownToWriter } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
@@ -332,5 +336,42 @@ export const bugs: readonly Bug[] = [
     name: 'gives an lww write an earlier time than its context',
     plant: () => wrapFunction(contextTimeOf, () => 0),
     test: regression('a clock far ahead. With lww, a write wins over everything that its client saw'),
+  },
+  {
+    name: 'lets workers read a partition that is resyncing',
+    plant: () => stubIf(during(LocalReplica, 'readNow'), ShardReader, 'isResyncing', false),
+    test: ownReadsOfLosses,
+  },
+  {
+    name: 'answers from a partition that was dropped during the read',
+    plant() {
+      const reading = during(Coordinator, 'get')
+      const firstSeen = new WeakMap<object, number>()
+      wrap(ReplicaBoard, 'at', (original, partition) => {
+        const read = reading() ?? {}
+        if (!firstSeen.has(read)) firstSeen.set(read, original(partition))
+        return firstSeen.get(read)!
+      })
+    },
+    test: {
+      file: 'test/replication/coordinator/own-reads.test.ts',
+      name: 'A worker does not answer from partitions that are incomplete, moved away or being dropped',
+    },
+  },
+  {
+    name: 'runs the operations of a batch on one key concurrently',
+    plant() {
+      let calls = 0
+      wrapFunction(keyText, () => String(calls++))
+    },
+    test: {
+      file: 'test/replication/coordinator/batch.test.ts',
+      name: 'runBatch() applies operations on one key in request order, whatever the order of answers',
+    },
+  },
+  {
+    name: 'retries a write that may be applied',
+    hasSwitch: true,
+    test: failover('a write with an unknown outcome is not retried on the next replica'),
   },
 ]

@@ -18,9 +18,9 @@ import { DroppedPartitions } from '../../src/storage/partitions/dropped-partitio
 import { HeldPartitions } from '../../src/storage/partitions/held-partitions.ts'
 import { PartitionTrees } from '../../src/storage/partitions/partition-trees.ts'
 import { Store } from '../../src/storage/store.ts'
-import { compact } from '../../src/storage/tables/compaction.ts'
 import { DamagedPartitions } from '../../src/storage/tables/damaged-partitions.ts'
 import { MergeSchedule } from '../../src/storage/tables/merge-schedule.ts'
+import { TableIterator } from '../../src/storage/tables/sstable-iterator.ts'
 import { TableFinder } from '../../src/storage/tables/table-finder.ts'
 import { damageKey } from '../../src/storage/tables/table-health.ts'
 import type { Bug } from './bug.ts'
@@ -274,16 +274,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'skips unknown damage when it rewrites a table',
-    plant: () =>
-      wrapFunction(compact, (original, input, ...rest) =>
-        original(
-          {
-            ...input,
-            runs: input.runs.map((run) => ({ ...run, givenUp: overriding(new Set<number>(), { has: () => true }) })),
-          },
-          ...rest,
-        ),
-      ),
+    plant: () => withOptions(TableIterator, ({ givenUp }) => (givenUp === undefined ? {} : { damaged: () => {} })),
     test: damageWhileMended('by the merge'),
   },
   {

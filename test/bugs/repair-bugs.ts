@@ -1,7 +1,6 @@
 /** Deliberate bugs in hints, exchanges and the repair budget. */
 
 import { Membership } from '../../src/cluster/membership/membership.ts'
-import { ReplicaExchange } from '../../src/replication/repair/exchange.ts'
 import { Exchanges } from '../../src/replication/repair/exchanges.ts'
 import { HintLoader } from '../../src/replication/repair/hint-loader.ts'
 import { HintStore } from '../../src/replication/repair/hint-store.ts'
@@ -21,7 +20,7 @@ import {
   regression,
   ringTest,
 } from './catchers.ts'
-import { during, overriding, stubIf, withOptions, wrap, wrapGetter } from './inject.ts'
+import { during, overriding, stubIf, withOptions, wrap } from './inject.ts'
 
 export const bugs: readonly Bug[] = [
   {
@@ -30,8 +29,8 @@ export const bugs: readonly Bug[] = [
     test: bucketsTest('comparing with a replica that does not know a new bucket loses no data'),
   },
   {
-    name: 'hands nothing over until a full disk has received everything',
-    plant: () => wrapGetter(ReplicaExchange, 'isAimReached', (isReached, exchange) => isReached && !exchange.lacksHere),
+    name: 'hands nothing over from a full disk',
+    hasSwitch: true,
     test: {
       file: 'test/sim/ring/moved-data.test.ts',
       name: 'Moves: a node with a full disk can hand over its data and leave',

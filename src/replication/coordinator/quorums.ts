@@ -17,6 +17,7 @@
  */
 import { briefCopyOf } from '../../base/byte-pool.ts'
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
+import { plantedBug } from '../../base/planted-bug.ts'
 import { SipHash } from '../../base/siphash.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { type Durability, Limits } from '../../config.ts'
@@ -287,6 +288,8 @@ export class Quorums {
       else this.#entrust(bucket, request, deadlineMs, others, done)
     }
     const answered: Callback<Written> = (error, written) => {
+      BUG: if (plantedBug === 'retries a write that may be applied' && error && ownTroubles.has(error.code))
+        return goOn(error)
       if (error === undefined || error.outcome !== 'none') return done(error, written)
       if (ownTroubles.has(error.code)) return goOn(error)
       const again = (): void => {

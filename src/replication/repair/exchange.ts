@@ -349,6 +349,7 @@ export class ReplicaExchange {
         { ...merge, set },
         this.#call,
         (error) => {
+          BUG: if (plantedBug === 'hands nothing over from a full disk' && error) return done(false, false)
           if (error !== undefined && !noRoom.has(error.code)) return done(false, false)
           if (error !== undefined) this.#isOneFull = true
           push(set, error === undefined)

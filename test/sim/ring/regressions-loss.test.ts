@@ -64,6 +64,7 @@ test('Regression: restoring an old disk image does not bring back deleted values
   }
   third!.restoreSnapshot()
   third!.start()
+  assert.ok(third!.node.replica.isResyncing(partition), 'The shard refuses reads before the first tick of the node')
   for (let tries = 0; tries < 100; tries++) {
     for (const node of [first!, second!, third!]) {
       if (node.node.topology !== undefined) assert.notEqual(seen(client, node), 'old')
