@@ -15,7 +15,6 @@ import { bucketInForce } from './cluster/topology/buckets.ts'
 import { Chain } from './cluster/topology/chain.ts'
 import { CatalogChainStore } from './cluster/topology/chain-store.ts'
 import { MoveDriver, type MoveParameters } from './cluster/topology/move-driver.ts'
-import { waitsOf } from './cluster/topology/moves.ts'
 import type { ChangeDone, TopologyChange } from './cluster/topology/proposals.ts'
 import { replicasOf } from './cluster/topology/replica-sets.ts'
 import { isRetiredBucket, type Topology } from './cluster/topology/topology.ts'
@@ -24,27 +23,21 @@ import type { Catalog, Clock, Done, Network, Random, Shards } from './env.ts'
 import { CatchUp } from './replication/coordinator/catch-up.ts'
 import { Coordinator } from './replication/coordinator/coordinator.ts'
 import { Quorums } from './replication/coordinator/quorums.ts'
-import { Backlog } from './replication/repair/backlog.ts'
 import { Exchanges } from './replication/repair/exchanges.ts'
 import { HintStore } from './replication/repair/hint-store.ts'
 import { LostPartitions } from './replication/repair/lost-partitions.ts'
 import type { NodeReport } from './replication/repair/node-report.ts'
 import { PartitionKeeper } from './replication/repair/partition-keeper.ts'
 import { RepairBudget } from './replication/repair/repair-budget.ts'
-import { RepairLedger, type RepairStatus } from './replication/repair/repair-ledger.ts'
+import { RepairLedger } from './replication/repair/repair-ledger.ts'
 import { Reports } from './replication/repair/reports.ts'
 import { RollbackCheck, type RollbackVerdict } from './replication/repair/rollback-check.ts'
 import { Transfers } from './replication/repair/transfers.ts'
-import { repairReportOf, transfersOf } from './replication/repair/work-report.ts'
+import { type PartitionRepairStatus, WorkReporter } from './replication/repair/work-report.ts'
 import { HintCredit } from './replication/replica/hint-credit.ts'
 import { LocalReplica } from './replication/replica/local-replica.ts'
 import { PeerCalls, RepeatedRequests } from './replication/replica/peer-calls.ts'
-import {
-  decodePeerMessage,
-  encodePeerMessage,
-  type PeerMessage,
-  refusalOf,
-} from './replication/replica/peer-message.ts'
+import { decodePeerMessage, encodePeerMessage, isRequest, refusalOf } from './replication/replica/peer-message.ts'
 import { admissionMessage, Channel, type Peer, PeerNetwork, type Respond } from './replication/replica/peer-network.ts'
 import type { ReplicaBoard } from './replication/replica/replica-board.ts'
 import { ReplicaServer } from './replication/replica/replica-server.ts'
@@ -115,15 +108,6 @@ export type NodeOptions = {
   readonly forked?: (epoch: number, nodeId: string) => void
 }
 
-/** Repair state of a partition with one peer. `isUnderWay`: they are being compared. */
-export type PartitionRepairStatus = RepairStatus & {
-  readonly partition: number
-  readonly peer: string
-  readonly isUnderWay: boolean
-}
-
-/** Interval at which the backlog is measured. */
-const backlogMs = 1_000
 const incarnationKey = 'incarnation'
 const markKey = 'mark'
 
@@ -142,8 +126,7 @@ export class Node {
   readonly chain: Chain
   readonly keeper: PartitionKeeper
   readonly #lost: LostPartitions
-  readonly #backlog = new Backlog()
-  #nextBacklogMs = 0
+  readonly #work: WorkReporter
   #isFounding = false
   readonly #options: NodeOptions
   readonly #server: ReplicaServer
@@ -157,8 +140,6 @@ export class Node {
   readonly reports: Reports
   readonly #rollback: RollbackCheck
   readonly #moves: MoveDriver
-  /** Wall-clock time of the latest request to compare everything held here. */
-  #repairBeganMs: number | undefined
   #routing: TopologyRouting | undefined
   readonly #peers: PeerNetwork
   #buckets: ReadonlyMap<number, Bucket> = new Map()
@@ -209,7 +190,7 @@ export class Node {
       calls: this.calls,
       routing,
     })
-    const common = { ...options, ...repair, ...buckets, self: nodeId, routing, send, calls: this.calls, replicas }
+    const common = { ...options, ...repair, ...buckets, self: nodeId, routing, send, replicas }
     const bytesMax = options.hintBytesMax ?? Limits.hintBytesMax
     this.hints = new HintStore({ ...common, replica: this.replica, bytesMax })
     this.clockWatch = new ClockWatch({
@@ -235,8 +216,7 @@ export class Node {
     if (options.mayLackWrites === true) this.#catchUp.markUncertain()
     const isBehind = (partition: number, nodes: readonly string[]): boolean => this.#catchUp.isBehind(partition, nodes)
     const takesDots = (other: string): boolean => this.#peers.takesDots(other)
-    const ofWrites = { replica: this.replica, hints: this.hints, isClockAstray, isBehind, takesDots }
-    this.quorums = new Quorums({ ...common, ...ofWrites })
+    this.quorums = new Quorums({ ...common, hints: this.hints, isClockAstray, isBehind, takesDots })
     this.coordinator = new Coordinator({ ...options, member: nodeId, replica: this.replica, quorums: this.quorums })
     this.#lost = new LostPartitions(catalog)
     this.keeper = new PartitionKeeper({
@@ -265,7 +245,8 @@ export class Node {
     const dropsOf = (partition: number): number => this.keeper.dropsOf(partition)
     this.#life = random.u32()
     const life = (): number => this.#life
-    this.#server = new ReplicaServer({ ...common, life, replica, credit, bringUp, dropsOf })
+    const coordinate = this.quorums.coordinate.bind(this.quorums)
+    this.#server = new ReplicaServer({ ...common, coordinate, life, replica, credit, bringUp, dropsOf })
     const liveBuckets = (): Iterable<Bucket> => this.#buckets.values()
     this.transfers = new Transfers({ ...common, buckets: liveBuckets })
     this.#rollback = new RollbackCheck({
@@ -311,11 +292,18 @@ export class Node {
       send: (to, bytes) => this.#peers.send(to, Channel.moves, bytes),
       ...(options.moves === undefined ? {} : { parameters: options.moves }),
     })
+    this.#work = new WorkReporter({
+      ...common,
+      hints,
+      keeper: this.keeper,
+      exchanges: this.exchanges,
+      moves: this.#moves,
+    })
     this.reports = new Reports({
       self: nodeId,
       calls: this.calls,
-      report: () => this.#report(),
-      repair: () => this.#repair(),
+      report: () => this.#work.report(),
+      repair: () => this.#work.repairAll(),
       send: (to, bytes) => this.#peers.send(to, Channel.reports, bytes),
     })
     if (this.chain.topology !== undefined) this.#noteMembers(this.chain.topology)
@@ -478,7 +466,8 @@ export class Node {
     this.#peers.remember(from)
     // A sender with a newer epoch has the topology that this node lacks.
     if (message.epoch > this.#routing.epoch) this.chain.heardOf(message.epoch, from.address)
-    this.#dispatch(from.nodeId, message, ageMs)
+    if (isRequest(message)) this.#server.receive(from.nodeId, message, ageMs)
+    else this.calls.receive(from.nodeId, message)
   }
 
   /**
@@ -505,20 +494,13 @@ export class Node {
     if (bytes[0] !== Channel.data) return
     const message = decodePeerMessage(bytes.subarray(1))
     const refusal = message === undefined ? undefined : refusalOf(message, routing.epoch)
-    if (refusal !== undefined) this.#dispatch(nodeId, refusal, 0)
+    if (refusal !== undefined) this.calls.receive(nodeId, refusal)
   }
 
   #receiveFromMember(from: Peer, bytes: Uint8Array, to: Pick<Reports | CatchUp, 'receive'>): void {
     if (this.#routing === undefined) return
     this.#peers.remember(from)
     to.receive(from.nodeId, bytes)
-  }
-
-  #dispatch(from: string, message: PeerMessage, ageMs: number): void {
-    if (message.type === 'write' || message.type === 'read' || message.type === 'compare' || message.type === 'list') {
-      this.#server.receive(from, message)
-    } else if (message.type === 'forward') this.quorums.coordinate(from, message, ageMs)
-    else this.calls.receive(from, message)
   }
 
   /** Handles a reply of a shard. */
@@ -556,10 +538,7 @@ export class Node {
     this.#moves.tick(nowMs)
     this.clockWatch.tick(nowMs)
     this.#catchUp.tick(nowMs)
-    if (nowMs >= this.#nextBacklogMs) {
-      this.#nextBacklogMs = nowMs + backlogMs
-      this.#noteBacklog()
-    }
+    this.#work.tick(nowMs)
   }
 
   /** Creates the cluster. `tick` retries if this fails, for example because the disk is full. */
@@ -570,57 +549,9 @@ export class Node {
     })
   }
 
-  #noteBacklog(): void {
-    const { keeper, hints } = this
-    const counts = { leftOver: keeper.leftOver.length, lost: keeper.resyncing, hints: hints.counts() }
-    this.#backlog.note(counts, this.#options.clock.epochMs())
-  }
-
-  /**
-   * Returns the repair state of each held partition with each other replica. Leaves out empty
-   * partitions. After a start, all partitions are included until they were checked for data.
-   */
+  /** Returns the repair state of each held partition with each other replica. */
   repairStatus(): readonly PartitionRepairStatus[] {
-    const statuses: PartitionRepairStatus[] = []
-    for (const { partition, others } of this.keeper.held) {
-      if (this.keeper.hasLooked && !this.keeper.isTouched(partition)) continue
-      const comparedWith = this.exchanges.comparedWith(partition)
-      for (const peer of others) {
-        const isUnderWay = peer === comparedWith
-        statuses.push({ partition, peer, ...this.repairs.statusOf(partition, peer), isUnderWay })
-      }
-    }
-    return statuses
-  }
-
-  /**
-   * Marks everything that this node shares with others for comparison. Includes partitions that are
-   * empty here, because the others may have data.
-   */
-  #repair(): void {
-    this.#repairBeganMs = this.#options.clock.epochMs()
-    for (const { partition, others } of this.keeper.held) for (const peer of others) this.repairs.mark(partition, peer)
-  }
-
-  #report(): NodeReport {
-    this.#noteBacklog()
-    const { nodeId, storage } = this.#options
-    const topology = this.topology!
-    const { told } = this.#moves
-    const isAlive = (other: string): boolean => this.isAlive(other)
-    const { dataBytes, diskFreeBytes } = storage?.() ?? { dataBytes: 0, diskFreeBytes: 0 }
-    return {
-      epoch: topology.epoch,
-      dataBytes,
-      diskFreeBytes,
-      leftOver: this.#backlog.leftOver,
-      lost: this.#backlog.lost,
-      // Only the node that drives the moves receives the others' progress.
-      waits: told.size === 0 ? [] : waitsOf(topology, told, isAlive),
-      transfers: transfersOf(topology, nodeId, (partition, peer) => this.repairs.statusOf(partition, peer)),
-      hints: [...this.#backlog.hints].map(([target, progress]) => ({ target, ...progress })),
-      repair: repairReportOf(this.repairStatus(), this.#repairBeganMs, isAlive),
-    }
+    return this.#work.repairStatus()
   }
 
   /** Switches to another topology. */

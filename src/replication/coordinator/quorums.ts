@@ -27,20 +27,11 @@ import type { ContextEntry } from '../../versions/context.ts'
 import { encodeSet } from '../../versions/set-codec.ts'
 import { parseETags } from '../checks.ts'
 import { checkLevel, nodesOf } from '../quorum.ts'
-import type { LocalReplica } from '../replica/local-replica.ts'
-import type { PeerCalls } from '../replica/peer-calls.ts'
-import { encodePeerMessage, type ForwardMessage } from '../replica/peer-message.ts'
-import {
-  askAgainMs,
-  bucketNotHere,
-  passesSoon,
-  quorumNotMet,
-  toldOf,
-  tooLate,
-  wrongEpoch,
-} from '../replica/quorum-failures.ts'
+import type { ForwardMessage } from '../replica/peer-message.ts'
+import { askAgainMs, passesSoon, quorumNotMet, tooLate, wrongEpoch } from '../replica/quorum-failures.ts'
 import type { HintKeeper } from '../replica/replica.ts'
-import { Replicas } from '../replica/replicas.ts'
+import type { Coordinated } from '../replica/replica-server.ts'
+import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 import type {
   Bucket,
@@ -66,16 +57,10 @@ export type QuorumsOptions = {
   readonly self: string
   readonly clock: Clock
   readonly random: Random
-  readonly replica: LocalReplica
+  readonly replicas: Pick<Replicas, 'of' | 'own' | 'remote'>
   readonly hints: HintKeeper
   /** Returns the current topology. */
   readonly routing: () => Routing
-  readonly bucketOf: (id: number) => Bucket | undefined
-  /** Returns whether a deleted bucket had this id. */
-  readonly isRetiredBucket: (id: number) => boolean
-  readonly calls: PeerCalls
-  /** Queues a message for a node. Returns false if it cannot be sent now. */
-  readonly send: (node: string, bytes: Uint8Array) => boolean
   /** 16 bytes that all nodes of the cluster share. */
   readonly clusterKey: Uint8Array
   /** Durability for buckets that do not set one. */
@@ -145,7 +130,6 @@ export class Quorums {
     const common = {
       ...options,
       actors: this.actors,
-      replicas: new Replicas(options),
       room: this.#room,
       refusal: (bytes: number) => this.#refusal(bytes),
     }
@@ -392,30 +376,13 @@ export class Quorums {
    * Handles a request that another node received from its client. It is coordinated or refused
    * here, and never forwarded again.
    */
-  coordinate(from: string, message: ForwardMessage, ageMs: number): void {
-    const { requestId, bucketId, key, operation, timeoutMs } = message
-    const answer: Callback<Written> = (error, written) => {
-      const { receipt } = written ?? {}
-      this.#options.send(
-        from,
-        encodePeerMessage({
-          type: 'forwarded',
-          requestId,
-          epoch: this.#options.routing().epoch,
-          fence: written?.place ?? 0,
-          timeoutMs: 0,
-          failure: error === undefined ? undefined : toldOf(error),
-          set: written === undefined ? undefined : encodeSet(written.set, this.actors),
-          sloppy: receipt?.sloppy ?? false,
-          isDurable: receipt?.durable ?? false,
-          repaired: receipt?.repaired ?? 0,
-          replicas: receipt?.replicas ?? 0,
-          acks: receipt?.nodes ?? [],
-        }),
+  coordinate(bucket: Bucket, message: ForwardMessage, ageMs: number, done: Callback<Coordinated>): void {
+    const { key, operation, timeoutMs } = message
+    const answer: Callback<Written> = (error, written) =>
+      done(
+        error,
+        written && { set: encodeSet(written.set, this.actors), receipt: written.receipt, place: written.place ?? 0 },
       )
-    }
-    const bucket = this.#options.bucketOf(bucketId)
-    if (bucket === undefined) return answer(bucketNotHere(bucketId, this.#options.isRetiredBucket(bucketId)), undefined)
     if (ageMs >= timeoutMs) return answer(tooLate(), undefined)
     const deadlineMs = this.#options.clock.monotonicMs() + timeoutMs - ageMs
     if (operation === 'get') return this.#reads.read(bucket, key, message.level ?? bucket.r, deadlineMs, answer)

@@ -2,7 +2,7 @@
 import { assert } from '../../base/assert.ts'
 import { SeededRandom } from '../../base/seeded-random.ts'
 import { Limits } from '../../config.ts'
-import { PeerCalls } from '../replica/peer-calls.ts'
+import { OwnReplica, type OwnReplicaOptions } from '../replica/own-replica.ts'
 import { ReplicaBoard } from '../replica/replica-board.ts'
 import type { Routing } from '../replica/routing.ts'
 import { Quorums, type QuorumsOptions } from './quorums.ts'
@@ -29,12 +29,16 @@ function noPeers(): never {
 }
 
 /** Returns what a coordinator needs to know about the ring. */
-export function ringOfOne(options: Pick<QuorumsOptions, 'clock' | 'replica' | 'clusterKey' | 'durability'>): {
+export function ringOfOne(
+  options: Pick<QuorumsOptions, 'clock' | 'clusterKey' | 'durability'> & Pick<OwnReplicaOptions, 'replica'>,
+): {
   readonly member: undefined
   readonly board: ReplicaBoard
   readonly quorums: Quorums
 } {
   const random = new SeededRandom(0)
+  const hints = { missed: noPeers, keep: noPeers }
+  const own = new OwnReplica({ ...options, hints })
   const quorums = new Quorums({
     ...options,
     self,
@@ -42,11 +46,8 @@ export function ringOfOne(options: Pick<QuorumsOptions, 'clock' | 'replica' | 'c
     routing: () => routing,
     // Its lists hold no answers while they wait for other replicas.
     listsMax: Limits.pendingRequestsMax,
-    calls: new PeerCalls({ clock: options.clock, random, send: noPeers }),
-    send: noPeers,
-    hints: { missed: noPeers, keep: noPeers },
-    bucketOf: noPeers,
-    isRetiredBucket: noPeers,
+    replicas: { own, of: () => own, remote: noPeers },
+    hints,
     isBehind: () => false,
     isClockAstray: () => false,
   })

@@ -27,8 +27,15 @@
 import { ByteReader, ByteWriter, equalBytes } from '../../base/bytes.ts'
 import { type MoveWait, waitReasons } from '../../cluster/topology/moves.ts'
 import { readId, writeId } from '../../cluster/topology/topology-bytes.ts'
-import type { Progress } from './backlog.ts'
 import { type RepairState, repairStates } from './repair-ledger.ts'
+
+/** The amount of work at its last increase, and what is left of it. */
+export type Progress = {
+  readonly total: number
+  readonly left: number
+  /** Wall-clock time of the last increase. */
+  readonly sinceMs: number
+}
 
 /** A partition that this node gains or hands over in a move. */
 export type Transfer = {

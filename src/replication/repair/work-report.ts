@@ -1,11 +1,158 @@
-/**
- * Builds the report of a node's work from the state of its parts. All functions are pure.
- * node-report.ts explains the fields.
- */
-import { workOf } from '../../cluster/topology/moves.ts'
+/** Builds the report of this node's repair work. node-report.ts explains the fields. */
+import type { MoveDriver } from '../../cluster/topology/move-driver.ts'
+import { waitsOf, workOf } from '../../cluster/topology/moves.ts'
 import { replicaCountsOf, type Topology } from '../../cluster/topology/topology.ts'
-import { type RepairPair, type RepairReport, reportEntriesMax, type Transfer } from './node-report.ts'
-import type { RepairState, RepairStatus } from './repair-ledger.ts'
+import type { Clock } from '../../env.ts'
+import type { TopologyRouting } from '../replica/topology-routing.ts'
+import type { Exchanges } from './exchanges.ts'
+import type { HintStore } from './hint-store.ts'
+import {
+  type NodeReport,
+  type Progress,
+  type RepairPair,
+  type RepairReport,
+  reportEntriesMax,
+  type Transfer,
+} from './node-report.ts'
+import type { PartitionKeeper } from './partition-keeper.ts'
+import type { RepairLedger, RepairState, RepairStatus } from './repair-ledger.ts'
+
+export type WorkReporterOptions = {
+  readonly self: string
+  readonly clock: Clock
+  readonly routing: () => TopologyRouting
+  readonly keeper: PartitionKeeper
+  readonly ledger: RepairLedger
+  readonly hints: Pick<HintStore, 'counts'>
+  readonly exchanges: Pick<Exchanges, 'comparedWith'>
+  readonly moves: MoveDriver
+  readonly storage?: () => Pick<NodeReport, 'dataBytes' | 'diskFreeBytes'>
+}
+
+/** Repair state of a partition with one peer. `isUnderWay`: they are being compared. */
+export type PartitionRepairStatus = RepairStatus & {
+  readonly partition: number
+  readonly peer: string
+  readonly isUnderWay: boolean
+}
+
+/** Interval at which the backlog is measured. */
+const backlogMs = 1_000
+
+export class WorkReporter {
+  readonly #options: WorkReporterOptions
+  readonly #backlog = new RepairProgress()
+  #nextBacklogMs = 0
+  /** Wall-clock time of the latest request to compare everything held here. */
+  #repairBeganMs: number | undefined
+
+  constructor(options: WorkReporterOptions) {
+    this.#options = options
+  }
+
+  tick(nowMs: number): void {
+    if (nowMs < this.#nextBacklogMs) return
+    this.#nextBacklogMs = nowMs + backlogMs
+    this.#noteBacklog()
+  }
+
+  #noteBacklog(): void {
+    const { keeper, hints } = this.#options
+    const counts = { leftOver: keeper.leftOver.length, lost: keeper.resyncing, hints: hints.counts() }
+    this.#backlog.note(counts, this.#options.clock.epochMs())
+  }
+
+  /**
+   * Returns the repair state of each held partition with each other replica. Leaves out empty
+   * partitions. After a start, all partitions are included until they were checked for data.
+   */
+  repairStatus(): readonly PartitionRepairStatus[] {
+    const { keeper, ledger, exchanges } = this.#options
+    const statuses: PartitionRepairStatus[] = []
+    for (const { partition, others } of keeper.held) {
+      if (keeper.hasLooked && !keeper.isTouched(partition)) continue
+      const comparedWith = exchanges.comparedWith(partition)
+      for (const peer of others) {
+        const isUnderWay = peer === comparedWith
+        statuses.push({ partition, peer, ...ledger.statusOf(partition, peer), isUnderWay })
+      }
+    }
+    return statuses
+  }
+
+  /**
+   * Marks everything that this node shares with others for comparison. Includes partitions that are
+   * empty here, because the others may have data.
+   */
+  repairAll(): void {
+    const { keeper, ledger } = this.#options
+    this.#repairBeganMs = this.#options.clock.epochMs()
+    for (const { partition, others } of keeper.held) for (const peer of others) ledger.mark(partition, peer)
+  }
+
+  report(): NodeReport {
+    this.#noteBacklog()
+    const { self, storage, routing, moves, ledger } = this.#options
+    const { topology } = routing()
+    const { told } = moves
+    const isAlive = (other: string): boolean => routing().isAlive(other)
+    const { dataBytes, diskFreeBytes } = storage?.() ?? { dataBytes: 0, diskFreeBytes: 0 }
+    return {
+      epoch: topology.epoch,
+      dataBytes,
+      diskFreeBytes,
+      leftOver: this.#backlog.leftOver,
+      lost: this.#backlog.lost,
+      // Only the node that drives the moves receives the others' progress.
+      waits: told.size === 0 ? [] : waitsOf(topology, told, isAlive),
+      transfers: transfersOf(topology, self, (partition, peer) => ledger.statusOf(partition, peer)),
+      hints: [...this.#backlog.hints].map(([target, progress]) => ({ target, ...progress })),
+      repair: repairReportOf(this.repairStatus(), this.#repairBeganMs, isAlive),
+    }
+  }
+}
+
+export const nothingLeft: Progress = { total: 0, left: 0, sinceMs: 0 }
+
+/** Returns the progress after the remaining work changed to `left`. */
+export function progressed(before: Progress, left: number, nowMs: number): Progress {
+  if (left === 0) return nothingLeft
+  return left > before.left ? { total: left, left, sinceMs: nowMs } : { ...before, left }
+}
+
+/** Number of undelivered hints, by target node. */
+type HintCounts = readonly (readonly [target: string, count: number])[]
+
+/**
+ * Tracks the repair work that is left. Progress counts from the last increase, because before that
+ * the work may have waited for a node that was down.
+ */
+export class RepairProgress {
+  /** Partitions that this node no longer owns but still has data of. */
+  leftOver: Progress = nothingLeft
+  /** Partitions that lost data here and have not been compared with all other replicas since. */
+  lost: Progress = nothingLeft
+  #hints: ReadonlyMap<string, Progress> = new Map()
+
+  /** Undelivered hints, by target node. */
+  get hints(): ReadonlyMap<string, Progress> {
+    return this.#hints
+  }
+
+  note(
+    { leftOver, lost, hints }: { readonly leftOver: number; readonly lost: number; readonly hints: HintCounts },
+    nowMs: number,
+  ): void {
+    this.leftOver = progressed(this.leftOver, leftOver, nowMs)
+    this.lost = progressed(this.lost, lost, nowMs)
+    const known = this.#hints
+    this.#hints = new Map(
+      hints.flatMap(([target, count]) =>
+        count === 0 ? [] : [[target, progressed(known.get(target) ?? nothingLeft, count, nowMs)]],
+      ),
+    )
+  }
+}
 
 /** Order of pairs in a report, worst first. */
 const badness: Readonly<Record<RepairState, number>> = { marked: 0, unknown: 1, behind: 2, equal: 3 }
@@ -45,7 +192,7 @@ export function worstOf<Pair extends RepairPair>(
 }
 
 /** Returns this node's part of the moves that are under way. */
-export function transfersOf(
+function transfersOf(
   topology: Topology,
   self: string,
   statusOf: (partition: number, peer: string) => RepairStatus,

@@ -3,7 +3,6 @@ import { type Outcome, SunwiseError } from '../../base/errors.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
 import { decodeSet } from '../../versions/set-codec.ts'
 import type { VersionSet } from '../../versions/version-set.ts'
-import type { PeerFailure } from './peer-message.ts'
 
 /**
  * Delay before a request is retried after replicas disagreed on who holds a key. A new epoch
@@ -36,13 +35,6 @@ export function tooLate(): SunwiseError {
 export function bucketNotHere(id: number, isRetired: boolean): SunwiseError {
   if (isRetired) return new SunwiseError('BUCKET_NOT_FOUND', `The bucket with id ${id} was deleted`)
   return new SunwiseError('NOT_READY', `This node has not heard yet of the bucket with id ${id}`)
-}
-
-/** Converts an error for a message to another node. */
-export function toldOf({ code, outcome, extra }: SunwiseError): PeerFailure {
-  const { needed, acks, replicas } = extra ?? {}
-  const isOfQuorum = typeof needed === 'number' && typeof acks === 'number' && typeof replicas === 'number'
-  return isOfQuorum ? { code, outcome, quorum: { needed, acks, replicas } } : { code, outcome }
 }
 
 /**

@@ -8,25 +8,33 @@ import { partitionOfKey } from '../../cluster/slots.ts'
 import { CompareVerb } from '../../shard/command.ts'
 import { ActorRegistry } from '../../versions/actor-registry.ts'
 import { digest } from '../../versions/version-set.ts'
-import type { Callback } from '../requests.ts'
+import type { Bucket, Callback, Receipt } from '../requests.ts'
 import type { HintCredit } from './hint-credit.ts'
 import { type LocalReplica, upTo } from './local-replica.ts'
 import {
   type CompareMessage,
   encodePeerMessage,
+  type ForwardMessage,
   failedReply,
   type ListMessage,
+  type PeerFailure,
   type ReadMessage,
   type ReplyMessage,
   type RequestMessage,
   type WriteMessage,
 } from './peer-message.ts'
-import { bucketNotHere, decodedSet, passesSoon, toldOf } from './quorum-failures.ts'
+import { bucketNotHere, decodedSet, passesSoon } from './quorum-failures.ts'
 import type { Call, MergeReply } from './replica.ts'
 import type { Replicas } from './replicas.ts'
 import type { Routing } from './routing.ts'
 
+/** The result of a forwarded request. `place`: see set-codec.ts: placeOfDot. */
+export type Coordinated = { readonly set: Uint8Array; readonly receipt: Receipt; readonly place: number }
+
 export type ReplicaServerOptions = {
+  /** Runs a forwarded request on the replicas of its key (coordinator/quorums.ts). */
+  readonly coordinate: (bucket: Bucket, message: ForwardMessage, ageMs: number, done: Callback<Coordinated>) => void
+  readonly bucketOf: (id: number) => Bucket | undefined
   /** Returns a random number that changes with each start of the node. */
   readonly life: () => number
   readonly replicas: Pick<Replicas, 'own'>
@@ -56,7 +64,9 @@ export class ReplicaServer {
     this.#options = options
   }
 
-  receive(from: string, message: WriteMessage | ReadMessage | CompareMessage | ListMessage): void {
+  /** Serves a request that was in transit for at most `ageMs`. */
+  receive(from: string, message: RequestMessage, ageMs: number): void {
+    if (message.type === 'forward') return this.#coordinate(from, message, ageMs)
     const call = { purpose: message.purpose ?? 'client', timeoutMs: message.timeoutMs } as const
     if (message.type === 'write') this.#merge(from, message, call)
     else if (message.type === 'read') this.#read(from, message, call)
@@ -85,7 +95,7 @@ export class ReplicaServer {
         epoch: routing().epoch,
         fence: 0,
         timeoutMs: 0,
-        failure: error && toldOf(error),
+        failure: error && failureOf(error),
         isDurable: merged?.isDurable === true,
         // A hint that was misrouted or came too early is no sign of overload.
         credit: ended?.(error === undefined || passesSoon(error)) ?? 0,
@@ -132,6 +142,31 @@ export class ReplicaServer {
       }
       if (call.purpose === 'repair') this.#lifeOf(partition, call.timeoutMs, reply)
       else reply(undefined, this.#options.life())
+    })
+  }
+
+  #coordinate(from: string, message: ForwardMessage, ageMs: number): void {
+    const { bucketOf, isRetiredBucket, coordinate, routing } = this.#options
+    const { requestId, bucketId } = message
+    const bucket = bucketOf(bucketId)
+    if (bucket === undefined) return this.#fail(from, message, bucketNotHere(bucketId, isRetiredBucket(bucketId)))
+    coordinate(bucket, message, ageMs, (error, result) => {
+      if (result === undefined) return this.#fail(from, message, error!)
+      const { set, place, receipt } = result
+      this.#reply(from, {
+        type: 'forwarded',
+        requestId,
+        epoch: routing().epoch,
+        fence: place,
+        timeoutMs: 0,
+        failure: undefined,
+        set,
+        sloppy: receipt.sloppy,
+        isDurable: receipt.durable,
+        repaired: receipt.repaired ?? 0,
+        replicas: receipt.replicas,
+        acks: receipt.nodes ?? [],
+      })
     })
   }
 
@@ -195,7 +230,7 @@ export class ReplicaServer {
   }
 
   #fail(to: string, request: RequestMessage, error: SunwiseError): void {
-    this.#reply(to, failedReply(request, this.#options.routing().epoch, toldOf(error)))
+    this.#reply(to, failedReply(request, this.#options.routing().epoch, failureOf(error)))
   }
 
   /** Sends a reply. If that fails, the request times out at its sender. */
@@ -211,4 +246,11 @@ function notCompared(partition: number): SunwiseError {
 
 function wrongEpoch(): SunwiseError {
   return new SunwiseError('WRONG_EPOCH', 'This node and the sender disagree on who holds the key', { outcome: 'none' })
+}
+
+/** Converts an error for a message to another node. */
+function failureOf({ code, outcome, extra }: SunwiseError): PeerFailure {
+  const { needed, acks, replicas } = extra ?? {}
+  const isOfQuorum = typeof needed === 'number' && typeof acks === 'number' && typeof replicas === 'number'
+  return isOfQuorum ? { code, outcome, quorum: { needed, acks, replicas } } : { code, outcome }
 }

@@ -21,6 +21,7 @@ import { encodeSet } from '../../../src/versions/set-codec.ts'
 import { digest, emptyVersionSet, update, type VersionSet } from '../../../src/versions/version-set.ts'
 import { bucketOf } from '../../bucket.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
+import { replicasOf } from '../replicas-double.ts'
 
 const bucket = bucketOf({ name: 'some' })
 const key = Buffer.from('key')
@@ -38,11 +39,14 @@ function rig(self: string, replicas: readonly string[] = ['a', 'b', 'c'], pendin
     self,
     clock,
     random,
-    calls,
-    replica: {
-      write: (_write: unknown, _timeoutMs: number, done: Written) => writes.push(done),
-      isResyncing: () => false,
-    } as unknown as LocalReplica,
+    replicas: replicasOf(
+      self,
+      {
+        write: (_write: unknown, _timeoutMs: number, done: Written) => writes.push(done),
+        isResyncing: () => false,
+      },
+      calls,
+    ),
     hints: { missed: () => {}, keep: () => {} },
     routing: () => ({
       epoch: 1,
@@ -57,9 +61,6 @@ function rig(self: string, replicas: readonly string[] = ['a', 'b', 'c'], pendin
       accepts: () => true,
       holds: () => true,
     }),
-    bucketOf: () => bucket,
-    isRetiredBucket: () => false,
-    send,
     clusterKey: new Uint8Array(16),
     durability: 'sync',
     isClockAstray: () => false,

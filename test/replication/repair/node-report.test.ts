@@ -1,7 +1,6 @@
 /** Tests the reports between nodes: their encoding is fixed, and invalid messages are refused. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { nothingLeft } from '../../../src/replication/repair/backlog.ts'
 import {
   decodeReportMessage,
   encodeReportMessage,
@@ -9,6 +8,7 @@ import {
   type ReportMessage,
   reportEntriesMax,
 } from '../../../src/replication/repair/node-report.ts'
+import { nothingLeft } from '../../../src/replication/repair/work-report.ts'
 import { fuzz } from '../../fuzz/fuzzing.ts'
 
 const a = '00000000000000aa'

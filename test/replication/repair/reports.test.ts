@@ -5,10 +5,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { nothingLeft } from '../../../src/replication/repair/backlog.ts'
 import type { NodeReport } from '../../../src/replication/repair/node-report.ts'
 import { type GatheredReports, Reports } from '../../../src/replication/repair/reports.ts'
-import { repairReportOf, worstOf } from '../../../src/replication/repair/work-report.ts'
+import { nothingLeft, repairReportOf, worstOf } from '../../../src/replication/repair/work-report.ts'
 import { PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 

@@ -1,10 +1,10 @@
 /** Tests how a node tracks the data that it still has to hand over. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Backlog, nothingLeft } from '../../../src/replication/repair/backlog.ts'
+import { nothingLeft, RepairProgress } from '../../../src/replication/repair/work-report.ts'
 
 test('A backlog tracks progress per target since its last increase', () => {
-  const backlog = new Backlog()
+  const backlog = new RepairProgress()
   backlog.note({ leftOver: 0, lost: 0, hints: [['a', 0]] }, 1_000)
   assert.deepEqual([backlog.leftOver, backlog.hints.size], [nothingLeft, 0])
 
