@@ -52,17 +52,15 @@
  *     leafKeys    u16 x leaves
  *                 -> u16 number of leaves that fit in the answer, then for each of their keys
  *                    { u16 leaf, u16 keyBytes, u32 bucketId, u32 digestLow, u32 digestHigh, key }
- *     joinClock   u32 damage generation when the comparison began | the other replica's clock
- *                 -> empty; NOT_READY if the generation has changed
- *     damage      empty, or u32 generation whose repair is complete
- *                 -> u32 generation of the damage that is being repaired, or 0
- *                    (storage/tables/damaged-partitions.ts)
+ *     joinClock   u32 number of the fence when the comparison began | the other replica's clock
+ *                 -> empty; NOT_READY if that number has changed
+ *     fence       empty, or u32 number of the fence whose refill is complete
+ *                 -> u32 number of the fence, or 0 (storage/partitions/held-partitions.ts)
  *     joinStable  the writes known to be on every replica, or empty
  *                 -> this replica's clock and its stable writes (versions/stability.ts)
  *     trace       u8 count
  *                 -> u8 Trace x count, for this partition and those after it
- *     isWhole     empty, or u8 1: no other node has data of the partition, 2: this node does not
- *                 hold it, 3: this node does not hold it and no longer waits for its lost data
+ *     isWhole     u8 LossStep to take first
  *                 -> u8 1 if all lost data is back, durably
  *     counters    u32 actorLow, u32 actorHigh, u16 count
  *                 -> u64 x count: the actor's highest counter seen in this partition and in those
@@ -174,7 +172,7 @@ export const CompareVerb = {
   leafKeys: 3,
   joinClock: 4,
   joinStable: 5,
-  damage: 6,
+  fence: 6,
   trace: 7,
   isWhole: 8,
   counters: 9,
@@ -182,10 +180,12 @@ export const CompareVerb = {
 
 /**
  * What a shard knows about the history of a partition. `alone`: it never had other replicas.
- * `untouched`: it never had data. `touched`: it had data. `damaged`: it had none, but a damaged
- * table may contain some.
+ * `untouched`: it never had data. `touched`: it had data.
  */
-export const Trace = { alone: 0, untouched: 1, touched: 2, damaged: 3 } as const
+export const Trace = { alone: 0, untouched: 1, touched: 2 } as const
+
+/** `lift`: lift the fence without a refill. `salvage`: remove the damaged blocks. */
+export const LossStep = { none: 0, lift: 1, salvage: 2 } as const
 
 export const writeCommandBytes = 52
 export const listCommandBytes = 32

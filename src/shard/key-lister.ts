@@ -93,19 +93,12 @@ export class KeyLister {
 
   /**
    * Returns the page with the smallest keys of the range. Returns undefined if `reads` ended before
-   * the first record. `order` is needed if the partition is too large for a pass. `damaged` is
-   * passed to Tables.sourcesOf.
+   * the first record. `order` is needed if the partition is too large for a pass.
    *
    * @throws TABLE_CORRUPT, DISK_FAILED
    */
-  smallest(
-    partition: number,
-    range: KeyRange,
-    order?: KeyOrder,
-    reads?: PageReads,
-    damaged?: (tableIdLow: number, block: number) => void,
-  ): KeyPage | undefined {
-    const inputs = this.#tables?.sourcesOf(partition, range.bucketId, firstKeyOf(range), damaged, reads) ?? []
+  smallest(partition: number, range: KeyRange, order?: KeyOrder, reads?: PageReads): KeyPage | undefined {
+    const inputs = this.#tables?.sourcesOf(partition, range.bucketId, firstKeyOf(range), reads) ?? []
     const tables = inputs.length === 0 ? undefined : new Merge({ ...neverDrops, inputs })
     if (reads?.isCut === true) return undefined
     // Dead records in memory hide records in tables.

@@ -200,11 +200,10 @@ export class Lists {
       let page: KeyPage | undefined
       try {
         const reads = store.tables?.pageReads(isFirst ? wanted.fetched : undefined)
-        page = this.#lister.smallest(partition, range, order, reads, store.partitions.passerOf(partition))
-        // The fetched blocks did not help, because the tables have changed or several blocks are
-        // damaged. Read directly.
+        page = this.#lister.smallest(partition, range, order, reads)
+        // The fetched blocks did not help, because the tables have changed. Read directly.
         if (page === undefined && isFirst && wanted.fetched !== undefined)
-          page = this.#lister.smallest(partition, range, order, undefined, store.partitions.passerOf(partition))
+          page = this.#lister.smallest(partition, range, order)
       } catch (error) {
         if (!(error instanceof SunwiseError)) throw error
         // Return what was found so far. The next request gets the error.

@@ -13,7 +13,7 @@ import { type HashTree, treeLeaves, treeNodes } from '../versions/hash-tree.ts'
 import { type ClockFault, PartitionClock } from '../versions/partition-clock.ts'
 import { decodeStable, encodeAttested, encodeStable } from '../versions/stability.ts'
 import type { ActorTable } from '../versions/version-set.ts'
-import { CompareVerb, Trace } from './command.ts'
+import { CompareVerb, LossStep, Trace } from './command.ts'
 import { LeafQuestions } from './leaf-questions.ts'
 
 const nothing = new Uint8Array(0)
@@ -70,8 +70,8 @@ export class PartitionCompare {
         return this.#leafKeys(partition, payload, done)
       case CompareVerb.joinClock:
         return this.#join(partition, payload)
-      case CompareVerb.damage:
-        return this.#damage(partition, payload)
+      case CompareVerb.fence:
+        return this.#fence(partition, payload)
       case CompareVerb.joinStable:
         return this.#joinStable(partition, clock, payload)
       default:
@@ -115,8 +115,8 @@ export class PartitionCompare {
   #join(partition: number, payload: Uint8Array): Uint8Array {
     const reader = new ByteReader(payload)
     const generation = reader.u32()
-    if (generation !== this.#store.partitions.damaged.generationOf(partition)) {
-      throw new SunwiseError('NOT_READY', `Partition ${partition} has lost data to damage since it was compared`)
+    if (generation !== this.#store.partitions.fenceOf(partition)) {
+      throw new SunwiseError('NOT_READY', `Partition ${partition} has lost data since it was compared`)
     }
     if (!this.#store.partitions.joinClock(partition, this.#decoded(reader.raw(reader.remaining)))) {
       throw new SunwiseError('OVERLOADED', 'The log has no room just now; try again')
@@ -124,21 +124,18 @@ export class PartitionCompare {
     return nothing
   }
 
-  #damage(partition: number, payload: Uint8Array): Uint8Array {
-    const { damaged } = this.#store.partitions
-    const generation = new ByteReader(payload).u32()
-    if (payload.length === 4) damaged.resynced(partition, generation)
+  #fence(partition: number, payload: Uint8Array): Uint8Array {
+    const { partitions } = this.#store
+    if (payload.length === 4) partitions.noteRefilled(partition, new ByteReader(payload).u32())
     const answer = new ByteWriter(4)
-    answer.u32(damaged.generationOf(partition))
+    answer.u32(partitions.fenceOf(partition))
     return answer.toBytes()
   }
 
   #trace(partition: number): number {
     const clock = this.#store.clockOf(partition)
     if (clock === undefined) return Trace.alone
-    const { damaged } = this.#store.partitions
-    if (!clock.isEmpty || damaged.wasTouched(partition)) return Trace.touched
-    return damaged.isDamaged(partition) ? Trace.damaged : Trace.untouched
+    return this.#store.partitions.hasWrites(partition) ? Trace.touched : Trace.untouched
   }
 
   #counters(partition: number, payload: Uint8Array): Uint8Array {
@@ -153,9 +150,8 @@ export class PartitionCompare {
   }
 
   #isWhole(partition: number, payload: Uint8Array): Uint8Array {
-    if (payload[0] === 1) this.#store.partitions.damaged.leftAlone(partition)
-    if (payload[0] === 2) this.#store.partitions.giveUp(partition)
-    if (payload[0] === 3) this.#store.partitions.letGo(partition)
+    if (payload[0] === LossStep.lift) this.#store.partitions.lift(partition)
+    if (payload[0] === LossStep.salvage) this.#store.partitions.salvage(partition)
     return Uint8Array.of(this.#store.partitions.isWhole(partition) ? 1 : 0)
   }
 
@@ -167,7 +163,7 @@ export class PartitionCompare {
     }
     // Attest nothing that is not on stable storage. If it were lost, other replicas would already
     // have forgotten its deletes. A replica that lost data cannot attest anything either.
-    const mayAttest = this.#store.isDurable && this.#store.partitions.damaged.generationOf(partition) === 0
+    const mayAttest = this.#store.isDurable && this.#store.partitions.fenceOf(partition) === 0
     const attested = mayAttest ? clock.encode(this.#actors) : nothing
     const stable = encodeStable(this.#store.partitions.trees.stableOf(partition), this.#actors)
     return encodeAttested(attested, Math.max(0, Math.floor(this.#epochMs())), stable)

@@ -261,7 +261,7 @@ export class Shard {
     const address = this.store.index.find(partition, hash, bucketId, u8, keyStart, keyBytes)
     if (address !== 0 || tables === undefined) return this.#answers.record(thread, requestId, address)
     try {
-      const found = this.store.seekTables(partition, bucketId, u8, keyStart, keyBytes, this.#waiting.blocks)
+      const found = this.store.tables!.finder.seek(partition, bucketId, u8, keyStart, keyBytes, this.#waiting.blocks)
       if (found === Seek.waits) return this.#waiting.waitForBlock(thread, u8, i32, start)
       if (found === Seek.absent) return this.#answers.record(thread, requestId, 0)
     } catch (error) {
@@ -522,23 +522,9 @@ export class Shard {
     }
     let old = this.store.find(partition, hash, bucketId, u8, keyStart, keyBytes)
     const clockBytes = i32[word + 8]! >>> 0
-    let isDamaged = false
     if (old === 0 && this.store.tables !== undefined) {
-      // Only an exchange may replace a damaged record, because it goes on until all data is here.
-      if (clockBytes > 0 && this.store.partitions.damaged.generationOf(partition) !== 0) {
-        try {
-          const found = this.store.fetchDespiteDamage(partition, hash, bucketId, u8, keyStart, keyBytes)
-          isDamaged = found.isDamaged
-          if (found.address < 0) return this.#refuse(thread, requestId, this.store.refusal!)
-          old = found.address === 0 ? 0 : this.store.find(partition, hash, bucketId, u8, keyStart, keyBytes)
-        } catch (error) {
-          if (!(error instanceof SunwiseError)) throw error
-          return this.#refuse(thread, requestId, error)
-        }
-      } else {
-        old = this.#fetch(thread, requestId, u8, i32, start, partition, hash, bucketId, keyStart, keyBytes, false)
-        if (old < 0) return
-      }
+      old = this.#fetch(thread, requestId, u8, i32, start, partition, hash, bucketId, keyStart, keyBytes, false)
+      if (old < 0) return
     }
     const indexOf = (low: number, high: number): number => this.store.actors.indexOf(low, high)
     const incoming = decodeSet(u8, setStart, setStart + (i32[word + 6]! >>> 0), indexOf)
@@ -566,8 +552,7 @@ export class Shard {
     const form = hasLiveOthers(next, incoming, this.#clock.epochMs()) ? AnswerForm.hasOthers : AnswerForm.nothing
     if (u8[start + 1]! & CommandFlag.lastWriteWins) next = resolveLastWriteWins(next, this.store.actors)
     if (u8[start + 1]! & CommandFlag.lastWriteWins) this.#seeTimestamps(incoming)
-    // The new record must hide the damaged one, even if it is empty.
-    const isNothingToDo = !isDamaged && (next === local || (old === 0 && next.versions.length === 0))
+    const isNothingToDo = next === local || (old === 0 && next.versions.length === 0)
     if (isNothingToDo && this.#mayStayAsItIs(old, u8[start + 30]!)) {
       const isDurable = old === 0 || this.store.isDurableOncePublished
       return this.#answers.whenPublished(thread, requestId, noOrdinal, old, 0, isDurable, form)

@@ -5,13 +5,11 @@
  * read.
  *
  * A read that would block on a slow disk returns `notResident`. The caller then asks the owner,
- * which reads without blocking. The same happens with damaged blocks that may be skipped, because
- * only the owner knows which.
+ * which reads without blocking.
  *
  * There is one reader per thread and shard. It is replaced when the shard's memory is.
  */
 import { copyWords, pad4 } from '../base/bytes.ts'
-import { SunwiseError } from '../base/errors.ts'
 import type { ActorTable } from '../versions/version-set.ts'
 import { ReadResult, type ResidentReader } from './memory/resident-reader.ts'
 import { RecordFlag, recordBytesAt, simpleValueStart, valuePadding } from './record.ts'
@@ -24,7 +22,7 @@ export type KeyReader = Pick<
 > & {
   /** See PartitionMarks. */
   isResyncing?(partition: number): boolean
-  isUnheldDamage?(partition: number): boolean
+  isDamaged?(partition: number): boolean
 }
 
 /** Maps the result of a table search that found no record to a ReadResult. */
@@ -60,8 +58,8 @@ export class ShardReader implements KeyReader {
     return this.#finder.marks.isResyncing(partition)
   }
 
-  isUnheldDamage(partition: number): boolean {
-    return this.#finder.marks.isUnheldDamage(partition)
+  isDamaged(partition: number): boolean {
+    return this.#finder.marks.isDamaged(partition)
   }
 
   get actors(): ActorTable {
@@ -82,7 +80,7 @@ export class ShardReader implements KeyReader {
     this.neededBytes = this.#resident.neededBytes
     if (result !== ReadResult.absent || this.#finder.isEmpty) return result
     const finder = this.#finder
-    const found = this.#seek(partition, bucketId, key, keyStart, keyBytes)
+    const found = this.#finder.seek(partition, bucketId, key, keyStart, keyBytes)
     if (found !== Seek.found) return resultOf(found)
     const bytes = recordBytesAt(finder.i32, finder.at)
     if (bytes > i32.length << 2) {
@@ -108,23 +106,9 @@ export class ShardReader implements KeyReader {
     const result = this.#resident.readValue(partition, hash, bucketId, key, keyStart, keyBytes, u8, i32, at)
     this.neededBytes = this.#resident.neededBytes
     if (result !== ReadResult.absent || this.#finder.isEmpty) return result
-    const found = this.#seek(partition, bucketId, key, keyStart, keyBytes)
+    const found = this.#finder.seek(partition, bucketId, key, keyStart, keyBytes)
     if (found !== Seek.found) return resultOf(found)
     return this.#copyValue(u8, i32, at)
-  }
-
-  #seek(partition: number, bucketId: number, key: Uint8Array, keyStart: number, keyBytes: number): number {
-    const finder = this.#finder
-    const isGivenUp = finder.marks.isGivenUp(partition)
-    // Damaged blocks counted as lost. A cached copy of one must not reappear.
-    finder.usesCaches = !isGivenUp
-    try {
-      return finder.seek(partition, bucketId, key, keyStart, keyBytes)
-    } catch (error) {
-      const isDamage = error instanceof SunwiseError && error.code === 'TABLE_CORRUPT'
-      if (isDamage && isGivenUp) return Seek.waits
-      throw error
-    }
   }
 
   #copyValue(u8: Uint8Array, i32: Int32Array | undefined, at: number): number {

@@ -77,7 +77,7 @@ export type StoreOptions = {
   readonly partitionOfSlot: (slot: number) => number
   /** Whether a bucket was deleted. Its records are dropped when the store comes across them. */
   readonly isRetiredBucket: (bucketId: number) => boolean
-  /** Partitions that may lack data that other nodes have: see damaged-partitions.ts. */
+  /** Partitions that may lack data that other nodes have: see held-partitions.ts. */
   readonly lost?: readonly number[]
   /**
    * Tables hold the data that does not fit into memory. Without them the store is limited to
@@ -404,7 +404,7 @@ export class Store {
   ): number {
     const finder = this.tables?.finder
     if (finder === undefined || finder.isEmpty) return 0
-    const found = this.seekTables(partition, bucketId, key, keyStart, keyBytes, given)
+    const found = finder.seek(partition, bucketId, key, keyStart, keyBytes, given)
     if (found !== Seek.found) return found === Seek.absent ? 0 : -2
     const bytes = recordBytesAt(finder.i32, finder.at)
     const address = this.allocate(bytes, isForDelete ? 0 : bytes, 'grow')
@@ -414,64 +414,6 @@ export class Store {
     this.#foundOld = 0
     this.stage(address, hash, false, true)
     return address
-  }
-
-  /**
-   * Calls `fetch` for a key of a damaged partition, to merge another replica's version. Skips
-   * damaged blocks, and returns whether there were any.
-   *
-   * @throws TABLE_CORRUPT if the damage was not known before. The partition's clock has been reset
-   * then.
-   */
-  fetchDespiteDamage(
-    partition: number,
-    hash: number,
-    bucketId: number,
-    key: Uint8Array,
-    keyStart: number,
-    keyBytes: number,
-  ): { readonly address: number; readonly isDamaged: boolean } {
-    const { finder } = this.tables!
-    let isDamaged = false
-    finder.damaged = (tableIdLow, block) => {
-      isDamaged = true
-      this.partitions.damaged.passOver(partition, tableIdLow, block)
-    }
-    try {
-      const address = this.fetch(partition, hash, bucketId, key, keyStart, keyBytes, [], false)
-      return { address, isDamaged }
-    } finally {
-      finder.damaged = undefined
-    }
-  }
-
-  /**
-   * Looks a key up in the tables, as `TableFinder.seek` does, and leaves the result in
-   * `tables.finder`. Skips damaged blocks once the partition has recovered their data from other
-   * replicas.
-   *
-   * @throws TABLE_CORRUPT, DISK_FAILED
-   */
-  seekTables(
-    partition: number,
-    bucketId: number,
-    key: Uint8Array,
-    keyStart: number,
-    keyBytes: number,
-    given: readonly GivenBlock[],
-  ): number {
-    const { finder } = this.tables!
-    const isPassing = finder.damaged === undefined && this.partitions.damaged.givenUp(partition) !== undefined
-    if (isPassing) finder.damaged = this.partitions.passerOf(partition)
-    // Damaged blocks counted as lost when the partition was compared. A cached copy of one must not
-    // reappear.
-    finder.usesCaches = !this.partitions.damaged.has(partition)
-    try {
-      return finder.seek(partition, bucketId, key, keyStart, keyBytes, given)
-    } finally {
-      if (isPassing) finder.damaged = undefined
-      finder.usesCaches = true
-    }
   }
 
   /**

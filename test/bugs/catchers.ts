@@ -96,10 +96,6 @@ export const damageBeforeTree = damageTest(
 export const damageBeforeJoin = damageTest(
   'damage in the middle, between the comparison and the clock that it joins. What it took is not deleted by others',
 )
-export const damageWhileMended = (met: string) =>
-  damageTest(
-    `damage while it is mended. What is damaged once more before the clean tables are written, and met ${met}, is not left out of them`,
-  )
 export const listsTest = (name: string) => ({ file: 'test/sim/ring/list-sim.test.ts', name: `Lists: ${name}` })
 export const lists = listsTest('under all faults, acknowledged keys are listed once and deleted keys never')
 export const listsOfOthers = listsTest('a quorum of incomplete replicas lists each live key once, in order')

@@ -18,10 +18,8 @@ import { DroppedPartitions } from '../../src/storage/partitions/dropped-partitio
 import { HeldPartitions } from '../../src/storage/partitions/held-partitions.ts'
 import { PartitionTrees } from '../../src/storage/partitions/partition-trees.ts'
 import { Store } from '../../src/storage/store.ts'
-import { DamagedPartitions } from '../../src/storage/tables/damaged-partitions.ts'
+import { compact } from '../../src/storage/tables/compaction.ts'
 import { MergeSchedule } from '../../src/storage/tables/merge-schedule.ts'
-import { TableIterator } from '../../src/storage/tables/sstable-iterator.ts'
-import { TableFinder } from '../../src/storage/tables/table-finder.ts'
 import { damageKey } from '../../src/storage/tables/table-health.ts'
 import type { Bug } from './bug.ts'
 import {
@@ -31,7 +29,6 @@ import {
   damageFound,
   damageRestarted,
   damageTest,
-  damageWhileMended,
   droppedSweep,
   droppedTest,
   exchangesTest,
@@ -129,7 +126,7 @@ export const bugs: readonly Bug[] = [
     name: 'attests a damaged partition',
     plant() {
       const asking = during(PartitionCompare, 'ask')
-      stubIf(() => asking()?.[0] === CompareVerb.joinStable, DamagedPartitions, 'generationOf', 0)
+      stubIf(() => asking()?.[0] === CompareVerb.joinStable, HeldPartitions, 'fenceOf', 0)
     },
     test: damageAlone,
   },
@@ -166,7 +163,7 @@ export const bugs: readonly Bug[] = [
         replica: overriding(replica, {
           compare: (verb, partition, payload, timeoutMs, done) =>
             replica.compare(verb, partition, payload, timeoutMs, (error, bytes) =>
-              done(error, verb === CompareVerb.damage ? bytes?.map(() => 0) : bytes),
+              done(error, verb === CompareVerb.fence ? bytes?.map(() => 0) : bytes),
             ),
         }),
       })),
@@ -176,7 +173,7 @@ export const bugs: readonly Bug[] = [
     name: 'joins a clock despite damage since the comparison',
     plant() {
       const asking = during(PartitionCompare, 'ask')
-      wrap(DamagedPartitions, 'generationOf', (original, partition) => {
+      wrap(HeldPartitions, 'fenceOf', (original, partition) => {
         const asked = asking()
         return asked?.[0] === CompareVerb.joinClock ? new ByteReader(asked[2]).u32() : original(partition)
       })
@@ -184,26 +181,22 @@ export const bugs: readonly Bug[] = [
     test: damageBeforeJoin,
   },
   {
-    name: 'reads damaged blocks from the cache',
-    plant: () =>
-      wrap(TableFinder, 'seek', function (original, ...args) {
-        this.usesCaches = true
-        return original(...args)
-      }),
-    test: damageTest('damaged data that is still cached is repaired and counted once'),
+    name: 'removes damaged blocks while no other replica is alive',
+    plant: () => wrapGetter(PartitionReplica, 'maySalvage', () => true),
+    test: damageAlone,
   },
   {
     name: 'does not start the resync of a damaged partition',
     plant() {
       withOptions(PartitionKeeper, () => ({ bringUp: () => {} }))
       withOptions(ReplicaServer, () => ({ bringUp: () => {} }))
-      wrap(DamagedPartitions, 'wasTouched', () => false)
+      wrap(HeldPartitions, 'hasWrites', () => false)
     },
     test: damageTest('damage is repaired although the node restarts during the resync'),
   },
   {
     name: 'keeps a table damaged for partitions of other nodes',
-    plant: () => wrap(LocalReplica, 'isUnheldDamage', () => false),
+    plant: () => wrapGetter(PartitionReplica, 'maySalvage', (may, replica) => may && replica.isHeld),
     test: damageTest('damage is repaired in tables that also span partitions of other nodes'),
   },
   {
@@ -263,19 +256,21 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'ignores further damage',
-    hasSwitch: true,
-    test: damageWhileMended('by reads'),
+    plant: () => stubIf(during(HeldPartitions, 'noteSalvaged'), HeldPartitions, 'fence', undefined),
+    test: damageTest('damage to a write from after the fence is not taken for a delete'),
   },
   {
     name: 'forgets damage before the resync',
-    hasSwitch: true,
-    plant: () => stubIf(during(HeldPartitions, 'isWhole'), DamagedPartitions, 'generationOf', 0),
+    plant: () => wrap(LostPartitions, 'add', () => true),
     test: damageRestarted,
   },
   {
     name: 'skips unknown damage when it rewrites a table',
-    plant: () => withOptions(TableIterator, ({ givenUp }) => (givenUp === undefined ? {} : { damaged: () => {} })),
-    test: damageWhileMended('by the merge'),
+    plant: () =>
+      wrapFunction(compact, (original, input, ...rest) =>
+        original({ ...input, skipsDamageIn: [...input.replicated.keys()] }, ...rest),
+      ),
+    test: damageTest('damage in a partition without a fence is not skipped by a salvage'),
   },
   {
     name: 'confirms partition clocks before they are logged',

@@ -17,7 +17,7 @@ import { HeldPartitions } from '../../src/storage/partitions/held-partitions.ts'
 import { recordBucket, simpleActor } from '../../src/storage/record.ts'
 import { Store } from '../../src/storage/store.ts'
 import { PageReads } from '../../src/storage/tables/page-reads.ts'
-import { Seek } from '../../src/storage/tables/table-finder.ts'
+import { Seek, TableFinder } from '../../src/storage/tables/table-finder.ts'
 import { Tables } from '../../src/storage/tables/tables.ts'
 import { update } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
@@ -96,7 +96,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'checks preconditions and contexts against memory only',
-    plant: () => stubIf(handling(FrameKind.put, FrameKind.delete), Store, 'seekTables', Seek.absent),
+    plant: () => stubIf(handling(FrameKind.put, FrameKind.delete), TableFinder, 'seek', Seek.absent),
     test: beyondMemory,
   },
   {

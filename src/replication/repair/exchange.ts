@@ -138,7 +138,7 @@ export class ReplicaExchange {
 
   /** Starts the exchange. The shard answers in order, so the data loss is known first. */
   begin(): void {
-    this.#options.replica.compare(CompareVerb.damage, this.partition, nothing, answerMs, (_error, bytes) => {
+    this.#options.replica.compare(CompareVerb.fence, this.partition, nothing, answerMs, (_error, bytes) => {
       if (this.#isEnded) return
       if (bytes === undefined) return this.cut()
       this.generation = new ByteReader(bytes).u32()

@@ -83,7 +83,7 @@ export type ComparedPartitions = {
   readonly alone: readonly number[]
   /** Whether the partition may have data here. */
   isTouched(partition: number): boolean
-  /** Whether exchanges must wait, as for a transfer of the partition (transfers.ts). */
+  /** Whether exchanges must wait for a transfer (transfers.ts), or for the removal of damage. */
   isBusy(partition: number): boolean
   /** The other nodes that hold a partition. Empty if this node does not hold it. */
   othersOf(partition: number): readonly string[]
@@ -325,7 +325,7 @@ export class Exchanges {
     const writer = new ByteWriter(4)
     writer.u32(generation)
     // If the shard does not receive this, the next exchange restarts the refill.
-    this.#options.replica.compare(CompareVerb.damage, partition, writer.toBytes(), answerMs, () =>
+    this.#options.replica.compare(CompareVerb.fence, partition, writer.toBytes(), answerMs, () =>
       own.endRefill(generation),
     )
     return true

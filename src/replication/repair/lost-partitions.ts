@@ -1,14 +1,14 @@
 /**
- * Partitions of which this node may lack writes that it once acknowledged, because its disk was
- * replaced or an older copy was restored. A node that starts with no files, or with other files
- * than before, treats all partitions as lost. A partition is removed once it was compared with its
- * other replicas (exchanges.ts), has none, or is filled by a move.
+ * The durable list of partitions in which this node may lack writes that it once acknowledged. A
+ * node that starts with no files, or with other files than before, lists all partitions. A damaged
+ * partition is listed before its bad blocks are removed. A partition leaves the list once it is
+ * refilled (partition-replica.ts), has no other replicas, or is filled by a move.
  *
  *   catalog row `lost`: u8 version (1) | one bit per partition, lowest bit of the first byte first
  *   No row: no partition is lost.
  *
  * The row is committed before anything that depends on it, because nodes and shards read it when
- * they start (storage/tables/damaged-partitions.ts).
+ * they start (storage/partitions/held-partitions.ts).
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
@@ -21,6 +21,8 @@ const rowBytes = 1 + Limits.partitions / 8
 export class LostPartitions {
   readonly #catalog: Catalog
   readonly #lost: Set<number>
+  /** Lost partitions that the catalog may not list yet. */
+  readonly #unsaved = new Set<number>()
   #isSaving = false
   #isChanged = false
   #noted: (() => void) | undefined
@@ -40,9 +42,18 @@ export class LostPartitions {
     return this.#lost
   }
 
+  /** Marks a partition as lost. Returns whether the catalog has stored this already. */
+  add(partition: number): boolean {
+    if (this.#lost.has(partition)) return !this.#unsaved.has(partition)
+    this.#lost.add(partition)
+    this.#unsaved.add(partition)
+    this.#isChanged = true
+    return false
+  }
+
   /** Marks all partitions as lost. `done` runs once the catalog has stored this. */
   addAll(done: () => void): void {
-    for (let partition = 0; partition < Limits.partitions; partition++) this.#lost.add(partition)
+    for (let partition = 0; partition < Limits.partitions; partition++) this.add(partition)
     this.#noted = done
     this.#isChanged = true
     this.tick()
@@ -63,9 +74,11 @@ export class LostPartitions {
   #save(): void {
     this.#isSaving = true
     this.#isChanged = false
+    const saved = [...this.#unsaved].filter((partition) => this.#lost.has(partition))
     this.#catalog.commit([lostEdit(this.#lost)], (error) => {
       this.#isSaving = false
       if (error !== undefined) this.#isChanged = true
+      else for (const partition of saved) this.#unsaved.delete(partition)
       // The catalog may not have all partitions yet. The next commit has them.
       if (this.#isChanged) return
       const noted = this.#noted

@@ -10,7 +10,7 @@
 import type { MoveProgress } from '../../cluster/topology/moves.ts'
 import { replicaCountsOf, type Topology } from '../../cluster/topology/topology.ts'
 import { Limits } from '../../config.ts'
-import { CompareVerb, Trace } from '../../shard/command.ts'
+import { CompareVerb, LossStep, Trace } from '../../shard/command.ts'
 import type { LocalReplica } from '../replica/local-replica.ts'
 import type { ComparedPartitions } from './exchanges.ts'
 import type { LostPartitions } from './lost-partitions.ts'
@@ -19,15 +19,7 @@ import { PartitionReplica, type ReplicaFacts, type WantedPartition } from './par
 export type PartitionKeeperOptions = Pick<ReplicaFacts, 'self' | 'isAlive' | 'exchangedIn'> & {
   readonly replica: Pick<
     LocalReplica,
-    | 'track'
-    | 'drop'
-    | 'underWay'
-    | 'compare'
-    | 'neighboursOf'
-    | 'isTouched'
-    | 'touch'
-    | 'isResyncing'
-    | 'isUnheldDamage'
+    'track' | 'drop' | 'underWay' | 'compare' | 'neighboursOf' | 'isTouched' | 'touch' | 'isResyncing' | 'isDamaged'
   >
   readonly lost: LostPartitions
   /** Called when a partition that lost data should be compared first. */
@@ -47,10 +39,6 @@ const refillsPerTick = 2
 const ticksAlone = 400
 /** Partitions checked per tick, for lost data and for data of earlier runs. */
 const looksPerTick = 64
-const nothing = new Uint8Array(0)
-const noOthers = Uint8Array.of(1)
-const notHeld = Uint8Array.of(2)
-const notWaitedFor = Uint8Array.of(3)
 
 export class PartitionKeeper implements ComparedPartitions {
   readonly #options: PartitionKeeperOptions
@@ -143,7 +131,7 @@ export class PartitionKeeper implements ComparedPartitions {
   }
 
   isBusy(partition: number): boolean {
-    return this.#options.isCopying(partition)
+    return this.#options.isCopying(partition) || this.#options.replica.isDamaged(partition)
   }
 
   /**
@@ -244,7 +232,6 @@ export class PartitionKeeper implements ComparedPartitions {
     if (trace === Trace.alone) return isHeld ? replica.touch(partition) : undefined
     if (trace === Trace.untouched) return
     if (isHeld && each.isFenced) bringUp(partition)
-    if (trace !== Trace.touched) return
     replica.touch(partition)
     each.noteClock()
   }
@@ -273,27 +260,31 @@ export class PartitionKeeper implements ComparedPartitions {
     const first = (this.#ticks * looksPerTick) % Limits.partitions
     for (let partition = first; partition < first + looksPerTick; partition++) {
       const each = this.replicaOf(partition)
-      if (each.isAlone) {
-        if (each.isFencedInVain || (isSure && lost.has(partition))) this.#ask(partition, noOthers, isSure)
-      } else if (!each.isHeld && replica.isUnheldDamage(partition)) this.#ask(partition, notHeld, false)
-      else if (each.isFencedInVain && this.hasLooked) this.#ask(partition, notWaitedFor, false)
+      if (replica.isDamaged(partition) && each.maySalvage) {
+        // The salvage erases all signs of the damage, so a restart must find the loss in the list.
+        if (lost.add(partition)) this.#ask(partition, LossStep.salvage, false)
+      } else if (each.isAlone) {
+        if (each.isFencedInVain || (isSure && lost.has(partition))) this.#ask(partition, LossStep.lift, isSure)
+      } else if (each.isFencedInVain && this.hasLooked) this.#ask(partition, LossStep.lift, false)
     }
   }
 
   /** Removes partitions from the lost ones when their data is back, or when a move fills them. */
   #forgetLost(): void {
-    for (const partition of this.#options.lost.all) {
+    const { lost, replica } = this.#options
+    for (const partition of lost.all) {
       if (this.#asked.size >= looksPerTick) return
       const each = this.replicaOf(partition)
-      if (each.isTracked && !each.isFenced) this.#ask(partition, nothing, true)
+      if (each.isTracked && !each.isFenced && !replica.isDamaged(partition)) this.#ask(partition, LossStep.none, true)
     }
   }
 
-  #ask(partition: number, payload: Uint8Array, mayForget: boolean): void {
+  /** Asks one question per partition at a time, so that no old answer removes a newer loss. */
+  #ask(partition: number, step: number, mayForget: boolean): void {
     const { lost, replica } = this.#options
     if (this.#asked.has(partition)) return
     this.#asked.add(partition)
-    replica.compare(CompareVerb.isWhole, partition, payload, answerMs, (_error, isWhole) => {
+    replica.compare(CompareVerb.isWhole, partition, Uint8Array.of(step), answerMs, (_error, isWhole) => {
       this.#asked.delete(partition)
       if (mayForget && isWhole?.[0] === 1 && !this.isLost(partition)) lost.delete(partition)
     })
@@ -307,7 +298,6 @@ export class PartitionKeeper implements ComparedPartitions {
     for (const each of gone.length === 0 ? this.#leftOver : []) {
       // A running exchange would take the missing data for deleted.
       if (isCompared(each.partition) || !each.tryToGo()) continue
-      lost.delete(each.partition)
       forget(each.partition)
       gone.push(each)
     }
@@ -316,7 +306,10 @@ export class PartitionKeeper implements ComparedPartitions {
     replica.drop(numbersOf(gone), answerMs, (error) => {
       this.#isDropping = false
       if (error !== undefined) return
-      for (const each of gone) each.noteDropped()
+      for (const each of gone) {
+        if (each.state === 'gone') lost.delete(each.partition)
+        each.noteDropped()
+      }
       this.#select()
     })
   }

@@ -20,6 +20,7 @@
  * attests nothing, and counts for no move. The shard holds the fence, because it must empty the
  * clock in the same step (storage/partitions/held-partitions.ts).
  *
+ * Damage is a loss like any other, once a merge has removed the bad blocks: see `maySalvage`.
  * docs/design/partitions.md gives the reasons.
  */
 import { assert } from '../../base/assert.ts'
@@ -199,6 +200,15 @@ export class PartitionReplica {
   }
 
   // Filling after a loss.
+
+  /**
+   * Whether damaged blocks may be removed. That cannot be undone, so another holder must be alive.
+   * On a sole holder they stay, and their keys fail instead of looking deleted.
+   */
+  get maySalvage(): boolean {
+    const { self, isAlive } = this.#facts
+    return this.#state !== 'gone' && replicasOf(this.#place, 'stability').some((node) => node !== self && isAlive(node))
+  }
 
   /** Whether the replica is fenced although no other node will refill it. */
   get isFencedInVain(): boolean {

@@ -328,12 +328,10 @@ export class LocalReplica {
     return reader.isResyncing?.(partition) === true
   }
 
-  /**
-   * Whether a damaged table may have data of a partition whose shard knows of no other replicas.
-   */
-  isUnheldDamage(partition: number): boolean {
+  /** Whether a damaged table may have data of a partition. */
+  isDamaged(partition: number): boolean {
     const reader = this.#options.readerOf(shardOfPartition(partition, this.#options.shards.count))
-    return reader.isUnheldDamage?.(partition) === true
+    return reader.isDamaged?.(partition) === true
   }
 
   #refusal(partition: number): SunwiseError {

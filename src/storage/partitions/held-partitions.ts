@@ -1,12 +1,14 @@
 /**
- * What a shard knows about partitions that other nodes hold as well, or instead: which writes have
- * reached it (clocks), what data it has (trees), what was lost to damage, and what was given away.
- * `track` starts this for a partition, `drop` ends it. Facts that must survive a crash are written
- * to the log before the shard acts on them.
+ * A shard's side of replicated partitions: their clocks, hash trees, fences and drops. It carries
+ * out what the state machine decides (replication/repair/partition-replica.ts). Facts that must
+ * survive a crash are written to the log before the shard acts on them.
+ *
+ * The shard takes one step by itself: it fences a partition that may have lost data. That empties
+ * the clock, so that missing data never looks deleted. A fence is only in memory. Each start sets
+ * it again for partitions that the catalog lists as damaged or lost.
  */
 
 import type { SunwiseError } from '../../base/errors.ts'
-import { Limits } from '../../config.ts'
 import type { PartitionClock } from '../../versions/partition-clock.ts'
 import type { Stable } from '../../versions/stability.ts'
 import type { CommitLog } from '../log/commit-log.ts'
@@ -14,7 +16,6 @@ import type { LogActors } from '../log/log-actors.ts'
 import { encodeDropped, encodeTrackedClocks } from '../log/log-control.ts'
 import { PartitionClocks, type ReplicatedPartitions } from '../log/partition-clocks.ts'
 import type { ShardMemory } from '../shard-memory.ts'
-import { DamagedPartitions } from '../tables/damaged-partitions.ts'
 import { PartitionMarks } from '../tables/partition-marks.ts'
 import type { Tables } from '../tables/tables.ts'
 import { DroppedPartitions, type DroppedStore } from './dropped-partitions.ts'
@@ -43,7 +44,11 @@ export class HeldPartitions {
   /** Hash trees of partitions, and what is stable in each partition. */
   readonly trees: PartitionTrees
   readonly dropped: DroppedPartitions
-  readonly damaged: DamagedPartitions
+  readonly salvageable = new Set<number>()
+  /** The number of each partition's fence. It tells apart exchanges from before and after a loss. */
+  readonly #fences = new Map<number, number>()
+  /** Partitions whose clocks covered writes before a fence emptied them. */
+  readonly #hadWrites = new Set<number>()
   /** Undoes what the open group says about partitions, in case it is not written. */
   readonly #undo: (() => void)[] = []
   #resets = 0
@@ -53,8 +58,8 @@ export class HeldPartitions {
    */
   readonly #clocksAnew = new Map<number, number>()
   #damageNewsSeen = -1
-  /** Damaged partitions with other replicas, as of the last `noteDamage`. */
-  #damagedSeen: ReadonlySet<number> = new Set()
+  /** Partitions with damage in a table, as of the last `noteDamage`. */
+  #damaged: ReadonlySet<number> = new Set()
   /**
    * The shard needs another actor: a partition's clock no longer covers all dots of the current
    * one.
@@ -66,16 +71,7 @@ export class HeldPartitions {
     const { memory, tables } = store.options
     this.trees = new PartitionTrees(store.passes, store.summand, (error) => tables?.report(error))
     this.dropped = new DroppedPartitions(store)
-    const marks = new PartitionMarks(memory.tables.control)
-    this.#marks = marks
-    this.damaged = new DamagedPartitions({
-      isTouched: (partition) => this.clocks.clockOf(partition)?.isEmpty === false,
-      reset: (partition) => this.#resetClock(partition),
-      setResyncing: (partition, isResyncing) => marks.setResyncing(partition, isResyncing),
-      setGivenUp: (partition, isGivenUp) => marks.setGivenUp(partition, isGivenUp),
-      // The log position only grows, even over restarts.
-      nextGeneration: () => (store.log.position + ++this.#resets) % 0x7fff_ffff || 1,
-    })
+    this.#marks = new PartitionMarks(memory.tables.control)
   }
 
   /** The open group was written. */
@@ -96,8 +92,6 @@ export class HeldPartitions {
    * if data of a dropped partition is left. Nothing is tracked then: try again later.
    */
   track(partitions: readonly number[], areEmpty: boolean, areLost = false): boolean {
-    // Makes the next `noteDamage` check these partitions.
-    this.#damageNewsSeen = -1
     const fresh = partitions.filter((partition) => this.clocks.clockOf(partition) === undefined)
     // Partitions tracked earlier are lost too, if the node finds out that its files are old.
     if (areLost) for (const partition of partitions) if (!fresh.includes(partition)) this.noteLost(partition)
@@ -127,7 +121,7 @@ export class HeldPartitions {
         if (isBack) this.dropped.leaveGone(partition)
       })
     }
-    if (areLost) for (const partition of fresh) this.noteLost(partition)
+    for (const partition of fresh) if (areLost || this.#damaged.has(partition)) this.fence(partition)
     return true
   }
 
@@ -142,11 +136,6 @@ export class HeldPartitions {
    */
   isCompared(partition: number): boolean {
     return this.clocks.clockOf(partition) !== undefined || this.dropped.has(partition)
-  }
-
-  /** Notes that a partition may have lost data here. */
-  noteLost(partition: number): void {
-    if (!this.damaged.has(partition)) this.damaged.found(partition, false)
   }
 
   /**
@@ -174,6 +163,8 @@ export class HeldPartitions {
       const clock = this.clocks.clockOf(partition)
       if (clock !== undefined) this.clocks.untrack(partition)
       this.#clocksAnew.delete(partition)
+      this.#hadWrites.delete(partition)
+      this.salvageable.delete(partition)
       this.trees.drop(partition)
       this.dropped.drop(partition, this.#store.log.position)
       this.#undo.push(() => {
@@ -189,57 +180,84 @@ export class HeldPartitions {
     return this.dropped.has(partition)
   }
 
-  /** Resets the clocks of partitions that were damaged since the last call. */
-  noteDamage(): void {
-    const { tables } = this.#store
-    if (tables === undefined || tables.damageNews === this.#damageNewsSeen || !this.clocks.isAnyTracked) return
-    this.#damageNewsSeen = tables.damageNews
-    const damaged = new Set(tables.damagedPartitions())
-    const seen = new Set([...damaged].filter((partition) => this.clocks.clockOf(partition) !== undefined))
-    for (let partition = 0; partition < Limits.partitions; partition++) {
-      const isUnheld = damaged.has(partition) && !seen.has(partition) && !this.damaged.has(partition)
-      this.#marks.setUnheldDamage(partition, isUnheld)
-    }
-    for (const partition of seen) {
-      if (!this.#damagedSeen.has(partition)) this.damaged.found(partition)
-      // The next pass over the partition shows whether this damage is new.
-      else this.trees.drop(partition)
-    }
-    this.#damagedSeen = seen
-    // Repaired partitions are checked again in full, since damaged data may have become readable.
-    for (const partition of this.damaged.keepOnly(damaged)) this.trees.drop(partition)
+  /** Returns the number of a partition's fence, or 0 if it has none. */
+  fenceOf(partition: number): number {
+    return this.#fences.get(partition) ?? 0
   }
 
-  /**
-   * Gives up the damaged data of a partition that this node does not hold. At most hints are lost.
-   * New tables will leave the damage out, once a pass over the partition has recorded it. Until
-   * then this may be called again.
-   */
-  giveUp(partition: number): void {
-    if (this.clocks.clockOf(partition) !== undefined) return
-    this.damaged.giveUp(partition)
-    this.trees.ask(partition, (error) => {
-      if (this.clocks.clockOf(partition) === undefined) this.trees.drop(partition)
-      if (error === undefined) this.#marks.setUnheldDamage(partition, false)
-    })
+  /** Whether a tracked partition is known to have had any write. */
+  hasWrites(partition: number): boolean {
+    return this.clocks.clockOf(partition)?.isEmpty === false || this.#hadWrites.has(partition)
   }
 
-  /**
-   * Stops the repair of a partition that this node does not hold, since no other node restores it.
-   * If the node gets the partition again, its damage is detected again.
-   */
-  letGo(partition: number): void {
-    this.damaged.leftAlone(partition)
-    this.#damagedSeen = new Set([...this.#damagedSeen].filter((seen) => seen !== partition))
-  }
-
-  #resetClock(partition: number): boolean {
-    if (this.clocks.clockOf(partition) === undefined) return false
+  /** Fences a tracked partition under a new number, and empties its clock. */
+  fence(partition: number): void {
+    if (this.clocks.clockOf(partition) === undefined) return
+    if (this.hasWrites(partition)) this.#hadWrites.add(partition)
     this.clocks.reset(partition)
     this.#clocksAnew.delete(partition)
     this.trees.drop(partition)
     if (this.clocks.isReset(partition)) this.wantsActor = true
-    return true
+    // The log position only grows, even over restarts.
+    this.#fences.set(partition, (this.#store.log.position + ++this.#resets) % 0x7fff_ffff || 1)
+    this.#marks.setResyncing(partition, true)
+  }
+
+  /** Fences a partition that may have lost data, unless it is fenced already. */
+  noteLost(partition: number): void {
+    if (!this.#fences.has(partition)) this.fence(partition)
+  }
+
+  /** Lifts the fence with this number, unless a salvage may still remove data. */
+  noteRefilled(partition: number, generation: number): void {
+    if (generation !== this.fenceOf(partition) || this.#damaged.has(partition) || this.#mayLose(partition)) return
+    this.lift(partition)
+  }
+
+  /** Lifts any fence. Damage that is left stays an error for the keys that it hides. */
+  lift(partition: number): void {
+    this.salvageable.delete(partition)
+    this.#fences.delete(partition)
+    this.#marks.setResyncing(partition, false)
+  }
+
+  /** Fences the partitions that were found damaged since the last call. */
+  noteDamage(): void {
+    const { tables } = this.#store
+    if (tables === undefined || tables.damageNews === this.#damageNewsSeen) return
+    this.#damageNewsSeen = tables.damageNews
+    const before = this.#damaged
+    this.#damaged = new Set(tables.damagedPartitions())
+    for (const partition of this.#damaged) {
+      if (!before.has(partition)) this.fence(partition)
+      this.#marks.setDamaged(partition, true)
+    }
+    for (const partition of before) {
+      if (this.#damaged.has(partition)) continue
+      this.salvageable.delete(partition)
+      this.#marks.setDamaged(partition, false)
+    }
+  }
+
+  /**
+   * Lets a merge remove the damaged blocks of a partition. The catalog must list it as lost. Call
+   * this again until the damage is gone.
+   */
+  salvage(partition: number): void {
+    if (!this.#damaged.has(partition)) return
+    this.noteLost(partition)
+    // Wait for a new actor. A write of the old one would replace its lost versions of the key.
+    if (!this.clocks.isReset(partition)) this.salvageable.add(partition)
+  }
+
+  /** Fences again, because the removed blocks may have held writes from after the first fence. */
+  noteSalvaged(partitions: readonly number[]): void {
+    for (const partition of partitions) this.fence(partition)
+    this.noteDamage()
+  }
+
+  #mayLose(partition: number): boolean {
+    return this.salvageable.has(partition) || this.#store.tables?.salvaging.includes(partition) === true
   }
 
   /**
@@ -261,20 +279,6 @@ export class HeldPartitions {
   }
 
   /**
-   * Notes that a merge has found new damage in partitions whose damage was considered complete and
-   * restored.
-   */
-  foundMore(partitions: readonly number[]): void {
-    for (const partition of partitions) if (this.damaged.has(partition)) this.damaged.found(partition)
-  }
-
-  /** Returns the damaged blocks of a partition that a merge may leave out for good. */
-  givenUp(partition: number): ReadonlySet<string> | undefined {
-    const blocks = this.damaged.givenUp(partition)
-    return blocks !== undefined && this.isWhole(partition) ? blocks : undefined
-  }
-
-  /**
    * Whether a partition has its lost data back, so that the catalog may forget the loss. Until the
    * catalog does, every start resets the partition's clock. Two conditions come first. The log must
    * have the new clock on stable storage, to replace what it said before the reset. And no write
@@ -282,23 +286,15 @@ export class HeldPartitions {
    */
   isWhole(partition: number): boolean {
     const clock = this.clocks.clockOf(partition)
+    if (this.#mayLose(partition)) return false
     if (clock === undefined) return true
-    if (this.damaged.generationOf(partition) !== 0 || this.clocks.isReset(partition)) return false
+    if (this.#fences.has(partition) || this.clocks.isReset(partition)) return false
     const anewAt = this.#clocksAnew.get(partition)
     if (anewAt === undefined) {
       if (this.#logClock(partition, clock, true)) this.#clocksAnew.set(partition, this.#store.log.position)
       return false
     }
     return this.#store.log.isSynced(anewAt)
-  }
-
-  /**
-   * Returns the function to call for damaged blocks of a repaired partition. It skips known ones
-   * and throws for new ones. Undefined if no damage may be skipped.
-   */
-  passerOf(partition: number): ((tableIdLow: number, block: number) => void) | undefined {
-    if (this.damaged.givenUp(partition) === undefined) return undefined
-    return (tableIdLow, block) => this.damaged.passOver(partition, tableIdLow, block)
   }
 
   /**

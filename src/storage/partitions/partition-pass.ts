@@ -19,7 +19,6 @@ import { type HashSeed, KeyHash } from '../../base/key-hash.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from '../memory/arena.ts'
 import type { HashIndex } from '../memory/hash-index.ts'
 import { recordBucket, recordBytesAt, recordHeaderBytes, recordKeyBytes } from '../record.ts'
-import type { DamagedPartitions } from '../tables/damaged-partitions.ts'
 import { Merge } from '../tables/merge.ts'
 import { compareRecordKey } from '../tables/sstable.ts'
 import type { Tables } from '../tables/tables.ts'
@@ -39,7 +38,6 @@ export type PassSource = {
   readonly index: HashIndex
   readonly tables: Tables | undefined
   readonly options: { readonly hashSeed: HashSeed }
-  readonly partitions: { readonly damaged: DamagedPartitions }
 }
 
 const hashes = 2 ** 32
@@ -153,12 +151,7 @@ export class PartitionPass {
     const version = tables?.version ?? 0
     if (this.#merge !== undefined && this.#tablesVersion === version) return this.#merge
     this.#tablesVersion = version
-    const { damaged } = this.#source.partitions
-    const { partition } = this
-    const passOver = damaged.has(partition)
-      ? (tableIdLow: number, block: number) => damaged.passOver(partition, tableIdLow, block)
-      : undefined
-    const inputs = tables?.sourcesOf(partition, this.#bucketId, this.#key ?? noKey, passOver) ?? []
+    const inputs = tables?.sourcesOf(this.partition, this.#bucketId, this.#key ?? noKey) ?? []
     this.#merge = new Merge({ ...neverDrops, inputs })
     return this.#merge
   }

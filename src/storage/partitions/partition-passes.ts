@@ -131,7 +131,6 @@ export class PartitionPasses {
     const most = this.#fetched === pass ? Math.min(fetchedRecords, records) : records
     this.#fetched = undefined
     const left = pass.step(most)
-    if (pass.isThrough) this.#source.partitions.damaged.lookedAt(pass.partition)
     return records - most + left
   }
 

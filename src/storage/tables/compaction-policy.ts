@@ -161,7 +161,7 @@ export type CompactionState = {
 }
 
 /** Why a compaction was picked; for metrics. */
-export type CompactionReason = 'urgent' | 'crowded' | 'dead' | 'settle' | 'rewrite' | 'mend' | 'drop'
+export type CompactionReason = 'urgent' | 'crowded' | 'dead' | 'settle' | 'rewrite' | 'salvage' | 'drop'
 
 /**
  * One merge. Writes the newest record of each key in `inputs` to tables within [firstPartition,
@@ -232,11 +232,11 @@ export function pickCompaction(
 }
 
 /**
- * Returns the merge of everything in a range, whatever the policy says. `mend` replaces damaged
+ * Returns the merge of everything in a range, whatever the policy says. `salvage` replaces damaged
  * tables, `drop` removes unwanted data.
  */
 export function mergeOfAll(
-  reason: 'mend' | 'drop',
+  reason: 'salvage' | 'drop',
   rows: TableRows,
   facts: FactsById,
   range: PartitionRange,

@@ -35,11 +35,8 @@ export type CompactionInput = {
     readonly endPartition: number
     /** Maps the table's actor indices to `actors`. Undefined: they are the same. */
     readonly actorIndices: Uint16Array | undefined
-    /**
-     * Damaged blocks whose data is no longer needed: they are skipped. Other damage is
-     * TABLE_CORRUPT.
-     */
-    readonly givenUp?: ReadonlySet<number> | undefined
+    /** The table's meta from memory, if the one in its file is damaged. */
+    readonly meta?: Int32Array | undefined
   }[]
   readonly actors: readonly ActorId[]
   /** Names for the largest number of tables that the merge may write. */
@@ -56,7 +53,9 @@ export type CompactionInput = {
   readonly dropsTombstones: boolean
   /** Whether the outputs include everything that older tables have. */
   readonly isComplete: boolean
-  /** Reads and keeps only this bucket, and skips damaged blocks. Undefined: keeps all buckets. */
+  /** Partitions whose damaged blocks are left out. Damage in any other is TABLE_CORRUPT. */
+  readonly skipsDamageIn?: readonly number[]
+  /** Reads and keeps only this bucket. Undefined: keeps all buckets. */
   readonly onlyBucket?: number | undefined
   /** Whether to compress blocks of the outputs that become shorter by it. */
   readonly compresses: boolean
@@ -96,7 +95,7 @@ export function compact(input: CompactionInput, world: JobWorld, tools: StorageT
   let file: DiskFile | undefined
   try {
     const inputs = input.runs.map((run): LateMergeInput => {
-      const { firstPartition, endPartition, actorIndices, givenUp } = run
+      const { firstPartition, endPartition, actorIndices } = run
       let source: TableIterator | undefined
       return {
         fromPartition: firstPartition,
@@ -104,10 +103,8 @@ export function compact(input: CompactionInput, world: JobWorld, tools: StorageT
           const { file, meta } = tables.open(run)
           pace(0)
           const range = { firstPartition, endPartition, portionBytes, pace }
-          const passing = givenUp === undefined ? {} : { givenUp }
-          const { onlyBucket } = input
-          const passingAll = onlyBucket === undefined ? {} : { damaged: () => {} }
-          source = new TableIterator({ file, meta, crc32, codec, memory, ...range, ...passing, ...passingAll })
+          const { onlyBucket, skipsDamageIn } = input
+          source = new TableIterator({ file, meta, crc32, codec, memory, ...range, skipsDamageIn })
           const isComplete = metaIsComplete(meta, 0)
           if (onlyBucket === undefined) return { source, isComplete, actorIndices }
           return { source: new BucketSource(source, firstPartition, onlyBucket), isComplete, actorIndices }
@@ -212,13 +209,13 @@ class InputTables {
   }
 
   /** @throws TABLE_CORRUPT, DISK_FAILED */
-  open({ path, tableId }: InputRun): InputTable {
+  open({ path, tableId, meta }: InputRun): InputTable {
     const known = this.#open.get(path)
     if (known !== undefined) return known
     const { disk, memory } = this.#world
     const file = disk.openNow(path)
     try {
-      const table = { file, meta: readTableIndex(file, tableId, this.#crc32, memory) }
+      const table = { file, meta: meta ?? readTableIndex(file, tableId, this.#crc32, memory) }
       this.#open.set(path, table)
       return table
     } catch (error) {
@@ -228,13 +225,13 @@ class InputTables {
   }
 
   /** Ends a run. Closes the table after its last run. */
-  close({ path }: InputRun): void {
+  close({ path, meta }: InputRun): void {
     const left = this.#runs.get(path)! - 1
     this.#runs.set(path, left)
     const table = this.#open.get(path)
     if (left > 0 || table === undefined) return
     this.#open.delete(path)
-    this.#world.memory.give(table.meta)
+    if (meta === undefined) this.#world.memory.give(table.meta)
     table.file.close()
   }
 

@@ -193,9 +193,9 @@ export class MergeSchedule {
     this.#isScarce = isScarce
     if (monotonicMs < this.#retryAtMs) return false
     if (this.isIdle) return true
-    // A scarce disk has room for one merge only. A `mend` merge covers all tables of its
+    // A scarce disk has room for one merge only. A `salvage` merge covers all tables of its
     // partitions.
-    if (isScarce || isFull || [...this.#underWay].some(({ reason }) => reason === 'mend')) return false
+    if (isScarce || isFull || [...this.#underWay].some(({ reason }) => reason === 'salvage')) return false
     return (this.#options.idleThreads?.() ?? 0) > 0
   }
 
@@ -336,7 +336,7 @@ export class MergeSchedule {
     this.#show()
     this.#isNews = true
     if (code === 'CLOSED') return
-    if (code === 'DISK_FULL' && merge.reason !== 'mend' && merge.reason !== 'drop') this.#foundNoRoom(merge)
+    if (code === 'DISK_FULL' && merge.reason !== 'salvage' && merge.reason !== 'drop') this.#foundNoRoom(merge)
     this.#retryAtMs = monotonicMs + this.#retryPauseMs
     // The next merge will be a different or smaller one, so the pause does not grow.
     if (code === 'TABLE_TOO_LARGE') this.#overLimit.push({ merge, againAtMs: monotonicMs + overLimitRestMs })

@@ -17,29 +17,17 @@ export class PartitionMarks {
     return this.#has(ViewWord.resyncing, partition)
   }
 
-  /**
-   * Whether the damaged blocks of a partition are no longer needed. The owner skips those that it
-   * knows.
-   */
-  isGivenUp(partition: number): boolean {
-    return this.#has(ViewWord.givenUp, partition)
+  /** Whether a damaged table may have data of a partition. */
+  isDamaged(partition: number): boolean {
+    return this.#has(ViewWord.damaged, partition)
   }
 
-  /** Whether a damaged table may have data of a partition without other known replicas. */
-  isUnheldDamage(partition: number): boolean {
-    return this.#has(ViewWord.unheld, partition)
-  }
-
-  setUnheldDamage(partition: number, isDamaged: boolean): void {
-    this.#set(ViewWord.unheld, partition, isDamaged)
+  setDamaged(partition: number, isDamaged: boolean): void {
+    this.#set(ViewWord.damaged, partition, isDamaged)
   }
 
   setResyncing(partition: number, isResyncing: boolean): void {
     this.#set(ViewWord.resyncing, partition, isResyncing)
-  }
-
-  setGivenUp(partition: number, isGivenUp: boolean): void {
-    this.#set(ViewWord.givenUp, partition, isGivenUp)
   }
 
   #has(first: number, partition: number): boolean {

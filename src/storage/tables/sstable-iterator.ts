@@ -37,13 +37,8 @@ export type TableIteratorOptions = {
    * down.
    */
   readonly pace: (bytes: number) => void
-  /**
-   * Called for each damaged block, which is then skipped. Without it a damaged block throws
-   * TABLE_CORRUPT.
-   */
-  readonly damaged?: (block: number) => void
-  /** Blocks to skip, whatever their state. */
-  readonly givenUp?: ReadonlySet<number>
+  /** Partitions whose damaged blocks are skipped. Any other damaged block throws TABLE_CORRUPT. */
+  readonly skipsDamageIn?: readonly number[] | undefined
   /**
    * Returns the end of the blocks that may be read now, given the next block and the range's end.
    * If it returns `block`, the iteration ends there. Default: `end`.
@@ -138,16 +133,13 @@ export class TableIterator {
   }
 
   #open(block: number): boolean {
-    const { damaged, givenUp } = this.#options
-    if (damaged === undefined && givenUp === undefined) return this.#openChecked(block)
+    const { meta, skipsDamageIn } = this.#options
     for (let next = block; ; next++) {
-      if (givenUp?.has(next) === true) continue
-      if (damaged === undefined) return this.#openChecked(next)
       try {
         return this.#openChecked(next)
       } catch (error) {
         if (!(error instanceof SunwiseError) || error.code !== 'TABLE_CORRUPT') throw error
-        damaged(next)
+        if (!skipsDamageIn?.includes(partitionOfBlock(meta, 0, next))) throw error
       }
     }
   }

@@ -122,13 +122,6 @@ export class TableFinder {
   blockReads = 0
   blockHits = 0
   recordHits = 0
-  /**
-   * Called for each damaged block, which is then skipped. -1: the whole table. Without it, damage
-   * throws TABLE_CORRUPT.
-   */
-  damaged: ((tableIdLow: number, block: number) => void) | undefined
-  /** Whether cached blocks and records may be used instead of the file. */
-  usesCaches = true
 
   constructor(options: TableFinderOptions) {
     this.#options = options
@@ -244,9 +237,7 @@ export class TableFinder {
       if (this.#slots[slot + SlotWord.handle] === noHandle) {
         if (isProbe) return Seek.found
         const idLow = this.#slots[slot + SlotWord.tableIdLow]!
-        if (this.damaged === undefined) throw this.#damaged(slot, damagedTable(idLow))
-        this.damaged(idLow, -1)
-        continue
+        throw this.#damaged(slot, damagedTable(idLow))
       }
       const slab = this.#slots[slot + SlotWord.slab]!
       const base = this.#slots[slot + SlotWord.meta]!
@@ -254,15 +245,12 @@ export class TableFinder {
       const u8 = this.#metaU8[slab]!
       this.filterProbes++
       if (!metaMayContain(i32, base, this.#hash.low, this.#hash.high)) continue
-      if (!isProbe && this.usesCaches && this.#findAlone(slot, bucketId, key, keyStart, keyBytes)) this.recordHits++
+      if (!isProbe && this.#findAlone(slot, bucketId, key, keyStart, keyBytes)) this.recordHits++
       else {
         const block = findBlock(u8, i32, base, partition, bucketId, key, keyStart, keyBytes)
         if (block < 0) continue
         if (isProbe) return Seek.found
-        const found =
-          this.damaged === undefined
-            ? this.#findInTable(slot, i32, base, block, bucketId, key, keyStart, keyBytes)
-            : this.#findDespiteDamage(this.damaged, slot, i32, base, block, bucketId, key, keyStart, keyBytes)
+        const found = this.#findInTable(slot, i32, base, block, bucketId, key, keyStart, keyBytes)
         if (found === Seek.waits) return found
         if (found === Seek.absent) continue
       }
@@ -313,7 +301,7 @@ export class TableFinder {
     keyBytes: number,
   ): number {
     const opening = this.#slots[slot + SlotWord.opening]!
-    let found = this.usesCaches ? this.#findInCache(opening, block, bucketId, key, keyStart, keyBytes) : undefined
+    let found = this.#findInCache(opening, block, bucketId, key, keyStart, keyBytes)
     if (found === undefined) {
       const given = this.#givenBlock(opening, block)
       if (given !== undefined) this.#take(given)
@@ -327,26 +315,6 @@ export class TableFinder {
       this.#records.insert(opening, this.#hash.low, this.i32, 0, this.i32, this.at >>> 2, bytes >>> 2)
     }
     return Seek.found
-  }
-
-  #findDespiteDamage(
-    damaged: (tableIdLow: number, block: number) => void,
-    slot: number,
-    meta: Int32Array,
-    base: number,
-    block: number,
-    bucketId: number,
-    key: Uint8Array,
-    keyStart: number,
-    keyBytes: number,
-  ): number {
-    try {
-      return this.#findInTable(slot, meta, base, block, bucketId, key, keyStart, keyBytes)
-    } catch (error) {
-      if (!(error instanceof SunwiseError) || error.code !== 'TABLE_CORRUPT') throw error
-      damaged(this.#slots[slot + SlotWord.tableIdLow]!, block)
-      return Seek.absent
-    }
   }
 
   /** Like `#findInTable`, but only in the block cache. Undefined: the block is not cached. */
@@ -429,7 +397,7 @@ export class TableFinder {
     const { disk, crc32, pace } = this.#options
     const offset = blockOffset(meta, base, block)
     const bytes = blockOffset(meta, base, block + 1) - offset
-    if (!this.#mustWait && this.damaged === undefined && pace !== undefined && !pace.mayWait()) {
+    if (!this.#mustWait && pace !== undefined && !pace.mayWait()) {
       const { wanted } = this
       wanted.slot = slot / slotWords
       wanted.opening = this.#slots[slot + SlotWord.opening]!

@@ -55,8 +55,7 @@ export const ViewWord = {
   damagedReads: 33,
   damagedTable: 34,
   resyncing: 64,
-  givenUp: 64 + Limits.partitions / 32,
-  unheld: 64 + (2 * Limits.partitions) / 32,
+  damaged: 64 + Limits.partitions / 32,
 } as const
 /** Words of a slot. */
 export const SlotWord = { handle: 0, slab: 1, meta: 2, tableIdLow: 3, actorIndices: 4, opening: 5 } as const

@@ -44,7 +44,7 @@ import { checkWithin, type TableCheck } from './table-check.ts'
 import { damagedBlock, damagedTable, type GivenBlock, TableFinder } from './table-finder.ts'
 import { type Damage, type DamageById, damageEdit, TableHealth } from './table-health.ts'
 import { liveIndex } from './table-memory.ts'
-import { type MendedPartitions, TableMends } from './table-mends.ts'
+import { type RewrittenPartitions, TableRewrites } from './table-rewrites.ts'
 import {
   encodeFacts,
   factsKey,
@@ -108,10 +108,9 @@ export type TabledStore = DeletionsSource & {
     readonly hashSeed: HashSeed
   }
   readonly actors: LogActors
-  readonly partitions: MendedPartitions & {
+  readonly partitions: RewrittenPartitions & {
     replicated(): ReplicatedPartitions
     stableMsOf(partition: number): number | undefined
-    foundMore(partitions: readonly number[]): void
   }
   whenSynced(done: (error: SunwiseError | undefined) => void): void
 }
@@ -163,7 +162,7 @@ export class Tables {
   #isClosed = false
   readonly #health: TableHealth
   readonly #schedule: MergeSchedule
-  readonly #mends: TableMends
+  readonly #rewrites: TableRewrites
   /** The table that a job is checking for damage. */
   #checking: string | undefined
   #damagedReadsSeen = 0
@@ -194,6 +193,8 @@ export class Tables {
   bytesChecked = 0
   /** Changes whenever the tables change. Sources from `sourcesOf` are valid until then. */
   version = 0
+  /** Partitions whose damaged blocks the running merge leaves out. */
+  salvaging: readonly number[] = []
 
   constructor(options: TablesOptions, store: TabledStore) {
     this.#options = options
@@ -212,11 +213,10 @@ export class Tables {
     const control = new Int32Array(memory.control)
     const stableMsOf = (partition: number): number | undefined => partitions.stableMsOf(partition)
     this.#schedule = new MergeSchedule({ control, idleThreads, sliceBytesMin, buckets, deletions, stableMsOf })
-    this.#mends = new TableMends({
+    this.#rewrites = new TableRewrites({
       health: this.#health,
       rows: () => this.#rows,
       facts: this.#facts,
-      open: this.#open,
       partitions,
       hasAnyOf: (partition) => this.#hasAnyOf(partition),
     })
@@ -483,27 +483,15 @@ export class Tables {
 
   /**
    * Returns the records of a partition's tables from (bucketId, key) on, newest table first. Merge
-   * them within this turn. With `damaged`, damaged blocks are reported there and skipped. With
-   * `reads`, no read blocks for long, and the sources may end early.
+   * them within this turn. With `reads`, no read blocks for long, and the sources may end early.
    *
    * @throws TABLE_CORRUPT, DISK_FAILED, both from here and from the sources
    */
-  sourcesOf(
-    partition: number,
-    bucketId: number,
-    key: Uint8Array,
-    damaged?: (tableIdLow: number, block: number) => void,
-    reads?: PageReads,
-  ): MergeInput[] {
+  sourcesOf(partition: number, bucketId: number, key: Uint8Array, reads?: PageReads): MergeInput[] {
     const { codec } = this.#options
     return this.#rows.rowsOf(partition).flatMap((row) => {
       const table = this.#open.get(row.tableId)!
-      const idLow = table.tableId.low | 0
-      if (!table.isReadable) {
-        if (damaged === undefined) throw damagedTable(idLow)
-        damaged(idLow, -1)
-        return []
-      }
+      if (!table.isReadable) throw damagedTable(table.tableId.low)
       const meta = this.#view.metaOf(table)
       // A small table has no records of most partitions.
       if (firstBlockOf(meta, 0, partition) === firstBlockOf(meta, 0, partition + 1)) return []
@@ -516,7 +504,6 @@ export class Tables {
         endPartition: partition + 1,
         portionBytes: listPortionBytes,
         pace: () => {},
-        ...(damaged === undefined ? {} : { damaged: (block: number) => damaged(idLow, block) }),
         ...(reads === undefined ? {} : { reach: (block: number, end: number) => reads.reach(row.tableId, block, end) }),
       })
       const suspect = (): void => this.#health.suspect(row.tableId)
@@ -544,7 +531,7 @@ export class Tables {
     this.#lookForDamage(monotonicMs)
     const mayMerge = this.#schedule.look(monotonicMs, room)
     if (this.#health.hasSuspects || !mayMerge) return
-    const whole = this.#mends.next(monotonicMs, room.isScarce ? room.roomBytes : undefined)
+    const whole = this.#rewrites.next(monotonicMs, room.isScarce ? room.roomBytes : undefined)
     if (whole !== undefined) {
       // This merge covers all tables of its partitions, so merges in progress must end first.
       if (this.#schedule.isIdle) this.#compact(whole, monotonicMs, epochMs, removalMs)
@@ -581,14 +568,18 @@ export class Tables {
       return { tableId, path: this.#pathOf(tableIdText(tableId)) }
     })
     const isDrop = compaction.reason === 'drop'
-    const looksIntoMemory = this.#schedule.looksIntoMemory && !isDrop && compaction.reason !== 'mend'
-    const givenUp = compaction.reason === 'mend' ? this.#mends.givenUpIn(compaction) : undefined
+    const isSalvage = compaction.reason === 'salvage'
+    const looksIntoMemory = this.#schedule.looksIntoMemory && !isDrop && !isSalvage
+    const losing =
+      isDrop || isSalvage ? partitionsOf(compaction).filter((each) => isDrop || partitions.salvageable.has(each)) : []
+    if (isSalvage) this.salvaging = losing
     const input: CompactionInput = {
       runs: compaction.inputs.flatMap(({ tableId: text, firstPartition, endPartition }) => {
-        const { tableId, actors: own, isReadable } = this.#open.get(text)!
+        const table = this.#open.get(text)!
+        const { tableId, actors: own, isReadable } = table
         if (isDrop && this.#health.isWholly(text)) return []
         if (!isReadable) {
-          assert(compaction.reason === 'mend', 'Walls keep merges off tables that cannot be read')
+          assert(isSalvage, 'Walls keep merges off tables that cannot be read')
           return []
         }
         return {
@@ -597,7 +588,7 @@ export class Tables {
           firstPartition,
           endPartition,
           actorIndices: indicesOf(own, actors),
-          givenUp: givenUp?.get(tableId.low | 0),
+          meta: this.#health.isWholly(text) ? this.#view.metaOf(table).slice() : undefined,
         }
       }),
       actors: actors.ids(),
@@ -609,6 +600,7 @@ export class Tables {
       graceMs: Limits.expiryGraceMs,
       dropsTombstones: compaction.isLast,
       isComplete: compaction.isComplete,
+      skipsDamageIn: losing,
       onlyBucket: isDrop ? hintBucketId : undefined,
       compresses: this.#options.compresses,
       buckets: buckets(),
@@ -623,13 +615,17 @@ export class Tables {
         const add = tables.map(({ output, table }, index) =>
           this.#merged(tableIdText(outputs[output]!.tableId), table, compaction, deadBytes[index]!),
         )
-        const mended = compaction.reason === 'mend' ? this.#mends.leftBehind(compaction) : []
-        const edits = mended.map(({ tableId, left }) => damageEdit(this.#shard, tableId, left))
+        const narrowed = isDrop || isSalvage ? this.#rewrites.leftBehind(compaction) : []
+        const edits = narrowed.map(({ tableId, left }) => damageEdit(this.#shard, tableId, left))
         this.#change({ remove: inputs, add }, edits, (failure) => {
+          if (failure === undefined) for (const { tableId, left } of narrowed) this.#health.narrow(tableId, left)
           release()
           if (failure !== undefined) return this.#compactionFailed(compaction, failure, monotonicMs)
-          for (const { tableId, left } of mended) this.#health.narrow(tableId, left)
-          if (compaction.reason === 'mend') this.damageNews++
+          if (isDrop || isSalvage) this.damageNews++
+          if (isSalvage) {
+            this.salvaging = []
+            partitions.noteSalvaged(losing)
+          }
           if (isDrop) for (const partition of partitionsOf(compaction)) partitions.dropped.cut(partition)
           this.compactions++
           for (const bytes of sizes) this.bytesCompacted += bytes
@@ -664,8 +660,8 @@ export class Tables {
       for (const { tableId } of compaction.inputs) this.#health.suspectAnew(tableId)
     }
     const { reason } = compaction
-    if (reason === 'mend' || reason === 'drop') this.#mends.failed(monotonicMs)
-    if (reason === 'mend' && code === 'TABLE_CORRUPT') this.#store.partitions.foundMore(partitionsOf(compaction))
+    if (reason === 'salvage' || reason === 'drop') this.#rewrites.failed(compaction, monotonicMs)
+    if (reason === 'salvage') this.salvaging = []
     this.#options.report(error)
   }
 
@@ -814,7 +810,7 @@ export class Tables {
 
   /** Partitions with known damage in one of their tables. */
   damagedPartitions(): number[] {
-    return this.#mends.damagedPartitions()
+    return this.#rewrites.damagedPartitions()
   }
 
   /**
@@ -825,8 +821,8 @@ export class Tables {
     this.damageNews++
     if (damage.length > 0) this.#reportDamage(text, damage)
     this.#exclusively((release) => {
-      // The table may have been removed while another row change was in progress.
-      const edits = this.#open.has(text) ? [damageEdit(this.#shard, text, damage)] : []
+      // The table may have been removed or salvaged while another row change was in progress.
+      const edits = this.#open.has(text) ? [damageEdit(this.#shard, text, this.#health.damageOf(text))] : []
       this.#options.commit(edits, [], (error) => {
         release()
         if (error !== undefined) this.#options.report(error)

@@ -73,7 +73,7 @@ class Rig {
     ),
     replica: {
       compare: (verb, partition, payload, _timeoutMs, done) => {
-        if (verb !== CompareVerb.damage) return done(undefined, answerTo(verb))
+        if (verb !== CompareVerb.fence) return done(undefined, answerTo(verb))
         const generation = Buffer.alloc(4)
         generation.writeUInt32LE(this.lost.get(partition) ?? 0)
         if (payload.length > 0 && generation.equals(payload)) this.lost.delete(partition)

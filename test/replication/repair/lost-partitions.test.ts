@@ -84,3 +84,14 @@ test('the catalog row of lost partitions has a fixed encoding, and invalid rows 
     assert.throws(() => lostPartitions(catalog), { code: 'CATALOG_CORRUPT' })
   }
 })
+
+test('LostPartitions.add() returns true only once the catalog lists the partition', () => {
+  const catalog = new SimCatalog({ completions: 'queued' })
+  const lost = new LostPartitions(catalog)
+  lost.add(7)
+  lost.tick()
+  assert.deepEqual([lost.add(7), lost.add(8)], [false, false])
+  catalog.drain()
+  assert.deepEqual([lost.add(7), lost.add(8)], [true, false])
+  assert.deepEqual(lostPartitions(catalog), [7])
+})

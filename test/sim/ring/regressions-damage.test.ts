@@ -133,13 +133,15 @@ test('Regression: damaged data that is still cached is repaired and counted once
   }
   store.tables!.growCaches(1 << 20)
   for (let times = 0; times < 3; times++) readAll()
-  const { finder } = store.tables!
-  const hits = finder.recordHits
   damage(bad, 2000)
+  assert.ok(
+    sim.passUntil(() => store.tables!.damagedTables > 0, 120_000),
+    'The damage is found',
+  )
   sim.passUntilNoticed()
   passUntilWhole(client, bad)
-  assert.equal(finder.recordHits, hits, 'What others bring is not found in a cache')
-  assert.ok(bad.shard.store === store && store.tables!.damagedTables > 0, 'It goes on, with what it has')
+  assert.ok(bad.shard.store === store && store.tables!.damagedTables === 0, 'It is repaired without a restart')
+  for (const key of keys) assert.equal(client.held(bad, key), contentOf(key))
   readAll()
   const checks = store.partitions.trees.checks + 2 * new Set(keys.map(partitionOf)).size
   assert.ok(
@@ -165,6 +167,7 @@ test('Regression: damaged partitions answer no reads until both other replicas a
     for (const key of keys) if (tagOf(key) === tag) assert.ok(refused.includes(key), `${key} is refused, too`)
     assert.equal(attestedBytes(client, bad, tag), 0, 'It has no vote in what is stable')
   }
+  assert.ok(bad.shard.store.tables!.damagedTables > 0, 'It removes nothing while it is alone')
   first.start()
   sim.passUntilNoticed()
   sim.pass(60_000)
@@ -221,28 +224,26 @@ for (const [when, isBeforeJoin] of [
     const { client, sim, first, second, bad } = filled('damage in the middle')
     const hit = partitionOf(keys[0]!)
     let isClockAsked = false
-    let isHit = false
-    const damageIt = (): void => {
-      isHit = true
-      damage(bad, 2000)
-      bad.shard.store.partitions.damaged.found(hit)
-    }
+    let resume: (() => void) | undefined
     const { replica } = bad.node
     const compare = replica.compare.bind(replica)
-    replica.compare = (asked, partition, payload, timeoutMs, done) => {
+    replica.compare = (asked, partition, ...rest) => {
       if (partition === hit && asked === CompareVerb.clock) isClockAsked = true
-      const isJoining = partition === hit && asked === CompareVerb.joinClock
-      if (isBeforeJoin && isJoining && !isHit) damageIt()
-      compare(asked, partition, payload, timeoutMs, done)
+      const isDue = isBeforeJoin ? asked === CompareVerb.joinClock : isClockAsked && asked === CompareVerb.children
+      if (partition === hit && isDue && resume === undefined) resume = () => compare(asked, partition, ...rest)
+      else compare(asked, partition, ...rest)
     }
-    // The shard receives both requests at once, and reads the tree last.
-    const { trees } = bad.shard.store.partitions
-    const treeOf = trees.treeOf.bind(trees)
-    trees.treeOf = (partition) => {
-      if (!isBeforeJoin && partition === hit && isClockAsked && !isHit) damageIt()
-      return treeOf(partition)
+    assert.ok(sim.passUntil(() => resume !== undefined, 120_000))
+    // The command waits until a damaged block is found and removed, but not until it times out.
+    const { partitions } = bad.shard.store
+    assert.ok(damageValue(bad, keys[0]!) && refuses(client, bad, keys[0]!))
+    assert.ok(sim.passUntil(() => replica.isDamaged(hit), 1000))
+    const isRemoved = (): boolean => {
+      partitions.salvage(hit)
+      return !replica.isDamaged(hit)
     }
-    assert.ok(sim.passUntil(() => isHit, 120_000))
+    assert.ok(sim.passUntil(isRemoved, 1000))
+    bad.act(resume!)
     sim.pass(120_000)
     for (const key of keys) {
       for (const node of [first, second]) assert.equal(client.held(node, key), contentOf(key), node.name)
@@ -261,7 +262,7 @@ test('Regression: damage is remembered across restarts until it is repaired', ()
     sim.pass(60_000)
     const refused = keys.filter((key) => refuses(client, bad, key))
     assert.ok(refused.length > 0, `It waits after ${start} more starts`)
-    assert.ok(bad.damageNoted > 0)
+    assert.ok(refused.every((key) => bad.lostNoted.includes(partitionOf(key))))
     bad.kill()
     bad.start()
     sim.passUntilNoticed()
@@ -270,8 +271,8 @@ test('Regression: damage is remembered across restarts until it is repaired', ()
 
 /** Waits until a node has recovered what it lost, without any reads. */
 function passUntilResynced({ sim }: RingClient, node: SimNode): void {
-  const { damaged } = node.shard.store.partitions
-  const isWhole = (): boolean => keys.every((key) => damaged.generationOf(partitionOf(key)) === 0)
+  const { partitions } = node.shard.store
+  const isWhole = (): boolean => keys.every((key) => partitions.fenceOf(partitionOf(key)) === 0)
   sim.pass(2000)
   assert.ok(sim.passUntil(isWhole, 60_000), `${node.name} has got back what it lost`)
 }
@@ -284,7 +285,7 @@ test('Regression: damage is repaired although the node restarts during the resyn
   bad.start()
   sim.passUntilNoticed()
   sim.pass(20_000)
-  assert.ok(bad.damageNoted > 0 && keys.some((key) => refuses(client, bad, key)), 'It waits for the second')
+  assert.ok(bad.lostNoted.length > 0 && keys.some((key) => refuses(client, bad, key)), 'It waits for the second')
   bad.kill()
   second.start()
   bad.start()
@@ -366,16 +367,13 @@ for (const met of ['by the merge', 'by reads']) {
     bad.kill()
     damage(bad, 8000, 100, 0.6)
     bad.start()
-    const partitions = [...new Set(keys.map(partitionOf))]
-    const { damaged } = bad.shard.store.partitions
-    const isGivenUp = (): boolean => {
-      const hit = partitions.filter((partition) => damaged.has(partition))
-      return hit.length > 0 && hit.every((partition) => damaged.givenUp(partition) !== undefined)
-    }
-    assert.ok(sim.passUntil(isGivenUp, 300_000), 'It has got back what it lost')
+    const { salvageable } = bad.shard.store.partitions
+    assert.ok(
+      sim.passUntil(() => salvageable.size > 0, 300_000),
+      'The merge may begin',
+    )
     assert.ok(bad.damageNoted > 0, 'And is not mended yet')
     damage(bad, 2000, 1100, 0.6)
-    // Reads skip only what is known to be damaged.
     bad.act(({ replica }) => {
       if (met === 'by reads') for (const key of keys) replica.read(1, Buffer.from(key), 1000, () => {})
     })
@@ -387,3 +385,76 @@ for (const met of ['by the merge', 'by reads']) {
     }
   })
 }
+
+/** Flips a bit in a key's value in the tables of a node. False: no table has the value. */
+function damageValue({ disk }: SimNode, key: string): boolean {
+  let isHit = false
+  for (const path of disk.paths().filter((each) => each.endsWith('.sst'))) {
+    const offset = Buffer.from(disk.bytesOf(path)).indexOf(contentOf(key))
+    if (offset < 0) continue
+    disk.flipBit(path, offset, 0)
+    isHit = true
+  }
+  return isHit
+}
+
+function assertAllHeld(client: RingClient): void {
+  const { nodes } = client.sim
+  for (const node of nodes) passUntilWhole(client, node)
+  for (const key of keys) for (const node of nodes) assert.equal(client.held(node, key), contentOf(key), node.name)
+}
+
+test('Regression: damage of all replicas of a partition in different blocks loses nothing', () => {
+  const { client, sim } = filled('damage of all')
+  for (const [index, node] of sim.nodes.entries()) {
+    node.kill()
+    // Each node keeps the only copy of one block.
+    for (const at of [0, 40, 200].toSpliced(index, 1)) assert.ok(damageValue(node, keys[at]!))
+    node.start()
+  }
+  sim.passUntilNoticed()
+  assertAllHeld(client)
+})
+
+test('Regression: damage that is removed right before a power cut is not taken for deletes', () => {
+  const { client, sim, bad } = filled('damage and power cut')
+  bad.kill()
+  assert.ok(damageValue(bad, keys[0]!))
+  bad.start()
+  assert.ok(sim.passUntil(() => bad.damageNoted > 0, 60_000))
+  assert.ok(sim.passUntil(() => bad.damageNoted === 0, 60_000))
+  bad.cutPower()
+  bad.start()
+  assert.equal(said(client, bad, keys[0]!), 'RESYNCING')
+  assertAllHeld(client)
+})
+
+test('Regression: damage in a partition without a fence is not skipped by a salvage', () => {
+  const { client, sim, bad } = filled('damage between damage')
+  const [low, between, , high] = keys.slice(0, 4).sort((a, b) => partitionOf(a) - partitionOf(b))
+  bad.kill()
+  assert.ok(damageValue(bad, low!) && damageValue(bad, high!))
+  bad.start()
+  assert.ok(sim.passUntil(() => bad.shard.store.partitions.salvageable.size === 2, 60_000))
+  assert.ok(damageValue(bad, between!))
+  sim.pass(30_000)
+  assertAllHeld(client)
+})
+
+test('Regression: damage to a write from after the fence is not taken for a delete', (t) => {
+  const { client, sim, first, bad } = filled('damage after the fence')
+  bad.kill()
+  assert.ok(damageValue(bad, keys[0]!))
+  bad.start()
+  const { mock } = t.mock.method(bad.shard.store.partitions, 'salvage', () => {})
+  assert.ok(sim.passUntil(() => mock.callCount() > 0, 60_000))
+  const late = `${tagOf(keys[0]!)}late`
+  client.put(first, late, contentOf(late), { w: 'all' })
+  for (let count = 0; !damageValue(bad, late); count++) {
+    assert.ok(count < 1000, 'The write reaches a table')
+    client.put(first, `{filler}${count}`, 'x'.repeat(2000))
+  }
+  mock.restore()
+  assertAllHeld(client)
+  for (const node of sim.nodes) assert.equal(client.held(node, late), contentOf(late), node.name)
+})

@@ -198,6 +198,11 @@ export class SimNode {
     return this.#catalog.scan('damaged/').length
   }
 
+  /** Partitions that the catalog lists as lost. */
+  get lostNoted(): readonly number[] {
+    return lostPartitions(this.#catalog)
+  }
+
   get shard(): Shard {
     const shard = this.#run?.thread.shard
     assert.ok(shard !== undefined, `The shard of ${this.name} is up`)

@@ -1,10 +1,9 @@
 /**
- * Selects merges that repair or clean up tables. A `drop` merge removes partitions that have moved
- * to other nodes. A `mend` merge rewrites damaged partitions, once the data of the damaged blocks
- * is no longer needed. Each covers all tables of its partitions, so no other merge runs meanwhile.
+ * Selects merges that rewrite all tables of some partitions to remove data. A `drop` merge removes
+ * partitions that have moved to other nodes. A `salvage` merge removes damaged blocks and keeps
+ * everything that is readable. No other merge runs meanwhile.
  */
 import { type Compaction, compactionDefaults, mergeOfAll } from './compaction-policy.ts'
-import { blockName } from './damaged-partitions.ts'
 import { mergeRoomBytes } from './merge-room.ts'
 import type { Damage, TableHealth } from './table-health.ts'
 import {
@@ -15,15 +14,13 @@ import {
   type TableRow,
   type TableRows,
 } from './table-rows.ts'
-import type { OpenTable } from './table-view.ts'
 
-/** What the shard knows about partitions that have moved away, or were damaged and restored. */
-export type MendedPartitions = {
-  /**
-   * Returns the damaged blocks of a partition whose data other replicas have restored. Undefined
-   * while some may still be needed.
-   */
-  givenUp(partition: number): ReadonlySet<string> | undefined
+/** What the shard knows about partitions that have moved away, or are damaged. */
+export type RewrittenPartitions = {
+  /** Damaged partitions whose loss is in the catalog, so that their bad blocks may be removed. */
+  readonly salvageable: ReadonlySet<number>
+  /** Called in the turn in which readers get the salvaged tables. */
+  noteSalvaged(partitions: readonly number[]): void
   readonly dropped: {
     /** Partitions that have moved to other nodes. Tables should keep only their hints. */
     readonly inTables: readonly number[]
@@ -32,32 +29,30 @@ export type MendedPartitions = {
   }
 }
 
-export type TableMendsOptions = {
+export type TableRewritesOptions = {
   readonly health: TableHealth
   readonly rows: () => TableRows
   readonly facts: FactsById
-  readonly open: ReadonlyMap<string, OpenTable>
-  readonly partitions: MendedPartitions
+  readonly partitions: RewrittenPartitions
   /** Whether a table may have records of a partition. */
   readonly hasAnyOf: (partition: number) => boolean
 }
 
-/**
- * Repairs wait until the number of repairable partitions has not grown for this time, unless all
- * damaged ones are repairable.
- */
+/** Time that a salvage waits for more damaged partitions to become salvageable. */
 const restMs = 5_000
 /** Pause after a failed merge. */
 const retryMs = 10_000
 
-export class TableMends {
-  readonly #options: TableMendsOptions
+export class TableRewrites {
+  readonly #options: TableRewritesOptions
   #notBeforeMs = 0
-  /** Number of damaged partitions that can be repaired, and when it last grew. */
-  #mendable = 0
-  #mendableSinceMs = 0
+  /** Number of salvageable partitions, and when it last grew. */
+  #ready = 0
+  #readySinceMs = 0
+  /** A salvage starts here if it can, so that one that keeps failing does not block the others. */
+  #firstChoice = 0
 
-  constructor(options: TableMendsOptions) {
+  constructor(options: TableRewritesOptions) {
     this.#options = options
   }
 
@@ -67,10 +62,11 @@ export class TableMends {
    */
   next(monotonicMs: number, roomBytes: number | undefined): Compaction | undefined {
     if (monotonicMs < this.#notBeforeMs) return undefined
-    return this.#dropping() ?? this.#mending(monotonicMs, roomBytes)
+    return this.#dropping() ?? this.#salvaging(monotonicMs, roomBytes)
   }
 
-  failed(monotonicMs: number): void {
+  failed({ endPartition }: PartitionRange, monotonicMs: number): void {
+    this.#firstChoice = endPartition
     this.#notBeforeMs = monotonicMs + retryMs
   }
 
@@ -78,20 +74,6 @@ export class TableMends {
   damagedPartitions(): number[] {
     const { health, rows } = this.#options
     return [...new Set(health.walls(rows()).flatMap(partitionsOf))]
-  }
-
-  /** Returns the blocks that a `mend` merge must skip, by the low half of the table id. */
-  givenUpIn(range: PartitionRange): Map<number, Set<number>> {
-    const byTable = new Map<number, Set<number>>()
-    for (const partition of partitionsOf(range)) {
-      for (const name of this.#options.partitions.givenUp(partition) ?? []) {
-        const [low, block] = name.split(' ').map(Number) as [number, number]
-        const blocks = byTable.get(low)
-        if (blocks === undefined) byTable.set(low, new Set([block]))
-        else blocks.add(block)
-      }
-    }
-    return byTable
   }
 
   /**
@@ -134,47 +116,30 @@ export class TableMends {
   }
 
   /**
-   * Returns a merge that rewrites repairable partitions, including intact ones between them. While
-   * more partitions become repairable, it waits. Otherwise each would need its own merge.
+   * Returns a merge that rewrites salvageable partitions, including intact ones between them. While
+   * more become salvageable, it waits. Otherwise each would need its own merge.
    */
-  #mending(monotonicMs: number, roomBytes: number | undefined): Compaction | undefined {
+  #salvaging(monotonicMs: number, roomBytes: number | undefined): Compaction | undefined {
+    const { salvageable } = this.#options.partitions
+    if (salvageable.size > this.#ready) this.#readySinceMs = monotonicMs
+    this.#ready = salvageable.size
+    if (salvageable.size === 0) return undefined
     const damaged = new Set(this.damagedPartitions())
-    if (damaged.size === 0) return undefined
-    const mendable = [...damaged].filter((partition) => this.#mayMend(partition)).length
-    if (mendable > this.#mendable) this.#mendableSinceMs = monotonicMs
-    this.#mendable = mendable
-    if (mendable < damaged.size && monotonicMs - this.#mendableSinceMs < restMs) return undefined
+    const ready = [...salvageable].filter((partition) => damaged.has(partition)).sort((a, b) => a - b)
+    if (ready.length < damaged.size && monotonicMs - this.#readySinceMs < restMs) return undefined
     const [rows, { facts }] = [this.#options.rows(), this.#options]
-    const { firstPartition: first, endPartition: end } = rows
-    for (let partition = first; partition < end; partition++) {
-      if (!damaged.has(partition) || !this.#mayMend(partition)) continue
-      let last = partition
-      let bytes = this.#bytesOf(partition)
-      for (let next = partition + 1; next < end && (!damaged.has(next) || this.#mayMend(next)); next++) {
+    for (const first of [...ready.filter((partition) => partition >= this.#firstChoice), ...ready]) {
+      let last = first
+      let bytes = this.#bytesOf(first)
+      for (let next = first + 1; next < rows.endPartition && (!damaged.has(next) || salvageable.has(next)); next++) {
         bytes += this.#bytesOf(next)
         if (bytes > compactionDefaults.sliceBytesMin) break
         if (damaged.has(next)) last = next
       }
-      const mending = mergeOfAll('mend', rows, facts, { firstPartition: partition, endPartition: last + 1 })
-      if (roomBytes === undefined || mergeRoomBytes(mending, rows, facts) <= roomBytes) return mending
+      const merge = mergeOfAll('salvage', rows, facts, { firstPartition: first, endPartition: last + 1 })
+      if (roomBytes === undefined || mergeRoomBytes(merge, rows, facts) <= roomBytes) return merge
     }
     return undefined
-  }
-
-  /**
-   * Whether all damage of a partition is known and its data no longer needed. False if a table was
-   * found completely damaged in this run: it must be reopened at the next start first.
-   */
-  #mayMend(partition: number): boolean {
-    const { health, rows, open, partitions } = this.#options
-    const blocks = partitions.givenUp(partition)
-    if (blocks === undefined) return false
-    return rows()
-      .rowsOf(partition)
-      .every(({ tableId: text }) => {
-        const { tableId, isReadable } = open.get(text)!
-        return isReadable ? !health.isWholly(text) : blocks.has(blockName(tableId.low, -1))
-      })
   }
 
   #bytesOf(partition: number): number {
