@@ -98,7 +98,7 @@ export class KeyLister {
    * @throws TABLE_CORRUPT, DISK_FAILED
    */
   smallest(partition: number, range: KeyRange, order?: KeyOrder, reads?: PageReads): KeyPage | undefined {
-    const inputs = this.#tables?.sourcesOf(partition, range.bucketId, firstKeyOf(range), reads) ?? []
+    const inputs = this.#tables?.reads.sourcesOf(partition, range.bucketId, firstKeyOf(range), reads) ?? []
     const tables = inputs.length === 0 ? undefined : new Merge({ ...neverDrops, inputs })
     if (reads?.isCut === true) return undefined
     // Dead records in memory hide records in tables.

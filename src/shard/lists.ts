@@ -199,7 +199,7 @@ export class Lists {
       }
       let page: KeyPage | undefined
       try {
-        const reads = store.tables?.pageReads(isFirst ? wanted.fetched : undefined)
+        const reads = store.tables?.reads.pageReads(isFirst ? wanted.fetched : undefined)
         page = this.#lister.smallest(partition, range, order, reads)
         // The fetched blocks did not help, because the tables have changed. Read directly.
         if (page === undefined && isFirst && wanted.fetched !== undefined)
@@ -259,12 +259,17 @@ export class Lists {
     while (this.#fetches < fetchesMax && this.#toFetch.length > 0) {
       const wanted = this.#toFetch.shift()!
       this.#fetches++
-      this.#options.store.tables!.fetchPage(wanted.partitions[0]!, wanted.bucketId, firstKeyOf(wanted), (fetched) => {
-        this.#fetches--
-        this.#queue.push({ ...wanted, fetched })
-        this.#fetch()
-        this.#options.resumed()
-      })
+      this.#options.store.tables!.reads.fetchPage(
+        wanted.partitions[0]!,
+        wanted.bucketId,
+        firstKeyOf(wanted),
+        (fetched) => {
+          this.#fetches--
+          this.#queue.push({ ...wanted, fetched })
+          this.#fetch()
+          this.#options.resumed()
+        },
+      )
     }
   }
 

@@ -40,12 +40,12 @@ export function publishStatistics(control: Int32Array, store: Store, counts: Sha
     control[ControlWord.tables] = tables.tableCount
     control[ControlWord.tablesDamaged] = tables.damagedTables
     control[ControlWord.mergesOverLimit] = tables.mergesOverLimit
-    control[ControlWord.checkedKiB] = Math.floor(tables.bytesChecked / 1024)
+    control[ControlWord.checkedKiB] = Math.floor(tables.scrubber.bytesChecked / 1024)
     control[ControlWord.scrubPasses] = tables.scrubPasses
     control[ControlWord.tableKiB] = Math.floor(tables.fileBytes / 1024)
     control[ControlWord.tableMetaKiB] = (tables.bytesUsed - tables.cacheBytes) >>> 10
     control[ControlWord.tableCacheKiB] = tables.cacheBytes >>> 10
-    control[ControlWord.tableLoads] = tables.loads
+    control[ControlWord.tableLoads] = tables.reads.loads
     control[ControlWord.debtPermille] = Math.round(tables.debt * 1000)
     control[ControlWord.tableRuns] = tables.runs
     control[ControlWord.flushes] = tables.flushes

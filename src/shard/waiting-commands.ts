@@ -143,7 +143,7 @@ export class WaitingCommands {
   }
 
   #load(cold: ColdKey): void {
-    this.#store.tables!.load((error, given) => this.#resume(cold, error, given))
+    this.#store.tables!.reads.load((error, given) => this.#resume(cold, error, given))
   }
 
   /**
@@ -169,11 +169,11 @@ export class WaitingCommands {
     }
     this.#resuming = undefined
     BUG: if (plantedBug === 'releases a block that is in use' && this.#mustLoadMore)
-      this.#store.tables!.takeBack(cold.given)
+      this.#store.tables!.reads.takeBack(cold.given)
     if (this.#mustLoadMore) this.#load(cold)
     else {
       this.#cold.delete(cold.hash)
-      this.#store.tables!.takeBack(cold.given)
+      this.#store.tables!.reads.takeBack(cold.given)
     }
     this.#continuation.resumed()
   }

@@ -7,6 +7,7 @@ import { SunwiseError } from '../base/errors.ts'
 import type { Disk } from '../env.ts'
 import { type CommitLog, segmentFileName } from './log/commit-log.ts'
 import { listSegments } from './log/log-recovery.ts'
+import { flushedEdit } from './tables/table-catalog.ts'
 import {
   encodeFacts,
   factsKey,
@@ -16,7 +17,7 @@ import {
   type TableRow,
   TableRows,
 } from './tables/table-rows.ts'
-import { flushedEdit, type Tables } from './tables/tables.ts'
+import type { Tables } from './tables/tables.ts'
 
 /** A log file as the backup must contain it. */
 export type HeldSegment = {

@@ -18,7 +18,7 @@ import { recordBucket, simpleActor } from '../../src/storage/record.ts'
 import { Store } from '../../src/storage/store.ts'
 import { PageReads } from '../../src/storage/tables/page-reads.ts'
 import { Seek, TableFinder } from '../../src/storage/tables/table-finder.ts'
-import { Tables } from '../../src/storage/tables/tables.ts'
+import { TableReads } from '../../src/storage/tables/table-reads.ts'
 import { update } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
 import {
@@ -117,7 +117,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'never releases the buffers of blocks',
-    plant: () => wrap(Tables, 'takeBack', () => {}),
+    plant: () => wrap(TableReads, 'takeBack', () => {}),
     test: {
       file: 'test/shard/cold-keys.test.ts',
       name: 'Shard: keeps a table block while a command needs it, then reuses its buffer',

@@ -37,8 +37,8 @@ class BlockWatch {
   several = 0
 
   constructor(tables: Tables) {
-    const load = tables.load.bind(tables)
-    tables.load = (done) =>
+    const load = tables.reads.load.bind(tables.reads)
+    tables.reads.load = (done) =>
       load((error, given) => {
         if (given !== undefined) {
           this.loads++
@@ -195,7 +195,7 @@ test('Shard: commands on a cold key stay in their order, while those on other ke
     tally.judged += run.judged
     tally.refused += run.refused
     for (const { store } of run.rig.shards) {
-      tally.loads += store.tables!.loads
+      tally.loads += store.tables!.reads.loads
       tally.flushes += store.tables!.flushes
     }
   }
@@ -236,10 +236,10 @@ test('Shard: damage found by the slow read of a write starts a check of the tabl
   }
   for (let index = 0; index < 300; index++) write(index, {})
   const [path] = run.disk.paths().filter((name) => name.startsWith('tables/'))
-  assert.ok(path !== undefined && tables.loads === 0)
+  assert.ok(path !== undefined && tables.reads.loads === 0)
   run.disk.flipBit(path, Math.floor(run.disk.bytesOf(path).length / 3), 2)
   for (let index = 0; index < 300; index++) write(index, { ifNoneMatch: '*' })
-  assert.ok(run.refused > 0 && tables.loads > 0)
+  assert.ok(run.refused > 0 && tables.reads.loads > 0)
   for (let round = 0; tables.damagedTables === 0; round++) {
     assert.ok(round < 20_000, 'The table is looked through')
     run.step()

@@ -280,7 +280,7 @@ class ModelRun {
       this.tally.recycled += store.recycler.segments
       this.tally.flushes += store.tables?.flushes ?? 0
       this.tally.compactions += store.tables?.compactions ?? 0
-      this.tally.loads += store.tables?.loads ?? 0
+      this.tally.loads += store.tables?.reads.loads ?? 0
     }
   }
 

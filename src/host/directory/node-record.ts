@@ -13,7 +13,7 @@
  *   ends          { generation, ends: [{ sequence, bytes } ...] }
  *                 the end of each shard's log, present from a clean stop to the next start
  *   row/, table/, flushed/
- *                 tables: storage/tables/table-rows.ts, storage/tables/tables.ts
+ *                 tables: storage/tables/table-rows.ts, storage/tables/table-catalog.ts
  *   buckets/NAME  { id, n, r, w, ... }
  *                 on a cluster member a copy of the topology's buckets, for backups
  *   bucketId      { next }

@@ -129,7 +129,7 @@ export class PartitionReplica {
     return this.#tracked === 'yes'
   }
 
-  /** Whether the replica may lack writes that it acknowledged. A missing key proves nothing then. */
+  /** Whether the replica may lack writes that it acknowledged. A missing key proves nothing. */
   get isFenced(): boolean {
     return this.firstClock === 'lost' || this.#facts.isFenced(this.partition)
   }

@@ -45,7 +45,7 @@ export class HeldPartitions {
   readonly trees: PartitionTrees
   readonly dropped: DroppedPartitions
   readonly salvageable = new Set<number>()
-  /** The number of each partition's fence. It tells apart exchanges from before and after a loss. */
+  /** The number of each partition's fence. It separates exchanges before and after a loss. */
   readonly #fences = new Map<number, number>()
   /** Partitions whose clocks covered writes before a fence emptied them. */
   readonly #hadWrites = new Set<number>()

@@ -47,7 +47,7 @@ export class LeavingList {
     // Making room may have excluded entries that expire as late as this one.
     if (expiresAtMs >= this.#wholeBeforeMs) return
     const words = this.#words
-    assert(this.#end + length <= words.length, 'There is room for what was made room for')
+    assert(this.#end + length <= words.length, 'The reserved space is large enough')
     let at = this.#end
     words[at] = length | (leaf << 16)
     words[at + 1] = low

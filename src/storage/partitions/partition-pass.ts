@@ -151,7 +151,7 @@ export class PartitionPass {
     const version = tables?.version ?? 0
     if (this.#merge !== undefined && this.#tablesVersion === version) return this.#merge
     this.#tablesVersion = version
-    const inputs = tables?.sourcesOf(this.partition, this.#bucketId, this.#key ?? noKey) ?? []
+    const inputs = tables?.reads.sourcesOf(this.partition, this.#bucketId, this.#key ?? noKey) ?? []
     this.#merge = new Merge({ ...neverDrops, inputs })
     return this.#merge
   }

@@ -159,7 +159,7 @@ export class PartitionTrees {
     this.#passes.leave(present.pass)
     this.#trees.set(partition, check)
     this.#check = undefined
-    const message = `The hash tree of partition ${partition} did not match what the partition holds, and was built anew; replicas may have been compared in vain, or differences between them may have been missed until now`
+    const message = `The hash tree of partition ${partition} did not match its data and was rebuilt. Earlier comparisons may have missed differences between replicas`
     this.#report(new SunwiseError('INTERNAL', message))
   }
 

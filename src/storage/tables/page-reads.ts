@@ -1,6 +1,6 @@
 /**
  * Table reads for one page of a list, none of which blocks for long. While reads are fast
- * (read-pace.ts), they go directly to the file. On a slow disk, only blocks that `Tables.fetchPage`
+ * (read-pace.ts), they go directly to the file. On a slow disk, only blocks that `fetchPage`
  * has fetched are available. Sources then end after those blocks, and the page ends there too.
  */
 

@@ -17,7 +17,6 @@ import {
   type TableRow,
   TableRows,
 } from './table-rows.ts'
-import { flushedKey, flushedOf, tableFileName } from './tables.ts'
 
 /** What the catalog holds for one shard. */
 export type CatalogTables = {
@@ -166,4 +165,36 @@ export function strayFiles(catalog: Catalog, disk: Disk, directory: string): str
 
 function badRow(key: string): SunwiseError {
   return new SunwiseError('CATALOG_CORRUPT', `Cannot read row "${key}" of the catalog; restore a backup`)
+}
+
+/** Returns the file name of a table. */
+export function tableFileName(tableId: string): string {
+  return `${tableId}.sst`
+}
+
+/**
+ * Returns the key of the catalog row that says up to which segment a shard's log is flushed to
+ * tables.
+ */
+export function flushedKey(shard: number): string {
+  return `flushed/${shard}`
+}
+
+/**
+ * Returns the edit that writes that row: the sequence of the last flushed segment, u32
+ * little-endian.
+ */
+export function flushedEdit(shard: number, through: number): CatalogEdit {
+  const value = new Uint8Array(4)
+  new DataView(value.buffer).setUint32(0, through, true)
+  return { op: 'put', key: flushedKey(shard), value }
+}
+
+/** Decodes that row. Returns 0 without one. @throws CATALOG_CORRUPT */
+export function flushedOf(value: Uint8Array | undefined): number {
+  if (value === undefined) return 0
+  if (value.length !== 4) {
+    throw new SunwiseError('CATALOG_CORRUPT', 'Cannot read the row of the catalog that says what was flushed')
+  }
+  return new DataView(value.buffer, value.byteOffset, 4).getUint32(0, true)
 }

@@ -24,26 +24,22 @@ import { hintBucketId, Limits } from '../../config.ts'
 import type { CatalogEdit, Disk, Jobs, Random } from '../../env.ts'
 import type { KnownBuckets } from '../known-buckets.ts'
 import type { LogActors } from '../log/log-actors.ts'
-import type { ActorId } from '../log/log-control.ts'
 import type { ReplicatedPartitions } from '../log/partition-clocks.ts'
 import type { ShardMemory } from '../shard-memory.ts'
 import type { CompactionInput, CompactionOutput } from './compaction.ts'
 import { type Compaction, deadBytesAfter, debt } from './compaction-policy.ts'
 import type { FlushInput, FlushOutput } from './flush.ts'
 import { type DeletionsSource, MemoryDeletions } from './memory-deletions.ts'
-import type { MergeInput } from './merge.ts'
 import { type DiskRoom, MergeSchedule } from './merge-schedule.ts'
-import { type FetchedBlocks, type FetchedPage, PageReads } from './page-reads.ts'
 import type { ReadPacing } from './read-pace.ts'
-import { SeekedSource } from './seeked-source.ts'
-import { type BlockCodec, isBlock, tableIdOf, tableIdText } from './sstable.ts'
-import { TableIterator } from './sstable-iterator.ts'
-import { blockOffset, findBlock, firstBlockOf } from './sstable-meta.ts'
+import { Scrubber } from './scrubber.ts'
+import { type BlockCodec, tableIdOf, tableIdText } from './sstable.ts'
 import type { WrittenTable } from './sstable-writer.ts'
-import { checkWithin, type TableCheck } from './table-check.ts'
-import { damagedBlock, damagedTable, type GivenBlock, TableFinder } from './table-finder.ts'
+import { flushedEdit, tableFileName } from './table-catalog.ts'
+import { TableFinder } from './table-finder.ts'
 import { type Damage, type DamageById, damageEdit, TableHealth } from './table-health.ts'
 import { liveIndex } from './table-memory.ts'
+import { indicesOf, TableReads } from './table-reads.ts'
 import { type RewrittenPartitions, TableRewrites } from './table-rewrites.ts'
 import {
   encodeFacts,
@@ -128,32 +124,18 @@ const displacedLeast = 1000
 const bitsPerKeyYoung = 16
 const bitsPerKeyLast = 12
 const tableBytesWanted = 32 * 1024 * 1024
-/** Bytes that a list reads from a table at a time. */
-const listPortionBytes = 16 * 1024
-/**
- * Limits of what is fetched from each table for a page of a list on a slow disk: the bytes, and the
- * minimum number of blocks. A page needs the record after its first one to know that the first is
- * final. The cursor's own key may come before both. Each of the three may be in a different block.
- */
-const pageBytes = 128 * 1024
-const pageBlocksLeast = 3
-/**
- * Buffers kept for later block reads. They are larger than most blocks, and there are as many as
- * reads usually wait at a time.
- */
-const spareBytes = 8 * 1024
-const spareMax = 128
 
 export class Tables {
   readonly #options: TablesOptions
   readonly #store: TabledStore
   readonly #shard: number
-  readonly #crc32: Crc32
   readonly #deletions: MemoryDeletions
   readonly #view: TableView
   readonly #open = new Map<string, OpenTable>()
   readonly #facts = new Map<string, TableFacts>()
   readonly finder: TableFinder
+  readonly reads: TableReads
+  readonly scrubber: Scrubber
   #rows: TableRows
   #flushedThrough: number
   /** Row changes that wait for the current one. */
@@ -163,9 +145,6 @@ export class Tables {
   readonly #health: TableHealth
   readonly #schedule: MergeSchedule
   readonly #rewrites: TableRewrites
-  /** The table that a job is checking for damage. */
-  #checking: string | undefined
-  #damagedReadsSeen = 0
   #debt = 0
   #displacedBefore = 0
   /** While true, files are not removed but added to `#heldPaths`. */
@@ -173,8 +152,6 @@ export class Tables {
   #heldPaths: string[] = []
   /** Tables whose files are removed once no reader uses them. */
   readonly #orphans = new Set<string>()
-  /** Buffers of blocks that are no longer in use. */
-  readonly #spare: ArrayBuffer[] = []
 
   /**
    * Estimated memory for filters and indexes after merges have dropped all dead records, in total
@@ -187,12 +164,10 @@ export class Tables {
   compactions = 0
   bytesFlushed = 0
   bytesCompacted = 0
-  /** Blocks read asynchronously because the disk was slow. */
-  loads = 0
-  /** Bytes of tables checked for damage. */
-  bytesChecked = 0
-  /** Changes whenever the tables change. Sources from `sourcesOf` are valid until then. */
+  /** Changes whenever the tables change. Sources from `reads` are valid until then. */
   version = 0
+  /** How often the known damage has changed. */
+  damageNews = 0
   /** Partitions whose damaged blocks the running merge leaves out. */
   salvaging: readonly number[] = []
 
@@ -207,19 +182,11 @@ export class Tables {
     const { actors, partitions } = store
     const deletions = new MemoryDeletions(store)
     this.#shard = shard
-    this.#crc32 = crc32
     this.#deletions = deletions
     this.#health = new TableHealth(damaged, scrubBytesPerSecond, random)
     const control = new Int32Array(memory.control)
     const stableMsOf = (partition: number): number | undefined => partitions.stableMsOf(partition)
     this.#schedule = new MergeSchedule({ control, idleThreads, sliceBytesMin, buckets, deletions, stableMsOf })
-    this.#rewrites = new TableRewrites({
-      health: this.#health,
-      rows: () => this.#rows,
-      facts: this.#facts,
-      partitions,
-      hasAnyOf: (partition) => this.#hasAnyOf(partition),
-    })
     this.#view = new TableView({
       disk,
       memory: memory.tables,
@@ -227,6 +194,22 @@ export class Tables {
       actorIndex: (low, high) => actors.indexOf(low, high),
     })
     this.finder = new TableFinder({ disk, memory: memory.tables, crc32, codec, reader, pace })
+    const tables = {
+      rows: () => this.#rows,
+      open: this.#open,
+      facts: this.#facts,
+      view: this.#view,
+      health: this.#health,
+    }
+    this.reads = new TableReads({ ...tables, finder: this.finder, actors, crc32, codec, pace })
+    this.#rewrites = new TableRewrites({ ...tables, partitions, hasAnyOf: (each) => this.reads.hasAnyOf(each) })
+    this.scrubber = new Scrubber({
+      ...tables,
+      jobs: options.jobs,
+      pathOf: (tableId) => this.#pathOf(tableId),
+      isClosed: () => this.#isClosed,
+      changed: (tableId, damage) => this.#quarantine(tableId, damage),
+    })
   }
 
   /**
@@ -389,129 +372,6 @@ export class Tables {
     })
   }
 
-  /**
-   * Reads the block that the last search of `finder` needs, without blocking. `done` runs in a
-   * later turn, with the block or with TABLE_CORRUPT or DISK_FAILED.
-   */
-  load(done: (error: SunwiseError | undefined, given: GivenBlock | undefined) => void): void {
-    const { slot, opening, block, offset, bytes } = this.finder.wanted
-    let table: OpenTable | undefined
-    for (const open of this.#open.values()) if (open.slot === slot) table = open
-    assert(table !== undefined, 'A table that was found just now is open')
-    const { file, tableId } = table
-    const u8 = this.#roomFor(bytes)
-    table.reads++
-    this.loads++
-    // The block is read here because the reader's thread found the disk slow.
-    this.#view.countSlowRead()
-    file.read(u8, 0, bytes, offset, (error, read) => {
-      table.reads--
-      if (error !== undefined) {
-        this.#health.suspect(tableIdText(tableId))
-        return done(error, undefined)
-      }
-      const words = new Int32Array(u8.buffer)
-      if (read !== bytes || !isBlock(u8, words, 0, bytes, tableId.low | 0, block, this.#crc32)) {
-        this.#health.suspect(tableIdText(tableId))
-        return done(damagedBlock(tableId.low, block, offset), undefined)
-      }
-      done(undefined, { opening, block, u8 })
-    })
-  }
-
-  /** Takes back the buffers of blocks that `load` returned. They must no longer be in use. */
-  takeBack(given: readonly GivenBlock[]): void {
-    for (const { u8 } of given) {
-      const buffer = u8.buffer as ArrayBuffer
-      if (buffer.byteLength === spareBytes && this.#spare.length < spareMax) this.#spare.push(buffer)
-    }
-  }
-
-  /**
-   * Returns a buffer for a block. Reuses buffers, because the garbage collector frees memory
-   * outside the heap late: megabytes would pile up.
-   */
-  #roomFor(bytes: number): Uint8Array {
-    if (bytes > spareBytes) return new Uint8Array(bytes)
-    return new Uint8Array(this.#spare.pop() ?? new ArrayBuffer(spareBytes), 0, bytes)
-  }
-
-  /** Whether the owner's thread may block on table reads now. */
-  get mayWait(): boolean {
-    return this.finder.isEmpty || (this.#options.pace?.mayWait() ?? true)
-  }
-
-  /** Returns the reads for one page of a list. `fetched` is what `fetchPage` read for that page. */
-  pageReads(fetched?: FetchedPage): PageReads {
-    return new PageReads(this.#options.pace, () => this.#view.countSlowRead(), fetched)
-  }
-
-  /**
-   * Reads the blocks that a page of a list starts with from all tables of a partition, beginning at
-   * (bucketId, key). Does not block. `done` runs in a later turn, or at once if there is nothing to
-   * read.
-   */
-  fetchPage(partition: number, bucketId: number, key: Uint8Array, done: (fetched: FetchedPage) => void): void {
-    const fetched = new Map<string, FetchedBlocks | undefined>()
-    let left = 1
-    const end = (): void => {
-      if (--left === 0) done(fetched)
-    }
-    for (const { tableId } of this.#rows.rowsOf(partition)) {
-      const table = this.#open.get(tableId)!
-      if (!table.isReadable) continue
-      const meta = this.#view.metaOf(table)
-      const first = findBlockIn(meta, partition, bucketId, key)
-      if (first < 0) continue
-      const partitionEnd = firstBlockOf(meta, 0, partition + 1)
-      const offset = blockOffset(meta, 0, first)
-      let blocksEnd = Math.min(partitionEnd, first + pageBlocksLeast)
-      while (blocksEnd < partitionEnd && blockOffset(meta, 0, blocksEnd + 1) - offset <= pageBytes) blocksEnd++
-      const u8 = new Uint8Array(blockOffset(meta, 0, blocksEnd) - offset)
-      left++
-      table.reads++
-      this.#view.countSlowRead()
-      table.file.read(u8, 0, u8.length, offset, (error, read) => {
-        table.reads--
-        const isWhole = error === undefined && read === u8.length
-        fetched.set(tableId, isWhole ? { first, end: blocksEnd, offset, u8 } : undefined)
-        end()
-      })
-    }
-    end()
-  }
-
-  /**
-   * Returns the records of a partition's tables from (bucketId, key) on, newest table first. Merge
-   * them within this turn. With `reads`, no read blocks for long, and the sources may end early.
-   *
-   * @throws TABLE_CORRUPT, DISK_FAILED, both from here and from the sources
-   */
-  sourcesOf(partition: number, bucketId: number, key: Uint8Array, reads?: PageReads): MergeInput[] {
-    const { codec } = this.#options
-    return this.#rows.rowsOf(partition).flatMap((row) => {
-      const table = this.#open.get(row.tableId)!
-      if (!table.isReadable) throw damagedTable(table.tableId.low)
-      const meta = this.#view.metaOf(table)
-      // A small table has no records of most partitions.
-      if (firstBlockOf(meta, 0, partition) === firstBlockOf(meta, 0, partition + 1)) return []
-      const iterator = new TableIterator({
-        file: reads === undefined ? table.file : reads.fileOf(row.tableId, table.file),
-        meta,
-        crc32: this.#crc32,
-        codec,
-        firstPartition: partition,
-        endPartition: partition + 1,
-        portionBytes: listPortionBytes,
-        pace: () => {},
-        ...(reads === undefined ? {} : { reach: (block: number, end: number) => reads.reach(row.tableId, block, end) }),
-      })
-      const suspect = (): void => this.#health.suspect(row.tableId)
-      const source = new SeekedSource(iterator, partition, bucketId, key, suspect)
-      return { source, isComplete: table.isComplete, actorIndices: indicesOf(table.actors, this.#store.actors) }
-    })
-  }
-
   /** Retries what failed for lack of disk space at the next step. */
   retrySpace(): void {
     this.#schedule.retrySpace()
@@ -528,7 +388,7 @@ export class Tables {
    */
   step(monotonicMs: number, epochMs: number, removalMs: number, room: DiskRoom): void {
     this.#view.reclaim((table) => this.#closed(table))
-    this.#lookForDamage(monotonicMs)
+    this.scrubber.step(monotonicMs)
     const mayMerge = this.#schedule.look(monotonicMs, room)
     if (this.#health.hasSuspects || !mayMerge) return
     const whole = this.#rewrites.next(monotonicMs, room.isScarce ? room.roomBytes : undefined)
@@ -547,13 +407,13 @@ export class Tables {
    * Stops all changes. The results of running jobs are ignored. No row change may be in progress.
    */
   freeze(): void {
-    assert(!this.#isCommitting, 'Tables close when no change of theirs is under way')
+    assert(!this.#isCommitting, 'No commit is running when the tables freeze')
     this.#isClosed = true
   }
 
   /** Closes all files. Call `freeze` first. */
   close(): void {
-    assert(this.#isClosed, 'Tables close when nothing changes them')
+    assert(this.#isClosed, 'The tables are frozen before they close')
     this.#view.closeAll(this.#open.values())
     this.#open.clear()
   }
@@ -665,16 +525,6 @@ export class Tables {
     this.#options.report(error)
   }
 
-  /** Whether a table may have records of a partition. */
-  #hasAnyOf(partition: number): boolean {
-    return this.#rows.rowsOf(partition).some(({ tableId }) => {
-      const table = this.#open.get(tableId)!
-      if (!table.isReadable) return true
-      const meta = this.#view.metaOf(table)
-      return firstBlockOf(meta, 0, partition) < firstBlockOf(meta, 0, partition + 1)
-    })
-  }
-
   #flushed(tableId: string, table: WrittenTable, deadShare: number): { row: TableRow; facts: TableFacts } {
     const { firstPartition, endPartition } = table
     const row = { tableId, sequence: this.#rows.newestSequence + 1, level: 0, firstPartition, endPartition }
@@ -771,43 +621,6 @@ export class Tables {
     else start()
   }
 
-  /** How often the known damage has changed. */
-  damageNews = 0
-
-  /** Checks one table at a time for damage: suspected tables first, then all in turn. */
-  #lookForDamage(nowMs: number): void {
-    const { damagedReads } = this.#view
-    if (damagedReads !== this.#damagedReadsSeen) {
-      this.#damagedReadsSeen = damagedReads
-      const { damagedTable: low } = this.#view
-      for (const [text, { tableId }] of this.#open) if ((tableId.low | 0) === (low | 0)) this.#health.suspect(text)
-    }
-    if (this.#checking !== undefined) return
-    const text = this.#health.next(this.#open.keys(), nowMs)
-    if (text === undefined) return
-    const table = this.#open.get(text)
-    if (table === undefined) return this.#health.forget(text)
-    this.#checking = text
-    const { fileBytes } = this.#facts.get(text)!
-    this.#options.jobs.run('check', { path: this.#pathOf(text), tableId: table.tableId }, (error, output) => {
-      this.#checking = undefined
-      // Ignore the result if the table was removed meanwhile: its missing file is no damage.
-      if (this.#isClosed || this.#open.get(text) !== table) return
-      if (!table.isReadable) return this.#health.stays(text)
-      if (error !== undefined && error.code !== 'DISK_FAILED') return this.#health.putOff(text, nowMs)
-      this.bytesChecked += fileBytes
-      const damage =
-        error === undefined
-          ? this.#health.checked(text, fileBytes, checkWithin(output as TableCheck, this.#rowsOfTable(text)), nowMs)
-          : this.#health.failed(text, fileBytes, error, nowMs)
-      if (damage !== undefined) this.#quarantine(text, damage)
-    })
-  }
-
-  #rowsOfTable(text: string): readonly TableRow[] {
-    return this.#rows.rows.filter(({ tableId }) => tableId === text)
-  }
-
   /** Partitions with known damage in one of their tables. */
   damagedPartitions(): number[] {
     return this.#rewrites.damagedPartitions()
@@ -832,7 +645,7 @@ export class Tables {
 
   #reportDamage(text: string, damage: readonly Damage[]): void {
     const more = damage.length > 1 ? `, and in ${damage.length - 1} other places` : ''
-    const message = `Table "${this.#pathOf(text)}" is damaged: ${damage[0]!.detail}${more}. Keys that it may have answer TABLE_CORRUPT, in a cluster until the other replicas have brought them back; a node alone needs a backup, or gives them up with "sunwise start --salvage"`
+    const message = `Table "${this.#pathOf(text)}" is damaged: ${damage[0]!.detail}${more}. Its keys fail with TABLE_CORRUPT. A cluster repairs them from other replicas. On a single node, restore a backup or discard them with "sunwise start --salvage"`
     this.#options.report(new SunwiseError('TABLE_CORRUPT', message))
   }
 
@@ -917,51 +730,4 @@ export class Tables {
   #pathOf(tableId: string): string {
     return `${this.#options.directory}/${tableFileName(tableId)}`
   }
-}
-
-/** Returns the file name of a table. */
-export function tableFileName(tableId: string): string {
-  return `${tableId}.sst`
-}
-
-/**
- * Returns the key of the catalog row that says up to which segment a shard's log is flushed to
- * tables.
- */
-export function flushedKey(shard: number): string {
-  return `flushed/${shard}`
-}
-
-/**
- * Returns the edit that writes that row: the sequence of the last flushed segment, u32
- * little-endian.
- */
-export function flushedEdit(shard: number, through: number): CatalogEdit {
-  const value = new Uint8Array(4)
-  new DataView(value.buffer).setUint32(0, through, true)
-  return { op: 'put', key: flushedKey(shard), value }
-}
-
-/** Decodes that row. Returns 0 without one. @throws CATALOG_CORRUPT */
-export function flushedOf(value: Uint8Array | undefined): number {
-  if (value === undefined) return 0
-  if (value.length !== 4) {
-    throw new SunwiseError('CATALOG_CORRUPT', 'Cannot read the row of the catalog that says what was flushed')
-  }
-  return new DataView(value.buffer, value.byteOffset, 4).getUint32(0, true)
-}
-
-/**
- * Returns the block that holds (bucketId, key) or the next key of the partition. -1: the table has
- * no records of the partition.
- */
-function findBlockIn(meta: Int32Array, partition: number, bucketId: number, key: Uint8Array): number {
-  const u8 = new Uint8Array(meta.buffer, meta.byteOffset, meta.byteLength)
-  return findBlock(u8, meta, 0, partition, bucketId, key, 0, key.length)
-}
-
-/** Maps a table's actor indices to the shard's. Undefined if they are the same. */
-function indicesOf(own: readonly ActorId[], actors: LogActors): Uint16Array | undefined {
-  const indices = own.map(({ low, high }) => actors.indexOf(low, high))
-  return indices.every((index, position) => index === position) ? undefined : Uint16Array.from(indices)
 }

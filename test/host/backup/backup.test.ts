@@ -31,7 +31,7 @@ import { ControlClient } from '../../../src/host/directory/control-socket.ts'
 import { NodeRecord } from '../../../src/host/directory/node-record.ts'
 import { HostCatalog } from '../../../src/host/os/catalog.ts'
 import { type LocalStore, type OpenOptions, open } from '../../../src/index.ts'
-import { tableFileName } from '../../../src/storage/tables/tables.ts'
+import { tableFileName } from '../../../src/storage/tables/table-catalog.ts'
 import { FakeTerminal } from '../../cli/fake-terminal.ts'
 
 const MiB = 1024 * 1024

@@ -377,15 +377,15 @@ test('Tables: the scrub checks every table once a day within its rate limit and 
   run.rest(70)
   run.reports()
   const bytes = run.tables.fileBytes
-  assert.ok(run.tables.bytesChecked > 0 && run.tables.bytesChecked <= 70 * 20_000 + bytes)
+  assert.ok(run.tables.scrubber.bytesChecked > 0 && run.tables.scrubber.bytesChecked <= 70 * 20_000 + bytes)
   run.rest((2 * bytes) / 20_000)
   assert.equal(run.tables.scrubPasses, 1)
-  const { bytesChecked } = run.tables
+  const { bytesChecked } = run.tables.scrubber
   run.rest(100)
-  assert.equal(run.tables.bytesChecked, bytesChecked, 'Once a day is enough')
+  assert.equal(run.tables.scrubber.bytesChecked, bytesChecked, 'Once a day is enough')
   run.clock.advance(24 * 3_600_000)
   run.rest((2 * bytes) / 20_000)
-  assert.equal(run.tables.bytesChecked - bytesChecked, run.tables.fileBytes)
+  assert.equal(run.tables.scrubber.bytesChecked - bytesChecked, run.tables.fileBytes)
   assert.equal(run.tables.scrubPasses, 2)
   run.clock.advance(24 * 3_600_000)
   const path = run.paths.at(-1)!

@@ -1,0 +1,67 @@
+/** Runs the jobs that check a shard's tables for damage, in the order of table-health.ts. */
+import type { Jobs } from '../../env.ts'
+import { checkWithin, type TableCheck } from './table-check.ts'
+import type { Damage, TableHealth } from './table-health.ts'
+import type { TableFacts, TableRow, TableRows } from './table-rows.ts'
+import type { OpenTable, TableView } from './table-view.ts'
+
+export type ScrubbedTables = {
+  readonly rows: () => TableRows
+  readonly open: ReadonlyMap<string, OpenTable>
+  readonly facts: ReadonlyMap<string, TableFacts>
+  readonly view: TableView
+  readonly health: TableHealth
+  readonly jobs: Jobs
+  readonly pathOf: (tableId: string) => string
+  readonly isClosed: () => boolean
+  /** Called when the known damage of a table has changed. Empty: it is intact again. */
+  readonly changed: (tableId: string, damage: readonly Damage[]) => void
+}
+
+export class Scrubber {
+  readonly #tables: ScrubbedTables
+  /** The table that a job is checking for damage. */
+  #checking: string | undefined
+  #damagedReadsSeen = 0
+  /** Bytes of tables checked for damage. */
+  bytesChecked = 0
+
+  constructor(tables: ScrubbedTables) {
+    this.#tables = tables
+  }
+
+  /** Checks one table at a time for damage: suspected tables first, then all in turn. */
+  step(nowMs: number): void {
+    const { open, view, health, facts, jobs, pathOf, isClosed, changed } = this.#tables
+    const { damagedReads } = view
+    if (damagedReads !== this.#damagedReadsSeen) {
+      this.#damagedReadsSeen = damagedReads
+      const { damagedTable: low } = view
+      for (const [text, { tableId }] of open) if ((tableId.low | 0) === (low | 0)) health.suspect(text)
+    }
+    if (this.#checking !== undefined) return
+    const text = health.next(open.keys(), nowMs)
+    if (text === undefined) return
+    const table = open.get(text)
+    if (table === undefined) return health.forget(text)
+    this.#checking = text
+    const { fileBytes } = facts.get(text)!
+    jobs.run('check', { path: pathOf(text), tableId: table.tableId }, (error, output) => {
+      this.#checking = undefined
+      // Ignore the result if the table was removed meanwhile: its missing file is no damage.
+      if (isClosed() || open.get(text) !== table) return
+      if (!table.isReadable) return health.stays(text)
+      if (error !== undefined && error.code !== 'DISK_FAILED') return health.putOff(text, nowMs)
+      this.bytesChecked += fileBytes
+      const damage =
+        error === undefined
+          ? health.checked(text, fileBytes, checkWithin(output as TableCheck, this.#rowsOfTable(text)), nowMs)
+          : health.failed(text, fileBytes, error, nowMs)
+      if (damage !== undefined) changed(text, damage)
+    })
+  }
+
+  #rowsOfTable(text: string): readonly TableRow[] {
+    return this.#tables.rows().rows.filter(({ tableId }) => tableId === text)
+  }
+}

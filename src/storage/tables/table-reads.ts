@@ -1,0 +1,216 @@
+/**
+ * Reads of a shard's tables on its owner's thread, other than key lookups (table-finder.ts): blocks
+ * that are loaded without blocking, and ordered sources for lists and passes.
+ */
+import { assert } from '../../base/assert.ts'
+import type { Crc32 } from '../../base/crc32.ts'
+import type { SunwiseError } from '../../base/errors.ts'
+import type { LogActors } from '../log/log-actors.ts'
+import type { ActorId } from '../log/log-control.ts'
+import type { MergeInput } from './merge.ts'
+import { type FetchedBlocks, type FetchedPage, PageReads } from './page-reads.ts'
+import type { ReadPacing } from './read-pace.ts'
+import { SeekedSource } from './seeked-source.ts'
+import { type BlockCodec, isBlock, tableIdText } from './sstable.ts'
+import { TableIterator } from './sstable-iterator.ts'
+import { blockOffset, findBlock, firstBlockOf } from './sstable-meta.ts'
+import { damagedBlock, damagedTable, type GivenBlock, type TableFinder } from './table-finder.ts'
+import type { TableHealth } from './table-health.ts'
+import type { TableRows } from './table-rows.ts'
+import type { OpenTable, TableView } from './table-view.ts'
+
+export type ReadTables = {
+  readonly rows: () => TableRows
+  readonly open: ReadonlyMap<string, OpenTable>
+  readonly view: TableView
+  readonly finder: TableFinder
+  readonly health: TableHealth
+  readonly actors: LogActors
+  readonly crc32: Crc32
+  readonly codec: BlockCodec | undefined
+  readonly pace: ReadPacing | undefined
+}
+
+/** Bytes that a list reads from a table at a time. */
+const listPortionBytes = 16 * 1024
+/**
+ * Limits of what is fetched from each table for a page of a list on a slow disk: the bytes, and the
+ * minimum number of blocks. A page needs the record after its first one to know that the first is
+ * final. The cursor's own key may come before both. Each of the three may be in a different block.
+ */
+const pageBytes = 128 * 1024
+const pageBlocksLeast = 3
+/**
+ * Buffers kept for later block reads. They are larger than most blocks, and there are as many as
+ * reads usually wait at a time.
+ */
+const spareBytes = 8 * 1024
+const spareMax = 128
+
+export class TableReads {
+  readonly #tables: ReadTables
+  /** Buffers of blocks that are no longer in use. */
+  readonly #spare: ArrayBuffer[] = []
+  /** Blocks read asynchronously because the disk was slow. */
+  loads = 0
+
+  constructor(tables: ReadTables) {
+    this.#tables = tables
+  }
+
+  /**
+   * Reads the block that the last search of `finder` needs, without blocking. `done` runs in a
+   * later turn, with the block or with TABLE_CORRUPT or DISK_FAILED.
+   */
+  load(done: (error: SunwiseError | undefined, given: GivenBlock | undefined) => void): void {
+    const { slot, opening, block, offset, bytes } = this.#tables.finder.wanted
+    let table: OpenTable | undefined
+    for (const open of this.#tables.open.values()) if (open.slot === slot) table = open
+    assert(table !== undefined, 'A table that was found just now is open')
+    const { file, tableId } = table
+    const u8 = this.#roomFor(bytes)
+    table.reads++
+    this.loads++
+    // The block is read here because the reader's thread found the disk slow.
+    this.#tables.view.countSlowRead()
+    file.read(u8, 0, bytes, offset, (error, read) => {
+      table.reads--
+      if (error !== undefined) {
+        this.#tables.health.suspect(tableIdText(tableId))
+        return done(error, undefined)
+      }
+      const words = new Int32Array(u8.buffer)
+      if (read !== bytes || !isBlock(u8, words, 0, bytes, tableId.low | 0, block, this.#tables.crc32)) {
+        this.#tables.health.suspect(tableIdText(tableId))
+        return done(damagedBlock(tableId.low, block, offset), undefined)
+      }
+      done(undefined, { opening, block, u8 })
+    })
+  }
+
+  /** Takes back the buffers of blocks that `load` returned. They must no longer be in use. */
+  takeBack(given: readonly GivenBlock[]): void {
+    for (const { u8 } of given) {
+      const buffer = u8.buffer as ArrayBuffer
+      if (buffer.byteLength === spareBytes && this.#spare.length < spareMax) this.#spare.push(buffer)
+    }
+  }
+
+  /**
+   * Returns a buffer for a block. Reuses buffers, because the garbage collector frees memory
+   * outside the heap late: megabytes would pile up.
+   */
+  #roomFor(bytes: number): Uint8Array {
+    if (bytes > spareBytes) return new Uint8Array(bytes)
+    return new Uint8Array(this.#spare.pop() ?? new ArrayBuffer(spareBytes), 0, bytes)
+  }
+
+  /** Whether the owner's thread may block on table reads now. */
+  get mayWait(): boolean {
+    return this.#tables.finder.isEmpty || (this.#tables.pace?.mayWait() ?? true)
+  }
+
+  /** Returns the reads for one page of a list. `fetched` is what `fetchPage` read for that page. */
+  pageReads(fetched?: FetchedPage): PageReads {
+    return new PageReads(this.#tables.pace, () => this.#tables.view.countSlowRead(), fetched)
+  }
+
+  /**
+   * Reads the blocks that a page of a list starts with from all tables of a partition, beginning at
+   * (bucketId, key). Does not block. `done` runs in a later turn, or at once if there is nothing to
+   * read.
+   */
+  fetchPage(partition: number, bucketId: number, key: Uint8Array, done: (fetched: FetchedPage) => void): void {
+    const fetched = new Map<string, FetchedBlocks | undefined>()
+    let left = 1
+    const end = (): void => {
+      if (--left === 0) done(fetched)
+    }
+    for (const { tableId } of this.#tables.rows().rowsOf(partition)) {
+      const table = this.#tables.open.get(tableId)!
+      if (!table.isReadable) continue
+      const meta = this.#tables.view.metaOf(table)
+      const first = findBlockIn(meta, partition, bucketId, key)
+      if (first < 0) continue
+      const partitionEnd = firstBlockOf(meta, 0, partition + 1)
+      const offset = blockOffset(meta, 0, first)
+      let blocksEnd = Math.min(partitionEnd, first + pageBlocksLeast)
+      while (blocksEnd < partitionEnd && blockOffset(meta, 0, blocksEnd + 1) - offset <= pageBytes) blocksEnd++
+      const u8 = new Uint8Array(blockOffset(meta, 0, blocksEnd) - offset)
+      left++
+      table.reads++
+      this.#tables.view.countSlowRead()
+      table.file.read(u8, 0, u8.length, offset, (error, read) => {
+        table.reads--
+        const isWhole = error === undefined && read === u8.length
+        fetched.set(tableId, isWhole ? { first, end: blocksEnd, offset, u8 } : undefined)
+        end()
+      })
+    }
+    end()
+  }
+
+  /**
+   * Returns the records of a partition's tables from (bucketId, key) on, newest table first. Merge
+   * them within this turn. With `reads`, no read blocks for long, and the sources may end early.
+   *
+   * @throws TABLE_CORRUPT, DISK_FAILED, both from here and from the sources
+   */
+  sourcesOf(partition: number, bucketId: number, key: Uint8Array, reads?: PageReads): MergeInput[] {
+    const { codec } = this.#tables
+    return this.#tables
+      .rows()
+      .rowsOf(partition)
+      .flatMap((row) => {
+        const table = this.#tables.open.get(row.tableId)!
+        if (!table.isReadable) throw damagedTable(table.tableId.low)
+        const meta = this.#tables.view.metaOf(table)
+        // A small table has no records of most partitions.
+        if (firstBlockOf(meta, 0, partition) === firstBlockOf(meta, 0, partition + 1)) return []
+        const iterator = new TableIterator({
+          file: reads === undefined ? table.file : reads.fileOf(row.tableId, table.file),
+          meta,
+          crc32: this.#tables.crc32,
+          codec,
+          firstPartition: partition,
+          endPartition: partition + 1,
+          portionBytes: listPortionBytes,
+          pace: () => {},
+          ...(reads === undefined
+            ? {}
+            : { reach: (block: number, end: number) => reads.reach(row.tableId, block, end) }),
+        })
+        const suspect = (): void => this.#tables.health.suspect(row.tableId)
+        const source = new SeekedSource(iterator, partition, bucketId, key, suspect)
+        return { source, isComplete: table.isComplete, actorIndices: indicesOf(table.actors, this.#tables.actors) }
+      })
+  }
+
+  /** Whether a table may have records of a partition. */
+  hasAnyOf(partition: number): boolean {
+    return this.#tables
+      .rows()
+      .rowsOf(partition)
+      .some(({ tableId }) => {
+        const table = this.#tables.open.get(tableId)!
+        if (!table.isReadable) return true
+        const meta = this.#tables.view.metaOf(table)
+        return firstBlockOf(meta, 0, partition) < firstBlockOf(meta, 0, partition + 1)
+      })
+  }
+}
+
+/**
+ * Returns the block that holds (bucketId, key) or the next key of the partition. -1: the table has
+ * no records of the partition.
+ */
+function findBlockIn(meta: Int32Array, partition: number, bucketId: number, key: Uint8Array): number {
+  const u8 = new Uint8Array(meta.buffer, meta.byteOffset, meta.byteLength)
+  return findBlock(u8, meta, 0, partition, bucketId, key, 0, key.length)
+}
+
+/** Maps a table's actor indices to the shard's. Undefined if they are the same. */
+export function indicesOf(own: readonly ActorId[], actors: LogActors): Uint16Array | undefined {
+  const indices = own.map(({ low, high }) => actors.indexOf(low, high))
+  return indices.every((index, position) => index === position) ? undefined : Uint16Array.from(indices)
+}
