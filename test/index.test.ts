@@ -1158,3 +1158,26 @@ test('A store with one key takes about 1 MiB on disk, also after restarts', asyn
   const bytesOnDisk = files.reduce((sum, file) => sum + statSync(join(dir, file)).size, 0)
   assert.ok(bytesOnDisk < 1.2 * MiB, `${bytesOnDisk} bytes`)
 })
+
+test('A call that follows a batch does not overtake its operations', async () => {
+  const key = 'overtaken'
+  const puts = ['first', 'second'].map((value): BatchOperation => ({ op: 'put', key, value }))
+  const refused: BatchOperation = { op: 'put', key, value: 'refused', ttlMs: -1 }
+  const [results] = await Promise.all([store.batch([...puts, refused, { op: 'get', key }]), store.delete(key)])
+  const read = results.at(-1)!
+  assert.equal('entry' in read && read.entry?.text(), 'second')
+  assert.equal(await store.get(key), undefined)
+})
+
+test('A list shows a partition as of one moment, even with many deleted keys in it', async () => {
+  await store.putBucket('moment', { r: 2 })
+  const bucket = store.bucket('moment')
+  const dead = Array.from({ length: 2000 }, (_, index) => `{tag}m${index}`)
+  await Promise.all(dead.flatMap((key) => [bucket.put(key, 'x'), bucket.delete(key)]))
+  for (let round = 0; round < 10; round++) {
+    const listing = Array.fromAsync(bucket.list({ prefix: '{tag}' }), (entry) => Number(entry.text()))
+    await Promise.all(['{tag}a', '{tag}z'].map((key) => bucket.put(key, String(round), { durability: 'os' })))
+    const [first = 0, last = 0] = await listing
+    assert.ok(first >= last, `The list shows write ${last} of the last key, but ${first} of the first`)
+  }
+})

@@ -72,8 +72,8 @@
  *     12 u32 limit   16 u32 bytesMax   20 u16 prefixBytes   22 u16 afterBytes
  *     24 u32 nowLow   28 u32 nowHigh   32 prefix padded | after padded
  *
- *     with ListFlag.forReplica:
- *     24 u32 count   32 prefix padded | after padded | count x u16 partition padded
+ *     with ListFlag.forReplica, a `now` of 0 includes dead keys:
+ *      2 u16 count   32 prefix padded | after padded | count x u16 partition padded
  *
  * Reply to a write:
  *
@@ -100,7 +100,7 @@
  *
  *     with ListFlag.forReplica:
  *     12 u16 number of partitions covered; with behindKey, the last one only up to that key
- *     16 keys, including dead ones, padded together:
+ *     16 keys, padded together:
  *        { u16 keyBytes, u32 setBytes, key, set (versions/set-codec.ts) }
  *        The sets have values only with ListFlag.withValues.
  *

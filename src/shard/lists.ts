@@ -67,9 +67,7 @@ type ListCommand = {
   readonly withValues: boolean
   /** Returns a partition that fits in the answer as a whole, even beyond the limit. */
   readonly wholePartitions: boolean
-  /**
-   * The list is for another replica. It includes dead keys, and names actors by their global ids.
-   */
+  /** The answer has version sets instead of records. It includes dead keys if `nowMs` is 0. */
   readonly forReplica: boolean
   /** Blocks fetched for the first partition. */
   readonly fetched: FetchedPage | undefined
@@ -184,7 +182,7 @@ export class Lists {
         prefix,
         after,
         nowMs,
-        withDead: forReplica,
+        withDead: forReplica && nowMs === 0,
         limit: room + 1,
         visitsMax: Math.max(1, Math.min(mergesMax, visitsMax - visited)),
         bytesMax: wanted.bytesMax,
@@ -296,8 +294,8 @@ export class Lists {
     const end = goesOn === ListEnd.behindLastRecord ? keyOf(chosen.at(-1)!) : stoppedAt
     const visits = found.visits + visited
     const covered = found.partitions + index
-    // In a later turn, the rest of the answer might be too small for a whole partition.
-    if (isFull || wanted.wholePartitions || bytes >= wanted.bytesMax || visits >= visitsPerAnswerMax) {
+    // Only answers that are merged with others (`nowMs` 0) may show several moments.
+    if (isFull || wanted.nowMs !== 0 || bytes >= wanted.bytesMax || visits >= visitsPerAnswerMax) {
       this.#unanswered--
       const parts = [...found.entries, entries]
       return this.#replyEntries(wanted, parts, end === undefined ? covered : covered + 1, end)
@@ -410,7 +408,7 @@ function listedPartitions(i32: Int32Array, word: number): readonly number[] {
   const lengths = i32[word + 5]!
   const first = word + (listCommandBytes + pad4(lengths & 0xffff) + pad4(lengths >>> 16)) / 4
   const pairAt = (index: number): number => i32[first + (index >>> 1)]! >>> (16 * (index & 1))
-  return Array.from({ length: i32[word + 6]! }, (_, index) => pairAt(index) & 0xffff)
+  return Array.from({ length: i32[word]! >>> 16 }, (_, index) => pairAt(index) & 0xffff)
 }
 
 /** Makes `decodeRecord` skip the values. */

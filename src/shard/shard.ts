@@ -281,8 +281,8 @@ export class Shard {
     const hash = i32[word + 3]! >>> 0
     const keyBytes = i32[word + 5]! & 0xffff
     const keyStart = start + writeCommandBytes
-    const flags = u8[start + 1]! & ~CommandFlag.ifAlone
-    if ((u8[start + 1]! & CommandFlag.ifAlone) !== 0 && this.store.partitions.isCompared(partition)) {
+    const flags = u8[start + 1]!
+    if ((flags & CommandFlag.ifAlone) !== 0 && this.store.partitions.isCompared(partition)) {
       return this.#refuse(thread, requestId, new SunwiseError('WRONG_EPOCH', 'The partition has other replicas now'))
     }
     if (this.#control[ControlWord.actorInDoubt] === 1) return this.#refuseStale(thread, requestId)
@@ -304,7 +304,7 @@ export class Shard {
     }
     this.#counts.writes++
     const isReplicated = (flags & CommandFlag.replicated) !== 0
-    const isBlind = (flags & ~(CommandFlag.lastWriteWins | CommandFlag.replicated)) === 0
+    const isBlind = (flags & ~(CommandFlag.lastWriteWins | CommandFlag.replicated | CommandFlag.ifAlone)) === 0
     // A replicated delete leaves a tombstone even if there was no value. Other replicas may also
     // know a counter that this node has lost.
     const isJudged = isReplicated && (isDelete || this.#isAhead(old, partition))

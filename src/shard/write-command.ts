@@ -274,8 +274,11 @@ export type ReplicaListRequest = {
   /** Approximate size of the answer. It has at least one key. */
   readonly bytesMax: number
   readonly withValues: boolean
-  /** Does not split partitions between answers. Only this node's own replica supports it. */
-  readonly wholePartitions?: boolean
+  /**
+   * Set if this node's own replica is the only one. The answer then has only keys that are live at
+   * `nowMs`. With `wholePartitions` it does not split partitions between answers.
+   */
+  readonly sole?: { readonly nowMs: number; readonly wholePartitions: boolean }
 }
 
 /** Returns the size of a list command from another replica. */
@@ -287,22 +290,22 @@ export function replicaListSize({ partitions, prefix, after }: ReplicaListReques
 export function encodeReplicaListCommand(
   { u8, i32, start }: FrameTarget,
   requestId: number,
-  { partitions, bucketId, prefix, after, limit, bytesMax, withValues, wholePartitions }: ReplicaListRequest,
+  { partitions, bucketId, prefix, after, limit, bytesMax, withValues, sole }: ReplicaListRequest,
 ): void {
   const word = start >>> 2
   const flags =
     ListFlag.forReplica |
-    (wholePartitions === true ? ListFlag.whole : 0) |
+    (sole?.wholePartitions === true ? ListFlag.whole : 0) |
     (withValues ? ListFlag.withValues : 0) |
     (after === undefined ? 0 : ListFlag.behindKey)
-  i32.fill(0, word, word + listCommandBytes / 4)
-  i32[word] = FrameKind.list | (flags << 8)
+  i32[word] = FrameKind.list | (flags << 8) | (partitions.length << 16)
   i32[word + 1] = requestId
   i32[word + 2] = bucketId
   i32[word + 3] = limit
   i32[word + 4] = bytesMax
   i32[word + 5] = prefix.length | ((after?.length ?? 0) << 16)
-  i32[word + 6] = partitions.length
+  i32[word + 6] = sole?.nowMs ?? 0
+  i32[word + 7] = highHalf(sole?.nowMs ?? 0)
   let at = start + listCommandBytes
   copyBytes(prefix, 0, u8, at, prefix.length)
   at += pad4(prefix.length)

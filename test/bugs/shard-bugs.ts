@@ -1,6 +1,7 @@
 /** Deliberate bugs in the commands, lists and memory of a shard. */
 
 import { hintBucketId } from '../../src/config.ts'
+import { LocalReplica } from '../../src/replication/replica/local-replica.ts'
 import { CommandFlag, FrameKind } from '../../src/shard/command.ts'
 import { mergeHintValues } from '../../src/shard/hint-record.ts'
 import { KeyLister } from '../../src/shard/key-lister.ts'
@@ -240,4 +241,23 @@ export const bugs: readonly Bug[] = [
       name: 'Ring: a shard that ends during a flush recovers the records from its log',
     },
   },
+  ...[
+    [
+      'writes alone to a partition that has other replicas',
+      'a thread that has not noticed a new member loses no write',
+    ],
+    [
+      'overwrites a key alone without a look into its tables',
+      'a founder that starts from old files replaces the values in its tables',
+    ],
+  ].map(
+    ([bug, title]): Bug => ({
+      name: bug!,
+      plant: () =>
+        wrap(LocalReplica, 'writeAlone', (original, write, slot, _isMember, ...rest) =>
+          original(write, slot, false, ...rest),
+        ),
+      test: { file: 'test/sim/ring/regressions-sole-writes.test.ts', name: `Sole writes: ${title}` },
+    }),
+  ),
 ]

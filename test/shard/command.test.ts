@@ -160,15 +160,16 @@ test('Command: deletes, reads and lists have a fixed encoding', () => {
     '6b65792d31',
     padding(rig.sent[1]!, 57, 3),
   ])
+  rig.clock.jumpEpoch(0x0000_0200_0000_1000 - rig.clock.epochMs())
   rig.coordinator.list(bucket, { limit: 77, values: true, prefix: bytesOf('ke') }, ignored)
   assertFrame(rig.sent[2]!, [
-    '04 09 0000', // list; with values, as version sets
+    '04 09 4000', // list; with values, as version sets; 64 partitions
     u32(rig.sent[2]!.i32[1]!),
     '07000080',
     '4d000000', // limit
-    '00001000', // greatest answer
+    '00004000', // greatest answer
     '0200 0000', // bytes of the prefix, of the key before
-    '40000000 00000000', // number of partitions
+    '00100000 00020000', // now
     '6b65',
     padding(rig.sent[2]!, 34, 2),
     ...Array.from({ length: 64 }, (_, partition) => u16(partition)),

@@ -24,9 +24,12 @@ import type {
 
 /** Runs single operations in the bucket of a batch. */
 export type BatchTarget = {
-  /** Whether writes apply in the order of their calls. They need not wait for each other then. */
-  readonly keepsOrder: boolean
-  get(key: Uint8Array, options: ReadOptions, done: Callback<ReadAnswer>): void
+  readonly get: (key: Uint8Array, options: ReadOptions, done: Callback<ReadAnswer>) => void
+  /**
+   * Set if the target applies writes, and these reads, in the order of their calls. No operation
+   * has to wait for another then.
+   */
+  readonly getAfterWrites?: BatchTarget['get'] | undefined
   write(
     op: 'put' | 'delete',
     key: Uint8Array,
@@ -88,43 +91,39 @@ class Batch {
 
   run(): void {
     const operations = this.#operations
-    const reads = operations.filter(({ op }) => op === 'get')
-    // For each key whose operations wait for each other, the latest one so far. Reads need no order
-    // among themselves. Neither do writes, if the target keeps it.
-    const latest = new Map<string, number | undefined>()
-    if (reads.length < operations.length) {
-      for (const { key } of this.#target.keepsOrder ? reads : operations) latest.set(keyText(key), undefined)
-    }
+    const { get, getAfterWrites } = this.#target
+    const { timeoutMs } = this.#options
+    const needsOrder =
+      operations.some(({ op }) => op !== 'get') &&
+      (getAfterWrites === undefined || operations.some(({ op }) => op === 'get'))
+    const latest = new Map<string, number[]>()
     for (let index = 0; index < operations.length; index++) {
-      const isFollower = latest.size > 0 && this.#follows(latest, index)
-      if (!isFollower && this.#hasRoom) this.#start(index, this.#options.timeoutMs)
+      const before = needsOrder ? this.#unfinishedBefore(latest, index) : undefined
+      if (getAfterWrites !== undefined) this.#start(index, timeoutMs, before === undefined ? get : getAfterWrites)
+      else if (before === undefined && this.#underWay < underWayMax) this.#start(index, timeoutMs)
       else {
         // The caller may reuse its bytes once this call returns.
         operations[index] = copyOfOperation(operations[index]!)
-        if (!isFollower) this.#ready.push(index)
+        if (before === undefined) this.#ready.push(index)
+        else this.#followers.set(before, index)
       }
     }
     this.#startReady()
   }
 
-  get #hasRoom(): boolean {
-    return this.#target.keepsOrder || this.#underWay < underWayMax
-  }
-
-  /** Queues an operation behind an unfinished one on its key. Returns false if there is none. */
-  #follows(latest: Map<string, number | undefined>, index: number): boolean {
+  /** Returns the latest unfinished operation on the key of `index`. `latest` has them by key. */
+  #unfinishedBefore(latest: Map<string, number[]>, index: number): number | undefined {
     const text = keyText(this.#operations[index]!.key)
-    if (!latest.has(text)) return false
-    const before = latest.get(text)
-    latest.set(text, index)
-    if (before === undefined || this.#results[before] !== undefined) return false
-    this.#followers.set(before, index)
-    return true
+    const earlier = latest.get(text) ?? []
+    while (earlier.length > 0 && this.#results[earlier.at(-1)!] !== undefined) earlier.pop()
+    earlier.push(index)
+    latest.set(text, earlier)
+    return earlier.at(-2)
   }
 
   #startReady(): void {
     this.#isStarting = true
-    while (this.#ready.length > 0 && this.#hasRoom) {
+    while (this.#ready.length > 0 && this.#underWay < underWayMax) {
       const index = this.#ready.shift()!
       const leftMs = Math.ceil(this.#deadlineMs - this.#clock.monotonicMs())
       if (leftMs > 0) this.#start(index, Math.min(leftMs, Limits.timeoutMsMax))
@@ -137,13 +136,13 @@ class Batch {
     if (this.#left === 0) this.#done(undefined, this.#results)
   }
 
-  #start(index: number, timeoutMs: number | undefined): void {
+  #start(index: number, timeoutMs: number | undefined, get = this.#target.get): void {
     const operation = this.#operations[index]!
     const { op, key } = operation
     this.#underWay++
     if (op === 'get') {
       if (this.#valueBytes > Limits.responseBytesMax) return this.#settle(index, { op, error: responseLimit() })
-      return this.#target.get(key, { r: this.#options.r, timeoutMs }, (error, answer) =>
+      return get(key, { r: this.#options.r, timeoutMs }, (error, answer) =>
         this.#settle(index, error === undefined ? this.#read(answer!) : { op, error }),
       )
     }

@@ -21,6 +21,7 @@ import type { Allocate } from '../../storage/record.ts'
 import { checkBatch, checkList, checkRead, checkTimeout, checkWrite, parseETags } from '../checks.ts'
 import { acksNeeded, checkLevel } from '../quorum.ts'
 import type { LocalReplica } from '../replica/local-replica.ts'
+import { decodedSet, passesSoon } from '../replica/quorum-failures.ts'
 import { isSoleHolder, type ReplicaBoard, replicasShown } from '../replica/replica-board.ts'
 import type {
   BatchOperation,
@@ -103,9 +104,10 @@ export class Coordinator implements DataRequests {
     const slot = slotOfKey(key, 0, key.length)
     const shown = board.at(partitionOfSlot(slot))
     if (member === undefined) return this.#writeAlone(write, slot, shown, done)
-    const isAlone =
-      isSoleHolder(shown) && options.session === undefined && session === undefined && replica.reaches(slot)
-    if (isAlone)
+    // A member may only believe that it is alone, if it was started from old files. So it keeps the
+    // tombstones, timestamps and session tokens of a replicated write.
+    const isPlain = op === 'put' && bucket.conflict !== 'lww' && (session ?? options.session) === undefined
+    if (isSoleHolder(shown) && isPlain && replica.reaches(slot))
       this.#tryAlone({ op, bucket, key: briefCopyOf(key), value: briefCopyOf(value), options }, slot, shown, done)
     else this.#replicate(write, session, done)
   }
@@ -133,7 +135,7 @@ export class Coordinator implements DataRequests {
     const deadlineMs = clock.monotonicMs() + (options.timeoutMs ?? Limits.timeoutMsDefault)
     const context = options.context && briefCopyOf(options.context)
     this.#writeAlone(write, slot, shown, (error, answer) => {
-      if (error?.code !== 'WRONG_EPOCH') return done(error, answer)
+      if (!passesSoon(error)) return done(error, answer)
       const timeoutMs = Math.floor(deadlineMs - clock.monotonicMs())
       if (timeoutMs > 0) this.#replicate({ ...write, options: { ...options, context, timeoutMs } }, undefined, done)
       else done(error, undefined)
@@ -242,7 +244,8 @@ export class Coordinator implements DataRequests {
     }
     this.#inSession(options.session, resultsInSession, done, (session, answered) => {
       const target: BatchTarget = {
-        keepsOrder: member === undefined,
+        getAfterWrites:
+          member === undefined ? (key, own, got) => this.#getAfterWrites(bucket, key, own, got) : undefined,
         get: (key, own, got) => this.#get(bucket, key, own, session, got),
         write: (op, key, value, own, written) =>
           this.#write({ op, bucket, key, value, options: own }, session, written),
@@ -251,12 +254,28 @@ export class Coordinator implements DataRequests {
     })
   }
 
+  /** Reads a key of a single node through its shard, behind the writes that were sent before. */
+  #getAfterWrites(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadAnswer>): void {
+    const problem = checkRead(bucket, key, options)
+    if (problem !== undefined) return done(problem, undefined)
+    const { replica, board, quorums } = this.#options
+    const ownKey = briefCopyOf(key)
+    replica.readInShard(bucket.id, key, true, options.timeoutMs ?? Limits.timeoutMsDefault, (error, held) => {
+      const set = error ?? decodedSet(held!.set, quorums!.actors)
+      if (set instanceof SunwiseError) return done(set, undefined)
+      const receipt = this.#answers.ownReceipt(board.at(partitionOfKey(ownKey)), 1, held!.isDurable, 0)
+      done(undefined, this.#answers.ofFound(bucket.id, ownKey, { set, receipt }, quorums!.actors))
+    })
+  }
+
   list(bucket: Bucket, options: ListOptions, done: Callback<ListPage>): void {
     const problem = checkList(bucket, options)
     if (problem !== undefined) return done(problem, undefined)
     const { quorums, nodeThread } = this.#options
     if (quorums === undefined) return nodeThread({ op: 'list', bucketId: bucket.id, options }, done)
-    quorums.list(bucket, options, (error, page) =>
+    // A single node lists even a bucket whose default level needs more replicas.
+    const r = options.r ?? (this.#options.member === undefined ? 'one' : bucket.r)
+    quorums.list(bucket, { ...options, r }, (error, page) =>
       done(error, page && this.#answers.ofPage(bucket.id, page, quorums.actors)),
     )
   }

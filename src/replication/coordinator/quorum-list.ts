@@ -280,10 +280,17 @@ export class QuorumList {
     list.questions.add(question)
     const timeoutMs = Math.max(1, Math.ceil(list.deadlineMs - askedMs))
     const isAlone = node === this.#options.self && reads.every(({ replicas }) => replicas === 1)
-    const limit = Math.min(isAlone ? Limits.listLimitDefault : keysPerAsk, list.limit - list.keys.length)
+    const wanted = list.limit - list.keys.length
+    // After dead keys, more are likely. A small limit would need a round for each.
+    const limit = isAlone ? wanted : Math.min(keysPerAsk, wanted + list.dead)
     const asked = { ...range, bucketId: list.bucket.id, limit, bytesMax, withValues: list.withValues }
-    const isWhole = isAlone && list.wholePartitions
-    const request = isWhole ? { ...asked, bytesMax: Limits.listReplyBytesMax, wholePartitions: true } : asked
+    const request = isAlone
+      ? {
+          ...asked,
+          bytesMax: Limits.listReplyBytesMax,
+          sole: { nowMs: clock.epochMs(), wholePartitions: list.wholePartitions },
+        }
+      : asked
     replicas
       .of(node)
       .page(request, { purpose: 'client', timeoutMs }, (error, page) => this.#take(question, page ?? error!))
@@ -366,6 +373,8 @@ export class QuorumList {
     const receipt = receiptOf(read)
     list.receipt = list.receipt === undefined ? receipt : leastReceipt(list.receipt, receipt)
     const { keys, reach } = mergePages([...read.pages.values()])
+    // A sole replica skips dead keys by itself, and stops early if there are many.
+    if (read.replicas === 1 && reach !== undefined) list.dead += keysPerAsk
     const nowMs = this.#options.clock.epochMs()
     for (const [index, { key, sets }] of keys.entries()) {
       const set = this.#merged(bucket, sets)

@@ -357,12 +357,19 @@ export class LocalReplica {
       if (error instanceof SunwiseError) return done(error, undefined)
       throw error
     }
-    if (found !== undefined) return done(undefined, this.#held(this.#encoded(found, shard), shard))
+    if (found !== undefined) done(undefined, this.#held(this.#encoded(found, shard), shard))
+    else this.readInShard(bucketId, key, false, timeoutMs, done)
+  }
+
+  /** Has the shard read a key. `isAfterWrites`: the answer waits for the writes sent before it. */
+  readInShard(bucketId: number, key: Uint8Array, isAfterWrites: boolean, timeoutMs: number, done: Done<HeldSet>): void {
+    const slot = slotOfKey(key, 0, key.length)
+    const shard = this.#shardOf(slot)
     const target = this.#begin(shard, writeCommandBytes + pad4(key.length))
     if (target instanceof SunwiseError) return done(target, undefined)
     const requestId = this.#add({ kind: 'read', shard, done }, shard, timeoutMs)
     this.#hash.update(bucketId, key, 0, key.length)
-    encodeGetCommand(target, slot, requestId, bucketId, this.#hash.low, key, false)
+    encodeGetCommand(target, slot, requestId, bucketId, this.#hash.low, key, isAfterWrites)
     this.#options.shards.commit(shard)
   }
 

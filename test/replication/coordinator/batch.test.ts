@@ -18,9 +18,8 @@ class SlowMap {
   readonly waiting: (() => void)[] = []
   most = 0
   isAtOnce = false
-  readonly keepsOrder = false
 
-  get(key: Uint8Array, __: object, done: (error: undefined, answer: ReadAnswer) => void): void {
+  readonly get = (key: Uint8Array, __: object, done: (error: undefined, answer: ReadAnswer) => void): void => {
     this.#later(() => {
       const value = this.values.get(Buffer.from(key).toString())
       const values =
@@ -176,7 +175,6 @@ test('runBatch() applies the options of the batch unless an operation sets its o
       done(undefined, { values: [], etag: undefined, context: undefined, receipt })
     },
     write: noting,
-    keepsOrder: false,
   }
   const operations: BatchOperation[] = [
     { op: 'get', key: bytesOf('a') },

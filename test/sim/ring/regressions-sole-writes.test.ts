@@ -58,3 +58,25 @@ test('Sole writes: a thread that has not noticed a new member loses no write', (
   assert.deepEqual(found.map(String), acknowledged.map(String))
   assert.ok(replicated > 0 && acknowledged.length > 0.9 * count, `${acknowledged.length} of ${count}`)
 })
+
+test('Sole writes: a founder that starts from old files replaces the values in its tables', () => {
+  const client = new RingClient(new RingSim({ seed: 'old', nodes: 2, members: 1, operations: 0, faults: [] })).start()
+  const { sim } = client
+  const [founder, other] = [sim.nodes[0]!, sim.nodes[1]!]
+  for (const key of ['deleted', 'replaced']) client.put(founder, key, 'old')
+  for (let index = 0; index < 400; index++) client.put(founder, `{filler}${index}`, 'x'.repeat(2000))
+  founder.takeSnapshot()
+  const asked = askForChange(founder, (topology) =>
+    changeMembers(topology, [{ type: 'join', nodeId: idOf('n1'), address: 'n1' }]),
+  )
+  assert.ok(sim.passUntil(() => asked.outcome !== undefined && sim.isAtRest, 600_000))
+  other.kill()
+  founder.restoreSnapshot()
+  founder.start()
+  sim.pass(1000)
+  client.delete(founder, 'deleted')
+  client.put(founder, 'replaced', 'new')
+  other.start()
+  sim.pass(60_000)
+  assert.deepEqual([client.values(other, 'deleted'), client.values(other, 'replaced')], [[], ['new']])
+})
