@@ -97,6 +97,8 @@ export function profileOf(seed: string, operations: number): RingSimOptions {
     listers: random.chance(1, 8) ? 1 : 0,
     ...clients,
     features: areSessions ? [...clients.features, 'sessions'] : clients.features,
+    // With less data there would be no table to damage.
+    ...(isLosing && losing.includes('damage') ? { valueBytes: 3000, keys: keysInTwoPartitions(60) } : {}),
     ...(hasOutages ? outages : {}),
   }
 }
