@@ -252,6 +252,7 @@ export class Node {
     this.#rollback = new RollbackCheck({
       self: nodeId,
       actor: options.actor,
+      isActorNew: options.mayLackWrites === true,
       mark: storedNumber(catalog, markKey),
       isNew: catalog.get('topology/topology') === undefined,
       clock,

@@ -42,6 +42,8 @@ export type RollbackCheckOptions = {
   readonly self: string
   /** The actor that this run began with. */
   readonly actor: ActorId
+  /** This run created the actor. It writes under it at once, so later counters prove nothing. */
+  readonly isActorNew?: boolean
   /** The mark in the files. */
   readonly mark: number
   /** The node was never a member with these files, so they cannot be old. */
@@ -237,14 +239,15 @@ export class RollbackCheck {
   #compare(from: string, told: Counters): void {
     this.#withOwn((own) => {
       this.#toldCounters.add(from)
-      if (told.some(([partition, counter]) => counter > own[partition]!)) this.#conclude('old')
+      const knowsMore = told.some(([partition, counter]) => counter > own[partition]!)
+      if (knowsMore && this.#options.isActorNew !== true) this.#conclude('old')
       else this.#judge()
     })
   }
 
   /**
    * Passes this node's own counters, unless they cannot be read now. The node writes nothing under
-   * this actor before the verdict `current`, so they do not change.
+   * a kept actor before the verdict `current`, so they do not change.
    */
   #withOwn(use: (own: readonly number[]) => void): void {
     if (this.#own !== undefined) return use(this.#own)

@@ -32,12 +32,13 @@ class Members {
     this.#names = names
   }
 
-  start(self: string, files: Files, isNew = false): RollbackCheck {
+  start(self: string, files: Files, isNew = false, isActorNew = false): RollbackCheck {
     const check = new RollbackCheck({
       self,
       actor,
       mark: files.mark,
       isNew,
+      isActorNew,
       clock: this.clock,
       calls: new PeerCalls({ clock: this.clock, random: new SeededRandom(self), send: () => false }),
       replica: {
@@ -203,4 +204,15 @@ test('RollbackCheck: messages have a fixed encoding, and other bytes are refused
     }
     assert.equal(decodeRollbackMessage(Uint8Array.of(2, ...bytes.subarray(1))), undefined)
   }
+})
+
+test('RollbackCheck: writes of a new actor do not make the files look old to a late member', () => {
+  const members = new Members('a', 'b')
+  const files = { counter: 0, mark: 1 }
+  members.start('a', files, false, true)
+  members.pass(2000)
+  files.counter = 3
+  members.start('b', { counter: 3, mark: 1 })
+  members.pass(2000)
+  assert.deepEqual(members.verdicts, ['unknown', 'current'])
 })
