@@ -61,7 +61,7 @@ export function checkTimeout(timeoutMs: number | undefined): SunwiseError | unde
 /** Checks the number of operations in a batch. */
 export function checkBatch(operations: number): SunwiseError | undefined {
   if (operations <= Limits.batchOperationsMax) return undefined
-  const message = `Cannot take a batch of ${operations} operations: the limit is ${Limits.batchOperationsMax}`
+  const message = `Cannot run a batch of ${operations} operations: the limit is ${Limits.batchOperationsMax}`
   return new SunwiseError('REQUEST_TOO_LARGE', message)
 }
 
@@ -117,11 +117,14 @@ export function parseETags(ifMatch: readonly ETag[] | '*' | undefined): readonly
 export function messageOf(code: ErrorCode): string {
   if (code === 'PRECONDITION_FAILED') return 'The key has changed, or it has a value already; read it again'
   if (code === 'TABLE_CORRUPT')
-    return 'A table file is damaged, which "sunwise verify" names; in a cluster the other replicas bring its keys back, a node alone needs a backup, or goes on without them with "sunwise start --salvage"'
+    return (
+      'A table file is damaged; "sunwise verify" shows which. A cluster repairs it from other replicas. ' +
+      'On a single node, restore a backup, or drop the damaged data with "sunwise start --salvage"'
+    )
   return ErrorTable[code].title
 }
 
 /** The error for a cursor that was modified or belongs to another bucket. */
 export function badCursor(): SunwiseError {
-  return new SunwiseError('BAD_CURSOR', 'Cannot read the cursor: use one of this bucket, unchanged')
+  return new SunwiseError('BAD_CURSOR', 'Cannot read the cursor: pass the unchanged cursor from a list of this bucket')
 }

@@ -29,11 +29,11 @@ export class PendingRoom {
    */
   refusal(bytes: number, others: number): SunwiseError | undefined {
     if (this.#count + others >= Limits.pendingRequestsMax) {
-      const message = `Cannot take the request: ${Limits.pendingRequestsMax} are under way here`
+      const message = `Cannot accept the request: ${Limits.pendingRequestsMax} requests are already in progress; try again`
       return new SunwiseError('OVERLOADED', message, { outcome: 'none' })
     }
     if (this.#bytes === 0 || this.#bytes + bytes <= this.#bytesMax) return undefined
-    const message = `Cannot take the request: those that are under way here hold ${this.#bytes} of ${this.#bytesMax} bytes`
+    const message = `Cannot accept the request: pending requests already use ${this.#bytes} of ${this.#bytesMax} bytes; try again`
     return new SunwiseError('OVERLOADED', message, { outcome: 'none' })
   }
 

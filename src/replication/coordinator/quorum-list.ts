@@ -13,7 +13,7 @@
  * round.
  *
  * Dead keys are included because another replica may not know of the delete. Lists repair nothing:
- * reads and exchanges do. So a list shows each key that R replicas know together, like a read. But
+ * reads and exchanges do. So a list shows the merged state of R replicas, like a read. But
  * after a write that reached too few replicas, a later list may lack a key that an earlier one
  * showed.
  *
@@ -131,7 +131,7 @@ type List = {
  * more round may read all others.
  */
 const firstWindow = 64
-/** Maximum keys in an answer that is merged with others. They take about a millisecond. */
+/** Maximum keys in an answer that is merged with others. Merging them takes about a millisecond. */
 const keysPerAsk = 256
 /** Maximum size of all answers of a round together. */
 const roundBytesMax = 1024 * 1024
@@ -251,7 +251,7 @@ export class QuorumList {
     return { partition, needed, replicas: readers.length, epoch, others, waiting: new Set(), pages: new Map() }
   }
 
-  /** Asks as many more replicas of each partition as it lacks, and at least one. */
+  /** Asks one more replica for each answer that a partition still needs, and at least one. */
   #ask(list: List, reads: readonly PartitionRead[]): void {
     const byNode = new Map<string, PartitionRead[]>()
     for (const read of reads) {
@@ -328,7 +328,7 @@ export class QuorumList {
    * temporary.
    */
   #failRound(list: List, read: PartitionRead, failure: SunwiseError): void {
-    // A node that did not answer may still run. Then it can be asked again over a new connection.
+    // A node that timed out may still be alive, so ask it again over a new connection.
     if (isReadLater(failure) || failure.code === 'TIMEOUT') {
       list.questions.clear()
       list.hedgeAtMs = Number.POSITIVE_INFINITY
@@ -429,9 +429,11 @@ export class QuorumList {
   #expire(list: List): void {
     const silent = list.round.filter((read) => !isEnough(read))
     const { partition, waiting, pages, needed } = silent[0]!
-    const others = silent.length === 1 ? '' : `, as of ${silent.length - 1} more`
+    const others = silent.length === 1 ? '' : ` (${silent.length - 1} more partitions are affected)`
     const who = waiting.size === 0 ? '' : `: no answer from ${[...waiting].join(', ')}`
-    const message = `Cannot list partition ${partition}: ${pages.size} of the ${needed} replicas asked for answered before the deadline${others}${who}`
+    const message =
+      `Cannot list partition ${partition}: ` +
+      `${pages.size} of the ${needed} required replicas answered before the deadline${others}${who}`
     this.#fail(list, new SunwiseError('TIMEOUT', message, { outcome: 'none', extra: { partition } }))
   }
 
@@ -451,7 +453,7 @@ export class QuorumList {
   #isFull(): SunwiseError | undefined {
     const { listsMax = Limits.listsPendingMax } = this.#options
     if (this.#lists.size < listsMax) return undefined
-    const message = `Cannot take the list: ${listsMax} are under way here`
+    const message = `Cannot start the list: ${listsMax} lists are already in progress; try again`
     return new SunwiseError('OVERLOADED', message, { outcome: 'none' })
   }
 }

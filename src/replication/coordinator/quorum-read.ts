@@ -382,7 +382,7 @@ export class QuorumReads {
       .readersOf(partition, bucket.n)
       .filter((node) => !replies.has(node))
     const others = silent.length === 0 ? 'all replicas were asked' : `no answer from ${silent.join(', ')}`
-    const message = `None of ${replies.size} replicas has all that the session saw of this key; ${others}`
+    const message = `None of ${replies.size} replicas has caught up with the session for this key; ${others}`
     return new SunwiseError('SESSION_NOT_MET', message, { extra: { acks: replies.size, replicas, silent } })
   }
 
@@ -461,7 +461,7 @@ export class QuorumReads {
     if (read.merged === undefined && read.replies.size >= read.needed && !showsSeen(read)) {
       return this.#end(id, read, this.#sessionNotMet(read))
     }
-    const message = `${read.replies.size} of the ${read.needed} replicas asked for answered before the deadline`
+    const message = `${read.replies.size} of the ${read.needed} required replicas answered before the deadline`
     this.#end(id, read, new SunwiseError('TIMEOUT', message, { outcome: 'none' }))
   }
 

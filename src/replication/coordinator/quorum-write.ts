@@ -622,18 +622,19 @@ export function expiryOf(
 
 function deletesNothing(): SunwiseError {
   const message =
-    'Cannot delete a key while none of its replicas answers, unless with the context of a read: it would delete nothing; send that, or try again'
+    'Cannot delete the key without a context while none of its replicas answers. Send the context of a read, or try again'
   return new SunwiseError('QUORUM_NOT_MET', message, { outcome: 'none' })
 }
 
 function createdTwice(): SunwiseError {
-  const message = 'Another client created the key at the same moment; read it, and try again where it has no value'
+  const message = 'Another client created the key at the same moment; read it, and try again if it has no value'
   return new SunwiseError('PRECONDITION_FAILED', message, { outcome: 'partial' })
 }
 
 function clockUnsure(): SunwiseError {
   const message =
-    "Cannot take a write that expires, or of a bucket where the last write wins: this node's clock is too far from those of its peers; set it, or ask another node"
+    'Cannot accept a write with a TTL or to an lww bucket: ' +
+    "this node's clock is too far from those of its peers. Correct the clock, or use another node"
   return new SunwiseError('CLOCK_UNSURE', message)
 }
 

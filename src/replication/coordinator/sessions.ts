@@ -34,7 +34,7 @@ export function sessionOf(siphash: SipHash, tokens: SessionTokens, epoch: number
   for (const token of tokens) {
     const session = decodeSession(siphash, token)
     if (typeof session === 'string') {
-      const message = `Cannot use the session token (${session}): send the one of the last answer, unchanged`
+      const message = `Cannot use the session token (${session}): send the unchanged token from the last response`
       return new SunwiseError('BAD_SESSION', message)
     }
     joined = joined === undefined ? session : joinSessions(joined, session)
@@ -83,7 +83,7 @@ export class OpenSession {
     const partition = partitionOfKey(key)
     if (need.level === 'all' && routing.changedAt(partition) > this.#session.epoch) {
       const message =
-        'The session is too long to name this key, and the replicas of the key have changed since it began: begin a new session'
+        'The session token no longer tracks this key, and the replicas of the key have changed; start a new session'
       return new SunwiseError('SESSION_NOT_MET', message)
     }
     const replicas = routing.readersOf(partition, bucket.n).length

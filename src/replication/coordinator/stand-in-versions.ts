@@ -93,7 +93,7 @@ export class StandInVersions {
     const seen: Vector | undefined = context?.filter(({ isDot }) => isDot !== true).map(indexed)
     const dot = context?.find(({ isDot }) => isDot === true)
     if (actor < 0 || seen?.some((entry) => entry.actor < 0) === true) {
-      return new SunwiseError('OVERLOADED', 'Cannot note the actors of the context', { outcome: 'none' })
+      return new SunwiseError('OVERLOADED', 'Cannot register the actors of the context', { outcome: 'none' })
     }
     const name = nameOf(bucket.id, key)
     const before = this.#sets.get(name)

@@ -223,7 +223,7 @@ export class HintStore implements HintKeeper {
     const present = this.#find(about)
     const hint = this.#put(present, about, set?.length ?? 0)
     if (hint === undefined) {
-      const message = `Cannot keep a write for ${about.target}: hints take ${this.#bytes} bytes already`
+      const message = `Cannot store a hint for ${about.target}: hints already use ${this.#bytes} bytes`
       return done(new SunwiseError('OVERLOADED', message, { outcome: 'none' }), false)
     }
     const { turn } = hint

@@ -136,7 +136,7 @@ export class PartitionReplica {
 
   #on(event: ReplicaEvent): void {
     const next = transitions[this.#state][event]
-    assert(next !== undefined, 'A replica follows its table of transitions')
+    assert(next !== undefined, 'A replica must follow its table of transitions')
     this.#state = next
   }
 

@@ -49,7 +49,7 @@ export class RepairBudget {
   readonly used: Record<RepairKind, number> = { hints: 0, exchanges: 0, moves: 0 }
 
   constructor(clock: Clock, bytesPerSecond: number) {
-    assert(bytesPerSecond > 0, 'Repair must go on')
+    assert(bytesPerSecond > 0, 'The repair rate must be positive')
     this.#clock = clock
     this.#bytesPerMs = bytesPerSecond / 1000
     this.#tokensMax = this.#bytesPerMs * burstMs

@@ -2,8 +2,8 @@
  * Flow control for incoming hints. Each answer to a hint tells the sender how many hints it may
  * have in flight.
  *
- * A node that was away receives hints from all other nodes, and requests, while its caches are
- * cold. So the window starts small and grows while hints are applied quickly. It halves when a
+ * A node that was away has cold caches, yet receives both client requests and hints from all other
+ * nodes. So the window starts small and grows while hints are applied quickly. It halves when a
  * shard refuses a hint or is slow.
  *
  *   window   hints in flight from all nodes: first 4, one more per good window, at most `windowMax`

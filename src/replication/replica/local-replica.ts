@@ -220,7 +220,7 @@ export class LocalReplica {
   close(): void {
     this.#pending.failShard(-1, (request) => {
       const outcome = outcomeFor(request)
-      request.done(new SunwiseError('CLOSED', 'The store closed before the answer', { outcome }), undefined)
+      request.done(new SunwiseError('CLOSED', 'The store closed before the request finished', { outcome }), undefined)
     })
   }
 
@@ -336,7 +336,7 @@ export class LocalReplica {
 
   #refusal(partition: number): SunwiseError {
     this.#options.refused?.(partition)
-    const message = `Partition ${partition} lost data here, and is compared with its other replicas first`
+    const message = `Partition ${partition} lost data on this node and is being repaired; try again`
     return new SunwiseError('RESYNCING', message)
   }
 
@@ -501,7 +501,7 @@ export class LocalReplica {
       return true
     }
     if (request.kind === 'read') {
-      assert(u8[start] === FrameKind.recordsReply, 'A read is answered by a records reply')
+      assert(u8[start] === FrameKind.recordsReply, 'A read must be answered by a records reply')
       const at = start + recordsReplyBytes
       const set = i32[word + 2]! > 0 ? decodeRecord(u8, i32, at, briefBytes) : undefined
       request.done(undefined, this.#held(this.#encoded(set, request.shard), request.shard))
@@ -512,13 +512,13 @@ export class LocalReplica {
       return true
     }
     if (request.kind === 'hint' || request.kind === 'hints') {
-      assert(u8[start] === FrameKind.recordsReply, 'Hints are answered by a records reply')
+      assert(u8[start] === FrameKind.recordsReply, 'Hints must be answered by a records reply')
       if (request.kind === 'hints') request.done(undefined, this.#hintPage(u8, i32, start))
       else
         request.done(undefined, { hint: i32[word + 2]! > 0 ? hintAt(u8, i32, start + recordsReplyBytes) : undefined })
       return true
     }
-    assert(u8[start] === FrameKind.setReply, 'A write for other replicas is answered by a set reply')
+    assert(u8[start] === FrameKind.setReply, 'A write for other replicas must be answered by a set reply')
     const isDurable = u8[start + 8] === 1
     const at = start + setReplyBytes
     const bytes = briefCopyOf(u8, at, at + (i32[word + 3]! >>> 0))
@@ -588,7 +588,7 @@ export class LocalReplica {
   }
 
   #heldPage(shard: number, u8: Uint8Array, i32: Int32Array, start: number): HeldPage {
-    assert(u8[start] === FrameKind.recordsReply, 'A list is answered by a records reply')
+    assert(u8[start] === FrameKind.recordsReply, 'A list must be answered by a records reply')
     const at = start + recordsReplyBytes
     const bytes = i32[(start >>> 2) + 2]!
     const goesOn = (i32[(start >>> 2) + 3]! >>> 16) & 0xff
@@ -676,14 +676,20 @@ export class LocalReplica {
       return new SunwiseError('SHARD_UNAVAILABLE', `Shard ${shard}, which owns the key, is recovering; try again`)
     }
     if (this.#pending.isFull) {
-      return new SunwiseError('OVERLOADED', `Cannot take the request: ${Limits.pendingRequestsMax} are under way here`)
+      return new SunwiseError(
+        'OVERLOADED',
+        `Cannot accept the request: ${Limits.pendingRequestsMax} requests are already in progress; try again`,
+      )
     }
     // A message within the size limit for peers may be larger as a command.
     if (bytes > Limits.ringMessageBytesMax) {
-      return new SunwiseError('UNPROCESSABLE', `Cannot give ${bytes} bytes to a shard at once`)
+      return new SunwiseError('UNPROCESSABLE', `Cannot send ${bytes} bytes to a shard at once`)
     }
     const target = shards.begin(shard, bytes)
-    return target ?? new SunwiseError('OVERLOADED', `Cannot take the request: the queue to shard ${shard} is full`)
+    return (
+      target ??
+      new SunwiseError('OVERLOADED', `Cannot accept the request: the queue to shard ${shard} is full; try again`)
+    )
   }
 }
 

@@ -34,7 +34,7 @@ export class PendingTable<Request> {
 
   /** Adds a request and returns its id, a u32. The caller must check `isFull` first. */
   add(request: Request, shard: number, deadlineMs: number): number {
-    assert(this.#freeCount > 0, 'There is a free slot')
+    assert(this.#freeCount > 0, 'There must be a free slot')
     const slot = this.#free[--this.#freeCount]!
     this.#requests[slot] = request
     this.#shards[slot] = shard

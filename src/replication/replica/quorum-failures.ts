@@ -16,7 +16,7 @@ export function quorumNotMet(needed: number, acks: number, replicas: number, out
 }
 
 export function wrongEpoch(): SunwiseError {
-  return new SunwiseError('WRONG_EPOCH', 'This node does not hold the key any more; try again')
+  return new SunwiseError('WRONG_EPOCH', 'This node no longer holds the key; try again')
 }
 
 /**
@@ -24,7 +24,7 @@ export function wrongEpoch(): SunwiseError {
  * client may have written the key again since.
  */
 export function tooLate(): SunwiseError {
-  const message = 'The deadline passed before the request was begun, and nothing was done; try again'
+  const message = 'The deadline passed before the request started, and nothing was changed; try again'
   return new SunwiseError('TIMEOUT', message, { outcome: 'none' })
 }
 
@@ -34,7 +34,7 @@ export function tooLate(): SunwiseError {
  */
 export function bucketNotHere(id: number, isRetired: boolean): SunwiseError {
   if (isRetired) return new SunwiseError('BUCKET_NOT_FOUND', `The bucket with id ${id} was deleted`)
-  return new SunwiseError('NOT_READY', `This node has not heard yet of the bucket with id ${id}`)
+  return new SunwiseError('NOT_READY', `This node does not know the bucket with id ${id} yet; try again`)
 }
 
 /**

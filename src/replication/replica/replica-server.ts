@@ -210,8 +210,8 @@ export class ReplicaServer {
   /**
    * Computes `life` from the start of this node and its shards, the damage that the partition is
    * recovering from, and the number of times that it was dropped. Each of these may have removed
-   * data. It is NOT_READY if one changes while the shard is asked: the shard may answer the next
-   * questions from before the change.
+   * data. Fails with NOT_READY if one changes during the query, because the shard's next answers
+   * may predate the change.
    */
   #lifeOf(partition: number, timeoutMs: number, done: Callback<number>): void {
     const { replica, dropsOf } = this.#options
@@ -245,7 +245,9 @@ function notCompared(partition: number): SunwiseError {
 }
 
 function wrongEpoch(): SunwiseError {
-  return new SunwiseError('WRONG_EPOCH', 'This node and the sender disagree on who holds the key', { outcome: 'none' })
+  return new SunwiseError('WRONG_EPOCH', 'This node and the sender disagree on the replicas of the key', {
+    outcome: 'none',
+  })
 }
 
 /** Converts an error for a message to another node. */

@@ -72,7 +72,7 @@ async function readAll(directory: string): Promise<{ right: number; absent: numb
   else
     await assert.rejects(listing, {
       code: 'TABLE_CORRUPT',
-      message: /"sunwise verify" names; .* or goes on without them with "sunwise start --salvage"/,
+      message: /"sunwise verify" shows which\. .* or drop the damaged data with "sunwise start --salvage"/,
     })
   return counts
 }
