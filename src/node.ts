@@ -35,7 +35,7 @@ import { RollbackCheck, type RollbackVerdict } from './replication/repair/rollba
 import { Transfers } from './replication/repair/transfers.ts'
 import { type PartitionRepairStatus, WorkReporter } from './replication/repair/work-report.ts'
 import { HintCredit } from './replication/replica/hint-credit.ts'
-import { LocalReplica } from './replication/replica/local-replica.ts'
+import { LocalShards } from './replication/replica/local-shards.ts'
 import { PeerCalls, RepeatedRequests } from './replication/replica/peer-calls.ts'
 import { decodePeerMessage, encodePeerMessage, isRequest, refusalOf } from './replication/replica/peer-message.ts'
 import { admissionMessage, Channel, type Peer, PeerNetwork, type Respond } from './replication/replica/peer-network.ts'
@@ -112,7 +112,7 @@ const incarnationKey = 'incarnation'
 const markKey = 'mark'
 
 export class Node {
-  readonly replica: LocalReplica
+  readonly replica: LocalShards
   readonly calls: PeerCalls
   readonly coordinator: Coordinator
   readonly quorums: Quorums
@@ -178,7 +178,7 @@ export class Node {
     this.hintCredit = new HintCredit(clock)
     const repair = { ledger: this.repairs, budget: this.repairBudget }
     this.calls = new PeerCalls({ clock, random, send })
-    this.replica = new LocalReplica({
+    this.replica = new LocalShards({
       ...options,
       isLost: (partition) => this.keeper.isLost(partition),
       refused: (partition) => this.exchanges.bringUp(partition),

@@ -1,5 +1,9 @@
-/** Computes quorums. All functions are pure. */
-import { SunwiseError } from '../base/errors.ts'
+/** Computes quorums, and the errors of requests that miss them. All functions are pure. */
+import { type Outcome, SunwiseError } from '../base/errors.ts'
+import type { ActorRegistry } from '../versions/actor-registry.ts'
+import { decodeSet } from '../versions/set-codec.ts'
+import type { VersionSet } from '../versions/version-set.ts'
+import type { Routing } from './replica/routing.ts'
 import type { Bucket, QuorumLevel } from './requests.ts'
 
 /** Returns how many of `replicas` copies a level requires. `quorum` is a majority. */
@@ -55,4 +59,86 @@ const levels = [undefined, 'one', 'quorum', 'all'] as const
 export function checkQuorum(name: 'r' | 'w', level: QuorumLevel | undefined, { n }: Pick<Bucket, 'n'>): void {
   const error = level === undefined ? undefined : checkLevel(level, n, n, name)
   if (error !== undefined) throw error
+}
+
+/**
+ * Delay before a request is retried after replicas disagreed on who holds a key. A new epoch
+ * spreads faster than this.
+ */
+export const retryDelayMs = 50
+
+export function quorumNotMet(needed: number, acks: number, replicas: number, outcome: Outcome): SunwiseError {
+  const message = `Cannot reach ${needed} of the key's ${replicas} replicas: ${acks} ${acks === 1 ? 'answers' : 'answer'}`
+  return new SunwiseError('QUORUM_NOT_MET', message, { outcome, extra: { needed, acks, replicas } })
+}
+
+export function wrongEpoch(): SunwiseError {
+  return new SunwiseError('WRONG_EPOCH', 'This node no longer holds the key; try again')
+}
+
+/**
+ * The client has stopped waiting, or is about to. The request must not be carried out any more: the
+ * client may have written the key again since.
+ */
+export function tooLate(): SunwiseError {
+  const message = 'The deadline passed before the request started, and nothing was changed; try again'
+  return new SunwiseError('TIMEOUT', message, { outcome: 'none' })
+}
+
+/**
+ * The bucket was deleted, or this node has not learned of it yet. New buckets reach all nodes
+ * within moments.
+ */
+export function bucketNotHere(id: number, isRetired: boolean): SunwiseError {
+  if (isRetired) return new SunwiseError('BUCKET_NOT_FOUND', `The bucket with id ${id} was deleted`)
+  return new SunwiseError('NOT_READY', `This node does not know the bucket with id ${id} yet; try again`)
+}
+
+/**
+ * Returns whether a request failed only because the nodes do not agree yet on who holds the key.
+ * Nothing was done, and a retry will soon succeed.
+ */
+export function isTransient(failure: { readonly code: SunwiseError['code'] } | undefined): boolean {
+  return failure?.code === 'WRONG_EPOCH' || failure?.code === 'NOT_READY'
+}
+
+/**
+ * Like `isTransient`, for reads. A replica that lost data answers after it was compared. Writes try
+ * the next replica instead.
+ */
+export function isTransientForRead(failure: { readonly code: SunwiseError['code'] } | undefined): boolean {
+  return isTransient(failure) || failure?.code === 'RESYNCING'
+}
+
+/** Decodes the versions that a replica sent, or returns INTERNAL. */
+export function decodedSet(bytes: Uint8Array, actors: ActorRegistry): VersionSet | SunwiseError {
+  const set = decodeSet(bytes, 0, bytes.length, actors.indexOf)
+  if (typeof set !== 'string') return set
+  return new SunwiseError('INTERNAL', `Cannot read the versions that a replica sent: ${set}`)
+}
+
+/**
+ * Maximum time that a request waits for suspected nodes. A live node refutes a suspicion sooner.
+ * Usual deadlines are much longer.
+ */
+export const suspectWaitMs = 1000
+
+/**
+ * Returns whether too few replicas are alive now, but enough if the suspected ones respond.
+ * Without waiting, a briefly slow node would fail requests while another node restarts.
+ * `fallbacks` are fallbacks that may take a write instead of a replica.
+ */
+export function waitsForSuspects(
+  groups: readonly (readonly string[])[],
+  level: QuorumLevel,
+  fallbacks: readonly string[],
+  routing: Routing,
+): boolean {
+  const isAlive = (node: string): boolean => routing.isAlive(node)
+  return groups.some((group) => {
+    const missing = acksNeeded(level, group.length) - group.filter(isAlive).length
+    if (missing <= 0) return false
+    const suspects = group.filter((node) => routing.isSuspect(node)).length
+    return suspects > 0 && missing > fallbacks.filter(isAlive).length && missing <= suspects
+  })
 }

@@ -8,9 +8,9 @@ import { PriorReads } from '../../src/replication/coordinator/prior-reads.ts'
 import { QuorumList } from '../../src/replication/coordinator/quorum-list.ts'
 import { QuorumWrites } from '../../src/replication/coordinator/quorum-write.ts'
 import { OpenSession } from '../../src/replication/coordinator/sessions.ts'
-import { LocalReplica } from '../../src/replication/replica/local-replica.ts'
+import { bucketNotHere, isTransientForRead, quorumNotMet } from '../../src/replication/quorum.ts'
+import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import { PeerCalls, RepeatedRequests } from '../../src/replication/replica/peer-calls.ts'
-import { bucketNotHere, isReadLater, quorumNotMet } from '../../src/replication/replica/quorum-failures.ts'
 import { ReplicaBoard } from '../../src/replication/replica/replica-board.ts'
 import { mergePages } from '../../src/replication/replica/replica-pages.ts'
 import { ReplicaServer } from '../../src/replication/replica/replica-server.ts'
@@ -264,7 +264,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'does not retry a read after an epoch mismatch',
-    plant: () => wrapFunction(isReadLater, () => false),
+    plant: () => wrapFunction(isTransientForRead, () => false),
     test: topologyRegression('cached ownership. A coordinator with an old epoch is refused until it updates'),
   },
   {
@@ -339,7 +339,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'lets workers read a partition that is resyncing',
-    plant: () => stubIf(during(LocalReplica, 'readNow'), ShardReader, 'isResyncing', false),
+    plant: () => stubIf(during(LocalShards, 'readNow'), ShardReader, 'isResyncing', false),
     test: ownReadsOfLosses,
   },
   {

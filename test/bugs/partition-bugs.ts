@@ -1,5 +1,4 @@
 /** Deliberate bugs in the life of a partition replica: moves, drops, loss and damage. */
-
 import { ByteReader } from '../../src/base/bytes.ts'
 import { majorityOf } from '../../src/cluster/topology/paxos.ts'
 import { NodeRecord } from '../../src/host/directory/node-record.ts'
@@ -7,7 +6,7 @@ import { LostPartitions } from '../../src/replication/repair/lost-partitions.ts'
 import { PartitionKeeper } from '../../src/replication/repair/partition-keeper.ts'
 import { PartitionReplica } from '../../src/replication/repair/partition-replica.ts'
 import { RepairLedger } from '../../src/replication/repair/repair-ledger.ts'
-import { LocalReplica } from '../../src/replication/replica/local-replica.ts'
+import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import { encodePeerMessage } from '../../src/replication/replica/peer-message.ts'
 import { ReplicaServer } from '../../src/replication/replica/replica-server.ts'
 import { CompareVerb } from '../../src/shard/command.ts'
@@ -96,7 +95,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'never drops a partition that moved away',
-    plant: () => wrap(LocalReplica, 'drop', (_, _partitions, _timeoutMs, done) => done(undefined)),
+    plant: () => wrap(LocalShards, 'drop', (_, _partitions, _timeoutMs, done) => done(undefined)),
     test: movedAway,
   },
   {
@@ -153,7 +152,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'answers reads from a damaged partition',
-    plant: () => stubIf(during(LocalReplica, 'read'), LocalReplica, 'isResyncing', false),
+    plant: () => stubIf(during(LocalShards, 'read'), LocalShards, 'isResyncing', false),
     test: damageAlone,
   },
   {
@@ -211,7 +210,7 @@ export const bugs: readonly Bug[] = [
     name: 'counts a resyncing replica for a move',
     plant: () =>
       wrapFunction(encodePeerMessage, (original, message, ...rest) =>
-        original(message.type === 'compared' ? { ...message, isResyncing: false } : message, ...rest),
+        original(message.type === 'compareReply' ? { ...message, isResyncing: false } : message, ...rest),
       ),
     test: lossTest('after a lost disk, a move waits until a majority has the acknowledged writes'),
   },

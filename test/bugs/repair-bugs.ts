@@ -1,12 +1,11 @@
 /** Deliberate bugs in hints, exchanges and the repair budget. */
-
 import { Membership } from '../../src/cluster/membership/membership.ts'
 import { Exchanges } from '../../src/replication/repair/exchanges.ts'
 import { HintLoader } from '../../src/replication/repair/hint-loader.ts'
 import { HintStore } from '../../src/replication/repair/hint-store.ts'
 import { RepairBudget } from '../../src/replication/repair/repair-budget.ts'
 import { RepairLedger } from '../../src/replication/repair/repair-ledger.ts'
-import { LocalReplica } from '../../src/replication/replica/local-replica.ts'
+import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import { PeerCalls } from '../../src/replication/replica/peer-calls.ts'
 import { ReplicaServer } from '../../src/replication/replica/replica-server.ts'
 import type { Bug } from './bug.ts'
@@ -71,7 +70,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'keeps hints only in memory',
     plant: () =>
-      wrap(LocalReplica, 'keepHint', (_, _hint, _set, _durability, _timeoutMs, done) =>
+      wrap(LocalShards, 'keepHint', (_, _hint, _set, _durability, _timeoutMs, done) =>
         done(undefined, { isDurable: true }),
       ),
     test: fallbacks,
@@ -90,7 +89,7 @@ export const bugs: readonly Bug[] = [
     name: 'accepts hints for a lost partition before it knows the deletes',
     plant() {
       const receiving = during(ReplicaServer, 'receive')
-      stubIf(() => receiving()?.[1].type === 'write', LocalReplica, 'isResyncing', false)
+      stubIf(() => receiving()?.[1].type === 'write', LocalShards, 'isResyncing', false)
     },
     test: regression('a very late hint to a replica that lost its disk does not undo a delete'),
   },

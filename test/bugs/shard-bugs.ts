@@ -1,7 +1,6 @@
 /** Deliberate bugs in the commands, lists and memory of a shard. */
-
 import { hintBucketId } from '../../src/config.ts'
-import { LocalReplica } from '../../src/replication/replica/local-replica.ts'
+import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import { CommandFlag, FrameKind } from '../../src/shard/command.ts'
 import { mergeHintValues } from '../../src/shard/hint-record.ts'
 import { KeyLister } from '../../src/shard/key-lister.ts'
@@ -254,7 +253,7 @@ export const bugs: readonly Bug[] = [
     ([bug, title]): Bug => ({
       name: bug!,
       plant: () =>
-        wrap(LocalReplica, 'writeAlone', (original, write, slot, _isMember, ...rest) =>
+        wrap(LocalShards, 'writeAlone', (original, write, slot, _isMember, ...rest) =>
           original(write, slot, false, ...rest),
         ),
       test: { file: 'test/sim/ring/regressions-sole-writes.test.ts', name: `Sole writes: ${title}` },

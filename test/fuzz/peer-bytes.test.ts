@@ -204,8 +204,8 @@ fuzz('messages about keys of any bytes are read as they would be written, or not
   const key = Uint8Array.of(7, 8)
   const messages: readonly PeerMessage[] = [
     { ...head, type: 'read', bucketId: 1, key, wantsSet: true },
-    { ...head, type: 'written', failure: { code: 'OVERLOADED', outcome: 'none' }, isDurable: true, credit: 3 },
-    { ...head, type: 'found', failure: undefined, life: 5, isDurable: true, digest: { low: 1, high: 2 }, set: key },
+    { ...head, type: 'writeReply', failure: { code: 'OVERLOADED', outcome: 'none' }, isDurable: true, credit: 3 },
+    { ...head, type: 'readReply', failure: undefined, life: 5, isDurable: true, digest: { low: 1, high: 2 }, set: key },
   ]
   return {
     inputs: messages.map(encodePeerMessage),

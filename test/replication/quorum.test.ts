@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { acksNeeded, checkLevel } from '../../src/replication/quorum.ts'
+import { acksNeeded, checkLevel, waitsForSuspects } from '../../src/replication/quorum.ts'
+import type { Routing } from '../../src/replication/replica/routing.ts'
 
 test('acksNeeded() is one, a majority, all, or the number asked for', () => {
   for (let replicas = 1; replicas <= 5; replicas++) {
@@ -31,4 +32,29 @@ test('checkLevel() refuses invalid levels and levels above the number of replica
       }
     }
   }
+})
+
+/** Nodes named `a...` are alive, `s...` are suspected, and all others are down. */
+const routing = {
+  isAlive: (node: string) => node.startsWith('a'),
+  isSuspect: (node: string) => node.startsWith('s'),
+} as Routing
+
+test('waitsForSuspects() is true if a write fails now but may succeed once suspects answer', () => {
+  const waits = (groups: readonly string[][], fallbacks: string[] = []): boolean =>
+    waitsForSuspects(groups, 'quorum', fallbacks, routing)
+  assert.equal(waits([['a1', 'a2', 's3']]), false, 'A quorum is there')
+  assert.equal(waits([['a1', 's2', 'd3']]), true)
+  assert.equal(waits([['a1', 'd2', 'd3']]), false, 'There is nothing to wait for')
+  assert.equal(waits([['a1', 's2', 'd3']], ['a4']), false, 'Another one stands in')
+  assert.equal(waits([['a1', 's2', 'd3']], ['s4']), true)
+  assert.equal(waits([['s1', 'd2', 'd3']]), false, 'One would still be missing')
+  assert.equal(
+    waits([
+      ['a1', 'a2', 'a3'],
+      ['a1', 's2', 'd4'],
+    ]),
+    true,
+    'Each group needs its quorum',
+  )
 })

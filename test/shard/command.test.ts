@@ -5,7 +5,7 @@ import { errorNumberOf } from '../../src/base/errors.ts'
 import type { BucketId } from '../../src/base/ids.ts'
 import { KeyHash } from '../../src/base/key-hash.ts'
 import { partitionOfSlot, slotOfKey } from '../../src/cluster/slots.ts'
-import { emptySet } from '../../src/replication/replica/local-replica.ts'
+import { emptySet } from '../../src/replication/replica/local-shards.ts'
 import {
   CommandFlag,
   FrameKind,

@@ -198,7 +198,7 @@ test('Shard: writes to a deleted bucket do not change the hash tree', () => {
   assert.equal(lanesOf(sim, node), before)
 })
 
-test('LocalReplica.compare(): invalid numbers of tree nodes are refused', () => {
+test('LocalShards.compare(): invalid numbers of tree nodes are refused', () => {
   const { sim, node } = nodeAlone()
   let refusal: SunwiseError | undefined
   node.act(({ replica }) =>

@@ -11,7 +11,7 @@ import type { Durability } from '../../src/config.ts'
 import type { FrameTarget, Shards } from '../../src/env.ts'
 import { zstd } from '../../src/host/os/native-codes.ts'
 import type { Coordinator } from '../../src/replication/coordinator/coordinator.ts'
-import { LocalReplica } from '../../src/replication/replica/local-replica.ts'
+import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import type { Bucket, ReadAnswer, WriteAnswer, WriteOptions } from '../../src/replication/requests.ts'
 import { Shard } from '../../src/shard/shard.ts'
 import type { ActorId } from '../../src/storage/log/log-control.ts'
@@ -98,7 +98,7 @@ export class ShardRig {
   readonly front: SingleNode
   readonly coordinator: Coordinator
   /** The node thread's access to the shards. The coordinator belongs to the front end. */
-  readonly replica: LocalReplica
+  readonly replica: LocalShards
   readonly failures: SunwiseError[] = []
   /** Errors that tables reported outside of requests. */
   readonly reports: SunwiseError[] = []
@@ -196,7 +196,7 @@ export class ShardRig {
       durability: options.durability ?? 'sync',
     })
     this.coordinator = this.front.coordinator
-    this.replica = new LocalReplica({
+    this.replica = new LocalShards({
       clock,
       shards: this.#door(count, replicaThread),
       readerOf: (shard) => readers[shard]!,

@@ -7,7 +7,7 @@ import type { ClusterRequests } from '../../cluster/admin-requests.ts'
 import { Coordinator } from '../../replication/coordinator/coordinator.ts'
 import type { Quorums } from '../../replication/coordinator/quorums.ts'
 import { ringOfOne } from '../../replication/coordinator/ring-of-one.ts'
-import { LocalReplica } from '../../replication/replica/local-replica.ts'
+import { LocalShards } from '../../replication/replica/local-shards.ts'
 import { ReplicaBoard } from '../../replication/replica/replica-board.ts'
 import type { Bucket, BucketAdmin, BucketProperties, Callback, Coordinate } from '../../replication/requests.ts'
 import { FrameKind } from '../../shard/command.ts'
@@ -41,7 +41,7 @@ export class ThreadRuntime {
   readonly coordinator: Coordinator
   /** Undefined if the node is in no cluster. */
   readonly cluster: ClusterRequests | undefined
-  readonly replica: LocalReplica
+  readonly replica: LocalShards
   /** Set in a ring of one. */
   readonly #quorums: Quorums | undefined
   /** Set in a cluster member, except on its node thread. */
@@ -73,7 +73,7 @@ export class ThreadRuntime {
     const { member, hashSeed, clusterKey, durability } = seed
     // On the node thread the rings belong to the `Node`, which gets all their replies.
     const shards = askNode === undefined ? links : new ThreadLinks(seed.shards, this.bell, () => false)
-    this.replica = new LocalReplica({ clock, shards, hashSeed, readerOf: (shard) => this.readers[shard]! })
+    this.replica = new LocalShards({ clock, shards, hashSeed, readerOf: (shard) => this.readers[shard]! })
     const own = { clock, replica: this.replica, durability, allocate }
     if (member === undefined) {
       const ring = ringOfOne({ ...own, clusterKey })

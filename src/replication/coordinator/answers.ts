@@ -24,7 +24,7 @@ import { epochShown, type ReplicaBoard, replicasShown } from '../replica/replica
 import type { Bucket, ListPage, ReadAnswer, Receipt, StoredValue, WriteAnswer } from '../requests.ts'
 import type { FoundPage } from './quorum-list.ts'
 import type { Found } from './quorum-read.ts'
-import type { Written } from './quorum-write.ts'
+import type { WriteResult } from './quorum-write.ts'
 
 /** See `CoordinatorOptions`. */
 type AnswersOptions = {
@@ -78,7 +78,12 @@ export class Answers {
     return this.#readAnswer(bucketId, key, partitionOfKey(key), set, actors, values, shown)
   }
 
-  ofWritten(bucketId: number, key: Uint8Array, { set, receipt, place = 0 }: Written, actors: ActorTable): WriteAnswer {
+  ofWritten(
+    bucketId: number,
+    key: Uint8Array,
+    { set, receipt, place = 0 }: WriteResult,
+    actors: ActorTable,
+  ): WriteAnswer {
     const live = liveVersions(set, this.#options.clock.epochMs())
     const expiresAtMs = live.length === 1 ? live[0]!.expiresAtMs : 0
     const shown = shownToWriter(set, dotAtPlace(set, place, actors))

@@ -19,9 +19,8 @@ import { type Durability, Limits, versionSetBytesMax } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { Allocate } from '../../storage/record.ts'
 import { checkBatch, checkList, checkRead, checkTimeout, checkWrite, parseETags } from '../checks.ts'
-import { acksNeeded, checkLevel } from '../quorum.ts'
-import type { LocalReplica } from '../replica/local-replica.ts'
-import { decodedSet, passesSoon } from '../replica/quorum-failures.ts'
+import { acksNeeded, checkLevel, decodedSet, isTransient } from '../quorum.ts'
+import type { LocalShards } from '../replica/local-shards.ts'
 import { isSoleHolder, type ReplicaBoard, replicasShown } from '../replica/replica-board.ts'
 import type {
   BatchOperation,
@@ -51,7 +50,7 @@ export type CoordinatorOptions = {
   /** Id of this node in its cluster. Undefined if it is in none. */
   readonly member: string | undefined
   readonly clock: Clock
-  readonly replica: LocalReplica
+  readonly replica: LocalShards
   readonly board: ReplicaBoard
   /** Durability for buckets that set none. */
   readonly durability: Durability
@@ -135,7 +134,7 @@ export class Coordinator implements DataRequests {
     const deadlineMs = clock.monotonicMs() + (options.timeoutMs ?? Limits.timeoutMsDefault)
     const context = options.context && briefCopyOf(options.context)
     this.#writeAlone(write, slot, shown, (error, answer) => {
-      if (!passesSoon(error)) return done(error, answer)
+      if (!isTransient(error)) return done(error, answer)
       const timeoutMs = Math.floor(deadlineMs - clock.monotonicMs())
       if (timeoutMs > 0) this.#replicate({ ...write, options: { ...options, context, timeoutMs } }, undefined, done)
       else done(error, undefined)

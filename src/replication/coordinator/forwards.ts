@@ -11,14 +11,14 @@ import { SunwiseError } from '../../base/errors.ts'
 import type { Clock } from '../../env.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
 import { emptyVersionSet } from '../../versions/version-set.ts'
+import { decodedSet, tooLate } from '../quorum.ts'
 import { CallError } from '../replica/peer-calls.ts'
-import type { ForwardedMessage } from '../replica/peer-message.ts'
-import { decodedSet, tooLate } from '../replica/quorum-failures.ts'
+import type { ForwardReplyMessage } from '../replica/peer-message.ts'
 import type { ForwardRequest } from '../replica/remote-replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Callback } from '../requests.ts'
 import type { PendingRoom } from './pending-room.ts'
-import type { Written } from './quorum-write.ts'
+import type { WriteResult } from './quorum-write.ts'
 
 export type ForwardsOptions = {
   readonly clock: Clock
@@ -42,7 +42,7 @@ export class Forwards {
    * Sends a write to its coordinator. Calls `done` once, unless it returns false: then the node is
    * unreachable and nothing was sent.
    */
-  send(to: string, request: ForwardRequest, deadlineMs: number, done: Callback<Written>): boolean {
+  send(to: string, request: ForwardRequest, deadlineMs: number, done: Callback<WriteResult>): boolean {
     const { clock, replicas, room, refusal } = this.#options
     const heldBytes = request.key.length + request.value.length
     const full = refusal(heldBytes)
@@ -66,7 +66,7 @@ export class Forwards {
     return isSent
   }
 
-  #decode(reply: ForwardedMessage, done: Callback<Written>): void {
+  #decode(reply: ForwardReplyMessage, done: Callback<WriteResult>): void {
     const { set, acks, replicas, sloppy, isDurable, epoch, repaired, fence: place } = reply
     const decoded = set === undefined ? emptyVersionSet : decodedSet(set, this.#options.actors)
     if (decoded instanceof SunwiseError) {

@@ -36,9 +36,8 @@ import type { ActorRegistry } from '../../versions/actor-registry.ts'
 import { decodeSet } from '../../versions/set-codec.ts'
 import { liveVersions, resolveLastWriteWins, sync, type VersionSet } from '../../versions/version-set.ts'
 import { badCursor } from '../checks.ts'
-import { acksNeeded } from '../quorum.ts'
-import type { HeldPage } from '../replica/local-replica.ts'
-import { askAgainMs, isReadLater } from '../replica/quorum-failures.ts'
+import { acksNeeded, isTransientForRead, retryDelayMs } from '../quorum.ts'
+import type { HeldPage } from '../replica/local-shards.ts'
 import { mergePages, type PageRange, type ReplicaPage, readPages } from '../replica/replica-pages.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
@@ -329,10 +328,10 @@ export class QuorumList {
    */
   #failRound(list: List, read: PartitionRead, failure: SunwiseError): void {
     // A node that timed out may still be alive, so ask it again over a new connection.
-    if (isReadLater(failure) || failure.code === 'TIMEOUT') {
+    if (isTransientForRead(failure) || failure.code === 'TIMEOUT') {
       list.questions.clear()
       list.hedgeAtMs = Number.POSITIVE_INFINITY
-      list.againAtMs = this.#options.clock.monotonicMs() + askAgainMs
+      list.againAtMs = this.#options.clock.monotonicMs() + retryDelayMs
       return
     }
     const isTold = failure.code !== 'QUORUM_NOT_MET'

@@ -33,8 +33,7 @@ import {
   sync,
   type VersionSet,
 } from '../../versions/version-set.ts'
-import { acksNeeded } from '../quorum.ts'
-import { askAgainMs, decodedSet, isReadLater, quorumNotMet } from '../replica/quorum-failures.ts'
+import { acksNeeded, decodedSet, isTransientForRead, quorumNotMet, retryDelayMs } from '../quorum.ts'
 import { clientCall, type ReadReply } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
@@ -314,8 +313,8 @@ export class QuorumReads {
     if (replies.size < needed) {
       if (replies.size + waiting.size + read.others.length >= needed) return
       const { failure } = read
-      if (read.isPatient && isReadLater(failure)) {
-        read.againAtMs = this.#options.clock.monotonicMs() + askAgainMs
+      if (read.isPatient && isTransientForRead(failure)) {
+        read.againAtMs = this.#options.clock.monotonicMs() + retryDelayMs
         return
       }
       const isTold = failure !== undefined && failure.code !== 'QUORUM_NOT_MET'
@@ -372,7 +371,8 @@ export class QuorumReads {
       this.#ask(id, read, others.shift()!, true)
     }
     if (waiting.size > 0 || this.#reads.get(id) !== read || !isAsking(read)) return
-    if (read.isPatient && isReadLater(read.failure)) read.againAtMs = this.#options.clock.monotonicMs() + askAgainMs
+    if (read.isPatient && isTransientForRead(read.failure))
+      read.againAtMs = this.#options.clock.monotonicMs() + retryDelayMs
     else this.#end(id, read, this.#sessionNotMet(read))
   }
 

@@ -2,13 +2,13 @@
  * Coordinates writes. This node applies a write to its own replica and sends the resulting version
  * set to all others. It answers when enough of them have the set. While a partition moves, the
  * level must be reached among both the old and the new owners. If the topology changes meanwhile,
- * the answer waits for the present owners. Replicas that missed the write get a hint (hint-store.ts).
+ * the answer waits for the present owners. Replicas that missed the write get a hint.
  *
  * informed   Versions that the write depends on are read from other replicas, if this node may lack
  *            them (prior-reads.ts).
  * applied    This node's shard has applied the write. Before this step, a failure has no effect.
  *            After it, the outcome can be unknown. If no replica answers and fallbacks are allowed,
- *            this node creates the version (stand-in-versions.ts) and is a fallback itself.
+ *            this node creates the version (fallback-versions.ts) and is a fallback itself.
  * answered   W replicas of each group of owners have the write, or no further ack can come.
  * ended      No node is waited for any more.
  *
@@ -31,16 +31,15 @@ import type { Clock, Random } from '../../env.ts'
 import { type ContextEntry, contextTimeOf } from '../../versions/context.ts'
 import { encodeSet } from '../../versions/set-codec.ts'
 import type { VersionSet } from '../../versions/version-set.ts'
-import { acksNeeded, nodesOf } from '../quorum.ts'
+import { acksNeeded, decodedSet, isTransient, nodesOf, quorumNotMet, retryDelayMs, tooLate } from '../quorum.ts'
 import type { ForwardMessage } from '../replica/peer-message.ts'
-import { askAgainMs, decodedSet, passesSoon, quorumNotMet, tooLate } from '../replica/quorum-failures.ts'
 import { clientCall, type HintKeeper, type MergeReply } from '../replica/replica.ts'
 import type { Routing } from '../replica/routing.ts'
 import type { Bucket, Callback, QuorumLevel, Receipt, ReceiptNode } from '../requests.ts'
+import { FallbackVersions, type FallbackWrite } from './fallback-versions.ts'
 import { NodeMap } from './node-map.ts'
 import type { PendingRoom } from './pending-room.ts'
 import { PriorReads, type PriorReadsOptions } from './prior-reads.ts'
-import { StandInVersions, type StandInWrite } from './stand-in-versions.ts'
 
 export type QuorumWritesOptions = PriorReadsOptions & {
   readonly random: Random
@@ -61,7 +60,7 @@ export type QuorumWritesOptions = PriorReadsOptions & {
 }
 
 /** The versions of the key after a write, and the consistency that the write achieved. */
-export type Written = {
+export type WriteResult = {
   readonly set: VersionSet
   readonly receipt: Receipt
   /**
@@ -99,7 +98,7 @@ type AskedWrite = {
 /** A write that this node has applied, or created as a fallback. */
 type WriteOperation = Omit<AskedWrite, 'groups' | 'epoch' | 'key'> & {
   /** Set if this node created the version because no replica was reachable. */
-  readonly standIn: StandInWrite | undefined
+  readonly fallbackWrite: FallbackWrite | undefined
   key: Uint8Array
   set: VersionSet
   /** Place of the written version in `set`. */
@@ -124,7 +123,7 @@ type WriteOperation = Omit<AskedWrite, 'groups' | 'epoch' | 'key'> & {
   /** Replicas that missed the write and need a hint. */
   readonly missed: NodeMap<true>
   /** Replicas for which a fallback has the write. */
-  readonly stoodIn: NodeMap<true>
+  readonly covered: NodeMap<true>
   /** Fallbacks that refused the write. */
   readonly unwilling: NodeMap<true>
   /** A node failed and may have applied the write. */
@@ -140,7 +139,7 @@ type WriteOperation = Omit<AskedWrite, 'groups' | 'epoch' | 'key'> & {
    */
   hintAtMs: number
   /** Undefined after the write was answered. */
-  done: Callback<Written> | undefined
+  done: Callback<WriteResult> | undefined
 }
 
 const noBytes = new Uint8Array(0)
@@ -152,12 +151,12 @@ export class QuorumWrites {
   readonly #writes = new BriefMap<WriteOperation>()
   #lastId = 0
   readonly #prior: PriorReads
-  readonly #standIns: StandInVersions
+  readonly #fallbackVersions: FallbackVersions
 
   constructor(options: QuorumWritesOptions) {
     this.#options = options
     this.#prior = new PriorReads(options)
-    this.#standIns = new StandInVersions(options.clock, options.random, options.actors)
+    this.#fallbackVersions = new FallbackVersions(options.clock, options.random, options.actors)
   }
 
   /** Handles deadlines, retries and hints. */
@@ -180,7 +179,7 @@ export class QuorumWrites {
    * Coordinates a write. This node must be a replica of the key, unless no replica is reachable.
    * `done` is called once.
    */
-  write(bucket: Bucket, request: WriteRequest, deadlineMs: number, done: Callback<Written>): void {
+  write(bucket: Bucket, request: WriteRequest, deadlineMs: number, done: Callback<WriteResult>): void {
     if (!this.#prior.areNeeded(bucket, request)) return this.#coordinate(bucket, request, deadlineMs, done)
     this.#prior.read(bucket, request, deadlineMs, (error) => {
       if (error === undefined) this.#coordinate(bucket, request, deadlineMs, done)
@@ -188,7 +187,7 @@ export class QuorumWrites {
     })
   }
 
-  #coordinate(bucket: Bucket, request: WriteRequest, deadlineMs: number, done: Callback<Written>): void {
+  #coordinate(bucket: Bucket, request: WriteRequest, deadlineMs: number, done: Callback<WriteResult>): void {
     const { clock, isClockAstray, refusal } = this.#options
     // The write may have waited for its turn or for other replicas, or this process was suspended.
     if (deadlineMs <= clock.monotonicMs()) return done(tooLate(), undefined)
@@ -217,7 +216,7 @@ export class QuorumWrites {
       epoch: routing.epoch,
     }
     if (nodesOf(groups).includes(this.#options.self)) this.#apply(request, asked, context, expiresAtMs, done)
-    else this.#standIn(request, asked, context, expiresAtMs, done)
+    else this.#applyAsFallback(request, asked, context, expiresAtMs, done)
   }
 
   /** Applies a write to this node's own replica, and sends the result to the others. */
@@ -226,7 +225,7 @@ export class QuorumWrites {
     asked: AskedWrite,
     context: readonly ContextEntry[] | undefined,
     expiresAtMs: number,
-    done: Callback<Written>,
+    done: Callback<WriteResult>,
   ): void {
     const { bucket, key, durability, groups, sloppy, deadlineMs } = asked
     const { self, room, actors } = this.#options
@@ -266,12 +265,12 @@ export class QuorumWrites {
    * Handles a write if no replica is reachable and this node is none. It creates the version. This
    * node and other fallbacks keep it for the replicas.
    */
-  #standIn(
+  #applyAsFallback(
     request: WriteRequest,
     asked: AskedWrite,
     context: readonly ContextEntry[] | undefined,
     expiresAtMs: number,
-    done: Callback<Written>,
+    done: Callback<WriteResult>,
   ): void {
     const { bucket, partition, groups, level } = asked
     const isConditional = request.ifMatch !== undefined || request.ifNoneMatch
@@ -287,7 +286,7 @@ export class QuorumWrites {
     if (tombstone && context?.some(({ isDot }) => isDot === true)) return done(deletesNothing(), undefined)
     const { contentType, value } = request
     const version = { tombstone, expiresAtMs, contentType, value }
-    const made = this.#standIns.write(
+    const made = this.#fallbackVersions.write(
       partition,
       bucket,
       asked.key,
@@ -306,8 +305,8 @@ export class QuorumWrites {
     place: number,
     bytes: Uint8Array,
     acks: NodeMap<ReceiptNode>,
-    done: Callback<Written>,
-    standIn?: StandInWrite,
+    done: Callback<WriteResult>,
+    fallbackWrite?: FallbackWrite,
   ): void {
     const { bucket, key, partition, durability, level, sloppy, deadlineMs, isCreate, groups, epoch } = asked
     const operation: WriteOperation = {
@@ -321,7 +320,7 @@ export class QuorumWrites {
       isCreate,
       groups,
       epoch,
-      standIn,
+      fallbackWrite,
       set,
       place,
       bytes,
@@ -331,7 +330,7 @@ export class QuorumWrites {
       crossed: undefined,
       waiting: new NodeMap(),
       missed: new NodeMap(),
-      stoodIn: new NodeMap(),
+      covered: new NodeMap(),
       unwilling: new NodeMap(),
       isInDoubt: false,
       resendAtMs: new NodeMap(),
@@ -370,7 +369,7 @@ export class QuorumWrites {
     }
   }
 
-  /** Sends a write to a replica, or to a fallback for `hintFor`. Returns false if that fails at once. */
+  /** Sends a write to a replica or a fallback. Returns false if that fails at once. */
   #sendWrite(id: number, operation: WriteOperation, node: string, hintFor: string | undefined): boolean {
     const { replicas, clock } = this.#options
     const { partition, bucket, key, bytes: set, durability, deadlineMs } = operation
@@ -403,10 +402,10 @@ export class QuorumWrites {
   #receiveWritten(id: number, operation: WriteOperation, from: string, error?: SunwiseError, reply?: MergeReply): void {
     if (!operation.waiting.has(from)) return
     const hintFor = operation.waiting.get(from)
-    if (hintFor === undefined && operation.done !== undefined && passesSoon(error)) {
+    if (hintFor === undefined && operation.done !== undefined && isTransient(error)) {
       // One of the nodes is an epoch behind, or does not keep the partition yet. They will soon
       // agree.
-      operation.resendAtMs.set(from, this.#options.clock.monotonicMs() + askAgainMs)
+      operation.resendAtMs.set(from, this.#options.clock.monotonicMs() + retryDelayMs)
       return
     }
     operation.waiting.delete(from)
@@ -417,7 +416,7 @@ export class QuorumWrites {
       this.#miss(id, operation, hintFor ?? from)
     } else {
       operation.acks.set(from, { node: from, isFallback: hintFor !== undefined, isDurable: reply?.isDurable === true })
-      if (hintFor !== undefined) operation.stoodIn.set(hintFor, true)
+      if (hintFor !== undefined) operation.covered.set(hintFor, true)
       if (reply?.hasOthers === true && operation.isCreate) {
         operation.crossed ??= new NodeMap()
         operation.crossed.set(from, true)
@@ -465,13 +464,13 @@ export class QuorumWrites {
   }
 
   /** Returns whether every group of owners has enough acks. */
-  #isMet({ groups, level, acks, crossed, stoodIn, sloppy }: WriteOperation): boolean {
+  #isMet({ groups, level, acks, crossed, covered, sloppy }: WriteOperation): boolean {
     return groups.every((group) => {
       let count = 0
       for (const node of group) {
         const ack = acks.get(node)
         const isOwn = ack !== undefined && !ack.isFallback && crossed?.has(node) !== true
-        if (isOwn || (sloppy && stoodIn.has(node))) count++
+        if (isOwn || (sloppy && covered.has(node))) count++
       }
       BUG: if (plantedBug === 'needs only one ack') return count >= 1
       return count >= acksNeeded(level, group.length)
@@ -536,13 +535,14 @@ export class QuorumWrites {
   }
 
   #failWrite(operation: WriteOperation): void {
-    const { done, acks, level, groups, waiting, isInDoubt, standIn, bucket, key } = operation
+    const { done, acks, level, groups, waiting, isInDoubt, fallbackWrite, bucket, key } = operation
     operation.done = undefined
     const needed = Math.max(...groups.map((group) => acksNeeded(level, group.length)))
     // A coordinator that is a replica has an ack of its own. A fallback may end without any ack.
     const isUntaken = acks.size === 0 && waiting.size === 0 && !isInDoubt
     // A later write of the key may include this version. Then it can still appear.
-    const isNowhere = isUntaken && (standIn === undefined || this.#standIns.takeBack(bucket.id, key, standIn))
+    const isNowhere =
+      isUntaken && (fallbackWrite === undefined || this.#fallbackVersions.takeBack(bucket.id, key, fallbackWrite))
     const outcome = acks.size > 0 ? 'partial' : isNowhere ? 'none' : 'unknown'
     done?.(quorumNotMet(needed, acks.size, nodesOf(groups).length, outcome), undefined)
   }
@@ -562,7 +562,7 @@ export class QuorumWrites {
   /** Ends a write and stores hints for the replicas that did not acknowledge it. */
   #endWrite(id: number, operation: WriteOperation): void {
     this.#remove(id, operation)
-    const { bucket, key, bytes, missed, waiting, stoodIn, acks } = operation
+    const { bucket, key, bytes, missed, waiting, covered, acks } = operation
     const { self, hints } = this.#options
     for (const node of waiting.nodes()) if (waiting.get(node) === undefined) missed.set(node, true)
     const isReplica = acks.get(self)?.isFallback === false
@@ -570,7 +570,7 @@ export class QuorumWrites {
       // A hint is needed even if a fallback has the write. The replica will ask this node whether
       // it missed anything (catch-up.ts).
       if (isReplica) hints.missed(node, bucket.id, key)
-      else if (stoodIn.has(node)) continue
+      else if (covered.has(node)) continue
       // This node has nothing else of the key, so it keeps the write itself for each of them. If no
       // node has acknowledged the write, it failed.
       else if (acks.size > 0) hints.keep(node, bucket.id, key, bytes, 'os', () => {})

@@ -12,7 +12,7 @@
  * successive writers create no siblings. If that replica cannot take a write and did nothing, the
  * next one gets it.
  *
- * Has no thread of its own: the caller starts requests with a callback, and drives them with `tick`.
+ * Has no thread of its own: the caller starts requests and drives them with `tick`.
  * Other components decide which nodes are alive and which own a key.
  */
 import { briefCopyOf } from '../../base/byte-pool.ts'
@@ -26,9 +26,18 @@ import { ActorRegistry } from '../../versions/actor-registry.ts'
 import type { ContextEntry } from '../../versions/context.ts'
 import { encodeSet } from '../../versions/set-codec.ts'
 import { parseETags } from '../checks.ts'
-import { checkLevel, nodesOf } from '../quorum.ts'
+import {
+  checkLevel,
+  isTransient,
+  nodesOf,
+  quorumNotMet,
+  retryDelayMs,
+  suspectWaitMs,
+  tooLate,
+  waitsForSuspects,
+  wrongEpoch,
+} from '../quorum.ts'
 import type { ForwardMessage } from '../replica/peer-message.ts'
-import { askAgainMs, passesSoon, quorumNotMet, tooLate, wrongEpoch } from '../replica/quorum-failures.ts'
 import type { HintKeeper } from '../replica/replica.ts'
 import type { Coordinated } from '../replica/replica-server.ts'
 import type { Replicas } from '../replica/replicas.ts'
@@ -48,8 +57,7 @@ import { type InspectedReplica, KeyInspector } from './key-inspector.ts'
 import { PendingRoom } from './pending-room.ts'
 import { type FoundPage, QuorumList } from './quorum-list.ts'
 import { type Found, QuorumReads } from './quorum-read.ts'
-import { QuorumWrites, type WriteRequest, type Written } from './quorum-write.ts'
-import { suspectWaitMs, waitsForSuspects } from './reachable.ts'
+import { QuorumWrites, type WriteRequest, type WriteResult } from './quorum-write.ts'
 import { OpenSession, sessionOf } from './sessions.ts'
 
 export type QuorumsOptions = {
@@ -97,11 +105,11 @@ const ownTroubles: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
 ])
 
 /**
- * What a request needs to reach its level. `groups` and `standIns` return the nodes as of the call.
+ * What a request needs to reach its level. `groups` and `fallbacks` return the current nodes.
  */
 type Reachable = {
   readonly groups: () => readonly (readonly string[])[]
-  readonly standIns: () => readonly string[]
+  readonly fallbacks: () => readonly string[]
   readonly level: QuorumLevel
   readonly heldBytes: number
   readonly deadlineMs: number
@@ -185,7 +193,7 @@ export class Quorums {
     const hash = session.hashOf(bucket, key)
     const need = session.needOf(bucket, key, hash, level)
     if (need instanceof SunwiseError) return done(need, undefined)
-    const read: Callback<Written> = (error, found) => {
+    const read: Callback<WriteResult> = (error, found) => {
       if (found !== undefined) {
         session.hasRead(bucket, key, hash, found)
         return done(undefined, found)
@@ -232,7 +240,7 @@ export class Quorums {
     key: Uint8Array,
     value: Uint8Array,
     options: WriteOptions,
-    done: Callback<Written>,
+    done: Callback<WriteResult>,
   ): void {
     const problem = this.#checkLevel(bucket, key, options.w ?? bucket.w, 'w')
     if (problem !== undefined) return done(problem, undefined)
@@ -262,7 +270,7 @@ export class Quorums {
     request: WriteRequest,
     deadlineMs: number,
     failed: readonly string[],
-    done: Callback<Written>,
+    done: Callback<WriteResult>,
   ): void {
     const coordinator = this.#coordinatorOf(bucket, request, failed)
     if (coordinator instanceof SunwiseError) return done(coordinator, undefined)
@@ -271,7 +279,7 @@ export class Quorums {
       if (this.#coordinatorOf(bucket, request, others) instanceof SunwiseError) done(error, undefined)
       else this.#entrust(bucket, request, deadlineMs, others, done)
     }
-    const answered: Callback<Written> = (error, written) => {
+    const answered: Callback<WriteResult> = (error, written) => {
       BUG: if (plantedBug === 'retries a write that may be applied' && error && ownTroubles.has(error.code))
         return goOn(error)
       if (error === undefined || error.outcome !== 'none') return done(error, written)
@@ -281,7 +289,7 @@ export class Quorums {
         if (deadlineMs - this.#options.clock.monotonicMs() < 1) done(error, undefined)
         else this.#entrust(bucket, request, deadlineMs, failed, done)
       }
-      if (!passesSoon(error) || !this.#postpone(request.key.length + request.value.length, deadlineMs, again))
+      if (!isTransient(error) || !this.#postpone(request.key.length + request.value.length, deadlineMs, again))
         done(error, undefined)
     }
     if (coordinator === this.#options.self) return this.#coordinate(bucket, request, deadlineMs, answered)
@@ -291,15 +299,15 @@ export class Quorums {
     goOn(new SunwiseError('QUORUM_NOT_MET', unreached, { outcome: 'none' }))
   }
 
-  #coordinate(bucket: Bucket, request: WriteRequest, deadlineMs: number, done: Callback<Written>): void {
+  #coordinate(bucket: Bucket, request: WriteRequest, deadlineMs: number, done: Callback<WriteResult>): void {
     const partition = partitionOfKey(request.key)
     const writers = (): readonly (readonly string[])[] => this.#options.routing().writersOf(partition, bucket.n)
-    const standIns = (): readonly string[] =>
+    const fallbacks = (): readonly string[] =>
       (request.sloppy ?? bucket.sloppy)
         ? this.#options.routing().fallbacksOf(partition, bucket.n, writers()[0]![0]!)
         : []
     const heldBytes = request.key.length + request.value.length
-    this.#whenReachable({ groups: writers, standIns, level: request.level ?? bucket.w, heldBytes, deadlineMs }, () =>
+    this.#whenReachable({ groups: writers, fallbacks, level: request.level ?? bucket.w, heldBytes, deadlineMs }, () =>
       this.#writes.write(bucket, request, deadlineMs, done),
     )
   }
@@ -309,12 +317,12 @@ export class Quorums {
     key: Uint8Array,
     level: QuorumLevel,
     deadlineMs: number,
-    done: Callback<Written>,
+    done: Callback<WriteResult>,
     dots?: readonly ContextEntry[],
   ): void {
     const partition = partitionOfKey(key)
     const groups = (): readonly (readonly string[])[] => [this.#options.routing().readersOf(partition, bucket.n)]
-    this.#whenReachable({ groups, standIns: () => [], level, heldBytes: key.length, deadlineMs }, () =>
+    this.#whenReachable({ groups, fallbacks: () => [], level, heldBytes: key.length, deadlineMs }, () =>
       this.#reads.read(bucket, key, level, deadlineMs, done, dots && { dots }),
     )
   }
@@ -324,10 +332,10 @@ export class Quorums {
    * `suspectWaitMs` for them to respond.
    */
   #whenReachable(wanted: Reachable, begin: () => void, untilMs?: number): void {
-    const { groups, standIns, level, heldBytes, deadlineMs } = wanted
+    const { groups, fallbacks, level, heldBytes, deadlineMs } = wanted
     const routing = this.#options.routing()
     const areAllThere = groups().every((group) => group.every((node) => routing.isAlive(node)))
-    if (areAllThere || !waitsForSuspects(groups(), level, standIns(), routing)) return begin()
+    if (areAllThere || !waitsForSuspects(groups(), level, fallbacks(), routing)) return begin()
     const endMs = untilMs ?? Math.min(deadlineMs, this.#options.clock.monotonicMs() + suspectWaitMs)
     if (!this.#postpone(heldBytes, endMs, () => this.#whenReachable(wanted, begin, endMs))) begin()
   }
@@ -343,8 +351,8 @@ export class Quorums {
     const able = writers.filter((node) => routing.isAlive(node) && !failed.includes(node))
     const isConditional = request.ifMatch !== undefined || request.ifNoneMatch
     if (able.length === 0) {
-      const mayStandIn = (request.sloppy ?? bucket.sloppy) && !isConditional && ![...writers, ...failed].includes(self)
-      return mayStandIn ? self : quorumNotMet(1, 0, writers.length, 'none')
+      const mayFallBack = (request.sloppy ?? bucket.sloppy) && !isConditional && ![...writers, ...failed].includes(self)
+      return mayFallBack ? self : quorumNotMet(1, 0, writers.length, 'none')
     }
     const mustBeFirst = request.context === undefined || isConditional
     return !mustBeFirst && able.includes(self) ? self : able[0]!
@@ -355,7 +363,7 @@ export class Quorums {
    * Returns false if its deadline comes first, or if there is no room.
    */
   #postpone(heldBytes: number, deadlineMs: number, begin: () => void): boolean {
-    const atMs = this.#options.clock.monotonicMs() + askAgainMs
+    const atMs = this.#options.clock.monotonicMs() + retryDelayMs
     if (atMs >= deadlineMs || this.#refusal(heldBytes) !== undefined) return false
     this.#room.enter(heldBytes)
     this.#postponed.push({ atMs, heldBytes, begin })
@@ -378,7 +386,7 @@ export class Quorums {
    */
   coordinate(bucket: Bucket, message: ForwardMessage, ageMs: number, done: Callback<Coordinated>): void {
     const { key, operation, timeoutMs } = message
-    const answer: Callback<Written> = (error, written) =>
+    const answer: Callback<WriteResult> = (error, written) =>
       done(
         error,
         written && { set: encodeSet(written.set, this.actors), receipt: written.receipt, place: written.place ?? 0 },

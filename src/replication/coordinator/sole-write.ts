@@ -11,7 +11,7 @@ import { partitionOfKey } from '../../cluster/slots.ts'
 import { dotBit, joinHalves, writeReplyBytes } from '../../shard/command.ts'
 import { digestOfDot, digestText, type VectorEntry } from '../../versions/version-set.ts'
 import { messageOf } from '../checks.ts'
-import type { SummaryReader } from '../replica/local-replica.ts'
+import type { SummaryReader } from '../replica/local-shards.ts'
 import type { Callback, ETag, Receipt, WriteAnswer } from '../requests.ts'
 import type { Answers } from './answers.ts'
 

@@ -15,7 +15,7 @@ import { isLeaf, leafOfNode, treeArity } from '../../versions/hash-tree.ts'
 import { decodeSet } from '../../versions/set-codec.ts'
 import { type Attested, decodeAttested, encodeStable, stableOf } from '../../versions/stability.ts'
 import { covers } from '../../versions/version-set.ts'
-import { emptySet, type LocalReplica } from '../replica/local-replica.ts'
+import { emptySet, type LocalShards } from '../replica/local-shards.ts'
 import { comparedNodesMax } from '../replica/peer-message.ts'
 import type { Call } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
@@ -23,13 +23,13 @@ import type { Bucket } from '../requests.ts'
 import type { RepairBudget } from './repair-budget.ts'
 import type { Begun } from './repair-ledger.ts'
 
-/** What a move waits for: that the peer is given all data of this node, or the reverse. */
-export type Way = 'given' | 'received'
+/** A move waits until the peer has all data of this node (push), or the reverse (pull). */
+export type Direction = 'push' | 'pull'
 
 export type ExchangeOptions = {
   readonly replicas: Pick<Replicas, 'of' | 'own'>
   /** Reads and updates the clocks of this node's partitions. */
-  readonly replica: Pick<LocalReplica, 'compare'>
+  readonly replica: Pick<LocalShards, 'compare'>
   readonly budget: Pick<RepairBudget, 'throttle'>
   readonly bucketOf: (id: number) => Bucket | undefined
   /** Whether a bucket with this id existed and was deleted. */
@@ -75,7 +75,7 @@ export class ReplicaExchange {
   readonly begun: Begun
   /** Whether the next exchange may start without a pause. */
   readonly isUrgent: boolean
-  readonly #wanted: Way | undefined
+  readonly #wanted: Direction | undefined
   /**
    * Whether this node may lack data of the peer, or the peer data of this node. The peer's clock is
    * joined only if this node lacks nothing.
@@ -109,7 +109,7 @@ export class ReplicaExchange {
   #inFlight = 0
   #isBeginning = false
 
-  constructor(begun: Begun, isUrgent: boolean, options: ExchangeOptions, wanted?: Way) {
+  constructor(begun: Begun, isUrgent: boolean, options: ExchangeOptions, wanted?: Direction) {
     this.begun = begun
     this.#wanted = wanted
     this.isUrgent = isUrgent
@@ -120,7 +120,7 @@ export class ReplicaExchange {
 
   /** Whether the move that waits for this exchange can continue. */
   get isAimReached(): boolean {
-    return this.#wanted === 'given' ? !this.lacksThere : this.#wanted === 'received' && !this.lacksHere
+    return this.#wanted === 'push' ? !this.lacksThere : this.#wanted === 'pull' && !this.lacksHere
   }
 
   /** Whether any data was left out. */
@@ -223,7 +223,7 @@ export class ReplicaExchange {
       if (told === 0) return this.cut()
       if (told < leaves.length) this.#nodesLeft.push(nodes.slice(told))
       this.#keysLeft = differencesOf(mine.keys, others.keys, new Set(leaves.slice(0, told)))
-      this.#bringTogether()
+      this.#repairKeys()
     })
   }
 
@@ -285,7 +285,7 @@ export class ReplicaExchange {
     if (!wantsClock) look()
   }
 
-  #bringTogether(): void {
+  #repairKeys(): void {
     BUG: if (plantedBug === 'recurses for each key that fails') this.#isBeginning = false
     // A key may fail at once, as all do when the peer is gone. The running loop then takes the next
     // one, because there may be thousands and recursion would be too deep.
@@ -311,7 +311,7 @@ export class ReplicaExchange {
         if (isHere && isThere) this.repaired++
         if (!isHere) this.lacksHere = true
         if (!isThere) this.lacksThere = true
-        if (!this.#isEnded) this.#bringTogether()
+        if (!this.#isEnded) this.#repairKeys()
       })
     }
     this.#isBeginning = false

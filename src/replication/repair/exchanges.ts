@@ -40,11 +40,11 @@ import type { Clock } from '../../env.ts'
 import { CompareVerb } from '../../shard/command.ts'
 import { ActorRegistry } from '../../versions/actor-registry.ts'
 import { type Attested, decodeAttested, encodeStable, stableOf } from '../../versions/stability.ts'
-import type { LocalReplica } from '../replica/local-replica.ts'
+import type { LocalShards } from '../replica/local-shards.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 import type { Bucket } from '../requests.ts'
-import { answerMs, type ExchangeOptions, ReplicaExchange, type Way } from './exchange.ts'
+import { answerMs, type Direction, type ExchangeOptions, ReplicaExchange } from './exchange.ts'
 import type { PartitionReplica, WantedPartition } from './partition-replica.ts'
 import type { RepairBudget } from './repair-budget.ts'
 import type { RepairLedger } from './repair-ledger.ts'
@@ -52,7 +52,7 @@ import type { RepairLedger } from './repair-ledger.ts'
 export type ExchangesOptions = {
   readonly self: string
   readonly clock: Clock
-  readonly replica: Pick<LocalReplica, 'compare'>
+  readonly replica: Pick<LocalShards, 'compare'>
   readonly routing: () => Routing
   readonly partitions: ComparedPartitions
   readonly ledger: RepairLedger
@@ -259,7 +259,7 @@ export class Exchanges {
       if (this.#underWay.has(next.partition) || partitions.epoch < next.since) continue
       const peer = this.#peerFor(next)
       if (peer === undefined) continue
-      this.#begin(next.partition, peer, true, next.isHandingOver ? 'given' : 'received')
+      this.#begin(next.partition, peer, true, next.isHandingOver ? 'push' : 'pull')
       return true
     }
     return false
@@ -279,7 +279,7 @@ export class Exchanges {
     return undefined
   }
 
-  #begin(partition: number, peer: string, isUrgent: boolean, wanted?: Way): void {
+  #begin(partition: number, peer: string, isUrgent: boolean, wanted?: Direction): void {
     this.#turns++
     const begun = this.#options.ledger.begin(partition, peer, this.#options.partitions.epoch)
     const exchange = new ReplicaExchange(begun, isUrgent, this.#common, wanted)

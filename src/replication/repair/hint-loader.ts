@@ -6,14 +6,13 @@
  * The loader may also find hints of this run, which the store already knows. Hints that this run
  * adds behind the loader's position are in memory. So one pass finds all older hints.
  */
-
 import { partitionOfSlot, slotOfKey } from '../../cluster/slots.ts'
 import { Limits } from '../../config.ts'
 import { encodeHintKey } from '../../shard/hint-record.ts'
-import type { HintPlace, ListedHint, LocalReplica } from '../replica/local-replica.ts'
+import type { HintPlace, ListedHint, LocalShards } from '../replica/local-shards.ts'
 
 export type HintLoaderOptions = {
-  readonly replica: Pick<LocalReplica, 'listHints'>
+  readonly replica: Pick<LocalShards, 'listHints'>
   /** Returns false if there is no room for the hint now. */
   readonly take: (hint: ListedHint) => boolean
 }

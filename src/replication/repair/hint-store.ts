@@ -35,7 +35,7 @@ import { type Durability, Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import { type HintKey, mergeHintValues } from '../../shard/hint-record.ts'
 import { nodesOf } from '../quorum.ts'
-import { emptySet, type ListedHint, type LocalReplica } from '../replica/local-replica.ts'
+import { emptySet, type ListedHint, type LocalShards } from '../replica/local-shards.ts'
 import { CallError } from '../replica/peer-calls.ts'
 import type { Call, HintKeeper, MergeRequest } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
@@ -47,7 +47,7 @@ import type { RepairBudget } from './repair-budget.ts'
 import type { RepairLedger } from './repair-ledger.ts'
 
 /** Stores the records of hints in the shards. */
-export type HintReplica = Pick<LocalReplica, 'keepHint' | 'dropHint' | 'readHint' | 'listHints'>
+export type HintReplica = Pick<LocalShards, 'keepHint' | 'dropHint' | 'readHint' | 'listHints'>
 
 export type HintStoreOptions = {
   /** Id of this node. */
@@ -87,14 +87,14 @@ const retryMs = 1000
 const reassignedMax = 16
 /** Hints checked per tick: for delivery to one target, and for age and ownership. */
 const visitsMax = 64
-const judgedMax = 256
+const sweptMax = 256
 
 type Hint = HintKey & {
   /** Known size of the set in the record. Counts towards the limit, though not in memory. */
   setBytes: number
   /** Incremented by each new write for the hint, because data read before is then incomplete. */
   turn: number
-  /** Whether the shard has the record. If not, `#judge` writes it again. */
+  /** Whether the shard has the record. If not, `#sweep` writes it again. */
   isKept: boolean
   isKeeping: boolean
   /** Whether the hint is not being read, sent or dropped. */
@@ -140,7 +140,7 @@ export class HintStore implements HintKeeper {
   readonly #bytesMax: number
   readonly #ageMsMax: number
   readonly hinted = new HintedCounters()
-  #judged: Iterator<Hint> | undefined
+  #sweepCursor: Iterator<Hint> | undefined
   #bytes = 0
   readonly counters: HintCounts = {
     kept: 0,
@@ -209,11 +209,11 @@ export class HintStore implements HintKeeper {
     durability: Durability,
     done: (error: SunwiseError | undefined, isDurable: boolean) => void,
   ): void {
-    this.#leave({ target, bucketId, key }, set, durability, done)
+    this.#store({ target, bucketId, key }, set, durability, done)
   }
 
   /** Stores a hint that must not be lost. Passes an error to `done` if that fails. */
-  #leave(
+  #store(
     about: HintKey,
     set: Uint8Array | undefined,
     durability: Durability,
@@ -240,7 +240,7 @@ export class HintStore implements HintKeeper {
     })
   }
 
-  /** Handles a node's answer to a hint that was sent when the hint was in its turn `turn`. */
+  /** Handles a node's reply to a hint. `turn` is the value of `hint.turn` when it was sent. */
   #answered(hint: Hint, turn: number, from: string, credit: number, failure?: SunwiseError): void {
     const nowMs = this.#options.clock.monotonicMs()
     BUG: if (plantedBug === 'drops a hint that changed in flight') turn = hint.turn
@@ -253,7 +253,7 @@ export class HintStore implements HintKeeper {
         else this.#tooOld(hint)
       })
     }
-    this.#handOver(hint.target, nowMs)
+    this.#deliverTo(hint.target, nowMs)
   }
 
   #noteCredit(target: string, credit: number, nowMs: number): void {
@@ -279,12 +279,12 @@ export class HintStore implements HintKeeper {
   tick(): void {
     const nowMs = this.#options.clock.monotonicMs()
     this.#loader.tick(nowMs)
-    this.#judge(nowMs)
-    for (const target of this.#queues.keys()) this.#handOver(target, nowMs)
+    this.#sweep(nowMs)
+    for (const target of this.#queues.keys()) this.#deliverTo(target, nowMs)
   }
 
   /** Sends hints to a target, within its limit. */
-  #handOver(target: string, nowMs: number): void {
+  #deliverTo(target: string, nowMs: number): void {
     const queue = this.#queues.get(target)
     if (queue === undefined) return
     if (!this.#options.routing().isAlive(target)) {
@@ -298,7 +298,7 @@ export class HintStore implements HintKeeper {
       BUG: if (plantedBug === 'floods a returning node with hints') queue.credit = inFlightMax
       if (queue.busy >= queue.credit || ++visits > visitsMax) return
       if (hint.notBeforeMs <= nowMs) {
-        this.#hand(hint, nowMs)
+        this.#deliver(hint, nowMs)
         continue
       }
       // Let the hints behind it go first.
@@ -308,29 +308,29 @@ export class HintStore implements HintKeeper {
   }
 
   /** Checks some hints. Drops old ones, and reassigns those whose target is no longer a replica. */
-  #judge(nowMs: number): void {
+  #sweep(nowMs: number): void {
     const { epoch } = this.#options.routing()
-    this.#judged ??= this.#hints.values()
-    for (let count = 0; count < judgedMax; count++) {
-      const { value: hint, done } = this.#judged.next()
+    this.#sweepCursor ??= this.#hints.values()
+    for (let count = 0; count < sweptMax; count++) {
+      const { value: hint, done } = this.#sweepCursor.next()
       if (done === true) {
-        this.#judged = undefined
+        this.#sweepCursor = undefined
         return
       }
       if (!hint.isWaiting || hint.notBeforeMs > nowMs) continue
       if (nowMs - hint.leftMs > this.#ageMsMax) {
-        this.#giveUp(hint)
+        this.#expire(hint)
       } else if (hint.epoch !== epoch && !this.#isOwner(hint, hint.target)) {
         if (this.#queues.get(hint.target)!.busy >= reassignedMax) continue
         // Hints for the new owners need room beside this one, which is dropped last.
-        if (this.#isRoomFor(hint, this.#ownersOf(hint).length)) this.#hand(hint, nowMs)
-        else this.#giveUp(hint)
+        if (this.#isRoomFor(hint, this.#ownersOf(hint).length)) this.#deliver(hint, nowMs)
+        else this.#expire(hint)
       } else if (!hint.isKept && !hint.isKeeping) this.#keep(hint)
     }
   }
 
   /** Drops an old hint once a replica has its data. Exchanges then repair the target. */
-  #giveUp(hint: Hint): void {
+  #expire(hint: Hint): void {
     const { self, routing } = this.#options
     const bucket = this.#options.bucketOf(hint.bucketId)
     const owners = this.#ownersOf(hint)
@@ -344,11 +344,11 @@ export class HintStore implements HintKeeper {
     // Either the bucket was deleted, or the hint names only a key. This node's replica then has its
     // state, or has handed it over.
     if (bucket === undefined || hint.setBytes === 0) return this.#drop(hint, () => this.#tooOld(hint))
-    this.#fly(hint, to!, bucket)
+    this.#send(hint, to!, bucket)
   }
 
   /** Starts to deliver a hint to its target, or to the current owners of the key. */
-  #hand(hint: Hint, nowMs: number): void {
+  #deliver(hint: Hint, nowMs: number): void {
     this.#begin(hint)
     const bucket = this.#options.bucketOf(hint.bucketId)
     if (bucket === undefined) {
@@ -367,11 +367,11 @@ export class HintStore implements HintKeeper {
       })
     }
     hint.epoch = epoch
-    this.#fly(hint, hint.target, bucket)
+    this.#send(hint, hint.target, bucket)
   }
 
   /** Sends the data of a hint that `#begin` has marked as in flight. */
-  #fly(hint: Hint, to: string, bucket: Bucket): void {
+  #send(hint: Hint, to: string, bucket: Bucket): void {
     const { replicas, budget, clock } = this.#options
     const { turn } = hint
     const retry = (): void => this.#wait(hint, clock.monotonicMs() + retryMs)
@@ -456,7 +456,7 @@ export class HintStore implements HintKeeper {
         left++
         const isKeyEnough = hasOwn && owners.includes(self)
         const about = { target: owner, bucketId, key }
-        if (owner !== self) this.#leave(about, isKeyEnough ? undefined : set, durability, settle)
+        if (owner !== self) this.#store(about, isKeyEnough ? undefined : set, durability, settle)
         else if (hasOwn) settle(undefined)
         else replicas.own.merge(this.#mergeOf(hint, bucket, set), ownCall, settle)
       }
@@ -582,7 +582,7 @@ export class HintStore implements HintKeeper {
         this.#forget(hint)
       }
       // If the shard refuses everything, the next hint fails at once, and thousands would recurse.
-      if (error === undefined) this.#handOver(hint.target, nowMs)
+      if (error === undefined) this.#deliverTo(hint.target, nowMs)
     })
   }
 

@@ -11,14 +11,14 @@ import type { MoveProgress } from '../../cluster/topology/moves.ts'
 import { replicaCountsOf, type Topology } from '../../cluster/topology/topology.ts'
 import { Limits } from '../../config.ts'
 import { CompareVerb, LossStep, Trace } from '../../shard/command.ts'
-import type { LocalReplica } from '../replica/local-replica.ts'
+import type { LocalShards } from '../replica/local-shards.ts'
 import type { ComparedPartitions } from './exchanges.ts'
 import type { LostPartitions } from './lost-partitions.ts'
 import { PartitionReplica, type ReplicaFacts, type WantedPartition } from './partition-replica.ts'
 
 export type PartitionKeeperOptions = Pick<ReplicaFacts, 'self' | 'isAlive' | 'exchangedIn'> & {
   readonly replica: Pick<
-    LocalReplica,
+    LocalShards,
     'track' | 'drop' | 'underWay' | 'compare' | 'neighboursOf' | 'isTouched' | 'touch' | 'isResyncing' | 'isDamaged'
   >
   readonly lost: LostPartitions

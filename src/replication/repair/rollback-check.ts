@@ -32,7 +32,7 @@ import { ByteReader, ByteWriter } from '../../base/bytes.ts'
 import { majorityOf } from '../../cluster/topology/paxos.ts'
 import type { Clock, Done } from '../../env.ts'
 import type { ActorId } from '../../storage/log/log-control.ts'
-import type { LocalReplica } from '../replica/local-replica.ts'
+import type { LocalShards } from '../replica/local-shards.ts'
 import type { PeerCalls, SideCalls } from '../replica/peer-calls.ts'
 import type { HintStore } from './hint-store.ts'
 
@@ -50,7 +50,7 @@ export type RollbackCheckOptions = {
   readonly isNew: boolean
   readonly clock: Clock
   readonly calls: Pick<PeerCalls, 'side'>
-  readonly replica: Pick<LocalReplica, 'countersOf'>
+  readonly replica: Pick<LocalShards, 'countersOf'>
   readonly hints: Pick<HintStore, 'hinted' | 'isLoading'>
   /**
    * Returns whether this node lost data that other replicas have not returned yet. Then it cannot

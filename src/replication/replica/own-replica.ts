@@ -4,7 +4,7 @@ import { CompareVerb } from '../../shard/command.ts'
 import type { ReplicaListRequest } from '../../shard/write-command.ts'
 import { ActorRegistry } from '../../versions/actor-registry.ts'
 import type { Callback } from '../requests.ts'
-import type { HeldPage, LocalReplica, LocalWrite, WrittenSet } from './local-replica.ts'
+import type { HeldPage, LocalShards, LocalWrite, WrittenSet } from './local-shards.ts'
 import type {
   Call,
   CompareReply,
@@ -19,7 +19,7 @@ import type {
 import { readWithSeen } from './seen-dots.ts'
 
 export type OwnReplicaOptions = {
-  readonly replica: Pick<LocalReplica, 'write' | 'read' | 'merge' | 'list' | 'compare' | 'isResyncing'>
+  readonly replica: Pick<LocalShards, 'write' | 'read' | 'merge' | 'list' | 'compare' | 'isResyncing'>
   readonly hints: Pick<HintKeeper, 'keep'>
 }
 
@@ -41,7 +41,7 @@ export class OwnReplica implements Replica {
   }
 
   /**
-   * Applies a client's write and returns the key's versions. Remote replicas lack this call, because
+   * Applies a client's write and returns the key's versions. Remote replicas lack this call:
    * the node that creates a version also coordinates the write.
    */
   write(write: LocalWrite, call: Call, done: Callback<WrittenSet>): void {

@@ -13,28 +13,28 @@ import type { Clock, Random } from '../../env.ts'
 import { messageOf } from '../checks.ts'
 import type { Callback } from '../requests.ts'
 import {
-  type ComparedMessage,
+  type CompareReplyMessage,
   encodeNumbered,
-  type ForwardedMessage,
-  type FoundMessage,
+  type ForwardReplyMessage,
   firstRequestIds,
-  type ListedMessage,
+  type ListReplyMessage,
   type PeerFailure,
   type Purpose,
+  type ReadReplyMessage,
   type ReplyMessage,
   type RequestMessage,
   type Unnumbered,
-  type WrittenMessage,
+  type WriteReplyMessage,
 } from './peer-message.ts'
 import type { Call, Throttle } from './replica.ts'
 
 type RequestType = RequestMessage['type']
 type Replies = {
-  readonly write: WrittenMessage
-  readonly read: FoundMessage
-  readonly forward: ForwardedMessage
-  readonly compare: ComparedMessage
-  readonly list: ListedMessage
+  readonly write: WriteReplyMessage
+  readonly read: ReadReplyMessage
+  readonly forward: ForwardReplyMessage
+  readonly compare: CompareReplyMessage
+  readonly list: ListReplyMessage
 }
 /** A request without its id and purpose. */
 export type PeerRequest<Type extends RequestType = RequestType> = Unnumbered<Extract<RequestMessage, { type: Type }>>
@@ -81,11 +81,11 @@ export type PeerCallsOptions = {
 }
 
 const replyTypes = {
-  write: 'written',
-  read: 'found',
-  forward: 'forwarded',
-  compare: 'compared',
-  list: 'listed',
+  write: 'writeReply',
+  read: 'readReply',
+  forward: 'forwardReply',
+  compare: 'compareReply',
+  list: 'listReply',
 } as const
 const idMask = 0x3fff_ffff
 
@@ -164,7 +164,7 @@ export class PeerCalls {
     const { failure } = reply
     if (failure === undefined) call.done(undefined, reply as never)
     else {
-      const credit = reply.type === 'written' ? reply.credit : 0
+      const credit = reply.type === 'writeReply' ? reply.credit : 0
       call.done(new CallError('refused', `${messageOf(failure.code)} (${from})`, failure, credit), undefined)
     }
     return true
@@ -178,12 +178,12 @@ export class PeerCalls {
   }
 
   /**
-   * Fails the calls to a node whose connection was lost. Unless its process `hasEnded`, the node may
+   * Fails the calls to a node after a lost connection. Unless its process `hasEnded`, the node may
    * still start a forwarded write, so such a call waits for its deadline.
    */
   lost(node: string, hasEnded: boolean): void {
     for (const [requestId, call] of this.#calls) {
-      if (call.to === node && (hasEnded || call.expects !== 'forwarded')) this.#abort(requestId, call, 'lost')
+      if (call.to === node && (hasEnded || call.expects !== 'forwardReply')) this.#abort(requestId, call, 'lost')
     }
   }
 
@@ -199,16 +199,16 @@ export class PeerCalls {
     const message =
       reason === 'lost' ? `Lost the connection to ${to} before it answered` : `${to} did not answer before the deadline`
     // The node may have applied a write.
-    const outcome = expects === 'written' || expects === 'forwarded' ? 'unknown' : 'none'
+    const outcome = expects === 'writeReply' || expects === 'forwardReply' ? 'unknown' : 'none'
     done(new CallError(reason, message, { code: 'TIMEOUT', outcome }), undefined)
   }
 }
 
 /** Returns the approximate size of a reply in bytes. */
 function sizeOf(reply: ReplyMessage): number {
-  if (reply.type === 'compared') return 64 + reply.clock.length + reply.attested.length + reply.answer.length
-  if (reply.type === 'listed') return 64 + reply.entries.length
-  return 64 + (reply.type === 'found' ? (reply.set?.length ?? 0) : 0)
+  if (reply.type === 'compareReply') return 64 + reply.clock.length + reply.attested.length + reply.answer.length
+  if (reply.type === 'listReply') return 64 + reply.entries.length
+  return 64 + (reply.type === 'readReply' ? (reply.set?.length ?? 0) : 0)
 }
 
 const requestsMax = 8192

@@ -7,8 +7,8 @@
  *   4 u32 requestId   8 u32 epoch   12 u32 fence   16 u32 timeoutMs
  *   (purpose, fence and timeoutMs are 0 in answers, except for the fence of type 6)
  *
- * Version 2 has no purpose. There the range of `requestId` tells it: below 0x80000000 client, below
- * 0xc0000000 handoff, else repair. Ids keep to these ranges while nodes of that version are
+ * Version 2 has no purpose. The range of `requestId` implies it: below 0x80000000 client, below
+ * 0xc0000000 handoff, else repair. Ids stay in these ranges while nodes of that version are
  * supported.
  *
  * 1 write     merge this version set, or keep it as a hint for another replica
@@ -18,12 +18,12 @@
  *   20 u32 bucketId   24 u8 flags: 1 also return the set, 2 dots   25 u8 0   26 u16 0   28 key
  *      | (2) u8 count, count x { u32 actorLow, u32 actorHigh, u32 counterLow, u16 counterHigh }:
  *        return which of these writes the replica has seen
- * 3 written   answer to 1
+ * 3 writeReply
  *   20 failure | u8 durable | u16 credit
- *      credit, in the answer to a hint: limit of hints under way to this replica from now on
+ *      credit, in the answer to a hint: limit of hints in flight to this replica from now on
  *      in any other answer: 0, or 0xffff if the key has other live values here, which the write
  *      did not replace
- * 4 found     answer to 2
+ * 4 readReply
  *   20 failure | u32 life | u8 flags: 1 the set, 2 durable, 4 dots | u32 digestLow
  *      | u32 digestHigh | (1) set | (4) u16 bits (seen-dots.ts)
  * 5 forward   coordinate this operation
@@ -32,7 +32,7 @@
  *      64 sloppy, 128 not sloppy
  *   26 u8 level   27 u8 durability   28 key | value | content type | (1) context
  *      | (4) u8 count, count x { u32 low, u32 high } | (16) u64 ttlMs, 0: none
- * 6 forwarded answer to 5
+ * 6 forwardReply
  *   12 u32 place of the written version among its siblings in the set (set-codec.ts: placeOfDot)
  *      0: it has no siblings, or an older node did not send the place
  *   20 failure | u8 flags: 1 set, 2 sloppy, 4 durable | u16 repaired | u16 replicas
@@ -41,7 +41,7 @@
  * 7 compare   return part of a partition's hash tree
  *   20 u16 partition   22 u8 wants: 1 clock, 2 children, 4 keys of leaves   23 u8 0
  *   24 numbers of nodes or leaves, u16 each | what the sender knows to be stable
- * 8 compared  answer to 7, in the shard's format (shard/command.ts)
+ * 8 compareReply, in the shard's format (shard/command.ts)
  *   20 failure | u32 life | u8 1: the replica lost data and has not recovered it
  *      | clock | attested | answer
  *
@@ -49,7 +49,7 @@
  *   20 u8 flags: 1 with values, 2 after a key of the first partition   21 u8 0
  *   22 u32 bucketId   26 u32 limit   30 u32 bytesMax
  *   34 u16 count, count x u16 partition, ascending | prefix | (2) after
- * 10 listed   answer to 9: keys in the order of partitions and keys, including dead keys
+ * 10 listReply: keys in the order of partitions and keys, including dead keys
  *   20 failure | u16 number of partitions covered | u8 flags: 1 an end, 2 durable | (1) end
  *      | entries without gaps { u16 keyBytes, u32 setBytes, key, set }
  *      The last covered partition is covered up to the end, all others completely. Sets have
@@ -127,12 +127,12 @@ export type ReadMessage = Head & {
   /** Writes that a client session saw. The answer says which of them the replica has seen. */
   readonly dots?: readonly ContextEntry[] | undefined
 }
-export type WrittenMessage = Head & {
-  readonly type: 'written'
+export type WriteReplyMessage = Head & {
+  readonly type: 'writeReply'
   readonly failure: PeerFailure | undefined
   readonly isDurable: boolean
   /**
-   * Limit of hints that the receiver of this message may have under way to its sender from now on.
+   * Limit of hints that the receiver of this message may have in flight to its sender from now on.
    * 0: none for a while, or the write was no hint.
    */
   readonly credit: number
@@ -142,8 +142,8 @@ export type WrittenMessage = Head & {
    */
   readonly hasOthers?: boolean
 }
-export type FoundMessage = Head & {
-  readonly type: 'found'
+export type ReadReplyMessage = Head & {
+  readonly type: 'readReply'
   readonly failure: PeerFailure | undefined
   readonly life: number
   readonly isDurable: boolean
@@ -168,8 +168,8 @@ export type ForwardMessage = Head & {
   readonly sloppy: boolean | undefined
   readonly level: QuorumLevel | undefined
 }
-export type ForwardedMessage = Head & {
-  readonly type: 'forwarded'
+export type ForwardReplyMessage = Head & {
+  readonly type: 'forwardReply'
   readonly failure: PeerFailure | undefined
   readonly set: Uint8Array | undefined
   readonly sloppy: boolean
@@ -191,8 +191,8 @@ export type CompareMessage = Head & {
    */
   readonly stable: Uint8Array
 }
-export type ComparedMessage = Head & {
-  readonly type: 'compared'
+export type CompareReplyMessage = Head & {
+  readonly type: 'compareReply'
   readonly failure: PeerFailure | undefined
   readonly life: number
   /** The replica lost data. If it lacks a key, it may still have acknowledged it before. */
@@ -217,8 +217,8 @@ export type ListMessage = Head & {
   /** Undefined: from the beginning of the first partition. */
   readonly after: Uint8Array | undefined
 }
-export type ListedMessage = Head & {
-  readonly type: 'listed'
+export type ListReplyMessage = Head & {
+  readonly type: 'listReply'
   readonly failure: PeerFailure | undefined
   readonly isDurable: boolean
   /** Number of partitions covered by the answer. */
@@ -228,7 +228,12 @@ export type ListedMessage = Head & {
   readonly entries: Uint8Array
 }
 export type RequestMessage = WriteMessage | ReadMessage | ForwardMessage | CompareMessage | ListMessage
-export type ReplyMessage = WrittenMessage | FoundMessage | ForwardedMessage | ComparedMessage | ListedMessage
+export type ReplyMessage =
+  | WriteReplyMessage
+  | ReadReplyMessage
+  | ForwardReplyMessage
+  | CompareReplyMessage
+  | ListReplyMessage
 export type PeerMessage = RequestMessage | ReplyMessage
 
 /** A message without its request id. */
@@ -239,14 +244,14 @@ export type Unnumbered<Message extends PeerMessage = PeerMessage> = Message exte
 export const PeerMessageType = {
   write: 1,
   read: 2,
-  written: 3,
-  found: 4,
+  writeReply: 3,
+  readReply: 4,
   forward: 5,
-  forwarded: 6,
+  forwardReply: 6,
   compare: 7,
-  compared: 8,
+  compareReply: 8,
   list: 9,
-  listed: 10,
+  listReply: 10,
 } as const
 const purposes = [undefined, 'handoff', 'repair'] as const
 const operations = ['put', 'delete', 'get'] as const
@@ -265,7 +270,7 @@ const ForwardFlag = {
   strict: 128,
 } as const
 const nameBytesMax = 256
-/** Sent in the place of the credit: see `hasOthers`. */
+/** Sent instead of the credit: see `hasOthers`. */
 const othersMark = 0xffff
 /** Maximum number of tree nodes or leaves in one message. */
 export const comparedNodesMax = 64
@@ -291,15 +296,15 @@ export function failedReply({ type, requestId }: RequestMessage, epoch: number, 
   const head = { requestId, epoch, fence: 0, timeoutMs: 0, failure, isDurable: false }
   switch (type) {
     case 'write':
-      return { ...head, type: 'written', credit: 0 }
+      return { ...head, type: 'writeReply', credit: 0 }
     case 'read':
-      return { ...head, type: 'found', life: 0, digest: { low: 0, high: 0 }, set: undefined }
+      return { ...head, type: 'readReply', life: 0, digest: { low: 0, high: 0 }, set: undefined }
     case 'forward':
-      return { ...head, type: 'forwarded', set: undefined, sloppy: false, repaired: 0, replicas: 0, acks: [] }
+      return { ...head, type: 'forwardReply', set: undefined, sloppy: false, repaired: 0, replicas: 0, acks: [] }
     case 'compare':
       return {
         ...head,
-        type: 'compared',
+        type: 'compareReply',
         life: 0,
         isResyncing: false,
         clock: nothing,
@@ -307,12 +312,12 @@ export function failedReply({ type, requestId }: RequestMessage, epoch: number, 
         answer: nothing,
       }
     case 'list':
-      return { ...head, type: 'listed', covered: 0, end: undefined, entries: nothing }
+      return { ...head, type: 'listReply', covered: 0, end: undefined, entries: nothing }
   }
 }
 
 /**
- * Returns the reply to a request whose target is down or does not serve yet, so that the caller need
+ * Returns the reply to a request whose target is down or does not serve yet. So the caller need
  * not wait for its deadline. Comparisons get no reply, because they are repeated in any case.
  */
 export function refusalOf(message: PeerMessage, epoch: number): ReplyMessage | undefined {
@@ -357,12 +362,12 @@ export function encodeNumbered(
       writer.bytes(message.key)
       if (message.dots !== undefined) writeDots(writer, message.dots)
       break
-    case 'written':
+    case 'writeReply':
       writeFailure(writer, message.failure)
       writer.u8(message.isDurable ? 1 : 0)
       writer.u16(message.hasOthers === true && message.credit === 0 ? othersMark : message.credit)
       break
-    case 'found':
+    case 'readReply':
       writeFailure(writer, message.failure)
       writer.u32(message.life)
       writer.u8(
@@ -383,7 +388,7 @@ export function encodeNumbered(
       writer.bytes(message.numbers)
       writer.bytes(message.stable)
       break
-    case 'compared':
+    case 'compareReply':
       writeFailure(writer, message.failure)
       writer.u32(message.life)
       writer.u8(message.isResyncing ? 1 : 0)
@@ -402,14 +407,14 @@ export function encodeNumbered(
       writer.bytes(message.prefix)
       if (message.after !== undefined) writer.bytes(message.after)
       break
-    case 'listed':
+    case 'listReply':
       writeFailure(writer, message.failure)
       writer.u16(message.covered)
       writer.u8((message.end === undefined ? 0 : 1) | (message.isDurable ? 2 : 0))
       if (message.end !== undefined) writer.bytes(message.end)
       writer.bytes(message.entries)
       break
-    case 'forwarded':
+    case 'forwardReply':
       writeFailure(writer, message.failure)
       writer.u8((message.set === undefined ? 0 : 1) | (message.sloppy ? 2 : 0) | (message.isDurable ? 4 : 0))
       writer.u16(message.repaired)
@@ -498,19 +503,19 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
       const dots = (flags & 2) !== 0 ? readDots(reader) : undefined
       if (!isKey(key) || !isBucket(bucketId) || ((flags & 2) !== 0 && dots === undefined)) return undefined
       const wantsSet = (flags & 1) !== 0
-      const asked = { requestId, epoch, fence, timeoutMs, type: 'read', bucketId, key, wantsSet } as const
-      return dots === undefined ? asked : { ...asked, dots }
+      const request = { requestId, epoch, fence, timeoutMs, type: 'read', bucketId, key, wantsSet } as const
+      return dots === undefined ? request : { ...request, dots }
     }
-    case PeerMessageType.written: {
+    case PeerMessageType.writeReply: {
       const failure = readFailure(reader)
       const durable = reader.u8()
       if (failure === null || durable > 1) return undefined
       const isDurable = durable === 1
       const credit = reader.u16()
-      const written = { requestId, epoch, fence, timeoutMs, type: 'written', failure, isDurable } as const
-      return credit === othersMark ? { ...written, credit: 0, hasOthers: true } : { ...written, credit }
+      const reply = { requestId, epoch, fence, timeoutMs, type: 'writeReply', failure, isDurable, credit } as const
+      return credit === othersMark ? { ...reply, credit: 0, hasOthers: true } : reply
     }
-    case PeerMessageType.found: {
+    case PeerMessageType.readReply: {
       const failure = readFailure(reader)
       const life = reader.u32()
       const flags = reader.u8()
@@ -518,19 +523,19 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
       const digest = { low: reader.u32(), high: reader.u32() }
       const set = (flags & 1) !== 0 ? reader.view() : undefined
       const isDurable = (flags & 2) !== 0
-      const told = {
+      const reply = {
         requestId,
         epoch,
         fence,
         timeoutMs,
-        type: 'found',
+        type: 'readReply',
         failure,
         life,
         isDurable,
         digest,
         set,
       } as const
-      return (flags & 4) !== 0 ? { ...told, seen: reader.u16() } : told
+      return (flags & 4) !== 0 ? { ...reply, seen: reader.u16() } : reply
     }
     case PeerMessageType.forward:
       return readForward(reader, head)
@@ -542,18 +547,18 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
       const of = (wants & 2) !== 0 ? 'children' : 'leafKeys'
       const wantsClock = (wants & 1) !== 0
       const numbers = reader.view()
-      // The answer is many times as long as the question.
+      // Limit the request, because its reply is many times larger.
       if (numbers.length > 2 * comparedNodesMax) return undefined
       return { ...head, type: 'compare', partition, wantsClock, of, numbers, stable: reader.view() }
     }
-    case PeerMessageType.compared: {
+    case PeerMessageType.compareReply: {
       const failure = readFailure(reader)
       if (failure === null) return undefined
       const life = reader.u32()
       const flags = reader.u8()
       if (flags > 1) return undefined
-      const told = { failure, life, isResyncing: flags === 1, clock: reader.view() }
-      return { ...head, type: 'compared', ...told, attested: reader.view(), answer: reader.view() }
+      const reply = { failure, life, isResyncing: flags === 1, clock: reader.view() }
+      return { ...head, type: 'compareReply', ...reply, attested: reader.view(), answer: reader.view() }
     }
     case PeerMessageType.list: {
       const flags = reader.u8()
@@ -580,16 +585,16 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
         after,
       }
     }
-    case PeerMessageType.listed: {
+    case PeerMessageType.listReply: {
       const failure = readFailure(reader)
       const covered = reader.u16()
       const flags = reader.u8()
       if (failure === null || flags > 3) return undefined
       const end = (flags & 1) !== 0 ? reader.view() : undefined
       if (end !== undefined && !isKey(end)) return undefined
-      return { ...head, type: 'listed', failure, isDurable: (flags & 2) !== 0, covered, end, entries: reader.view() }
+      return { ...head, type: 'listReply', failure, isDurable: (flags & 2) !== 0, covered, end, entries: reader.view() }
     }
-    case PeerMessageType.forwarded: {
+    case PeerMessageType.forwardReply: {
       const failure = readFailure(reader)
       const flags = reader.u8()
       if (failure === null || flags > 7) return undefined
@@ -609,7 +614,7 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
         epoch,
         fence,
         timeoutMs,
-        type: 'forwarded',
+        type: 'forwardReply',
         failure,
         set,
         sloppy: (flags & 2) !== 0,

@@ -6,9 +6,9 @@
 import { partitionOfKey } from '../../cluster/slots.ts'
 import type { ReplicaListRequest } from '../../shard/write-command.ts'
 import type { Callback } from '../requests.ts'
-import type { HeldPage } from './local-replica.ts'
+import type { HeldPage } from './local-shards.ts'
 import type { PeerCalls, PeerRequest } from './peer-calls.ts'
-import type { ForwardedMessage } from './peer-message.ts'
+import type { ForwardReplyMessage } from './peer-message.ts'
 import type {
   Call,
   CompareReply,
@@ -72,7 +72,7 @@ export class RemoteReplica implements Replica {
   }
 
   /** Asks the node to apply a client's write and to replicate it (coordinator/forwards.ts). */
-  forward(request: ForwardRequest, call: Call, done: Callback<ForwardedMessage>): void {
+  forward(request: ForwardRequest, call: Call, done: Callback<ForwardReplyMessage>): void {
     const { calls, routing } = this.#options
     const { epoch, fence } = routing().standingOf(partitionOfKey(request.key))
     calls.ask(this.#node, { ...request, type: 'forward', epoch, fence, timeoutMs: call.timeoutMs }, call, done)

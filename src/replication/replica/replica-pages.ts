@@ -6,7 +6,7 @@
 import { ByteReader, compareBytes, copyOf, equalBytes } from '../../base/bytes.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { Limits } from '../../config.ts'
-import type { HeldPage } from './local-replica.ts'
+import type { HeldPage } from './local-shards.ts'
 
 /** A key and its version set on one replica. */
 export type PageEntry = { readonly key: Uint8Array; readonly set: Uint8Array }

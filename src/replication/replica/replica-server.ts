@@ -8,9 +8,10 @@ import { partitionOfKey } from '../../cluster/slots.ts'
 import { CompareVerb } from '../../shard/command.ts'
 import { ActorRegistry } from '../../versions/actor-registry.ts'
 import { digest } from '../../versions/version-set.ts'
+import { bucketNotHere, decodedSet, isTransient } from '../quorum.ts'
 import type { Bucket, Callback, Receipt } from '../requests.ts'
 import type { HintCredit } from './hint-credit.ts'
-import { type LocalReplica, upTo } from './local-replica.ts'
+import { type LocalShards, upTo } from './local-shards.ts'
 import {
   type CompareMessage,
   encodePeerMessage,
@@ -23,7 +24,6 @@ import {
   type RequestMessage,
   type WriteMessage,
 } from './peer-message.ts'
-import { bucketNotHere, decodedSet, passesSoon } from './quorum-failures.ts'
 import type { Call, MergeReply } from './replica.ts'
 import type { Replicas } from './replicas.ts'
 import type { Routing } from './routing.ts'
@@ -38,7 +38,7 @@ export type ReplicaServerOptions = {
   /** Returns a random number that changes with each start of the node. */
   readonly life: () => number
   readonly replicas: Pick<Replicas, 'own'>
-  readonly replica: Pick<LocalReplica, 'compare'>
+  readonly replica: Pick<LocalShards, 'compare'>
   /** Limits the hints that this node accepts from others. */
   readonly credit: HintCredit
   /** Called if another node needs a partition that lost data here. It is then compared at once. */
@@ -90,7 +90,7 @@ export class ReplicaServer {
     const ended = isHandoff ? this.#options.credit.begin(from) : undefined
     const reply = (error: SunwiseError | undefined, merged?: MergeReply): void =>
       this.#reply(from, {
-        type: 'written',
+        type: 'writeReply',
         requestId,
         epoch: routing().epoch,
         fence: 0,
@@ -98,7 +98,7 @@ export class ReplicaServer {
         failure: error && failureOf(error),
         isDurable: merged?.isDurable === true,
         // A hint that was misrouted or came too early is no sign of overload.
-        credit: ended?.(error === undefined || passesSoon(error)) ?? 0,
+        credit: ended?.(error === undefined || isTransient(error)) ?? 0,
         hasOthers: !isHandoff && merged?.hasOthers === true,
       })
     const partition = partitionOfKey(key)
@@ -127,7 +127,7 @@ export class ReplicaServer {
       const reply: Callback<number> = (failed, life) => {
         if (life === undefined) return this.#fail(from, message, failed!)
         this.#reply(from, {
-          type: 'found',
+          type: 'readReply',
           requestId,
           epoch: routing().epoch,
           fence: 0,
@@ -154,7 +154,7 @@ export class ReplicaServer {
       if (result === undefined) return this.#fail(from, message, error!)
       const { set, place, receipt } = result
       this.#reply(from, {
-        type: 'forwarded',
+        type: 'forwardReply',
         requestId,
         epoch: routing().epoch,
         fence: place,
@@ -176,7 +176,7 @@ export class ReplicaServer {
     const partitions = upTo(message.partitions, (partition) => this.#refusal(message, partition) !== undefined)
     this.#options.replicas.own.page({ ...message, partitions }, call, (error, page) => {
       if (page === undefined) this.#fail(from, message, error!)
-      else this.#reply(from, { ...this.#headOf(message), type: 'listed', ...page })
+      else this.#reply(from, { ...this.#headOf(message), type: 'listReply', ...page })
     })
   }
 
@@ -202,7 +202,7 @@ export class ReplicaServer {
       this.#lifeOf(partition, timeoutMs, (failed, life) => {
         if (life === undefined) this.#fail(from, message, failed!)
         else if (wantsClock && life !== before) this.#fail(from, message, notCompared(partition))
-        else this.#reply(from, { ...this.#headOf(message), type: 'compared', ...tree, life })
+        else this.#reply(from, { ...this.#headOf(message), type: 'compareReply', ...tree, life })
       })
     })
   }
@@ -224,7 +224,7 @@ export class ReplicaServer {
     })
   }
 
-  /** Returns the head of a successful reply. Reads and writes inline it, because spreading is slow. */
+  /** Returns the head of a successful reply. Reads and writes inline it for speed. */
   #headOf({ requestId }: RequestMessage) {
     return { requestId, epoch: this.#options.routing().epoch, fence: 0, timeoutMs: 0, failure: undefined }
   }

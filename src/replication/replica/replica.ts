@@ -15,7 +15,7 @@ import type { ReplicaListRequest } from '../../shard/write-command.ts'
 import type { ContextEntry } from '../../versions/context.ts'
 import type { Digest } from '../../versions/version-set.ts'
 import type { Callback } from '../requests.ts'
-import type { HeldPage, Merged } from './local-replica.ts'
+import type { HeldPage, Merged } from './local-shards.ts'
 import type { Purpose } from './peer-message.ts'
 
 export type Replica = {

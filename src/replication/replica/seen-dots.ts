@@ -14,7 +14,7 @@ import type { ContextEntry } from '../../versions/context.ts'
 import { PartitionClock } from '../../versions/partition-clock.ts'
 import { vectorCovers } from '../../versions/session-token.ts'
 import { decodeSet } from '../../versions/set-codec.ts'
-import type { HeldSet, LocalReplica } from './local-replica.ts'
+import type { HeldSet, LocalShards } from './local-shards.ts'
 
 /**
  * Set if the replica knows of no other replica, and so keeps no clock. If it is right, it has seen
@@ -31,12 +31,12 @@ export function allSeen(dots: readonly ContextEntry[]): number {
  * Reads a key from this node's own replica. `seen` has a bit for each of `dots` that it has seen.
  */
 export function readWithSeen(
-  replica: Pick<LocalReplica, 'read' | 'compare'>,
+  replica: Pick<LocalShards, 'read' | 'compare'>,
   actors: ActorRegistry,
   where: { readonly partition: number; readonly bucketId: number; readonly key: Uint8Array },
   dots: readonly ContextEntry[],
   timeoutMs: number,
-  done: (error: Parameters<Parameters<LocalReplica['read']>[3]>[0], held: HeldSet | undefined, seen: number) => void,
+  done: (error: Parameters<Parameters<LocalShards['read']>[3]>[0], held: HeldSet | undefined, seen: number) => void,
 ): void {
   const { partition, bucketId, key } = where
   replica.read(bucketId, key, timeoutMs, (error, first) => {

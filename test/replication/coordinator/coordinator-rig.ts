@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { type ErrorCode, errorNumberOf, type Outcome, OutcomeNumber } from '../../../src/base/errors.ts'
 import type { FrameTarget } from '../../../src/env.ts'
 import type { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
-import { LocalReplica } from '../../../src/replication/replica/local-replica.ts'
+import { LocalShards } from '../../../src/replication/replica/local-shards.ts'
 import { FrameKind } from '../../../src/shard/command.ts'
 import { ReadResult, type ResidentReader } from '../../../src/storage/memory/resident-reader.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
@@ -15,7 +15,7 @@ export class CoordinatorRig {
   readonly clock = new SimClock()
   readonly coordinator: Coordinator
   readonly front: SingleNode
-  readonly replica: LocalReplica
+  readonly replica: LocalShards
   /** Frames that were sent, oldest first. */
   readonly sent: SentFrame[] = []
   readonly down = new Set<number>()
@@ -64,7 +64,7 @@ export class CoordinatorRig {
     } as const
     this.front = new SingleNode(options)
     this.coordinator = this.front.coordinator
-    this.replica = new LocalReplica(options)
+    this.replica = new LocalShards(options)
   }
 
   /**

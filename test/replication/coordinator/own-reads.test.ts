@@ -5,7 +5,7 @@ import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
 import { create } from '../../../src/cluster/topology/transitions.ts'
 import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
-import { LocalReplica, type LocalReplicaOptions } from '../../../src/replication/replica/local-replica.ts'
+import { LocalShards, type LocalShardsOptions } from '../../../src/replication/replica/local-shards.ts'
 import { epochShown, ReplicaBoard, replicasShown } from '../../../src/replication/replica/replica-board.ts'
 import type { BatchOperation, Bucket, DataRequest, ReadAnswer, ReadOptions } from '../../../src/replication/requests.ts'
 import { ReadResult } from '../../../src/storage/memory/resident-reader.ts'
@@ -51,11 +51,11 @@ class Rig {
       shards: { count: 1 },
       readerOf: () => this.reader,
       hashSeed: { low: 5, high: 6 },
-    } as unknown as LocalReplicaOptions
+    } as unknown as LocalShardsOptions
     this.coordinator = new Coordinator({
       member: self,
       clock: options.clock,
-      replica: new LocalReplica(options),
+      replica: new LocalShards(options),
       board: this.board,
       durability: 'sync',
       nodeThread: (request) => this.sent.push(request),

@@ -11,7 +11,7 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Limits } from '../../../src/config.ts'
 import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
 import { Quorums } from '../../../src/replication/coordinator/quorums.ts'
-import type { LocalReplica } from '../../../src/replication/replica/local-replica.ts'
+import type { LocalShards } from '../../../src/replication/replica/local-shards.ts'
 import { PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
 import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { ReplicaBoard } from '../../../src/replication/replica/replica-board.ts'
@@ -25,7 +25,7 @@ import { replicasOf } from '../replicas-double.ts'
 
 const bucket = bucketOf({ name: 'some' })
 const key = Buffer.from('key')
-type Written = Parameters<LocalReplica['write']>[2]
+type Written = Parameters<LocalShards['write']>[2]
 
 function rig(self: string, replicas: readonly string[] = ['a', 'b', 'c'], pendingBytesMax = 10_000) {
   const clock = new SimClock()
@@ -71,7 +71,7 @@ function rig(self: string, replicas: readonly string[] = ['a', 'b', 'c'], pendin
   const coordinator = new Coordinator({
     member: self,
     clock,
-    replica: {} as LocalReplica,
+    replica: {} as LocalShards,
     board: new ReplicaBoard(),
     durability: 'sync',
     quorums,
@@ -147,7 +147,7 @@ test('Quorums: writes that wait for a hung replica retain only their own memory'
       const { requestId } = decodePeerMessage(bytes)!
       const isSilent = index % waitingOfEach === 0 && targets[0] === 'c'
       const answer = { requestId, epoch: 1, fence: 0, timeoutMs: 0, failure: undefined, isDurable: true, credit: 0 }
-      if (!isSilent) calls.receive(targets[0]!, { ...answer, type: 'written' })
+      if (!isSilent) calls.receive(targets[0]!, { ...answer, type: 'writeReply' })
       targets.shift()
     }
     if (index % 100 === 0) quorums.tick()
@@ -233,7 +233,7 @@ test('Quorums: a late, stale replica counts for a read only after it was repaire
     const tell = (node: string, set: VersionSet, isWhole: boolean): void => {
       const found = { failure: undefined, life: 1, isDurable: true, digest: digest(set, actors) }
       const message = { ...headOf(node), ...found, set: isWhole ? encodeSet(set, actors) : undefined }
-      calls.receive(node, { type: 'found', ...message })
+      calls.receive(node, { type: 'readReply', ...message })
     }
     tell('a', newer, true)
     clock.advance(Limits.timeoutMsDefault / 2)
@@ -246,7 +246,7 @@ test('Quorums: a late, stale replica counts for a read only after it was repaire
     )
     tell('b', older, false)
     const problem = isRepaired ? undefined : ({ code: 'OVERLOADED', outcome: 'none' } as const)
-    calls.receive('c', { ...headOf('c'), type: 'written', failure: problem, isDurable: true, credit: 0 })
+    calls.receive('c', { ...headOf('c'), type: 'writeReply', failure: problem, isDurable: true, credit: 0 })
     assert.deepEqual(
       receipt?.nodes?.map(({ node }) => node),
       isRepaired ? ['a', 'c'] : undefined,

@@ -2,13 +2,13 @@
 import type { Durability } from '../../../src/config.ts'
 import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
 import { ringOfOne } from '../../../src/replication/coordinator/ring-of-one.ts'
-import { LocalReplica, type LocalReplicaOptions } from '../../../src/replication/replica/local-replica.ts'
+import { LocalShards, type LocalShardsOptions } from '../../../src/replication/replica/local-shards.ts'
 
-export class SingleNode extends LocalReplica {
+export class SingleNode extends LocalShards {
   readonly coordinator: Coordinator
   readonly #ring: ReturnType<typeof ringOfOne>
 
-  constructor(options: LocalReplicaOptions & { readonly clusterKey: Uint8Array; readonly durability: Durability }) {
+  constructor(options: LocalShardsOptions & { readonly clusterKey: Uint8Array; readonly durability: Durability }) {
     super(options)
     this.#ring = ringOfOne({ ...options, replica: this })
     this.coordinator = new Coordinator({ ...options, replica: this, ...this.#ring })

@@ -7,7 +7,7 @@ import { test } from 'node:test'
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.ts'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { ReplicaExchange } from '../../../src/replication/repair/exchange.ts'
-import { emptySet, type LocalReplica } from '../../../src/replication/replica/local-replica.ts'
+import { emptySet, type LocalShards } from '../../../src/replication/replica/local-shards.ts'
 import type { Replica } from '../../../src/replication/replica/replica.ts'
 import type { Bucket } from '../../../src/replication/requests.ts'
 import { CompareVerb } from '../../../src/shard/command.ts'
@@ -45,7 +45,7 @@ function childrenOf(tree: HashTree, numbers: Uint8Array): Uint8Array {
   return new Uint8Array(tree.children(nodes).slice().buffer)
 }
 
-const shards: Pick<LocalReplica, 'isResyncing' | 'compare' | 'read' | 'merge'> = {
+const shards: Pick<LocalShards, 'isResyncing' | 'compare' | 'read' | 'merge'> = {
   isResyncing: () => false,
   compare: (verb, _partition, payload, _timeoutMs, done) => {
     if (verb === CompareVerb.fence) return done(undefined, new Uint8Array(4))

@@ -131,7 +131,7 @@ class Rig {
       this.underWay.splice(this.underWay.indexOf(message.partition), 1)
       const failure = this.failing.has(name) ? ({ code: 'OVERLOADED', outcome: 'none' } as const) : undefined
       const head = { requestId: message.requestId, epoch: 1, fence: 0, timeoutMs: 0, life: 1, isResyncing: false }
-      this.calls.receive(to, { type: 'compared', ...head, failure, clock: noClock, attested, answer: lanes })
+      this.calls.receive(to, { type: 'compareReply', ...head, failure, clock: noClock, attested, answer: lanes })
     })
     return true
   }

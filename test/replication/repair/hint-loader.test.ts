@@ -4,7 +4,7 @@ import { SunwiseError } from '../../../src/base/errors.ts'
 import { partitionOfSlot, slotOfKey } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
 import { HintLoader } from '../../../src/replication/repair/hint-loader.ts'
-import type { HintPage, HintPlace, ListedHint } from '../../../src/replication/replica/local-replica.ts'
+import type { HintPage, HintPlace, ListedHint } from '../../../src/replication/replica/local-shards.ts'
 import { encodeHintKey } from '../../../src/shard/hint-record.ts'
 import { bytesOf } from '../../storage/store-rig.ts'
 

@@ -169,7 +169,7 @@ class HintRig {
     const failure = code === undefined ? undefined : ({ code, outcome: 'none' } as const)
     const { requestId } = message
     const head = { requestId, epoch: 1, fence: 0, timeoutMs: 0 }
-    this.calls.receive(to, { type: 'written', ...head, failure, isDurable: true, credit: this.credit })
+    this.calls.receive(to, { type: 'writeReply', ...head, failure, isDurable: true, credit: this.credit })
     this.rig.settle()
   }
 
@@ -271,7 +271,7 @@ test('HintStore: keeps a write that arrives while an earlier hint for its key is
   node.pass()
   const { message } = node.sent.splice(0)[0]!
   const written = {
-    type: 'written',
+    type: 'writeReply',
     epoch: 1,
     fence: 0,
     timeoutMs: 0,

@@ -94,7 +94,7 @@ class Rig {
   }
 
   #answer(to: string, { requestId, after, limit }: ListMessage): void {
-    const head = { type: 'listed', requestId, epoch: 5, fence: 0, timeoutMs: 0, isDurable: true } as const
+    const head = { type: 'listReply', requestId, epoch: 5, fence: 0, timeoutMs: 0, isDurable: true } as const
     if (this.failing.has(to)) {
       const failure = { code: 'NOT_READY', outcome: 'none' } as const
       this.calls.receive(to, { ...head, failure, covered: 0, end: undefined, entries: new Uint8Array(0) })

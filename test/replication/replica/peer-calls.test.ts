@@ -52,7 +52,7 @@ class Rig {
     const { requestId } = this.sent.at(-1)!
     const head = { requestId, epoch: 1, fence: 0, timeoutMs: 0 }
     const found = { failure: undefined, life: 1, isDurable: true, digest: { low: 0, high: 0 }, set: undefined }
-    return this.calls.receive(from, { type: 'found', ...head, ...found })
+    return this.calls.receive(from, { type: 'readReply', ...head, ...found })
   }
 }
 
@@ -65,7 +65,7 @@ test('PeerCalls: a request ends once, with the answer of the node that was asked
   assert.equal(rig.answer('b'), false)
   rig.clock.advance(1000)
   rig.calls.tick()
-  assert.deepEqual(rig.answers, ['found'])
+  assert.deepEqual(rig.answers, ['readReply'])
   assert.equal(rig.calls.pendingCount, 0)
 })
 

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { type ErrorCode, ErrorTable } from '../../../src/base/errors.ts'
 import { hintBucketId, Limits } from '../../../src/config.ts'
-import { emptySet } from '../../../src/replication/replica/local-replica.ts'
+import { emptySet } from '../../../src/replication/replica/local-shards.ts'
 import {
   comparedNodesMax,
   decodePeerMessage,
@@ -58,14 +58,14 @@ const arbitraryMessage = fc
     ),
     fc.record({
       ...head,
-      type: fc.constant('written'),
+      type: fc.constant('writeReply'),
       failure,
       isDurable: fc.boolean(),
       credit: fc.integer({ min: 0, max: 0xfffe }),
     }),
     fc.record({
       ...head,
-      type: fc.constant('written'),
+      type: fc.constant('writeReply'),
       failure,
       isDurable: fc.boolean(),
       credit: fc.constant(0),
@@ -73,7 +73,7 @@ const arbitraryMessage = fc
     }),
     fc.record({
       ...head,
-      type: fc.constant('found'),
+      type: fc.constant('readReply'),
       failure,
       life: u32,
       isDurable: fc.boolean(),
@@ -82,7 +82,7 @@ const arbitraryMessage = fc
     }),
     fc.record({
       ...head,
-      type: fc.constant('found'),
+      type: fc.constant('readReply'),
       failure: fc.constant(undefined),
       life: u32,
       isDurable: fc.boolean(),
@@ -108,7 +108,7 @@ const arbitraryMessage = fc
     }),
     fc.record({
       ...head,
-      type: fc.constant('forwarded'),
+      type: fc.constant('forwardReply'),
       failure,
       set: fc.option(bytes, { nil: undefined }),
       sloppy: fc.boolean(),
@@ -128,7 +128,7 @@ const arbitraryMessage = fc
     }),
     fc.record({
       ...head,
-      type: fc.constant('compared'),
+      type: fc.constant('compareReply'),
       failure,
       life: u32,
       isResyncing: fc.boolean(),
@@ -151,7 +151,7 @@ const arbitraryMessage = fc
     }),
     fc.record({
       ...head,
-      type: fc.constant('listed'),
+      type: fc.constant('listReply'),
       failure,
       isDurable: fc.boolean(),
       covered: fc.nat(Limits.partitions),
@@ -253,7 +253,7 @@ test('decodePeerMessage() refuses list requests with invalid limits, partitions 
 
 test('decodePeerMessage() decodes unknown error codes as INTERNAL', () => {
   const encoded = encodePeerMessage({
-    type: 'written',
+    type: 'writeReply',
     requestId: 1,
     epoch: 1,
     fence: 1,
@@ -264,7 +264,7 @@ test('decodePeerMessage() decodes unknown error codes as INTERNAL', () => {
   })
   encoded[21] = 'X'.charCodeAt(0)
   const decoded = decodePeerMessage(encoded)
-  assert.ok(decoded?.type === 'written')
+  assert.ok(decoded?.type === 'writeReply')
   assert.deepEqual(decoded.failure, { code: 'INTERNAL', outcome: 'unknown' })
 })
 
@@ -280,7 +280,7 @@ test('decodePeerMessage() reads version 2, which encodes the purpose in the requ
     assert.equal(encoded[0], 2)
     assert.equal(decodePeerMessage(encoded)?.purpose, told)
   }
-  const answer = { type: 'written', requestId: 0xc000_0001, ...standing, timeoutMs: 0 } as const
+  const answer = { type: 'writeReply', requestId: 0xc000_0001, ...standing, timeoutMs: 0 } as const
   const encoded = encodePeerMessage({ ...answer, failure: undefined, isDurable: true, credit: 0 })
   toOlderVersion(encoded, 0)
   assert.equal(decodePeerMessage(encoded)?.purpose, undefined)
@@ -322,28 +322,28 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
     hexOf({ ...common, type: 'read', bucketId: 7, key: Uint8Array.of(0xaa), wantsSet: false, dots }),
     expected('02', '07000000 02 00 0000 01000000 aa 01 01000000 02000000 03000000 0100'),
   )
-  const found = { ...common, type: 'found', failure: undefined, life: 8, isDurable: true } as const
+  const found = { ...common, type: 'readReply', failure: undefined, life: 8, isDurable: true } as const
   assert.equal(
     hexOf({ ...found, digest: { low: 1, high: 2 }, set: undefined, seen: 0x8001 }),
     expected('04', '00 08000000 06 01000000 02000000 0180'),
   )
   assert.equal(
-    hexOf({ ...common, type: 'written', failure: { code: 'CLOSED', outcome: 'none' }, isDurable: false, credit: 3 }),
+    hexOf({ ...common, type: 'writeReply', failure: { code: 'CLOSED', outcome: 'none' }, isDurable: false, credit: 3 }),
     expected('03', '06 434c4f534544 00 000000 00 0300'),
   )
   assert.equal(
-    hexOf({ ...common, type: 'written', failure: undefined, isDurable: true, credit: 0, hasOthers: true }),
+    hexOf({ ...common, type: 'writeReply', failure: undefined, isDurable: true, credit: 0, hasOthers: true }),
     expected('03', '00 01 ffff'),
   )
   const few = { code: 'CLOSED', outcome: 'partial', quorum: { needed: 3, acks: 1, replicas: 5 } } as const
   assert.equal(
-    hexOf({ ...common, type: 'written', failure: few, isDurable: false, credit: 3 }),
+    hexOf({ ...common, type: 'writeReply', failure: few, isDurable: false, credit: 3 }),
     expected('03', '06 434c4f534544 01 030105 00 0300'),
   )
   assert.equal(
     hexOf({
       ...common,
-      type: 'found',
+      type: 'readReply',
       failure: undefined,
       life: 3,
       isDurable: true,
@@ -366,7 +366,7 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
   )
   const bytes = { clock: Uint8Array.of(0xaa), attested: Uint8Array.of(0xbb), answer: Uint8Array.of(0xcc) }
   assert.equal(
-    hexOf({ ...common, type: 'compared', failure: undefined, life: 3, isResyncing: true, ...bytes }),
+    hexOf({ ...common, type: 'compareReply', failure: undefined, life: 3, isResyncing: true, ...bytes }),
     expected('08', '00 03000000 01 01000000 aa 01000000 bb 01000000 cc'),
   )
   const place = { partitions: [9, 0x102], bucketId: 7, limit: 2, bytesMax: 0x100, prefix: Uint8Array.of(0xaa) }
@@ -382,7 +382,7 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
   assert.equal(
     hexOf({
       ...common,
-      type: 'listed',
+      type: 'listReply',
       failure: undefined,
       isDurable: true,
       covered: 2,

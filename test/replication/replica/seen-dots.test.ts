@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
-import type { HeldSet, LocalReplica } from '../../../src/replication/replica/local-replica.ts'
+import type { HeldSet, LocalShards } from '../../../src/replication/replica/local-shards.ts'
 import { allSeen, aloneBit, readWithSeen } from '../../../src/replication/replica/seen-dots.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { PartitionClock } from '../../../src/versions/partition-clock.ts'
@@ -32,7 +32,7 @@ function read(sets: readonly VersionSet[], clock: Uint8Array | undefined) {
       asked++
       done(clock === undefined ? new SunwiseError('OVERLOADED', 'Not now') : undefined, clock)
     },
-  } as Pick<LocalReplica, 'read' | 'compare'>
+  } as Pick<LocalShards, 'read' | 'compare'>
   let told: { readonly held: HeldSet | undefined; readonly seen: number } | undefined
   const where = { partition: 1, bucketId: 1, key: Uint8Array.of(1) }
   readWithSeen(replica, actors, where, dots, 1000, (_, held, seen) => {

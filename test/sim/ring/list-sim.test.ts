@@ -7,11 +7,11 @@ import { test } from 'node:test'
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
-import type { HeldPage } from '../../../src/replication/replica/local-replica.ts'
+import type { HeldPage } from '../../../src/replication/replica/local-shards.ts'
 import {
   decodePeerMessage,
   encodePeerMessage,
-  type ListedMessage,
+  type ListReplyMessage,
   type PeerMessage,
 } from '../../../src/replication/replica/peer-message.ts'
 import type { ListOptions, ListPage } from '../../../src/replication/requests.ts'
@@ -217,10 +217,10 @@ test('Lists: an epoch mismatch is retried, and malformed answers of replicas are
   client.put(first!, 'key7', 'key7!', { w: 'all' })
   const { deliver } = sim.network
   const answers: PeerMessage[] = []
-  let change: (message: ListedMessage) => ListedMessage = (message) => message
+  let change: (message: ListReplyMessage) => ListReplyMessage = (message) => message
   sim.network.deliver = (from, to, bytes) => {
     const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(1)) : undefined
-    if (message?.type !== 'listed') return deliver(from, to, bytes)
+    if (message?.type !== 'listReply') return deliver(from, to, bytes)
     answers.push(message)
     deliver(from, to, Uint8Array.of(1, ...encodePeerMessage(change(message))))
   }
@@ -239,12 +239,12 @@ test('Lists: an epoch mismatch is retried, and malformed answers of replicas are
     after: undefined,
   } as const
   const peer = { nodeId: first!.nodeId, address: first!.name }
-  const ask = (message: PeerMessage): ListedMessage => {
+  const ask = (message: PeerMessage): ListReplyMessage => {
     answers.length = 0
     second!.receive(peer, Uint8Array.of(1, ...encodePeerMessage(message)))
     assert.ok(sim.passUntil(() => answers.length > 0, 5000))
     const [answer] = answers
-    assert.ok(answer?.type === 'listed')
+    assert.ok(answer?.type === 'listReply')
     return answer
   }
   assert.equal(ask(question).failure?.code, 'WRONG_EPOCH')
@@ -272,7 +272,7 @@ test('Lists: an epoch mismatch is retried, and malformed answers of replicas are
   sim.dispose()
 })
 
-test('LocalReplica: a page ends at its limit of bytes or keys, and reports where', () => {
+test('LocalShards: a page ends at its limit of bytes or keys, and reports where', () => {
   const client = new RingClient(
     new RingSim({ seed: 'pages', nodes: 3, operations: 0, faults: [], keys: tagged }),
   ).start()

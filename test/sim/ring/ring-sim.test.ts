@@ -253,7 +253,7 @@ test('RingSim: an exchange that fails to repair a key does not merge clocks, so 
   sim.network.deliver = (from, to, bytes) => {
     const message = bytes[0] === 1 && from === writer!.name ? decodePeerMessage(bytes.subarray(1)) : undefined
     if (message?.type === 'write') return
-    if (message?.type !== 'found') return deliver(from, to, bytes)
+    if (message?.type !== 'readReply') return deliver(from, to, bytes)
     failed++
     const failure = { code: 'OVERLOADED', outcome: 'none' } as const
     deliver(from, to, Uint8Array.of(1, ...encodePeerMessage({ ...message, failure, set: undefined })))
@@ -290,7 +290,7 @@ test('RingSim: a restarted node ignores late replies to its previous process', (
   let lostWrites = 0
   tap(sim, ({ from, to, channel, body }) => {
     const message = channel === Channel.data ? decodePeerMessage(body) : undefined
-    if (first!.starts === 1 && from === second!.name && message?.type === 'written') {
+    if (first!.starts === 1 && from === second!.name && message?.type === 'writeReply') {
       lateAnswers.set(message.requestId, body)
       return false
     }

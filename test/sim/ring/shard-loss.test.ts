@@ -41,7 +41,7 @@ test('Ring: writes that a shard lost after comparing them with a peer are repair
     deliver(from, to, bytes)
     if (!isArmed || from !== b!.name || to !== a!.name || bytes[0] !== 1) return
     const message = decodePeerMessage(bytes.subarray(1))
-    if (message?.type !== 'compared' || message.clock.length === 0) return
+    if (message?.type !== 'compareReply' || message.clock.length === 0) return
     isArmed = false
     b!.restartShard(true)
     // While a is paused it sends nothing, so it does not notice that the shard was down.

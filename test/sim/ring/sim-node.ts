@@ -16,7 +16,7 @@ import { protocolVersions } from '../../../src/host/peer/frame.ts'
 import { Node } from '../../../src/node.ts'
 import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
 import { allLostEdit, lostPartitions } from '../../../src/replication/repair/lost-partitions.ts'
-import { LocalReplica } from '../../../src/replication/replica/local-replica.ts'
+import { LocalShards } from '../../../src/replication/replica/local-shards.ts'
 import type { Peer } from '../../../src/replication/replica/peer-network.ts'
 import { ReplicaBoard } from '../../../src/replication/replica/replica-board.ts'
 import { FrameKind } from '../../../src/shard/command.ts'
@@ -276,7 +276,7 @@ export class SimNode {
         ...common,
         member: this.nodeId,
         board,
-        replica: new LocalReplica(common),
+        replica: new LocalShards(common),
         nodeThread: () => {},
       })
       return worker

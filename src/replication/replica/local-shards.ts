@@ -1,7 +1,6 @@
 /**
- * This node's own replica, for the thread that represents the node in the cluster. It writes,
- * merges and reads through the shards that own the partitions. Version sets have the encoding used
- * between nodes (versions/set-codec.ts).
+ * Sends commands to the shards of this node and matches their replies. own-replica.ts builds the
+ * `Replica` calls on it. Version sets have the encoding used between nodes (versions/set-codec.ts).
  *
  * It knows nothing of other nodes, quorum levels or receipts. The class has no thread: requests
  * take a callback, `receive` handles replies, `tick` passes time.
@@ -63,7 +62,7 @@ import { type Digest, emptyVersionSet, type VersionSet } from '../../versions/ve
 import { messageOf } from '../checks.ts'
 import { PendingTable } from './pending.ts'
 
-export type LocalReplicaOptions = {
+export type LocalShardsOptions = {
   readonly clock: Clock
   readonly shards: Shards
   /** Returns this thread's reader of a shard. Changes when the shard's memory is replaced. */
@@ -160,15 +159,15 @@ const emptyBytes = new Uint8Array(0)
 const none: readonly never[] = []
 const hintsPerPage = 256
 
-export class LocalReplica {
-  readonly #options: LocalReplicaOptions
+export class LocalShards {
+  readonly #options: LocalShardsOptions
   readonly #hash: KeyHash
   readonly #pending = new PendingTable<Pending>()
   readonly #touched = new Uint8Array(Limits.partitions)
   #scratch = new Int32Array(16 * 1024)
   #scratchBytes = new Uint8Array(this.#scratch.buffer)
 
-  constructor(options: LocalReplicaOptions) {
+  constructor(options: LocalShardsOptions) {
     this.#options = options
     this.#hash = new KeyHash(options.hashSeed)
   }

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Limits } from '../../../src/config.ts'
-import { StandInVersions, type StandInWrite } from '../../../src/replication/coordinator/stand-in-versions.ts'
+import { FallbackVersions, type FallbackWrite } from '../../../src/replication/coordinator/fallback-versions.ts'
 import type { Bucket } from '../../../src/replication/requests.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { sync, type VersionSet } from '../../../src/versions/version-set.ts'
@@ -17,12 +17,12 @@ const valuesOf = ({ versions }: VersionSet): string[] =>
 
 function rig() {
   const actors = new ActorRegistry()
-  const standIns = new StandInVersions(new SimClock(), new SeededRandom('stand-in'), actors)
+  const fallbacks = new FallbackVersions(new SimClock(), new SeededRandom('stand-in'), actors)
   const make = (value: string | Buffer, context: typeof seen | undefined, of = key, parts: Partial<Bucket> = {}) => {
     const version = { tombstone: value === '', expiresAtMs: 0, contentType: '', value: Buffer.from(value) }
-    return standIns.write(5, bucketOf(parts), of, context, version)
+    return fallbacks.write(5, bucketOf(parts), of, context, version)
   }
-  const made = (value: string, context: typeof seen | undefined): StandInWrite => {
+  const made = (value: string, context: typeof seen | undefined): FallbackWrite => {
     const write = make(value, context)
     assert.ok(!(write instanceof SunwiseError))
     return write
@@ -32,11 +32,11 @@ function rig() {
     assert.ok(!(result instanceof SunwiseError), String(result))
     return result.set
   }
-  const takeBack = (write: StandInWrite): boolean => standIns.takeBack(bucketOf().id, key, write)
+  const takeBack = (write: FallbackWrite): boolean => fallbacks.takeBack(bucketOf().id, key, write)
   return { make, made, write, takeBack }
 }
 
-test('StandInVersions: concurrent writes are siblings in whatever order a replica receives them', () => {
+test('FallbackVersions: concurrent writes are siblings in whatever order a replica receives them', () => {
   const { write } = rig()
   const first = write('first', seen)
   const second = write('second', seen)
@@ -45,13 +45,13 @@ test('StandInVersions: concurrent writes are siblings in whatever order a replic
   assert.deepEqual(valuesOf(sync(first, write('all that there is', undefined))), ['all that there is'])
 })
 
-test('StandInVersions: the last write wins in buckets with conflict=lww', () => {
+test('FallbackVersions: the last write wins in buckets with conflict=lww', () => {
   const { write } = rig()
   const first = write('first', seen, key, { conflict: 'lww' })
   assert.deepEqual(valuesOf(sync(first, write('second', seen, key, { conflict: 'lww' }))), ['second'])
 })
 
-test('StandInVersions: a write does not replace an earlier write that was evicted', () => {
+test('FallbackVersions: a write does not replace an earlier write that was evicted', () => {
   const { write } = rig()
   const first = write('first', seen)
   const large = Buffer.alloc(1024 * 1024)
@@ -59,7 +59,7 @@ test('StandInVersions: a write does not replace an earlier write that was evicte
   assert.deepEqual(valuesOf(sync(first, write('second', seen))), ['first', 'second'])
 })
 
-test('StandInVersions: a write that no node accepted is removed unless a later one includes it', () => {
+test('FallbackVersions: a write that no node accepted is removed unless a later one includes it', () => {
   const { made, takeBack } = rig()
   const kept = made('kept', seen)
   const refused = made('refused', seen)
@@ -74,7 +74,7 @@ test('StandInVersions: a write that no node accepted is removed unless a later o
   assert.deepEqual(valuesOf(made('last', seen).set), ['last'])
 })
 
-test('StandInVersions: limits the number and size of siblings like a replica', () => {
+test('FallbackVersions: limits the number and size of siblings like a replica', () => {
   const { make } = rig()
   const codeOf = (result: ReturnType<typeof make>): string => (result instanceof SunwiseError ? result.code : 'made')
   const large = Buffer.alloc(Limits.valueBytesDefault)
@@ -87,7 +87,7 @@ test('StandInVersions: limits the number and size of siblings like a replica', (
   assert.equal(codeOf(make('all of them', undefined, other)), 'made')
 })
 
-test('StandInVersions: evicts small deletes before they use much memory', () => {
+test('FallbackVersions: evicts small deletes before they use much memory', () => {
   const { write } = rig()
   const first = write('', seen)
   const actorOf = ({ versions }: VersionSet): number => versions.at(-1)!.actor

@@ -43,14 +43,14 @@ const vectorEntryBytes = 50
 const noBytes = new Uint8Array(0)
 
 /** The version set after a write, and what was remembered of the key before it. */
-export type StandInWrite = {
+export type FallbackWrite = {
   readonly set: VersionSet
   /** Place of the written version in `set` (set-codec.ts: placeOfDot). */
   readonly place: number
   readonly before: VersionSet | undefined
 }
 
-export class StandInVersions {
+export class FallbackVersions {
   readonly #clock: Clock
   readonly #random: Random
   readonly #actors: ActorRegistry
@@ -83,7 +83,7 @@ export class StandInVersions {
     context: readonly ContextEntry[] | undefined,
     version: Omit<Version, 'actor' | 'counter' | 'timestamp'>,
     notBeforeMs = 0,
-  ): StandInWrite | SunwiseError {
+  ): FallbackWrite | SunwiseError {
     if (this.#bytes > rememberedBytesMax) this.#forget()
     const actor = this.#actors.indexOf(this.#low, this.#high)
     const indexed = ({ low, high, counter }: ContextEntry): VectorEntry => ({
@@ -117,7 +117,7 @@ export class StandInVersions {
    * Removes a write that no node has accepted or will accept. Returns false if a later write of the
    * key may include it, so that it can still appear.
    */
-  takeBack(bucketId: number, key: Uint8Array, { set, before }: StandInWrite): boolean {
+  takeBack(bucketId: number, key: Uint8Array, { set, before }: FallbackWrite): boolean {
     const name = nameOf(bucketId, key)
     if (this.#sets.get(name) !== set) return false
     this.#remember(name, before)
