@@ -45,13 +45,9 @@ const root = join(import.meta.dirname, '..')
 const outputCharactersMax = 100_000
 const chosen = process.env['SUNWISE_TEST_BUGS']
 
-/** Scale of a test, and its time limit. */
-type Size = { readonly scale: number; readonly limitMs: number }
-
-const usual: Size = { scale: 1, limitMs: 240_000 }
-/** Few random cases may expose a bug, so tests draw more of them. They stop at the first failure. */
-const againstBug: Size = { scale: 4, limitMs: 240_000 }
-const againstHang: Size = { scale: 1, limitMs: 30_000 }
+const limitMs = 240_000
+/** Few random cases may expose a bug, so tests draw this many times more. */
+const scaleWithBug = 4
 
 const randomSweep: Catcher = {
   file: 'test/sim/ring/ring-sim.test.ts',
@@ -74,7 +70,12 @@ function shuffled<Item>(items: readonly Item[]): readonly Item[] {
 type Outcome = { readonly result: 'passed' | 'failed' | 'hung' | 'not run'; readonly output: string }
 
 /** Runs one test in its own process. `plant` is the argument of bugs/preload.ts. */
-async function runTest(plant: string, { file, name }: Catcher, size: Size, firstSeed?: number): Promise<Outcome> {
+async function runTest(
+  plant: string,
+  { file, name }: Catcher,
+  testScale: number,
+  firstSeed?: number,
+): Promise<Outcome> {
   const { NODE_TEST_CONTEXT: _, NODE_OPTIONS = '', ...inherited } = process.env
   // A test that fails may leave files behind.
   const scratch = mkdtempSync(join(tmpdir(), 'bug-'))
@@ -82,7 +83,7 @@ async function runTest(plant: string, { file, name }: Catcher, size: Size, first
     SUNWISE_TEST_FIRST_SEED: firstSeed?.toString(),
     ...inherited,
     SUNWISE_TEST_PLANT: plant,
-    SUNWISE_TEST_SCALE: String(size.scale),
+    SUNWISE_TEST_SCALE: String(testScale),
     NODE_OPTIONS: `${NODE_OPTIONS} --import=${import.meta.resolve('./bugs/preload.ts')}`,
     // Modules with setters would displace the plain ones from the usual cache.
     NODE_COMPILE_CACHE: join(root, 'node_modules/.cache/compile-bugs'),
@@ -93,7 +94,7 @@ async function runTest(plant: string, { file, name }: Catcher, size: Size, first
     process.execPath,
     // Without --test there is no grandchild process, which would survive a kill.
     ['--test-reporter=tap', '--test-force-exit', `--test-name-pattern=${pattern}`, file],
-    { cwd: root, env, stdio: ['ignore', 'pipe', 'pipe'], timeout: size.limitMs, killSignal: 'SIGKILL' },
+    { cwd: root, env, stdio: ['ignore', 'pipe', 'pipe'], timeout: limitMs, killSignal: 'SIGKILL' },
   )
   let output = ''
   let verdict: 'passed' | 'failed' | undefined
@@ -111,18 +112,20 @@ async function runTest(plant: string, { file, name }: Catcher, size: Size, first
   return { result: verdict ?? (signal === 'SIGKILL' ? 'hung' : 'not run'), output }
 }
 
-function assertCaught(t: TestContext, bug: Bug, { result, output }: Outcome): void {
-  assert.ok(result === 'failed' || (result === 'hung' && bug.hangs), `${result}: ${output}`)
+function assertCaught(t: TestContext, { result, output }: Outcome): void {
+  assert.ok(result === 'failed', `${result}: ${output}`)
   assert.ok(!/\b(Type|Reference|Syntax)Error\b/.test(output), `The injection itself may be broken: ${output}`)
-  t.diagnostic(output.match(/^ +error: (?:\|-)?(.{0,300})/ms)?.[1]?.replace(/\s+/g, ' ') ?? result)
+  // fast-check puts the reason after the counterexample.
+  const reason = output.match(/^ +Got (.{0,300})/ms) ?? output.match(/^ +error: (?:\|-)?(.{0,300})/ms)
+  t.diagnostic(reason?.[1]?.replace(/\s+/g, ' ') ?? result)
 }
 
 function testBug(parent: TestContext, bug: ListedBug): Promise<void> {
   const plant = `${bug.list}:${bug.name}`
   return parent.test(plant, async (t) => {
-    assertCaught(t, bug, await runTest(plant, bug.test, bug.hangs ? againstHang : againstBug))
+    assertCaught(t, await runTest(plant, bug.test, scaleWithBug))
     if (bug.foundBySeed === undefined) return
-    assertCaught(t, bug, await runTest(plant, randomSweep, againstBug, bug.foundBySeed))
+    assertCaught(t, await runTest(plant, randomSweep, scaleWithBug, bug.foundBySeed))
   })
 }
 
@@ -164,7 +167,7 @@ test('Deliberate bugs: the named test catches each bug, and passes without it (s
   const jobs = [
     ...(scale > 1 ? onePerTest : onePerTest.slice(0, 1)).map((bug) => async () => {
       await t.test(`without a bug: ${bug.test.name}`, async () => {
-        const { result, output } = await runTest(`${bug.list}:`, bug.test, usual)
+        const { result, output } = await runTest(`${bug.list}:`, bug.test, 1)
         assert.equal(result, 'passed', output)
       })
     }),

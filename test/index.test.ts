@@ -624,6 +624,15 @@ test('Calls beyond the limit of pending requests get OVERLOADED with outcome non
   assert.equal(refused, 9000 - 8192)
 })
 
+test('Store.batch() checks a precondition against earlier writes of the same batch', async () => {
+  const create = { op: 'put', key: 'created twice', value: 'value', ifNoneMatch: '*' } as const
+  const results = await store.batch([create, create])
+  assert.deepEqual(
+    results.map(({ error }) => error?.code),
+    [undefined, 'PRECONDITION_FAILED'],
+  )
+})
+
 test('Store.batch() applies operations and returns their results in order', async () => {
   const results = await store.batch([
     { op: 'get', key: 'in batch' },

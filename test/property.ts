@@ -2,7 +2,8 @@
 import fc from 'fast-check'
 import { seed } from './tier.ts'
 
-// Nobody reads the counterexample for a deliberate bug, so it is not shrunk.
-fc.configureGlobal({ seed, endOnFailure: process.env['SUNWISE_TEST_PLANT'] !== undefined })
+// For a deliberate bug, the reason of the failure matters, and a small counterexample does not.
+const hasBug = process.env['SUNWISE_TEST_PLANT'] !== undefined
+fc.configureGlobal({ seed, endOnFailure: hasBug, includeErrorInReport: hasBug })
 
 export { fc }

@@ -13,8 +13,6 @@ export type Bug = {
   readonly plant?: () => void
   /** Set if the code has a switch with this bug's name. */
   readonly hasSwitch?: true
-  /** Set if the bug makes its test run forever instead of failing. */
-  readonly hangs?: true
   /** A seed of the random sweep that also finds the bug. */
   readonly foundBySeed?: number
 }

@@ -28,9 +28,9 @@ import {
   hintStoreTest,
   largeLists,
   listsOfOthers,
+  lossTest,
   mergeCommand,
   regression,
-  ringTest,
   synced,
   topologyRegression,
 } from './catchers.ts'
@@ -71,7 +71,7 @@ export const bugs: readonly Bug[] = [
     plant: () => wrap(StagedRecords, 'find', () => 0),
     test: {
       file: 'test/index.test.ts',
-      name: 'Store.batch() applies operations and returns their results in order',
+      name: 'Store.batch() checks a precondition against earlier writes of the same batch',
     },
   },
   {
@@ -170,7 +170,7 @@ export const bugs: readonly Bug[] = [
     name: 'reuses dots after a power cut',
     hasSwitch: true,
     plant: () => ignoreUnknownOwnDots(),
-    test: ringTest('a node that lost unsynced writes never reuses a dot'),
+    test: lossTest('a node that lost unsynced writes reuses no dot while it is cut off'),
   },
   {
     name: 'reuses a counter in a blind write',

@@ -37,11 +37,13 @@ export const bugs: readonly Bug[] = [
   {
     name: 'rewrites a table of tombstones forever',
     plant: () =>
-      wrapFunction(pickCompaction, (original, ...args) => {
-        const merge = original(...args)
-        return merge?.reason === 'rewrite' ? { ...merge, reason: 'dead' } : merge
-      }),
-    test: fullDisk('Merges on a full disk stop even if other programs use the space that they free'),
+      wrap(MergeSchedule, 'ended', (original, merge, ...rest) =>
+        original(Object.assign(merge, { inputBytes: Number.POSITIVE_INFINITY }), ...rest),
+      ),
+    test: {
+      file: 'test/storage/tables/merge-schedule.test.ts',
+      name: 'MergeSchedule: does not rewrite a table again if the last rewrite removed no tombstones',
+    },
   },
   {
     name: 'ignores deletes in memory when the disk is full',

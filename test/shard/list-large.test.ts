@@ -67,7 +67,7 @@ test('Lists: each turn visits a bounded number of records, even for a hash tag w
 test('Lists with a prefix that matches no key visit a bounded number of records per turn', () => {
   const rig = new ListRig({ seed: 2, segments: 40 })
   // All keys are in partitions that one command may scan.
-  const tags = Array.from({ length: 1000 }, (_, tag) => `{${tag}}`).filter((tag) => partitionOfKey(bytesOf(tag)) < 200)
+  const tags = Array.from({ length: 1000 }, (_, tag) => `{${tag}}`).filter((tag) => partitionOfKey(bytesOf(tag)) < 64)
   const names = tags.slice(0, 40).flatMap((tag) => Array.from({ length: 600 }, (_, index) => `${tag}${index}`))
   rig.put(names, 40)
   assert.ok(rig.store.tables!.flushes > 0 && rig.store.index.entries > 1.5 * visitsPerTurnMax)

@@ -653,7 +653,7 @@ function runModel(name: string, runs: number, steps: number, options: Omit<RunOp
         },
       ),
       // Runs with tables are long. Shrinking them would take minutes, and the seed is enough.
-      { numRuns: Math.ceil(runs * scale), endOnFailure: options.hasTables === true },
+      { numRuns: Math.ceil(runs * scale), ...(options.hasTables ? { endOnFailure: true } : {}) },
     )
     t.diagnostic(JSON.stringify(sum))
     for (const [key, count] of Object.entries(sum)) {

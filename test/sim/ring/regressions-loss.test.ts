@@ -205,6 +205,29 @@ const keysOf = (name: string, count: number): string[] => {
   return Array.from({ length: count }, (_, index) => `${tag}${name}${index}`)
 }
 
+test('Regression: a node that lost unsynced writes reuses no dot while it is cut off', () => {
+  let losses = 0
+  for (let seed = 0; seed < 4; seed++) {
+    const client = ring(`unsynced ${seed}`, { durability: 'os' })
+    const { sim } = client
+    const [first, second] = sim.replicasOf(key)
+    // The first write of a run is always synced.
+    client.put(first!, key, 'first', { w: 'all' })
+    const { context } = client.put(first!, key, 'synced', { w: 'all', durability: 'sync' })
+    client.put(first!, key, 'unsynced', { w: 'all', context })
+    const mend = partFromData(client, first!)
+    first!.cutPower()
+    first!.start()
+    sim.passUntilNoticed()
+    if (client.held(first!, key) === 'synced') losses++
+    client.put(first!, key, 'later', { w: 'one', context })
+    mend()
+    assert.deepEqual(client.values(second!, key, 'all'), ['later', 'unsynced'])
+    sim.dispose()
+  }
+  assert.ok(losses > 0, 'A power cut took the unsynced write')
+})
+
 test('Regression: a node restored in place does not reuse the dots of earlier writes', () => {
   const client = ring('set back')
   const { sim } = client

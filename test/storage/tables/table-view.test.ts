@@ -241,7 +241,7 @@ test('TableFinder: a new finder reads intact records from caches that another fi
     for (const wanted of [key, keysOfTable[(index + 1) % keysOfTable.length]!]) {
       const fresh = new TableFinder({ ...options, reader: 2 })
       assert.ok(fresh.find(partitionOfTables, 1, wanted, 0, wanted.length))
-      assert.deepEqual(decodeRecord(fresh.u8, fresh.i32, fresh.at).versions[0]!.value, new Uint8Array(50).fill(3))
+      assert.deepEqual(decodeRecord(fresh.u8, fresh.i32, fresh.at).versions[0]?.value, new Uint8Array(50).fill(3))
       recordHits += fresh.recordHits
       blockHits += fresh.blockHits
     }
