@@ -184,8 +184,11 @@ export const CompareVerb = {
  */
 export const Trace = { alone: 0, untouched: 1, touched: 2 } as const
 
-/** `lift`: lift the fence without a refill. `salvage`: remove the damaged blocks. */
-export const LossStep = { none: 0, lift: 1, salvage: 2 } as const
+/**
+ * `lift`: lift the fence without a refill. `salvage`: remove the damaged blocks. `discard`: also
+ * remove tables that could not be opened.
+ */
+export const LossStep = { none: 0, lift: 1, salvage: 2, discard: 3 } as const
 
 export const writeCommandBytes = 52
 export const listCommandBytes = 32

@@ -152,6 +152,7 @@ export class PartitionCompare {
   #isWhole(partition: number, payload: Uint8Array): Uint8Array {
     if (payload[0] === LossStep.lift) this.#store.partitions.lift(partition)
     if (payload[0] === LossStep.salvage) this.#store.partitions.salvage(partition)
+    if (payload[0] === LossStep.discard) this.#store.partitions.salvage(partition, true)
     return Uint8Array.of(this.#store.partitions.isWhole(partition) ? 1 : 0)
   }
 

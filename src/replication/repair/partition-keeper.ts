@@ -262,7 +262,7 @@ export class PartitionKeeper implements ComparedPartitions {
       const each = this.replicaOf(partition)
       if (replica.isDamaged(partition) && each.maySalvage) {
         // The salvage erases all signs of the damage, so a restart must find the loss in the list.
-        if (lost.add(partition)) this.#ask(partition, LossStep.salvage, false)
+        if (lost.add(partition)) this.#ask(partition, each.mayDiscard ? LossStep.discard : LossStep.salvage, false)
       } else if (each.isAlone) {
         if (each.isFencedInVain || (isSure && lost.has(partition))) this.#ask(partition, LossStep.lift, isSure)
       } else if (each.isFencedInVain && this.hasLooked) this.#ask(partition, LossStep.lift, false)

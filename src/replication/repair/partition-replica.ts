@@ -210,6 +210,20 @@ export class PartitionReplica {
     return this.#state !== 'gone' && replicasOf(this.#place, 'stability').some((node) => node !== self && isAlive(node))
   }
 
+  /**
+   * Whether tables that could not be opened may be removed. The next start may find them intact, so
+   * they stay while the refill would wait for a dead node anyway.
+   */
+  get mayDiscard(): boolean {
+    return this.others.every((other) => this.#facts.isAlive(other) || this.#isGoing(other))
+  }
+
+  #isGoing(node: string): boolean {
+    return this.#ring.members.some(
+      ({ nodeId, state, replaces }) => replaces === node || (nodeId === node && state === 'leaving'),
+    )
+  }
+
   /** Whether the replica is fenced although no other node will refill it. */
   get isFencedInVain(): boolean {
     return (this.isAlone || this.#state === 'empty') && this.isFenced
@@ -255,11 +269,8 @@ export class PartitionReplica {
    * Without this rule it could never be replaced: its replacement waits for whole replicas.
    */
   canSpare(dead: string): boolean {
-    const { members, counts } = this.#ring
-    const isGoing = members.some(
-      ({ nodeId, state, replaces }) => replaces === dead || (nodeId === dead && state === 'leaving'),
-    )
-    if (!isGoing || this.#facts.isAlive(dead)) return false
+    const { counts } = this.#ring
+    if (!this.#isGoing(dead) || this.#facts.isAlive(dead)) return false
     const isWhole = (peer: string): boolean => this.isRefilledFrom(peer) && this.#refill!.sources.get(peer)!.isWhole
     return counts
       .flatMap((count) => [this.#place.old.slice(0, count), this.#place.new.slice(0, count)])

@@ -241,11 +241,12 @@ export class HeldPartitions {
 
   /**
    * Lets a merge remove the damaged blocks of a partition. The catalog must list it as lost. Call
-   * this again until the damage is gone.
+   * this again until the damage is gone. A table that could not be opened needs `mayDiscard`.
    */
-  salvage(partition: number): void {
+  salvage(partition: number, mayDiscard = false): void {
     if (!this.#damaged.has(partition)) return
     this.noteLost(partition)
+    if (!mayDiscard && this.#store.tables!.hasUnopened(partition)) return
     // Wait for a new actor. A write of the old one would replace its lost versions of the key.
     if (!this.clocks.isReset(partition)) this.salvageable.add(partition)
   }

@@ -621,6 +621,11 @@ export class Tables {
     else start()
   }
 
+  /** Whether a table of this partition could not be opened at the start. */
+  hasUnopened(partition: number): boolean {
+    return this.#rows.rowsOf(partition).some(({ tableId }) => !this.#open.get(tableId)!.isReadable)
+  }
+
   /** Partitions with known damage in one of their tables. */
   damagedPartitions(): number[] {
     return this.#rewrites.damagedPartitions()

@@ -458,3 +458,25 @@ test('Regression: damage to a write from after the fence is not taken for a dele
   assertAllHeld(client)
   for (const node of sim.nodes) assert.equal(client.held(node, late), contentOf(late), node.name)
 })
+
+const tablesOf = ({ disk }: SimNode): string[] => disk.paths().filter((path) => path.endsWith('.sst'))
+
+test('Regression: tables that fail to open at one start are kept while a replica is down', () => {
+  const client = ring('tables fail to open')
+  const { sim } = client
+  const [away, ...holders] = sim.nodes
+  away!.kill()
+  sim.passUntilNoticed()
+  for (const key of keys) client.put(holders[0]!, key, contentOf(key))
+  sim.pass(5000)
+  for (const node of holders) {
+    node.kill()
+    for (const path of tablesOf(node)) node.disk.fail({ kind: 'open', error: 'EIO', path, times: 2 })
+    node.start()
+  }
+  sim.pass(20_000)
+  for (const node of holders) node.kill()
+  for (const node of sim.nodes) node.start()
+  sim.passUntilNoticed()
+  assertAllHeld(client)
+})
