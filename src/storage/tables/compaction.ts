@@ -35,8 +35,8 @@ export type CompactionInput = {
     readonly endPartition: number
     /** Maps the table's actor indices to `actors`. Undefined: they are the same. */
     readonly actorIndices: Uint16Array | undefined
-    /** The table's meta from memory, if the one in its file is damaged. */
-    readonly meta?: Int32Array | undefined
+    /** The shard's open file and meta, if the file may be gone or its meta is damaged. */
+    readonly opened?: { readonly handle: number; readonly meta: Int32Array } | undefined
   }[]
   readonly actors: readonly ActorId[]
   /** Names for the largest number of tables that the merge may write. */
@@ -209,13 +209,19 @@ class InputTables {
   }
 
   /** @throws TABLE_CORRUPT, DISK_FAILED */
-  open({ path, tableId, meta }: InputRun): InputTable {
+  open({ path, tableId, opened }: InputRun): {
+    readonly file: Pick<DiskFile, 'path' | 'readNow'>
+    readonly meta: Int32Array
+  } {
     const known = this.#open.get(path)
     if (known !== undefined) return known
     const { disk, memory } = this.#world
+    if (opened !== undefined) {
+      return { file: { path, readNow: (...range) => disk.readHandleNow(opened.handle, ...range) }, meta: opened.meta }
+    }
     const file = disk.openNow(path)
     try {
-      const table = { file, meta: meta ?? readTableIndex(file, tableId, this.#crc32, memory) }
+      const table = { file, meta: readTableIndex(file, tableId, this.#crc32, memory) }
       this.#open.set(path, table)
       return table
     } catch (error) {
@@ -225,13 +231,13 @@ class InputTables {
   }
 
   /** Ends a run. Closes the table after its last run. */
-  close({ path, meta }: InputRun): void {
+  close({ path }: InputRun): void {
     const left = this.#runs.get(path)! - 1
     this.#runs.set(path, left)
     const table = this.#open.get(path)
     if (left > 0 || table === undefined) return
     this.#open.delete(path)
-    if (meta === undefined) this.#world.memory.give(table.meta)
+    this.#world.memory.give(table.meta)
     table.file.close()
   }
 

@@ -448,7 +448,9 @@ export class Tables {
           firstPartition,
           endPartition,
           actorIndices: indicesOf(own, actors),
-          meta: this.#health.isWholly(text) ? this.#view.metaOf(table).slice() : undefined,
+          opened: this.#health.isWholly(text)
+            ? { handle: table.file.handle, meta: this.#view.metaOf(table).slice() }
+            : undefined,
         }
       }),
       actors: actors.ids(),

@@ -480,3 +480,13 @@ test('Regression: tables that fail to open at one start are kept while a replica
   sim.passUntilNoticed()
   assertAllHeld(client)
 })
+
+test('Regression: table files that disappear under a running node are replaced without a restart', () => {
+  const { client, sim, bad } = filled('tables disappear')
+  assert.ok(damageValue(bad, keys[0]!))
+  for (const path of tablesOf(bad)) bad.disk.removeNow(path)
+  assert.ok(refuses(client, bad, keys[0]!), 'A read makes the node check the table')
+  assert.ok(sim.passUntil(() => bad.damageNoted > 0, 120_000))
+  assert.ok(sim.passUntil(() => bad.damageNoted === 0, 120_000))
+  assertAllHeld(client)
+})
