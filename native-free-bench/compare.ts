@@ -1,7 +1,7 @@
 /**
  * Compares this checkout with another one, in interleaved rounds of the same rows.
  *
- *     npm run bench:compare -- OTHER_CHECKOUT [ROW ...] [--rounds 15]
+ *     npm run bench:compare -- OTHER_CHECKOUT [ROW ...] [--rounds 15] [--case TEXT]
  *
  * Prints the median ratio of this checkout to the other, for the row's result and for the processor
  * time per operation. Run `npm ci` in the other checkout first.
@@ -14,7 +14,7 @@ import { quantityText, summarize } from './harness.ts'
 import { chosenRows, sizes } from './rows.ts'
 
 /** V8 needs some seconds to reach full speed. */
-const warmUpRounds = 6
+const warmUpRounds = 3
 
 /** Returns the measurements of each case, by round. */
 async function measure(cases: readonly Case[], rounds: number): Promise<Measurement[][]> {
@@ -41,7 +41,7 @@ function changeText([before, after]: Measurement[][], unit: string, figureOf: (o
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,
-  options: { rounds: { type: 'string', default: '15' } },
+  options: { rounds: { type: 'string', default: '15' }, case: { type: 'string', default: '' } },
 })
 const [checkout, ...names] = positionals
 if (checkout === undefined) throw new Error('Name the directory of the other checkout')
@@ -56,12 +56,10 @@ for (const row of chosenRows(names)) {
   try {
     for (const after of casesOf(row)) {
       const before = otherCases.find(({ label }) => label === after.label)
-      if (before === undefined) continue
+      if (before === undefined || !after.label.includes(values.case)) continue
       const sides = await measure([before, after], Number(values.rounds))
       const texts = [changeText(sides, after.unit, ({ value }) => value)]
-      const counted = Object.keys(sides[0]![0]!.counts)
-      const cpu =
-        counted.find((name) => name.includes('nodes cpu us')) ?? counted.find((name) => name.includes('cpu us'))
+      const cpu = ['nodes cpu us/op', 'cpu us/op'].find((name) => name in sides[0]![0]!.counts)
       if (cpu !== undefined) texts.push(changeText(sides, cpu, ({ counts }) => counts[cpu]!))
       console.log(`${row.name} ${after.label}: ${texts.join('; ')}`)
     }

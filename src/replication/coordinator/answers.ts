@@ -17,6 +17,7 @@ import {
   liveVersions,
   type ShownSet,
   shownToWriter,
+  type Version,
   type VersionSet,
   winnerFirst,
 } from '../../versions/version-set.ts'
@@ -84,7 +85,7 @@ export class Answers {
     { set, receipt, place = 0 }: WriteResult,
     actors: ActorTable,
   ): WriteAnswer {
-    const live = liveVersions(set, this.#options.clock.epochMs())
+    const live = this.#liveVersions(set)
     const expiresAtMs = live.length === 1 ? live[0]!.expiresAtMs : 0
     const shown = shownToWriter(set, dotAtPlace(set, place, actors))
     return {
@@ -119,12 +120,18 @@ export class Answers {
   }
 
   #valuesOf(set: VersionSet, actors: ActorTable): readonly StoredValue[] {
-    const live = liveVersions(set, this.#options.clock.epochMs())
+    const live = this.#liveVersions(set)
     return (live.length > 1 ? winnerFirst(live, actors) : live).map(({ value, contentType, expiresAtMs }) => ({
       value,
       contentType,
       expiresAtMs: expiresAtMs === 0 ? undefined : expiresAtMs,
     }))
+  }
+
+  /** Reads the clock only if a version can expire. */
+  #liveVersions(set: VersionSet): readonly Version[] {
+    const canExpire = set.versions.some(({ expiresAtMs }) => expiresAtMs !== 0)
+    return liveVersions(set, canExpire ? this.#options.clock.epochMs() : 0)
   }
 
   /** Returns the receipt for an answer of this node alone, in a bucket with `n` replicas. */
