@@ -6,7 +6,7 @@
 #
 # A pod keeps the id of its node, its place in the cluster and its data in its volume: after a restart it is the member it was, whatever its
 # address is by then, since members know each other by the names of the headless service. More replicas join by themselves; before there are
-# to be fewer, let the highest leave (`cluster leave`), wait until its log says that it holds nothing any more, and delete its volume afterwards
+# to be fewer, let the highest leave (`cluster leave`), wait until its log says that it has handed over all data, and delete its volume afterwards
 # (`kubectl delete pvc data-sunwise-N`): a member that left does not join again. A pod that lost its volume joins as a new member: take the old one
 # out then (`cluster remove`). Commands: `kubectl exec sunwise-0 -- sunwise cluster status`.
 

@@ -57,7 +57,7 @@ export class BucketRegistry {
     // A limit that an earlier start allowed is kept and capped. Only a new limit must fit.
     const limited = { ...newBucketProperties, name, valueBytesMax: properties.valueBytesMax ?? undefined }
     const problem = bucketProblem(limited, this.#valueBytesMax)
-    if (problem !== undefined) throw new SunwiseError('BAD_BUCKET', `Cannot give a bucket ${problem}`)
+    if (problem !== undefined) throw new SunwiseError('BAD_BUCKET', `Invalid bucket setting ${problem}`)
     const isNamed = (bucket: { readonly name: string }): boolean => bucket.name === name
     let [created, result] = [false, this.#stored]
     await this.#change((before) => {

@@ -12,11 +12,11 @@ type Gauge = {
 const perShard: readonly Gauge[] = [
   {
     name: 'sunwise_shard_counter_updates_total',
-    help: 'Times the shard wrote down its counters, which all the others of this list show: ten a second at rest',
+    help: 'Times the shard published its metrics; ten per second when idle',
     type: 'counter',
     word: ControlWord.published,
   },
-  { name: 'sunwise_shard_writes_total', help: 'Write commands taken', type: 'counter', word: ControlWord.writes },
+  { name: 'sunwise_shard_writes_total', help: 'Write commands received', type: 'counter', word: ControlWord.writes },
   {
     name: 'sunwise_shard_log_groups_total',
     help: 'Groups written to the commit log',
@@ -33,7 +33,7 @@ const perShard: readonly Gauge[] = [
   },
   {
     name: 'sunwise_shard_keys',
-    help: 'Keys in the table, deleted ones not yet reclaimed included',
+    help: 'Keys in the hash table, including deleted keys that are not yet reclaimed',
     type: 'gauge',
     word: ControlWord.entries,
   },
@@ -66,7 +66,7 @@ const perShard: readonly Gauge[] = [
   },
   {
     name: 'sunwise_shard_refused_full_total',
-    help: 'Writes refused for want of memory',
+    help: 'Writes refused because memory was full',
     type: 'counter',
     word: ControlWord.refusedFull,
   },
@@ -78,13 +78,13 @@ const perShard: readonly Gauge[] = [
   },
   {
     name: 'sunwise_shard_owner_reads_total',
-    help: 'Reads that had to ask the owner',
+    help: 'Reads that had to ask the shard thread',
     type: 'counter',
     word: ControlWord.ownerReads,
   },
   {
     name: 'sunwise_shard_write_refusal',
-    help: '0: writes are taken, 1: memory is full, 2: disk is full',
+    help: '0: writes are accepted, 1: memory is full, 2: disk is full',
     type: 'gauge',
     word: ControlWord.writeRefusal,
   },
@@ -105,20 +105,20 @@ const perShard: readonly Gauge[] = [
   },
   {
     name: 'sunwise_shard_table_cache_bytes',
-    help: 'Bytes that caches of blocks and records of SSTables may use',
+    help: 'Capacity of the SSTable block and record caches, in bytes',
     type: 'gauge',
     word: ControlWord.tableCacheKiB,
     scale: 1024,
   },
   {
     name: 'sunwise_shard_table_slow_reads_total',
-    help: 'Blocks of SSTables that were read aside, since their disk was slow',
+    help: 'SSTable blocks read asynchronously because the disk was slow',
     type: 'counter',
     word: ControlWord.tableLoads,
   },
   {
     name: 'sunwise_shard_compaction_debt_permille',
-    help: 'How far merging is behind: at 1000 writers stop',
+    help: 'Merge backlog; writes stall at 1000',
     type: 'gauge',
     word: ControlWord.debtPermille,
   },
@@ -130,38 +130,38 @@ const perShard: readonly Gauge[] = [
   },
   {
     name: 'sunwise_shard_tables_damaged',
-    help: 'SSTables with damage: keys that they may have answer TABLE_CORRUPT',
+    help: 'Damaged SSTables; reads of affected keys fail with TABLE_CORRUPT',
     type: 'gauge',
     word: ControlWord.tablesDamaged,
   },
   {
     name: 'sunwise_shard_merges_over_limit',
-    help: 'Merges that are left undone since their result would be larger than a table can be',
+    help: 'Merges skipped because the result would exceed the maximum table size',
     type: 'gauge',
     word: ControlWord.mergesOverLimit,
   },
   {
     name: 'sunwise_shard_tables_checked_bytes_total',
-    help: 'Bytes of SSTables that were looked through for damage',
+    help: 'Bytes of SSTables checked for damage',
     type: 'counter',
     word: ControlWord.checkedKiB,
     scale: 1024,
   },
   {
     name: 'sunwise_shard_scrub_passes_total',
-    help: 'How often all SSTables were looked through for damage',
+    help: 'Completed checks of all SSTables for damage',
     type: 'counter',
     word: ControlWord.scrubPasses,
   },
   {
     name: 'sunwise_shard_tree_checks_total',
-    help: 'Hash trees of partitions, by which replicas are compared, that were checked against the data',
+    help: 'Partition hash trees checked against the data',
     type: 'counter',
     word: ControlWord.treeChecks,
   },
   {
     name: 'sunwise_shard_tree_differences_total',
-    help: 'Those of them that did not match it, and were built anew: a bug, or damage',
+    help: 'Hash trees rebuilt because they did not match the data; indicates a bug or damage',
     type: 'counter',
     word: ControlWord.treeDifferences,
   },
@@ -200,13 +200,13 @@ const perShard: readonly Gauge[] = [
 const perNode: readonly Gauge[] = [
   {
     name: 'sunwise_disk_full',
-    help: '1: the disk has no room, writes that grow are refused',
+    help: '1: the disk is full, and writes that add data are refused',
     type: 'gauge',
     word: ControlWord.diskFull,
   },
   {
     name: 'sunwise_disk_free_bytes',
-    help: 'Free bytes of the file system of the data directory, as far as 2 TiB',
+    help: 'Free bytes of the file system of the data directory, capped at 2 TiB',
     type: 'gauge',
     word: ControlWord.diskFreeKiB,
     scale: 1024,

@@ -49,11 +49,11 @@ export function configOf(
   const compression = options.compression ?? ConfigDefaults.compression
   check(compression === 'none' || compression === 'zstd', 'compression must be none or zstd')
   const scrubBytesPerSecond = options.scrubBytesPerSecond ?? ConfigDefaults.scrubBytesPerSecond
-  check(scrubBytesPerSecond >= 0 && scrubBytesPerSecond <= 2 ** 30, 'the scrub rate must be 0 to 1 GiB a second')
+  check(scrubBytesPerSecond >= 0 && scrubBytesPerSecond <= 2 ** 30, 'the scrub rate must be 0 to 1 GiB per second')
   const repairBytesPerSecond = options.repairBytesPerSecond ?? ConfigDefaults.repairBytesPerSecond
   check(
     repairBytesPerSecond >= 2 ** 20 && repairBytesPerSecond <= 2 ** 40,
-    'the repair rate must be 1 MiB to 1 TiB a second',
+    'the repair rate must be 1 MiB to 1 TiB per second',
   )
   const { segmentBytes = 0 } = options
   return { ...options, shards, compression, scrubBytesPerSecond, repairBytesPerSecond, segmentBytes }

@@ -257,7 +257,7 @@ export class NodeHost {
    * Connects the front end and returns what its thread needs. `mailbox` gets all later messages.
    */
   attachFrontEnd(mailbox: Mailbox): { readonly seed: ThreadSeed; readonly transfer: readonly BellPort[] } {
-    assert(this.#options.frontEnd, 'The node was started for a front end')
+    assert(this.#options.frontEnd, 'The node must have been started with a front end')
     const links = this.#workers.attachFrontEnd(mailbox)
     return { seed: this.#seed(frontEndThread, links), transfer: links.map((link) => link.port!) }
   }
@@ -270,7 +270,7 @@ export class NodeHost {
     readonly seed: ThreadSeed
     readonly transfer: readonly BellPort[]
   } {
-    assert(this.#member !== undefined, 'The node is a member')
+    assert(this.#member !== undefined, 'The node must be a member')
     const application = this.#workers.attachApplication(mailbox)
     return { seed: this.#seed(applicationThread, [application]), transfer: [application.port!] }
   }
@@ -329,7 +329,7 @@ export class NodeHost {
 
   /** Founds a cluster at this node. The cluster member replaces this function. */
   foundCluster: () => Promise<string> = async () => {
-    throw new SunwiseError('CONFLICT', 'Cannot found a cluster: this node serves alone')
+    throw new SunwiseError('CONFLICT', 'Cannot found a cluster: this node was started without --peer or --join')
   }
 
   /** Where the member publishes its state for the workers (member-board.ts). */
@@ -583,7 +583,7 @@ export class NodeHost {
       return
     }
     const { directory } = this.#options.config
-    const message = `The lock of the data directory "${directory}" was removed while it was in use: the node ends before another process takes it; start it again, and leave the files named lock.* alone`
+    const message = `The lock of the data directory "${directory}" was removed while it was in use, so the node is stopping. Start it again, and do not delete the lock.* files`
     this.#fatal(new SunwiseError('DIRECTORY_UNUSABLE', message))
   }
 

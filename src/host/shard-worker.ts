@@ -38,7 +38,7 @@ const tickMs = 20
 /** An idle thread ticks less often, because waking up costs more than the background work. */
 const restingTickMs = 100
 
-assert(parentPort !== null, 'A shard worker runs in a worker thread')
+assert(parentPort !== null, 'A shard worker must run in a worker thread')
 const port = parentPort
 // See shard-threads.ts.
 const [{ seed, shard: own }] = (await once((workerData as WorkerStart).data, 'message')) as [WorkerData]
@@ -246,7 +246,7 @@ port.on('message', (message: ToThread) => {
       if (Atomics.load(control, ControlWord.state) === ShardState.up) shard.store.changeActor(nextActor)
       return
     case 'listen':
-      assert(own.http !== undefined, 'The workers of this node serve HTTP')
+      assert(own.http !== undefined, 'The workers of this node must serve HTTP')
       listen(own.http, message).then(
         ({ server, address }) => {
           httpServer = server

@@ -38,7 +38,7 @@ const warmUpPollMs = 50
 const standingProblems: Readonly<Record<Exclude<Standing, 'noCluster'>, string | undefined>> = {
   waiting: 'the node is not yet a member of its cluster',
   member: undefined,
-  removed: 'the node is no member of its cluster any more',
+  removed: 'the node is no longer a member of its cluster',
 }
 
 /** Starts listening. Rejects with a coded error such as ADDRESS_IN_USE. */
@@ -85,7 +85,9 @@ export async function startThreadHttp(
   const server = createHttpServer(options)
   const address = await server.listen(where)
 
-  /** Starts when the node can serve. Ends early for the first client, which needs the processor. */
+  /**
+   * Starts when the node can serve. Stops when the first client arrives, to leave it the processor.
+   */
   async function warmUpWhenReady(): Promise<void> {
     while (isWarmingUp() && unready().length > 0) await delay(warmUpPollMs, undefined, { ref: false })
     setTimeout(() => {
@@ -115,7 +117,7 @@ function clockWarnings(offsetMs: number): string[] {
   return Math.abs(offsetMs) > clockOffsetMsMax ? [clockWarning(offsetMs)] : []
 }
 
-/** Only a warning: the node still serves some keys, and other nodes may serve no more. */
+/** Only a warning: the node still serves some keys, and other nodes may be no better off. */
 function quorumWarnings(missing: number): string[] {
   return missing === 0 ? [] : ['too few of the other nodes answer: some keys cannot be read or written']
 }

@@ -52,7 +52,8 @@ export class PartitionCommands {
 
   #answer(thread: number, requestId: number, isDone: boolean): void {
     if (isDone) return this.#answers.whenPublished(thread, requestId, noOrdinal, 0, 0, false, AnswerForm.nothing)
-    const refusal = this.#store.failure ?? new SunwiseError('OVERLOADED', 'The log is not so far; ask again')
+    const refusal =
+      this.#store.failure ?? new SunwiseError('OVERLOADED', 'The commit log has not caught up yet; try again')
     this.#refuse(thread, requestId, refusal)
   }
 

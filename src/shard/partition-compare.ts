@@ -59,7 +59,7 @@ export class PartitionCompare {
     const clock = this.#store.clockOf(partition)
     if (clock === undefined) {
       if (verb === CompareVerb.clock) return nothing
-      throw new SunwiseError('NOT_READY', `Partition ${partition} is not known to have other replicas`)
+      throw new SunwiseError('NOT_READY', `Partition ${partition} is not marked as replicated`)
     }
     switch (verb) {
       case CompareVerb.clock:
@@ -75,7 +75,7 @@ export class PartitionCompare {
       case CompareVerb.joinStable:
         return this.#joinStable(partition, clock, payload)
       default:
-        throw new SunwiseError('UNPROCESSABLE', `There is no question ${verb} about partitions`)
+        throw new SunwiseError('UNPROCESSABLE', `Unknown partition query ${verb}`)
     }
   }
 
@@ -102,7 +102,7 @@ export class PartitionCompare {
     if (this.#waiting >= Limits.shardComparesPendingMax) {
       throw new SunwiseError(
         'OVERLOADED',
-        `Cannot look at the partition now: ${this.#waiting} wait for others; try again`,
+        `Cannot scan the partition now: ${this.#waiting} scans are already waiting; try again`,
       )
     }
     this.#waiting++
@@ -193,7 +193,7 @@ function numbersOf(payload: Uint8Array, bound: number): number[] {
   const numbers: number[] = []
   for (let at = 0; at + 1 < payload.length; at += 2) {
     const number = payload[at]! | (payload[at + 1]! << 8)
-    if (number >= bound) throw new SunwiseError('UNPROCESSABLE', `A tree has no node ${number} there`)
+    if (number >= bound) throw new SunwiseError('UNPROCESSABLE', `Hash tree node ${number} is out of range`)
     numbers.push(number)
   }
   return numbers

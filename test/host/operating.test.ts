@@ -107,7 +107,7 @@ test('A node joins by plan and commit, is removed by force, and rejoins only on 
   }
   assert.equal(await sunwise(a, 'cluster plan'), 'nothing is planned\n')
   const b = await cluster.start('b', ['a:1'], { isStaged: true, weight: 0.5 })
-  await until('b waits', () => cluster.log.some((line) => line.startsWith('b: waiting to be let in')))
+  await until('b waits', () => cluster.log.some((line) => line.startsWith('b: waiting for approval to join')))
   assert.equal(await isReady(b), false)
   await seesAll(b)
   const plan = await get(b, '/v1/cluster/plan')
@@ -140,7 +140,7 @@ test('A node joins by plan and commit, is removed by force, and rejoins only on 
   const again = await cluster.start('b', ['a:1'])
   await again.joined
   assert.equal(again.standing, 'removed')
-  assert.ok(cluster.log.some((line) => line.startsWith('b: this node is no member of its cluster any more')))
+  assert.ok(cluster.log.some((line) => line.startsWith('b: this node is no longer a member of its cluster')))
   assert.equal(await isReady(again), false)
   // The node holds no replicas and forwards requests.
   assert.equal((await askAt(again.address.port, false, 'GET', pathOf('key 7'))).body.toString(), 'value 7')
@@ -187,7 +187,7 @@ test('Three nodes report tasks, repair on demand, change weights and zones, and 
   await until('that is known', async () => (await placeOf(b.nodeId))[1] === 2)
   const d = await cluster.start('rd', ['ra:1'], { isStaged: true, zone: 'two' })
   await until('d waits', async () => ((await get(a, '/v1/cluster'))['planned'] as readonly unknown[]).length === 1)
-  assert.match(await sunwise(a, 'cluster replace rb:1 ra:1 --yes', 4), /No node \w+ waits to be let in/)
+  assert.match(await sunwise(a, 'cluster replace rb:1 ra:1 --yes', 4), /Node \w+ is not waiting to join/)
   await sunwise(a, 'cluster replace rb:1 rd:1 --yes')
   await sunwise(a, 'cluster stay rb:1 --yes')
   await until('d is not taken', () => d.standing === 'removed')

@@ -42,7 +42,10 @@ export function withBucket(
 ): BucketSet | Refusal {
   const present = buckets.find((bucket) => bucket.name === name)
   if (present === undefined && buckets.length >= Limits.bucketsMax)
-    return refusal('TOO_MANY_BUCKETS', `Cannot create bucket "${name}": there are ${Limits.bucketsMax} already`)
+    return refusal(
+      'TOO_MANY_BUCKETS',
+      `Cannot create bucket "${name}": the limit of ${Limits.bucketsMax} buckets is reached`,
+    )
   if (present === undefined && nextBucketId >= hintBucketId)
     return refusal('TOO_MANY_BUCKETS', `Cannot create bucket "${name}": all bucket ids are used`)
   const base: TopologyBucket = present ?? { ...newBucketProperties, id: nextBucketId, name }
@@ -50,14 +53,14 @@ export function withBucket(
   // read.
   const bucket = { ...withProperties(base, properties), id: base.id, name }
   const problem = bucketProblem(bucket)
-  if (problem !== undefined) return refusal('BAD_BUCKET', `Cannot give a bucket ${problem}`)
+  if (problem !== undefined) return refusal('BAD_BUCKET', `Invalid bucket setting ${problem}`)
   if (present === undefined) {
     return { buckets: [...buckets, bucket], nextBucketId: nextBucketId + 1 }
   }
   if (bucket.n !== present.n || bucket.conflict !== present.conflict) {
     return refusal(
       'BUCKET_IMMUTABLE',
-      `Cannot change n or conflict of bucket "${name}": create another bucket and copy`,
+      `Cannot change n or conflict of bucket "${name}": create another bucket and copy the keys`,
     )
   }
   const names = Object.keys(newBucketProperties) as (keyof BucketProperties)[]
@@ -71,7 +74,7 @@ export function withoutBucket({ buckets, nextBucketId }: BucketSet, name: string
   if (name === defaultBucketName)
     return refusal('BUCKET_NEEDED', `Cannot delete bucket "${defaultBucketName}": it always exists`)
   if (!buckets.some((bucket) => bucket.name === name))
-    return refusal('BUCKET_UNKNOWN', `Cannot delete bucket "${name}": there is none`)
+    return refusal('BUCKET_UNKNOWN', `Cannot delete bucket "${name}": it does not exist`)
   return { buckets: buckets.filter((bucket) => bucket.name !== name), nextBucketId }
 }
 

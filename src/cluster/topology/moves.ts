@@ -280,7 +280,7 @@ export function blockedMovesOf(topology: Topology, answers: (nodeId: string) => 
   const nodes = [...new Set(missing.flat())].sort()
   const [are, them] = nodes.length === 1 ? ['is', 'it'] : ['are', 'them']
   const what = `${missing.length} of ${topology.partitions.length} partitions cannot move while ${nodes.join(' and ')} ${are} down`
-  const help = `start ${them}, or take out for good what is lost: sunwise cluster remove NODE --force`
+  const help = `start ${them}, or remove a node that will not come back: sunwise cluster remove NODE --force`
   return { partitions: missing.length, nodes, why: `${what}; ${help}` }
 }
 

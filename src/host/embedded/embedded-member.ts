@@ -61,12 +61,12 @@ export function memberOf(options: MemberOptions): EmbeddedMember | undefined {
   for (const address of [...join, ...(advertise === '' ? [] : [advertise])]) {
     if (parsePeerAddress(address) === undefined) fail(`${JSON.stringify(address)} is not host:port`)
   }
-  if (name !== undefined && !isMemberName(name)) fail(`name ${JSON.stringify(name)} is not one of letters and digits`)
+  if (name !== undefined && !isMemberName(name))
+    fail(`name ${JSON.stringify(name)} is invalid; use letters, digits, dots, dashes or underscores`)
   if (weight !== undefined && !(weight >= weightMin && weight <= weightMax)) {
     fail(`weight must be ${weightMin} to ${weightMax}`)
   }
-  if (join.length === 0 && (isStaged || replaces !== undefined))
-    fail('`staged` and `replaces` are for who joins: give `join`, too')
+  if (join.length === 0 && (isStaged || replaces !== undefined)) fail('`staged` and `replaces` require `join`')
   return {
     peers: { listen, listed: join, advertise, certificates: peerCertificates, insecure },
     join,

@@ -10,7 +10,7 @@ import { NodeHost } from '../node-host.ts'
 import { errorMessageOf } from '../threads/thread-errors.ts'
 import type { EmbeddedData, EmbeddedMember, FromNode, Started, ToNode } from './embedded-messages.ts'
 
-assert(parentPort !== null, 'The node of an embedded store runs in a worker thread')
+assert(parentPort !== null, 'The node of an embedded store must run in a worker thread')
 const port = parentPort
 const post = (message: FromNode): void => port.postMessage(message)
 const log = (line: string): void => post({ type: 'log', line })

@@ -100,7 +100,7 @@ export class EmbeddedStore {
         if (message.type === 'log') return log(message.line)
         if (message.type === 'startFailed') return failed(errorOf(message.error))
         if (message.type === 'stopped') {
-          return failed(new SunwiseError('ABORTED', 'The caller gave the start up', { cause: signal?.reason }))
+          return failed(new SunwiseError('ABORTED', 'The caller aborted the start', { cause: signal?.reason }))
         }
         if (message.type !== 'started') return
         signal?.removeEventListener('abort', givenUp)
@@ -203,7 +203,7 @@ export class EmbeddedStore {
     return new Promise((resolve, reject) => {
       if (this.#failure !== undefined) throw this.#failure
       if (this.runtime.cluster === undefined)
-        throw new SunwiseError('CONFLICT', 'The store serves alone, without a cluster; open it with `peer` or `join`')
+        throw new SunwiseError('CONFLICT', 'The store is not part of a cluster; open it with `peer` or `join`')
       ask(this.runtime.cluster, (error, answer) => (error === undefined ? resolve(answer) : reject(error)))
     })
   }

@@ -284,7 +284,7 @@ export class LocalBucket implements Bucket {
     const bucket = buckets.find(this.name)
     this.#found = bucket
     this.#foundVersion = buckets.version
-    if (!isBucketName(this.name)) throw new SunwiseError('BAD_BUCKET', `"${this.name}" is no name of a bucket`)
+    if (!isBucketName(this.name)) throw new SunwiseError('BAD_BUCKET', `"${this.name}" is not a valid bucket name`)
     if (bucket === undefined)
       throw new SunwiseError('BUCKET_NOT_FOUND', `There is no bucket "${this.name}"; create it first`)
     return bucket

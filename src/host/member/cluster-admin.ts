@@ -53,7 +53,7 @@ export class ClusterAdmin {
       case 'key': {
         const bucket = node.bucket(question.bucketId)
         if (bucket === undefined)
-          return done(new SunwiseError('BUCKET_NOT_FOUND', 'There is no such bucket any more'), undefined)
+          return done(new SunwiseError('BUCKET_NOT_FOUND', 'The bucket no longer exists'), undefined)
         const { key } = question
         return node.quorums.inspect(bucket, key, (error, looks) => {
           if (looks === undefined) done(error, undefined)
@@ -169,7 +169,7 @@ function withSilentVoters(
   const silent = voters.filter((voter) => !isAlive(voter))
   if (error.code !== 'TIMEOUT' || silent.length * 2 < voters.length) return error
   const them = silent.length === 1 ? 'it' : 'one of them'
-  const help = `start ${them}, or take out for good what is lost: sunwise cluster remove NODE --force`
-  const message = `Cannot decide the change: of ${voters.length} voters ${silent.join(' and ')} do not answer; ${help}`
+  const help = `start ${them}, or remove a node that will not come back: sunwise cluster remove NODE --force`
+  const message = `Cannot commit the change: no answer from ${silent.join(' and ')} (of ${voters.length} voters); ${help}`
   return new SunwiseError('TIMEOUT', message, { outcome: error.outcome, extra: { ...error.extra, silent } })
 }

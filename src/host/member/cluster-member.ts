@@ -156,12 +156,11 @@ export class ClusterMember {
     const stored = storedTopology(host)
     if (stored === undefined && join.length > 0 && !host.isEmpty) {
       const message =
-        'Cannot join a cluster with data of its own: join with an empty directory, or start without --join'
+        'Cannot join a cluster: this node already has data. Join with an empty directory, or start without --join'
       throw new SunwiseError('DIRECTORY_UNUSABLE', message)
     }
     if (stored === undefined && join.length === 0 && host.isJoining) {
-      const message =
-        'The node was told to join a cluster and has not yet: start it with --join, or with another directory'
+      const message = 'The node has not finished joining its cluster: start it with --join, or with another directory'
       throw new SunwiseError('DIRECTORY_UNUSABLE', message)
     }
     const member = new ClusterMember(options)
@@ -300,7 +299,7 @@ export class ClusterMember {
   async listen(host: string, port: number): Promise<void> {
     const { host: node } = this.#options
     const { http, memberBoard } = node
-    assert(http !== undefined, 'The node serves HTTP')
+    assert(http !== undefined, 'The node must serve HTTP')
     const controls = (): readonly Int32Array[] => node.memories.map(({ control }) => new Int32Array(control))
     const { startThreadHttp } = await import('../thread-http.ts')
     const { server } = await startThreadHttp(
@@ -419,7 +418,7 @@ export class ClusterMember {
     this.#strangers.add(address)
     if (!join.every((seed) => seed === this.#peers!.address || this.#strangers.has(seed))) return
     this.#admission = undefined
-    const message = `Cannot join ${join.join(', ')}: the data directory belongs to cluster ${host.identity.clusterId}, and they to another one`
+    const message = `Cannot join ${join.join(', ')}: the data directory belongs to cluster ${host.identity.clusterId}, but those nodes belong to another`
     this.#fail(new SunwiseError('DIRECTORY_UNUSABLE', message))
   }
 
@@ -503,17 +502,19 @@ export class ClusterMember {
   #noteClock({ clockWatch }: Node): void {
     if (clockWatch.isAstray === this.#isClockAstray) return
     this.#isClockAstray = clockWatch.isAstray
-    this.#options.log(this.#isClockAstray ? clockWarning(clockWatch.offsetMs) : "This machine's clock is right again")
+    this.#options.log(this.#isClockAstray ? clockWarning(clockWatch.offsetMs) : "This machine's clock is in sync again")
   }
 
   /** Logs a forked topology once per epoch. Nodes report it repeatedly. */
   #noteFork(epoch: number, nodeId: string): void {
     if (epoch === this.#forkedEpoch) return
     this.#forkedEpoch = epoch
-    const cause = 'members were removed by force on two sides, or a directory was copied and runs twice'
+    const cause =
+      'members were removed by force on both sides of a network split, or a copy of a data directory is running'
     const advice =
-      'all will follow the side that changes the cluster next: compare "sunwise cluster members" at both, and change something ("sunwise cluster adjust") where it is right'
-    this.#options.log(`${nodeId} has another topology of epoch ${epoch} than this node: ${cause}; ${advice}`)
+      'Compare "sunwise cluster members" on both nodes, then run "sunwise cluster adjust" on the correct one. ' +
+      'All nodes follow the next change'
+    this.#options.log(`${nodeId} and this node have different topologies for epoch ${epoch}: ${cause}. ${advice}`)
   }
 
   /** Uses a new epoch of the topology, and updates the buckets of the workers. */

@@ -46,14 +46,14 @@ type Gauge = {
 
 const missing: Gauge = {
   name: 'sunwise_cluster_quorums_missing',
-  help: 'Partitions of which the node reaches no majority of the replicas',
+  help: 'Partitions for which this node cannot reach a majority of the replicas',
   type: 'gauge',
   read: ({ node }) => quorumsMissing(node.topology!, (nodeId) => node.isAlive(nodeId)),
 }
 
 const clockOffset: Gauge = {
   name: 'sunwise_clock_offset_seconds',
-  help: 'How far the clocks of the others are ahead of that of the node',
+  help: 'How far the clocks of the other nodes are ahead of this node',
   type: 'gauge',
   read: ({ node }) => node.clockWatch.offsetMs / 1000,
 }
@@ -62,14 +62,14 @@ const gauges: readonly Gauge[] = [
   missing,
   {
     name: 'sunwise_cluster_epoch',
-    help: 'Epoch of the topology that the node goes by',
+    help: 'Epoch of the topology that this node uses',
     type: 'gauge',
     read: ({ node }) => node.topology!.epoch,
   },
   ...memberStates.map(
     (state): Gauge => ({
       name: 'sunwise_cluster_members',
-      help: 'Members of the cluster, by how they answer',
+      help: 'Members of the cluster, by liveness',
       type: 'gauge',
       labels: `state="${state}"`,
       read: ({ states }) => states[state],
@@ -77,51 +77,51 @@ const gauges: readonly Gauge[] = [
   ),
   {
     name: 'sunwise_cluster_moves_left',
-    help: 'Partitions that move, or are planned to',
+    help: 'Partitions that are moving or planned to move',
     type: 'gauge',
     read: ({ node }) => movesLeft(node.topology!),
   },
   {
     name: 'sunwise_left_over_partitions',
-    help: 'Partitions that the node has lost and still hands over',
+    help: 'Partitions that this node no longer owns and is still handing over',
     type: 'gauge',
     read: ({ node }) => node.keeper.leftOver.length,
   },
   clockOffset,
   {
     name: 'sunwise_exchanges_total',
-    help: 'Comparisons of a partition with another replica that ended',
+    help: 'Finished comparisons of a partition with another replica',
     type: 'counter',
     read: ({ node }) => node.exchanges.ended,
   },
   {
     name: 'sunwise_exchanges_partial_total',
-    help: 'Those of them that left something to the next one',
+    help: 'Comparisons that left work for the next comparison',
     type: 'counter',
     read: ({ node }) => node.exchanges.partial,
   },
   {
     name: 'sunwise_exchanges_differing_total',
-    help: 'Those of them that found a difference',
+    help: 'Comparisons that found a difference',
     type: 'counter',
     read: ({ node }) => node.exchanges.differing,
   },
   {
     name: 'sunwise_exchange_keys_repaired_total',
-    help: 'Keys that differed between replicas and were brought together',
+    help: 'Keys that differed between replicas and were repaired',
     type: 'counter',
     read: ({ node }) => node.exchanges.keysRepaired,
   },
   {
     name: 'sunwise_repair_pairs_marked',
-    help: 'Partitions that are to be compared with another replica before all others',
+    help: 'Partitions waiting for a priority comparison with another replica',
     type: 'gauge',
     read: ({ node }) => node.repairs.markCount,
   },
   ...repairKinds.map(
     (kind): Gauge => ({
       name: 'sunwise_repair_bytes_total',
-      help: 'Bytes that bringing replicas together took of its budget',
+      help: 'Bytes charged to the repair budget',
       type: 'counter',
       labels: `kind="${kind}"`,
       read: ({ node }) => node.repairBudget.used[kind],
@@ -129,25 +129,25 @@ const gauges: readonly Gauge[] = [
   ),
   {
     name: 'sunwise_hints',
-    help: 'Writes that are kept for nodes out of reach',
+    help: 'Hints: writes stored for unreachable nodes',
     type: 'gauge',
     read: ({ node }) => node.hints.count,
   },
   {
     name: 'sunwise_hint_bytes',
-    help: 'Bytes that they take of what is set aside for them',
+    help: 'Bytes of the hint budget in use',
     type: 'gauge',
     read: ({ node }) => node.hints.bytes,
   },
   {
     name: 'sunwise_hints_kept_total',
-    help: 'Writes that were kept for a node out of reach',
+    help: 'Hints stored for unreachable nodes',
     type: 'counter',
     read: ({ node }) => node.hints.counters.kept,
   },
   {
     name: 'sunwise_hints_delivered_total',
-    help: 'Those of them that their node has taken',
+    help: 'Hints delivered to their node',
     type: 'counter',
     read: ({ node }) => node.hints.counters.delivered,
   },
@@ -160,7 +160,7 @@ const gauges: readonly Gauge[] = [
   ).map(
     ([reason, counter]): Gauge => ({
       name: 'sunwise_hints_dropped_total',
-      help: 'Those of them that were left to the comparison of replicas',
+      help: 'Hints dropped and left to repair',
       type: 'counter',
       labels: `reason="${reason}"`,
       read: ({ node }) => node.hints.counters[counter],
@@ -168,7 +168,7 @@ const gauges: readonly Gauge[] = [
   ),
   {
     name: 'sunwise_peers_connected',
-    help: 'Nodes that this one has a connection to',
+    help: 'Nodes that this node is connected to',
     type: 'gauge',
     read: ({ traffic }) => traffic.connected,
   },
@@ -187,7 +187,7 @@ const gauges: readonly Gauge[] = [
     },
     {
       name: `sunwise_peer_messages_${way.toLowerCase()}_total`,
-      help: `Messages ${way.toLowerCase()} over them`,
+      help: `Messages ${way.toLowerCase()} over connections between nodes`,
       type: 'counter',
       read: ({ traffic }) => traffic.counters[`messages${way}`],
     },
@@ -200,7 +200,7 @@ const gauges: readonly Gauge[] = [
   ]),
   {
     name: 'sunwise_peer_messages_refused_total',
-    help: 'Messages that found no room in the queue of their node',
+    help: 'Messages refused because the send queue was full',
     type: 'counter',
     read: ({ traffic }) => traffic.counters.messagesRefused,
   },
@@ -212,13 +212,13 @@ const gauges: readonly Gauge[] = [
   },
   {
     name: 'sunwise_peer_connects_total',
-    help: 'Connections to other nodes that came about',
+    help: 'Connections established to other nodes',
     type: 'counter',
     read: ({ traffic }) => traffic.counters.connects,
   },
   {
     name: 'sunwise_peer_disconnects_total',
-    help: 'Connections to other nodes that ended, or did not come about',
+    help: 'Connections to other nodes that closed or failed',
     type: 'counter',
     read: ({ traffic }) => traffic.counters.disconnects,
   },
@@ -240,7 +240,7 @@ export function clockWarning(offsetMs: number): string {
   const exact = Math.abs(offsetMs) / 1000
   const seconds = exact < 10 ? exact.toFixed(1) : Math.round(exact)
   const way = offsetMs < 0 ? 'ahead of' : 'behind'
-  return `this machine's clock is ${seconds} s ${way} those of the other nodes: set it; until then it refuses writes that expire`
+  return `this machine's clock is ${seconds} s ${way} those of the other nodes: correct it. Until then, this node refuses writes that expire`
 }
 
 export class MemberBoard {

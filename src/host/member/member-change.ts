@@ -58,6 +58,6 @@ function stagedFor({ staged }: Topology, nodeId: string) {
 }
 
 function unknownJoiner(nodeId: string): Refusal {
-  const why = `No node ${nodeId} waits to be let in: start it with --join and --staged, and look at the plan`
+  const why = `Node ${nodeId} is not waiting to join: start it with --join and --staged, then see "sunwise cluster plan"`
   return refusal('MEMBER_UNKNOWN', why)
 }

@@ -170,8 +170,8 @@ export class OwnStanding {
     const { nodeId, address } = this.#options.self()
     if (known === undefined || known === address || !(await this.#options.hasTwinAt(known))) return
     const cause = `the node id ${nodeId} is in use by a member that answers at ${known}, so one of the two directories is a copy`
-    const advice = `for one more node, start with an empty directory and --join, and with --replaces ${nodeId} to take its place; to go on with this directory, stop that member first`
-    throw new SunwiseError('DIRECTORY_UNUSABLE', `Cannot be a member: ${cause}; ${advice}`)
+    const advice = `To add a node, start with an empty directory and --join. Add --replaces ${nodeId} to replace that member. To use this directory, stop that member first`
+    throw new SunwiseError('DIRECTORY_UNUSABLE', `Cannot start as a member: ${cause}. ${advice}`)
   }
 
   /** Asks the cluster to add this node, or to plan it. Retries until that succeeds. */
@@ -184,20 +184,18 @@ export class OwnStanding {
       return this.#options.fail(new SunwiseError('BAD_CONFIG', message))
     }
     if (isStaged && topology.staged.some((change) => nodesOfChange(change).includes(nodeId))) {
-      if (!this.#isPlanned) log('waiting to be let in: see "sunwise cluster plan", then "sunwise cluster commit"')
+      if (!this.#isPlanned)
+        log('waiting for approval to join: see "sunwise cluster plan", then "sunwise cluster commit"')
       this.#isPlanned = true
       return
     }
     if (this.#isPlanned) {
-      this.#note(
-        nowMs,
-        'this node was taken out of the plan: "sunwise cluster add" at this node lets it in all the same',
-      )
+      this.#note(nowMs, 'this node was dropped from the plan; to join anyway, run "sunwise cluster add" at this node')
       return
     }
     const lost = this.#memberInOwnPlace(topology)
     if (lost !== undefined) {
-      const fact = `the cluster has the member ${lost.nodeId} with ${lost.shares}, which is not this node`
+      const fact = `another member, ${lost.nodeId}, already has ${lost.shares}`
       const advice = `if its disk is lost, start with --replaces ${lost.nodeId} to take its place; if not, ${lost.otherwise}`
       return this.#note(nowMs, `cannot join the cluster yet: ${fact}; ${advice}`)
     }
@@ -220,7 +218,7 @@ export class OwnStanding {
     const others = members.filter((member) => member.state !== 'leaving' && !own.includes(member.nodeId))
     const atAddress = others.find((member) => member.address === address)
     if (atAddress !== undefined)
-      return { nodeId: atAddress.nodeId, shares: 'this address', otherwise: 'start it where it is now' }
+      return { nodeId: atAddress.nodeId, shares: 'this address', otherwise: 'start that member at its new address' }
     const named = name === undefined ? undefined : memberNamed(others, name)
     return named && { nodeId: named.nodeId, shares: `the name "${name}"`, otherwise: 'choose another --name' }
   }
@@ -279,7 +277,7 @@ export class OwnStanding {
     // start with --join.
     if (!this.#wasMember) {
       this.#wasMember = true
-      noteMember().catch((error: unknown) => log(`cannot note that this node is a member: ${error}`))
+      noteMember().catch((error: unknown) => log(`cannot record that this node is a member: ${error}`))
     }
     this.#stand('member')
   }
@@ -351,7 +349,7 @@ export class OwnStanding {
     if (wanted.zone !== '' && wanted.zone !== zone) flags.push(`--zone ${wanted.zone}`)
     if (wanted.weight !== undefined && wanted.weight !== weight) flags.push(`--weight ${wanted.weight}`)
     if (flags.length === 0) return
-    const place = `this node stays in zone "${zone}" with weight ${weight}, as the cluster knows it`
+    const place = `this node stays in zone "${zone}" with weight ${weight}, as recorded in the topology`
     log(`${place}; to change that: sunwise cluster adjust ${nodeId} ${flags.join(' ')}`)
   }
 
@@ -359,8 +357,8 @@ export class OwnStanding {
     this.#admittedMs = undefined
     this.#othersEpoch = undefined
     this.#isEmpty = false
-    const hint = 'do not stop it before it says that it holds nothing any more'
-    this.#options.log(`this node is no member of its cluster any more: it passes requests on; ${hint}`)
+    const hint = 'keep it running until it reports that it has handed over all data'
+    this.#options.log(`this node is no longer a member of its cluster and only forwards requests; ${hint}`)
     this.#stand('removed')
   }
 
@@ -377,8 +375,8 @@ export class OwnStanding {
       return
     }
     this.#isEmpty = true
-    const hint = 'it can be stopped, or let in again by "sunwise cluster add" at this node'
-    this.#options.log(`this node holds nothing any more: ${hint}`)
+    const hint = 'stop it, or run "sunwise cluster add" at this node to rejoin'
+    this.#options.log(`this node has handed over all data: ${hint}`)
   }
 
   #stand(standing: Standing): void {

@@ -53,7 +53,12 @@ export class RequestLink {
     const message = encodeMessage(request)
     const target = this.#pending.isFull ? undefined : this.#links.beginTo(nodeThread, pad4(headBytes + message.length))
     if (target === undefined) {
-      return done(new SunwiseError('OVERLOADED', 'Too many requests wait for the node', { outcome: 'none' }), undefined)
+      return done(
+        new SunwiseError('OVERLOADED', 'Too many requests are waiting for the node thread; try again', {
+          outcome: 'none',
+        }),
+        undefined,
+      )
     }
     const nowMs = this.#clock.monotonicMs()
     const pending: Pending = { outcome: isWrite(request) ? 'unknown' : 'none', done }
@@ -86,7 +91,7 @@ export class RequestLink {
   /** Fails all requests, because the store is closing or its node thread has ended. */
   close(): void {
     this.#pending.failShard(-1, ({ outcome, done }) =>
-      done(new SunwiseError('CLOSED', 'The store closed before the answer', { outcome }), undefined),
+      done(new SunwiseError('CLOSED', 'The store closed before the request finished', { outcome }), undefined),
     )
   }
 }

@@ -247,7 +247,10 @@ export class BucketTable implements BucketAdmin {
   #ask(request: AdminRequest, done: Callback<unknown>): void {
     if (this.#failure !== undefined) return done(this.#failure, undefined)
     if (this.#waiting.size >= 64) {
-      return done(new SunwiseError('OVERLOADED', 'Cannot change buckets now: 64 changes are under way'), undefined)
+      return done(
+        new SunwiseError('OVERLOADED', 'Cannot change buckets now: 64 changes are in progress; try again'),
+        undefined,
+      )
     }
     const id = this.#nextId++
     this.#waiting.set(id, done)

@@ -95,7 +95,7 @@ export class DroppedPartitions {
 
   /** Starts to drop a partition. `loggedAt` is the end of the log record that says so. */
   drop(partition: number, loggedAt: number): void {
-    assert(!this.has(partition), 'A partition is dropped once')
+    assert(!this.has(partition), 'A partition must be dropped once')
     this.#isDropped[partition] = 1
     this.#leaving.set(partition, { step: 'logged', loggedAt, ordinal: 0, position: 0, size: 0 })
   }

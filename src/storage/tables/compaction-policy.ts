@@ -242,7 +242,7 @@ export function mergeOfAll(
   range: PartitionRange,
 ): Compaction {
   const inputs = clip(rows.rows, range).sort((a, b) => b.sequence - a.sequence || a.firstPartition - b.firstPartition)
-  assert(inputs.length > 0, 'What is merged has tables')
+  assert(inputs.length > 0, 'A merge must have input tables')
   return {
     ...range,
     reason,
@@ -493,7 +493,7 @@ class Picking {
     isLast: boolean,
   ): Compaction {
     const inputs = clip(rows, range).sort((a, b) => b.sequence - a.sequence || a.firstPartition - b.firstPartition)
-    assert(inputs.length > 0, 'A compaction has inputs')
+    assert(inputs.length > 0, 'A compaction must have inputs')
     return {
       ...range,
       reason,
@@ -561,7 +561,7 @@ function levelOf(stack: readonly TableRow[], oldest: number): number {
 
 function factsOf(facts: FactsById, row: TableRow): TableFacts {
   const found = facts.get(row.tableId)
-  assert(found !== undefined, 'Facts of every table that has a row are known')
+  assert(found !== undefined, 'Every table with a row must have facts')
   return found
 }
 

@@ -23,7 +23,7 @@ export function mergeRoomBytes(compaction: Compaction, rows: TableRows, facts: F
   let restBytes = 0
   for (const { tableId } of new Map(compaction.inputs.map((row) => [row.tableId, row])).values()) {
     const table = facts.get(tableId)
-    assert(table !== undefined, 'There are facts of every table with rows')
+    assert(table !== undefined, 'Every table with a row must have facts')
     const dropped = compaction.isLast ? table.tombstones / table.records : 0
     const inside = rowBytes(rows, table, compaction.firstPartition, compaction.endPartition)
     const outside = rowBytes(rows, table, 0, Number.MAX_SAFE_INTEGER) - inside

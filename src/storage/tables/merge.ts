@@ -327,7 +327,7 @@ function compareSources(a: RecordSource, b: RecordSource): number {
 /** Decodes an input's record, with the actor indices of the output. */
 function setOf(input: MergeInput): VersionSet {
   const { u8, i32, at } = input.source
-  assert(at >= 0, 'An open input has a record')
+  assert(at >= 0, 'An open input must have a record')
   if (input.actorIndices === undefined) return decodeRecord(u8, i32, at)
   const own = u8.slice(at, at + recordBytesAt(i32, at))
   const words = new Int32Array(own.buffer)

@@ -77,7 +77,7 @@ export class TableIterator {
   constructor(options: TableIteratorOptions) {
     this.#options = options
     const { meta, firstPartition, endPartition, portionBytes } = options
-    assert(firstPartition < endPartition, 'An iterator goes over at least one partition')
+    assert(firstPartition < endPartition, 'An iterator must cover at least one partition')
     this.#metaU8 = new Uint8Array(meta.buffer, meta.byteOffset, meta.byteLength)
     this.#nextBlock = firstBlockOf(meta, 0, firstPartition)
     this.#endBlock = firstBlockOf(meta, 0, endPartition)
@@ -220,7 +220,7 @@ export function decompressBlock(
   codec: BlockCodec | undefined,
   path: string,
 ): Uint8Array {
-  if (codec === undefined) throw tableCorrupt(path, 'it is compressed, and there is no zstd in this engine')
+  if (codec === undefined) throw tableCorrupt(path, 'it is compressed, and this runtime does not support zstd')
   let raw: Uint8Array
   try {
     raw = codec.decompress(u8.subarray(start + blockHeaderBytes, start + bytes), rawBytes)
@@ -230,7 +230,7 @@ export function decompressBlock(
       extra: { path },
     })
   }
-  if (raw.length !== rawBytes) throw tableCorrupt(path, 'a compressed block has another length than it says')
+  if (raw.length !== rawBytes) throw tableCorrupt(path, 'a compressed block has the wrong length')
   // The result is also read as words, so it must be aligned to 4 bytes.
   return raw.byteOffset === 0 && raw.buffer.byteLength % 4 === 0 ? raw : raw.slice()
 }

@@ -56,7 +56,7 @@ export function readTableFoot(
   const words = new Int32Array(foot.buffer)
   const bytes = file.readNow(foot, 0, tableFootBytes, size - tableFootBytes)
   if (bytes !== tableFootBytes || words[0] !== footMagic || words[1]! >>> 0 !== crc32(foot, 8, tableFootBytes)) {
-    throw tableCorrupt(file.path, 'its end is damaged or missing')
+    throw tableCorrupt(file.path, 'its footer is damaged or missing')
   }
   if (words[5] !== tableFormatVersion) {
     throw tableCorrupt(file.path, `it has format version ${words[5]}, and this program reads ${tableFormatVersion}`)
@@ -78,12 +78,12 @@ export function readTableFoot(
     headWords[6] !== 0 ||
     headWords[7] !== 0
   ) {
-    throw tableCorrupt(file.path, 'its head is damaged')
+    throw tableCorrupt(file.path, 'its header is damaged')
   }
   const metaOffset = (words[2]! >>> 0) + (words[3]! >>> 0) * 0x1_0000_0000
   const metaBytes = words[4]! >>> 0
   if (metaOffset + metaBytes + tableFootBytes !== size || metaBytes > metaBytesMax || metaBytes % 64 !== 0) {
-    throw tableCorrupt(file.path, `it has ${size} bytes, which is not what its end says`)
+    throw tableCorrupt(file.path, `it has ${size} bytes, which does not match its footer`)
   }
   return { tableId: found, metaOffset, metaBytes }
 }
@@ -114,7 +114,7 @@ export function loadMeta(
     throw tableCorrupt(file.path, 'its index is damaged')
   }
   const wrong = contradiction(i32, base, foot.metaOffset)
-  if (wrong !== undefined) throw tableCorrupt(file.path, `its index contradicts itself (${wrong})`)
+  if (wrong !== undefined) throw tableCorrupt(file.path, `its index is inconsistent (${wrong})`)
 }
 
 /**

@@ -196,7 +196,7 @@ export class TableWriter {
     if (this.#records === 0) this.#beginBlock(bytes, bucketId, u8, keyStart, keyBytes)
     else {
       const order = compareRecordKey(this.#u8, this.#i32, this.#last, bucketId, u8, keyStart, keyBytes)
-      assert(order < 0, 'Records of a table come in order')
+      assert(order < 0, 'Records of a table must come in order')
     }
     const to = this.#portion + blockHeaderBytes + this.#payload
     copyWords(i32, at >>> 2, this.#i32, to >>> 2, bytes >>> 2)
@@ -217,7 +217,7 @@ export class TableWriter {
    * @throws TABLE_TOO_LARGE, and the file's errors
    */
   finish(): WrittenTable {
-    assert(this.#totalRecords > 0, 'A table holds a record')
+    assert(this.#totalRecords > 0, 'A table must hold a record')
     this.#endPartition()
     this.#countBucket(-1)
     const { file } = this.#options
@@ -295,7 +295,7 @@ export class TableWriter {
   }
 
   #beginPartition(partition: number): void {
-    assert(partition > this.#partition, 'Partitions of a table come in order')
+    assert(partition > this.#partition, 'Partitions of a table must come in order')
     if (this.#partition < 0) this.#firstPartition = partition
     else this.#endPartition()
     // A partition without records has an empty range of blocks.
@@ -332,7 +332,7 @@ export class TableWriter {
     while (same < this.#lastKeyBytes && same < bytes && lastKey[same] === sortByte(bucketId, u8, keyStart, same)) same++
     assert(
       same < bytes && (same === this.#lastKeyBytes || lastKey[same]! < sortByte(bucketId, u8, keyStart, same)),
-      'Records of a table come in order',
+      'Records of a table must come in order',
     )
     const start = this.#separatorEnds[this.#separatorCount - 1]!
     const end = start + same + 1
@@ -377,7 +377,7 @@ export class TableWriter {
     this.#i32[word] = this.#options.crc32(this.#u8, start + 4, start + bytes)
     const { bytesMax = tableBytesMax } = this.#options
     if (this.#written + start + bytes >= bytesMax) {
-      const message = `Cannot write a table of more than ${bytesMax} bytes: it cannot end inside of partition ${partition}`
+      const message = `Cannot write a table of more than ${bytesMax} bytes: partition ${partition} cannot be split across tables`
       throw new SunwiseError('TABLE_TOO_LARGE', message)
     }
     if (this.#blocks + 1 >= this.#blockOffsets.length) {

@@ -124,7 +124,7 @@ export function checkTable({ file, tableId, crc32, codec, pace, memory }: TableC
         }
         hash.update(bucketId, u8, start, end)
         if (!metaMayContain(meta, 0, hash.low, hash.high)) {
-          note(`the filter denies a key of partition ${partition}`, partition)
+          note(`the filter is missing a key of partition ${partition}`, partition)
           break
         }
         lastPartition = partition
@@ -141,7 +141,8 @@ export function checkTable({ file, tableId, crc32, codec, pace, memory }: TableC
     }
   }
   // The check stopped early, so the rest of the table counts as damaged.
-  if (from < endPartition) findings.push({ detail: 'there is more damage behind', firstPartition: from, endPartition })
+  if (from < endPartition)
+    findings.push({ detail: 'the check stopped early because of too much damage', firstPartition: from, endPartition })
   if (findings.length === 0) {
     const wrong = [
       ['records', records, meta[MetaWord.records]! >>> 0],

@@ -131,7 +131,7 @@ export class TableFinder {
     this.#slots = new Int32Array(slots)
     this.#pins = new Int32Array(pins)
     this.#pin = options.reader * pinWords
-    assert(this.#pin < this.#pins.length, 'Each reader has a place for a pin')
+    assert(this.#pin < this.#pins.length, 'Each reader must have a pin slot')
     this.#metaU8 = metas.map((slab) => new Uint8Array(slab))
     this.#metaI32 = metas.map((slab) => new Int32Array(slab))
     this.#blocks = new FrameCache(options.memory.blocks)
@@ -154,7 +154,7 @@ export class TableFinder {
     this.#mustWait = true
     this.#given = noBlocks
     const found = this.#look(partition, bucketId, key, keyStart, keyBytes, false)
-    assert(found === Seek.found || found === Seek.absent, 'The owner of the view lives')
+    assert(found === Seek.found || found === Seek.absent, 'A lookup by the owner of the view must complete')
     return found === Seek.found
   }
 

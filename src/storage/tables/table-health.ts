@@ -11,8 +11,8 @@
  *   row `damaged/SHARD/TABLEID` of the catalog, JSON:
  *      { "format": 2, "damage": [{ "firstPartition", "endPartition", "detail" } ...] }
  *
- * Each shard with rows of a table has its own row, because damage and repairs in its partitions say
- * nothing about those of other shards.
+ * Each shard that uses a table records its damage separately, because damage and repairs in its
+ * partitions say nothing about those of other shards.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'

@@ -181,37 +181,39 @@ function bandStart(band: number, bands: number, partitions: number): number {
 /** Returns what is wrong with facts, or undefined. */
 function factsProblem(facts: TableFacts): string | undefined {
   const { firstPartition, endPartition, fileBytes, records, tombstones, expiring } = facts
-  if (!isTableId(facts.tableId)) return 'its id is none'
+  if (!isTableId(facts.tableId)) return 'its id is invalid'
   if (!isRange(facts)) return 'it covers no partitions'
   if (facts.bandBytes.length !== bandCountOf(endPartition - firstPartition)) return 'it has a wrong number of bands'
-  if (!isCount(fileBytes, sequenceMax) || fileBytes === 0 || !isCount(facts.deadBytes, sequenceMax)) return 'its bytes'
+  if (!isCount(fileBytes, sequenceMax) || fileBytes === 0 || !isCount(facts.deadBytes, sequenceMax))
+    return 'its bytes are invalid'
   if (!isCount(records, 0xffff_ffff) || records === 0) return 'it has no records'
-  if (!isCount(tombstones, records) || !isCount(facts.heldTombstones, tombstones)) return 'its tombstones'
-  if (!isCount(expiring, records) || !isCount(facts.earliestExpiryMs, facts.medianExpiryMs)) return 'its expiries'
+  if (!isCount(tombstones, records) || !isCount(facts.heldTombstones, tombstones)) return 'its tombstones are invalid'
+  if (!isCount(expiring, records) || !isCount(facts.earliestExpiryMs, facts.medianExpiryMs))
+    return 'its expiries are invalid'
   if (!isCount(facts.medianExpiryMs, sequenceMax) || (expiring === 0) !== (facts.medianExpiryMs === 0)) {
-    return 'its expiries'
+    return 'its expiries are invalid'
   }
   const ids = new Set(facts.buckets.map(({ bucketId }) => bucketId))
   const counted = facts.buckets.reduce((sum, bucket) => sum + bucket.records, 0)
   if (ids.size !== facts.buckets.length || ids.size > bucketsCountedMax || !isCount(counted, records))
-    return 'its buckets'
+    return 'its buckets are invalid'
   if (facts.buckets.some((bucket) => !isCount(bucket.bucketId, 0xffff_ffff) || !isCount(bucket.records, records))) {
-    return 'its buckets'
+    return 'its buckets are invalid'
   }
   let bytes = 0
   for (const each of facts.bandBytes) {
-    if (!isCount(each, fileBytes)) return 'its bands'
+    if (!isCount(each, fileBytes)) return 'its bands are invalid'
     bytes += each
   }
-  return bytes === 0 || bytes > fileBytes ? 'its bands' : undefined
+  return bytes === 0 || bytes > fileBytes ? 'its bands are invalid' : undefined
 }
 
 /** Returns what is wrong with a single row, or undefined. */
 function rowProblem(row: TableRow): string | undefined {
-  if (!isTableId(row.tableId)) return 'its id is none'
+  if (!isTableId(row.tableId)) return 'its id is invalid'
   if (!isRange(row)) return 'it covers no partitions'
-  if (!isCount(row.sequence, sequenceMax)) return 'its sequence'
-  return isCount(row.level, levelMax) ? undefined : 'its level'
+  if (!isCount(row.sequence, sequenceMax)) return 'its sequence is invalid'
+  return isCount(row.level, levelMax) ? undefined : 'its level is invalid'
 }
 
 function isCount(value: number, max: number): boolean {
@@ -257,7 +259,7 @@ export class TableRows {
 
   /** Returns the rows of a shard without tables. */
   static empty(range: PartitionRange): TableRows {
-    assert(isRange(range), 'A shard owns partitions')
+    assert(isRange(range), 'A shard must own partitions')
     return new TableRows(range, [], new Array<readonly TableRow[]>(range.endPartition - range.firstPartition).fill([]))
   }
 
@@ -266,7 +268,7 @@ export class TableRows {
    * to other shards. @throws CATALOG_CORRUPT if the rows contradict each other
    */
   static from(range: PartitionRange, rows: readonly TableRow[]): TableRows {
-    assert(isRange(range), 'A shard owns partitions')
+    assert(isRange(range), 'A shard must own partitions')
     for (const row of rows) {
       const problem = rowProblem(row)
       if (problem !== undefined) throw catalogCorrupt(`the row of table "${row.tableId}": ${problem}`)
@@ -278,7 +280,7 @@ export class TableRows {
 
   /** Returns the stack of a partition of this shard, newest first. */
   rowsOf(partition: number): readonly TableRow[] {
-    assert(partition >= this.firstPartition && partition < this.endPartition, 'The partition is one of the shard')
+    assert(partition >= this.firstPartition && partition < this.endPartition, 'The partition must belong to the shard')
     return this.#stacks[partition - this.firstPartition]!
   }
 
@@ -306,15 +308,15 @@ export class TableRows {
   /** Returns the rows after `edit`. `problemOf(edit)` must be undefined. */
   apply(edit: TableEdit): TableRows {
     const made = this.#edited(edit)
-    assert(typeof made !== 'string', 'An edit fits the rows that it is applied to; ask problemOf() first')
+    assert(typeof made !== 'string', 'An edit must fit the current rows; call problemOf() first')
     return made
   }
 
   /** Returns the rows of a shard that now owns only the partitions of `range`. */
   trim(range: PartitionRange): TableRows {
-    assert(isRange(range), 'A shard owns partitions')
+    assert(isRange(range), 'A shard must own partitions')
     const made = TableRows.#make(range, clip(this.rows, range))
-    assert(typeof made !== 'string', 'Cutting rows makes no contradiction')
+    assert(typeof made !== 'string', 'Rows must stay consistent when they are cut')
     return made
   }
 
@@ -324,7 +326,8 @@ export class TableRows {
     for (const { row, facts } of edit.add) {
       const problem = rowProblem(row) ?? factsProblem(facts)
       if (problem !== undefined) return `table "${row.tableId}": ${problem}`
-      if (row.tableId !== facts.tableId || !isWithin(row, facts)) return `table "${row.tableId}" is not in its facts`
+      if (row.tableId !== facts.tableId || !isWithin(row, facts))
+        return `the row of table "${row.tableId}" does not match its facts`
       if (!isWithin(row, this)) return `table "${row.tableId}" covers partitions of another shard`
     }
     const added = edit.add.map(({ row }) => row)
@@ -341,17 +344,17 @@ export class TableRows {
       const first = Math.min(...edit.remove.map((part) => part.firstPartition))
       const end = Math.max(...edit.remove.map((part) => part.endPartition))
       const stray = added.find((row) => !isWithin(row, { firstPartition: first, endPartition: end }))
-      if (stray !== undefined) return `table "${stray.tableId}" covers partitions of which nothing was removed`
+      if (stray !== undefined) return `table "${stray.tableId}" covers partitions from which no table was removed`
     }
     const staying = TableRows.#make(this, rest)
     if (typeof staying === 'string') return staying
     for (const { sequence, firstPartition, endPartition, tableId } of added) {
       for (let partition = firstPartition; partition < endPartition; partition++) {
         const oldest = isFlush ? sequence : this.#oldestRemoved(edit.remove, partition, sequence)
-        if (oldest === undefined) return `table "${tableId}" is older than what it replaces`
+        if (oldest === undefined) return `table "${tableId}" is older than the tables it replaces`
         for (const row of staying.rowsOf(partition)) {
           if (isFlush ? row.sequence >= sequence : row.sequence >= oldest && row.sequence <= sequence) {
-            return `table "${tableId}" passes table "${row.tableId}" in age in partition ${partition}`
+            return `table "${tableId}" would be out of sequence with table "${row.tableId}" in partition ${partition}`
           }
         }
       }
@@ -383,7 +386,7 @@ export class TableRows {
       for (let partition = row.firstPartition; partition < row.endPartition; partition++) {
         const stack = stacks[partition - range.firstPartition]!
         if (stack.at(-1)?.sequence === row.sequence) {
-          return `tables "${stack.at(-1)?.tableId}" and "${row.tableId}" are of one age in partition ${partition}`
+          return `tables "${stack.at(-1)?.tableId}" and "${row.tableId}" have the same sequence number in partition ${partition}`
         }
         stack.push(row)
       }
@@ -401,7 +404,8 @@ function tablesProblem(rows: readonly TableRow[]): string | undefined {
   for (const row of rows) {
     const first = firsts.get(row.tableId)
     if (first === undefined) firsts.set(row.tableId, row)
-    else if (first.sequence !== row.sequence || first.level !== row.level) return `table "${row.tableId}" has two ages`
+    else if (first.sequence !== row.sequence || first.level !== row.level)
+      return `table "${row.tableId}" has two sequence numbers`
   }
   return undefined
 }
@@ -504,7 +508,7 @@ export function rowEdits(shard: number, before: TableRows, after: TableRows): Ca
 
 /** Encodes a row for the catalog. Its table id and first partition are in the key. */
 export function encodeRow(row: TableRow): Uint8Array {
-  assert(rowProblem(row) === undefined, 'A row is whole before it is written')
+  assert(rowProblem(row) === undefined, 'A row must be valid before it is written')
   const writer = new ByteWriter(10)
   writer.u8(rowFormatVersion)
   writer.u8(row.level)
@@ -529,7 +533,7 @@ export function decodeRow(key: string, bytes: Uint8Array): { shard: number; row:
 
 /** Encodes facts for the catalog. The table id is in the key. */
 export function encodeFacts(facts: TableFacts): Uint8Array {
-  assert(factsProblem(facts) === undefined, 'Facts are whole before they are written')
+  assert(factsProblem(facts) === undefined, 'Facts must be valid before they are written')
   const writer = new ByteWriter(48 + 6 * facts.bandBytes.length)
   writer.u8(factsFormatVersion)
   writer.u8(facts.isComplete ? 1 : 0)

@@ -213,7 +213,7 @@ export class TableView {
       loadMeta(file, foot, u8, i32, start, crc32)
       const base = start >>> 2
       const actors = metaActors(i32, base)
-      if (actors.length !== actorCount) throw tableCorrupt(path, 'it is not the same when it is read again')
+      if (actors.length !== actorCount) throw tableCorrupt(path, 'it changed between two reads')
       const indicesWord = this.#noteActors(actors, u8, start + foot.metaBytes)
       const slot = this.#takeSlot(path)
       const at = slot * slotWords
@@ -289,7 +289,7 @@ export class TableView {
     Atomics.add(this.#control, ViewWord.version, 1)
     for (let partition = 0; partition < Limits.partitions; partition++) {
       const runs = runsOf(partition)
-      assert(runs.length < runsMax, 'A partition has fewer runs than there is room for')
+      assert(runs.length < runsMax, 'The runs of a partition must fit the view')
       const at = partition * runsMax
       for (const [index, table] of runs.entries()) this.#runs[at + index] = table.slot + 1
       this.#runs[at + runs.length] = 0

@@ -676,7 +676,7 @@ export class Tables {
 
   #openTable(text: string): void {
     const tableId = tableIdOf(text)
-    assert(tableId !== undefined, 'Rows name tables')
+    assert(tableId !== undefined, 'A row must have a valid table id')
     this.#open.set(text, this.#view.open(tableId, this.#pathOf(text)))
   }
 

@@ -66,7 +66,7 @@ test('checkDirectory() and doctor report damaged files, and nothing if all is in
   assert.equal(findings.length, 3)
   for (const [name, what] of [
     [first, /block \d+ at byte \d+ is damaged/],
-    [second, /its end is damaged or missing/],
+    [second, /its footer is damaged or missing/],
     [third, /ENOENT/],
   ] as const) {
     assert.match(findings.find((line) => line.startsWith(`tables/${name}: `)) ?? '', what)

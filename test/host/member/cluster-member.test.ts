@@ -694,7 +694,7 @@ test('A member logs once that another node has a different topology of the same 
   await ask(server, 'GET', '/v1/cluster')
   const told = log.filter((line) => line.includes(sender))
   assert.equal(told.length, 1)
-  assert.match(told[0]!, new RegExp(`another topology of epoch ${epoch} .* "sunwise cluster members" `))
+  assert.match(told[0]!, new RegExp(`different topologies for epoch ${epoch}: .* "sunwise cluster members" `))
 })
 
 test('A member that warms up is not ready, stores nothing, and stops for the first client', async () => {

@@ -98,7 +98,7 @@ test('A node suggests founding a cluster only after a listed node answered and b
 test('A node does not join at the address of another member and suggests --replaces', () => {
   const { changes, said } = joining('10.0.0.2:7071')
   assert.equal(changes, 0)
-  assert.match(said.join('\n'), /000000000000000b with this address.*--replaces 000000000000000b/)
+  assert.match(said.join('\n'), /000000000000000b, already has this address.*--replaces 000000000000000b/)
   assert.equal(joining('10.0.0.2:7071', { replaces: '000000000000000b' }).changes, 1)
   assert.equal(joining('10.0.0.3:7071').changes, 1)
 })
@@ -117,7 +117,7 @@ test('A node does not join under the name of another member unless it replaces t
   assert.equal(changes, 0)
   assert.match(
     said.join('\n'),
-    /000000000000000b with the name "db1".*--replaces 000000000000000b .*choose another --name/,
+    /000000000000000b, already has the name "db1".*--replaces 000000000000000b .*choose another --name/,
   )
   assert.equal(joining('10.0.0.3:7071', { name: 'db1', replaces: '000000000000000b' }, named).changes, 1)
   assert.equal(joining('10.0.0.3:7071', { name: 'db2' }, named).changes, 1)

@@ -44,7 +44,7 @@ test('checkTable() finds every flipped bit, names its partition and checks the o
     table.disk.flipBit(table.path, offset, offset % 8)
     assert.equal(findings.length, 1, `byte ${offset}`)
     const { detail, firstPartition, endPartition } = findings[0]!
-    assert.match(detail, /damaged|it has|it is|contradicts/)
+    assert.match(detail, /damaged|it has|it is|inconsistent/)
     if (offset < 32 || offset >= blocksEnd) {
       assert.deepEqual([firstPartition, endPartition, records], [0, Number.POSITIVE_INFINITY, 0])
       continue
@@ -115,7 +115,7 @@ test('checkTable() finds a wrong filter or record count even if all checksums ma
   assert.deepEqual(forged(() => {}).findings, [])
   const denied = forged((words) => words.fill(0, words[MetaWord.filter]!, words[MetaWord.filter]! + 16))
   assert.ok(denied.findings.length > 0)
-  for (const { detail } of denied.findings) assert.match(detail, /filter denies a key/)
+  for (const { detail } of denied.findings) assert.match(detail, /filter is missing a key/)
   for (const word of ['records', 'tombstones'] as const) {
     const { findings } = forged((words) => {
       words[MetaWord[word]]! += 1

@@ -117,11 +117,11 @@ test('TableRows: a merge replaces only its partition range and keeps the rest of
 test('TableRows: rejects edits that break the age order or name missing rows', () => {
   const rows = threeFlushes()
   const cases: [string, TableEdit, RegExp][] = [
-    ['a flush below another', flushOf(rowOf(9, 2, 0, 8)), /passes table/],
+    ['a flush below another', flushOf(rowOf(9, 2, 0, 8)), /out of sequence with table/],
     [
       'a merge around a row that stays',
       { remove: [rowOf(1, 1, 0, 8), rowOf(3, 3, 0, 8)], add: [added(rowOf(9, 3, 0, 8))] },
-      /passes table/,
+      /out of sequence with table/,
     ],
     [
       'the same in one partition only',
@@ -136,12 +136,12 @@ test('TableRows: rejects edits that break the age order or name missing rows', (
     [
       'an output newer than what lies above',
       { remove: [rowOf(2, 2, 0, 8), rowOf(1, 1, 0, 8)], add: [added(rowOf(9, 4, 0, 8))] },
-      /passes table/,
+      /out of sequence with table/,
     ],
     [
       'an output outside of its inputs',
       { remove: clip([rowOf(3, 3, 0, 8)], { firstPartition: 0, endPartition: 2 }), add: [added(rowOf(9, 3, 0, 3))] },
-      /of which nothing was removed/,
+      /from which no table was removed/,
     ],
     ['a part that is not there', { remove: [rowOf(4, 1, 0, 8)], add: [] }, /has no rows/],
     ['a part twice', { remove: [rowOf(1, 1, 0, 4), rowOf(1, 1, 3, 5)], add: [] }, /has no rows/],
@@ -149,18 +149,18 @@ test('TableRows: rejects edits that break the age order or name missing rows', (
     [
       'a row outside of its table',
       { remove: [], add: [{ row: rowOf(9, 9, 0, 8), facts: factsOf(rowOf(9, 9, 0, 7)) }] },
-      /not in its facts/,
+      /does not match its facts/,
     ],
     [
       'facts of another table',
       { remove: [], add: [{ row: rowOf(9, 9, 0, 8), facts: factsOf(rowOf(8, 9, 0, 8)) }] },
-      /not in its facts/,
+      /does not match its facts/,
     ],
     ['a row of another shard', flushOf(rowOf(9, 9, 0, 9)), /of another shard/],
     [
       'two outputs in one place',
       { remove: [rowOf(3, 3, 0, 8)], add: [added(rowOf(8, 3, 0, 4)), added(rowOf(9, 3, 3, 8))] },
-      /of one age in partition 3/,
+      /same sequence number in partition 3/,
     ],
     ['a row that is none', flushOf({ ...rowOf(9, 9, 0, 8), level: 256 }), /its level/],
     ['facts that are none', { remove: [], add: [added(rowOf(9, 9, 0, 8), { tombstones: 11 })] }, /its tombstones/],
@@ -195,10 +195,10 @@ test('TableRows.from() clips rows to the partitions of the shard and rejects con
   ])
   assert.deepEqual(rows.rows, [rowOf(3, 5, 2, 8), rowOf(1, 1, 2, 3)])
   const wrong: [TableRow[], RegExp][] = [
-    [[rowOf(1, 1, 0, 4), rowOf(2, 1, 3, 8)], /of one age in partition 3/],
-    [[rowOf(1, 1, 0, 4), rowOf(1, 1, 3, 8)], /of one age in partition 3/],
-    [[rowOf(1, 1, 0, 4), rowOf(1, 2, 4, 8)], /two ages/],
-    [[rowOf(1, 1, 0, 4), rowOf(1, 1, 4, 8, 1)], /two ages/],
+    [[rowOf(1, 1, 0, 4), rowOf(2, 1, 3, 8)], /same sequence number in partition 3/],
+    [[rowOf(1, 1, 0, 4), rowOf(1, 1, 3, 8)], /same sequence number in partition 3/],
+    [[rowOf(1, 1, 0, 4), rowOf(1, 2, 4, 8)], /two sequence numbers/],
+    [[rowOf(1, 1, 0, 4), rowOf(1, 1, 4, 8, 1)], /two sequence numbers/],
     [[rowOf(1, 1, 4, 4)], /covers no partitions/],
     [[{ ...rowOf(1, 1, 0, 4), tableId: 'ABCDEF0123456789' }], /its id/],
     [[rowOf(1, 2 ** 48, 0, 4)], /its sequence/],
