@@ -186,7 +186,7 @@ export type ShownSet = VersionSet & {
 }
 
 /**
- * Returns what the answer to a write shows of the set that the write left. If there are no other
+ * Returns the part of the resulting set that the answer to a write reveals. If there are no other
  * values, that is the whole set. Otherwise the other values are left out, because the writer may
  * not have seen them. A write with the context of this answer must not replace them, and a write
  * with its ETag must fail.
@@ -294,8 +294,7 @@ export function liveVersions(set: VersionSet, nowMs: number): readonly Version[]
 }
 
 /**
- * Whether `merged` contains a version of `written` beside a live value that `written` did not
- * bring.
+ * Whether `merged` contains a version of `written` and also a live value that is not in `written`.
  */
 export function hasLiveOthers(merged: VersionSet, written: VersionSet, nowMs: number): boolean {
   if (merged.versions.length < 2) return false
@@ -355,7 +354,7 @@ export function winnerFirst(versions: readonly Version[], actors: ActorTable): V
   return [...versions].sort((a, b) => compareForWin(a, b, actors))
 }
 
-/** Returns the time of the latest version, or 0 if the last write does not win here. */
+/** Returns the time of the latest version, or 0 outside last-write-wins buckets. */
 export function latestOf({ versions }: VersionSet): number {
   let latest = 0
   for (const { timestamp } of versions) if (timestamp > latest) latest = timestamp
@@ -419,7 +418,7 @@ export function addDotDigest(
  * with a probability of 2^-64. Clients do not choose dots, so they cannot provoke that.
  *
  * The digest does not include the values, because a dot names one write. Nor does it include the
- * vector: without `resolveLastWriteWins` that is only the past of the dots that are there. An
+ * vector: without `resolveLastWriteWins` the vector follows from the dots. An
  * update of one key changes the digest by known summands.
  */
 export function digest(set: VersionSet, actors: ActorTable): Digest {

@@ -8,7 +8,7 @@
  *   acceptor  the id under which it votes and proposes since it has these rows:
  *               u8 version (1)  u64 id  u32 length  place
  *
- * A vote on an epoch that was decided since is meaningless, and may still be stored.
+ * The stored vote may be for an epoch that is already decided. It is then ignored.
  *
  * A node that lost the rows has lost its id, too, and draws a new one. So does a node that finds
  * its rows in another place. If an earlier image of the whole disk was restored, the other members
