@@ -1,7 +1,7 @@
 /**
- * Encodes requests and answers between the threads of a process. It carries any plain data, so a new
- * request or option needs no change here. For small messages it is much faster than `v8.serialize`.
- * Both ends run the same release, so there is no version.
+ * Encodes requests and answers between the threads of a process. It carries any plain data, so a
+ * new request or option needs no change here. For small messages it is much faster than
+ * `v8.serialize`. Both ends run the same release, so there is no version.
  *
  * A value is a u8 tag and a body. Numbers are little-endian:
  *

@@ -5,8 +5,8 @@
  *   12 i32 low bits of the monotonic send time in ms, which all threads of a process share
  *   16 the request, its answer or its error (request-codec.ts)
  *
- * The node thread answers every request by its deadline. If an answer finds no room in the ring, the
- * request times out at its sender a little later.
+ * The node thread answers every request by its deadline. If an answer finds no room in the ring,
+ * the request times out at its sender a little later.
  */
 import { pad4 } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'

@@ -55,7 +55,9 @@ export class Answers {
     return this.#knownMac
   }
 
-  /** Returns the answer to a read of shared memory. `shown` is the partition's word on the board. */
+  /**
+   * Returns the answer to a read of shared memory. `shown` is the partition's word on the board.
+   */
   ofOwnReplica(
     bucket: Bucket,
     key: Uint8Array,

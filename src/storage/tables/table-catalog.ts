@@ -194,7 +194,7 @@ export function flushedEdit(shard: number, through: number): CatalogEdit {
 export function flushedOf(value: Uint8Array | undefined): number {
   if (value === undefined) return 0
   if (value.length !== 4) {
-    throw new SunwiseError('CATALOG_CORRUPT', 'Cannot read the row of the catalog that says what was flushed')
+    throw new SunwiseError('CATALOG_CORRUPT', 'Cannot read the flush position in the catalog; restore a backup')
   }
   return new DataView(value.buffer, value.byteOffset, 4).getUint32(0, true)
 }

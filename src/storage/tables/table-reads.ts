@@ -66,7 +66,7 @@ export class TableReads {
     const { slot, opening, block, offset, bytes } = this.#tables.finder.wanted
     let table: OpenTable | undefined
     for (const open of this.#tables.open.values()) if (open.slot === slot) table = open
-    assert(table !== undefined, 'A table that was found just now is open')
+    assert(table !== undefined, 'A table that was just found must be open')
     const { file, tableId } = table
     const u8 = this.#roomFor(bytes)
     table.reads++

@@ -439,7 +439,7 @@ export class Tables {
         const { tableId, actors: own, isReadable } = table
         if (isDrop && this.#health.isWholly(text)) return []
         if (!isReadable) {
-          assert(isSalvage, 'Walls keep merges off tables that cannot be read')
+          assert(isSalvage, 'Only a mend may include an unreadable table')
           return []
         }
         return {
