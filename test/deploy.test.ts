@@ -12,8 +12,8 @@ import { parseDurationMs } from '../src/base/duration.ts'
 import { ErrorTable } from '../src/base/errors.ts'
 import { parseBytes } from '../src/cli/quantity.ts'
 import { CONFIG_VARIABLE, resolveSettings, type SettingName, SettingTable } from '../src/cli/settings.ts'
-import { isLoopback } from '../src/host/http/address.ts'
-import { routes } from '../src/host/http/route-table.ts'
+import { isLoopback } from '../src/server/http/address.ts'
+import { routes } from '../src/server/http/route-table.ts'
 import { isMapping, readPlainYaml, type Yaml, type YamlMapping } from './plain-yaml.ts'
 
 const root = join(import.meta.dirname, '..')

@@ -1,8 +1,8 @@
 /**
  * Checks the layers of the source code (src/ARCHITECTURE.md). A file imports only from its own
- * layer and lower ones. Neither files nor folders import each other in circles. Below `host/` there
- * is no clock, timer, randomness, promise or `node:` import. Otherwise the simulator would not be
- * deterministic.
+ * layer and lower ones. Neither files nor folders import each other in circles. Below `server/`
+ * there is no clock, timer, randomness, promise or `node:` import. Otherwise the simulator would
+ * not be deterministic.
  */
 import assert from 'node:assert/strict'
 import { readdirSync, readFileSync } from 'node:fs'
@@ -23,9 +23,10 @@ const mayImport: Record<string, readonly string[]> = {
   shard: ['base', 'versions', 'env.ts', 'config.ts', 'storage', 'cluster', 'shard'],
   replication: ['base', 'versions', 'env.ts', 'config.ts', 'storage', 'cluster', 'shard', 'replication'],
   'node.ts': ['base', 'versions', 'env.ts', 'config.ts', 'storage', 'cluster', 'shard', 'replication', 'node.ts'],
+  server: ['base', 'versions', 'env.ts', 'config.ts', 'storage', 'cluster', 'shard', 'replication', 'server'],
 }
 const top = (path: string): string => path.split('/')[0] ?? path
-const isPure = (path: string): boolean => top(path) in mayImport
+const isPure = (path: string): boolean => top(path) in mayImport && top(path) !== 'server'
 
 /** Comments and string contents removed, so that words in prose do not count. */
 function codeOf(text: string): string {
@@ -49,8 +50,8 @@ test('Layers: every import is from the same layer or a lower one', () => {
     const allowed = mayImport[top(file)]
     if (allowed === undefined) continue
     for (const target of importsOf(file)) {
-      const resolved = target.startsWith('.') ? normalize(join(dirname(file), target)) : target
-      if (!target.startsWith('.') || !allowed.includes(top(resolved))) wrong.push(`${file} imports ${target}`)
+      const isAllowed = target.startsWith('.') ? allowed.includes(top(join(dirname(file), target))) : !isPure(file)
+      if (!isAllowed) wrong.push(`${file} imports ${target}`)
     }
   }
   assert.deepEqual(wrong, [])
@@ -91,7 +92,7 @@ test('Layers: the subfolders of a folder do not import each other in circles', (
   for (const folder of uses.keys()) visit(folder, [])
 })
 
-test('Layers: no clock, timer, randomness or promise below host/', () => {
+test('Layers: no clock, timer, randomness or promise below server/', () => {
   const banned: [RegExp, string][] = [
     [/\bDate\b/, 'the wall clock'],
     [/\bperformance\b/, 'the monotonic clock'],
@@ -113,8 +114,8 @@ test('Layers: no clock, timer, randomness or promise below host/', () => {
   assert.deepEqual(wrong, [])
 })
 
-test('Layers: only host/ and entry files import node: modules and packages', () => {
-  const entries = ['index.ts', 'main.ts', 'cli', 'client', 'host']
+test('Layers: only server/, host/ and entry files import node: modules and packages', () => {
+  const entries = ['index.ts', 'main.ts', 'cli', 'client', 'host', 'server']
   const wrong = files
     .filter((file) => !entries.includes(top(file)))
     .flatMap((file) =>

@@ -28,7 +28,7 @@ async function modulesOf(...words: readonly string[]): Promise<string[]> {
   return [...said.matchAll(/^loads (.*)$/gm)].map(([, url]) => url!)
 }
 
-const isOfServer = (url: string): boolean => /\/node_modules\/fastify\/|\/src\/host\/http\/server\.ts$/.test(url)
+const isOfServer = (url: string): boolean => /\/node_modules\/fastify\/|\/src\/server\/http\/server\.ts$/.test(url)
 
 test('An embedded store loads no HTTP server in any thread', async () => {
   const program = join(directory, 'program.mjs')

@@ -27,9 +27,9 @@ import { ErrorTable } from '../src/base/errors.ts'
 import { CONFIG_VARIABLE, resolveSettings, SettingTable } from '../src/cli/settings.ts'
 import { Client, connect } from '../src/client/connect.ts'
 import { Limits } from '../src/config.ts'
-import { problemOf } from '../src/host/http/problem.ts'
-import { routes } from '../src/host/http/route-table.ts'
 import { LocalBucket, LocalStore, open } from '../src/index.ts'
+import { problemOf } from '../src/server/http/problem.ts'
+import { routes } from '../src/server/http/route-table.ts'
 import { ServerProcess } from './process/server-process.ts'
 
 const root = join(import.meta.dirname, '..')
@@ -293,8 +293,8 @@ test('Every command, script, flag, variable and metric that the pages name exist
   }
   const variables = [...Object.values(SettingTable).map(({ env }) => env), CONFIG_VARIABLE, 'SUNWISE_TEST_SEED']
   for (const [variable] of text.matchAll(/SUNWISE_[A-Z_]+/g)) assert.ok(variables.includes(variable), variable)
-  const sources = ['metrics.ts', 'member/member-board.ts', 'http/counters.ts'].map((name) =>
-    readFileSync(join(root, 'src', 'host', name), 'utf8'),
+  const sources = ['host/metrics.ts', 'host/member/member-board.ts', 'server/http/counters.ts'].map((name) =>
+    readFileSync(join(root, 'src', name), 'utf8'),
   )
   for (const [metric] of text.matchAll(/\bsunwise_[a-z_]+/g)) {
     assert.ok(

@@ -34,7 +34,7 @@ type Group = {
 /** Groups run two at a time, in this order, so that both lanes end at about the same time. */
 const groups: readonly Group[] = [
   // Measures the memory of its process.
-  { starts: ['test/host/http/young-requests.'], hasDeadlines: true },
+  { starts: ['test/server/http/young-requests.'], hasDeadlines: true },
   { starts: ['test/'], hasDeadlines: true },
   { starts: ['test/sim/ring/ring-sim.'], hasDeadlines: false },
   { starts: ['test/shard/', 'test/storage/'], hasDeadlines: false },

@@ -23,7 +23,7 @@ import { formatBytes } from '../../src/cli/quantity.ts'
 import { CONFIG_VARIABLE, type SettingName, SettingTable } from '../../src/cli/settings.ts'
 import type { Terminal } from '../../src/cli/terminal.ts'
 import { Limits } from '../../src/config.ts'
-import { type Route, routes } from '../../src/host/http/route-table.ts'
+import { type Route, routes } from '../../src/server/http/route-table.ts'
 import { evidenceTable, readEvidence } from './evidence.ts'
 import { readRepair, readScale, repairTable, scaleTables } from './scale.ts'
 
@@ -121,7 +121,7 @@ export function benchSummary(page: string): string {
 // Errors.
 
 /** Where a code is thrown, in the sources beside the tables that only name codes. */
-const tablesOfCodes = ['base/errors.ts', 'host/http/route-table.ts']
+const tablesOfCodes = ['base/errors.ts', 'server/http/route-table.ts']
 
 /** Codes that stand in the table but that nothing gives yet. */
 export function codesNotGivenYet(): readonly ErrorCode[] {

@@ -17,9 +17,9 @@ import { SunwiseError } from '../base/errors.ts'
 import { bytesOfKey as bytesOfAnyKey } from '../base/given-bytes.ts'
 import { wholeMs } from '../base/whole-ms.ts'
 import { type Durability, Limits } from '../config.ts'
-import type { ClusterChangeName } from '../host/http/cluster-change.ts'
-import type { ClusterSubject } from '../host/http/cluster-routes.ts'
 import type { QuorumLevel, Receipt } from '../replication/requests.ts'
+import type { ClusterChangeName } from '../server/http/cluster-change.ts'
+import type { ClusterSubject } from '../server/http/cluster-routes.ts'
 import {
   bytesIn,
   type ClientEntry,

@@ -4,9 +4,9 @@
  * node thread.
  */
 import type { Compression, Durability } from '../config.ts'
-import { probeBind } from './http/address.ts'
-import { HttpCounters } from './http/counters.ts'
-import { httpLimitsOf } from './http/front.ts'
+import { probeBind } from '../server/http/address.ts'
+import { HttpCounters } from '../server/http/counters.ts'
+import { httpLimitsOf } from '../server/http/front.ts'
 import type { ClusterMember, ClusterMemberOptions, OpenPeers } from './member/cluster-member.ts'
 import type { Standing } from './member/member-board.ts'
 import { initCommandOf } from './member/no-cluster.ts'

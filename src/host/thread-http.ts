@@ -1,20 +1,21 @@
 /** The HTTP listener of one thread, with that thread's coordinator. */
 import { setTimeout as delay } from 'node:timers/promises'
 import { clockOffsetMsMax } from '../cluster/clock-watch.ts'
-import { ControlWord } from '../storage/shard-memory.ts'
-import { diskFullWarning } from '../storage/space/disk-keeper.ts'
-import { HttpCounters, renderHttpMetrics } from './http/counters.ts'
+import { HttpCounters, renderHttpMetrics } from '../server/http/counters.ts'
 import {
   createHttpServer,
   type HttpServer,
   type HttpServerOptions,
   type ListenAddress,
   type ListenOptions,
-} from './http/server.ts'
-import { warmUp } from './http/warm-up.ts'
+} from '../server/http/server.ts'
+import { warmUp } from '../server/http/warm-up.ts'
+import { ControlWord } from '../storage/shard-memory.ts'
+import { diskFullWarning } from '../storage/space/disk-keeper.ts'
 import { clockWarning, MemberBoard, type Standing } from './member/member-board.ts'
 import { initCommandOf, waitsForCluster } from './member/no-cluster.ts'
 import { renderProcessMetrics, renderShardMetrics } from './metrics.ts'
+import { DescriptorGuard } from './os/system-shortage.ts'
 import type { HttpSeed } from './threads/messages.ts'
 import type { ThreadRuntime } from './threads/thread-runtime.ts'
 import { version } from './version.ts'
@@ -81,6 +82,7 @@ export async function startThreadHttp(
     nodeId: http.nodeId,
     allowedHosts: http.allowedHosts,
     insecure: http.insecure,
+    descriptors: new DescriptorGuard('client'),
   }
   const server = createHttpServer(options)
   const address = await server.listen(where)

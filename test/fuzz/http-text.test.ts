@@ -8,9 +8,9 @@ import { SunwiseError } from '../../src/base/errors.ts'
 import { formatAddress, parseAddress, parseBytes } from '../../src/cli/quantity.ts'
 import { isBucketName } from '../../src/cluster/topology/buckets.ts'
 import { Limits } from '../../src/config.ts'
-import { HostList } from '../../src/host/http/address.ts'
-import { decodeBase64, decodeBase64Url } from '../../src/host/http/base64.ts'
-import { parseQuery, type QueryName } from '../../src/host/http/query.ts'
+import { HostList } from '../../src/server/http/address.ts'
+import { decodeBase64, decodeBase64Url } from '../../src/server/http/base64.ts'
+import { parseQuery, type QueryName } from '../../src/server/http/query.ts'
 import {
   acceptsLines,
   checkContentType,
@@ -19,8 +19,8 @@ import {
   parseEntityTags,
   RequestFields,
   strongTagsOf,
-} from '../../src/host/http/request-fields.ts'
-import { bucketNameOf, decodedTooLong, decodePercent, KeyDecoder } from '../../src/host/http/target.ts'
+} from '../../src/server/http/request-fields.ts'
+import { bucketNameOf, decodedTooLong, decodePercent, KeyDecoder } from '../../src/server/http/target.ts'
 import { fuzz, latin1Of, textOf } from './fuzzing.ts'
 
 /**

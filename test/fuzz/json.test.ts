@@ -17,8 +17,8 @@ import {
   valuesIn,
 } from '../../src/client/http-answer.ts'
 import { Limits } from '../../src/config.ts'
-import { batchOperationOf } from '../../src/host/http/batch-operation.ts'
-import { JsonElements, type JsonLimits, parseJson } from '../../src/host/http/json-elements.ts'
+import { batchOperationOf } from '../../src/server/http/batch-operation.ts'
+import { JsonElements, type JsonLimits, parseJson } from '../../src/server/http/json-elements.ts'
 import { fuzz } from './fuzzing.ts'
 
 const limits: JsonLimits = { bytesMax: 600, depthMax: 8, membersMax: 40 }

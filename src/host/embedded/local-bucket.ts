@@ -49,7 +49,7 @@ import type {
   WriteAnswer,
   WriteOptions,
 } from '../../replication/requests.ts'
-import { parseSession } from '../http/request-fields.ts'
+import { parseSession } from '../../server/http/request-fields.ts'
 import type { EmbeddedStore } from './embedded-store.ts'
 import { deleteOptionsOf, noOptions, putOptionsOf, valueOptionsOf, writeOptionsOf } from './write-options.ts'
 

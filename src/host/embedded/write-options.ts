@@ -3,7 +3,7 @@ import { contentTypeOf } from '../../api/given-value.ts'
 import { optionsOfDelete, optionsOfPut } from '../../api/option-checks.ts'
 import type { DeleteOptions, Key, PutOptions, Value } from '../../api/store.ts'
 import type { WriteOptions } from '../../replication/requests.ts'
-import { parseContext } from '../http/request-fields.ts'
+import { parseContext } from '../../server/http/request-fields.ts'
 
 /** The default of options. It marks a call without any, which is faster. */
 export const noOptions = Object.freeze({})

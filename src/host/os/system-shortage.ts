@@ -41,9 +41,9 @@ export class DescriptorGuard {
   readonly #numbersMax: number
 
   /** `from` says who connects. Other nodes may use more descriptors than clients. */
-  constructor(from: 'client' | 'node', descriptors: number = descriptorsMax()) {
+  constructor(from: 'client' | 'node') {
     const kept = Limits.descriptorsKeptShare
-    this.#numbersMax = Math.floor(descriptors * (1 - (from === 'client' ? kept : kept / 2)))
+    this.#numbersMax = Math.floor(descriptorsMax() * (1 - (from === 'client' ? kept : kept / 2)))
   }
 
   /**

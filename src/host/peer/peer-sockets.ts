@@ -12,7 +12,7 @@ import {
   TLSSocket,
 } from 'node:tls'
 import { Limits } from '../../config.ts'
-import { bindErrorOf } from '../http/address.ts'
+import { bindErrorOf } from '../../server/http/address.ts'
 import { DescriptorGuard } from '../os/system-shortage.ts'
 import { formatPeerAddress, type PeerAddress } from './peer-address.ts'
 import { isCertificateFor, type PeerCertificates } from './peer-certificates.ts'

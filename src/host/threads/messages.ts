@@ -8,12 +8,12 @@ import type { HashSeed } from '../../base/key-hash.ts'
 import type { Compression, Durability } from '../../config.ts'
 import type { CatalogEdit } from '../../env.ts'
 import type { Bucket, BucketProperties } from '../../replication/requests.ts'
+import type { HttpLimits } from '../../server/http/front.ts'
 import type { HeldShard } from '../../storage/hold.ts'
 import type { LogPosition, LogSecret } from '../../storage/log/log-group.ts'
 import type { ShardMemory } from '../../storage/shard-memory.ts'
 import type { DamageById } from '../../storage/tables/table-health.ts'
 import type { TableFacts, TableRow } from '../../storage/tables/table-rows.ts'
-import type { HttpLimits } from '../http/front.ts'
 import type { Link } from './thread-links.ts'
 
 /** An error that crosses a thread boundary. */

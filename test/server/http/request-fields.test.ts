@@ -8,7 +8,7 @@ import {
   parseEntityTags,
   RequestFields,
   strongTagsOf,
-} from '../../../src/host/http/request-fields.ts'
+} from '../../../src/server/http/request-fields.ts'
 
 test('Header names are case-insensitive, and repeated lists are joined', () => {
   const fields = new RequestFields([

@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import type { ReadAnswer, Receipt } from '../../../src/replication/requests.ts'
 import {
   pushContentType,
   pushReceipt,
   readMembers,
   receiptMembers,
   writeMembers,
-} from '../../../src/host/http/stored-value.ts'
-import type { ReadAnswer, Receipt } from '../../../src/replication/requests.ts'
+} from '../../../src/server/http/stored-value.ts'
 import { fc } from '../../property.ts'
 
 const receipt: Receipt = { acks: 2, replicas: 3, sloppy: false, durable: true, epoch: 1 }

@@ -7,7 +7,7 @@ import {
   problemOf,
   problemOfError,
   retryAfterSeconds,
-} from '../../../src/host/http/problem.ts'
+} from '../../../src/server/http/problem.ts'
 
 test('Extra members of an error are added to its problem document but replace nothing', () => {
   const problem = problemOf({

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { GatheredBytes } from '../../../src/host/http/gathered-bytes.ts'
+import { GatheredBytes } from '../../../src/server/http/gathered-bytes.ts'
 import { fc } from '../../property.ts'
 
 test('GatheredBytes joins chunks whatever length was expected, and can be reused', () => {

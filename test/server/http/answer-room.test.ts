@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
 import { test } from 'node:test'
-import { renderHttpMetrics } from '../../../src/host/http/counters.ts'
+import { renderHttpMetrics } from '../../../src/server/http/counters.ts'
 import { until, untilSteady, within } from '../../wait.ts'
 import { Harness, limitsFor } from './http-harness.ts'
 

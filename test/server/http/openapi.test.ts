@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ErrorTable } from '../../../src/base/errors.ts'
-import { openApiDocument } from '../../../src/host/http/openapi.ts'
-import { allowedMethods, type Route, routes } from '../../../src/host/http/route-table.ts'
+import { openApiDocument } from '../../../src/server/http/openapi.ts'
+import { allowedMethods, type Route, routes } from '../../../src/server/http/route-table.ts'
 import { Harness } from './http-harness.ts'
 
 type Operation = {

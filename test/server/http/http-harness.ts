@@ -5,9 +5,9 @@
 import { type IncomingHttpHeaders, request } from 'node:http'
 import { connect } from 'node:net'
 import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
-import { HttpCounters, renderHttpMetrics } from '../../../src/host/http/counters.ts'
-import { type HttpLimits, httpLimitsOf } from '../../../src/host/http/front.ts'
-import { createHttpServer, type HttpServer, type HttpServerOptions } from '../../../src/host/http/server.ts'
+import { HttpCounters, renderHttpMetrics } from '../../../src/server/http/counters.ts'
+import { type HttpLimits, httpLimitsOf } from '../../../src/server/http/front.ts'
+import { createHttpServer, type HttpServer, type HttpServerOptions } from '../../../src/server/http/server.ts'
 import { within } from '../../wait.ts'
 import { FakeBuckets, FakeCoordinator } from './fake-coordinator.ts'
 
@@ -40,6 +40,7 @@ export class Harness {
 
   constructor(options: Partial<HttpServerOptions> = {}) {
     this.server = createHttpServer({
+      descriptors: { isTooMany: () => false },
       coordinator: this.coordinator,
       buckets: this.buckets,
       clock: {

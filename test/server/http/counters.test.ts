@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { HttpCounters, methodNumberOf, renderHttpMetrics } from '../../../src/host/http/counters.ts'
+import { HttpCounters, methodNumberOf, renderHttpMetrics } from '../../../src/server/http/counters.ts'
 
 test('HTTP counters match their documented memory layout', () => {
   const memory = new SharedArrayBuffer(HttpCounters.bytes)

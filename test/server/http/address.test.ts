@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { bindErrorOf, HostList, isLoopback } from '../../../src/host/http/address.ts'
+import { bindErrorOf, HostList, isLoopback } from '../../../src/server/http/address.ts'
 
 test('Loopback is localhost, 127/8 and ::1, in any spelling', () => {
   for (const host of ['localhost', 'LocalHost', '127.0.0.1', '127.9.9.9', '::1', '[::1]', '::ffff:127.0.0.1']) {

@@ -10,7 +10,7 @@ import {
   decodePercent,
   KeyDecoder,
   malformedPercent,
-} from '../../../src/host/http/target.ts'
+} from '../../../src/server/http/target.ts'
 import { fc } from '../../property.ts'
 import { scale } from '../../tier.ts'
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { SunwiseError } from '../../../src/base/errors.ts'
-import { JsonElements, type JsonLimits, parseJson } from '../../../src/host/http/json-elements.ts'
+import { JsonElements, type JsonLimits, parseJson } from '../../../src/server/http/json-elements.ts'
 import { fc } from '../../property.ts'
 import { scale } from '../../tier.ts'
 

@@ -16,7 +16,6 @@ import { Server as NetServer, type Socket } from 'node:net'
 import { assert } from '../../base/assert.ts'
 import { type ErrorCode, ErrorTable, SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
-import { DescriptorGuard } from '../os/system-shortage.ts'
 import { bindErrorOf, checkBindAddress, HostList } from './address.ts'
 import { answerBatch } from './batch-route.ts'
 import { answerBucket, answerBucketDelete, answerBucketPut, answerBuckets } from './bucket-routes.ts'
@@ -79,8 +78,8 @@ export type HttpServerOptions = FrontOptions & {
   /** Names that requests may use for this node, in addition to localhost and the bound address. */
   readonly allowedHosts: readonly string[]
   readonly timeouts?: Partial<HttpTimeouts> | undefined
-  /** Maximum number of file descriptors of this process. Default: the system's limit. */
-  readonly descriptorsMax?: number | undefined
+  /** Tells whether a new connection would use a file descriptor that the store needs. */
+  readonly descriptors: { isTooMany(socket: Socket): boolean }
   /** Allows `listen` to bind addresses that other machines can reach. */
   readonly insecure?: boolean | undefined
 }
@@ -146,7 +145,6 @@ export class HttpServer {
   readonly #keys: KeyRoutes
   readonly #server: Server
   #router: Promise<Router> | undefined
-  readonly #descriptors: DescriptorGuard
   /** Earliest time of the next log line about refused connections. */
   #refusalsToldMs = 0
   /** Number of connections and requests so far. */
@@ -159,7 +157,6 @@ export class HttpServer {
     this.#front = new Front(options)
     this.#timeouts = { ...HttpTimeoutDefaults, ...options.timeouts }
     this.#hosts = new HostList(options.allowedHosts)
-    this.#descriptors = new DescriptorGuard('client', options.descriptorsMax)
     this.#keys = new KeyRoutes(this.#front)
     this.#server = this.#createNodeServer()
   }
@@ -304,7 +301,7 @@ export class HttpServer {
   }
 
   #onConnection(socket: Socket): void {
-    if (this.#descriptors.isTooMany(socket)) {
+    if (this.#options.descriptors.isTooMany(socket)) {
       socket.destroy()
       this.#onTooMany()
       return
