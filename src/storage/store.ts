@@ -386,7 +386,7 @@ export class Store {
    *
    *    0   no table has the key
    *   -1   no room, see `refusal`
-   *   -2   a block must be read first: call `TableReads.load`, retry with all loaded blocks in `given`
+   *   -2   a block must be read first: call `TableReads.load`, retry with all blocks in `given`
    *
    * With `isForDelete` a full disk does not prevent the copy.
    *
