@@ -5,8 +5,8 @@ import { changeMembers, type MemberChange } from '../../../src/cluster/topology/
 import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
 import { ReplicaBoard } from '../../../src/replication/replica/replica-board.ts'
 import type { Callback } from '../../../src/replication/requests.ts'
-import { askForChange, RingClient } from './ring-client.ts'
-import { idOf, RingSim } from './ring-sim.ts'
+import { askForChange, RingClient } from '../../sim/ring/ring-client.ts'
+import { idOf, RingSim } from '../../sim/ring/ring-sim.ts'
 
 test('Sole writes: a thread that has not noticed a new member loses no write', () => {
   const { sim } = new RingClient(new RingSim({ seed: 'sole', nodes: 2, members: 1, operations: 0, faults: [] })).start()
