@@ -13,7 +13,7 @@ export function pad4(bytes: number): number {
 
 /**
  * Copies 4-byte words between aligned views. Up to about 512 bytes a loop is faster than
- * `set(subarray())`, which allocates a view (measured by native-free-bench/rows/copy.ts).
+ * `set(subarray())`, which allocates a view.
  */
 export function copyWords(source: Int32Array, from: number, target: Int32Array, to: number, words: number): void {
   if (words > 128) {

@@ -13,7 +13,7 @@ function silentText(document: Row): string {
   return Array.isArray(silent) && silent.length > 0 ? `these nodes did not answer: ${silent.join(', ')}\n` : ''
 }
 
-/** Says what happens, how far it is, and in further lines which nodes it waits for. */
+/** Formats a task and its progress, with one more line for each node that it waits for. */
 function taskText({ about, unit, done, total, ratePerSecond, etaMs, waitsOn }: Row): string {
   const [part, whole] = [Number(done), Number(total)]
   const percent = Math.floor((100 * part) / Math.max(1, whole))

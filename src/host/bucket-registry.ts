@@ -54,7 +54,7 @@ export class BucketRegistry {
   }
 
   async put(name: string, properties: BucketProperties): Promise<{ bucket: Bucket; created: boolean }> {
-    // A limit that an earlier start allowed is kept and capped. Only a new limit must fit.
+    // Check only a newly requested limit. A stored limit that is now too large is capped instead.
     const limited = { ...newBucketProperties, name, valueBytesMax: properties.valueBytesMax ?? undefined }
     const problem = bucketProblem(limited, this.#valueBytesMax)
     if (problem !== undefined) throw new SunwiseError('BAD_BUCKET', `Invalid bucket setting ${problem}`)

@@ -742,9 +742,9 @@ export class Shard {
   }
 
   /**
-   * Whether a delete of an absent key needs no new record. It does need one if it asks for `sync`
-   * and the existing tombstone is not on stable storage yet, or if the log failed: it may have
-   * writes that are not visible yet.
+   * Whether a command that changes nothing can skip writing a record. It cannot if it asks for
+   * `sync` and the existing record is not on stable storage yet. Nor can it after a log failure,
+   * because the log may have writes that are not visible yet.
    */
   #mayStayAsItIs(old: number, durability: number): boolean {
     if (this.store.failure !== undefined) return false

@@ -262,7 +262,7 @@ export function encodeHintListCommand(
   if (after !== undefined) copyBytes(after, 0, u8, start + listCommandBytes, after.length)
 }
 
-/** A replica's request for keys, in order and including dead ones. */
+/** A request for a replica's keys, in order. Includes dead keys unless `sole` is set. */
 export type ReplicaListRequest = {
   /** In ascending order. */
   readonly partitions: readonly number[]
@@ -281,12 +281,12 @@ export type ReplicaListRequest = {
   readonly sole?: { readonly nowMs: number; readonly wholePartitions: boolean }
 }
 
-/** Returns the size of a list command from another replica. */
+/** Returns the size of a command that lists this replica's keys. */
 export function replicaListSize({ partitions, prefix, after }: ReplicaListRequest): number {
   return listCommandBytes + pad4(prefix.length) + pad4(after?.length ?? 0) + pad4(2 * partitions.length)
 }
 
-/** Encodes a list command from another replica. */
+/** Encodes a command that lists this replica's keys. */
 export function encodeReplicaListCommand(
   { u8, i32, start }: FrameTarget,
   requestId: number,

@@ -31,7 +31,7 @@
  *                         expiry, timestamp, content type padded, value padded }
  *
  * A control record (flag `control`) holds facts about the log itself: see log-control.ts. The
- * format version is LogFormatVersion in log-group.ts. Records have no checksums of their own, only
+ * format version is logFormatVersion in log-group.ts. Records have no checksums of their own, only
  * their group has: one call per record would cost more than the write.
  */
 import { assert } from '../base/assert.ts'

@@ -435,7 +435,7 @@ export class Store {
     return recordBucket(i32, (address & slabWordMask) << 2) === hintBucketId
   }
 
-  // Name the new version.
+  // Assign the dot of the new version.
 
   /** Returns the counter for the next write of this run's actor in a partition. */
   nextCounter(partition: number): number {

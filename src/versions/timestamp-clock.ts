@@ -1,9 +1,9 @@
 /**
  * Assigns the times of writes where the last write wins: a hybrid logical clock (Kulkarni et al.,
- * 2014). A write gets this host's time, but a later one than its key already has. It never gets a
- * time before one that was assigned or seen earlier, on whatever key. The reason is that earlier
- * versions of the key may have been deleted and forgotten. If a late copy of them arrives from
- * another node, the newer write must win, even if this host's clock was set back.
+ * 2014). A write gets this host's time, raised if needed to exceed its key's latest timestamp. It
+ * never gets a time before one that was assigned or seen earlier, on whatever key. The reason is
+ * that earlier versions of the key may have been deleted and forgotten. If a late copy of them
+ * arrives from another node, the newer write must win, even if this host's clock was set back.
  *
  *   mark  the highest time assigned or seen. It never goes back. After a restart it starts where
  *         `begin` says (storage/log/reserved-times.ts stores that)
@@ -46,8 +46,8 @@ export class TimestampClock {
     const now = Math.floor(nowMs)
     if (now > this.#hostMs) this.#hostMs = now
     const timestamp = Math.max(now, this.#mark, wanted, latest + 1)
-    // A time of mark + 1 is an overwrite on this host. It counts however long the clock stands
-    // still.
+    // A time of mark + 1 is an overwrite on this host. It advances the mark even if the host's
+    // clock is far behind.
     if (timestamp <= this.#hostMs + this.#aheadMsMax || timestamp === this.#mark + 1) this.#mark = timestamp
     return timestamp
   }

@@ -117,7 +117,7 @@ function moved(topology: Topology, change: (partition: PartitionState) => Partit
   return topology.partitions.map((partition) => (partition.stage === 'stable' ? partition : change(partition)))
 }
 
-/** Ends the stage before. Requests from before that one began are refused from now on. */
+/** Moves a partition to `stage`. Fences off requests from before the previous stage began. */
 function atStage(partition: PartitionState, stage: Stage, epoch: number): PartitionState {
   BUG: if (plantedBug === 'does not advance the fence') return { ...partition, stage, since: epoch }
   return { ...partition, stage, since: epoch, fence: partition.since }
@@ -149,9 +149,9 @@ export function workOf(
 }
 
 /**
- * Whether no request can succeed at a stage before the current one, because a majority of each list
- * that changes has reached it. At `cleanUp` the old lists no longer count: the next stage reads and
- * writes the same nodes.
+ * Whether a majority of each changing replica list has reached the current stage. Requests at an
+ * earlier stage can then no longer succeed. At `cleanUp` the old lists no longer count: the next
+ * stage reads and writes the same nodes.
  */
 export function isMajorityAt(
   partition: PartitionState,
@@ -322,7 +322,7 @@ export function waitsOf(
  * Counts the moves that are done and left, as this node has seen them. Call `adopt` for each epoch.
  */
 export class MoveWatch {
-  /** Partitions to move since there last were none, including those planned meanwhile. */
+  /** Number of moves planned since the cluster last had none left. */
   total = 0
   /** How many of them are left. */
   left = 0

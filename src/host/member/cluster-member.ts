@@ -101,12 +101,12 @@ export type ClusterMemberOptions = WantedPlace & {
 
 const tickMs = 25
 /**
- * Stopping takes at most `answerMs` for open requests of other nodes. Within `hearMs` they learn
- * that this node stops.
+ * A stopping node waits at most `answerMs` for open requests. Before that, it gives other nodes
+ * `hearMs` to learn of the stop.
  */
 const answerMs = 2_000
 const hearMs = 50
-/** Tick while partitions move, because each tick checks what a move waits for. */
+/** Tick interval while partitions move. It is shorter, because moves advance only on ticks. */
 const movingTickMs = 5
 /**
  * Interval for asking nodes about their progress with a move. Only the move waits for the answers.
@@ -292,9 +292,9 @@ export class ClusterMember {
   }
 
   /**
-   * Serves HTTP on this thread, which handles all client requests anyway. With a single shard,
-   * listening workers would only pass requests on. Requests survive a crash of the shard, because
-   * other replicas answer them.
+   * Serves HTTP on the node thread. With a single shard, a listening worker would pass most
+   * requests to this thread anyway. Requests survive a crash of the shard, because other replicas
+   * answer them.
    */
   async listen(host: string, port: number): Promise<void> {
     const { host: node } = this.#options
@@ -326,7 +326,7 @@ export class ClusterMember {
   }
 
   /**
-   * Leaves after answering open requests of other nodes. Those that take too long run into their
+   * Stops the member after answering open requests. Those that take too long run into their
    * deadlines.
    */
   async close(): Promise<void> {

@@ -42,7 +42,7 @@ export class PeerSockets {
     this.#options = options
   }
 
-  /** Resolves to the port. Rejects with ADDRESS_IN_USE or BAD_CONFIG. */
+  /** Resolves to the port. Rejects with an error of `bindErrorOf`. */
   listen(host: string, port: number): Promise<number> {
     const server = this.#makeServer()
     return new Promise((resolve, reject) => {

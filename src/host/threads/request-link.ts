@@ -124,9 +124,9 @@ export function requestServer(
 }
 
 /**
- * Wraps `run` for callers on the node thread itself, which catch exceptions. An exception without a
- * code is a bug and may leave the node inconsistent. The caller answers its client, and then the
- * process ends, as it does for requests from other threads.
+ * Wraps `run` so that a bug ends the process, even if a caller on the node thread catches the
+ * exception. Any exception but a SunwiseError is a bug, and may leave the node inconsistent. The
+ * caller can still answer its client first.
  */
 export function endingOnBugs(run: AskNode): AskNode {
   return (request, done) => {

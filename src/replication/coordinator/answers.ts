@@ -40,7 +40,7 @@ export class Answers {
   readonly #options: AnswersOptions
   readonly #contextScratch = new Uint8Array(Limits.contextBytesMax + 64)
   #knownMac: SipHash | undefined
-  /** Receipts of this node's own replica in one epoch. Nearly all answers share a few. */
+  /** Cached receipts of this node's own replica in one epoch. Most answers can reuse one. */
   #receipts: Receipt[] = []
   #receiptsEpoch = 0
 

@@ -26,8 +26,8 @@ import type {
 export type BatchTarget = {
   readonly get: (key: Uint8Array, options: ReadOptions, done: Callback<ReadAnswer>) => void
   /**
-   * Set if the target applies writes, and these reads, in the order of their calls. No operation
-   * has to wait for another then.
+   * Reads a key after all writes sent before it. Set only if the target applies writes in call
+   * order. The batch then starts all operations at once.
    */
   readonly getAfterWrites?: BatchTarget['get'] | undefined
   write(
@@ -62,7 +62,7 @@ class Batch {
   readonly #deadlineMs: number
   readonly #done: Callback<readonly BatchResult[]>
   readonly #results: BatchResult[]
-  /** For an operation, the next one on the same key, if that has to wait for it. */
+  /** Maps an operation to the next one on the same key, which waits for it. */
   readonly #followers = new Map<number, number>()
   /** Waiting operations that may start, in the order they became ready. */
   readonly #ready: number[] = []

@@ -3,8 +3,8 @@
  * without a context replaces all current versions. A coordinator that may lack some of them reads
  * them from other replicas first (prior-reads.ts).
  *
- * A node that misses a write gets a hint, or a mark for an exchange. Each node therefore tells
- * the nodes it shares partitions with whether it keeps anything for them. It does so when that
+ * When a node misses a write, a peer stores a hint or marks the partition for an exchange. Each
+ * node therefore tells its peers whether it keeps hints or marks for them. It does so when that
  * changes and when they ask, which they do every second. A node that hears nothing from a live peer
  * may be cut off from that peer alone.
  *
@@ -13,8 +13,8 @@
  *   uncertain  this node may have lost data that it had itself, for which no peer keeps a hint
  *
  * A peer that is down cannot answer. But the writes it acknowledged are also on other replicas. So
- * the partition is complete again once this node, after it was last cut off, has compared it with
- * every replica that answers. This also ends the uncertainty.
+ * the partition is complete again once this node has compared it with every live replica. Only
+ * comparisons since this node was last cut off count. This also ends the uncertainty.
  *
  * Successive writers can still leave siblings around a failover, for two reasons. This node notices
  * a lost connection between two nodes only after some seconds (`validMs`). And marks for hints that

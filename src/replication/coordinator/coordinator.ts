@@ -7,8 +7,8 @@
  *   quorums         everything else (quorums.ts)
  *
  * The replica board says which partitions allow the first two ways. In a cluster only the node
- * thread has quorums, and other threads send it such requests whole. A single node is a ring of one
- * (ring-of-one.ts), and each of its threads has quorums.
+ * thread has a `Quorums`, and other threads forward the remaining requests to it. A node outside a
+ * cluster is a ring of one (ring-of-one.ts), and each serving thread has its own `Quorums`.
  *
  * The class has no thread. Its owner drives the replica and the quorums.
  */
@@ -103,8 +103,8 @@ export class Coordinator implements DataRequests {
     const slot = slotOfKey(key, 0, key.length)
     const shown = board.at(partitionOfSlot(slot))
     if (member === undefined) return this.#writeAlone(write, slot, shown, done)
-    // A member may only believe that it is alone, if it was started from old files. So it keeps the
-    // tombstones, timestamps and session tokens of a replicated write.
+    // A member that was started from old files may wrongly believe that it is alone. So writes that
+    // need a tombstone, a timestamp or a session token always use quorums.
     const isPlain = op === 'put' && bucket.conflict !== 'lww' && (session ?? options.session) === undefined
     if (isSoleHolder(shown) && isPlain && replica.reaches(slot))
       this.#tryAlone({ op, bucket, key: briefCopyOf(key), value: briefCopyOf(value), options }, slot, shown, done)
@@ -253,7 +253,7 @@ export class Coordinator implements DataRequests {
     })
   }
 
-  /** Reads a key of a single node through its shard, behind the writes that were sent before. */
+  /** Reads a key through its shard, after all writes sent earlier. Used only outside a cluster. */
   #getAfterWrites(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadAnswer>): void {
     const problem = checkRead(bucket, key, options)
     if (problem !== undefined) return done(problem, undefined)

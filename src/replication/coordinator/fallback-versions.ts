@@ -72,9 +72,9 @@ export class FallbackVersions {
   }
 
   /**
-   * Applies a write to a key. Only `context` and earlier writes on this node are known of it.
-   * Copies the value. Returns OVERLOADED if no more actors can be registered, and TOO_MANY_SIBLINGS
-   * and VERSION_SET_TOO_LARGE in the same cases as a replica.
+   * Applies a write to a key, knowing only `context` and this node's earlier writes. Copies the
+   * value. Returns OVERLOADED if no more actors can be registered, and TOO_MANY_SIBLINGS and
+   * VERSION_SET_TOO_LARGE in the same cases as a replica.
    */
   write(
     partition: number,

@@ -26,7 +26,7 @@ export type LocalReadsOptions = {
 /** Values up to this size share a slab, so that returning one allocates only a view. */
 const slabValueBytesMax = 4096
 const slabBytes = 64 * 1024
-/** Rounds of eight tries each, before a read that may not wait leaves the key to its owner. */
+/** Rounds of eight tries each, before a read that may not wait fails with NOT_RESIDENT. */
 const promptRoundsMax = 4
 /** Rounds before the thread pauses between them. The writer may be waiting for a processor. */
 const spinningRoundsMax = 100

@@ -107,7 +107,7 @@ export class PriorReads {
   #readReplaced(bucket: Bucket, request: Dependent, level: QuorumLevel, deadlineMs: number, done: Done): void {
     const { clock, replicas, reads } = this.#options
     const nowMs = clock.monotonicMs()
-    // If so, a patient read would wait until the partition was compared.
+    // After a data loss, the read must not wait for this replica to be refilled.
     const isLost = replicas.own.isResyncing(partitionOfKey(request.key))
     const read: Callback<Found> = (error, found) => {
       if (found !== undefined) this.#merge(bucket, request, found.set, deadlineMs, done)

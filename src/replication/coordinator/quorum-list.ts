@@ -126,8 +126,8 @@ type List = {
 }
 
 /**
- * Partitions of the first round. If they do not fill the page, the bucket has few keys, and one
- * more round may read all others.
+ * Number of partitions in the first round. If they do not fill the page, the bucket has few keys,
+ * and one more round may read all others.
  */
 const firstWindow = 64
 /** Maximum keys in an answer that is merged with others. Merging them takes about a millisecond. */
@@ -415,7 +415,7 @@ export class QuorumList {
     return merged !== undefined && bucket.conflict === 'lww' ? resolveLastWriteWins(merged, actors) : merged
   }
 
-  // Ends.
+  // Ending a page.
 
   #answer(list: List): void {
     const { keys, partition, after, bucket, receipt } = list

@@ -166,7 +166,7 @@ export class QuorumReads {
     const needed = acksNeeded(level, readers.length)
     const { self } = this.#options
     const reachable = readers.filter((node) => (node === self || routing.isAlive(node)) && !without.includes(node))
-    // A repeated read was admitted before.
+    // A read that is repeated after a failed or slow repair was already admitted.
     const problem =
       (without.length === 0 ? this.#options.refusal(key.length) : undefined) ??
       (reachable.length < needed ? quorumNotMet(needed, reachable.length, readers.length, 'none') : undefined)

@@ -129,8 +129,8 @@ type WriteOperation = Omit<AskedWrite, 'groups' | 'epoch' | 'key'> & {
   /** A node failed and may have applied the write. */
   isInDoubt: boolean
   /**
-   * Nodes that get the write again, and when. They did nothing, because the nodes did not agree yet
-   * on who holds the key.
+   * When to resend the write, by node. These nodes refused it, because they did not yet agree on
+   * who holds the key.
    */
   readonly resendAtMs: NodeMap<number>
   /**
@@ -262,7 +262,7 @@ export class QuorumWrites {
   }
 
   /**
-   * Handles a write if no replica is reachable and this node is none. It creates the version. This
+   * Creates the version on this node, which is not a replica, because no replica is reachable. This
    * node and other fallbacks keep it for the replicas.
    */
   #applyAsFallback(
@@ -571,8 +571,8 @@ export class QuorumWrites {
       // it missed anything (catch-up.ts).
       if (isReplica) hints.missed(node, bucket.id, key)
       else if (covered.has(node)) continue
-      // This node has nothing else of the key, so it keeps the write itself for each of them. If no
-      // node has acknowledged the write, it failed.
+      // This node is not a replica, so the hint must contain the versions. A write without any ack
+      // has failed and needs no hint.
       else if (acks.size > 0) hints.keep(node, bucket.id, key, bytes, 'os', () => {})
     }
   }

@@ -359,8 +359,8 @@ export class Quorums {
   }
 
   /**
-   * Begins a request in a moment, when the nodes may agree on who holds the key and who is alive.
-   * Returns false if its deadline comes first, or if there is no room.
+   * Starts a request after `retryDelayMs`. By then the nodes may agree on who holds the key and who
+   * is alive. Returns false if its deadline comes first, or if there is no room.
    */
   #postpone(heldBytes: number, deadlineMs: number, begin: () => void): boolean {
     const atMs = this.#options.clock.monotonicMs() + retryDelayMs

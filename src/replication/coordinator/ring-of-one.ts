@@ -44,7 +44,7 @@ export function ringOfOne(
     self,
     random,
     routing: () => routing,
-    // Its lists hold no answers while they wait for other replicas.
+    // Lists never buffer answers for other replicas here, so the usual lower limit is not needed.
     listsMax: Limits.pendingRequestsMax,
     replicas: { own, of: () => own, remote: noPeers },
     hints,

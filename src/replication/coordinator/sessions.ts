@@ -71,9 +71,10 @@ export class OpenSession {
   }
 
   /**
-   * Returns the writes that a read must show, and its level, which is at least `level`. It is
-   * SESSION_NOT_MET if no node can know them. In this case the key has left the token, fewer than a
-   * majority may have what the session saw of it, and its replicas have changed since.
+   * Returns the writes that a read must show, and its level, which is at least `level`. Returns
+   * SESSION_NOT_MET if no level can guarantee them. That takes three conditions. The token no
+   * longer lists the key, the writes may be on only a minority, and the replicas have changed
+   * since.
    */
   needOf(bucket: Bucket, key: Uint8Array, hash: Digest, level: QuorumLevel): SessionRead | SunwiseError {
     const need = needOf(this.#session, hash)

@@ -135,8 +135,8 @@ export class PartitionKeeper implements ComparedPartitions {
   }
 
   /**
-   * Some of these have no clock, because no other node ever held them. Their shards do not answer
-   * exchanges, and they forget deletes without agreement.
+   * Partitions with data that only this node holds. Some have no clock, because no other node ever
+   * held them. Their shards do not answer exchanges, and they forget deletes without agreement.
    */
   get alone(): readonly number[] {
     return numbersOf(this.#replicas.filter((each) => each.isAlone && this.isTouched(each.partition)))
@@ -254,8 +254,8 @@ export class PartitionKeeper implements ComparedPartitions {
   /** Checks the next replicas for damage, and for losses that no other node can restore. */
   #checkNext(): void {
     const { replica, lost } = this.#options
-    // An old copy of the files may be from a time without other members. By now this node would
-    // have learned of them.
+    // A node started from old files may not know of other members. After `ticksAlone` ticks, it
+    // would have learned of them.
     const isSure = this.#ticks > ticksAlone
     const first = (this.#ticks * looksPerTick) % Limits.partitions
     for (let partition = first; partition < first + looksPerTick; partition++) {

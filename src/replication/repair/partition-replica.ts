@@ -265,8 +265,9 @@ export class PartitionReplica {
   }
 
   /**
-   * Whether a node is dead and being removed, and every majority with it includes a whole source.
-   * Without this rule it could never be replaced: its replacement waits for whole replicas.
+   * Whether the refill can skip a node. The node must be dead and being removed, and every majority
+   * with it must include a whole source. Without this rule it could never be replaced: its
+   * replacement waits for whole replicas.
    */
   canSpare(dead: string): boolean {
     const { counts } = this.#ring

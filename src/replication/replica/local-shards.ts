@@ -624,7 +624,7 @@ export class LocalShards {
     return shardOfPartition(partitionOfSlot(slot), this.#options.shards.count)
   }
 
-  /** Returns this thread's reader of a partition. Its actors are those of `readNow`. */
+  /** Returns this thread's reader of a partition. Sets from `readNow` use its actor table. */
   readerOf(partition: number): KeyReader {
     return this.#options.readerOf(shardOfPartition(partition, this.#options.shards.count))
   }

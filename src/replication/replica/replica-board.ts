@@ -1,5 +1,5 @@
 /**
- * Tells every thread of this node which partitions it may read from this node's own replicas. The
+ * Tells every thread of this node which partitions it may read or write without other nodes. The
  * node thread writes the board to shared memory, according to the topology. Readers never wait for
  * it: they ask the node thread about partitions that are not shown.
  *

@@ -31,7 +31,7 @@ export type Replica = {
 
 export type Call = {
   readonly purpose: Purpose
-  /** The deadline, in whole milliseconds after the request is sent. */
+  /** The timeout, in whole milliseconds after the request is sent. */
   readonly timeoutMs: number
   readonly throttle?: Throttle
 }

@@ -27,8 +27,8 @@ import { keyMember, pushReceipt, readMembers, valueBytesOf } from './stored-valu
 const streamPageKeys = 1000
 const streamPageValues = 64
 /**
- * Approximate memory of a listed key without its bytes, and of one with its value without the bytes
- * of both.
+ * Approximate heap overhead of a listed key in bytes, without and with its value. The bytes of the
+ * key and the value are counted separately.
  */
 const keyObjectBytes = 200
 const readObjectBytes = 1200

@@ -343,7 +343,7 @@ export class HttpServer {
     this.#arrivals++
     const connection = connectionOf(request.socket)
     assert(connection !== undefined, 'The connection of a request must be attached')
-    // The last answer of the connection was sent. The client takes it for the answer to this
+    // The connection has sent its last answer, which the client reads as the answer to this
     // request.
     if (connection.isDismissed) return
     const exchange = new Exchange(this.#front, connection, request, response)

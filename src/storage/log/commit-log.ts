@@ -74,7 +74,7 @@ type LiveSegment = {
 
 /** Files of a small log grow in steps of this size. */
 const zeros = new Uint8Array(16 * 1024)
-/** A file that has to grow gets up to this much more, so that few syncs find a new size. */
+/** Maximum extra bytes by which a file grows, so that few syncs have to store a new file size. */
 const fillBytesMax = 512 * 1024
 
 /** Returns the file name of an arena segment. */

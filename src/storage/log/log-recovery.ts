@@ -207,8 +207,8 @@ class Recovery {
   /**
    * Marks dropped files, makes the others durable, and closes all.
    *
-   * Data that no header calls synced is written again first. After a failed sync, the page cache
-   * may hold data that is not on disk, and that no later sync would write, although it succeeds.
+   * First rewrites all data that no header records as synced. After a failed sync, the page cache
+   * may hold data that is not on disk. A later sync would succeed without writing it.
    */
   settle(done: (error: SunwiseError | undefined) => void): void {
     const files = [...this.#dropped, ...this.#kept]

@@ -1,7 +1,6 @@
 /**
- * What will leave the hash tree of a partition as more becomes stable (versions/stability.ts):
- * tombstones, and versions with an expiry. Thanks to this list the tree need not be rebuilt each
- * time.
+ * Lists the tombstones and expiring versions that leave a partition's hash tree once they are
+ * stable (versions/stability.ts). The tree can then remove them without a rebuild.
  *
  * A new record adds an entry. A removed record adds the same entry with negated lanes, because that
  * needs no search for the first one. Both become stable together, so both leave the tree or neither
