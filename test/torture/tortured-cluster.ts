@@ -141,8 +141,9 @@ export class TorturedCluster implements AsyncDisposable {
         ...(seeds === '' ? [] : ['--join', seeds]),
         ...flags,
       ],
-      ...(program === undefined ? {} : { program }),
-      env: node.protocols === undefined ? faults : asRelease(faults, node.protocols, program),
+      // Only the sources let a test change the protocol versions.
+      ...(program === undefined || node.protocols !== undefined ? {} : { program }),
+      env: node.protocols === undefined ? faults : asRelease(faults, node.protocols),
     })
     const life = ++node.lives
     node.server = server
