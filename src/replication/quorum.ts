@@ -73,7 +73,7 @@ export function quorumNotMet(needed: number, acks: number, replicas: number, out
 }
 
 export function wrongEpoch(): SunwiseError {
-  return new SunwiseError('WRONG_EPOCH', 'This node no longer holds the key; try again')
+  return new SunwiseError('WRONG_EPOCH', 'The nodes disagree on the replicas of the key; try again')
 }
 
 /**

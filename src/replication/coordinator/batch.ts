@@ -187,7 +187,12 @@ class WriteResult {
 
 function copyOfOperation(operation: BatchOperation): BatchOperation {
   const key = copyOf(operation.key)
-  return operation.op === 'put' ? { ...operation, key, value: copyOf(operation.value) } : { ...operation, key }
+  if (operation.op === 'get') return { op: 'get', key }
+  const context = operation.options?.context
+  const options = context === undefined ? operation.options : { ...operation.options, context: copyOf(context) }
+  return operation.op === 'put'
+    ? { op: 'put', key, value: copyOf(operation.value), options }
+    : { op: 'delete', key, options }
 }
 
 function notStarted(): SunwiseError {

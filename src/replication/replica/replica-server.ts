@@ -8,7 +8,7 @@ import { partitionOfKey } from '../../cluster/slots.ts'
 import { CompareVerb } from '../../shard/command.ts'
 import { ActorRegistry } from '../../versions/actor-registry.ts'
 import { digest } from '../../versions/version-set.ts'
-import { bucketNotHere, decodedSet, isTransient } from '../quorum.ts'
+import { bucketNotHere, decodedSet, isTransient, wrongEpoch } from '../quorum.ts'
 import type { Bucket, Callback, Receipt } from '../requests.ts'
 import type { HintCredit } from './hint-credit.ts'
 import { type LocalShards, upTo } from './local-shards.ts'
@@ -242,12 +242,6 @@ export class ReplicaServer {
 function notCompared(partition: number): SunwiseError {
   const message = `Partition ${partition} may have lost data and must be repaired first`
   return new SunwiseError('NOT_READY', message, { outcome: 'none' })
-}
-
-function wrongEpoch(): SunwiseError {
-  return new SunwiseError('WRONG_EPOCH', 'This node and the sender disagree on the replicas of the key', {
-    outcome: 'none',
-  })
 }
 
 /** Converts an error for a message to another node. */

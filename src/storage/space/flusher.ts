@@ -38,6 +38,7 @@ export type FlushedStore = {
   readonly log: CommitLog
   readonly passes: PartitionPasses
   readonly room: { segmentsAllowed(): number; readonly isDiskFull: boolean; readonly diskBytes: number }
+  readonly recycler: { readonly willHelp: boolean }
   sync(): void
   hasSuccessor(): boolean
 }
@@ -145,6 +146,8 @@ export class Flusher {
     // Without free segments there is no room for recycling. This happens after a start with less
     // memory.
     if (!this.#store.index.hasRoom() || log.segmentsUsed >= allowed) return true
+    // Otherwise neither would free memory, and writers would wait for ever.
+    if (!this.#store.recycler.willHelp) return true
     const live = segments.reduce((sum, segment) => sum + this.#store.live.bytesOf(segment), 0)
     return live >= liveShareLeast * segments.length * this.#store.arena.segmentBytes
   }
