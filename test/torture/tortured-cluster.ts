@@ -38,6 +38,8 @@ export class TorturedNode {
   clockOffsetMs = 0
   /** Peer protocol versions to use from the next start on. Undefined: those of the program. */
   protocols: Versions | undefined
+  /** The program to run from the next start on. Undefined: that of the cluster. */
+  program: string | undefined
   lives = 0
   readonly flags: readonly string[]
   readonly root: string
@@ -124,7 +126,8 @@ export class TorturedCluster implements AsyncDisposable {
    * exited.
    */
   async start(node: TorturedNode, flags: readonly string[] = []): Promise<void> {
-    const { hasHook, program } = this.#options
+    const { hasHook } = this.#options
+    const program = node.program ?? this.#options.program
     mkdirSync(node.root, { recursive: true })
     const others = this.nodes.filter((other) => other !== node && other.nodeId !== '')
     const seeds = others.map(({ name }) => this.links.addressOf(name)).join(',')
