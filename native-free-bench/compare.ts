@@ -1,10 +1,13 @@
 /**
  * Compares this checkout with another one, in interleaved rounds of the same rows.
  *
- *     npm run bench:compare -- OTHER_CHECKOUT [ROW ...] [--rounds 15] [--case TEXT]
+ *     npm run bench:compare -- OTHER_CHECKOUT [ROW ...] [--rounds 15] [--starts 3] [--case TEXT]
  *
  * Prints the median ratio of this checkout to the other, for the row's result and for the processor
  * time per operation. Run `npm ci` in the other checkout first.
+ *
+ * The rounds are spread over several starts of the processes, because two processes with the same
+ * code can differ by 10 % for as long as they run.
  */
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { join, resolve } from 'node:path'
@@ -41,7 +44,11 @@ function changeText([before, after]: Measurement[][], unit: string, figureOf: (o
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,
-  options: { rounds: { type: 'string', default: '15' }, case: { type: 'string', default: '' } },
+  options: {
+    rounds: { type: 'string', default: '15' },
+    starts: { type: 'string', default: '3' },
+    case: { type: 'string', default: '' },
+  },
 })
 const [checkout, ...names] = positionals
 if (checkout === undefined) throw new Error('Name the directory of the other checkout')
@@ -57,7 +64,12 @@ for (const row of chosenRows(names)) {
     for (const after of casesOf(row)) {
       const before = otherCases.find(({ label }) => label === after.label)
       if (before === undefined || !after.label.includes(values.case)) continue
-      const sides = await measure([before, after], Number(values.rounds))
+      const sides: Measurement[][] = [[], []]
+      const starts = Number(values.starts)
+      for (let start = 0; start < starts; start++) {
+        const measured = await measure([before, after], Math.ceil(Number(values.rounds) / starts))
+        for (const [side, measurements] of measured.entries()) sides[side]!.push(...measurements)
+      }
       const texts = [changeText(sides, after.unit, ({ value }) => value)]
       const cpu = ['nodes cpu us/op', 'cpu us/op'].find((name) => name in sides[0]![0]!.counts)
       if (cpu !== undefined) texts.push(changeText(sides, cpu, ({ counts }) => counts[cpu]!))

@@ -1,4 +1,4 @@
-/** Nodes of Sunwise as processes of this machine, as `sunwise start` runs them, with three replicas of every key, or as many as there are nodes. */
+/** A cluster of `sunwise start` processes on this machine. Each key has up to three replicas. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
@@ -12,16 +12,17 @@ import { load } from './sunwise-server.ts'
 type Options = {
   readonly scratch: string
   readonly keys: number
-  /** Of each; default: as in all rows. */
+  /** Size of each value. Default: as in all rows. */
   readonly valueBytes?: number | undefined
   readonly nodes?: number
 }
 
 const program = join(import.meta.dirname, '..', '..', 'src', 'main.ts')
 const nodesDefault = 3
-/** Counters about a cluster are four times a second what they should be. */
+export const nodeMemoryBytes = 288 * 2 ** 20
+/** Nodes update their cluster metrics four times per second. */
 const countersMs = 300
-/** Of the clock of /proc. */
+/** Resolution of the processor times in /proc. */
 const tickMicros = 10_000
 
 export type ClusterNode = {
@@ -29,17 +30,17 @@ export type ClusterNode = {
   readonly origin: string
   /** Where other nodes reach it. */
   readonly peerAddress: string
-  /** Ends it at once, and starts it again on the same ports and data. */
+  /** Kills the process. `start` restarts it with the same ports and data. */
   kill(): void
   start(): void
-  /** Has it stand still, and go on. */
+  /** Stops the process until `resume`. */
   pause(): void
   resume(): void
-  /** Microseconds of processor time so far, to ten thousand; 0 where the system does not tell. */
+  /** Returns the processor time so far in microseconds, or 0 if the system has no /proc. */
   cpuMicros(): number
 }
 
-/** The nodes, once every partition has its three replicas and the keys are there. */
+/** Starts the nodes, waits until no data moves, and loads the keys. */
 export async function startCluster(
   { scratch, keys, valueBytes, nodes = nodesDefault }: Options,
   processes: NodeProcesses,
@@ -51,7 +52,7 @@ export async function startCluster(
   return cluster
 }
 
-/** One more node; it serves, and takes its share from now on. Nothing but the machine holds moves up. */
+/** Starts another node and waits until it serves. Data moves to it without a rate limit. */
 export async function startNode(
   scratch: string,
   present: readonly ClusterNode[],
@@ -67,7 +68,7 @@ export async function startNode(
     `--peer=127.0.0.1:${peer}`,
     ...(present[0] === undefined ? [] : [`--join=${present[0].peerAddress}`]),
     '--shards=1',
-    '--memory=288mb',
+    `--memory=${nodeMemoryBytes / 2 ** 20}mb`,
     '--durability=sync',
     '--repair-rate=1tb',
   ]
@@ -88,7 +89,7 @@ export async function startNode(
   }
 }
 
-/** Whether all members hold the data, and nothing moves any more. */
+/** Returns whether all nodes are members and no data moves. */
 export async function hasSettled(origin: string, nodes: number): Promise<boolean> {
   const response = await fetch(`${origin}/v1/cluster`)
   const state = (await response.json()) as { readonly isAtRest: boolean; readonly members: readonly unknown[] }
@@ -109,7 +110,7 @@ export async function open(options: Options): Promise<Hosted> {
   }
 }
 
-/** What all nodes have done so far, once they have written down what they count. */
+/** Waits for fresh metrics, and returns the sums of all nodes. */
 async function totalsOf(cluster: readonly ClusterNode[]): Promise<Totals> {
   await delay(countersMs)
   const messages = await Promise.all(
@@ -126,7 +127,7 @@ async function totalsOf(cluster: readonly ClusterNode[]): Promise<Totals> {
 
 function cpuMicrosOf(processId: number): number {
   try {
-    // The name of the program, which may have blanks, ends with the last bracket; the times are the 14th and 15th field.
+    // The times are fields 14 and 15. The program's name before them may contain spaces.
     const fields = readFileSync(`/proc/${processId}/stat`, 'latin1')
       .replace(/^.*\) /s, '')
       .split(' ')

@@ -4,21 +4,21 @@ import { etcdPuts, putRequests } from './http-requests.ts'
 
 const peer = 'etcd PUT'
 
-/** At half of the load that each of them can carry. */
+/** Measured at half of the load that each contender can carry. */
 export const latencyCounts: readonly string[] = ['p50 ms at 50 %', 'p99 ms at 50 %']
 
-/** Three processes share the load of one: a round has to be longer for as many operations. */
+/** Three processes share the cores, so a round must be longer for as many operations. */
 const timesAsLong = 6
-/** Servers run for days, and V8 takes some twenty seconds to compile what three of them do on two cores: so long all are warmed, peers as well. */
+/** V8 needs about twenty seconds to compile three servers on two cores. Peers get as long. */
 const timesWarm = 50
 
-/** A cluster of three processes, or of so many, its load spread over all of them. */
+/** Returns a contender whose load is spread over its processes. `options` go to its module. */
 export function clusterPlan(
   { scratch, servedKeys: keys, connections, roundMs }: Size,
-  plan: Pick<ContenderPlan, 'role' | 'name'> & Pick<HttpPlan, 'module' | 'requests'> & { readonly nodes?: number },
+  plan: Pick<ContenderPlan, 'role' | 'name'> & Pick<HttpPlan, 'module' | 'requests'> & { readonly options?: object },
 ): ContenderPlan {
-  const { role, name, module, requests, nodes } = plan
-  const options = { scratch, keys, nodes }
+  const { role, name, module, requests } = plan
+  const options = { scratch, keys, ...plan.options }
   const longer = { roundMs: roundMs * timesAsLong, warmMs: roundMs * timesWarm, latency: true }
   return {
     role,
@@ -27,7 +27,7 @@ export function clusterPlan(
   }
 }
 
-/** Q1: PUT to three nodes, three replicas, two of them on disk before the answer, beside etcd with three members. */
+/** Q1: PUT to three nodes, with two replicas on disk before the answer. Compared with etcd. */
 export const row: Row = {
   name: 'Q1',
   title: 'HTTP PUT 100 B, 3 processes, N 3, W 2, durability sync',

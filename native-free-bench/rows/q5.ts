@@ -1,15 +1,19 @@
-import type { Case, Row } from '../case.ts'
+import type { Case, ContenderPlan, Row } from '../case.ts'
+import { nodeMemoryBytes } from '../contenders/sunwise-cluster.ts'
 import { inChild } from '../isolate.ts'
 import { putRequests } from './http-requests.ts'
 import { clusterPlan } from './q1.ts'
 
 const simulated = 'simulated ring'
-/** A simulated node has a few MiB of memory, of which each partition with keys takes its part. */
+const alone = 'sunwise PUT, no cluster'
+/** A simulated node has only a few MiB of memory, and each partition with keys needs some. */
 const simulatedKeys = 200
 
 /**
- * Q5: PUT to 1, 3 and 5 processes. They share the processors of one machine, so what tells how the ring scales out is the processor time and the
- * messages that an operation costs: with three replicas they stay the same however many nodes there are. The simulator has to agree about the messages.
+ * Q5: PUT to 1, 3 and 5 processes. They share one machine, so the rate does not show how the ring
+ * scales. The processor time and the messages per operation do: with three replicas they do not
+ * depend on the number of nodes. The simulator must count the same messages. A cluster of one must
+ * be as fast as a node that is in no cluster.
  */
 export const row: Row = {
   name: 'Q5',
@@ -18,25 +22,37 @@ export const row: Row = {
   cases: (size) =>
     [1, 3, 5].map((nodes): Case => {
       const { servedKeys: keys, roundMs } = size
+      const requests = putRequests(keys)
+      const withoutCluster = clusterPlan(size, {
+        role: 'peer',
+        name: alone,
+        module: 'contenders/sunwise-server.ts',
+        requests,
+        options: { workers: 1, durability: 'sync', memoryBytes: nodeMemoryBytes },
+      })
+      const simulation: ContenderPlan = {
+        role: 'shown',
+        name: simulated,
+        open: inChild('contenders/simulated-ring.ts', { nodes, keys: simulatedKeys, roundMs }),
+      }
       return {
         label: `${nodes} ${nodes === 1 ? 'process' : 'processes'}`,
         unit: 'op/s',
         higherIsBetter: true,
-        // One node alone sends nothing.
-        gates: nodes === 1 ? [] : [{ count: 'peer messages/op', timesOf: simulated, atMost: 1.2, stretch: 1.05 }],
+        gates: [
+          nodes === 1
+            ? { against: alone, atLeast: 0.95, stretch: 1 }
+            : { count: 'peer messages/op', timesOf: simulated, atMost: 1.2, stretch: 1.05 },
+        ],
         contenders: [
           clusterPlan(size, {
             role: 'ours',
             name: 'sunwise PUT',
             module: 'contenders/sunwise-cluster.ts',
-            requests: putRequests(keys),
-            nodes,
+            requests,
+            options: { nodes },
           }),
-          {
-            role: 'shown',
-            name: simulated,
-            open: inChild('contenders/simulated-ring.ts', { nodes, keys: simulatedKeys, roundMs }),
-          },
+          nodes === 1 ? withoutCluster : simulation,
         ],
       }
     }),
