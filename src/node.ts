@@ -4,7 +4,7 @@
  * single node is a cluster of one.
  *
  * The class has no thread. Requests go to `coordinator` and `change`. `receive` handles messages of
- * peers, `receiveReply` handles replies of shards, and `tick` passes time.
+ * peers, `receiveReply` handles replies of shards, and `tick` runs timers.
  */
 import { ByteReader, ByteWriter } from './base/bytes.ts'
 import type { HashSeed } from './base/key-hash.ts'

@@ -58,8 +58,8 @@ import { readContext, readVersion } from './write-command.ts'
 
 export type ShardEvents = {
   /**
-   * A write asked for less than `sync` before the catalog recorded that unsynced writes may exist.
-   * It was synced.
+   * A write asked for less than `sync`, but the catalog does not yet record that unsynced writes
+   * may exist. The shard synced the write anyway.
    */
   readonly unsyncedWanted: () => void
   /**
@@ -239,7 +239,7 @@ export class Shard {
     publishStatistics(this.#control, this.store, this.#counts)
   }
 
-  /** Answers a read that could not be done without the shard. */
+  /** Answers a read that the caller could not serve from shared memory. */
   #get(thread: number, u8: Uint8Array, i32: Int32Array, start: number): void {
     const word = start >>> 2
     const requestId = i32[word + 1]! >>> 0

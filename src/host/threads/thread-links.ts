@@ -12,7 +12,7 @@
  * of other threads.
  *
  * A **caller** is a thread number and a run number. The run changes when the thread restarts. The
- * new thread could otherwise take the reply to an old request for the reply to its own.
+ * new thread could otherwise mistake the reply to an old request for the reply to its own.
  *
  * In each turn the thread calls `drain`, flushes its shard and calls `publish`. It may sleep only
  * if `prepareSleep` returns true.
@@ -36,7 +36,7 @@ import type { Doorbell } from './doorbell.ts'
 const framesPerPublish = 16
 /** Frames taken from one ring before `mayContinue` is asked again. */
 const framesPerDrain = 64
-/** Portions of `framesPerDrain` taken from one ring before the next ring's turn. */
+/** Batches of `framesPerDrain` frames taken from one ring before the next ring's turn. */
 const drainsPerTurn = 8
 
 /** The rings between this thread and a peer, one for each direction. */
@@ -195,8 +195,8 @@ export class ThreadLinks implements Shards, Replies {
 
   /**
    * Passes received frames to the handlers and returns their number. Calls `mayContinue` before
-   * each portion of a ring. After `durationMs` the rest waits for the next turn, so that sockets
-   * and timers can run. Each turn begins with another ring.
+   * each batch of frames. After `durationMs` the rest waits for the next turn, so that sockets and
+   * timers can run. Each turn begins with a different ring.
    */
   drain(mayContinue: () => boolean, durationMs = Number.POSITIVE_INFINITY): number {
     const list = this.#list

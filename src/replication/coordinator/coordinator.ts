@@ -1,12 +1,12 @@
 /**
  * Takes the requests of clients. Every serving thread has one coordinator, in an embedded store, a
- * single server and a cluster member alike. It checks a request and takes the shortest way:
+ * single server and a cluster member alike. It checks a request and takes the shortest path:
  *
  *   shared memory   a read that needs one replica, if this node is one
  *   own shard       a write to a partition that only this node holds (sole-write.ts)
  *   quorums         everything else (quorums.ts)
  *
- * The replica board says which partitions allow the first two ways. In a cluster only the node
+ * The replica board says which partitions allow the first two paths. In a cluster only the node
  * thread has a `Quorums`, and other threads forward the remaining requests to it. A node outside a
  * cluster is a ring of one (ring-of-one.ts), and each serving thread has its own `Quorums`.
  *
@@ -141,7 +141,7 @@ export class Coordinator implements DataRequests {
     })
   }
 
-  /** Writes to a partition that no other node holds. `shown` is its word on the board. */
+  /** Writes to a partition that no other node holds. `shown` is its replica board entry. */
   #writeAlone(write: Write, slot: number, shown: number, done: Callback<WriteAnswer>): void {
     const { op, bucket, key, value, options } = write
     const { replica, member, clock, durability } = this.#options

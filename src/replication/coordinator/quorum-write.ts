@@ -10,7 +10,7 @@
  *            After it, the outcome can be unknown. If no replica answers and fallbacks are allowed,
  *            this node creates the version (fallback-versions.ts) and is a fallback itself.
  * answered   W replicas of each group of owners have the write, or no further ack can come.
- * ended      No node is waited for any more.
+ * ended      No reply is outstanding.
  *
  * Two nodes may create the same key at the same moment, since neither sees a value. So each replica
  * reports whether it already has another value. Such an ack does not count for a create
@@ -64,8 +64,8 @@ export type WriteResult = {
   readonly set: VersionSet
   readonly receipt: Receipt
   /**
-   * Place of the written version in the set (set-codec.ts: placeOfDot). Undefined or 0: it has no
-   * siblings, or its place is unknown.
+   * Position of the written version in the set (set-codec.ts: placeOfDot). Undefined or 0: it has
+   * no siblings, or its position is unknown.
    */
   readonly place?: number
 }
@@ -101,7 +101,7 @@ type WriteOperation = Omit<AskedWrite, 'groups' | 'epoch' | 'key'> & {
   readonly fallbackWrite: FallbackWrite | undefined
   key: Uint8Array
   set: VersionSet
-  /** Place of the written version in `set`. */
+  /** Position of the written version in `set`. */
   readonly place: number
   bytes: Uint8Array
   readonly heldBytes: number
@@ -135,7 +135,7 @@ type WriteOperation = Omit<AskedWrite, 'groups' | 'epoch' | 'key'> & {
   readonly resendAtMs: NodeMap<number>
   /**
    * When replicas that are still silent get a hint, in case this node stops before the deadline. A
-   * create that met another one is deleted at this time.
+   * create that conflicted with another one is deleted at this time.
    */
   hintAtMs: number
   /** Undefined after the write was answered. */
@@ -441,7 +441,7 @@ export class QuorumWrites {
 
   /**
    * Answers a write when enough replicas have it, or when no further ack can come. Ends it when no
-   * node is waited for.
+   * reply is outstanding.
    */
   #judge(id: number, operation: WriteOperation): void {
     if (operation.done !== undefined) {
@@ -512,7 +512,7 @@ export class QuorumWrites {
   #answerWrite(operation: WriteOperation): void {
     const { done, set, place } = operation
     operation.done = undefined
-    // Without the place, the client gets a context without a dot, which every node accepts.
+    // Without the position, the client gets a context without a dot, which every node accepts.
     const isNamed = place !== 0 && nodesOf(operation.groups).every((node) => this.#options.takesDots?.(node) !== false)
     done?.(undefined, { set, receipt: this.#receiptOf(operation), place: isNamed ? place : 0 })
   }

@@ -3,7 +3,7 @@
  * `Replica` calls on it. Version sets have the encoding used between nodes (versions/set-codec.ts).
  *
  * It knows nothing of other nodes, quorum levels or receipts. The class has no thread: requests
- * take a callback, `receive` handles replies, `tick` passes time.
+ * take a callback, `receive` handles replies, and `tick` checks deadlines.
  */
 import { assert } from '../../base/assert.ts'
 import { briefBytes, briefCopyOf } from '../../base/byte-pool.ts'
@@ -99,7 +99,10 @@ export type LocalWrite = {
 /** A replica's encoded version set of a key, and whether it is on stable storage. */
 export type HeldSet = { readonly set: Uint8Array; readonly isDurable: boolean }
 
-/** Also has the position of the written version among its siblings (set-codec.ts: placeOfDot). */
+/**
+ * A `HeldSet` with the position of the written version among its siblings (set-codec.ts:
+ * placeOfDot).
+ */
 export type WrittenSet = HeldSet & { readonly place: number }
 
 /** Keys of partitions with this replica's version sets, ordered by partition and key. */
@@ -177,7 +180,7 @@ export class LocalShards {
     return this.#pending.count
   }
 
-  /** Whether this object knows of data written to the partition here. */
+  /** Whether the partition is known to have data on this node. */
   isTouched(partition: number): boolean {
     return this.#touched[partition] === 1
   }
@@ -360,7 +363,9 @@ export class LocalShards {
     else this.readInShard(bucketId, key, false, timeoutMs, done)
   }
 
-  /** Has the shard read a key. `isAfterWrites`: the answer waits for the writes sent before it. */
+  /**
+   * Asks the shard to read a key. `isAfterWrites`: the answer waits for the writes sent before it.
+   */
   readInShard(bucketId: number, key: Uint8Array, isAfterWrites: boolean, timeoutMs: number, done: Done<HeldSet>): void {
     const slot = slotOfKey(key, 0, key.length)
     const shard = this.#shardOf(slot)

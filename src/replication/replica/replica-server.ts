@@ -43,7 +43,7 @@ export type ReplicaServerOptions = {
   readonly credit: HintCredit
   /** Called if another node needs a partition that lost data here. It is then compared at once. */
   readonly bringUp: (partition: number) => void
-  /** Returns how often this node dropped a partition in this run. */
+  /** Returns how many times this node dropped a partition in this run. */
   readonly dropsOf: (partition: number) => number
   /**
    * Returns whether a deleted bucket had this id. A bucket that this node has not learned of yet is
@@ -97,7 +97,7 @@ export class ReplicaServer {
         timeoutMs: 0,
         failure: error && failureOf(error),
         isDurable: merged?.isDurable === true,
-        // A hint that was misrouted or came too early is no sign of overload.
+        // A hint that was misrouted or came too early is not a sign of overload.
         credit: ended?.(error === undefined || isTransient(error)) ?? 0,
         hasOthers: !isHandoff && merged?.hasOthers === true,
       })

@@ -216,9 +216,9 @@ export class HttpServer {
   }
 
   /**
-   * Closes idle connections with an unrequested 503. If a client is just sending a request, it
-   * takes this as the answer and knows that the request was not processed. After a silent close,
-   * the outcome of a write would be unknown.
+   * Closes idle connections with an unsolicited 503. A client that is sending a request at this
+   * moment reads it as the answer and knows that the request was not processed. After a silent
+   * close, the outcome of a write would be unknown.
    */
   #dismissIdle(): void {
     for (const connection of this.#connections) {
@@ -487,8 +487,8 @@ export class HttpServer {
   #onClientError(error: NodeJS.ErrnoException & { rawPacket?: Buffer }, socket: Socket): void {
     const connection = connectionOf(socket)
     if (connection?.lingering === true && error.code !== 'ECONNRESET') return
-    // Browsers and connection pools open connections in advance. They would take an answer sent now
-    // for the answer to their first request.
+    // Browsers and connection pools open connections in advance. They would mistake an answer sent
+    // now for the answer to their first request.
     const isUnused = error.code === 'ERR_HTTP_REQUEST_TIMEOUT' && socket.bytesRead === 0
     if (isUnused || error.code === 'ECONNRESET' || error.code === 'EPIPE' || !socket.writable) {
       socket.destroy()
@@ -502,8 +502,8 @@ export class HttpServer {
       return
     }
     // The error is in the body of the latest request, so this is the answer to that request. If
-    // others before it are unanswered, the client would take it for theirs. Then close without an
-    // answer.
+    // earlier requests are unanswered, the client would match it to one of them. In that case,
+    // close without an answer.
     const arriving = latest?.hasBody === true && !latest.begun && !latest.bodyTaken
     if (unanswered === 1 && arriving) {
       latest.abandon()
@@ -512,8 +512,8 @@ export class HttpServer {
   }
 
   /**
-   * Sends a last answer that belongs to no request, and closes the connection. It waits for the
-   * answers before it, because the client takes each answer for that of its next request.
+   * Sends a last answer that belongs to no request, and closes the connection. Earlier answers are
+   * sent first, because the client matches answers to requests by their order.
    */
   #refuseRaw(socket: Socket, code: ErrorCode, detail: string, requestId = this.#front.nextRequestId()): void {
     const { status } = ErrorTable[code]
