@@ -1,7 +1,7 @@
 /**
  * SipHash-2-4 (Aumasson and Bernstein, "SipHash: a fast short-input PRF", 2012). It authenticates
  * the tokens that clients carry, such as causal contexts and cursors. Without the key, a forged
- * 64-bit code is valid with a chance of 1 in 2^64, and each attempt costs a request.
+ * 64-bit MAC is valid with a chance of 1 in 2^64, and each attempt costs a request.
  *
  * 64-bit words are pairs of 32-bit halves, because BigInt would allocate. The result does not
  * depend on how a message is split into updates. Do not use it for passwords or as a file digest.
@@ -12,14 +12,14 @@ import { assert } from './assert.ts'
 export const sipHashKeyBytes = 16
 
 /**
- * Computes codes under one key: call `start()`, any number of updates and `finish()`, then read
+ * Computes MACs under one key: call `start()`, any number of updates and `finish()`, then read
  * `low` and `high`. Use one instance per thread, for one message at a time. Allocates only in the
  * constructor.
  */
 export class SipHash {
-  /** Low half of the last code, a u32. Valid until the next `finish()`. */
+  /** Low half of the last MAC, a u32. Valid until the next `finish()`. */
   low = 0
-  /** High half of the last code, a u32. Valid until the next `finish()`. */
+  /** High half of the last MAC, a u32. Valid until the next `finish()`. */
   high = 0
   /** The words v0 to v3 of the paper, each with its low half first. */
   readonly #state = new Int32Array(8)

@@ -1,7 +1,7 @@
 /**
  * The interface between a coordinator and its callers (HTTP, library, command line): plain values,
- * and one callback per request. A coordinator has no thread of its own. One per thread serves all
- * callers of that thread.
+ * and one callback per request. A coordinator has no thread of its own. Each thread has one
+ * coordinator, which serves all callers on that thread.
  *
  * Ownership: `key`, `value` and `context` belong to the coordinator only until the method returns
  * (it copies them into the owner's queue). Answers are new objects and belong to the receiver.
@@ -35,8 +35,8 @@ export type QuorumLevel = 'one' | 'quorum' | 'all' | number
 export type ETag = string
 
 /**
- * Tokens of a client session. The answer shows at least the writes that they name, and carries one
- * token that replaces them. There are several tokens if requests of the session ran at the same
+ * Tokens of a client session. The answer reflects at least the writes that they name, and carries
+ * one token that replaces them. There are several tokens if requests of the session ran at the same
  * time. An empty list begins a session. BAD_SESSION if a token is unreadable.
  */
 export type SessionTokens = readonly Uint8Array[]
@@ -232,7 +232,7 @@ export type DataRequests = {
   list(bucket: Bucket, options: ListOptions, done: Callback<ListPage>): void
 }
 
-/** One call of `DataRequests` as a value. The value of a delete is empty. */
+/** One call of `DataRequests` as a plain object. For a delete, `value` is empty. */
 export type DataRequest = { readonly bucketId: number } & (
   | { readonly op: 'get'; readonly key: Uint8Array; readonly options: ReadOptions }
   | {
@@ -254,7 +254,7 @@ export type DataAnswers = {
   readonly list: ListPage
 }
 
-/** Has the node thread of a cluster member coordinate a request. */
+/** Asks the node thread of a cluster member to coordinate a request. */
 export type Coordinate = <Request extends DataRequest>(
   request: Request,
   done: Callback<DataAnswers[Request['op']]>,

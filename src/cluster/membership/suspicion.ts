@@ -5,12 +5,12 @@
  *
  *   least   multiplier x max(1, log10 n) x probe interval, but at most `leastMsMax`. This applies
  *           once enough others have confirmed the suspicion
- *   most    `maxMultiplier` x least. This applies while nobody has confirmed it
+ *   most    `maxMultiplier` x least. This applies while no member has confirmed it
  *   wanted  multiplier - 2 confirmations shorten the time from `most` to `least`, by the logarithm
  *           of their number
  *
  * A very small cluster has too few other members to confirm. There the time is `least` from the
- * start, but never below `smallClusterMs`, because one lost ping must not decide.
+ * start, but never below `smallClusterMs`, so that one lost ping cannot make a member dead.
  *
  * In a large cluster updates need more hops, so `least` grows with log n. Each hop takes only a
  * fraction of a second, so beyond `leastMsMax` a stalled member needs no more time to refute.

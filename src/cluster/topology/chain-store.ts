@@ -1,18 +1,18 @@
 /**
- * What a node must never forget about the chain, as four rows:
+ * The durable state of the chain, as four catalog rows:
  *
  *   topology  the latest decided epoch that the node knows, as in topology-bytes.ts
- *   vote      its vote on the next epoch:
- *               u8 version (1)  u32 epoch  u8 1: ballot  u8 1: ballot and value accepted
+ *   vote      its vote on the next epoch. A flag of 1 means that the part after it is present:
+ *               u8 version (1)  u32 epoch  u8 flag  promised ballot  u8 flag  accepted ballot, value
  *   ballot    the highest ballot that it proposed with:  u8 version (1)  u64 counter
- *   acceptor  the id under which it votes and proposes since it has these rows:
+ *   acceptor  the id under which it votes and proposes, and the data directory's identity:
  *               u8 version (1)  u64 id  u32 length  place
  *
  * The stored vote may be for an epoch that is already decided. It is then ignored.
  *
- * A node that lost the rows has lost its id, too, and draws a new one. So does a node that finds
- * its rows in another place. If an earlier image of the whole disk was restored, the other members
- * tell the node (../../replication/repair/rollback-check.ts).
+ * A node that lost the rows has lost its id, too, and generates a new one. So does a node whose
+ * rows were copied from another data directory. If an earlier image of the whole disk was restored,
+ * the other members tell the node (../../replication/repair/rollback-check.ts).
  */
 import { ByteReader, ByteWriter } from '../../base/bytes.ts'
 import type { Catalog, Done } from '../../env.ts'
@@ -33,7 +33,7 @@ export type ChainStore = {
   save(rows: ChainRows, done: Done): void
 }
 
-/** `place` identifies where the rows were stored when the id was drawn. */
+/** `place` identifies the data directory in which the id was generated. */
 export type StoredAcceptor = { readonly id: string; readonly place: string }
 
 export type StoredVote = { readonly epoch: number; readonly state: VoterState<Uint8Array> }

@@ -1,30 +1,30 @@
 /**
- * The chain of epochs, as one node keeps it: the latest topology that it knows to be decided, its
- * vote on the next one, and the changes that it proposes.
+ * One node's copy of the chain of epochs: the latest decided topology that it knows, its vote on
+ * the next one, and the changes that it proposes.
  *
  *   deciding     epoch e+1 is one instance of Paxos (paxos.ts) among the voters that epoch e
  *                names. Proposers and voters must have stored epoch e (chain-voter.ts). The
  *                proposer that sees a majority of acceptances adopts the epoch and sends it to all
  *                members
  *   changes      a change is a pure function of the topology. If another epoch is decided first,
- *                the function is applied again to that one, and may then be refused. The epoch that
- *                a change makes contains the random id of the change. So the change is made exactly
- *                once, even if another node completes its proposal (proposals.ts)
+ *                the function is applied again to that one, and may then be refused. The resulting
+ *                epoch contains the random id of the change. So the change is applied exactly once,
+ *                even if another node completes its proposal (proposals.ts)
  *   catching up  `have` says which epoch a node has. A node with a later epoch answers with the
  *                difference, or with the whole topology. Each node regularly sends `have` to a
  *                random member, so that lost messages do no lasting harm. A node without a chain
- *                adopts the first one that it receives, if it was told whom to follow
- *   forgetting   votes and ballots are binding only while the node remembers them. So each node's
- *                memory has an id, its acceptor, which the topology records and which names the
- *                node's ballots. A node that lost its memory, or runs on a backup or a copy, draws
- *                a new acceptor. It may not vote until an epoch names that one, which it proposes
- *                like any other change. Under the new acceptor it has never voted before, so it has
- *                forgotten nothing. Until then it counts as a voter that is down. If a majority of
- *                the voters is lost this way, only force helps. A sole member has no other voter to
- *                ask: it names itself, after waiting some time for others that know more
- *   force        an operator can make an epoch without the voters, if these are gone for good. Its
- *                number is a million higher, so that no epoch that the voters still decide can be
- *                mistaken for its successor. Where the two chains meet, the forced one wins
+ *                adopts the first one that it receives, if it has seed addresses (`follow`)
+ *   forgetting   votes and ballots are binding only while the node remembers them. So a node's
+ *                stored votes have a random id, the acceptor id. The topology records it, and the
+ *                node's ballots carry it. A node that lost its votes, or runs on a backup or a
+ *                copy, generates a new id. It proposes to record that id like any other change, and
+ *                counts as a voter that is down until then. The new id has never voted, so it
+ *                cannot break a promise. If a majority of the voters is lost this way, the operator
+ *                must force an epoch. A sole member has no other voter to ask. It waits some time
+ *                for a later epoch to arrive, and then records its id itself
+ *   force        an operator can create an epoch without the voters, if they are permanently lost.
+ *                Its number is a million higher, so that no epoch that the voters still decide can
+ *                be mistaken for its successor. Where the two chains meet, the forced one wins
  *
  * The object has no thread, clock, disk or socket of its own: `receive` and `tick` drive it, `send`
  * transmits its messages, `store` makes its state durable. Nothing is adopted, sent or answered
@@ -83,14 +83,14 @@ export const chainDefaults: ChainParameters = {
 }
 
 /**
- * How far a forced epoch is ahead of the one before. The voters cannot decide this many epochs
- * before they learn of it.
+ * How far a forced epoch is ahead of the previous one. Surviving voters learn of the forced epoch
+ * long before they could decide this many epochs.
  */
 export const forcedEpochStep = 1_000_000
 
 /**
- * How many sync intervals a sole member waits for others that know more, before it names its own
- * acceptor.
+ * Number of sync intervals that a sole member waits for a later epoch from another node, before it
+ * records its own acceptor id.
  */
 const soleIntervals = 5
 
@@ -102,16 +102,16 @@ export type ChainOptions = {
   /** What the store holds. */
   readonly stored: ChainRows
   /**
-   * Identifies where the rows are stored. Rows from another place are a copy, which may be old.
-   * Default: always the same place.
+   * Identifies the data directory. Rows written in another directory are a copy, which may be
+   * stale. Default: the directory never changes.
    */
   readonly place?: string
   readonly parameters?: Partial<ChainParameters>
   /** Sends bytes to an address. They may be lost. */
   send(address: string, bytes: Uint8Array): void
   /**
-   * Returns the current address of a member, if known. Since the epoch was made, all members may
-   * have moved.
+   * Returns the current address of a member, if known. The addresses in the topology may all be out
+   * of date.
    */
   addressOf?(nodeId: string): string | undefined
   /**
@@ -145,9 +145,7 @@ export class Chain {
   #acceptor: string
   #isAcceptorDurable: boolean
   #isNaming = false
-  /**
-   * When this node may next ask to have its acceptor named, and when a sole member may name itself.
-   */
+  /** When this node may next propose its acceptor id, and when a sole member may record its own. */
   #nextNamingMs: number
   readonly #soleNamingMs: number
   readonly #proposals: Proposals
@@ -219,13 +217,13 @@ export class Chain {
     this.#adopt(founded, encodeTopology(founded), done)
   }
 
-  /** Adopts the first chain that is received. Asks these addresses for it until then. */
+  /** Asks the seeds for their chain, and adopts the first one that arrives. */
   follow(seeds: readonly string[]): void {
     this.#seeds = seeds
     this.#nextSyncMs = this.#nowMs
   }
 
-  /** Another node uses this epoch. If it is newer than the current one, this node asks for it. */
+  /** Notes that another node uses this epoch, and requests it if it is newer than this node's. */
   heardOf(epoch: number, address: string): void {
     if (epoch <= Math.max(this.#adopting, this.#epoch?.topology.epoch ?? 0) || this.#nowMs < this.#nextQuestionMs)
       return
@@ -241,15 +239,15 @@ export class Chain {
   }
 
   /**
-   * Makes an epoch without asking the voters. Only for operators who know that a majority of the
-   * voters is gone for good. Whatever these still decide is discarded.
+   * Creates an epoch without asking the voters. Use it only if a majority of the voters is
+   * permanently lost. Any epoch that they still decide is discarded.
    */
   force(apply: TopologyChange, done: ChangeDone): void {
     if (this.#epoch === undefined)
       return done(failed('NOT_READY', 'Cannot change the cluster: this node has not joined'))
     const { topology } = this.#epoch
-    // This node votes alone until the others have had their acceptors named again. Those named so
-    // far may all have lost their votes.
+    // This node votes alone until the others have recorded their acceptor ids again. The recorded
+    // acceptors may all have lost their votes.
     const nobody = topology.members.map((member) => ({ ...member, acceptor: undefined }))
     const { nodeId } = this.#options
     const members = withAcceptor(nobody, nodeId, this.#acceptor).map((member) =>
@@ -303,7 +301,7 @@ export class Chain {
 
   // Catching up.
 
-  /** This node has no chain yet. It adopts one only if it was told whom to follow. */
+  /** Handles a message before this node has a chain. Adopts one only after `follow` gave seeds. */
   #hearFirst(from: string, message: ChainMessage): void {
     if (this.#seeds.length === 0) return
     if (message.type !== 'whole') {
@@ -422,8 +420,8 @@ export class Chain {
       return this.#voter!.ask(request, answer)
     if (this.#voter!.epoch !== epoch || !topology.voters.includes(nodeId)) return
     BUG: if (plantedBug === 'votes after losing its votes') return this.#voter!.ask(request, answer)
-    // The epoch does not name this acceptor. What this node voted under an earlier one it may have
-    // forgotten.
+    // The epoch does not name this acceptor id. This node may have forgotten votes that it cast
+    // under an earlier id.
     if (!this.#isNamed(topology)) return answer({ type: 'barred', ballot: request.ballot })
     if (this.#options.remembersVotes?.(topology.voters) === false) return
     if (request.type === 'accept' && !isSuccessor(topology, request.value)) return
@@ -431,8 +429,8 @@ export class Chain {
   }
 
   /**
-   * The stored votes are older than the last ones of this node. It takes a new acceptor, and votes
-   * again once an epoch names that one.
+   * Discards the stored votes, because this node has cast later ones that were lost. It generates a
+   * new acceptor id, and votes again once an epoch names that id.
    */
   forgetVotes(): void {
     if (this.#epoch === undefined) return

@@ -1,6 +1,6 @@
 /**
- * This node's own membership. It makes a node that has a topology a serving member, and notices
- * when the node was removed from the cluster.
+ * This node's own membership. It brings the node from joining to serving, and detects when the node
+ * was removed from the cluster.
  *
  *   waiting   the node is not in the topology yet, or reaches too few other nodes to serve
  *   member    the node serves. If its address changed, it updates the topology
@@ -53,7 +53,7 @@ export type OwnStandingOptions = {
   /** This node as the topology should describe it. */
   readonly self: () => NewMember
   readonly clock: Clock
-  /** Whether the node was a member before. If it is none now, an operator removed it. */
+  /** Whether the node was a member before. If it no longer is, an operator removed it. */
   readonly wasMember: boolean
   /** Records durably that the node was a member. */
   readonly noteMember: () => Promise<void>
@@ -94,7 +94,7 @@ export class OwnStanding {
   readonly #options: OwnStandingOptions
   #now: Standing = 'waiting'
   #wasMember: boolean
-  /** The node was seen in the operator's plan. */
+  /** This node's join has appeared in the staged changes. */
   #isPlanned = false
   /** When the node first saw itself in the topology. */
   #admittedMs: number | undefined
@@ -174,7 +174,7 @@ export class OwnStanding {
     throw new SunwiseError('DIRECTORY_UNUSABLE', `Cannot start as a member: ${cause}. ${advice}`)
   }
 
-  /** Asks the cluster to add this node, or to plan it. Retries until that succeeds. */
+  /** Asks the cluster to add this node, or to stage its join. Retries until that succeeds. */
   #join(node: Node, topology: Topology, nowMs: number): void {
     const { log, self, wanted } = this.#options
     const { join, isStaged = false, replaces } = wanted
@@ -207,9 +207,9 @@ export class OwnStanding {
   }
 
   /**
-   * Returns another member with this node's address or name. It is usually this node before it lost
-   * its disk, and must be replaced instead of joined by a second one. Members that are leaving do
-   * not count.
+   * Returns another member with this node's address or name. That is usually this node's former
+   * identity, from before it lost its disk. This node must replace it instead of joining next to
+   * it. Members that are leaving do not count.
    */
   #memberInOwnPlace({ members }: Topology): OtherMember | undefined {
     const { nodeId, address } = this.#options.self()
@@ -273,7 +273,7 @@ export class OwnStanding {
     const { log, noteMember } = this.#options
     if (!canServe) log('too few of the other nodes answer: some keys cannot be read or written until they do')
     this.#warnOfPlace(own)
-    // If this note is lost and an operator removes the node, it joins again by itself at its next
+    // If this record is lost and an operator removes the node, it joins again by itself at its next
     // start with --join.
     if (!this.#wasMember) {
       this.#wasMember = true

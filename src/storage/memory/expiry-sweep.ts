@@ -46,7 +46,7 @@ export class ExpirySweep {
   #position = 0
   /** Partitions left to scan for records of deleted buckets. */
   #retiredLeft = 0
-  /** Number of records whose versions have expired. */
+  /** Number of records in which the sweep has replaced expired versions. */
   expired = 0
 
   constructor(store: SweptStore) {

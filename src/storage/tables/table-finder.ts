@@ -6,8 +6,8 @@
  *
  * `find` blocks until the block is read. `seek` reads the file only while reads are fast
  * (read-pace.ts). Otherwise it returns which block it needs. Every block is checked when it is read
- * from the file. A damaged block throws TABLE_CORRUPT, and is never taken for a value or a missing
- * key.
+ * from the file. A damaged block throws TABLE_CORRUPT, and is never mistaken for a value or a
+ * missing key.
  *
  * table-view.ts explains why no table disappears during a search. There is one finder per thread
  * and shard.
@@ -83,8 +83,8 @@ const noBlocks: readonly GivenBlock[] = []
 /** Size of the buffer kept between reads, in bytes. A larger block gets a temporary one. */
 const keptBytes = 64 * 1024
 /**
- * Number of tries, which take tens of milliseconds. Changing a view takes less than one, but its
- * owner may lose its processor meanwhile.
+ * Maximum attempts to pin the view. Together they take tens of milliseconds. A view change takes
+ * less than a millisecond, but the owner may be preempted during it.
  */
 const pinTriesMax = 1_000_000
 
