@@ -2,9 +2,9 @@
  * Finds the next keys of a bucket in one partition, in key order.
  *
  * The hash table in memory is not sorted. For a small partition, a pass over the table keeps only
- * the smallest keys. For a large one, a key order exists (key-orders.ts). So a page costs one short
- * pass or a few leaves, and no more memory or sorting than the page needs. Records from tables are
- * merged in. A record in memory, dead or alive, hides those in tables.
+ * the smallest keys. A large one has a sorted index, its key order (key-orders.ts). So a page costs
+ * one short pass or a few leaves, and no more memory or sorting than the page needs. Records from
+ * tables are merged in. A record in memory, dead or alive, hides those in tables.
  *
  * A page ends early if too many dead records were checked, or if more of a table would have to be
  * read from a slow disk. All of this happens within one turn, so a page is a snapshot.
@@ -37,7 +37,7 @@ export type KeyRange = {
   readonly after: Uint8Array | undefined
   /** Versions that expire at or before this are not live. */
   readonly nowMs: number
-  /** Includes dead records. Another replica may still have what they replaced. */
+  /** Includes deleted and expired records. Another replica may still have their old values. */
   readonly withDead: boolean
   /** Maximum number of keys. */
   readonly limit: number
@@ -54,8 +54,8 @@ export type KeyPage = {
   /** Number of records checked. */
   readonly visits: number
   /**
-   * Set if the page ended before the range and before the limit. The page is complete up to this
-   * key.
+   * Set if the search stopped before it reached the end of the range or the limit. The page is
+   * complete up to this key.
    */
   readonly stoppedAt: Uint8Array | undefined
 }
@@ -181,7 +181,7 @@ export function firstKeyOf({ prefix, after }: Pick<KeyRange, 'prefix' | 'after'>
   return after
 }
 
-/** Whether no key of the range can follow this place. */
+/** Whether this position is past the end of the range. */
 function isBehind({ bucketId, key }: KeyPlace, range: KeyRange): boolean {
   if (bucketId !== range.bucketId) return bucketId > range.bucketId
   const { prefix } = range

@@ -71,9 +71,9 @@ type Frame = Pick<Topology, 'clusterId' | 'epoch' | 'isPlanDue' | 'batch' | 'nex
 type Form = { readonly bytes: Uint8Array; digest: string | undefined }
 
 /**
- * Caches. An epoch is voted on, decided, stored and sent, and each time it is encoded or decoded.
- * Topologies are immutable. So the encoding of each one is kept as long as it lives, and so is the
- * last result of a delta. The topologies decoded last are found by their bytes.
+ * Caches, because voting on, storing and sending an epoch each encode or decode it. Topologies are
+ * immutable, so each keeps its encoding and the result of the last delta applied to it. Recently
+ * decoded topologies are looked up by their bytes.
  */
 const forms = new WeakMap<Topology, Form>()
 const successors = new WeakMap<Topology, { readonly delta: Uint8Array; readonly after: Topology }>()
@@ -190,7 +190,7 @@ export function encodeDelta(before: Topology, beforeDigest: string, after: Topol
 
 /**
  * Returns the epoch and digest of a delta's base, and the digest of its result, without reading the
- * rest. Returns undefined if the bytes are no delta.
+ * rest. Returns undefined if the bytes are not a delta.
  */
 export function deltaHead(
   bytes: Uint8Array,
@@ -201,10 +201,7 @@ export function deltaHead(
   return reader.failed ? undefined : head
 }
 
-/**
- * Returns the topology that a delta makes of `before`. Returns undefined if it has another base or
- * is malformed.
- */
+/** Applies a delta to `before`. Returns undefined if the delta has another base or is malformed. */
 export function applyDelta(before: Topology, beforeDigest: string, bytes: Uint8Array): Topology | undefined {
   if (bytes.length > Limits.topologyBytesMax) return undefined
   const head = deltaHead(bytes)
@@ -517,8 +514,8 @@ function writeVarint(writer: ByteWriter, value: number): void {
 }
 
 /**
- * Reads a u32 of at most five bytes. Of a longer one it leaves the rest, and the check of the
- * decoded topology fails.
+ * Reads a u32 of at most five bytes. If the varint is longer, its remaining bytes stay unread, and
+ * the decoded topology fails validation.
  */
 function readVarint(reader: ByteReader): number {
   let value = 0

@@ -17,7 +17,7 @@
  *   buckets/NAME  { id, n, r, w, ... }
  *                 on a cluster member a copy of the topology's buckets, for backups
  *   bucketId      { next }
- *   joining       {}   present once the node was told to join a cluster
+ *   joining       {}   present once the node was configured to join a cluster
  *   member        {}   present once the node was a member of its cluster
  *   lost          partitions that may lack data: replication/repair/lost-partitions.ts
  *   topology/     the topology chain of a member: cluster/topology/chain-store.ts
@@ -125,7 +125,7 @@ export class NodeRecord {
     return this.#commit([{ op: 'put', key: 'member', value: encode({}) }])
   }
 
-  /** Stores the identity of a node that was told to join a cluster. */
+  /** Stores the identity of a node that was configured to join a cluster. */
   putJoining(identity: Identity): Promise<void> {
     return this.#commit([
       { op: 'put', key: 'identity', value: encode(identity) },

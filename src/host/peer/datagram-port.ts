@@ -1,7 +1,7 @@
 /**
  * Exchanges datagrams on the port of the peer protocol. Echoes show whether datagrams get through.
- * Without a recent echo from an address, the node requests one with each datagram. If several stay
- * out, `isDoubtful` returns true. The caller then also sends the message over a connection.
+ * Without a recent echo from an address, the node requests one with each datagram. If several are
+ * missing, `isDoubtful` returns true. The caller then also sends the message over a connection.
  */
 
 import { createSocket, type Socket } from 'node:dgram'
@@ -64,7 +64,7 @@ export class DatagramPort {
     })
   }
 
-  /** Sets the key that authenticates datagrams. Datagrams without a valid code are then dropped. */
+  /** Sets the key that authenticates datagrams. Datagrams without a valid MAC are then dropped. */
   setKey(key: Uint8Array | undefined): void {
     this.#code = key === undefined ? undefined : new SipHash(key)
   }

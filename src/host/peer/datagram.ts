@@ -3,7 +3,7 @@
  *
  *   0  u32 magic "SWd1"
  *   4  u8  version: the lowest that the sender supports, because none is negotiated
- *   5  u8  flags: 1 has a code   2 requests an echo   4 is an echo, without a message
+ *   5  u8  flags: 1 has a MAC   2 requests an echo   4 is an echo, without a message
  *   6  u16 length of the message
  *   8  u64 cluster, 0 if unknown   16 u64 node
  *   24 u32 mark, which the echo returns
@@ -13,7 +13,7 @@
  *      u32 crc32 of everything before
  *
  * The decoder accepts any bytes and never throws. A node with a key accepts only datagrams with a
- * valid code.
+ * valid MAC.
  */
 import { crc32 } from 'node:zlib'
 import { ByteReader, ByteWriter } from '../../base/bytes.ts'

@@ -1,4 +1,4 @@
-/** Logs why this node does not talk to a peer, without frequent repetition. */
+/** Logs why this node does not talk to a peer. Repeats of a warning are rate-limited. */
 import type { Clock } from '../../env.ts'
 import type { PeerTrouble } from './peer-counters.ts'
 

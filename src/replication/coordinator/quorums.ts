@@ -82,7 +82,7 @@ export type QuorumsOptions = {
   readonly listsMax?: number
   /** Maximum bytes of a session token. Default: `Limits.sessionBytesMax`. */
   readonly sessionBytesMax?: number
-  /** Returns whether this node may have missed writes to a partition that these nodes hold. */
+  /** Returns whether this node may lack writes to a partition that one of `nodes` has. */
   readonly isBehind: (partition: number, nodes: readonly string[]) => boolean
   /**
    * Returns whether this node's wall clock is too far from the other nodes' clocks to compare
@@ -105,7 +105,7 @@ const ownTroubles: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
 ])
 
 /**
- * What a request needs to reach its level. `groups` and `fallbacks` return the current nodes.
+ * The nodes that a request needs for its quorum. `groups` and `fallbacks` return the current nodes.
  */
 type Reachable = {
   readonly groups: () => readonly (readonly string[])[]
@@ -115,7 +115,7 @@ type Reachable = {
   readonly deadlineMs: number
 }
 
-/** A request that begins, or begins again, at `atMs`. Nothing was done for it yet. */
+/** A request that starts or is retried at `atMs`. It has had no effect yet. */
 type Postponed = { readonly atMs: number; readonly heldBytes: number; readonly begin: () => void }
 
 export class Quorums {

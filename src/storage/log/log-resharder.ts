@@ -6,9 +6,8 @@
  * Each new log is written one segment at a time, from its own buffer. The actor tables of the old
  * logs are merged into one.
  *
- * The new logs do not count yet when this is done. The caller then commits the new generation in
- * its catalog, and only after that removes the old files. A crash before the commit leaves the old
- * generation unchanged.
+ * The new logs take effect only when the caller commits the new generation in its catalog. Then the
+ * caller removes the old files. A crash before the commit leaves the old generation unchanged.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
@@ -76,7 +75,7 @@ export type ReshardOptions = {
   readonly salvage: boolean
   /**
    * The actor that this node writes under. Its counters are always kept. Counters of earlier actors
-   * are kept as far as the heads of segments have room.
+   * are kept if they fit into the segment heads.
    */
   readonly actor?: ActorId | undefined
   readonly skipped: (damage: LogDamage) => void
@@ -113,7 +112,7 @@ class LogResharder {
   readonly #clocks = new Map<number, Map<number, number>>()
   /** Clocks of partitions with replicas on other nodes. */
   readonly #tracked = new Map<number, PartitionClock>()
-  /** Partitions that other nodes hold, and that were not given back to this one. */
+  /** Partitions that this node dropped and has not been assigned again. */
   readonly #dropped = new Set<number>()
   /** The old shards may have assigned timestamps up to this one. */
   #timestampsThrough = 0
@@ -187,7 +186,7 @@ class LogResharder {
     } else if (kind === ControlKind.trackedClocks) {
       for (const told of decodeTrackedClocks(u8, i32, at) ?? []) {
         this.#track(told.partition, told.clock)
-        // Later records of the partition count again.
+        // The partition is no longer dropped, so its later records are valid.
         if (this.#dropped.delete(told.partition)) this.#writerOf(told.partition).append(encodeTrackedClocks([told]))
       }
     } else if (kind === ControlKind.timestamps) {
@@ -444,8 +443,8 @@ class SegmentWriter {
     const bytes = this.#end - this.#groupStart
     const { seal } = this.#options
     const sequence = this.#segment + 1
-    // The log only counts once all of it is synced. Each header may therefore call everything
-    // before it synced.
+    // The log is used only after all of it is synced. So each header may declare everything before
+    // it as synced.
     const start = this.#groupStart
     sealGroup(this.u8, this.i32, start, bytes, sequence, this.#groupNumber++, sequence, start, seal)
     this.#groupStart = this.#end

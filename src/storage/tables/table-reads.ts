@@ -34,15 +34,15 @@ export type ReadTables = {
 /** Bytes that a list reads from a table at a time. */
 const listPortionBytes = 16 * 1024
 /**
- * Limits of what is fetched from each table for a page of a list on a slow disk: the bytes, and the
- * minimum number of blocks. A page needs the record after its first one to know that the first is
- * final. The cursor's own key may come before both. Each of the three may be in a different block.
+ * On a slow disk, a list page prefetches up to `pageBytes` from each table, but at least three
+ * blocks. To make progress it needs three records: the cursor's key, the first result, and the next
+ * record, which shows that the result is final. Each may be in a different block.
  */
 const pageBytes = 128 * 1024
 const pageBlocksLeast = 3
 /**
- * Buffers kept for later block reads. They are larger than most blocks, and there are as many as
- * reads usually wait at a time.
+ * Size and number of pooled buffers for block reads. The size fits most blocks. The number covers
+ * the reads that are usually pending at a time.
  */
 const spareBytes = 8 * 1024
 const spareMax = 128
@@ -116,7 +116,7 @@ export class TableReads {
   }
 
   /**
-   * Reads the blocks that a page of a list starts with from all tables of a partition, beginning at
+   * Prefetches the first blocks of a list page from each table of a partition, starting at
    * (bucketId, key). Does not block. `done` runs in a later turn, or at once if there is nothing to
    * read.
    */
