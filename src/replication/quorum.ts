@@ -77,8 +77,8 @@ export function wrongEpoch(): SunwiseError {
 }
 
 /**
- * The client has stopped waiting, or is about to. The request must not be carried out any more: the
- * client may have written the key again since.
+ * Returns the error for a request whose deadline has passed. The request must not run: the client
+ * may have written the key again since.
  */
 export function tooLate(): SunwiseError {
   const message = 'The deadline passed before the request started, and nothing was changed; try again'
@@ -86,8 +86,8 @@ export function tooLate(): SunwiseError {
 }
 
 /**
- * The bucket was deleted, or this node has not learned of it yet. New buckets reach all nodes
- * within moments.
+ * Returns the error for a bucket that was deleted, or that this node has not learned of yet. New
+ * buckets reach all nodes within moments.
  */
 export function bucketNotHere(id: number, isRetired: boolean): SunwiseError {
   if (isRetired) return new SunwiseError('BUCKET_NOT_FOUND', `The bucket with id ${id} was deleted`)
@@ -126,7 +126,7 @@ export const suspectWaitMs = 1000
 /**
  * Returns whether too few replicas are alive now, but enough if the suspected ones respond.
  * Without waiting, a briefly slow node would fail requests while another node restarts.
- * `fallbacks` are fallbacks that may take a write instead of a replica.
+ * `fallbacks` are nodes that may take a write instead of a replica.
  */
 export function waitsForSuspects(
   groups: readonly (readonly string[])[],

@@ -71,15 +71,15 @@ export class PeerSockets {
   }
 
   /**
-   * Opens a connection. `ready` is called once it is writable. It ends only when both sides have
-   * ended it.
+   * Opens a connection, and calls `ready` once it is writable. The socket allows half-open
+   * connections.
    */
   dial({ host, port }: PeerAddress, ready: () => void): Socket {
     const { certificates, lookup, unproven } = this.#options
     const way = { host, port, lookup, allowHalfOpen: true }
     if (certificates === undefined) return this.#keep(connect(way, ready))
-    // The authority signs only for nodes of the cluster, so its signature is enough. Nodes exchange
-    // their addresses themselves.
+    // The CA signs only certificates of this cluster's nodes, so the host name is not checked.
+    // Nodes announce their own addresses.
     const proof = {
       secureContext: certificates.context,
       rejectUnauthorized: true,
@@ -94,7 +94,7 @@ export class PeerSockets {
   }
 
   /**
-   * Returns whether the other end's certificate allows it to be this node. Always true without
+   * Returns whether the other end's certificate is valid for `nodeId`. Always true without
    * certificates.
    */
   isProven(socket: Socket, nodeId: string): boolean {

@@ -4,11 +4,11 @@
  * node has no data or counters of such a partition. So its dots belong to an actor that this run of
  * the node chose at random. No other run uses it, and nothing has to be stored.
  *
- * The node still remembers what it wrote lately. A vector that covers the actor's second write of a
- * key covers the first one, too. So the set must contain both, unless the second replaced the
- * first. A write that no node accepted is removed again, because the next one would include it. If
- * the memory grows beyond its limit, the node forgets everything. It continues under a new actor,
- * which has seen nothing.
+ * The node does keep its recent writes in memory. A vector that covers the actor's second write of
+ * a key covers the first one, too. So the set must contain both, unless the second replaced the
+ * first. A write that no node accepted is removed, since the next write's set would otherwise
+ * include it. If the memory grows beyond its limit, the node forgets everything. It continues under
+ * a new actor, which has seen nothing.
  *
  * A dot that was replaced before any replica had it is never covered by a replica's clock. A delete
  * that names a later dot is then kept forever.
@@ -45,7 +45,7 @@ const noBytes = new Uint8Array(0)
 /** The version set after a write, and what was remembered of the key before it. */
 export type FallbackWrite = {
   readonly set: VersionSet
-  /** Place of the written version in `set` (set-codec.ts: placeOfDot). */
+  /** Position of the written version in `set` (set-codec.ts: placeOfDot). */
   readonly place: number
   readonly before: VersionSet | undefined
 }

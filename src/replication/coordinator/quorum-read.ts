@@ -13,8 +13,8 @@
  * second read with the others runs in parallel.
  *
  * A read for a client session names the writes that its answer must include. Each replica reports
- * which of them it has seen (seen-dots.ts). If none of the replicas asked has seen one, all others
- * are asked. If these have not seen it either, the read fails with SESSION_NOT_MET.
+ * which of them it has seen (seen-dots.ts). If a write is missing on all replicas asked so far, the
+ * others are asked. If they lack it too, the read fails with SESSION_NOT_MET.
  */
 import { BriefMap } from '../../base/brief-map.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -84,13 +84,13 @@ type Read = {
   readonly replicas: number
   readonly epoch: number
   readonly deadlineMs: number
-  /** Whether to wait for replicas that can answer later. */
+  /** Whether to retry replicas that are temporarily unable to answer. */
   readonly isPatient: boolean
   /** Writes that the answer must include, or have replaced. */
   readonly dots: readonly ContextEntry[]
   heldBytes: number
   readonly replies: NodeMap<Reply>
-  /** Replicas that have not answered yet, with the time of the question. */
+  /** Replicas that have not answered yet, with the time of the request. */
   readonly waiting: NodeMap<number>
   /** Replicas that can still be asked, preferred first. */
   readonly others: string[]
@@ -114,7 +114,7 @@ type Read = {
 
 /** Options of a read. */
 type ReadOptions = {
-  /** Whether to wait for replicas that can answer later. */
+  /** Whether to retry replicas that are temporarily unable to answer. */
   readonly isPatient?: boolean
   readonly dots?: readonly ContextEntry[]
   readonly without?: readonly string[]
@@ -131,7 +131,7 @@ export class QuorumReads {
     this.#options = options
   }
 
-  /** Handles deadlines, repetitions and hedges. */
+  /** Handles deadlines, retries and hedges. */
   tick(): void {
     const nowMs = this.#options.clock.monotonicMs()
     for (const [id, read] of this.#reads) {
@@ -149,8 +149,8 @@ export class QuorumReads {
    * Reads a key. `done` receives the merged versions of `level` replicas, which all have them by
    * then. Some replicas can only answer later, because they are being compared or are taking over
    * the partition. The read waits for them until the deadline, unless `isPatient` is false. `dots`
-   * are writes that the answer must include or have replaced. It is SESSION_NOT_MET if no available
-   * replica has seen one of them.
+   * are writes that the answer must include or have replaced. The read fails with SESSION_NOT_MET
+   * if one of them is missing on all available replicas.
    */
   read(
     bucket: Bucket,
@@ -301,7 +301,7 @@ export class QuorumReads {
       return this.#askNext(id, read)
     }
     read.replies.set(from, reply)
-    // Replies are kept, whatever their size. Only new requests are refused.
+    // A reply is kept even if it exceeds the memory limit, which only refuses new requests.
     read.heldBytes += reply.bytes
     this.#options.room.grow(reply.bytes)
     this.#judge(id, read)
@@ -362,8 +362,8 @@ export class QuorumReads {
   }
 
   /**
-   * Enough replicas replied, but none has seen all writes of the session. Asks all others at once,
-   * since this is rare.
+   * Enough replicas replied, but a write of the session is missing on all of them. Asks all others
+   * at once, since this is rare.
    */
   #askFurther(id: number, read: Read): void {
     const { others, waiting } = read

@@ -1,7 +1,7 @@
 /**
  * The highest counter of each actor in the hints that this node has kept since it started. A hint
- * may be the only copy of a write, and no clock covers it. So a node that asks for the highest
- * counter of its own writes also gets these.
+ * may be the only copy of a write, and no clock covers it. So these counters are included when a
+ * peer asks for the highest counter of its own writes.
  */
 import { Limits } from '../../config.ts'
 import type { ActorId } from '../../storage/log/log-control.ts'

@@ -33,8 +33,8 @@
  *   26 u8 level   27 u8 durability   28 key | value | content type | (1) context
  *      | (4) u8 count, count x { u32 low, u32 high } | (16) u64 ttlMs, 0: none
  * 6 forwardReply
- *   12 u32 place of the written version among its siblings in the set (set-codec.ts: placeOfDot)
- *      0: it has no siblings, or an older node did not send the place
+ *   12 u32 position of the written version among its siblings in the set (set-codec.ts: placeOfDot)
+ *      0: it has no siblings, or an older node did not send the position
  *   20 failure | u8 flags: 1 set, 2 sloppy, 4 durable | u16 repaired | u16 replicas
  *      | u8 acks, each { u8 flags: 1 fallback, 2 durable; node } | (1) set
  *
@@ -60,8 +60,8 @@
  * be gone.
  *
  * A failure is { u8 codeBytes (0: no failure), code of the error table, u8 outcome, u8 needed (0:
- * not caused by missing replicas), u8 acks, u8 replicas }. Messages carry codes because these never
- * change, while their numbers may.
+ * not caused by missing replicas), u8 acks, u8 replicas }. Messages carry the code as text, because
+ * error numbers may change between releases.
  *
  * Key, set, value, context, target, node, prefix, after, end, entries, content type, numbers,
  * clock, stable, attested (versions/stability.ts) and answer are each a u32 length and the bytes.
@@ -132,8 +132,8 @@ export type WriteReplyMessage = Head & {
   readonly failure: PeerFailure | undefined
   readonly isDurable: boolean
   /**
-   * Limit of hints that the receiver of this message may have in flight to its sender from now on.
-   * 0: none for a while, or the write was no hint.
+   * Maximum number of hints that the requester may have in flight to this replica from now on. 0:
+   * none for a while, or the write was not a hint.
    */
   readonly credit: number
   /**
@@ -195,7 +195,7 @@ export type CompareReplyMessage = Head & {
   readonly type: 'compareReply'
   readonly failure: PeerFailure | undefined
   readonly life: number
-  /** The replica lost data. If it lacks a key, it may still have acknowledged it before. */
+  /** The replica lost data, so it may lack keys that it once acknowledged. */
   readonly isResyncing: boolean
   readonly clock: Uint8Array
   /**
@@ -318,7 +318,7 @@ export function failedReply({ type, requestId }: RequestMessage, epoch: number, 
 
 /**
  * Returns the reply to a request whose target is down or does not serve yet. So the caller need
- * not wait for its deadline. Comparisons get no reply, because they are repeated in any case.
+ * not wait for its deadline. Comparisons get no reply, because they are repeated anyway.
  */
 export function refusalOf(message: PeerMessage, epoch: number): ReplyMessage | undefined {
   if (!isRequest(message) || message.type === 'compare') return undefined

@@ -5,7 +5,7 @@
  * trace.
  *
  * The clock is read only if the vector does not cover all dots, and **before** the set that is
- * returned. So a write that arrives between the two is in the set, and is never taken for a
+ * returned. So a write that arrives between the two is in the set, and is never mistaken for a
  * replaced one.
  */
 import { CompareVerb } from '../../shard/command.ts'
@@ -17,8 +17,8 @@ import { decodeSet } from '../../versions/set-codec.ts'
 import type { HeldSet, LocalShards } from './local-shards.ts'
 
 /**
- * Set if the replica knows of no other replica, and so keeps no clock. If it is right, it has seen
- * every write.
+ * Set if the replica knows of no other replica, and so keeps no clock. If it really is the only
+ * replica, it has seen every write.
  */
 export const aloneBit = 0x8000
 

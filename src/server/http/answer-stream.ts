@@ -4,7 +4,8 @@
  * occupies the thread. An answer that fits into one part is sent with its length, like any other.
  *
  * After the first part a failure can no longer change the status. `breakOff` then closes the
- * connection in the middle of the answer, so that the client does not take it for complete.
+ * connection in the middle of the answer, so that the client does not mistake it for a complete
+ * one.
  */
 import type { Exchange } from './exchange.ts'
 

@@ -1,5 +1,5 @@
 /**
- * Decides how much room a shard's memory has, and for which purposes. Segments, index, table
+ * Enforces a shard's memory budget, and decides which allocations it allows. Segments, index, table
  * filters and the data of lists share one budget. Some segments are reserved, so that deletes and
  * the recycler always find room. Table caches get what is left over.
  */
@@ -29,7 +29,7 @@ type StoreRoomOptions = {
   readonly memory: ShardMemory
 }
 
-/** The part of the store whose room this is. */
+/** The part of the store that `StoreRoom` uses. */
 export type RoomyStore = {
   readonly options: StoreRoomOptions
   readonly arena: Arena
@@ -73,12 +73,12 @@ const fullDiskDelayMs = 250
  * refused.
  */
 const liveShareMax = 0.9
-/** If the active segment has less room than this and more is coming, the owner waits. */
+/** The owner waits if the active segment has less room than this and a new one is coming. */
 const waitRoomBytes = 128 * 1024
 
 export class StoreRoom {
   readonly #options: StoreRoomOptions
-  // Copies of what every write needs.
+  // Cached references, because every write uses them.
   readonly #arena: Arena
   readonly #index: HashIndex
   readonly #live: LiveRecords
@@ -121,15 +121,15 @@ export class StoreRoom {
     return this.#log.segmentsUsed * this.#arena.segmentBytes + this.#otherBytes()
   }
 
-  /** The same without segments. */
+  /** Like `bytesUsed`, but without segments. */
   #otherBytes(): number {
     return this.#index.bytesUsed + this.listBytes + (this.#tables?.bytesUsed ?? 0)
   }
 
   /** Returns how many segments the budget allows. */
   segmentsAllowed(): number {
-    // The process keeps all memory that it has touched. Leave what index and metas will need
-    // untouched from the start.
+    // The process never releases memory that it has touched. So segments must leave room from the
+    // start for the index and the table metadata.
     const share = this.#tables === undefined ? 1 : segmentsShareMax
     const bytes = Math.min(this.#budgetBytes - this.#otherBytes(), this.#budgetBytes * share)
     const allowed = Math.max(segmentsAllowedMin, Math.floor(bytes / this.#arena.segmentBytes))
@@ -172,7 +172,7 @@ export class StoreRoom {
       const refusal = this.#refusalOfGrowth(bytes, growthBytes)
       if (refusal !== undefined) return refusal
     }
-    // The recycler rests when it gains nothing. Deletes may then use one segment of its reserve,
+    // The recycler pauses when it frees nothing. Deletes may then use one segment of its reserve,
     // until recycling is worthwhile again.
     const lent = purpose === 'delete' && this.#recycler.isExhausted ? 1 : 0
     const segmentsMax = this.segmentsAllowed() - reservedSegments[purpose] + lent
