@@ -12,9 +12,9 @@
  * with an open circuit come last. If a server is not ready, the request goes to the next one at
  * once. If it refused, there is a random pause first.
  *
- * A read that takes longer than 95 % of its class at that server is also sent to a second one, and
- * the first answer wins (Dean and Barroso, "The tail at scale", 2013). At most one read in ten is
- * hedged in this way.
+ * A read that exceeds that server's 95th latency percentile for its kind of request is also sent to
+ * a second one, and the first answer wins (Dean and Barroso, "The tail at scale", 2013). At most
+ * one read in ten is hedged in this way.
  */
 import { SunwiseError } from '../base/errors.ts'
 import { checkSignal } from '../base/option-names.ts'
@@ -35,7 +35,7 @@ const CONNECT_MS_MAX = 1_000
 const HEDGES = { perRead: 0.1, max: 10 } as const
 /** Time limit of probes and of requests for the ring. */
 const ASIDE_MS = 2_000
-/** How often the ring is refreshed while there are requests: normally, and at most. */
+/** Usual and minimum interval between refreshes of the ring while there are requests. */
 const RING_AGE_MS = { usual: 10_000, least: 250 } as const
 /** Maximum size of the request bodies in progress. */
 const PENDING_BYTES_MAX = 256 * 1024 * 1024
@@ -161,8 +161,8 @@ export class HttpSender {
       const now = performance.now()
       let pauseMs = Math.random() * Math.min(RETRY_PAUSE_MS.max, RETRY_PAUSE_MS.first * 2 ** attempt)
       if (isElsewhere && isAway(error)) pauseMs = 0
-      // Respect `retry-after` unless another server can be tried. The random part keeps clients
-      // apart.
+      // Respect `retry-after` unless another server can be tried. The jitter spreads out the
+      // clients' retries.
       else if (!isElsewhere && result.reply !== undefined) {
         pauseMs += 1000 * Math.max(0, numberIn(headerOf(result.reply, 'retry-after')) ?? 0)
       }

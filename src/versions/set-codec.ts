@@ -55,8 +55,8 @@ function compareIds(a: Id, b: Id): number {
 }
 
 /**
- * Enough for all but the largest sets. V8 collects garbage according to the amount of new memory.
- * Without this buffer a page of a move would allocate twice its own size.
+ * Size of the reused buffer. It fits all but the largest sets. Without reuse, each page of a
+ * transfer would allocate twice its size, and V8 would collect garbage more often.
  */
 const scratchBytesMax = 512 * 1024
 /** Every set is encoded here and copied once. */
@@ -94,8 +94,8 @@ function inOrder(set: VersionSet, actors: ActorTable): Version[] {
 }
 
 /**
- * Returns the position of a version in the encoded set, starting at 1. It names the version to a
- * node with another actor table. Returns 0 if the set has no other version, or lacks this one.
+ * Returns the position of a version in the encoded set, starting at 1. Unlike an actor index, it is
+ * the same on every node. Returns 0 if the set has no other version, or lacks this one.
  */
 export function placeOfDot(set: VersionSet, actor: ActorIndex, counter: number, actors: ActorTable): number {
   if (set.versions.length <= 1) return 0

@@ -314,7 +314,7 @@ export class ResidentReader {
     return slab
   }
 
-  /** A different key counts as such only if the segment was not recycled during the comparison. */
+  /** Handles a key mismatch. It is reliable only if the segment was not recycled meanwhile. */
   #otherKey(segment: number, generation: number): number {
     return Atomics.load(this.#arena.generations, segment) === generation ? ReadResult.absent : ReadResult.contended
   }

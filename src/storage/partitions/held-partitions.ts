@@ -49,12 +49,12 @@ export class HeldPartitions {
   readonly #fences = new Map<number, number>()
   /** Partitions whose clocks covered writes before a fence emptied them. */
   readonly #hadWrites = new Set<number>()
-  /** Undoes what the open group says about partitions, in case it is not written. */
+  /** Actions that undo the partition changes in the open log group, in case it is not written. */
   readonly #undo: (() => void)[] = []
   #resets = 0
   /**
-   * Log position of the new clock of each partition that was repaired. It replaces what the log
-   * said about the partition before.
+   * Log position of the new clock of each partition that was repaired. It supersedes the
+   * partition's earlier clocks in the log.
    */
   readonly #clocksAnew = new Map<number, number>()
   #damageNewsSeen = -1
@@ -79,7 +79,7 @@ export class HeldPartitions {
     this.#undo.length = 0
   }
 
-  /** The open group was dropped. Undoes what it said about partitions. */
+  /** Undoes the partition changes of the open log group, which was dropped. */
   dropUnwritten(): void {
     for (const undo of this.#undo.splice(0).reverse()) undo()
     this.#clocksAnew.clear()
@@ -131,8 +131,8 @@ export class HeldPartitions {
   }
 
   /**
-   * Whether other replicas compare a partition with this one, or will do so after a drop was undone
-   * by a crash. They may still need its tombstones and expired versions.
+   * Whether other replicas compare a partition with this one, or would if a crash undid its drop.
+   * They may still need its tombstones and expired versions.
    */
   isCompared(partition: number): boolean {
     return this.clocks.clockOf(partition) !== undefined || this.dropped.has(partition)
@@ -175,7 +175,9 @@ export class HeldPartitions {
     return partitions.every((partition) => this.dropped.mayRemove(partition))
   }
 
-  /** Whether a partition was dropped and not given back. It takes no writes until it is tracked. */
+  /**
+   * Whether a partition was dropped and not reassigned. It accepts no writes until it is tracked.
+   */
   isDropped(partition: number): boolean {
     return this.dropped.has(partition)
   }
@@ -214,7 +216,7 @@ export class HeldPartitions {
     this.lift(partition)
   }
 
-  /** Lifts any fence. Damage that is left stays an error for the keys that it hides. */
+  /** Lifts any fence. Reads of keys in blocks that are still damaged continue to fail. */
   lift(partition: number): void {
     this.salvageable.delete(partition)
     this.#fences.delete(partition)
@@ -281,9 +283,9 @@ export class HeldPartitions {
 
   /**
    * Whether a partition has its lost data back, so that the catalog may forget the loss. Until the
-   * catalog does, every start resets the partition's clock. Two conditions come first. The log must
-   * have the new clock on stable storage, to replace what it said before the reset. And no write
-   * may use the actor whose writes were lost any more. Call it again until it returns true.
+   * catalog does, every start resets the partition's clock. There are two conditions. The new clock
+   * must be on stable storage, so that it supersedes the old one in the log. And the shard must
+   * have stopped using the actor whose writes were lost. Call it again until it returns true.
    */
   isWhole(partition: number): boolean {
     const clock = this.clocks.clockOf(partition)
@@ -307,8 +309,8 @@ export class HeldPartitions {
   }
 
   /**
-   * Returns partitions that other nodes hold as well, or instead. A crash may bring back the data
-   * of a dropped one, so its tombstones are still needed.
+   * Returns the replicated and the dropped partitions. A crash may bring back the data of a dropped
+   * one, so its tombstones are still needed.
    */
   replicated(): ReplicatedPartitions {
     const stableOf = (partition: number): Stable => this.trees.stableOf(partition)

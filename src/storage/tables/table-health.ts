@@ -1,6 +1,6 @@
 /**
  * Tracks the damage of a shard's tables, and decides which table to check next. Suspect tables come
- * first: a merge or a read has met damage or an error in them. All others are checked once a day,
+ * first: a merge or a read has found damage or an error in them. All others are checked once a day,
  * in random order and at a limited rate. The order is random because a restart forgets how far the
  * last pass got. So a node that restarts often still checks all of its tables in time.
  *
@@ -80,16 +80,16 @@ export class TableHealth {
   }
 
   /**
-   * Notes that a read met damage or an error in a table. It will be checked soon, unless its damage
-   * is known.
+   * Notes that a read found damage or an error in a table. It will be checked soon, unless its
+   * damage is known.
    */
   suspect(tableId: string): void {
     if (!this.#damage.has(tableId) && !this.#failed.has(tableId)) this.#suspects.add(tableId)
   }
 
   /**
-   * Notes that a merge met damage or an error in a table. Merges avoid known damage, so this is
-   * new.
+   * Notes that a merge found damage or an error in a table. Merges avoid known damage, so it must
+   * be new.
    */
   suspectAnew(tableId: string): void {
     if (!this.#failed.has(tableId)) this.#suspects.add(tableId)
