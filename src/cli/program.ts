@@ -381,7 +381,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     'show the planned changes, how much data they move, and their risks',
     ofChanges('clusterPlanCommand'),
   )
-  addCluster('commit', 'make the planned changes', ofChanges('clusterCommitCommand')).option(...yes)
+  addCluster('commit', 'apply the planned changes', ofChanges('clusterCommitCommand')).option(...yes)
   addCluster('clear [node]', 'drop the planned changes, or those of one node', ofChanges('clusterClearCommand'))
   const addWork = (name: string, description: string, run: Action): Command =>
     add(name, description, clientSettings, {}, run)

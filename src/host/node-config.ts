@@ -31,7 +31,7 @@ export function configOf(
     )
     check(
       false,
-      `--memory ${wanted} is more than the machine or the container has, ${present}; give at most --memory ${advised}`,
+      `--memory ${wanted} is more than the ${present} that the machine or the container has; use at most --memory ${advised}`,
     )
   }
   check(

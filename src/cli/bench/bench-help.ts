@@ -1,6 +1,6 @@
 /**
  * The names of the benchmarks for the help text. They are in a separate file because every command
- * line loads them, but few run a benchmark.
+ * loads them, while only `bench` needs the benchmark code.
  */
 import { workloads } from './workload.ts'
 

@@ -13,8 +13,8 @@ import { SeededRandom } from '../../base/seeded-random.ts'
 
 const headerBytes = 8
 /**
- * Number of bits of a window's position. It is the high bits of a product, because all bits of the
- * nonce affect them.
+ * Number of bits of a window's position. The position is the high bits of a multiplicative hash,
+ * which depend on all bits of the nonce.
  */
 const windowBits = 20
 const windowShift = 32 - windowBits

@@ -1,6 +1,6 @@
 /**
  * Finds the address where other nodes reach this one, so that all hosts can have the same settings.
- * It is the address from which this machine reaches the listed nodes. If the list contains this
+ * It is the source address of this machine's route to the listed nodes. If the list contains this
  * machine, that entry is used unchanged. A name in it stays valid when the machine gets another
  * address.
  */

@@ -2,9 +2,9 @@
  * Limits the speed of compaction and other background jobs, so that they give way to requests (like
  * SILK: Balmau et al., ATC 2019). While table reads are slow or shards are late for their turns,
  * jobs slow down step by step. They speed up again when requests are undisturbed. Merge debt sets a
- * lower limit, because postponed merging makes every read more expensive. At half of the debt that
- * stops writers, jobs have no limit and do not rest between bursts (job-worker.ts). Flushes have no
- * limit, because writers wait for them.
+ * minimum rate, because postponed merging makes every read more expensive. At half of the debt that
+ * stops writers, jobs have no limit and do not pause between bursts (job-worker.ts). Flushes have
+ * no limit, because writers wait for them.
  *
  * This file only calculates. The node thread reads the signals and sets the rate.
  */
@@ -51,17 +51,17 @@ export class JobPace {
 /** Number of bytes after which a job checks its rate. */
 const pacedBytes = 256 * 1024
 /**
- * Milliseconds that a job works at a stretch, and rests afterwards. Without rests, a thread
- * displaced by a job would get its processor back only after the job's time slice of 3 to 4 ms. Its
- * reads, and all requests behind them, would wait that long. The system adds about 0.05 ms to a
- * rest.
+ * Length of a job's burst of work and of the pause after it, in milliseconds. Without pauses, a
+ * thread preempted by a job would run again only after the job's time slice of 3 to 4 ms. Its
+ * reads, and all requests behind them, would wait that long. The kernel adds about 0.05 ms to a
+ * pause.
  */
 const burstMs = 0.25
 const restMs = 0.05
 const flushRestMs = 0.2
 
 /**
- * Decides when a job rests, and for how long: after each burst, and whenever it exceeds its rate.
+ * Decides when a job pauses, and for how long: after each burst, and whenever it exceeds its rate.
  */
 export class JobBursts {
   readonly #isPaced: boolean
@@ -75,7 +75,9 @@ export class JobBursts {
     this.#rateSinceMs = nowMs
   }
 
-  /** Returns how many milliseconds the job rests after processing `bytes` more. 0: it continues. */
+  /**
+   * Returns how many milliseconds the job pauses after processing `bytes` more. 0: it continues.
+   */
   restMs(bytes: number, nowMs: number, { bytesPerSecond, rests }: JobRate): number {
     this.#bytes += bytes
     if (this.#isPaced && this.#bytes >= pacedBytes) {
@@ -92,7 +94,7 @@ export class JobBursts {
     return 0
   }
 
-  /** Called when a rest is over. */
+  /** Called when a pause is over. */
   resume(nowMs: number): void {
     this.#burstSinceMs = nowMs
   }

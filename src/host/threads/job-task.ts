@@ -7,7 +7,7 @@ export const JobControl = {
   cancelled: 0,
   /** Maximum KiB per second that a paced job reads and writes. 0: no limit. */
   kibPerSecond: 1,
-  /** 1: paced jobs work without rests. */
+  /** 1: paced jobs work without pauses. */
   isHurried: 2,
 } as const
 

@@ -7,16 +7,15 @@ import type { ActorId } from './log-control.ts'
 
 /** Records name actors by a u16. */
 const actorsMax = 65_536
-/** Places reserved for this node's actors. Each start after an unclean stop may need one. */
+/**
+ * Number of indices reserved for this node's actors. Each start after an unclean stop may need one.
+ */
 const ownActorsMin = 4096
 
 export class LogActors implements ActorTable {
   readonly #words: Int32Array
   #count = 0
-  /**
-   * Number of actors that the log defines once the open group is written, and number that it
-   * defines even if the group is dropped.
-   */
+  /** Number of actors that the log defines: `#defined` with the open group, `#safe` without it. */
   #defined = 0
   #safe = 0
 
@@ -58,7 +57,7 @@ export class LogActors implements ActorTable {
     return index >= 0 || this.#count >= actorsMax - ownActorsMin ? index : this.#add(low, high)
   }
 
-  /** Like `indexOf`, for this node's own actors. They also use the reserved places. */
+  /** Like `indexOf`, for this node's own actors. They may use the reserved indices. */
   adopt({ low, high }: ActorId): number {
     const index = this.indexOf(low, high)
     return index < 0 ? this.#add(low, high) : index

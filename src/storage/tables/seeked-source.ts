@@ -1,11 +1,11 @@
-/** Merge sources that show a part of a table. */
+/** Merge inputs that iterate over a part of a table. */
 import { recordBucket } from '../record.ts'
 import type { RecordSource } from './merge.ts'
 import type { TableIterator } from './sstable-iterator.ts'
 
 const noKey = new Uint8Array(0)
 
-/** Shows the iterator's current record. Subclasses define which one comes next. */
+/** Exposes the iterator's current record. Subclasses define which one comes next. */
 abstract class PartSource implements RecordSource {
   protected readonly iterator: TableIterator
 
@@ -61,7 +61,7 @@ export class SeekedSource extends PartSource {
 }
 
 /**
- * Shows the records of one bucket in all partitions of an iterator. Skips the blocks of other
+ * Yields the records of one bucket in all partitions of an iterator. Skips the blocks of other
  * buckets.
  */
 export class BucketSource extends PartSource {
