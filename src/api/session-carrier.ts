@@ -4,7 +4,7 @@
  * next request then sends all of their tokens, and its answer joins them.
  *
  * There are never more tokens than a request can carry. An answer replaces the tokens that were
- * sent with its request, so the remaining ones belong to requests that all overlapped. At most
+ * sent with its request, so the remaining ones all belong to concurrent requests. At most
  * `Limits.sessionTokensMax` requests run at once. Others wait, and their deadline keeps running.
  */
 import { SunwiseError } from '../base/errors.ts'

@@ -8,12 +8,12 @@ import { assert } from './assert.ts'
 
 export type WorkMemory = {
   /**
-   * Returns a buffer of at least `bytes` with arbitrary content. It starts its ArrayBuffer, whose
-   * length is a multiple of 8.
+   * Returns a buffer of at least `bytes` with arbitrary content. It starts at offset 0 of its
+   * ArrayBuffer, whose length is a multiple of 8.
    */
   take(bytes: number): Uint8Array
   /**
-   * Returns a buffer from `take` before the job ends. Any view of it will do. The caller must not
+   * Releases a buffer from `take` before the job ends. Any view of it will do. The caller must not
    * use it afterwards.
    */
   give(view: ArrayBufferView): void

@@ -34,7 +34,7 @@ export type ListsOptions = {
   readonly resumed: () => void
 }
 
-/** Records checked for one answer, and per turn before other lists must wait. */
+/** Maximum records checked per turn. Remaining lists wait for the next turn. */
 const visitsMax = 6000
 /** Records checked in a partition while memory and tables are merged, which is slower. */
 const mergesMax = 2000
@@ -43,13 +43,10 @@ const partitionsMax = 256
 const visitsPerPartition = 20
 /** Records checked over several turns before a replica gets its answer. */
 const visitsPerAnswerMax = 50_000
-/** Lists that fetch blocks at the same time. Each may hold some hundred KiB. */
+/** Lists that fetch blocks at the same time. Each may hold a few hundred KiB. */
 const fetchesMax = 16
 const emptyBytes = new Uint8Array(0)
-/**
- * Size of the buffer for answers to replicas that is kept. It holds a few pages more than a move
- * requests at once.
- */
+/** Size of the reused buffer for answers to replicas. It is larger than a page of a transfer. */
 const entriesBytesKept = 512 * 1024
 
 /** A decoded list command. */
@@ -294,7 +291,8 @@ export class Lists {
     const end = goesOn === ListEnd.behindLastRecord ? keyOf(chosen.at(-1)!) : stoppedAt
     const visits = found.visits + visited
     const covered = found.partitions + index
-    // Only answers that are merged with others (`nowMs` 0) may show several moments.
+    // Only answers that are merged with those of other replicas (`nowMs` 0) may span several turns.
+    // The others must be snapshots.
     if (isFull || wanted.nowMs !== 0 || bytes >= wanted.bytesMax || visits >= visitsPerAnswerMax) {
       this.#unanswered--
       const parts = [...found.entries, entries]

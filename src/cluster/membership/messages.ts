@@ -1,6 +1,7 @@
 /**
  * Messages between members. A datagram holds one message, followed by updates about members.
- * Push-pull uses streams, which have room for whole lists. Numbers are little-endian.
+ * Full state syncs (`pull`, `state`) use streams, because the member list may not fit into one.
+ * Numbers are little-endian.
  *
  *   0 u8 version (1)  1 u8 type  2 u64 sender  then by type:
  *     ping         u32 sequence  u64 target

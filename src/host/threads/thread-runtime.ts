@@ -32,8 +32,8 @@ const weakOrder = process.arch === 'arm64'
 export class ThreadRuntime {
   readonly clock: HostClock = new HostClock()
   /**
-   * Decides whether this thread may wait for table reads. One pace for all shards, since their
-   * tables are on the same disk.
+   * Decides whether this thread may wait for table reads. All shards share it, since their tables
+   * are on the same disk.
    */
   readonly readPace: ReadPace = new ReadPace(this.clock, deviceBytesRead)
   readonly bell: Doorbell = new Doorbell()

@@ -1,8 +1,9 @@
 /**
  * The durable list of partitions in which this node may lack writes that it once acknowledged. A
- * node that starts with no files, or with other files than before, lists all partitions. A damaged
- * partition is listed before its bad blocks are removed. A partition leaves the list once it is
- * refilled (partition-replica.ts), has no other replicas, or is filled by a move.
+ * node that starts with no files, or with files other than those of its last run, lists all
+ * partitions. A damaged partition is listed before its bad blocks are removed. A partition leaves
+ * the list once it is refilled (partition-replica.ts), has no other replicas, or is filled by a
+ * move.
  *
  *   catalog row `lost`: u8 version (1) | one bit per partition, lowest bit of the first byte first
  *   No row: no partition is lost.

@@ -16,12 +16,12 @@
  *   gone      no               no                 is being deleted
  *
  * A replica fills for one of two reasons. If it is new, the topology keeps readers away until the
- * move has filled it. If it lost data, readers still come, so it is fenced: it answers only repair,
- * attests nothing, and counts for no move. The shard holds the fence, because it must empty the
- * clock in the same step (storage/partitions/held-partitions.ts).
+ * move has filled it. If it lost data, readers still come, so it is fenced: it answers only repair
+ * requests, attests no writes, and does not count toward a move. The shard holds the fence, because
+ * it must empty the clock in the same step (storage/partitions/held-partitions.ts).
  *
- * Damage is a loss like any other, once a merge has removed the bad blocks: see `maySalvage`.
- * docs/design/partitions.md gives the reasons.
+ * Once a merge has removed damaged blocks, the damage is handled like any other loss: see
+ * `maySalvage`. docs/design/partitions.md gives the reasons.
  */
 import { assert } from '../../base/assert.ts'
 import { type MoveWork, workOf } from '../../cluster/topology/moves.ts'
@@ -58,8 +58,8 @@ export type ReplicaFacts = {
   readonly isFenced: (partition: number) => boolean
   readonly isAlive: (node: string) => boolean
   /**
-   * Returns the epoch in which the last exchange began that gave the peer all data of this node
-   * (`isGiven`), or this node all data of the peer. 0: none.
+   * Returns the epoch in which the last complete exchange with a peer began, or 0. With `isGiven`,
+   * the peer must have received all data of this node. Otherwise the reverse.
    */
   readonly exchangedIn: (partition: number, peer: string, isGiven: boolean) => number
 }
@@ -90,9 +90,9 @@ export class PartitionReplica {
   #place!: PartitionState
   /** Whether a move is still bringing the partition here. */
   #isNew = false
-  /** Whether the shard keeps a clock. `stale`: it did, but must be told again. */
+  /** Whether the shard keeps a clock. `stale`: it did, but needs a new track command. */
   #tracked: 'no' | 'yes' | 'stale' = 'no'
-  /** The exchanges since the shard's fence with this number, by peer. */
+  /** The number of the shard's fence, and the exchanges since it was set, by peer. */
   #refill: { readonly generation: number; readonly sources: Map<string, Source> } | undefined
 
   /** The other nodes that hold the partition. Empty if this node does not hold it. */
@@ -100,7 +100,9 @@ export class PartitionReplica {
   /** The clock that the shard must start before it accepts data from other nodes, if any. */
   firstClock: FirstClock | undefined
   wanted: WantedPartition | undefined
-  /** Number of drops in this run. Each voids what this node has said about the partition. */
+  /**
+   * Number of drops in this run. Each invalidates this node's earlier replies about the partition.
+   */
   drops = 0
 
   constructor(partition: number, facts: ReplicaFacts) {
@@ -142,7 +144,7 @@ export class PartitionReplica {
 
   // The topology and the shard.
 
-  /** Switches to the partition's place in another topology. */
+  /** Adopts the partition's state in a new topology. */
   adopt(place: PartitionState, ring: Ring): void {
     const { self } = this.#facts
     const before = this.#place
@@ -182,7 +184,7 @@ export class PartitionReplica {
     this.#handOverSince(before.stage === 'cleanUp' ? before.since : this.#ring.epoch)
   }
 
-  /** Notes that the shard has a clock: one that it was told to start, or one of an earlier run. */
+  /** Notes that the shard has a clock: one from a track command, or one from an earlier run. */
   noteClock(started?: FirstClock): void {
     if (this.#state === 'gone') return
     // The loss became known after the shard was asked, so the shard has set no fence yet.
@@ -266,8 +268,8 @@ export class PartitionReplica {
 
   /**
    * Whether the refill can skip a node. The node must be dead and being removed, and every majority
-   * with it must include a whole source. Without this rule it could never be replaced: its
-   * replacement waits for whole replicas.
+   * that contains it must also contain a whole replica that refilled this one. Without this rule it
+   * could never be replaced: its replacement waits for whole replicas.
    */
   canSpare(dead: string): boolean {
     const { counts } = this.#ring

@@ -18,8 +18,8 @@
  *     count x { u16 partition, u32 since, u8 isDone, u32 bucketId, u16 keyBytes, key }
  *
  * `since` is the epoch in which the partition entered its stage. An entry of another epoch is
- * ignored, because the partition may have been dropped in between. Without a key, the bucket has
- * not begun.
+ * ignored, because the partition may have been dropped in between. An empty key means the start of
+ * the bucket.
  *
  * Each page waits for the repair budget. At most `transfersMax` partitions are filled at a time.
  * Has no thread of its own: the caller drives it with `adopt` and `tick`.
@@ -131,7 +131,9 @@ export class Transfers {
     this.#stored = new Map((stored ?? []).map((each) => [each.partition, each]))
   }
 
-  /** Adopts another epoch: fills new partitions, and stops for those that were taken back. */
+  /**
+   * Adopts another epoch: fills new partitions, and cancels transfers that are no longer needed.
+   */
   adopt({ partitions }: Topology): void {
     const { self } = this.#options
     const isBeginning = this.#left === 0
@@ -153,8 +155,8 @@ export class Transfers {
   }
 
   /**
-   * Fills a partition of which an exchange found that much is missing. Does so only once per stage.
-   * After that, exchanges continue.
+   * Starts a transfer because an exchange found many keys missing. Does so at most once per stage.
+   * Exchanges resume afterwards.
    */
   fill(partition: number, since: number): void {
     if (this.#transfers.get(partition)?.since !== since) this.#add(partition, since, beginning)
