@@ -179,7 +179,7 @@ export type JobWorld = {
   readonly disk: Disk
   /**
    * Reports the bytes of each small piece of work, such as a table block, or 0 if it did no I/O.
-   * May block to leave the disk and the processor to requests.
+   * May block to leave the disk and the CPU to requests.
    */
   pace(bytes: number): void
   /** True if the result is no longer needed. The job should then throw CLOSED soon. */

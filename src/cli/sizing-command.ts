@@ -1,7 +1,7 @@
 /**
  * `bench sizing` estimates how many machines a load needs. It starts three nodes in a temporary
- * directory. A client then writes and reads one key per request. The processor time of the nodes
- * comes from their `/metrics`. The rest is extrapolated (bench/sizing.ts), and the output says so.
+ * directory. A client then writes and reads one key per request. The CPU time of the nodes comes
+ * from their `/metrics`. The rest is extrapolated (bench/sizing.ts), and the output says so.
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'

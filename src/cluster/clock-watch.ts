@@ -144,7 +144,7 @@ export class ClockWatch {
     const atMs = clock.monotonicMs()
     const roundTripMs = atMs - asked.monotonicMs
     if (roundTripMs > roundTripMsMax) return
-    // This clock may have been set since the question. So the offset uses its present time, and the
+    // This clock may have been set since the question. So the offset uses its current time, and the
     // round trip is measured with the monotonic clock.
     const ahead = message.epochMs - (clock.epochMs() - roundTripMs / 2)
     const offsetMs = Math.sign(ahead) * Math.max(0, Math.abs(ahead) - roundTripMs / 2)

@@ -68,7 +68,7 @@ export function jobThreads(): number {
 }
 
 /**
- * Number of threads that merge and check tables: half of the processors, because the others serve
+ * Number of threads that merge and check tables: half of the CPUs, because the others serve
  * requests.
  */
 export function mergeThreads(): number {

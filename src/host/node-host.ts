@@ -579,7 +579,7 @@ export class NodeHost {
     try {
       if (this.#lock.stands()) return
     } catch {
-      // A failed look at the directory does not mean that the lock is gone.
+      // A failed check of the directory does not mean that the lock is gone.
       return
     }
     const { directory } = this.#options.config

@@ -155,7 +155,7 @@ runtime.connect(seed)
 function beginService(): void {
   isServing = true
   let lastTickMs = performance.now()
-  // At most the sync interval, so that the first write after a rest is synced in time too.
+  // At most the sync interval, so that the first write after an idle period is synced in time too.
   const longestMs = Math.max(tickMs, Math.min(restingTickMs, own.syncIntervalMs))
   let dueMs = tickMs
   const tick = (): void => {

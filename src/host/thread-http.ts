@@ -88,7 +88,7 @@ export async function startThreadHttp(
   const address = await server.listen(where)
 
   /**
-   * Starts when the node can serve. Stops when the first client arrives, to leave it the processor.
+   * Starts when the node can serve. Stops when the first client arrives, to free the CPU for it.
    */
   async function warmUpWhenReady(): Promise<void> {
     while (isWarmingUp() && unready().length > 0) await delay(warmUpPollMs, undefined, { ref: false })

@@ -15,10 +15,10 @@ export function acksNeeded(level: QuorumLevel, replicas: number): number {
 }
 
 /**
- * Checks a level against a bucket's `n` and the present number of replicas.
+ * Checks a level against a bucket's `n` and the current number of replicas.
  *
  * @returns BAD_QUORUM if a number is not from 1 to n. QUORUM_NOT_MET (outcome none) if it exceeds
- * the present number of replicas.
+ * the current number of replicas.
  */
 export function checkLevel(level: QuorumLevel, n: number, replicas: number, name: 'r' | 'w'): SunwiseError | undefined {
   if (level === 'one' || level === 'quorum' || level === 'all') return undefined

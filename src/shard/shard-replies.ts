@@ -36,7 +36,7 @@ export type Replies = {
 export type ShardClock = {
   epochMs(): number
   monotonicMs(): number
-  /** The time used to remove expired values for good, if it differs from `epochMs`. */
+  /** The time used to remove expired values permanently, if it differs from `epochMs`. */
   removalMs?(): number
 }
 

@@ -44,8 +44,8 @@ export const ControlWord = {
   /** Records recovered so far, to show progress. */
   recovered: 33,
   /**
-   * File descriptor that counts how long the owner waited for a processor. 0 before the owner runs,
-   * -1 if the system has no such file.
+   * File descriptor that counts how long the owner waited for a CPU. 0 before the owner runs, -1 if
+   * the system has no such file.
    */
   runDelayFile: 34,
   /** The owner's counters, for metrics: u32, wrapping. */

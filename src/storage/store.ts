@@ -770,7 +770,8 @@ export class Store {
 
   /**
    * Does background work in small steps: interval syncs, expiry, recycling, retries after a full
-   * disk. Call `flush` afterwards. Versions that expired before `removalMs` are removed for good.
+   * disk. Call `flush` afterwards. Versions that expired before `removalMs` are removed
+   * permanently.
    */
   step(monotonicMs: number, epochMs: number, removalMs: number = epochMs): void {
     const log = this.log

@@ -22,8 +22,8 @@
  *
  * **Why keys and not partitions.** The highest dots of each partition would take less space for a
  * client that uses many keys of one partition. But a replica would then need every write of the
- * partition up to there, including those of other keys. Some of these may be lost for good, with a
- * node that died. For a single key its last dots are enough. Version sets travel whole, so a
+ * partition up to there, including those of other keys. Some of these may be lost permanently, with
+ * a node that died. For a single key its last dots are enough. Version sets travel whole, so a
  * replica that has a write has, or had, everything that its writer saw.
  *
  * **When the token is full** (`sessionTokenBytesMax`, some 125 keys), the keys unused for longest
@@ -153,7 +153,7 @@ export function afterWrite(
   })
 }
 
-/** Joins two branches of a session, whose client had several requests under way. */
+/** Joins two branches of a session, whose client had several requests in flight. */
 export function joinSessions(a: Session, b: Session): Session {
   const keys: SeenKey[] = []
   const take = (key: SeenKey | undefined, other: Session, isJoined: boolean): void => {

@@ -1,7 +1,7 @@
 /**
  * Causal stability: which writes of a partition have reached every replica of it. A tombstone can
  * be dropped once all replicas have it and everything that it replaced. If a copy of what it
- * deleted still arrives late, every clock covers it. Age is no criterion: a replica that is away
+ * deleted still arrives late, every clock covers it. Age does not matter: a replica that is away
  * holds tombstones back.
  *
  * The same applies to versions with an expiry. A replica may forget one when every replica has it,

@@ -1,7 +1,7 @@
 /**
  * Estimates how many nodes a load needs, from the measured cost of operations on this machine. The
- * estimate covers processor time, disk space and memory. It ignores the network between hosts and
- * the speed of their disks.
+ * estimate covers CPU time, disk space and memory. It ignores the network between hosts and the
+ * speed of their disks.
  */
 
 /** The expected load. */
@@ -32,8 +32,8 @@ export type Needs = { readonly cores: number; readonly diskBytes: number; readon
 export type NodeShape = { readonly cores: number; readonly memoryBytes: number; readonly diskBytes: number }
 
 /**
- * Maximum load of the processors at the peak. Above it, requests wait, and there is no reserve for
- * a node that is down.
+ * Maximum load of the CPUs at the peak. Above it, requests wait, and there is no reserve for a node
+ * that is down.
  */
 export const busyShareMax = 0.5
 /** Maximum disk space per byte of live data after merges. */

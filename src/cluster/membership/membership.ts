@@ -228,7 +228,7 @@ export class Membership {
     return this.#members.get(nodeId)?.state === 'alive'
   }
 
-  /** Whether a member did not answer lately. It is soon found to be alive, or declared dead. */
+  /** Whether a member did not answer recently. It is soon found to be alive, or declared dead. */
   isSuspect(nodeId: string): boolean {
     return this.#members.get(nodeId)?.state === 'suspect'
   }
@@ -295,7 +295,8 @@ export class Membership {
   }
 
   /**
-   * Forgets nodes that are gone for good. Nodes come and go under new ids, so the list would grow.
+   * Forgets nodes that are permanently gone. Nodes come and go under new ids, so the list would
+   * grow.
    */
   #forgetGone(nowMs: number): void {
     for (const { nodeId, state, sinceMs } of [...this.#others]) {

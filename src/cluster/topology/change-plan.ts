@@ -173,8 +173,8 @@ export function forceRisks(topology: Topology, nodeId: string): readonly Risk[] 
 }
 
 /**
- * Returns the topology as it will be when the moves under way have ended. Further moves are planned
- * from there.
+ * Returns the topology as it will be when the moves in progress have ended. Further moves are
+ * planned from there.
  */
 function withMovesEnded(topology: Topology): Topology {
   const ended = (partition: PartitionState): PartitionState =>

@@ -92,7 +92,7 @@ export class MoveDriver {
    */
   #driver: { readonly nodeId: string; readonly told: MoveProgress; untilMs: number | undefined } | undefined
   #isChanging = false
-  /** Since when the moves under way have been waiting for a node that does not answer. */
+  /** Since when the moves in progress have been waiting for a node that does not answer. */
   #silentSinceMs: number | undefined
   /**
    * A topology in which nothing can move while these nodes are silent. It is not examined again
@@ -132,7 +132,7 @@ export class MoveDriver {
     }
   }
 
-  /** Sends the driver this node's progress, if it asked lately. */
+  /** Sends the driver this node's progress, if it asked recently. */
   #tellNews(nowMs: number): void {
     const driver = this.#driver
     if (driver === undefined) return
@@ -300,7 +300,7 @@ type Batch = {
 /**
  * Chooses how many partitions move at a time. A batch takes several epochs, however little it
  * moves, and its moves count only at its end. So small data should move in few batches. Of large
- * data, only some seconds' worth should be under way. The amount of data is not known beforehand.
+ * data, only some seconds' worth should be in flight. The amount of data is not known beforehand.
  * So the first batch is small, and the duration of each one determines the size of the next.
  *
  * Only the node that drives the moves knows the durations. A node that takes over starts small
@@ -308,11 +308,13 @@ type Batch = {
  */
 class BatchSize {
   #next: number = Limits.movingPartitionsMin
-  /** Whether no batch was under way at the last look. The start of the next one is then known. */
+  /**
+   * Whether no batch was in progress at the last check. The start of the next one is then known.
+   */
   #isBetween = false
   #underWay: Batch | undefined
 
-  /** Notes the moves under way. */
+  /** Notes the moves in progress. */
   look(topology: Topology, partitions: number, nowMs: number): void {
     const { batch } = topology
     const stage = stageOfMoves(topology)
@@ -321,7 +323,7 @@ class BatchSize {
     this.#isBetween = false
   }
 
-  /** Returns the size of the next batch. Called when none is under way. */
+  /** Returns the size of the next batch. Called when none is in progress. */
   next(nowMs: number): number {
     const ended = this.#underWay
     this.#underWay = undefined

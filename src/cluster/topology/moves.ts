@@ -32,7 +32,7 @@ import {
 /** The moves that a step applies to. */
 export type MoveStep = { readonly batch: number; readonly from: Stage }
 
-/** Returns the stage of the moves under way, or `stable` if there are none. */
+/** Returns the stage of the moves in progress, or `stable` if there are none. */
 export function stageOfMoves({ partitions }: Topology): Stage {
   return partitions.find(({ stage }) => stage !== 'stable')?.stage ?? 'stable'
 }
@@ -69,7 +69,7 @@ export function beginMoves(
   return nextOf(topology, { partitions, batch: epoch })
 }
 
-/** Takes the moves under way to the next stage. After the last stage they have ended. */
+/** Takes the moves in progress to the next stage. After the last stage they have ended. */
 export function advanceMoves(topology: Topology, step: MoveStep): Topology | Refusal {
   const stage = stageOfMoves(topology)
   if (topology.batch === 0 || topology.batch !== step.batch || stage !== step.from)
@@ -86,7 +86,9 @@ export function advanceMoves(topology: Topology, step: MoveStep): Topology | Ref
   return ended(topology, moved(topology, settled))
 }
 
-/** Rolls back the moves under way, unless the new replicas are already read. They stay planned. */
+/**
+ * Rolls back the moves in progress, unless the new replicas are already read. They stay planned.
+ */
 export function abortMoves(topology: Topology, batch: number): Topology | Refusal {
   if (topology.batch === 0 || topology.batch !== batch)
     return refusal('STAGE_PASSED', `Cannot abort batch ${batch}: it has ended`)
@@ -237,7 +239,7 @@ function hasMajority(list: readonly string[], n: number, isCounted: (nodeId: str
   return count * 2 > length
 }
 
-/** How far a node is with the moves under way. */
+/** How far a node is with the moves in progress. */
 export type MoveProgress = {
   /**
    * The node uses this epoch, and has finished all requests that it accepted under earlier ones. 0:

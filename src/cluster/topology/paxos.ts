@@ -8,7 +8,7 @@
  *     accept(ballot, value)  ->  accepts, unless it has promised a higher ballot
  *
  * With a majority of promises, the proposer proposes the returned value with the highest ballot, or
- * its own value if none was returned. With a majority of acceptances the value is decided for good.
+ * its own value if none was returned. With a majority of acceptances the value is decided.
  *
  * The voter is a pure function of its state. The proposer is an object without a thread: it takes
  * replies and returns what to send. Values are opaque; undefined means none.

@@ -119,7 +119,7 @@ export type Topology = {
   /** Planned changes of members. An operator commits them together. No node is in two of them. */
   readonly staged: readonly StagedChange[]
   /**
-   * The epoch in which the moves under way began; 0 if there are none. All are at the same stage.
+   * The epoch in which the moves in progress began; 0 if there are none. All are at the same stage.
    */
   readonly batch: number
   /**
@@ -237,7 +237,7 @@ export function nextOf(topology: Topology, changed: Partial<Topology>): Topology
 }
 
 /**
- * Plans where each partition goes, for the current members and buckets. Moves under way are left
+ * Plans where each partition goes, for the current members and buckets. Moves in progress are left
  * alone: they end as planned, and the new plan is made then.
  */
 export function planned(topology: Topology): Topology {

@@ -124,7 +124,7 @@ export function foundedWith(founded: Topology, others: readonly NewMember[]): To
 /**
  * Lets members join, leave, replace one another or change, all in one step and with one plan.
  * Staged changes of the same nodes are dropped. A cancelled join or removal also rolls back the
- * moves under way, unless their new replicas already serve reads. Such moves finish first.
+ * moves in progress, unless their new replicas already serve reads. Such moves finish first.
  */
 export function changeMembers(topology: Topology, changes: readonly MemberChange[]): Topology | Refusal {
   const members = membersAfter(topology, changes)
@@ -137,7 +137,7 @@ export function changeMembers(topology: Topology, changes: readonly MemberChange
 
 /**
  * Returns the topology to apply these changes to. If one of them cancels a join or a removal, the
- * moves under way are rolled back, where that is still possible.
+ * moves in progress are rolled back, where that is still possible.
  */
 export function changedFrom(topology: Topology, changes: readonly MemberChange[]): Topology {
   const isTakenBack = changes.some((change) => takesBack(topology, change))
@@ -179,7 +179,7 @@ function takesBack({ members }: Topology, change: MemberChange): boolean {
   return change.type === 'stay' || (change.type === 'leave' && isJoining(change.nodeId))
 }
 
-/** Returns the same epoch with the moves under way rolled back. */
+/** Returns the same epoch with the moves in progress rolled back. */
 function withoutMoves(topology: Topology): Topology {
   const partitions = topology.partitions.map((partition) => rolledBack(partition, topology.epoch + 1))
   return { ...topology, partitions, batch: 0, isPlanDue: false }
@@ -313,7 +313,7 @@ export function forceRemove(topology: Topology, nodeId: string): Topology | Refu
       return settledAt(left.length > 0 ? left : [spare], epoch)
     }
     // The partition cannot move to the removed member. `planned` finds another place for it, but
-    // only after the moves under way have ended.
+    // only after the moves in progress have ended.
     return back.new.includes(nodeId) ? { ...back, new: back.old } : back
   })
   const batch = partitions.some(({ stage }) => stage !== 'stable') ? topology.batch : 0

@@ -68,7 +68,7 @@ export async function reshard(options: ReshardOptions): Promise<LogRow> {
         (error, count) => (error === undefined ? resolve(count) : reject(error)),
       )
     }).catch(async (error: unknown) => {
-      // The present generation is unchanged. On a full disk, the incomplete new one takes most of
+      // The current generation is unchanged. On a full disk, the incomplete new one takes most of
       // the space.
       await removeGeneration(disk, generation).catch(() => {})
       throw withAdvice(error, present.shards)

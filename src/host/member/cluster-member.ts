@@ -7,7 +7,7 @@
  *
  *   catalog has a topology   It continues as a member. If all `--join` addresses belong to another
  *                            cluster, it ends.
- *   no topology, no --join   It founds a cluster of one node, with its present data and buckets.
+ *   no topology, no --join   It founds a cluster of one node, with its current data and buckets.
  *   no topology, --join      The directory must be empty. The node waits until one of the
  *                            addresses is in a cluster (admission.ts). It stores that cluster's id
  *                            and key, takes its topology, and proposes itself as a member, or as a
@@ -73,7 +73,7 @@ export type OpenPeers = (options: {
   readonly nodeId: string
   /** Undefined if the node has not joined a cluster. */
   readonly cluster: ClusterIdentity | undefined
-  /** `ageMs`: upper bound of the time that the message was under way. */
+  /** `ageMs`: upper bound of the time that the message was in transit. */
   readonly received: (from: Peer, bytes: Uint8Array, ageMs: number, answer: Respond | undefined) => void
   /**
    * Called with each accepted message that was not sent, because the other node was unreachable.

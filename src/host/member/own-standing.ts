@@ -31,7 +31,7 @@ import { waitsForAnswer, waitsForCluster } from './no-cluster.ts'
 export type WantedPlace = {
   /** Addresses of members of the cluster to join. */
   readonly join: readonly string[]
-  /** The node's name. It can change at each start. Undefined keeps the present name. */
+  /** The node's name. It can change at each start. Undefined keeps the current name. */
   readonly name?: string | undefined
   /** Empty if the operator set none. */
   readonly zone: string
@@ -101,7 +101,7 @@ export class OwnStanding {
   /** The latest epoch that the other members reported. */
   #othersEpoch: number | undefined
   #isAskingEpoch = false
-  /** The topology has this node's present address and name. */
+  /** The topology has this node's current address and name. */
   #isSettled = false
   /** The node was removed and has handed over all its data. */
   #isEmpty = false

@@ -23,7 +23,7 @@ function measureStart(): number {
 
 /**
  * The system's time. A cluster member whose wall clock is far off uses the time of the other
- * members instead. Otherwise it would take live values for expired and remove them from all
+ * members instead. Otherwise it would treat live values as expired and remove them from all
  * replicas.
  */
 export class HostClock implements Clock {

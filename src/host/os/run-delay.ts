@@ -1,5 +1,5 @@
 /**
- * Measures how long a thread waited for a processor. Only Linux counts this per thread
+ * Measures how long a thread waited for a CPU. Only Linux counts this per thread
  * (Documentation/scheduler/sched-stats).
  */
 import { openSync, readSync } from 'node:fs'
@@ -18,9 +18,9 @@ export function runDelayFile(): number {
 }
 
 /**
- * Returns how many milliseconds a thread was ready to run but had no processor. Measures the
- * calling thread, or the owner of `file`. Returns 0 if the system does not count this. A call takes
- * a few microseconds.
+ * Returns how many milliseconds a thread was ready to run but had no CPU. Measures the calling
+ * thread, or the owner of `file`. Returns 0 if the system does not count this. A call takes a few
+ * microseconds.
  */
 export function runDelayMs(file = runDelayFile()): number {
   if (file < 0) return 0

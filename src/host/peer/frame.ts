@@ -19,7 +19,7 @@
  *        clock         from version 2 on: u64 monotonic clock of the dialed node, sent after its
  *                      welcome and after each pong
  *
- * The time in a messages frame tells the receiver how long the messages were under way, in queues
+ * The time in a messages frame tells the receiver how long the messages were in transit, in queues
  * and sockets of both nodes. The clocks of the two nodes need not agree (peer-clock.ts).
  *
  * A frame is used only after its checksum has been verified. No memory is allocated for lengths

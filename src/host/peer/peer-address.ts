@@ -8,8 +8,8 @@ import { Limits } from '../../config.ts'
 export type PeerAddress = { readonly host: string; readonly port: number }
 
 /**
- * Returns undefined if the text is no address. It may come from an untrusted source. `portMin` 0
- * allows port 0, which stands for any free port.
+ * Returns undefined if the text is not an address. It may come from an untrusted source. `portMin`
+ * 0 allows port 0, which stands for any free port.
  */
 export function parsePeerAddress(text: string, portMin = 1): PeerAddress | undefined {
   if (text.length > Limits.memberAddressBytesMax) return undefined

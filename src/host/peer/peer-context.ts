@@ -32,7 +32,7 @@ export type PeerContext = {
    */
   readonly isProven: (socket: Socket, nodeId: string) => boolean
   /**
-   * `ageMs`: upper bound of the time that the message was under way, including queues and sockets.
+   * `ageMs`: upper bound of the time that the message was in transit, including queues and sockets.
    * 0 if the peer cannot tell. `answer` replies on the message's connection. Undefined if the
    * message did not come on one that allows it.
    */

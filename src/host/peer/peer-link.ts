@@ -10,7 +10,7 @@
  * with each failure, the minimum is always 0 (full jitter).
  *
  * Messages arrive in order and at most once. When a connection is lost, so are all queued messages
- * and those under way. If no connection was established, queued messages are returned to the sender
+ * and those in flight. If no connection was established, queued messages are returned to the sender
  * instead. A connection is dead if a written ping gets no answer, or if writing makes no progress.
  * A slow peer that still reads is not dead.
  *
@@ -409,7 +409,7 @@ export class PeerLink {
     if (!this.#queue.isEmpty || this.#isPeerInDoubt) this.#begin()
   }
 
-  /** Handles a lost connection. Messages under way are lost with it. */
+  /** Handles a lost connection. Messages in flight are lost with it. */
   #lost(): void {
     if (this.#state === 'resting') return
     const { counters, random, nowMs, returned, lost } = this.#context

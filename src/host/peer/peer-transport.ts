@@ -57,7 +57,7 @@ export type PeerTransportOptions = {
   readonly clock: Clock
   readonly random: Random
   /**
-   * Called with each message and the maximum milliseconds that it was under way (peer-context.ts).
+   * Called with each message and the maximum milliseconds that it was in transit (peer-context.ts).
    * The bytes do not change, but may be part of a larger buffer. Copy them to keep them for long.
    */
   readonly receive: (from: Peer, message: Uint8Array, ageMs: number, answer: Respond | undefined) => void

@@ -1,6 +1,6 @@
 /**
- * Detects a worker that hangs. Time spent waiting for a processor does not count. Otherwise load
- * from other processes would look like crashes, and several crashes in a row end the node.
+ * Detects a worker that hangs. Time spent waiting for a CPU does not count. Otherwise load from
+ * other processes would look like crashes, and several crashes in a row end the node.
  */
 export class HangWatch {
   #heartbeat: number | undefined
@@ -9,7 +9,7 @@ export class HangWatch {
 
   /**
    * Returns the milliseconds since `heartbeat` last changed, without the time that the worker
-   * waited for a processor.
+   * waited for a CPU.
    */
   stuckMs(heartbeat: number, nowMs: number, runDelayMs: number): number {
     if (heartbeat !== this.#heartbeat) {

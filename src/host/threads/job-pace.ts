@@ -21,7 +21,7 @@ export type JobSignals = {
 export type JobRate = {
   /** Maximum bytes per second that a job reads and writes in total. 0: no limit. */
   readonly bytesPerSecond: number
-  /** Whether jobs work in short bursts, so that other threads soon get the processor. */
+  /** Whether jobs work in short bursts, so that other threads soon get the CPU. */
   readonly rests: boolean
 }
 

@@ -48,7 +48,7 @@ export type ShardWorker = {
 export type ShardWorkersOptions = {
   /** Creates the memory of a shard, at its first start and at each restart. */
   readonly createMemory: (shard: number) => ShardMemory
-  /** Starts the shard's thread with its present memory and these rings. */
+  /** Starts the shard's thread with its current memory and these rings. */
   readonly startThread: (shard: ShardWorker, links: readonly Link[]) => Worker
   /**
    * Handles a message of a worker. Replies to a worker that has ended are dropped, because its
@@ -66,7 +66,7 @@ export type ShardWorkersOptions = {
 
 /** Thread 0: the embedder's thread, or the node thread of a cluster member. */
 export const frontEndThread = 0
-/** If two looks are further apart, the node thread itself was paused. */
+/** If two checks are further apart, the node thread itself was paused. */
 const ownPauseMs = 2000
 /**
  * Delay before another attempt to start a shard when the system has no descriptor or thread left.

@@ -4,7 +4,7 @@
  * wake through the event loop takes 30 to 80. Sockets and timers run between turns.
  *
  * A thread whose frames have to wait for other threads does not keep turning, because those threads
- * may need the processor. It looks again after `heldUpMs`, or when something schedules a turn.
+ * may need the CPU. It checks again after `heldUpMs`, or when something schedules a turn.
  */
 import type { Doorbell } from './doorbell.ts'
 import type { ThreadLinks } from './thread-links.ts'
@@ -15,7 +15,7 @@ import type { ThreadLinks } from './thread-links.ts'
  */
 const pollMs = 0.02
 
-/** Delay before a thread that is held up looks again, in milliseconds. */
+/** Delay before a thread that is held up checks again, in milliseconds. */
 const heldUpMs = 1
 
 /**

@@ -28,7 +28,7 @@ const slabValueBytesMax = 4096
 const slabBytes = 64 * 1024
 /** Rounds of eight tries each, before a read that may not wait fails with NOT_RESIDENT. */
 const promptRoundsMax = 4
-/** Rounds before the thread pauses between them. The writer may be waiting for a processor. */
+/** Rounds before the thread pauses between them. The writer may be waiting for a CPU. */
 const spinningRoundsMax = 100
 /** Number of pauses before the read fails. */
 const pausesMax = 2_000

@@ -1,7 +1,7 @@
 /**
- * Limits the requests under way at a coordinator: their number, and the bytes of their keys, values
- * and version sets. A single request may have any size. Only new requests are refused. Requests
- * under way may still grow, for example by the answers of replicas.
+ * Limits the requests in progress at a coordinator: their number, and the bytes of their keys,
+ * values and version sets. A single request may have any size. Only new requests are refused.
+ * Requests in progress may still grow, for example by the answers of replicas.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
@@ -42,7 +42,7 @@ export class PendingRoom {
     this.#bytes += bytes
   }
 
-  /** Adds bytes to a request that is under way. */
+  /** Adds bytes to a request that is in progress. */
   grow(bytes: number): void {
     this.#bytes += bytes
   }

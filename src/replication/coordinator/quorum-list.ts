@@ -98,7 +98,7 @@ type List = {
   readonly softDeadlineMs: number
   /** The list ends before this partition. */
   readonly endPartition: number
-  /** Where the present round begins. `after` is the last key before it in `partition`. */
+  /** Where the current round begins. `after` is the last key before it in `partition`. */
   partition: number
   after: Uint8Array | undefined
   /** Maximum number of partitions in a round. */

@@ -74,7 +74,7 @@ type Reply = {
   readonly seen: number
 }
 
-/** A read that is under way. */
+/** A read that is in progress. */
 type Read = {
   readonly bucket: Bucket
   readonly key: Uint8Array
@@ -207,7 +207,7 @@ export class QuorumReads {
       this.#ask(id, read, read.others.shift()!, count === 0)
   }
 
-  /** Repeats a read with the present replicas of the key, after some refused to answer. */
+  /** Repeats a read with the current replicas of the key, after some refused to answer. */
   #readAgain(id: number, { bucket, key, level, deadlineMs, done, dots, without }: Read): void {
     const read = this.#reads.get(id)!
     this.#remove(id, read)

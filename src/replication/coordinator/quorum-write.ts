@@ -2,7 +2,7 @@
  * Coordinates writes. This node applies a write to its own replica and sends the resulting version
  * set to all others. It answers when enough of them have the set. While a partition moves, the
  * level must be reached among both the old and the new owners. If the topology changes meanwhile,
- * the answer waits for the present owners. Replicas that missed the write get a hint.
+ * the answer waits for the current owners. Replicas that missed the write get a hint.
  *
  * informed   Versions that the write depends on are read from other replicas, if this node may lack
  *            them (prior-reads.ts).
@@ -448,7 +448,7 @@ export class QuorumWrites {
       if (this.#isMet(operation)) {
         const routing = this.#options.routing()
         if (routing.epoch !== operation.epoch) {
-          // The present owners must have the write, not the earlier ones.
+          // The current owners must have the write, not the earlier ones.
           operation.epoch = routing.epoch
           operation.groups = routing.writersOf(operation.partition, operation.bucket.n)
           this.#spread(id, operation)

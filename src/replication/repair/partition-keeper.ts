@@ -296,7 +296,7 @@ export class PartitionKeeper implements ComparedPartitions {
     const { replica, lost, isCompared, forget } = this.#options
     const gone = this.#leftOver.filter(({ state }) => state === 'gone')
     for (const each of gone.length === 0 ? this.#leftOver : []) {
-      // A running exchange would take the missing data for deleted.
+      // A running exchange would treat the missing data as deleted.
       if (isCompared(each.partition) || !each.tryToGo()) continue
       forget(each.partition)
       gone.push(each)

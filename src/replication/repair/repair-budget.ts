@@ -8,14 +8,14 @@
  * moves       the same for partitions that move, or whose replicas are known to be behind
  *
  * It is a token bucket with one token per byte. Requests wait while it is empty. Each kind has its
- * own queue, and the kind that used the fewest bytes lately is next. So each waiting kind gets its
- * share, and the others get what one does not need. A request may take more tokens than there are.
- * The next ones wait until the debt is paid, so large values pass at the same average rate.
+ * own queue, and the kind that used the fewest bytes recently is next. So each waiting kind gets
+ * its share, and the others get what one does not need. A request may take more tokens than there
+ * are. The next ones wait until the debt is paid, so large values pass at the same average rate.
  *
  * The size of an answer is known only when it arrives, and is charged then.
  *
  * Has no thread of its own: `tick` fills the bucket and starts waiting requests. The queues are
- * bounded by what their users have under way.
+ * bounded by what their users have in flight.
  */
 import { assert } from '../../base/assert.ts'
 import { plantedBug } from '../../base/planted-bug.ts'

@@ -192,7 +192,7 @@ export class Transfers {
 
   /**
    * Call this every 20 to 100 ms. `isReady`: the shards know all partitions that this node holds in
-   * the present epoch.
+   * the current epoch.
    */
   tick(isReady: boolean): void {
     const nowMs = this.#options.clock.monotonicMs()
@@ -215,7 +215,7 @@ export class Transfers {
     this.#isBeginning = false
   }
 
-  /** Asks for the next page of a transfer that is under way. */
+  /** Asks for the next page of a transfer that is in progress. */
   #ask(transfer: Transfer): void {
     const { routing, replicas } = this.#options
     const { partition, turn, place } = transfer

@@ -191,7 +191,7 @@ export function worstOf<Pair extends RepairPair>(
   return pairs.toSorted((a, b) => rank(a) - rank(b)).slice(0, count)
 }
 
-/** Returns this node's part of the moves that are under way. */
+/** Returns this node's part of the moves that are in progress. */
 function transfersOf(
   topology: Topology,
   self: string,

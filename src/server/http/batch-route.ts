@@ -192,7 +192,7 @@ function writeResults(exchange: Exchange, lines: boolean, withReceipts: boolean,
   const results = withinRoom(exchange, all)
   const headers = ['Content-Type', lines ? lineType : 'application/json']
   // Every result has the session token of the whole batch. If all operations failed, the client
-  // keeps its present token.
+  // keeps its current token.
   const answered = results.find((result) => 'answer' in result)
   if (answered !== undefined && 'answer' in answered) pushSession(headers, answered.answer.session)
   const stream = new AnswerStream(exchange, 200, headers)

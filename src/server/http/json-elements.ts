@@ -161,7 +161,7 @@ export class JsonElements {
   /** The start of an element, from earlier chunks. */
   readonly #carried = new GatheredBytes()
   /**
-   * The number of top-level members of each complete element in the present chunk that is not
+   * The number of top-level members of each complete element in the current chunk that is not
    * parsed yet. These elements are at `#runFrom` to `#runTo`.
    */
   readonly #run: number[] = []

@@ -17,7 +17,7 @@ const lookMs = 200
 const quietTurns = 2
 /**
  * New connections could keep the watch waiting forever. At most this many can have waited when the
- * thread continued, because a listener's backlog is no longer.
+ * thread continued, because that is the maximum backlog of a listener.
  */
 const acceptedMax = 512
 

@@ -4,9 +4,9 @@
  * of one chunk is not copied.
  *
  * Memory is reserved as a body arrives: a multiple of the received bytes, at most its announced
- * length. A client that only announces a large body thus blocks no others, while a body that is
- * well under way has memory for its rest. If memory is short, very slow bodies are refused
- * (front.ts).
+ * length. A client that only announces a large body thus blocks no others, while a body that has
+ * largely arrived has memory reserved for the rest. If memory is short, very slow bodies are
+ * refused (front.ts).
  */
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import type { Exchange } from './exchange.ts'

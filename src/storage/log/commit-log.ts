@@ -493,7 +493,7 @@ export class CommitLog {
   }
 
   /**
-   * Stops retiring segments until `release`. A retirement under way finishes, but its segment is
+   * Stops retiring segments until `release`. A retirement in progress finishes, but its segment is
    * not reused before.
    */
   hold(): void {

@@ -19,7 +19,7 @@
  *       Up to the next record of this kind, no last-write-wins record has a timestamp above this.
  *       It is written before those timestamps are assigned. The next run starts above it, and so
  *       never assigns a timestamp twice, whatever its clock says.
- *   kind 6, clocks anew: like kind 4, but replaces what the log said of these partitions before.
+ *   kind 6, clocks anew: like kind 4, but replaces the earlier clocks of these partitions.
  *       Written after damage, which destroyed data that the earlier clocks cover.
  *   kind 7, dropped partitions: u8 x partitions / 8, bit p & 7 of byte p >> 3 for partition p
  *       Other nodes hold these partitions now. Their data in tables and in the log is void, except

@@ -113,7 +113,7 @@ export class HeldPartitions {
       this.clocks.take(partition, clock)
       if (isBack) {
         this.dropped.takeBack(partition)
-        // A pass that was under way during the drop still counts data that was removed since.
+        // A pass that was in progress during the drop still counts data that was removed since.
         this.trees.drop(partition)
       }
       this.#undo.push(() => {

@@ -86,7 +86,7 @@ export class DiskKeeper {
     return this.#space.isScarce(this.#freeBytes)
   }
 
-  /** Free bytes at the last look. Infinite if the disk does not report them. */
+  /** Free bytes at the last check. Infinite if the disk does not report them. */
   get freeBytes(): number {
     return this.#freeBytes
   }

@@ -108,8 +108,8 @@ export class Flusher {
   }
 
   /**
-   * Whether a flush is under way whose table is not committed. It may write records that have left
-   * the index since.
+   * Whether a flush is in progress whose table is not committed. It may write records that have
+   * left the index since.
    */
   get isFlushing(): boolean {
     return this.isWaiting || this.#phase === 'syncing'

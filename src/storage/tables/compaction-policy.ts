@@ -35,9 +35,9 @@
  * `sliceBytesMin`.
  *
  * An idle store comes to rest. A merge of several runs leaves one run in each of its partitions,
- * and only a flush adds runs, so the number of merges is finite. A rewritten table is no reason for
- * another rewrite at the same time: it has no waste, its tombstones count as held, and nothing in
- * it has expired. This does not depend on accurate estimates. It depends on merges that report
+ * and only a flush adds runs, so the number of merges is finite. A rewritten table is not a reason
+ * for another rewrite at the same time: it has no waste, its tombstones count as held, and nothing
+ * in it has expired. This does not depend on accurate estimates. It depends on merges that report
  * correct facts (`Compaction`), and on a caller that lists tables in `resting` after a rewrite that
  * saved nothing.
  *
@@ -121,10 +121,10 @@ export const compactionDefaults: CompactionParameters = {
 
 /** Maximum runs of a partition. Filters and readers are sized for it. `debt` reaches 1 earlier. */
 export const runsMax = 24
-/** `debt` is 1 at this many runs, since flushes under way may still add some. */
+/** `debt` is 1 at this many runs, since flushes in progress may still add some. */
 const runsStop = runsMax - 2
 
-/** Partitions in which a compaction is under way. */
+/** Partitions in which a compaction is in progress. */
 export type BusyRange = PartitionRange & {
   /**
    * Largest sequence of its inputs. Newer runs of these partitions may be merged meanwhile. If
@@ -134,7 +134,7 @@ export type BusyRange = PartitionRange & {
 }
 
 export type CompactionState = {
-  /** Compactions under way. */
+  /** Compactions in progress. */
   readonly busy: readonly BusyRange[]
   /** No flush for a while: the shard has time for merges that are only worthwhile when idle. */
   readonly isIdle: boolean

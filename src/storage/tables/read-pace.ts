@@ -5,8 +5,8 @@
  * After a few slow ones, reads go through the thread pool for a while. A few trial reads then
  * decide how it continues.
  *
- * A read can also be slow because the thread lost its processor. If the system shows that the
- * device read nothing, the read does not count as slow.
+ * A read can also be slow because the thread was preempted. If the system shows that the device
+ * read nothing, the read does not count as slow.
  */
 import type { Clock } from '../../env.ts'
 

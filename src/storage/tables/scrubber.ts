@@ -48,7 +48,7 @@ export class Scrubber {
     const { fileBytes } = facts.get(text)!
     jobs.run('check', { path: pathOf(text), tableId: table.tableId }, (error, output) => {
       this.#checking = undefined
-      // Ignore the result if the table was removed meanwhile: its missing file is no damage.
+      // Ignore the result if the table was removed meanwhile: its missing file is not damage.
       if (isClosed() || open.get(text) !== table) return
       if (!table.isReadable) return health.stays(text)
       if (error !== undefined && error.code !== 'DISK_FAILED') return health.putOff(text, nowMs)

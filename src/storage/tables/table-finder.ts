@@ -59,7 +59,7 @@ export type TableFinderOptions = {
 
 /**
  * Results of `seek`. `waits`: a block must be read first, see `wanted`. `changing`: the owner has
- * been changing the view for too long. It is waiting for a processor, or has crashed.
+ * been changing the view for too long. It is waiting for a CPU, or has crashed.
  */
 export const Seek = { absent: 0, found: 1, waits: 2, changing: 3 } as const
 

@@ -46,7 +46,7 @@ export const flushReader: number = readersMax - 1
 
 /**
  * Words of the control block. Counters that any thread writes are on a separate cache line: slow
- * reads, reads that met damage, and the low half of the id of the last damaged table.
+ * reads, reads that found damage, and the low half of the id of the last damaged table.
  */
 export const ViewWord = {
   version: 0,
@@ -267,7 +267,7 @@ export class TableView {
     throw new SunwiseError('OVERLOADED', `Cannot open table "${path}": ${tableSlotsMax} tables are open`)
   }
 
-  /** Number of reads that met damage, on all threads. */
+  /** Number of reads that found damage, on all threads. */
   get damagedReads(): number {
     return Atomics.load(this.#control, ViewWord.damagedReads)
   }
