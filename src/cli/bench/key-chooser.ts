@@ -5,7 +5,7 @@
  * ZipfianChooser uses Gray's method ("Quickly generating billion-record synthetic databases",
  * SIGMOD 1994) with YCSB's constant 0.99. Record 0 is the most popular. ScrambledChooser
  * distributes the popular records with a hash, as YCSB does. LatestChooser prefers the newest
- * records. Adding a record costs one power, because the sum over the previous records is kept.
+ * records. Adding a record takes constant time, because the sum over the previous records is kept.
  */
 import { assert } from '../../base/assert.ts'
 

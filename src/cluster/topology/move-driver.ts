@@ -14,8 +14,8 @@
  *   cleanUp    also, every node that has lost the partition has handed over its data to a majority
  *              of the new replicas. A node that does not answer does so when it comes back
  *
- * If a bucket has fewer replicas than the lists are long, all of this holds for the first n of a
- * list separately (moves.ts).
+ * If a bucket's n is less than the length of the preference lists, these conditions must also hold
+ * for the first n nodes of each list (moves.ts).
  *
  * A node answers the driver at once, and again when it has made progress. So a stage takes only as
  * long as its work. The driver repeats its questions only because messages may be lost.
@@ -54,7 +54,7 @@ import { finish } from './transitions.ts'
 export type MoveDriverOptions = {
   readonly nodeId: string
   readonly topology: () => Topology | undefined
-  /** Returns how far this node is. */
+  /** Returns this node's progress. */
   readonly progress: () => MoveProgress
   readonly isAlive: (nodeId: string) => boolean
   /** Proposes a change to the chain. */
@@ -64,7 +64,7 @@ export type MoveDriverOptions = {
 }
 
 export type MoveParameters = {
-  /** How often nodes are asked how far they are. */
+  /** Interval between requests for the nodes' progress. */
   readonly askIntervalMs: number
   /** Moves that have waited this long for a silent node are rolled back. */
   readonly abortAfterMs: number
@@ -87,9 +87,7 @@ export class MoveDriver {
   #nextAskMs = 0
   /** Whether some node has made progress since the moves were last examined. */
   #hasNews = false
-  /**
-   * The node that last asked for progress, what it was told last, and until when it is sent more.
-   */
+  /** The node that last asked for progress, the last report sent to it, and when reports stop. */
   #driver: { readonly nodeId: string; readonly told: MoveProgress; untilMs: number | undefined } | undefined
   #isChanging = false
   /** Since when the moves in progress have been waiting for a node that does not answer. */
@@ -105,10 +103,7 @@ export class MoveDriver {
     this.#parameters = { ...moveDefaults, ...options.parameters }
   }
 
-  /**
-   * How far nodes are, as they reported while this node drives the moves. Empty if another one
-   * does.
-   */
+  /** The progress that each node has reported. Empty unless this node drives the moves. */
   get told(): ReadonlyMap<string, MoveProgress> {
     return this.#told
   }
@@ -266,9 +261,7 @@ function sizeAfter(partitions: number, tookMs: number): number {
   return Math.min(Limits.movingPartitionsMax, Math.max(Limits.movingPartitionsMin, Math.floor(partitions * change)))
 }
 
-/**
- * What a batch takes besides copying its data: several epochs, each of them decided and waited for.
- */
+/** Fixed overhead of a batch: the time to decide its epochs and to pass their barriers. */
 const batchMs = 1500
 
 /**
@@ -299,8 +292,8 @@ type Batch = {
 
 /**
  * Chooses how many partitions move at a time. A batch takes several epochs, however little it
- * moves, and its moves count only at its end. So small data should move in few batches. Of large
- * data, only some seconds' worth should be in flight. The amount of data is not known beforehand.
+ * moves, and its moves count only at its end. So a small data set should move in few batches. With
+ * a large one, a batch should take only a few seconds. The amount of data is not known beforehand.
  * So the first batch is small, and the duration of each one determines the size of the next.
  *
  * Only the node that drives the moves knows the durations. A node that takes over starts small

@@ -13,7 +13,7 @@
  *                     replica opens its storage when it receives this epoch, and refuses requests
  *                     before that. Barrier: all requests that began earlier have ended
  *   streaming         as before, while data is copied to the new replicas. Up to here the move can
- *                     be taken back
+ *                     be rolled back
  *   writeBothReadNew  the new replicas have everything: reads go to them, writes still to both.
  *                     Barrier: all reads from old have ended
  *   cleanUp           reads and writes go to new. Nodes that lost the partition hand over what may
@@ -123,8 +123,8 @@ export type Topology = {
    */
   readonly batch: number
   /**
-   * Members or buckets have changed since then. The remaining moves are planned again when the
-   * current ones end.
+   * Members or buckets have changed since `batch` began. The remaining moves are planned again when
+   * the current ones end.
    */
   readonly isPlanDue: boolean
   /** Indexed by partition. The length is a power of two. */
@@ -188,8 +188,8 @@ export function replicaCountsOf({ buckets }: Pick<Topology, 'buckets'>): readonl
 
 /**
  * Returns the members that can become voters. Joining and leaving members cannot, because a
- * majority must not depend on them. Members without an acceptor cannot either, unless no member
- * that has joined has one.
+ * majority must not depend on them. Members without an acceptor cannot either, unless all members
+ * that have finished joining lack one.
  */
 export function electableMembers(members: readonly TopologyMember[]): readonly TopologyMember[] {
   const isAnyNamed = members.some(({ state, acceptor }) => state !== 'joining' && acceptor !== undefined)
@@ -242,7 +242,7 @@ export function nextOf(topology: Topology, changed: Partial<Topology>): Topology
  */
 export function planned(topology: Topology): Topology {
   if (topology.batch !== 0) return topology.isPlanDue ? topology : { ...topology, isPlanDue: true }
-  // A member that replaces another one takes its places, so that no other data moves.
+  // A member that replaces another one takes over its replicas, so that no other data moves.
   const heirs = new Map(
     topology.members.flatMap(({ nodeId, replaces }) => (replaces === undefined ? [] : [[replaces, nodeId] as const])),
   )

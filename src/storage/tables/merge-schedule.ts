@@ -1,16 +1,16 @@
 /**
  * Decides when a shard merges tables, and which. compaction-policy.ts finds worthwhile merges. This
  * class decides whether one may start now. It tracks the running and the postponed merges, and
- * limits their size on a scarce disk. It has no thread.
+ * limits their size when disk space is low. It has no thread.
  *
  *   postponed    until
  *   all merges   the pause after a failure ends, and suspect tables are checked
- *   too large    the disk may have space again: not even the smallest merge of the range did fit
+ *   too large    the disk may have space again: even the smallest merge of the range did not fit
  *   over limit   the inputs change or a day passes: the output would exceed the maximum table size
  *   resting      ten minutes pass: a rewrite of the table removed almost nothing
  *
- * A merge keeps tombstones that an absent replica still needs. Once all replicas have the writes of
- * that time, the table is rewritten without them.
+ * A merge keeps tombstones that an absent replica still needs. Once all replicas have all writes
+ * from before that merge, the table is rewritten without the tombstones.
  */
 import type { SunwiseError } from '../../base/errors.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
@@ -46,7 +46,7 @@ export type MergeScheduleOptions = {
    */
   readonly sliceBytesMin: number | undefined
   readonly buckets: () => KnownBuckets
-  /** Finds keys that memory has deleted and tables still hold. */
+  /** Finds keys that have a tombstone in memory and are still in tables. */
   readonly deletions: MemoryDeletions
   /**
    * Returns the wall-clock time up to which all replicas of a partition have all writes. 0:
@@ -87,7 +87,7 @@ const tooLargeMax = 64
  * expire and buckets are deleted.
  */
 const overLimitRestMs = 24 * 3_600_000
-/** If a rewrite leaves more than this share of a table, the table rests for `restingMs`. */
+/** If a rewrite leaves more than this share of a table, the next one waits `restingMs`. */
 const restingShare = 0.95
 const restingMs = 600_000
 /** Minimum input of a merge, in bytes. Smaller slices are not tried when space is short. */
@@ -118,13 +118,13 @@ export class MergeSchedule {
    * newer runs of their partitions are merged. Each covers gigabytes, so there are few.
    */
   #overLimit: { readonly merge: Compaction; readonly againAtMs: number }[] = []
-  /** Tables that were rewritten in vain, and when their rest ends. */
+  /** Tables whose rewrite removed almost nothing, and when they may be rewritten again. */
   readonly #resting = new Map<string, number>()
-  /** Wall-clock time at which this run wrote each table. Infinite if rewriting it was in vain. */
+  /** Wall-clock time at which this run wrote each table. Infinite if the rewrite did not help. */
   readonly #writtenMs = new Map<string, number>()
   /** All other tables were written before this time. */
   #beganMs = Number.POSITIVE_INFINITY
-  /** How often a merge that was needed did not fit on the disk. */
+  /** Number of times that a needed merge did not fit on the disk. */
   spaceWants = 0
 
   constructor(options: MergeScheduleOptions) {
@@ -193,7 +193,7 @@ export class MergeSchedule {
     this.#isScarce = isScarce
     if (monotonicMs < this.#retryAtMs) return false
     if (this.isIdle) return true
-    // A scarce disk has room for one merge only. A `salvage` merge covers all tables of its
+    // When disk space is low, only one merge runs. A `salvage` merge covers all tables of its
     // partitions.
     if (isScarce || isFull || [...this.#underWay].some(({ reason }) => reason === 'salvage')) return false
     return (this.#options.idleThreads?.() ?? 0) > 0
@@ -216,9 +216,9 @@ export class MergeSchedule {
   }
 
   /**
-   * Returns the merge to start now, or undefined. Merges are limited to the free disk space, and on
-   * a scarce disk they start only if they fit. On a full disk, merges that free space may use all
-   * of it, others only a part.
+   * Returns the merge to start now, or undefined. Merges are limited to the free disk space, and
+   * when space is low they start only if they fit. On a full disk, merges that free space may use
+   * all of it, others only a part.
    */
   pick(
     scene: MergeScene,
