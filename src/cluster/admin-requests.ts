@@ -35,7 +35,7 @@ export type ClusterChange =
   | { readonly type: 'member'; readonly wish: MemberWish; readonly mode: ChangeMode }
   /** Founds a cluster at this node, which must be waiting for one. */
   | { readonly type: 'init' }
-  /** Makes the planned changes. `plan` identifies those that the operator has seen. */
+  /** Applies the planned changes. `plan` identifies those that the operator has seen. */
   | { readonly type: 'commit'; readonly plan: string | undefined }
   /** Drops all planned changes, or that of one node. */
   | { readonly type: 'clear'; readonly nodeId: string | undefined }

@@ -23,7 +23,7 @@ export type DirectoryCheck = {
   readonly bytes: number
   /** Results for the log of each shard. Undefined if a node is running. */
   readonly logs: readonly LogFinding[] | undefined
-  /** One line for each damage, with the file. Empty if there is none. */
+  /** One line for each problem found, with its file. Empty if there is none. */
   readonly findings: readonly string[]
 }
 
@@ -50,8 +50,8 @@ export async function checkDirectory(
 }
 
 /**
- * Reads every held table. Regularly checks that the node still holds them. A node that hears
- * nothing releases its tables, and one that was removed afterwards is not damaged.
+ * Reads every held table. Regularly checks that the node still holds them. Without these checks the
+ * node would release them after a timeout. A table that it then removed would look damaged.
  */
 export async function checkTables(
   source: BackupSource,

@@ -1,12 +1,12 @@
 /**
  * Runs a cluster member on the node thread, as thread 0 of the rings. It coordinates the client
- * requests that workers pass on (request-link.ts), answers other nodes, and keeps the buckets
- * equal to the topology's.
+ * requests that workers pass on (request-link.ts), answers other nodes, and keeps the node's
+ * buckets in sync with the topology.
  *
  * At a start the node founds, joins or rejoins a cluster:
  *
  *   catalog has a topology   It continues as a member. If all `--join` addresses belong to another
- *                            cluster, it ends.
+ *                            cluster, it exits.
  *   no topology, no --join   It founds a cluster of one node, with its current data and buckets.
  *   no topology, --join      The directory must be empty. The node waits until one of the
  *                            addresses is in a cluster (admission.ts). It stores that cluster's id
@@ -325,10 +325,7 @@ export class ClusterMember {
     this.#node?.membership.leave()
   }
 
-  /**
-   * Stops the member after answering open requests. Those that take too long run into their
-   * deadlines.
-   */
+  /** Stops the member after answering open requests. Requests that take too long time out. */
   async close(): Promise<void> {
     await this.#http?.drain(0)
     if (!this.#isStopAnnounced) {
@@ -370,7 +367,7 @@ export class ClusterMember {
       return
     }
     this.#startNode(stored === undefined ? this.#founded() : undefined)
-    // Ask the `--join` addresses all the same: they may belong to another cluster (#noteStranger).
+    // Ask the `--join` addresses anyway: they may belong to another cluster (#noteStranger).
     if (stored !== undefined && join.length > 0) {
       this.#admission = this.#askAdmission(() => {
         this.#admission = undefined
@@ -410,7 +407,7 @@ export class ClusterMember {
 
   /**
    * Notes that a `--join` address belongs to another cluster. If all of them do and no node has
-   * admitted this one, the node ends, because its configuration is wrong.
+   * admitted this one, the node exits, because its configuration is wrong.
    */
   #noteStranger(address: string): void {
     const { join, host } = this.#options
@@ -548,12 +545,13 @@ export class ClusterMember {
 
   #tick(): void {
     const nowMs = this.#runtime.clock.monotonicMs()
-    // After a pause, answers may be waiting that arrived in time. Take them before checking
-    // deadlines.
+    // After a pause of the process, replies that arrived in time may still be in the rings. Handle
+    // them before checking deadlines.
     this.#runtime.links.drain(() => true, turnMsMax)
     this.#admission?.tick(nowMs)
     this.#node?.tick()
-    // Until #begin, the start reads certificates and looks for a twin at the node's old address.
+    // Both are undefined until `#begin`. Before that, `start` reads certificates and checks that no
+    // process with this node's id runs at its old address.
     if ((this.#admission ?? this.#node) !== undefined) this.#standing.tick(this.#node, nowMs)
     if (nowMs >= this.#nextBoardMs && this.#node?.topology !== undefined) {
       this.#nextBoardMs = nowMs + boardMs

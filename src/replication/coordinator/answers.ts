@@ -56,7 +56,7 @@ export class Answers {
   }
 
   /**
-   * Returns the answer to a read of shared memory. `shown` is the partition's word on the board.
+   * Returns the answer to a read of shared memory. `shown` is the partition's replica board entry.
    */
   ofOwnReplica(
     bucket: Bucket,

@@ -11,7 +11,7 @@ export class ReservedTimes {
   readonly #clock = new TimestampClock(Limits.clockOffsetMsMax)
   /**
    * Highest reserved timestamps. `#reserved` includes the open group, `#safe` only written groups.
-   * `#ordered` covers the reservations that a synced record follows.
+   * `#ordered` includes only reservations whose next record was marked for a sync.
    */
   #reserved = 0
   #safe = 0
