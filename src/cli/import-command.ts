@@ -132,7 +132,7 @@ export async function importCommand(context: CommandContext, file: string): Prom
     if (repeated > 0) parts.push(`${formatCount(repeated)} of them replaced an earlier record with the same key`)
     if (failures > 0) parts.push(`${formatCount(failures)} failed`)
     if (unknown > 0) parts.push(`${formatCount(unknown)} with unknown outcome`)
-    if (seen.expired > 0) parts.push(`${formatCount(seen.expired)} expired before`)
+    if (seen.expired > 0) parts.push(`${formatCount(seen.expired)} already expired`)
     const speed = `${formatCount(stored / (elapsedMs / 1000))}/s`
     note(terminal, `${parts.join(', ')}; ${formatBytes(bytes)} in ${formatDuration(elapsedMs)} (${speed})`)
   }

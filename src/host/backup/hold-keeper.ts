@@ -21,8 +21,8 @@ export type HoldingNode = {
   /** Number of shard crashes so far. */
   readonly crashes: number
   /**
-   * Makes every shard hold its files. Rejects if one crashes. Shards that already hold return what
-   * they hold now.
+   * Makes every shard hold its files. Rejects if one crashes. Shards that already have a hold
+   * return its current files.
    */
   holdShards(): Promise<readonly HeldShard[]>
   releaseShards(what: 'log' | 'all'): void
@@ -109,8 +109,8 @@ export class HoldKeeper implements Omit<ControlNode, 'foundCluster'> {
     }
     try {
       await node.holdShards()
-      // Ask again now that all shards hold. A table shared by two shards may have been removed
-      // before the second one held.
+      // Ask again now that all shards have a hold. A table shared by two shards may have been
+      // removed before the second hold began.
       const shards = await node.holdShards()
       check()
       const logBytes = shards.reduce((sum, { segments }) => sum + bytesOf(segments), 0)

@@ -31,7 +31,7 @@ const errorOf = (message: ErrorMessage): SunwiseError => new SunwiseError(messag
 
 type SynchronousReads = Pick<LocalReads, 'get' | 'getInto'>
 
-/** Nothing notifies this word. Waiting for it blocks the thread for the given time. */
+/** Never notified, so `Atomics.wait` on it sleeps for the whole timeout. */
 const pauseWord = new Int32Array(new SharedArrayBuffer(4))
 const pauseMs = 1
 
@@ -258,7 +258,7 @@ export class EmbeddedStore {
   }
 
   /**
-   * Publishes written frames once the running code has finished, so that one bell serves all of
+   * Publishes written frames once the running code has finished, so that one wake-up covers all of
    * them.
    */
   #onSend(): void {
@@ -272,8 +272,8 @@ export class EmbeddedStore {
   }
 
   #tick(): void {
-    // If the application was blocked, answers may be waiting that arrived in time. Take them before
-    // checking deadlines.
+    // If the application was blocked, replies that arrived in time may still be in the rings.
+    // Handle them before checking deadlines.
     this.runtime.links.drain(() => true)
     this.runtime.tick()
     this.runtime.links.publish()

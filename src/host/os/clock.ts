@@ -31,7 +31,7 @@ export class HostClock implements Clock {
 
   /**
    * `aheadMs` returns how many milliseconds the other members are ahead (member-board.ts), or NaN
-   * until one of them has been heard.
+   * until one of them has reported its time.
    */
   follow(aheadMs: () => number): void {
     this.#aheadMs = aheadMs

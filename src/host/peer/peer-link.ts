@@ -6,8 +6,8 @@
  *
  *   resting -> dialing -> greeting -> up -> leaving -> resting
  *
- * After a failure the link rests for a random time and accepts no messages. The maximum rest grows
- * with each failure, the minimum is always 0 (full jitter).
+ * After a failure the link backs off (`resting`) for a random time and accepts no messages. The
+ * maximum backoff grows with each failure, and the minimum is always 0 (full jitter).
  *
  * Messages arrive in order and at most once. When a connection is lost, so are all queued messages
  * and those in flight. If no connection was established, queued messages are returned to the sender
@@ -38,7 +38,7 @@ import type { PeerTrouble } from './peer-counters.ts'
 import { SendQueue } from './send-queue.ts'
 
 /**
- * Maximum number of connections in a row that may end on purpose soon after they were made. Each
+ * Maximum number of consecutive connections that may be closed cleanly soon after they opened. Each
  * further one counts as a failure, because such a peer is not usable.
  */
 const shortStaysMax = 3
@@ -158,8 +158,8 @@ export class PeerLink {
   }
 
   /**
-   * Called when the peer has sent a message, so it is reachable. Ends the rest after a failure,
-   * because the peer may wait for an answer.
+   * Called when the peer has sent a message, so it is reachable. Ends the backoff, because the peer
+   * may be waiting for an answer.
    */
   heard(): void {
     this.#restUntilMs = 0
@@ -178,8 +178,8 @@ export class PeerLink {
   }
 
   /**
-   * Finds out whether another process with this node's id answers at the address. Also tries while
-   * the link rests.
+   * Finds out whether another process with this node's id answers at the address. Also tries during
+   * a backoff.
    */
   findTwin(done: (isTwin: boolean) => void): void {
     this.#askers.push(done)
@@ -205,7 +205,7 @@ export class PeerLink {
     socket?.destroy()
   }
 
-  /** Starts connecting. Returns false while the link rests. */
+  /** Starts connecting. Returns false during a backoff. */
   #begin(): boolean {
     const nowMs = this.#context.nowMs()
     const to = parsePeerAddress(this.address)
@@ -404,7 +404,7 @@ export class PeerLink {
     this.#forget()
     this.#context.counters.disconnects++
     // The connection ended between two messages, so the queued ones are complete. If the peer ended
-    // it, reconnect in any case: a killed process ends its connections just like one that wants new
+    // it, always reconnect: a killed process ends its connections just like one that wants new
     // ones.
     if (!this.#queue.isEmpty || this.#isPeerInDoubt) this.#begin()
   }

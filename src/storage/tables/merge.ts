@@ -165,8 +165,8 @@ export class Merge {
   }
 
   /**
-   * Shows the first input's record, merged with or replacing the other inputs' records of its key.
-   * Returns false if the record is dropped.
+   * Makes the first input's record the current one. It replaces the other inputs' records of its
+   * key, or is merged with them. Returns false if the record is dropped.
    */
   #take(input: MergeInput): boolean {
     const { source } = input

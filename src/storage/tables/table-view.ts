@@ -9,8 +9,8 @@
  *   slots, i32 x 8 each:        0 handle   1 slab of the meta   2 word of the meta in the slab
  *                               3 low half of the id
  *                               4 word of the actor indices in the slab; 0: no translation needed
- *                               5 number of this opening, which names the table in the caches
- *                               6, 7 zero
+ *                               5 cache key of the table: a new number each time it is opened 6, 7
+ *                               zero
  *   metas: slabs; each table has consecutive granules with its meta (sstable.ts) and actor indices
  *   pins, i32 x 32 for each thread: the version at which the thread began to read; 0: not reading
  *   caches of blocks and of records (frame-cache.ts)
@@ -63,12 +63,12 @@ export const SlotWord = { handle: 0, slab: 1, meta: 2, tableIdLow: 3, actorIndic
 /** Handle of a table that cannot be read. */
 export const noHandle = -1
 const granuleBytes = 4096
-/** Maximum size of a record in the record cache, in bytes. A larger one fills much of its block. */
-export const recordFrameBytes = 256
 /**
- * Share of the caches for single records: frequently read ones whose blocks are rarely read
- * otherwise.
+ * Maximum size of a record in the record cache, in bytes. Larger records fill much of a block, so
+ * the block cache serves them well enough.
  */
+export const recordFrameBytes = 256
+/** Share of the cache memory for the record cache. It holds hot records from cold blocks. */
 const recordsShare = 1 / 4
 
 /** The shared memory of a shard's tables. It can be posted to any thread. */
@@ -272,7 +272,7 @@ export class TableView {
     return Atomics.load(this.#control, ViewWord.damagedReads)
   }
 
-  /** Low half of the id of the last table in which damage was met. */
+  /** Low half of the id of the last table in which damage was found. */
   get damagedTable(): number {
     return Atomics.load(this.#control, ViewWord.damagedTable)
   }
