@@ -65,14 +65,16 @@ export type NodeOptions = {
   readonly durability: Durability
   /** Limit for values, in bytes. Buckets may only lower it. Default: `Limits.valueBytesDefault`. */
   readonly valueBytesMax?: number
-  /** The cluster to create if the catalog has none. Undefined: the node joins that of its seeds. */
+  /**
+   * The cluster to create if the catalog has none. Undefined: the node joins its seeds' cluster.
+   */
   readonly founds: Topology | undefined
   /**
    * Whether the cluster is new and this node has never held any of its data, so that it cannot have
    * lost any. Default: false.
    */
   readonly isClusterNew?: boolean
-  /** Location of the catalog. If it has changed, the catalog is a copy, which may be old. */
+  /** Identifies the data directory. If it has changed, the catalog is a copy, which may be old. */
   readonly place?: string
   /** The actor that names the writes of this run, until it is replaced. */
   readonly actor: ActorId
@@ -130,7 +132,7 @@ export class Node {
   #isFounding = false
   readonly #options: NodeOptions
   readonly #server: ReplicaServer
-  /** Changes when data may have been lost here, which voids earlier statements about it. */
+  /** Changes when data may have been lost here, which invalidates this node's earlier replies. */
   #life: number
   readonly clockWatch: ClockWatch
   readonly #catchUp: CatchUp

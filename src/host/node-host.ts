@@ -307,7 +307,7 @@ export class NodeHost {
   }
 
   /**
-   * Keeps the actor. Call this when no other member knows a later write of it than this node does.
+   * Keeps the actor. Call this when no other member has seen a higher counter of it than this node.
    */
   trustActor(): void {
     this.#actor.isInDoubt = false
@@ -322,7 +322,7 @@ export class NodeHost {
     return this.#mayLackWrites
   }
 
-  /** Whether the node was ever told to join a cluster. It may not have joined yet. */
+  /** Whether the node was ever configured to join a cluster. It may not have joined yet. */
   get isJoining(): boolean {
     return this.#record.isJoining
   }
@@ -342,7 +342,7 @@ export class NodeHost {
     return new ReplicaBoard(this.#member!.replicas)
   }
 
-  /** Whether the node was ever a member. If it is none now, it was removed from its cluster. */
+  /** Whether the node was ever a member. If it no longer is, it was removed from its cluster. */
   get wasMember(): boolean {
     return this.#record.wasMember
   }

@@ -26,7 +26,7 @@ export class ShardThreads {
       const forget = (): void => {
         if (this.#waiting.get(shard) === thread) this.#waiting.delete(shard)
       }
-      // Then `start` creates another one, and its user hears of the error.
+      // Then `start` creates another one, and its caller gets the error.
       thread.worker.on('error', forget).on('exit', forget)
     }
   }

@@ -104,7 +104,7 @@
  *        { u16 keyBytes, u32 setBytes, key, set (versions/set-codec.ts) }
  *        The sets have values only with ListFlag.withValues.
  *
- * The kinds ask and answer never reach a shard. A worker's front and the node thread of a cluster
+ * The kinds ask and answer never reach a shard. A serving thread and the node thread of a cluster
  * member exchange them (host/threads/request-link.ts).
  */
 
@@ -161,7 +161,7 @@ export const CommandFlag = {
    * leaves a tombstone even if there was no value.
    */
   replicated: 32,
-  /** Refuse the write with WRONG_EPOCH if another node holds the partition, too, or did so. */
+  /** Refuse the write with WRONG_EPOCH if another node holds or ever held the partition. */
   ifAlone: 64,
 } as const
 

@@ -64,7 +64,7 @@ export const ControlWord = {
   writeRefusal: 75,
   ownerReads: 76,
   logKiB: 77,
-  /** How often the counters were published. Incremented after all others are written. */
+  /** Number of times that the counters were published. Incremented after all others are written. */
   published: 78,
   /**
    * Open tables, their bytes on disk, their bytes in memory, and the most tables that a lookup may
@@ -88,7 +88,10 @@ export const ControlWord = {
   lateUs: 90,
   /** 1: writers are slowed down or stopped, so jobs that free memory must not pause. */
   writersWait: 103,
-  /** How often the log or the tables lacked disk space. An increase asks for the disk reserve. */
+  /**
+   * Number of times that the log or the tables ran out of disk space. An increase makes the node
+   * release the disk reserve.
+   */
   diskFullMet: 91,
   /** Tables with damage, data checked for damage, and completed checks of all tables. */
   tablesDamaged: 100,
@@ -136,10 +139,9 @@ const cacheShareMax = 1 / 2
 export const segmentsMin = 8
 
 /**
- * Divides a shard's budget into at least `segmentsMin` segments, and reserves address space for
- * half as many again. The index may take up to half of the budget, which records of 28 bytes would
- * need. A log on disk may be larger than the current budget, so address space is reserved for all
- * of it.
+ * Divides a shard's budget into at least `segmentsMin` segments, and reserves address space for 50
+ * % more. The index may take up to half of the budget, which records of 28 bytes would need. A log
+ * on disk may be larger than the current budget, so address space is reserved for all of it.
  */
 export function planShard(budgetBytes: number, segmentBytes: number, segmentsOnDisk: number): ShardPlan {
   const affordable = Math.max(segmentsMin, Math.floor(budgetBytes / segmentBytes))

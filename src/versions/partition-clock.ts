@@ -5,10 +5,9 @@
  *
  *     actor a:  base 7, dots 9 10 13            1 2 3 4 5 6 7 . 9 10 . . 13
  *
- * If the clock covers the dot of a version that is not held, the version was here and has been
- * replaced. So a replica can forget deleted keys entirely and still refuse late copies of them
- * (`syncWithClock`). The difference of two clocks names the writes that one replica has and the
- * other lacks.
+ * If the clock covers a dot but the replica lacks its version, that version has been replaced. So a
+ * replica can forget deleted keys entirely and still refuse late copies of them (`syncWithClock`).
+ * The difference of two clocks names the writes that one replica has and the other lacks.
  *
  * The rule for callers: **a clock is never ahead of the data.** Add a dot only in the group commit
  * that holds its version. Join another replica's clock only after everything that it covers has
@@ -218,8 +217,8 @@ export class PartitionClock {
 
   /**
    * Records a dot whose version is being made durable. Returns false if the dot is too far above
-   * the base. That is safe, because the version is stored all the same. Allocates nothing if dots
-   * arrive in order.
+   * the base. That is safe, because the version is stored anyway. Allocates nothing if dots arrive
+   * in order.
    */
   add(actor: ActorIndex, counter: number): boolean {
     assert(Number.isInteger(counter) && counter > 0 && counter <= counterMax, 'A counter must be 1 to 2^48 - 1')

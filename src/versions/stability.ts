@@ -7,9 +7,9 @@
  * The same applies to versions with an expiry. A replica may forget one when every replica has it,
  * and it has expired by every replica's own clock.
  *
- * What is stable only grows, and what one replica has found out stays true. So replicas that
- * compare their data first take the greater of what each knows. Then both count the same versions
- * in their hash trees.
+ * The set of stable writes only grows, and is valid for all replicas. So two replicas merge their
+ * stable sets before they compare their data. Then both count the same versions in their hash
+ * trees.
  *
  *   stable    u64 expiredBeforeMs  a clock with bases only (partition-clock.ts)
  *   attested  u64 nowMs  u32 clockBytes  clock  stable
@@ -36,7 +36,7 @@ export const nothingStable: Stable = Object.freeze({ vector: Object.freeze([]), 
 /** `expiredBeforeMs` moves in steps, so that it rarely changes. */
 const expiryStepMs = 60_000
 
-/** What one replica says about itself. */
+/** One replica's report of its own state. */
 export type Attested = {
   /** The dots that it has on stable storage. */
   readonly clock: PartitionClock
@@ -44,7 +44,7 @@ export type Attested = {
   readonly nowMs: number
 }
 
-/** Returns what is stable, if these are all replicas. */
+/** Computes the stable writes. `replicas` must include every replica of the partition. */
 export function stableOf(replicas: readonly Attested[], graceMs: number): Stable {
   const [first, ...others] = replicas.map(({ clock }) => clock.bases())
   if (first === undefined) return nothingStable
@@ -58,7 +58,7 @@ export function stableOf(replicas: readonly Attested[], graceMs: number): Stable
   return { vector, expiredBeforeMs: Math.max(0, Math.floor(earliestMs / expiryStepMs) * expiryStepMs) }
 }
 
-/** Returns what both know together, or `a` itself if `b` adds nothing. */
+/** Returns the union of both, or `a` itself if `b` adds nothing. */
 export function joinStable(a: Stable, b: Stable): Stable {
   if (a.expiredBeforeMs >= b.expiredBeforeMs && descends(a.vector, b.vector)) return a
   return {
@@ -85,7 +85,7 @@ export function decodeStable(bytes: Uint8Array, actorIndex: ActorIndexer): Stabl
   return typeof clock === 'string' ? clock : { vector: clock.bases(), expiredBeforeMs }
 }
 
-/** Encodes what a replica says about itself, and what it knows to be stable. */
+/** Encodes a replica's own state, and the writes that it knows to be stable. */
 export function encodeAttested(clock: Uint8Array, nowMs: number, stable: Uint8Array): Uint8Array {
   const writer = new ByteWriter(64)
   writer.u64(nowMs)

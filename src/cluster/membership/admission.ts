@@ -7,8 +7,8 @@
  *
  * If there is no cluster yet, `sunwise cluster init` founds one at one node. That node needs the
  * votes of a majority of the listed nodes, its own included. A node votes for one founder at a
- * time. So two nodes cannot both found a cluster at the same time. Neither can a node with an empty
- * disk that cannot reach its cluster.
+ * time. So two nodes cannot both found a cluster at the same time. A node that lost its disk and
+ * cannot reach its cluster cannot found a second one either.
  *
  * The nodes that voted for the founder are members of its cluster from the first epoch on. No data
  * has to move to them. They learn of the cluster like any other node: by asking. Until then they
@@ -41,7 +41,7 @@ import type { NewMember } from '../topology/transitions.ts'
 /** Shared by all nodes of a cluster. */
 export type ClusterIdentity = { readonly clusterId: string; readonly clusterKey: Uint8Array }
 
-/** What a founding member says about itself. */
+/** The weight and zone of a founding member. */
 export type FounderPlace = { readonly weight: number; readonly zone: string }
 
 export type AdmissionMessage = { readonly nonce: Uint8Array } & (

@@ -239,7 +239,7 @@ function hasMajority(list: readonly string[], n: number, isCounted: (nodeId: str
   return count * 2 > length
 }
 
-/** How far a node is with the moves in progress. */
+/** A node's progress with the current moves. */
 export type MoveProgress = {
   /**
    * The node uses this epoch, and has finished all requests that it accepted under earlier ones. 0:

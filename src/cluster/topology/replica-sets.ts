@@ -73,7 +73,7 @@ export function quorumsMissing({ partitions }: Topology, answers: (nodeId: strin
 }
 
 /**
- * How far one side of a request is. Requests carry the standing of the sender, and the replica
+ * One node's view of a partition. Requests carry the standing of the sender, and the replica
  * compares it with its own.
  */
 export type Standing = {

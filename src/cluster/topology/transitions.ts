@@ -249,8 +249,8 @@ function stayed(members: Members, nodeId: string): Members | Refusal {
 }
 
 /**
- * Returns a bucket that cannot spare this node. In some partition, the other replicas do not form a
- * majority and may lack writes.
+ * Returns a bucket that could lose writes without this node. In some partition, the other replicas
+ * do not form a majority and may lack writes.
  */
 function bucketThatMisses(topology: Topology, nodeId: string): TopologyBucket | undefined {
   const isMissed = ({ stage, old, new: added }: PartitionState, n: number): boolean =>
@@ -299,8 +299,8 @@ export function forceRemove(topology: Topology, nodeId: string): Topology | Refu
     .map((member) => (member.replaces === nodeId ? { ...member, replaces: undefined } : member))
   if (rest.length === 0) return refusal('LAST_MEMBER', 'Cannot remove the only member')
   const hasNormal = electableMembers(rest).length > 0
-  // If nobody can vote any more, all remaining members become normal, so that the cluster can still
-  // decide.
+  // If no member can vote any more, all remaining members become normal, so that the cluster can
+  // still decide.
   const members = hasNormal
     ? rest
     : rest.map((member) => ({ ...member, state: 'normal' as const, replaces: undefined }))
@@ -322,7 +322,7 @@ export function forceRemove(topology: Topology, nodeId: string): Topology | Refu
 
 /**
  * Records the id under which a member votes and proposes from now on. The member may have forgotten
- * what it voted under an earlier id.
+ * the votes that it cast under an earlier id.
  */
 export function nameAcceptor(topology: Topology, nodeId: string, acceptor: string): Topology | Refusal {
   const member = topology.members.find((other) => other.nodeId === nodeId)

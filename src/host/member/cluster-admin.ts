@@ -31,7 +31,7 @@ export type ClusterAdminOptions = {
   readonly self: () => NewMember
 }
 
-/** Its methods take a node that has a topology. */
+/** Every method requires a `node` that has a topology. */
 export class ClusterAdmin {
   readonly #options: ClusterAdminOptions
 

@@ -21,8 +21,8 @@
  * allows (hint-loader.ts). Marks do not survive a restart, but all partitions are compared again
  * then.
  *
- * A hint older than `ageMsMax` is dropped once a replica has its data. For a replica's own hint
- * that is at once. A fallback's hint first goes to another owner.
+ * A hint older than `ageMsMax` is dropped once a replica has its data. A replica's own hint already
+ * meets that condition. A fallback's hint first goes to another owner.
  *
  * Sending waits for the repair budget. Each target limits its hints in flight (hint-credit.ts): one
  * at first, at most `inFlightMax`.
@@ -173,8 +173,8 @@ export class HintStore implements HintKeeper {
   }
 
   /**
-   * Whether this node may keep something that the target missed, including hints of earlier runs.
-   * If loading is paused because memory is full, hints that are not loaded yet do not count.
+   * Whether this node may have writes that the target missed, including hints of earlier runs. If
+   * loading is paused because memory is full, hints that are not loaded yet do not count.
    */
   hasPendingFor(target: string): boolean {
     return this.#queues.has(target) || (this.isLoading && !this.#loader.isFull)
@@ -393,7 +393,7 @@ export class HintStore implements HintKeeper {
     return { partition: partitionOfKey(key), bucketId, key, set, lastWriteWins: bucket.conflict === 'lww', durability }
   }
 
-  /** The hint was not answered in time: the target or the network has too many of them. */
+  /** Lowers the target's limit after a timeout, which suggests too many hints in flight. */
   #slowDown(hint: Hint): void {
     BUG: if (plantedBug === 'drops an unanswered hint') return this.#drop(hint, () => {})
     const queue = this.#queues.get(hint.target)!

@@ -53,7 +53,7 @@ export type HttpTimeouts = {
   readonly checkMs: number
 }
 
-/** Delay after the start before the router is loaded. The node has less to do then. */
+/** Delay after the start before the router is loaded. By then the node is less busy. */
 const routerLoadMs = 3000
 /** When the server stops, it waits at most this long for clients to close their connections. */
 const leaveMs = 500

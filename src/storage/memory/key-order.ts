@@ -1,18 +1,18 @@
 /**
- * Keeps the keys that memory has of one partition in order. The hash table has no order, and a list
- * must find the next keys without visiting all of them.
+ * Keeps the in-memory keys of one partition in order. The hash table has no order, and a list must
+ * find the next keys without visiting all of them.
  *
  * Only the hashes of the keys are stored, in leaves. A leaf has the hashes of all keys after the
  * previous leaf, up to and including `last`, unsorted. To read a leaf, its hashes are looked up in
  * the hash table and the records found are sorted.
  *
  * A key therefore costs little more than four bytes, whatever its length. Replacing, moving or
- * removing a record needs no update here. A hash that leads to no record, or again to the same one,
- * is ignored, and removed when its leaf is divided. Only new keys must be reported, with `add`.
+ * removing a record needs no update here. A hash that is a duplicate or leads to no record is
+ * ignored, and removed when its leaf is divided. Only new keys must be reported, with `add`.
  *
  * A pass over the hash table builds the order in slices, between which writes continue. Hashes do
- * not follow the order of keys, so the first slices are a fair sample. Leaves are divided early,
- * while they are small, as finely as they must be in the end.
+ * not follow the order of keys, so the first slices are a fair sample. So leaves are split early,
+ * while they are small, into about as many as the full order needs.
  */
 import { compareBytes } from '../../base/bytes.ts'
 import { plantedBug } from '../../base/planted-bug.ts'

@@ -67,7 +67,7 @@ export class DroppedPartitions {
     this.#store = store
   }
 
-  /** Whether a partition was dropped and not given back. */
+  /** Whether a partition was dropped and not reassigned. */
   has(partition: number): boolean {
     return this.#isDropped[partition] === 1
   }

@@ -22,7 +22,7 @@ const slowMs = 0.05
 /** Minimum speed of reads from memory, in bytes per millisecond. */
 const fastBytesPerMs = 1_000_000
 /**
- * Reads measured together, and how many of them may be slow. One more, and their 99th percentile
+ * Number of reads in a window, and how many of them may be slow before the window's 99th percentile
  * exceeds `slowMs`.
  */
 const windowReads = 256

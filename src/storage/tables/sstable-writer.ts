@@ -322,7 +322,7 @@ export class TableWriter {
   }
 
   /**
-   * Adds the shortest start of a sort key that is greater than the last key of the previous block.
+   * Adds the shortest prefix of a sort key that is greater than the last key of the previous block.
    * Returns where the separator ends.
    */
   #addSeparator(bucketId: number, u8: Uint8Array, keyStart: number, keyBytes: number): number {

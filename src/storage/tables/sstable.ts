@@ -43,7 +43,7 @@
  * The sort key of a record is its bucket id in big-endian order followed by the key. Comparing sort
  * keys by bytes gives the order (bucket, key).
  *
- * Each block has a separator: the shortest start of its first sort key that is greater than every
+ * Each block has a separator: the shortest prefix of its first sort key that is greater than every
  * sort key of the block before. The first block of a partition has the empty separator. The
  * directory stores the prefix that all separators of a partition share. The index stores the rest:
  * its first eight bytes, big-endian in two words and padded with zeros, and its length. If the rest
@@ -64,7 +64,10 @@ export const footMagic = 0x31465753
 export const tableHeadBytes = 32
 export const tableFootBytes = 32
 export const blockHeaderBytes = 24
-/** Maximum size of a block in bytes, header and offsets included. A larger record has its own. */
+/**
+ * Maximum size of a block in bytes, header and offsets included. A larger record gets a block of
+ * its own.
+ */
 export const blockBytesWanted = 2048
 /** A `length` in the index from this value on is a heap offset plus this value. */
 export const longSeparator = 16

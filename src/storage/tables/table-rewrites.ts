@@ -57,7 +57,7 @@ export class TableRewrites {
   }
 
   /**
-   * Returns the merge to run now, if any. On a scarce disk, only one that needs at most
+   * Returns the merge to run now, if any. When disk space is low, only one that needs at most
    * `roomBytes`.
    */
   next(monotonicMs: number, roomBytes: number | undefined): Compaction | undefined {
