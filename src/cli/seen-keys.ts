@@ -1,7 +1,7 @@
 /**
  * Detects repeated keys among millions. It stores 53 bits of each key's hash: with eight million
- * keys, the chance that two are confused is 1 in 280. It stores at most `keysMax` keys, so the
- * number of repetitions found is a lower bound.
+ * keys, the chance of a collision is 1 in 280. It stores at most `keysMax` keys, so the number of
+ * repetitions found is a lower bound.
  */
 import { KeyHash } from '../base/key-hash.ts'
 

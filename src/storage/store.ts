@@ -249,7 +249,7 @@ export class Store {
     return this.#flusher?.isFlushing ?? false
   }
 
-  /** How often the log or the tables lacked disk space. */
+  /** Number of times that the log or the tables ran out of disk space. */
   get spaceErrors(): number {
     return this.log.spaceErrors + (this.tables?.spaceWants ?? 0) + (this.#flusher?.spaceWants ?? 0)
   }

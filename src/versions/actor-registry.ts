@@ -1,7 +1,7 @@
 /**
- * Assigns an index to each actor that a thread meets. Version sets that are decoded from bytes use
- * these indices. An index is a u16, so their number is limited. Actors are never removed, because
- * their index may be in use.
+ * Assigns an index to each actor that a thread encounters. Version sets that are decoded from bytes
+ * use these indices. An index is a u16, so their number is limited. Actors are never removed,
+ * because their index may be in use.
  */
 import type { ActorIndex, ActorTable } from './version-set.ts'
 

@@ -55,7 +55,7 @@ export type MembershipParameters = {
   readonly suspicionLeastMsMax: number
   readonly gossipIntervalMs: number
   readonly gossipFanout: number
-  /** Each update is sent this many times log10(n), rounded up. */
+  /** Each update is sent `retransmitMultiplier` x log10(n) times, rounded up. */
   readonly retransmitMultiplier: number
   /** How long a dead member still receives gossip, in case it is alive. */
   readonly gossipToTheDeadMs: number
@@ -296,7 +296,7 @@ export class Membership {
 
   /**
    * Forgets nodes that are permanently gone. Nodes come and go under new ids, so the list would
-   * grow.
+   * otherwise keep growing.
    */
   #forgetGone(nowMs: number): void {
     for (const { nodeId, state, sinceMs } of [...this.#others]) {

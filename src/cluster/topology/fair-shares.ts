@@ -4,7 +4,7 @@
  *
  * A partition spreads its replicas over as many zones as possible: one in each, then a second in
  * each. No node holds two replicas of one partition. So the share of a zone or node has a lower and
- * an upper bound. What exceeds the bounds of some is divided among the others by weight.
+ * an upper bound. Any excess over a bound is divided among the others by weight.
  *
  * Shares are real numbers. placement.ts turns them into whole replicas.
  */

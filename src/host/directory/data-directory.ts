@@ -1,7 +1,7 @@
 /**
  * Prepares the data directory at a start, before any worker runs. Refuses unusable directories,
- * creates what is missing, and reports what must not be missing. Loads the node's identity, the
- * actor of this run, and its log.
+ * creates what is missing, and reports missing files that should exist. Loads the node's identity,
+ * the actor of this run, and its log.
  */
 import { randomBytes } from 'node:crypto'
 import { statSync } from 'node:fs'

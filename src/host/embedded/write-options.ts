@@ -5,7 +5,7 @@ import type { DeleteOptions, Key, PutOptions, Value } from '../../api/store.ts'
 import type { WriteOptions } from '../../replication/requests.ts'
 import { parseContext } from '../../server/http/request-fields.ts'
 
-/** The default of options. It marks a call without any, which is faster. */
+/** The default for `options`. Calls that pass it take a faster path. */
 export const noOptions = Object.freeze({})
 const ownedKey: WriteOptions = Object.freeze({ ownsKey: true })
 const copiedKey: WriteOptions = Object.freeze({})

@@ -158,7 +158,7 @@ export class PeerInlet {
     return undefined
   }
 
-  /** One function for all messages of the connection, because each message is passed with it. */
+  /** Created once per connection, because it is passed along with every message. */
   readonly #answer: Respond = (message) => {
     const isRead = this.#socket.writableLength <= unreadBytesMax
     if (this.#isEnded || !this.#socket.writable || !isRead || message.length > handshakeBytesMax) return false

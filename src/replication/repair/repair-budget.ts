@@ -28,8 +28,8 @@ export type RepairKind = (typeof repairKinds)[number]
 type Waiting = { readonly bytes: number; readonly go: () => void }
 
 /**
- * The bucket holds the bytes of this period. It is longer than the time between two ticks, but
- * short enough to make bursts harmless.
+ * Capacity of the token bucket, in milliseconds at the full rate. It is longer than the time
+ * between two ticks, but short enough to make bursts harmless.
  */
 const burstMs = 200
 

@@ -1,6 +1,6 @@
 /**
  * `GET|PUT|DELETE /v1/buckets[/{bucket}]`: buckets and their properties as JSON. This file checks
- * the names and types of fields. The node thread checks whether the numbers fit together.
+ * the names and types of fields. The node thread checks that the values are consistent.
  */
 
 import { formatDurationMs } from '../../base/duration.ts'

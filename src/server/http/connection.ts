@@ -70,7 +70,7 @@ export class Connection implements ExchangeConnection {
     return exchange.safe ? this.#runningUnsafe === 0 && this.#running < readsTogetherMax : this.#running === 0
   }
 
-  /** Returns whether all answers were sent. If not, waiting requests continue once they were. */
+  /** Returns whether all answers were sent. If not, waiting requests start once they are sent. */
   #isTaken(): boolean {
     const last = this.#lastBegun!
     if (last.writableFinished) {

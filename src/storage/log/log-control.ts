@@ -61,10 +61,7 @@ export type ClockEntry = { readonly partition: number; readonly actor: number; r
 /** The clock of a partition with replicas elsewhere, encoded. */
 export type TrackedClock = { readonly partition: number; readonly clock: Uint8Array }
 
-/**
- * One part in this many of a segment may hold the counters in its head, and as much the tracked
- * clocks.
- */
+/** The counters in a segment's head may take 1/8 of the segment, and so may the tracked clocks. */
 const clocksShare = 8
 const clockEntryBytes = 12
 
@@ -139,8 +136,8 @@ export function encodeClocks(entries: readonly ClockEntry[]): Uint8Array {
 }
 
 /**
- * `clocks` must be in the order of their partitions. `areAnew`: they replace what the log said
- * before.
+ * `clocks` must be in the order of their partitions. `areAnew`: they replace the earlier clocks in
+ * the log.
  */
 export function encodeTrackedClocks(clocks: readonly TrackedClock[], areAnew = false): Uint8Array {
   const runs: { readonly first: number; partitions: number; readonly clock: Uint8Array }[] = []

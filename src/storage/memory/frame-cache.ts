@@ -2,10 +2,10 @@
  * A cache of immutable pieces of tables in shared memory. Any thread reads it without a lock, and
  * any thread fills it. Two words name a piece: its owner, and its number within the owner. A name
  * always stands for the same data, so nothing is ever invalidated. Pieces of removed tables are
- * displaced over time. A piece larger than a frame takes several frames, each in its own set. It
- * can be read only while all of them are there.
+ * evicted over time. A piece larger than a frame takes several frames, each in its own set. It can
+ * be read only while all of them are there.
  *
- *   control, i32:          0 ways in use   1 pieces displaced so far
+ *   control, i32:          0 ways in use   1 pieces evicted so far
  *   sets, i32 x 32 each:   0 lock: 1 while a thread fills a frame   1 hand of the clock
  *                          2 referenced: one bit per way            3 zero
  *                          4..11 stamps: 0 never filled, odd while being filled
@@ -16,12 +16,12 @@
  * Each set replaces pieces by CLOCK (Corbato, 1968): the hand skips pieces that were used since its
  * last pass. A reader notes the stamp, copies what it needs, and then checks that the stamp has not
  * changed. Until then, any length that it reads may be torn. A thread that cannot lock a set does
- * not wait: it does without the cache. A thread that dies while it fills a frame therefore costs
- * one set, until the shard gets new memory.
+ * not wait: it bypasses the cache. A thread that dies while it fills a frame therefore costs one
+ * set, until the shard gets new memory.
  *
  * If the data is larger than the cache, most pieces are read only once. So only one piece in
- * `admitOneIn` may displace another. Pieces that are read often still get in, and the others cost
- * no copy.
+ * `admitOneIn` may evict another. Pieces that are read often still get in, and the others cost no
+ * copy.
  */
 import { copyWords } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
@@ -30,7 +30,7 @@ const waysMax = 8
 const setWords = 32
 const SetWord = { lock: 0, hand: 1, referenced: 2, stamps: 4, owners: 12, pieces: 20 } as const
 const ControlWord = { ways: 0, displaced: 1 } as const
-/** One in this many pieces may displace another. A power of two. */
+/** One in this many pieces may evict another. A power of two. */
 const admitOneIn = 4
 /**
  * A piece larger than a frame takes several. All frames but the first are stored under an owner
@@ -121,7 +121,7 @@ export class FrameCache {
     return this.ways === waysMax
   }
 
-  /** Number of pieces displaced by others, by any thread. Wraps as a u32, and may miss some. */
+  /** Number of pieces evicted, by any thread. Wraps as a u32, and may miss some. */
   get displaced(): number {
     return this.#control[ControlWord.displaced]! >>> 0
   }
@@ -151,7 +151,7 @@ export class FrameCache {
       // The stamp may belong to another piece that took the frame meanwhile.
       if (sets[base + SetWord.pieces + way] !== (piece | 0) || sets[base + SetWord.owners + way] !== (owner | 0))
         return false
-      // If two threads set a bit at once, one bit may be lost. Its piece is then displaced a little
+      // If two threads set a bit at once, one bit may be lost. Its piece is then evicted a little
       // early.
       const bit = 1 << way
       if ((sets[base + SetWord.referenced]! & bit) === 0) sets[base + SetWord.referenced]! |= bit
@@ -225,7 +225,7 @@ export class FrameCache {
     this.#keep(owner, piece, head, headWords, source, from, frameWords - headWords, mayDisplace)
   }
 
-  /** Whether the next piece may displace another. */
+  /** Whether the next piece may evict another. */
   #mayDisplace(): boolean {
     return (++this.#refused & (admitOneIn - 1)) === 0
   }

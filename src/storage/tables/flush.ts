@@ -149,7 +149,7 @@ export class SegmentScanner {
   readonly #directories: Int32Array
   readonly #chunks: readonly Int32Array[]
   readonly #isWanted: Uint8Array
-  /** What is stable in the current partition, if it has other replicas. */
+  /** The stable writes of the current partition, if it has other replicas. */
   #stable: Stable | undefined
   #addresses = new Uint32Array(1024)
   #count = 0

@@ -281,7 +281,7 @@ export class Tables {
     return this.#schedule.overLimit
   }
 
-  /** How often a merge that was needed did not fit on the disk. */
+  /** Number of times that a needed merge did not fit on the disk. */
   get spaceWants(): number {
     return this.#schedule.spaceWants
   }
