@@ -55,7 +55,7 @@ export type MembershipParameters = {
   readonly suspicionLeastMsMax: number
   readonly gossipIntervalMs: number
   readonly gossipFanout: number
-  /** Each update is sent `retransmitMultiplier` x log10(n) times, rounded up. */
+  /** Each update is sent `retransmitMultiplier` x ceil(log10(members + 1)) times. */
   readonly retransmitMultiplier: number
   /** How long a dead member still receives gossip, in case it is alive. */
   readonly gossipToTheDeadMs: number

@@ -3,7 +3,8 @@
  *
  *   topology  the latest decided epoch that the node knows, as in topology-bytes.ts
  *   vote      its vote on the next epoch. A flag of 1 means that the part after it is present:
- *               u8 version (1)  u32 epoch  u8 flag  promised ballot  u8 flag  accepted ballot, value
+ *               u8 version (1)  u32 epoch  u8 flag  promised ballot
+ *               u8 flag  accepted ballot and value
  *   ballot    the highest ballot that it proposed with:  u8 version (1)  u64 counter
  *   acceptor  the id under which it votes and proposes, and the data directory's identity:
  *               u8 version (1)  u64 id  u32 length  place

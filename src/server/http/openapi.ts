@@ -52,7 +52,8 @@ const queryParameters: Readonly<Record<QueryName, { readonly schema: Json; reado
   },
   durability: {
     schema: { enum: ['sync', 'interval', 'os'] },
-    description: 'When the write is acknowledged. sync: after fdatasync. interval: after write, with a periodic fdatasync. os: after write',
+    description:
+      'When the write is acknowledged. sync: after fdatasync. interval: after write, with a periodic fdatasync. os: after write',
   },
   prefix: { schema: text, description: 'Only keys that begin with these percent-encoded bytes' },
   prefix64: { schema: base64url, description: 'The prefix as base64url, instead of prefix' },

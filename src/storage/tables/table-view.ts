@@ -9,8 +9,8 @@
  *   slots, i32 x 8 each:        0 handle   1 slab of the meta   2 word of the meta in the slab
  *                               3 low half of the id
  *                               4 word of the actor indices in the slab; 0: no translation needed
- *                               5 cache key of the table: a new number each time it is opened 6, 7
- *                               zero
+ *                               5 cache key of the table: a new number each time it is opened
+ *                               6, 7 zero
  *   metas: slabs; each table has consecutive granules with its meta (sstable.ts) and actor indices
  *   pins, i32 x 32 for each thread: the version at which the thread began to read; 0: not reading
  *   caches of blocks and of records (frame-cache.ts)
