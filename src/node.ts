@@ -36,9 +36,10 @@ import { Transfers } from './replication/repair/transfers.ts'
 import { type PartitionRepairStatus, WorkReporter } from './replication/repair/work-report.ts'
 import { HintCredit } from './replication/replica/hint-credit.ts'
 import { LocalShards } from './replication/replica/local-shards.ts'
-import { PeerCalls, RepeatedRequests } from './replication/replica/peer-calls.ts'
+import { PeerCalls } from './replication/replica/peer-calls.ts'
 import { decodePeerMessage, encodePeerMessage, isRequest, refusalOf } from './replication/replica/peer-message.ts'
 import { admissionMessage, Channel, type Peer, PeerNetwork, type Respond } from './replication/replica/peer-network.ts'
+import { RepeatedRequests } from './replication/replica/repeated-requests.ts'
 import type { ReplicaBoard } from './replication/replica/replica-board.ts'
 import { ReplicaServer } from './replication/replica/replica-server.ts'
 import { Replicas } from './replication/replica/replicas.ts'
@@ -114,7 +115,7 @@ const incarnationKey = 'incarnation'
 const markKey = 'mark'
 
 export class Node {
-  readonly replica: LocalShards
+  readonly localShards: LocalShards
   readonly calls: PeerCalls
   readonly coordinator: Coordinator
   readonly quorums: Quorums
@@ -180,21 +181,21 @@ export class Node {
     this.hintCredit = new HintCredit(clock)
     const repair = { ledger: this.repairs, budget: this.repairBudget }
     this.calls = new PeerCalls({ clock, random, send })
-    this.replica = new LocalShards({
+    this.localShards = new LocalShards({
       ...options,
       isLost: (partition) => this.keeper.isLost(partition),
-      refused: (partition) => this.exchanges.bringUp(partition),
+      refused: (partition) => this.exchanges.repairFirst(partition),
     })
     const replicas = new Replicas({
       self: nodeId,
-      replica: this.replica,
+      localShards: this.localShards,
       hints: { keep: (...hint) => this.hints.keep(...hint) },
       calls: this.calls,
       routing,
     })
     const common = { ...options, ...repair, ...buckets, self: nodeId, routing, send, replicas }
     const bytesMax = options.hintBytesMax ?? Limits.hintBytesMax
-    this.hints = new HintStore({ ...common, replica: this.replica, bytesMax })
+    this.hints = new HintStore({ ...common, localShards: this.localShards, bytesMax })
     this.clockWatch = new ClockWatch({
       clock: options.wallClock ?? clock,
       random,
@@ -202,7 +203,7 @@ export class Node {
         [...this.#peers.members.keys()].filter((other) => this.membership.isAlive(other) && other !== nodeId),
       send: (to, bytes) => this.#peers.send(to, Channel.clock, bytes),
     })
-    const isClockAstray = (): boolean => this.clockWatch.isAstray
+    const isClockSkewed = (): boolean => this.clockWatch.isSkewed
     this.#catchUp = new CatchUp({
       self: nodeId,
       partners: () => this.keeper.partners,
@@ -218,23 +219,28 @@ export class Node {
     if (options.mayLackWrites === true) this.#catchUp.markUncertain()
     const isBehind = (partition: number, nodes: readonly string[]): boolean => this.#catchUp.isBehind(partition, nodes)
     const takesDots = (other: string): boolean => this.#peers.takesDots(other)
-    this.quorums = new Quorums({ ...common, hints: this.hints, isClockAstray, isBehind, takesDots })
-    this.coordinator = new Coordinator({ ...options, member: nodeId, replica: this.replica, quorums: this.quorums })
+    this.quorums = new Quorums({ ...common, hints: this.hints, isClockSkewed, isBehind, takesDots })
+    this.coordinator = new Coordinator({
+      ...options,
+      member: nodeId,
+      localShards: this.localShards,
+      quorums: this.quorums,
+    })
     this.#lost = new LostPartitions(catalog)
     this.keeper = new PartitionKeeper({
       self: nodeId,
-      replica: this.replica,
+      localShards: this.localShards,
       lost: this.#lost,
       isAlive: (other) => routing().isAlive(other),
       exchangedIn: (partition, peer, isGiven) => this.repairs.exchangedIn(partition, peer, isGiven),
-      bringUp: (partition) => this.exchanges.bringUp(partition),
+      repairFirst: (partition) => this.exchanges.repairFirst(partition),
       isCompared: (partition) => this.exchanges.comparedWith(partition) !== undefined,
       isCopying: (partition) => this.transfers.isCopying(partition),
       forget: (partition) => this.repairs.forget(partition),
     })
     this.exchanges = new Exchanges({
       ...common,
-      replica: this.replica,
+      localShards: this.localShards,
       restMs: options.exchangeRestMs,
       partitions: this.keeper,
       muchDiffers: (partition) => {
@@ -242,13 +248,13 @@ export class Node {
         if (this.#lost.has(partition)) this.transfers.fill(partition, since)
       },
     })
-    const { replica, hints, hintCredit: credit } = this
-    const bringUp = (partition: number): void => this.exchanges.bringUp(partition)
+    const { localShards, hints, hintCredit: credit } = this
+    const repairFirst = (partition: number): void => this.exchanges.repairFirst(partition)
     const dropsOf = (partition: number): number => this.keeper.dropsOf(partition)
     this.#life = random.u32()
     const life = (): number => this.#life
     const coordinate = this.quorums.coordinate.bind(this.quorums)
-    this.#server = new ReplicaServer({ ...common, coordinate, life, replica, credit, bringUp, dropsOf })
+    this.#server = new ReplicaServer({ ...common, coordinate, life, localShards, credit, repairFirst, dropsOf })
     const liveBuckets = (): Iterable<Bucket> => this.#buckets.values()
     this.transfers = new Transfers({ ...common, buckets: liveBuckets })
     this.#rollback = new RollbackCheck({
@@ -259,7 +265,7 @@ export class Node {
       isNew: catalog.get('topology/topology') === undefined,
       clock,
       calls: this.calls,
-      replica,
+      localShards,
       hints,
       lacksData: () => this.#lacksData(),
       storeMark: (mark, done) => storeNumber(catalog, markKey, mark, done),
@@ -328,7 +334,7 @@ export class Node {
     const { partitions = [] } = this.chain.topology ?? {}
     return partitions.some(
       (state, partition) =>
-        (this.#lost.has(partition) || this.replica.isResyncing(partition)) &&
+        (this.#lost.has(partition) || this.localShards.isResyncing(partition)) &&
         replicasOf(state, 'stability').includes(this.#options.nodeId),
     )
   }
@@ -341,7 +347,7 @@ export class Node {
     this.#lost.addAll(() => this.#begin())
     if (this.#routing === undefined) return
     this.#doubt()
-    this.#trackAnew()
+    this.#retrack()
   }
 
   /** Starts to use the topology of an earlier run. */
@@ -421,7 +427,7 @@ export class Node {
    */
   shardDown(shard: number): void {
     this.#doubt()
-    this.replica.shardDown(shard)
+    this.localShards.shardDown(shard)
   }
 
   /** Withdraws what this node reported about its data, because some may be lost. */
@@ -437,12 +443,12 @@ export class Node {
    * partitions have replicas elsewhere.
    */
   shardRestarted(): void {
-    this.#trackAnew()
+    this.#retrack()
   }
 
-  #trackAnew(): void {
+  #retrack(): void {
     this.#options.board.hide()
-    this.keeper.trackAnew()
+    this.keeper.retrack()
     this.#showReplicas()
   }
 
@@ -468,7 +474,7 @@ export class Node {
     if (this.#routing === undefined) return
     this.#peers.remember(from)
     // A sender with a newer epoch has the topology that this node lacks.
-    if (message.epoch > this.#routing.epoch) this.chain.heardOf(message.epoch, from.address)
+    if (message.epoch > this.#routing.epoch) this.chain.noteEpoch(message.epoch, from.address)
     if (isRequest(message)) this.#server.receive(from.nodeId, message, ageMs)
     else this.calls.receive(from.nodeId, message)
   }
@@ -508,7 +514,7 @@ export class Node {
 
   /** Handles a reply of a shard. */
   receiveReply(u8: Uint8Array, i32: Int32Array, start: number): void {
-    this.replica.receive(u8, i32, start)
+    this.localShards.receive(u8, i32, start)
   }
 
   /** Call this every 20 to 100 ms. */
@@ -518,7 +524,7 @@ export class Node {
     this.#lost.tick()
     this.#rollback.tick()
     if (this.#isChecking) {
-      this.replica.tick()
+      this.localShards.tick()
       this.calls.tick()
       this.hints.load()
       return
@@ -529,7 +535,7 @@ export class Node {
       if (founds !== undefined && !this.#isFounding) this.#found(founds)
       return
     }
-    this.replica.tick()
+    this.localShards.tick()
     this.quorums.tick()
     this.calls.tick()
     this.repairBudget.tick()

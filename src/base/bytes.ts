@@ -251,3 +251,11 @@ export class ByteReader {
     return true
   }
 }
+
+/**
+ * Returns the same memory as a plain Uint8Array. `slice` of a Buffer does not copy, and code that
+ * handles both types is slower.
+ */
+export function plainBytes({ buffer, byteOffset, length }: Uint8Array): Uint8Array {
+  return new Uint8Array(buffer, byteOffset, length)
+}

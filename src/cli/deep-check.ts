@@ -2,7 +2,7 @@
  * The part of `doctor` that reads all logs of a data directory, with one verdict per shard, and
  * checks the metadata of its tables.
  */
-import { glanceAtTables } from '../host/backup/directory-check.ts'
+import { checkTablesQuickly } from '../host/backup/directory-check.ts'
 import { checkLogs } from '../host/directory/log-check.ts'
 import type { DeepCheck, Verdict } from './doctor-command.ts'
 import { formatBytes, formatCount } from './quantity.ts'
@@ -22,7 +22,7 @@ export const deepCheck: DeepCheck = async (directory) => {
 
 async function tablesVerdict(directory: string): Promise<Verdict> {
   const check = 'tables'
-  const { tables, findings } = await glanceAtTables(directory)
+  const { tables, findings } = await checkTablesQuickly(directory)
   const detail = `${formatCount(tables)} tables`
   if (findings.length === 0) return { check, state: 'ok', detail: `${detail}; "sunwise verify" checks them in full` }
   const advice = 'restore a backup; "sunwise verify" lists all damage'

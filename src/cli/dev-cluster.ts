@@ -23,7 +23,7 @@ import { DevProcess, type NodeReady } from './dev-process.ts'
 import type { ExitCode } from './failure.ts'
 import { formatAddress } from './quantity.ts'
 import { type SettingName, SettingTable } from './settings.ts'
-import { sayHowToTalk } from './start-command.ts'
+import { printExamples } from './start-command.ts'
 import { note, tell } from './terminal.ts'
 
 /** Pause before a restart. It gives users time to see how the others react. */
@@ -336,7 +336,7 @@ export async function devClusterCommand(context: CommandContext, count: number):
     const nodes = await cluster.start(count)
     if (nodes !== undefined) {
       tell(terminal.stdout, readyLine(context, nodes))
-      sayHowToTalk(context, nodes[0]!.http, nodes.at(-1)!.http)
+      printExamples(context, nodes[0]!.http, nodes.at(-1)!.http)
     }
     return (await cluster.ended()) ? 0 : 1
   } finally {

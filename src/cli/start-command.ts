@@ -175,7 +175,7 @@ export function startCommand(context: CommandContext, startServer: StartServer):
 }
 
 /** Prints examples on stderr that write to one node and read from another one, or from the same. */
-export function sayHowToTalk(context: CommandContext, writtenAt: string, readAt: string): void {
+export function printExamples(context: CommandContext, writtenAt: string, readAt: string): void {
   const { terminal } = context
   if (context.output === 'json') return
   const bold = (text: string): string => styled(terminal, terminal.stderr, 'bold', text)
@@ -191,5 +191,5 @@ export function sayHowToTalk(context: CommandContext, writtenAt: string, readAt:
 
 /** Runs a server for experiments and prints examples on stderr. */
 export function devCommand(context: CommandContext, startServer: StartServer): Promise<ExitCode> {
-  return serve(context, startServer, (http) => sayHowToTalk(context, http, http))
+  return serve(context, startServer, (http) => printExamples(context, http, http))
 }

@@ -96,8 +96,8 @@ export async function repairCommand(context: CommandContext): Promise<void> {
         const nowMs = performance.now()
         if (silentText(document) === '') heardAllMs = nowMs
         // The totals do not include nodes that did not answer yet.
-        const isToldByAll = heardAllMs === nowMs || blocked > 0 || nowMs - heardAllMs > silentMsMax
-        if (done + blocked >= pairs && isToldByAll) break
+        const haveAllAnswered = heardAllMs === nowMs || blocked > 0 || nowMs - heardAllMs > silentMsMax
+        if (done + blocked >= pairs && haveAllAnswered) break
         await new Promise((resolve) => setTimeout(resolve, pollMs))
         document = (await client.cluster('repair')) as Row
       }

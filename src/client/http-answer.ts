@@ -2,7 +2,9 @@
  * Parses the server's answers: entries, receipts, and errors with the code and outcome of their
  * problem document. Checks every field, because the answer may come from another program.
  */
+
 import type { IncomingHttpHeaders } from 'node:http'
+import { plainBytes } from '../base/bytes.ts'
 import { type ErrorCode, ErrorTable, type Outcome, SunwiseError } from '../base/errors.ts'
 import type { Receipt } from '../replication/requests.ts'
 import { textOfBytes } from './key-bytes.ts'
@@ -52,11 +54,6 @@ export function stringIn(json: Json, name: string): string | undefined {
 }
 
 const encoder = new TextEncoder()
-
-/** Converts a Buffer to a plain Uint8Array, because some methods of the two differ. */
-export function plainBytes(buffer: Buffer): Uint8Array {
-  return new Uint8Array(buffer.buffer, buffer.byteOffset, buffer.length)
-}
 
 /**
  * Returns the bytes of the member `name64` (base64 or base64url), or else of the text member

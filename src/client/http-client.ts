@@ -13,6 +13,7 @@
  */
 import type { OutgoingHttpHeaders } from 'node:http'
 import type { SessionCarrier } from '../api/session-carrier.ts'
+import { plainBytes } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { bytesOfKey as bytesOfAnyKey } from '../base/given-bytes.ts'
 import { wholeMs } from '../base/whole-ms.ts'
@@ -32,7 +33,6 @@ import {
   isObject,
   type Json,
   parseJson,
-  plainBytes,
   type Reply,
   receiptOf,
   stringIn,

@@ -106,7 +106,7 @@ export class HttpSender {
 
   /** Refreshes the ring soon if an answer has a different epoch. */
   noteEpoch(epoch: number): void {
-    if (this.#ring !== undefined && this.#ring.epoch !== epoch) this.#hastenRing()
+    if (this.#ring !== undefined && this.#ring.epoch !== epoch) this.#refreshRingSoon()
   }
 
   /** Sends `call` and retries it if that is safe. @throws SunwiseError, always by the deadline */
@@ -154,7 +154,7 @@ export class HttpSender {
       tried.add(result.endpoint)
       if (result.reply !== undefined && call.accepted.includes(result.reply.status)) return result.reply
       const error = result.error ?? errorOfReply(result.reply, call.isRead)
-      if (error.code === 'WRONG_EPOCH') this.#hastenRing()
+      if (error.code === 'WRONG_EPOCH') this.#refreshRingSoon()
       const mayRepeat = call.isRead || call.isRepeatable === true || error.outcome === 'none'
       const isOver = !mayRepeat || !error.retryable || error.code === 'ABORTED' || error.code === 'RESPONSE_LIMIT'
       const isElsewhere = order.some((other) => !tried.has(other) && !other.circuit.isOpen)
@@ -246,7 +246,7 @@ export class HttpSender {
       endpoint.latency[latencyClass].record(durationMs)
     if (code !== 'NOT_READY' && code !== 'TIMEOUT' && code !== 'INTERNAL') return
     endpoint.circuit.failed(performance.now())
-    if (endpoint.circuit.isOpen) this.#hastenRing()
+    if (endpoint.circuit.isOpen) this.#refreshRingSoon()
   }
 
   /**
@@ -266,7 +266,7 @@ export class HttpSender {
     return turned.sort((one, other) => rank(one) - rank(other))
   }
 
-  #hastenRing(): void {
+  #refreshRingSoon(): void {
     this.#ringDueAtMs = Math.min(this.#ringDueAtMs, performance.now() + RING_AGE_MS.least)
   }
 

@@ -11,7 +11,7 @@ import type { SunwiseError } from '../base/errors.ts'
  *   replace   `by`, which waits to be admitted, takes the place of the node
  *   adjust    changes the node's share of the data, or its zone
  */
-export type MemberWish =
+export type MemberIntent =
   | { readonly type: 'join'; readonly nodeId?: string | undefined }
   | { readonly type: 'leave' | 'stay'; readonly nodeId: string }
   | { readonly type: 'remove'; readonly nodeId: string; readonly force: boolean }
@@ -32,7 +32,7 @@ export type ChangeMode = (typeof changeModes)[number]
 
 /** A change of the cluster that an operator requests. */
 export type ClusterChange =
-  | { readonly type: 'member'; readonly wish: MemberWish; readonly mode: ChangeMode }
+  | { readonly type: 'member'; readonly intent: MemberIntent; readonly mode: ChangeMode }
   /** Founds a cluster at this node, which must be waiting for one. */
   | { readonly type: 'init' }
   /** Applies the planned changes. `plan` identifies those that the operator has seen. */

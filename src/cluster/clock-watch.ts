@@ -115,7 +115,7 @@ export class ClockWatch {
   }
 
   /** Whether this node's clock is too far off to be trusted. */
-  get isAstray(): boolean {
+  get isSkewed(): boolean {
     return Math.abs(this.#offsetMs) > clockOffsetMsMax
   }
 
@@ -178,7 +178,7 @@ export class ClockWatch {
   #judge(): void {
     this.#offsetMs = medianOffset([...this.#heard.values()].map(({ offsetMs }) => offsetMs))
     if (this.#heard.size === 0) return
-    if (!this.isAstray) this.#correctionMs = 0
+    if (!this.isSkewed) this.#correctionMs = 0
     else this.#correctionMs = this.#heard.size > 1 ? this.#offsetMs : Math.min(0, this.#offsetMs)
   }
 }

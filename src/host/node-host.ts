@@ -116,12 +116,12 @@ export class NodeHost {
     createMemory: (shard) => this.#createMemory(shard),
     startThread: (shard, links) => this.#startThread(shard, links),
     receive: (shard, message, answer) => this.#receive(shard, message, answer),
-    changed: () => this.#bucketNews.settle(),
+    changed: () => this.#bucketBroadcast.settle(),
     beforeRestart: (cause) => this.#beforeRestart(cause),
     log: (line) => this.#options.log(line),
     onFatal: (cause) => this.#fatal(cause),
   })
-  readonly #bucketNews = new BucketBroadcast(this.#workers.all, (message) => this.#workers.broadcast(message))
+  readonly #bucketBroadcast = new BucketBroadcast(this.#workers.all, (message) => this.#workers.broadcast(message))
   /** Shared memory of a cluster member, the same for all workers. */
   readonly #member: Omit<MemberSeed, 'nodeId'> | undefined
   /** Resolves when all commits of table rows so far have ended. */
@@ -157,7 +157,7 @@ export class NodeHost {
     this.#jobs = new JobPool(options.config.directory)
     this.#diskWatch = this.#makeDiskWatch()
     this.buckets = new BucketRegistry(record, options.config.valueBytesMax, (buckets) =>
-      this.#bucketNews.tell(buckets, this.buckets.stored.nextBucketId),
+      this.#bucketBroadcast.tell(buckets, this.buckets.stored.nextBucketId),
     )
     const board = MemberBoard.create()
     const replicas = new SharedArrayBuffer(ReplicaBoard.bytes)
@@ -486,7 +486,7 @@ export class NodeHost {
         http,
       },
     }
-    shard.bucketsTaken = this.#bucketNews.version
+    shard.bucketsTaken = this.#bucketBroadcast.version
     return this.#threads.start(data, links)
   }
 
@@ -508,7 +508,7 @@ export class NodeHost {
         return
       case 'bucketsTaken':
         shard.bucketsTaken = message.version
-        this.#bucketNews.settle()
+        this.#bucketBroadcast.settle()
         return
       case 'unsyncedWanted':
         void this.#actor.noteUnsynced().catch((error: unknown) => this.#fatal(error))

@@ -96,10 +96,10 @@
  *      0 u8 kind   1 u8 outcome   2 u16 error   4 u32 requestId   8 u32 recordBytes
  *     12 u16 partition where the list continues   14 u8 ListEnd
  *     16 records (record.ts) without gaps; their actor indices are those of the shard's table
- *        | with ListEnd.behindKey: u32 keyBytes, key padded
+ *        | with ListEnd.afterKey: u32 keyBytes, key padded
  *
  *     with ListFlag.forReplica:
- *     12 u16 number of partitions covered; with behindKey, the last one only up to that key
+ *     12 u16 number of partitions covered; with afterKey, the last one only up to that key
  *     16 keys, padded together:
  *        { u16 keyBytes, u32 setBytes, key, set (versions/set-codec.ts) }
  *        The sets have values only with ListFlag.withValues.
@@ -131,14 +131,14 @@ export const FrameKind = {
  * Second byte of a list command. `alone` lists one partition only. `whole` does not split
  * partitions between pages.
  */
-export const ListFlag = { withValues: 1, behindKey: 2, alone: 4, forReplica: 8, whole: 16 } as const
+export const ListFlag = { withValues: 1, afterKey: 2, alone: 4, forReplica: 8, whole: 16 } as const
 
 /** Where a list continues. */
 export const ListEnd = {
   atPartition: 0,
-  behindLastRecord: 1,
+  afterLastRecord: 1,
   /** After a key that may not be in the list, because all keys up to it were dead. */
-  behindKey: 2,
+  afterKey: 2,
 } as const
 
 /** Second byte of a write command. */

@@ -135,7 +135,7 @@ export class Lists {
       limit: i32[word + 3]! >>> 0,
       bytesMax: i32[word + 4]! >>> 0,
       prefix: u8.slice(start + 32, start + 32 + prefixBytes),
-      after: flags & ListFlag.behindKey ? u8.slice(afterStart, afterStart + afterBytes) : undefined,
+      after: flags & ListFlag.afterKey ? u8.slice(afterStart, afterStart + afterBytes) : undefined,
       nowMs: joinHalves(i32[word + 6]!, i32[word + 7]!),
       withValues: (flags & ListFlag.withValues) !== 0,
       wholePartitions: (flags & ListFlag.whole) !== 0,
@@ -229,13 +229,13 @@ export class Lists {
         // Continue after the last key from this partition. If there is none, continue where this
         // answer started.
         const isBehind = chosen.length > before || after !== undefined
-        const goesOn = isBehind ? ListEnd.behindLastRecord : ListEnd.atPartition
+        const goesOn = isBehind ? ListEnd.afterLastRecord : ListEnd.atPartition
         return this.#reply(wanted, chosen, bytes, visited, { index, goesOn, stoppedAt: undefined, isFull: true })
       }
       const { stoppedAt } = page
       if (stoppedAt !== undefined) {
         const isFull = chosen.length >= limit
-        return this.#reply(wanted, chosen, bytes, visited, { index, goesOn: ListEnd.behindKey, stoppedAt, isFull })
+        return this.#reply(wanted, chosen, bytes, visited, { index, goesOn: ListEnd.afterKey, stoppedAt, isFull })
       }
       after = undefined
       index++
@@ -270,7 +270,7 @@ export class Lists {
 
   #reply(wanted: ListCommand, chosen: readonly ListedRecord[], bytes: number, visited: number, stop: ListStop): number {
     if (wanted.forReplica) {
-      this.#tellReplica(wanted, chosen, bytes, visited, stop)
+      this.#replyToReplica(wanted, chosen, bytes, visited, stop)
       return visited
     }
     this.#unanswered--
@@ -279,7 +279,7 @@ export class Lists {
   }
 
   /** Answers another replica, or continues in a later turn if the answer has space left. */
-  #tellReplica(
+  #replyToReplica(
     wanted: ListCommand,
     chosen: readonly ListedRecord[],
     bytes: number,
@@ -288,7 +288,7 @@ export class Lists {
   ): void {
     const { partitions, found } = wanted
     const entries = this.#entriesOf(chosen, wanted.withValues)
-    const end = goesOn === ListEnd.behindLastRecord ? keyOf(chosen.at(-1)!) : stoppedAt
+    const end = goesOn === ListEnd.afterLastRecord ? keyOf(chosen.at(-1)!) : stoppedAt
     const visits = found.visits + visited
     const covered = found.partitions + index
     // Only answers that are merged with those of other replicas (`nowMs` 0) may span several turns.
@@ -346,7 +346,7 @@ export class Lists {
     i32[word] = FrameKind.recordsReply
     i32[word + 1] = requestId
     i32[word + 2] = bytes
-    i32[word + 3] = covered | ((end === undefined ? ListEnd.atPartition : ListEnd.behindKey) << 16)
+    i32[word + 3] = covered | ((end === undefined ? ListEnd.atPartition : ListEnd.afterKey) << 16)
     let at = start + recordsReplyBytes
     for (const part of parts) {
       u8.set(part, at)
@@ -397,7 +397,7 @@ function hasFound({ found }: ListCommand): boolean {
 }
 
 function stopAtStart({ after }: ListCommand): ListStop {
-  const goesOn = after === undefined ? ListEnd.atPartition : ListEnd.behindKey
+  const goesOn = after === undefined ? ListEnd.atPartition : ListEnd.afterKey
   return { index: 0, goesOn, stoppedAt: after, isFull: true }
 }
 

@@ -2,9 +2,9 @@
 import { SunwiseError } from '../base/errors.ts'
 import type { Store } from '../storage/store.ts'
 import { compareCommandBytes } from './command.ts'
+import { readPartitions } from './command-codec.ts'
 import { PartitionCompare } from './partition-compare.ts'
 import { AnswerForm, noOrdinal, type ShardReplies } from './shard-replies.ts'
-import { readPartitions } from './write-command.ts'
 
 type Refuse = (thread: number, requestId: number, error: SunwiseError) => void
 

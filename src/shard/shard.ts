@@ -48,13 +48,13 @@ import {
   type VersionSet,
 } from '../versions/version-set.ts'
 import { CommandFlag, dotBit, FrameKind, joinHalves, vectorEntryBytes, writeCommandBytes } from './command.ts'
+import { readContext, readVersion } from './command-codec.ts'
 import { isHintValue, mergeHintValues } from './hint-record.ts'
 import { Lists } from './lists.ts'
 import { PartitionCommands } from './partition-commands.ts'
 import { AnswerForm, noOrdinal, type Replies, readOrdinal, type ShardClock, ShardReplies } from './shard-replies.ts'
 import { publishStatistics, type ShardCounts } from './shard-statistics.ts'
 import { type WaitingCommand, WaitingCommands } from './waiting-commands.ts'
-import { readContext, readVersion } from './write-command.ts'
 
 export type ShardEvents = {
   /**
@@ -157,7 +157,7 @@ export class Shard {
   /** Whether the shard waits for the disk or a job. Further turns do not help until that ends. */
   get waitsForOthers(): boolean {
     const { log, room, waitsForJob } = this.store
-    const waitsForLogFile = log.isPreparing && !room.mayGoOn
+    const waitsForLogFile = log.isPreparing && !room.mayContinue
     return this.#isDelayed || this.#isFullOfCold || waitsForJob || waitsForLogFile
   }
 

@@ -92,14 +92,14 @@ export function replayControl(
     const entries = decodeClocks(u8, i32, at)
     if (entries === undefined) return damaged(directory, 'clocks')
     for (const entry of entries) clocks.noteCounter(entry.partition, entry.actor, entry.counter)
-  } else if (kind === ControlKind.trackedClocks || kind === ControlKind.clocksAnew) {
+  } else if (kind === ControlKind.trackedClocks || kind === ControlKind.replacedClocks) {
     const indexOf = (low: number, high: number): number => actors.indexOf(low, high)
     const tracked = decodeTrackedClocks(u8, i32, at)
     if (tracked === undefined) return damaged(directory, 'tracked clocks')
     for (const { partition, clock: bytes } of tracked) {
       const clock = PartitionClock.decode(bytes, 0, bytes.length, indexOf)
       if (typeof clock === 'string') return damaged(directory, 'tracked clocks')
-      if (kind === ControlKind.clocksAnew) clocks.takeAnew(partition, clock)
+      if (kind === ControlKind.replacedClocks) clocks.replaceClock(partition, clock)
       else clocks.take(partition, clock)
       dropped.takeBack(partition)
     }

@@ -25,10 +25,10 @@ export const ControlWord = {
   mayHoldUnsynced: 2,
   /**
    * 1: the disk has no room for growth. The node thread writes this word and the next four
-   * (disk-keeper.ts). `diskNews` changes when writes that wait for space should be retried.
+   * (disk-keeper.ts). `diskVersion` changes when writes that wait for space should be retried.
    */
   diskFull: 3,
-  diskNews: 4,
+  diskVersion: 4,
   diskFreeKiB: 5,
   diskReserveKiB: 6,
   /** 1: merges must fit into the space that is left. */

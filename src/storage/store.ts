@@ -149,8 +149,8 @@ export class Store {
   #foundOld = 0
   /** Callbacks for the next `step`. */
   readonly #onStep: (() => void)[] = []
-  /** The last value of `ControlWord.diskNews` that was handled. */
-  #diskNews = 0
+  /** The last value of `ControlWord.diskVersion` that was handled. */
+  #diskVersion = 0
   #wasFull = false
   /** Why the last `allocate` returned 0. */
   refusal: SunwiseError | undefined
@@ -233,7 +233,7 @@ export class Store {
   get canAccept(): boolean {
     const log = this.log
     if (log.failure !== undefined) return true
-    return !this.staged.isScarce && log.openBytes < openBytesMax && this.room.mayGoOn
+    return !this.staged.isScarce && log.openBytes < openBytesMax && this.room.mayContinue
   }
 
   /**
@@ -777,7 +777,7 @@ export class Store {
     const log = this.log
     for (const waiting of this.#onStep.splice(0)) waiting()
     if (log.failure !== undefined) return
-    this.#heedDiskNews()
+    this.#handleDiskChange()
     if (monotonicMs - this.#lastIntervalSyncMs >= this.options.syncIntervalMs) {
       this.#lastIntervalSyncMs = monotonicMs
       log.retrySpace()
@@ -808,10 +808,10 @@ export class Store {
   }
 
   /** Retries everything that failed with DISK_FULL as soon as the disk may have space again. */
-  #heedDiskNews(): void {
-    const news = Atomics.load(this.#control, ControlWord.diskNews)
-    if (news === this.#diskNews) return
-    this.#diskNews = news
+  #handleDiskChange(): void {
+    const news = Atomics.load(this.#control, ControlWord.diskVersion)
+    if (news === this.#diskVersion) return
+    this.#diskVersion = news
     this.log.retrySpace()
     this.#flusher?.retrySpace()
     this.tables?.retrySpace()

@@ -10,7 +10,8 @@ import { QuorumWrites } from '../../src/replication/coordinator/quorum-write.ts'
 import { OpenSession } from '../../src/replication/coordinator/sessions.ts'
 import { bucketNotHere, isTransientForRead, quorumNotMet } from '../../src/replication/quorum.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
-import { PeerCalls, RepeatedRequests } from '../../src/replication/replica/peer-calls.ts'
+import { PeerCalls } from '../../src/replication/replica/peer-calls.ts'
+import { RepeatedRequests } from '../../src/replication/replica/repeated-requests.ts'
 import { ReplicaBoard } from '../../src/replication/replica/replica-board.ts'
 import { mergePages } from '../../src/replication/replica/replica-pages.ts'
 import { ReplicaServer } from '../../src/replication/replica/replica-server.ts'
@@ -104,7 +105,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'takes timestamps from a clock that is far off',
-    plant: () => withOptions(QuorumWrites, () => ({ isClockAstray: () => false })),
+    plant: () => withOptions(QuorumWrites, () => ({ isClockSkewed: () => false })),
     test: {
       file: 'test/sim/ring/coordinator-sim.test.ts',
       name: 'Coordinator: a node with a wrong clock forwards writes that need timestamps, and recovers',

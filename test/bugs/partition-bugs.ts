@@ -158,10 +158,10 @@ export const bugs: readonly Bug[] = [
   {
     name: 'answers with a clock from before damage and a tree from after it',
     plant: () =>
-      withOptions(ReplicaServer, ({ replica }) => ({
-        replica: overriding(replica, {
+      withOptions(ReplicaServer, ({ localShards }) => ({
+        localShards: overriding(localShards, {
           compare: (verb, partition, payload, timeoutMs, done) =>
-            replica.compare(verb, partition, payload, timeoutMs, (error, bytes) =>
+            localShards.compare(verb, partition, payload, timeoutMs, (error, bytes) =>
               done(error, verb === CompareVerb.fence ? bytes?.map(() => 0) : bytes),
             ),
         }),
@@ -187,8 +187,8 @@ export const bugs: readonly Bug[] = [
   {
     name: 'does not start the resync of a damaged partition',
     plant() {
-      withOptions(PartitionKeeper, () => ({ bringUp: () => {} }))
-      withOptions(ReplicaServer, () => ({ bringUp: () => {} }))
+      withOptions(PartitionKeeper, () => ({ repairFirst: () => {} }))
+      withOptions(ReplicaServer, () => ({ repairFirst: () => {} }))
       wrap(HeldPartitions, 'hasWrites', () => false)
     },
     test: damageTest('damage is repaired although the node restarts during the resync'),
@@ -230,11 +230,11 @@ export const bugs: readonly Bug[] = [
   {
     name: 'forgets a loss in a restart',
     plant: () =>
-      withOptions(PartitionKeeper, ({ replica, lost }) => ({
-        replica: overriding(replica, {
+      withOptions(PartitionKeeper, ({ localShards, lost }) => ({
+        localShards: overriding(localShards, {
           track(partitions, ...rest) {
             for (const partition of partitions) lost.delete(partition)
-            replica.track(partitions, ...rest)
+            localShards.track(partitions, ...rest)
           },
         }),
       })),

@@ -52,7 +52,7 @@ class Clocks {
   }
 
   get astray(): readonly boolean[] {
-    return this.watches.map(({ isAstray }) => isAstray)
+    return this.watches.map(({ isSkewed }) => isSkewed)
   }
 }
 
@@ -76,7 +76,7 @@ test('ClockWatch: two nodes that differ both distrust their clocks, and a single
   // The offset of a peer that is gone expires after a while.
   clocks.alive[1] = false
   clocks.pass(130_000)
-  assert.equal(clocks.watches[0]!.isAstray, false)
+  assert.equal(clocks.watches[0]!.isSkewed, false)
 })
 
 test('ClockWatch: a wrong clock is corrected to the others, or to the earlier one of two nodes', () => {
@@ -121,7 +121,7 @@ test('ClockWatch: unsolicited replies and malformed messages are ignored', () =>
   watch!.receive('n1', encodeClockMessage({ type: 'tell', askedMs: 77, epochMs: 9_000_000_000 }))
   watch!.receive('n1', new Uint8Array(0))
   watch!.receive('n1', Uint8Array.of(1, 2, 3))
-  assert.equal(watch!.isAstray, false)
+  assert.equal(watch!.isSkewed, false)
 })
 
 test('medianOffset() counts this node as 0, and takes the larger of two middle offsets', () => {

@@ -4,15 +4,15 @@ import { Replicas, type ReplicasOptions } from '../../src/replication/replica/re
 /** Returns the replicas as `self` sees them. `shards` has only the calls that the test expects. */
 export function replicasOf(
   self: string,
-  shards: Partial<ReplicasOptions['replica']>,
+  shards: Partial<ReplicasOptions['localShards']>,
   calls: ReplicasOptions['calls'] = { ask: () => assert.fail('No peer is called') },
   epoch = (): number => 1,
 ): Replicas {
   return new Replicas({
     self,
-    replica: shards as ReplicasOptions['replica'],
+    localShards: shards as ReplicasOptions['localShards'],
     hints: { keep: () => assert.fail('This node is no fallback') },
     calls,
-    routing: () => ({ epoch: epoch(), standingOf: () => ({ epoch: epoch(), fence: epoch() }) }),
+    routing: () => ({ epoch: epoch(), epochsAt: () => ({ epoch: epoch(), fence: epoch() }) }),
   })
 }

@@ -28,7 +28,9 @@ function nodeAlone(): { readonly sim: RingSim; readonly node: SimNode } {
   const sim = new RingSim({ seed: 'merge', nodes: 1, operations: 0, faults: [], keys: [key.toString()] })
   sim.start()
   sim.pass(500)
-  sim.nodes[0]!.act(({ replica }) => replica.track([partition], false, 1000, (error) => assert.equal(error, undefined)))
+  sim.nodes[0]!.act(({ localShards }) =>
+    localShards.track([partition], false, 1000, (error) => assert.equal(error, undefined)),
+  )
   sim.pass(500)
   return { sim, node: sim.nodes[0]! }
 }
@@ -55,8 +57,8 @@ function setOf(
 /** Merges and waits. Returns the error code, or 'ok'. */
 function merge(sim: RingSim, node: SimNode, set: Uint8Array, bucketId = 1): string {
   let said: string | undefined
-  node.act(({ replica }) =>
-    replica.merge(bucketId, key, set, false, 'sync', 1000, (error) => {
+  node.act(({ localShards }) =>
+    localShards.merge(bucketId, key, set, false, 'sync', 1000, (error) => {
       said = error?.code ?? 'ok'
     }),
   )
@@ -154,8 +156,8 @@ test('Shard: a merge that cannot be written does not advance the clock, and can 
  */
 function lanesOf(sim: RingSim, node: SimNode): string {
   let lanes: Uint8Array | undefined
-  node.act(({ replica }) =>
-    replica.compare(CompareVerb.children, partition, Uint8Array.of(0, 0), 1000, (error, bytes) => {
+  node.act(({ localShards }) =>
+    localShards.compare(CompareVerb.children, partition, Uint8Array.of(0, 0), 1000, (error, bytes) => {
       assert.equal(error, undefined)
       lanes = bytes
     }),
@@ -201,8 +203,8 @@ test('Shard: writes to a deleted bucket do not change the hash tree', () => {
 test('LocalShards.compare(): invalid numbers of tree nodes are refused', () => {
   const { sim, node } = nodeAlone()
   let refusal: SunwiseError | undefined
-  node.act(({ replica }) =>
-    replica.compare(2, partition, Uint8Array.of(0xff, 0xff), 1000, (error) => {
+  node.act(({ localShards }) =>
+    localShards.compare(2, partition, Uint8Array.of(0xff, 0xff), 1000, (error) => {
       refusal = error
     }),
   )
@@ -222,8 +224,8 @@ function joinStable(
   const registry = new ActorRegistry()
   const payload = stable === undefined ? new Uint8Array(0) : encodeStable(stable, actors)
   let answer: Uint8Array | undefined
-  node.act(({ replica }) =>
-    replica.compare(CompareVerb.joinStable, partition, payload, 1000, (error, bytes) => {
+  node.act(({ localShards }) =>
+    localShards.compare(CompareVerb.joinStable, partition, payload, 1000, (error, bytes) => {
       assert.equal(error, undefined)
       answer = bytes
     }),
@@ -277,8 +279,8 @@ test('Shard: a replica attests only writes that are on stable storage', () => {
   const { sim, node } = nodeAlone()
   const mergeUnsynced = (counter: number): void => {
     let isDone = false
-    node.act(({ replica }) =>
-      replica.merge(1, key, setOf([[0, counter, 'x']], [{ actor: 0, counter }]), false, 'os', 1000, (error) => {
+    node.act(({ localShards }) =>
+      localShards.merge(1, key, setOf([[0, counter, 'x']], [{ actor: 0, counter }]), false, 'os', 1000, (error) => {
         assert.equal(error, undefined)
         isDone = true
       }),
@@ -303,8 +305,8 @@ test('Shard: a put that leaves siblings above the size limit is refused, a delet
     let said = ''
     const about = { isDelete, bucketId: 1, versionSetBytesMax: 1000, lastWriteWins: false, key, context }
     const rest = { ifMatch: undefined, ifNoneMatch: false, contentType: 'text/plain', expiresAtMs: 0 } as const
-    node.act(({ replica }) =>
-      replica.write({ ...about, ...rest, value: Buffer.alloc(valueBytes), durability: 'os' }, 1000, (error) => {
+    node.act(({ localShards }) =>
+      localShards.write({ ...about, ...rest, value: Buffer.alloc(valueBytes), durability: 'os' }, 1000, (error) => {
         said = error === undefined ? 'ok' : `${error.code} ${error.outcome}`
       }),
     )

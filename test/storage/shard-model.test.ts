@@ -559,7 +559,7 @@ class ModelRun {
       const words = new Int32Array(control)
       Atomics.store(words, ControlWord.diskFreeKiB, 1 << 20)
       Atomics.store(words, ControlWord.diskFull, isFull ? 1 : 0)
-      Atomics.add(words, ControlWord.diskNews, 1)
+      Atomics.add(words, ControlWord.diskVersion, 1)
     }
   }
 

@@ -33,9 +33,10 @@
  */
 import { ByteReader, ByteWriter, copyOf, equalBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import { noId, readId, writeId } from '../../base/hex-id.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import type { Random } from '../../env.ts'
-import { noId, readId, readText, writeId, writeText } from '../topology/topology-bytes.ts'
+import { readText, writeText } from '../topology/topology-bytes.ts'
 import type { NewMember } from '../topology/transitions.ts'
 
 /** Shared by all nodes of a cluster. */

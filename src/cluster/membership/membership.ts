@@ -274,7 +274,7 @@ export class Membership {
     if (passedMs > this.#parameters.pauseMs) this.#wasPaused(passedMs, nowMs)
     this.#endSuspicions(nowMs)
     this.#relay(nowMs)
-    this.#goOnProbing(nowMs)
+    this.#continueProbe(nowMs)
     if (nowMs >= this.#nextProbeMs) this.#beginProbe(nowMs)
     if (nowMs >= this.#nextLostMs) {
       this.#nextLostMs = nowMs + this.#parameters.probeIntervalMs
@@ -341,7 +341,7 @@ export class Membership {
   // Updates.
 
   #hear(update: MemberUpdate, nowMs: number): void {
-    if (update.nodeId === this.#self.nodeId) return this.#hearOfSelf(update)
+    if (update.nodeId === this.#self.nodeId) return this.#onOwnUpdate(update)
     const known = this.#members.get(update.nodeId)
     if (known === undefined) return this.#meet(update, nowMs)
     switch (update.state) {
@@ -349,7 +349,7 @@ export class Membership {
         if (update.incarnation > known.incarnation) this.#change(known, update, nowMs)
         return
       case 'suspect':
-        this.#hearSuspicion(known, update, nowMs)
+        this.#onSuspicion(known, update, nowMs)
         return
       default:
         if (update.incarnation < known.incarnation || known.state === 'dead' || known.state === 'left') return
@@ -370,7 +370,7 @@ export class Membership {
     this.#change(known, update, nowMs, true)
   }
 
-  #hearSuspicion(known: Known, update: MemberUpdate, nowMs: number): void {
+  #onSuspicion(known: Known, update: MemberUpdate, nowMs: number): void {
     if (update.incarnation < known.incarnation || known.state === 'dead' || known.state === 'left') return
     if (known.state === 'alive' || update.incarnation > known.incarnation) return this.#change(known, update, nowMs)
     const suspicion = known.suspicion!
@@ -381,12 +381,12 @@ export class Membership {
   }
 
   /** Refutes what others say about this node, unless it is true. */
-  #hearOfSelf({ state, incarnation }: MemberUpdate): void {
+  #onOwnUpdate({ state, incarnation }: MemberUpdate): void {
     const isTrue = state === this.#self.state && incarnation <= this.#self.incarnation
     if (isTrue || incarnation < this.#self.incarnation || this.#isLeaving) return
     this.#self.incarnation = incarnation + 1
     this.#options.refuted?.(this.#self.incarnation)
-    if (state !== 'alive') this.#worsen(1)
+    if (state !== 'alive') this.#raiseHealthScore(1)
     this.#announce(this.#self, this.#self.nodeId)
   }
 
@@ -459,7 +459,7 @@ export class Membership {
       this.#ping(lost, this.#nextSequence(), 'datagram')
   }
 
-  #goOnProbing(nowMs: number): void {
+  #continueProbe(nowMs: number): void {
     const probe = this.#probe
     if (probe === undefined || nowMs < probe.indirectAtMs) return
     if (nowMs >= probe.endMs) {
@@ -483,10 +483,10 @@ export class Membership {
   #probeFailed({ target, asked, nacks }: Probe, nowMs: number): void {
     if (this.#members.get(target.nodeId) !== target) return
     // If the helpers did not even report a silent target, the fault may be on this side.
-    this.#worsen(asked > 0 ? Math.max(0, asked - nacks) : 1)
+    this.#raiseHealthScore(asked > 0 ? Math.max(0, asked - nacks) : 1)
     if (target.state !== 'alive') {
       if (target.state === 'suspect')
-        this.#hearSuspicion(target, { ...this.#updateOf(target), from: this.#self.nodeId }, nowMs)
+        this.#onSuspicion(target, { ...this.#updateOf(target), from: this.#self.nodeId }, nowMs)
       return
     }
     this.#change(target, { ...this.#updateOf(target), state: 'suspect', from: this.#self.nodeId }, nowMs)
@@ -548,7 +548,7 @@ export class Membership {
     this.#probe = undefined
     this.#relays.clear()
     this.#nextProbeMs = nowMs + this.#parameters.probeIntervalMs
-    this.#worsen(1)
+    this.#raiseHealthScore(1)
   }
 
   // Gossip and push-pull.
@@ -629,7 +629,7 @@ export class Membership {
     return { nodeId, state, incarnation, from: this.#self.nodeId, address }
   }
 
-  #worsen(by: number): void {
+  #raiseHealthScore(by: number): void {
     this.#awareness = Math.min(this.#parameters.awarenessMax - 1, this.#awareness + by)
   }
 

@@ -19,8 +19,10 @@
  * `ping` names its target, because the address may have passed to another node. The decoder takes
  * any bytes and never throws.
  */
+
 import { assert } from '../../base/assert.ts'
 import { ByteReader, ByteWriter } from '../../base/bytes.ts'
+import { readId, writeId } from '../../base/hex-id.ts'
 
 export const membershipVersion = 1
 export const memberStates = ['alive', 'suspect', 'dead', 'left'] as const
@@ -154,17 +156,6 @@ function readHead(reader: ByteReader, type: (typeof types)[number]): Head | unde
     default:
       return undefined
   }
-}
-
-function writeId(writer: ByteWriter, id: string): void {
-  writer.u32(Number.parseInt(id.slice(8), 16))
-  writer.u32(Number.parseInt(id.slice(0, 8), 16))
-}
-
-function readId(reader: ByteReader): string {
-  const low = reader.u32()
-  const high = reader.u32()
-  return high.toString(16).padStart(8, '0') + low.toString(16).padStart(8, '0')
 }
 
 function writeAddress(writer: ByteWriter, address: string): void {

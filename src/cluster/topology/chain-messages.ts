@@ -18,9 +18,9 @@
  * The decoder takes any bytes and never throws. Each message has exactly one encoding.
  */
 import { ByteReader, ByteWriter } from '../../base/bytes.ts'
+import { readId, writeId } from '../../base/hex-id.ts'
 import { Limits } from '../../config.ts'
 import type { Accepted, Ballot, PaxosReply, PaxosRequest } from './paxos.ts'
-import { readId, writeId } from './topology-bytes.ts'
 
 export const chainVersion = 1
 

@@ -16,10 +16,10 @@
  * the other members tell the node (../../replication/repair/rollback-check.ts).
  */
 import { ByteReader, ByteWriter } from '../../base/bytes.ts'
+import { noId, readId, writeId } from '../../base/hex-id.ts'
 import type { Catalog, Done } from '../../env.ts'
 import { readAccepted, readBallot, writeAccepted, writeBallot } from './chain-messages.ts'
 import type { VoterState } from './paxos.ts'
-import { noId, readId, writeId } from './topology-bytes.ts'
 
 export type ChainRowName = 'topology' | 'vote' | 'ballot' | 'acceptor'
 

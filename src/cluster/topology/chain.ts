@@ -32,6 +32,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import { noId } from '../../base/hex-id.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import { Limits } from '../../config.ts'
 import type { Random } from '../../env.ts'
@@ -62,13 +63,13 @@ import {
   type TopologyChange,
 } from './proposals.ts'
 import { isRefusal, signed, type Topology, type TopologyMember, votersOf } from './topology.ts'
-import { applyDelta, decodeTopology, deltaHead, digestOf, encodeDelta, encodeTopology, noId } from './topology-bytes.ts'
+import { applyDelta, decodeTopology, deltaHead, digestOf, encodeDelta, encodeTopology } from './topology-bytes.ts'
 import { nameAcceptor, withAcceptor } from './transitions.ts'
 
 export type ChainParameters = ProposalParameters & {
   /** How often this node tells some member which epoch it has. */
   readonly syncIntervalMs: number
-  /** Minimum time between two requests for epochs that `heardOf` reports. */
+  /** Minimum time between two requests for epochs that `noteEpoch` reports. */
   readonly questionIntervalMs: number
 }
 
@@ -224,7 +225,7 @@ export class Chain {
   }
 
   /** Notes that another node uses this epoch, and requests it if it is newer than this node's. */
-  heardOf(epoch: number, address: string): void {
+  noteEpoch(epoch: number, address: string): void {
     if (epoch <= Math.max(this.#adopting, this.#epoch?.topology.epoch ?? 0) || this.#nowMs < this.#nextQuestionMs)
       return
     this.#nextQuestionMs = this.#nowMs + this.#parameters.questionIntervalMs
@@ -260,7 +261,7 @@ export class Chain {
     const forced = signed(outcome, newChange(this.#options.random))
     this.#adopt(forced, encodeTopology(forced), (error) => {
       if (error !== undefined) return done({ type: 'failed', error })
-      this.#tellAll(topology)
+      this.#broadcast(topology)
       done({ type: 'decided', topology: forced })
     })
   }
@@ -281,7 +282,7 @@ export class Chain {
     this.#nowMs = nowMs
     const message = decodeChainMessage(bytes)
     if (message === undefined || message.sender === this.#options.nodeId) return
-    if (this.#epoch === undefined) return this.#hearFirst(from, message)
+    if (this.#epoch === undefined) return this.#onFirstMessage(from, message)
     const { clusterId } = this.#epoch.topology
     const knowsNone = message.type === 'have' && message.clusterId === noId
     if (message.clusterId !== clusterId && !knowsNone) return
@@ -289,11 +290,11 @@ export class Chain {
       case 'have':
         return this.#compare(from, message.sender, message.epoch, message.digest)
       case 'whole':
-        return this.#hearWhole(message.value)
+        return this.#onWhole(message.value)
       case 'delta':
-        return this.#hearDelta(from, message.value)
+        return this.#onDelta(from, message.value)
       case 'request':
-        return this.#hearRequest(from, message.epoch, message.request)
+        return this.#onRequest(from, message.epoch, message.request)
       default:
         this.#proposals.receive(message.sender, message.epoch, message.reply, nowMs)
     }
@@ -302,7 +303,7 @@ export class Chain {
   // Catching up.
 
   /** Handles a message before this node has a chain. Adopts one only after `follow` gave seeds. */
-  #hearFirst(from: string, message: ChainMessage): void {
+  #onFirstMessage(from: string, message: ChainMessage): void {
     if (this.#seeds.length === 0) return
     if (message.type !== 'whole') {
       // Do not answer a node that has no chain either: the two would ask each other forever.
@@ -313,12 +314,12 @@ export class Chain {
     if (topology?.clusterId === message.clusterId) this.#adopt(topology, message.value)
   }
 
-  #hearWhole(value: Uint8Array): void {
+  #onWhole(value: Uint8Array): void {
     const topology = decodeTopology(value)
     if (topology?.clusterId === this.#epoch!.topology.clusterId) this.#adopt(topology, value)
   }
 
-  #hearDelta(from: string, value: Uint8Array): void {
+  #onDelta(from: string, value: Uint8Array): void {
     const { topology, digest } = this.#epoch!
     const after = applyDelta(topology, digest, value)
     if (after !== undefined) return this.#adopt(after, encodeTopology(after))
@@ -337,7 +338,7 @@ export class Chain {
     if (isForked) this.#options.forked?.(epoch, sender)
     if (isLatest) return
     // A delta is useless to a node that has another topology of the same epoch.
-    this.#send(from, isForked ? { type: 'whole', value: own.bytes } : this.#newsSince(epoch))
+    this.#send(from, isForked ? { type: 'whole', value: own.bytes } : this.#updateSince(epoch))
   }
 
   /** Stores an epoch, then makes it the current one. Ignores epochs that are not newer. */
@@ -365,7 +366,7 @@ export class Chain {
     else this.#voter.moveTo(topology.epoch + 1)
     this.#options.changed?.(topology, before?.topology)
     this.#proposals.conclude(topology)
-    this.#proposals.pursue()
+    this.#proposals.proposeNext()
   }
 
   #sync(): void {
@@ -381,12 +382,12 @@ export class Chain {
     this.#send(address, { type: 'have', epoch: this.#epoch?.topology.epoch ?? 0, digest: this.digest })
   }
 
-  #sendNews(address: string, since: number): void {
-    this.#send(address, this.#newsSince(since))
+  #sendUpdate(address: string, since: number): void {
+    this.#send(address, this.#updateSince(since))
   }
 
   /** Returns the difference to an earlier epoch, or the whole topology if that is smaller. */
-  #newsSince(since: number): ChainContent {
+  #updateSince(since: number): ChainContent {
     const { topology, bytes, digest } = this.#epoch!
     const known = this.#history.find((epoch) => epoch.topology.epoch === since)
     const delta = known === undefined ? undefined : encodeDelta(known.topology, known.digest, topology, digest)
@@ -395,19 +396,19 @@ export class Chain {
   }
 
   /** Sends the current epoch to its members and to those of the epoch before. */
-  #tellAll(before: Topology): void {
+  #broadcast(before: Topology): void {
     const members = [...before.members, ...this.#epoch!.topology.members]
     const addresses = new Map(members.map((member) => [member.nodeId, this.#addressOf(member)]))
     addresses.delete(this.#options.nodeId)
-    const news = this.#newsSince(before.epoch)
+    const news = this.#updateSince(before.epoch)
     for (const address of addresses.values()) this.#send(address, news)
   }
 
   // Voting.
 
-  #hearRequest(from: string, epoch: number, request: ChainRequest): void {
+  #onRequest(from: string, epoch: number, request: ChainRequest): void {
     const { topology } = this.#epoch!
-    if (epoch <= topology.epoch) return this.#sendNews(from, epoch - 1)
+    if (epoch <= topology.epoch) return this.#sendUpdate(from, epoch - 1)
     // This node lags behind. It asks for the epochs that it lacks, and the proposer will ask again.
     if (epoch > topology.epoch + 1) return this.#sendHave(from)
     this.#vote(epoch, request, (reply) => this.#send(from, { type: 'reply', epoch, reply }))
@@ -497,7 +498,7 @@ export class Chain {
     const topology = decodeTopology(value)
     assert(topology?.epoch === before.epoch + 1, 'Voters must accept only a valid successor of the topology')
     this.#adopt(topology, value, (error) => {
-      if (error === undefined && this.#epoch!.topology.epoch === topology.epoch) this.#tellAll(before)
+      if (error === undefined && this.#epoch!.topology.epoch === topology.epoch) this.#broadcast(before)
     })
   }
 

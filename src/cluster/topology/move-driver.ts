@@ -86,7 +86,7 @@ export class MoveDriver {
   readonly #batchSize = new BatchSize()
   #nextAskMs = 0
   /** Whether some node has made progress since the moves were last examined. */
-  #hasNews = false
+  #hasProgress = false
   /** The node that last asked for progress, the last report sent to it, and when reports stop. */
   #driver: { readonly nodeId: string; readonly told: MoveProgress; untilMs: number | undefined } | undefined
   #isChanging = false
@@ -115,7 +115,7 @@ export class MoveDriver {
     if (message.type === 'ask') return this.#tell(from, this.#options.progress())
     const before = this.#told.get(from)
     this.#told.set(from, message.progress)
-    if (!isSame(before, message.progress)) this.#hasNews = true
+    if (!isSame(before, message.progress)) this.#hasProgress = true
   }
 
   #tell(driver: string, progress: MoveProgress): void {
@@ -123,12 +123,12 @@ export class MoveDriver {
     if (driver !== this.#options.nodeId) this.#options.send(driver, encodeMoveMessage({ type: 'tell', progress }))
     else if (!isSame(this.#told.get(driver), progress)) {
       this.#told.set(driver, progress)
-      this.#hasNews = true
+      this.#hasProgress = true
     }
   }
 
   /** Sends the driver this node's progress, if it asked recently. */
-  #tellNews(nowMs: number): void {
+  #sendProgress(nowMs: number): void {
     const driver = this.#driver
     if (driver === undefined) return
     driver.untilMs ??= nowMs + toldIntervals * this.#parameters.askIntervalMs
@@ -139,10 +139,10 @@ export class MoveDriver {
 
   /** Called every 20 to 100 ms. */
   tick(nowMs: number): void {
-    this.#tellNews(nowMs)
+    this.#sendProgress(nowMs)
     const asks = nowMs >= this.#nextAskMs
-    if (!asks && !this.#hasNews) return
-    this.#hasNews = false
+    if (!asks && !this.#hasProgress) return
+    this.#hasProgress = false
     if (asks) this.#nextAskMs = nowMs + this.#parameters.askIntervalMs
     const { nodeId, isAlive } = this.#options
     const topology = this.#options.topology()

@@ -107,7 +107,7 @@ type Proposal = {
   readonly barred: Set<string>
   nextMs: number
   resends: number
-  defeats: number
+  rejections: number
 }
 
 export class Proposals {
@@ -133,18 +133,18 @@ export class Proposals {
       return done(failed('OVERLOADED', 'Cannot change the cluster: too many changes are pending; try again'))
     const deadlineMs = nowMs + this.#options.parameters.changeTimeoutMs
     this.#queue.push({ change: newChange(this.#options.random), apply, done, deadlineMs })
-    this.pursue()
+    this.proposeNext()
   }
 
   tick(nowMs: number): void {
     this.#nowMs = nowMs
     this.#endLate()
     this.#retry()
-    this.pursue()
+    this.proposeNext()
   }
 
   /** Proposes the first waiting change, unless one is being proposed. */
-  pursue(): void {
+  proposeNext(): void {
     while (this.#proposal === undefined && this.#queue.length > 0) {
       const before = this.#options.present()
       if (before === undefined) return
@@ -178,8 +178,8 @@ export class Proposals {
       else this.#ask(proposal)
     } else if (wasAsking && proposer.request === undefined) {
       const { backoffMs, backoffMsMax } = this.#options.parameters
-      proposal.nextMs = nowMs + this.#jittered(Math.min(backoffMsMax, backoffMs * 2 ** proposal.defeats))
-      proposal.defeats++
+      proposal.nextMs = nowMs + this.#jittered(Math.min(backoffMsMax, backoffMs * 2 ** proposal.rejections))
+      proposal.rejections++
     }
   }
 
@@ -209,7 +209,7 @@ export class Proposals {
       barred: new Set(),
       nextMs: this.#nowMs,
       resends: 0,
-      defeats: 0,
+      rejections: 0,
     }
     this.#begin(this.#proposal)
   }

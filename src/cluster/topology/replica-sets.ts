@@ -76,13 +76,13 @@ export function quorumsMissing({ partitions }: Topology, answers: (nodeId: strin
  * One node's view of a partition. Requests carry the standing of the sender, and the replica
  * compares it with its own.
  */
-export type Standing = {
+export type Epochs = {
   readonly epoch: number
   /** The earliest epoch that this side accepts from the other. */
   readonly fence: number
 }
 
-export function standingOf({ epoch, partitions }: Topology, partition: number): Standing {
+export function epochsAt({ epoch, partitions }: Topology, partition: number): Epochs {
   return { epoch, fence: partitions[partition]!.fence }
 }
 
@@ -90,7 +90,7 @@ export function standingOf({ epoch, partitions }: Topology, partition: number): 
  * Whether a replica accepts a request: neither side may be more than one stage of the partition
  * behind the other. Otherwise the result names the side that has to catch up.
  */
-export function fenceOf(replica: Standing, request: Standing): 'accepted' | 'requestBehind' | 'replicaBehind' {
+export function fenceOf(replica: Epochs, request: Epochs): 'accepted' | 'requestBehind' | 'replicaBehind' {
   if (request.epoch < replica.fence) return 'requestBehind'
   return replica.epoch < request.fence ? 'replicaBehind' : 'accepted'
 }

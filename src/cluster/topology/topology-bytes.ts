@@ -33,14 +33,16 @@
  * encodes its result again and compares. So equal digests mean equal bytes. The decoder takes any
  * bytes and never throws. It returns only topologies that satisfy `invariantsOf`.
  */
+
 import { ByteReader, ByteWriter, copyOf, equalBytes } from '../../base/bytes.ts'
+import { idOf, noId, readId, writeId } from '../../base/hex-id.ts'
 import { SipHash } from '../../base/siphash.ts'
 import { Limits } from '../../config.ts'
 import { invariantsOf } from './invariants.ts'
 import {
   type BucketLevel,
   isSameList,
-  memberStandings,
+  memberPhases,
   type PartitionState,
   type StagedChange,
   type StagedMember,
@@ -56,8 +58,6 @@ const deltaKind = 1
 const durabilities = [undefined, 'os', 'interval', 'sync'] as const
 const levelNames = ['one', 'quorum', 'all'] as const
 const namedLevelBase = Limits.replicasMax + 1
-/** Stands for no node, no cluster or no topology. */
-export const noId = '0000000000000000'
 const utf8 = new TextEncoder()
 const utf8Reader = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 /** Not secret: the digest tells topologies apart, but proves nothing. */
@@ -150,7 +150,7 @@ export function digestOfBytes(bytes: Uint8Array): string {
   const hash = new SipHash(digestKey)
   hash.update(bytes, 0, bytes.length)
   hash.finish()
-  return hexOf(hash.low, hash.high)
+  return idOf(hash.low, hash.high)
 }
 
 /** Returns a digest of the staged changes, to detect that they have changed. */
@@ -169,9 +169,9 @@ export function encodeDelta(before: Topology, beforeDigest: string, after: Topol
   writeId(writer, beforeDigest)
   writeId(writer, afterDigest)
   writeFrame(writer, after)
-  const hasMembers = !isWrittenAlike(before.members, after.members, writeMembers)
-  const hasBuckets = !isWrittenAlike(before.buckets, after.buckets, writeBuckets)
-  const hasStaged = !isWrittenAlike(before.staged, after.staged, writeStaged)
+  const hasMembers = !encodeEqually(before.members, after.members, writeMembers)
+  const hasBuckets = !encodeEqually(before.buckets, after.buckets, writeBuckets)
+  const hasStaged = !encodeEqually(before.staged, after.staged, writeStaged)
   writer.u8((hasMembers ? 1 : 0) | (hasBuckets ? 2 : 0) | (hasStaged ? 4 : 0))
   if (hasMembers) writeMembers(writer, after.members)
   if (hasBuckets) writeBuckets(writer, after.buckets)
@@ -284,7 +284,7 @@ function writeMembers(writer: ByteWriter, members: readonly TopologyMember[]): v
   writer.u16(members.length)
   for (const { nodeId, name, state, weight, joinedAt, replaces, acceptor, address, zone } of members) {
     writeId(writer, nodeId)
-    writer.u8(memberStandings.indexOf(state) | (name === undefined ? 0 : hasNameBit))
+    writer.u8(memberPhases.indexOf(state) | (name === undefined ? 0 : hasNameBit))
     writer.u16(Math.round(weight * 100))
     writer.u32(joinedAt)
     writeId(writer, replaces ?? noId)
@@ -302,7 +302,7 @@ function readMembers(reader: ByteReader): readonly TopologyMember[] | undefined 
   for (let left = count; left > 0; left--) {
     const nodeId = readId(reader)
     const bits = reader.u8()
-    const state = memberStandings[bits & ~hasNameBit]
+    const state = memberPhases[bits & ~hasNameBit]
     const weight = reader.u16() / 100
     const joinedAt = reader.u32()
     const replaced = readId(reader)
@@ -533,21 +533,6 @@ function readIds(reader: ByteReader): readonly string[] {
   return ids
 }
 
-/** Writes sixteen hexadecimal digits as eight bytes. */
-export function writeId(writer: ByteWriter, id: string): void {
-  writer.u32(Number.parseInt(id.slice(8), 16))
-  writer.u32(Number.parseInt(id.slice(0, 8), 16))
-}
-
-export function readId(reader: ByteReader): string {
-  const low = reader.u32()
-  return hexOf(low, reader.u32())
-}
-
-function hexOf(low: number, high: number): string {
-  return high.toString(16).padStart(8, '0') + low.toString(16).padStart(8, '0')
-}
-
 export function writeText(writer: ByteWriter, text: string): void {
   if (!isAscii(text)) {
     const bytes = utf8.encode(text)
@@ -576,7 +561,7 @@ export function readText(reader: ByteReader): string | undefined {
   }
 }
 
-function isWrittenAlike<Value>(a: Value, b: Value, write: (writer: ByteWriter, value: Value) => void): boolean {
+function encodeEqually<Value>(a: Value, b: Value, write: (writer: ByteWriter, value: Value) => void): boolean {
   if (a === b) return true
   const [first, second] = [new ByteWriter(), new ByteWriter()]
   write(first, a)

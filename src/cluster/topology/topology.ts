@@ -33,8 +33,8 @@ import { place } from './placement.ts'
  * A member is `joining` until all data planned for it has moved. A `leaving` member is removed
  * after its data has moved.
  */
-export const memberStandings = ['joining', 'normal', 'leaving'] as const
-export type MemberStanding = (typeof memberStandings)[number]
+export const memberPhases = ['joining', 'normal', 'leaving'] as const
+export type MemberPhase = (typeof memberPhases)[number]
 
 export type TopologyMember = {
   /** Sixteen lower-case hexadecimal digits, not all 0. */
@@ -47,7 +47,7 @@ export type TopologyMember = {
   readonly zone: string
   /** The epoch in which it became a member. */
   readonly joinedAt: number
-  readonly state: MemberStanding
+  readonly state: MemberPhase
   /** The leaving member whose replicas it takes over. */
   readonly replaces: string | undefined
   /**

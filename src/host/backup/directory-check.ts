@@ -93,7 +93,7 @@ export async function checkTables(
  * Checks the size and metadata of every table, which is quick. Adds the damage that the catalog
  * knows of. No node may run on `directory`.
  */
-export async function glanceAtTables(directory: string): Promise<{ tables: number; findings: readonly string[] }> {
+export async function checkTablesQuickly(directory: string): Promise<{ tables: number; findings: readonly string[] }> {
   const opened = await openSource(directory)
   try {
     const disk = new HostDisk(directory)

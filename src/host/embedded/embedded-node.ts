@@ -36,10 +36,10 @@ async function begin({ config, cluster }: EmbeddedData): Promise<Running> {
 async function beginMember(host: NodeHost, config: Config, cluster: EmbeddedMember): Promise<ClusterMember> {
   const { ClusterMember } = await import('../member/cluster-member.ts')
   const { tcpPeers } = await import('../member/tcp-peers.ts')
-  const { peers, ...wishes } = cluster
+  const { peers, ...placement } = cluster
   const openPeers = tcpPeers({ ...peers, warn: log })
   const initCommand = `sunwise cluster init --data-dir ${config.directory}`
-  return ClusterMember.start({ host, config, openPeers, initCommand, ...wishes, log, onFatal })
+  return ClusterMember.start({ host, config, openPeers, initCommand, ...placement, log, onFatal })
 }
 
 let ending: Promise<void> | undefined
@@ -50,7 +50,7 @@ function end({ node, member }: Running): Promise<void> {
   return ending
 }
 
-function tellStarted({ node, member }: Running): void {
+function postStarted({ node, member }: Running): void {
   const mailbox: Mailbox = { post: (message, ports) => port.postMessage(message, [...ports]) }
   const { seed, transfer } = member === undefined ? node.attachFrontEnd(mailbox) : node.attachApplication(mailbox)
   const { identity, recoveredRecords } = node
@@ -83,7 +83,7 @@ try {
   const running = await starting
   try {
     await running.member?.joined
-    if (!isStopped) tellStarted(running)
+    if (!isStopped) postStarted(running)
   } catch (error) {
     if (!isStopped) await end(running)
     throw error

@@ -191,8 +191,8 @@ export class EmbeddedStore {
 
   /** Moves this node's data to the other nodes. Resolves when the node is no longer a member. */
   async leave(): Promise<void> {
-    const wish = { type: 'leave', nodeId: this.nodeId } as const
-    await this.#ofMember((member, done) => member.change({ type: 'member', wish, mode: 'now' }, done))
+    const intent = { type: 'leave', nodeId: this.nodeId } as const
+    await this.#ofMember((member, done) => member.change({ type: 'member', intent, mode: 'now' }, done))
     while (this.#board!.standing !== 'removed') {
       if (this.#failure !== undefined) throw this.#failure
       await new Promise((resolve) => setTimeout(resolve, leavingMs))
@@ -306,7 +306,7 @@ export class EmbeddedStore {
   #fail(error: SunwiseError): void {
     if (this.#ended === undefined) {
       this.#ended = error
-      for (let shard = 0; shard < this.runtime.readers.length; shard++) this.runtime.replica.shardDown(shard)
+      for (let shard = 0; shard < this.runtime.readers.length; shard++) this.runtime.localShards.shardDown(shard)
       this.#release(error)
       if (this.#failure === undefined) this.#log(error.message)
       this.#failure ??= error

@@ -11,7 +11,7 @@ import { errorOfRefusal, isRefusal, type Refusal, type Topology } from '../../cl
 import { changeMembers, forceRemove, type MemberChange, type NewMember } from '../../cluster/topology/transitions.ts'
 import type { Clock } from '../../env.ts'
 import type { Node } from '../../node.ts'
-import type { ReportWish } from '../../replication/repair/node-report.ts'
+import type { ReportIntent } from '../../replication/repair/node-report.ts'
 import type { Callback } from '../../replication/requests.ts'
 import { forcePlanDocument, planDocument } from './cluster-plan.ts'
 import { blockedPart, clusterDocument, keyDocument, nodesDocument, ringDocument } from './cluster-report.ts'
@@ -72,10 +72,10 @@ export class ClusterAdmin {
   }
 
   /** Collects the reports of all members that answer. */
-  #gather(node: Node, wish: ReportWish, done: (work: ClusterWork) => void): void {
+  #gather(node: Node, intent: ReportIntent, done: (work: ClusterWork) => void): void {
     const isAlive = (nodeId: string): boolean => node.isAlive(nodeId)
     const nodes = node.topology!.members.map(({ nodeId }) => nodeId).filter(isAlive)
-    node.reports.gather(nodes, wish, (reports) => {
+    node.reports.gather(nodes, intent, (reports) => {
       const { clock, moves } = this.#options
       const [nowMs, epochMs] = [clock.monotonicMs(), clock.epochMs()]
       done({ topology: node.topology!, reports, moves, isAlive, nowMs, epochMs })
@@ -119,18 +119,18 @@ export class ClusterAdmin {
   #changeMember(
     node: Node,
     topology: Topology,
-    { wish, mode }: ClusterChange & { readonly type: 'member' },
+    { intent, mode }: ClusterChange & { readonly type: 'member' },
     done: Callback<unknown>,
     changed: ChangeDone,
   ): void {
     const isAlive = (nodeId: string): boolean => node.isAlive(nodeId)
-    if (wish.type === 'remove' && wish.force) {
-      if (mode !== 'preview') return this.#forceRemove(node, wish.nodeId, changed)
-      return done(undefined, forcePlanDocument(topology, wish.nodeId, isAlive))
+    if (intent.type === 'remove' && intent.force) {
+      if (mode !== 'preview') return this.#forceRemove(node, intent.nodeId, changed)
+      return done(undefined, forcePlanDocument(topology, intent.nodeId, isAlive))
     }
     const own = { ...this.#options.self(), acceptor: node.chain.acceptor }
     const circumstances = { own, isAlive }
-    const resolve = (before: Topology): MemberChange | Refusal => memberChangeOf(before, wish, circumstances)
+    const resolve = (before: Topology): MemberChange | Refusal => memberChangeOf(before, intent, circumstances)
     if (mode === 'preview') {
       const wanted = resolve(topology)
       if (!isRefusal(wanted)) return this.#plan(node, [wanted], done)

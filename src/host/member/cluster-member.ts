@@ -85,7 +85,7 @@ export type OpenPeers = (options: {
    * Called after each attempt to reach an address where a node of another cluster answers. The two
    * nodes exchange no messages.
    */
-  readonly estranged: (address: string) => void
+  readonly foundOtherCluster: (address: string) => void
 }) => Promise<Peers>
 
 export type ClusterMemberOptions = WantedPlace & {
@@ -129,7 +129,7 @@ export class ClusterMember {
   readonly #strangers = new Set<string>()
   /** Last logged warning about uneven load. */
   #unevenness: string | undefined
-  #isClockAstray = false
+  #isClockSkewed = false
   /** Latest epoch for which another node had a different topology. */
   #forkedEpoch: number | undefined
   readonly #board: MemberBoard
@@ -177,7 +177,7 @@ export class ClusterMember {
           member.#node?.lost(address, hasEnded)
           member.#loop.schedule()
         },
-        estranged: (address) => member.#noteStranger(address),
+        foundOtherCluster: (address) => member.#noteOtherCluster(address),
       })
       // Check before other nodes learn this address and send requests to it.
       if (stored !== undefined) await member.#standing.refuseTwin(member.#standing.ownIn(stored)?.address)
@@ -367,7 +367,7 @@ export class ClusterMember {
       return
     }
     this.#startNode(stored === undefined ? this.#founded() : undefined)
-    // Ask the `--join` addresses anyway: they may belong to another cluster (#noteStranger).
+    // Ask the `--join` addresses anyway: they may belong to another cluster (#noteOtherCluster).
     if (stored !== undefined && join.length > 0) {
       this.#admission = this.#askAdmission(() => {
         this.#admission = undefined
@@ -409,7 +409,7 @@ export class ClusterMember {
    * Notes that a `--join` address belongs to another cluster. If all of them do and no node has
    * admitted this one, the node exits, because its configuration is wrong.
    */
-  #noteStranger(address: string): void {
+  #noteOtherCluster(address: string): void {
     const { join, host } = this.#options
     if (this.#admission === undefined || this.#node === undefined || !join.includes(address)) return
     this.#strangers.add(address)
@@ -497,9 +497,9 @@ export class ClusterMember {
 
   /** Logs once when this machine's clock becomes wrong, and once when it is right again. */
   #noteClock({ clockWatch }: Node): void {
-    if (clockWatch.isAstray === this.#isClockAstray) return
-    this.#isClockAstray = clockWatch.isAstray
-    this.#options.log(this.#isClockAstray ? clockWarning(clockWatch.offsetMs) : "This machine's clock is in sync again")
+    if (clockWatch.isSkewed === this.#isClockSkewed) return
+    this.#isClockSkewed = clockWatch.isSkewed
+    this.#options.log(this.#isClockSkewed ? clockWarning(clockWatch.offsetMs) : "This machine's clock is in sync again")
   }
 
   /** Logs a forked topology once per epoch. Nodes report it repeatedly. */

@@ -9,10 +9,10 @@ import { isRefusal, type Topology } from '../../cluster/topology/topology.ts'
 import { digestOfStaged } from '../../cluster/topology/topology-bytes.ts'
 import { forceRemove, type MemberChange } from '../../cluster/topology/transitions.ts'
 import type { GatheredReports } from '../../replication/repair/reports.ts'
-import { toldChange } from './cluster-report.ts'
+import { changeDocument } from './cluster-report.ts'
 import { silentOf } from './cluster-work.ts'
 
-export type PlanCircumstances = {
+export type PlanContext = {
   readonly topology: Topology
   readonly reports: GatheredReports
   readonly isAlive: (nodeId: string) => boolean
@@ -25,13 +25,13 @@ export type PlanCircumstances = {
  * takes, and the risks.
  */
 export function planDocument(
-  { topology, reports, isAlive, bytesPerSecond }: PlanCircumstances,
+  { topology, reports, isAlive, bytesPerSecond }: PlanContext,
   changes: readonly MemberChange[],
 ): Record<string, unknown> {
   const head = {
     epoch: topology.epoch,
     plan: digestOfStaged(topology),
-    changes: changes.map(toldChange),
+    changes: changes.map(changeDocument),
     movesLeft: movesLeft(topology),
     silent: silentOf({ topology, reports }),
   }

@@ -13,7 +13,7 @@ import type { Bucket } from '../../replication/requests.ts'
 type IsAlive = (nodeId: string) => boolean
 
 /** What this node observes about other nodes. */
-export type Acquaintance = {
+export type PeerObservations = {
   readonly isAlive: IsAlive
   /**
    * Returns the peer protocol version used with the node at an address. Undefined while not
@@ -23,7 +23,7 @@ export type Acquaintance = {
 }
 
 /** Returns the document of `/v1/cluster`: members, voters and moves. */
-export function clusterDocument(topology: Topology, self: string, known: Acquaintance): Record<string, unknown> {
+export function clusterDocument(topology: Topology, self: string, known: PeerObservations): Record<string, unknown> {
   return {
     clusterId: topology.clusterId,
     epoch: topology.epoch,
@@ -35,7 +35,7 @@ export function clusterDocument(topology: Topology, self: string, known: Acquain
     partitions: topology.partitions.length,
     voters: topology.voters,
     members: nodesOf(topology, known),
-    planned: topology.staged.map(toldChange),
+    planned: topology.staged.map(changeDocument),
   }
 }
 
@@ -49,7 +49,7 @@ export function blockedPart(topology: Topology, isAlive: IsAlive): { readonly bl
 }
 
 /** Returns the document of `/v1/nodes`. */
-export function nodesDocument(topology: Topology, known: Acquaintance): Record<string, unknown> {
+export function nodesDocument(topology: Topology, known: PeerObservations): Record<string, unknown> {
   return { epoch: topology.epoch, nodes: nodesOf(topology, known) }
 }
 
@@ -108,7 +108,7 @@ export function isAtRest(topology: Topology): boolean {
 /**
  * Returns a member change without the id under which the node votes, which operators do not need.
  */
-export function toldChange(change: MemberChange): Record<string, unknown> {
+export function changeDocument(change: MemberChange): Record<string, unknown> {
   if (change.type === 'replace') {
     const { acceptor: _, ...joiner } = change.joiner
     return { ...change, joiner }
@@ -120,7 +120,7 @@ export function toldChange(change: MemberChange): Record<string, unknown> {
 
 function nodesOf(
   { members, voters, partitions }: Topology,
-  { isAlive, protocolWith }: Acquaintance,
+  { isAlive, protocolWith }: PeerObservations,
 ): readonly Record<string, unknown>[] {
   const held = new Map<string, number>()
   for (const { old } of partitions) for (const nodeId of old) held.set(nodeId, (held.get(nodeId) ?? 0) + 1)

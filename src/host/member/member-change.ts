@@ -1,15 +1,15 @@
 /** Converts an operator's request to a change of the current topology. */
 
-import type { MemberWish } from '../../cluster/admin-requests.ts'
+import type { MemberIntent } from '../../cluster/admin-requests.ts'
 import { nodesOfChange, type Refusal, refusal, type Topology } from '../../cluster/topology/topology.ts'
 import type { MemberChange, NewMember } from '../../cluster/topology/transitions.ts'
 
 /** All requests but a forced removal, which may have to bypass the voters. */
-export type OrderlyWish =
-  | Exclude<MemberWish, { readonly type: 'remove' }>
+export type OrderlyIntent =
+  | Exclude<MemberIntent, { readonly type: 'remove' }>
   | { readonly type: 'remove'; readonly nodeId: string }
 
-export type WishCircumstances = {
+export type IntentContext = {
   /** The node that received the request, as it would join. */
   readonly own: NewMember
   readonly isAlive: (nodeId: string) => boolean
@@ -17,28 +17,28 @@ export type WishCircumstances = {
 
 export function memberChangeOf(
   topology: Topology,
-  wish: OrderlyWish,
-  { own, isAlive }: WishCircumstances,
+  intent: OrderlyIntent,
+  { own, isAlive }: IntentContext,
 ): MemberChange | Refusal {
-  switch (wish.type) {
+  switch (intent.type) {
     case 'join':
-      return wish.nodeId === undefined || wish.nodeId === own.nodeId
+      return intent.nodeId === undefined || intent.nodeId === own.nodeId
         ? { type: 'join', ...own }
-        : (stagedFor(topology, wish.nodeId) ?? unknownJoiner(wish.nodeId))
+        : (stagedFor(topology, intent.nodeId) ?? unknownJoiner(intent.nodeId))
     case 'leave':
       // A node that is down hands over no data, so the other replicas must be complete.
-      return { type: 'leave', nodeId: wish.nodeId, isDown: !isAlive(wish.nodeId) }
+      return { type: 'leave', nodeId: intent.nodeId, isDown: !isAlive(intent.nodeId) }
     case 'remove':
-      return { type: 'leave', nodeId: wish.nodeId, isDown: true }
+      return { type: 'leave', nodeId: intent.nodeId, isDown: true }
     case 'replace': {
-      const { nodeId: leaver, by } = wish
+      const { nodeId: leaver, by } = intent
       const waiting = stagedFor(topology, by)
       if (waiting === undefined) return unknownJoiner(by)
       const joiner = waiting.type === 'join' ? waiting : waiting.joiner
       return { type: 'replace', leaver, isDown: !isAlive(leaver), joiner }
     }
     case 'adjust': {
-      const { nodeId, weight, zone } = wish
+      const { nodeId, weight, zone } = intent
       return {
         type: 'adjust',
         nodeId,
@@ -47,7 +47,7 @@ export function memberChangeOf(
       }
     }
     case 'stay':
-      return wish
+      return intent
   }
 }
 

@@ -334,7 +334,7 @@ export class OwnStanding {
       const latest = Math.max(...[...reports.values()].map((report) => report.epoch))
       this.#othersEpoch = latest
       const ahead = members.find(({ nodeId }) => reports.get(nodeId)?.epoch === latest)
-      if (ahead !== undefined) node.chain.heardOf(latest, ahead.address)
+      if (ahead !== undefined) node.chain.noteEpoch(latest, ahead.address)
     })
     return false
   }

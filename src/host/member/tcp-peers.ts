@@ -27,7 +27,7 @@ export type TcpPeersOptions = {
 
 export function tcpPeers(options: TcpPeersOptions): OpenPeers {
   const { listed = [], certificates, insecure = false, warn } = options
-  return async ({ nodeId, cluster, received, returned, lost, estranged }) => {
+  return async ({ nodeId, cluster, received, returned, lost, foundOtherCluster }) => {
     const { listen, advertise } = await ownAddress(options.listen, options.advertise ?? '', listed)
     const transport = await PeerTransport.listen({
       nodeId,
@@ -42,7 +42,7 @@ export function tcpPeers(options: TcpPeersOptions): OpenPeers {
       receive: received,
       returned,
       lost,
-      estranged,
+      foundOtherCluster,
       warn,
     })
     return {

@@ -1,17 +1,17 @@
 /**
  * Exchanges datagrams on the port of the peer protocol. Echoes show whether datagrams get through.
  * Without a recent echo from an address, the node requests one with each datagram. If several are
- * missing, `isDoubtful` returns true. The caller then also sends the message over a connection.
+ * missing, `missesEchoes` returns true. The caller then also sends the message over a connection.
  */
 
 import { createSocket, type Socket } from 'node:dgram'
 import { isIP } from 'node:net'
+import { plainBytes } from '../../base/bytes.ts'
 import { SipHash } from '../../base/siphash.ts'
 import { Limits } from '../../config.ts'
 import { bindErrorOf } from '../../server/http/address.ts'
 import { type Datagram, datagramHeadBytes, decodeDatagram, encodeDatagram } from './datagram.ts'
-import { plainBytes } from './frame.ts'
-import { strangeness } from './handshake.ts'
+import { identityMismatch } from './handshake.ts'
 import { parsePeerAddress } from './peer-address.ts'
 import type { PeerContext } from './peer-context.ts'
 
@@ -82,7 +82,7 @@ export class DatagramPort {
   }
 
   /** Returns whether several requested echoes from an address are missing. */
-  isDoubtful(to: string): boolean {
+  missesEchoes(to: string): boolean {
     const path = this.#paths.get(to)
     if (path === undefined || path.unanswered < unansweredMax) return false
     return this.#context.nowMs() - path.unansweredSinceMs > echoLastsMs
@@ -159,8 +159,8 @@ export class DatagramPort {
     counters.datagramsReceived++
     const datagram = decodeDatagram(bytes, this.#code, versions)
     if (typeof datagram === 'string') return counters.count('datagram', datagram)
-    const strange = strangeness({ nodeId, clusterId: clusterId() }, datagram)
-    if (strange !== undefined) return counters.count('datagram', strange)
+    const mismatch = identityMismatch({ nodeId, clusterId: clusterId() }, datagram)
+    if (mismatch !== undefined) return counters.count('datagram', mismatch)
     if (datagram.kind === 'echo') {
       const path = this.#pathsByMark.get(datagram.mark)
       if (path !== undefined) {

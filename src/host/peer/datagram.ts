@@ -17,8 +17,8 @@
  */
 import { crc32 } from 'node:zlib'
 import { ByteReader, ByteWriter } from '../../base/bytes.ts'
+import { noId, readId, writeId } from '../../base/hex-id.ts'
 import type { SipHash } from '../../base/siphash.ts'
-import { noId, readId, writeId } from '../../cluster/topology/topology-bytes.ts'
 import { Limits } from '../../config.ts'
 import { protocolVersions, readU32 } from './frame.ts'
 import { knownId, type Versions } from './handshake.ts'

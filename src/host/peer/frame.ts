@@ -212,11 +212,3 @@ export function writeTime(bytes: Uint8Array, at: number, timeMs: number): void {
 export function readTime(bytes: Uint8Array, at: number): number {
   return readU32(bytes, at) + readU32(bytes, at + 4) * 0x1_0000_0000
 }
-
-/**
- * Returns the same memory as a plain Uint8Array. `slice` of a Buffer does not copy, and code that
- * handles both types is slower.
- */
-export function plainBytes({ buffer, byteOffset, length }: Buffer): Uint8Array {
-  return new Uint8Array(buffer, byteOffset, length)
-}

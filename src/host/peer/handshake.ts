@@ -12,7 +12,7 @@
  * The decoders accept any bytes and never throw.
  */
 import { ByteReader, ByteWriter } from '../../base/bytes.ts'
-import { noId, readId, writeId } from '../../cluster/topology/topology-bytes.ts'
+import { noId, readId, writeId } from '../../base/hex-id.ts'
 import { Limits } from '../../config.ts'
 import { parsePeerAddress } from './peer-address.ts'
 
@@ -114,7 +114,7 @@ export function commonVersion(a: Versions, b: Versions): number | undefined {
  * Returns why two nodes must not talk: they belong to different clusters, or have the same id.
  * Nodes with the same id run on copies of one directory.
  */
-export function strangeness(
+export function identityMismatch(
   self: { readonly clusterId: string | undefined; readonly nodeId: string },
   other: { readonly clusterId: string | undefined; readonly nodeId: string },
 ): HandshakeRefusal | undefined {

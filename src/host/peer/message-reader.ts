@@ -10,7 +10,7 @@ import type { MemoryBudget } from './memory-budget.ts'
 export const pieceBytesMin = 4096
 /** Size of the header of each entry. */
 export const entryHeaderBytes = 4
-export const goesOnBit = 0x8000_0000
+export const continuationBit = 0x8000_0000
 
 export class MessageReader {
   readonly #messageBytesMax: number
@@ -39,8 +39,8 @@ export class MessageReader {
     while (at < end && !this.#isEnded) {
       if (end - at < entryHeaderBytes) return 'content'
       const head = readU32(bytes, at)
-      const goesOn = head >= goesOnBit
-      const length = goesOn ? head - goesOnBit : head
+      const goesOn = head >= continuationBit
+      const length = goesOn ? head - continuationBit : head
       at += entryHeaderBytes
       if (length > end - at) return 'content'
       const entry = bytes.subarray(at, at + length)

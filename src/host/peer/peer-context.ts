@@ -6,7 +6,7 @@ import type { Versions } from './handshake.ts'
 import type { MemoryBudget } from './memory-budget.ts'
 import type { NameLookup } from './name-lookup.ts'
 import type { PeerAddress } from './peer-address.ts'
-import type { PeerCounters, PeerTrouble } from './peer-counters.ts'
+import type { PeerCounters, PeerProblem } from './peer-counters.ts'
 
 export type PeerContext = {
   readonly nodeId: string
@@ -46,7 +46,7 @@ export type PeerContext = {
    */
   readonly lost: (address: string, hasEnded: boolean) => void
   /** Called if the node at an address belongs to another cluster. */
-  readonly estranged: (address: string) => void
+  readonly foundOtherCluster: (address: string) => void
   /** Logs why this node does not talk to a peer. `more` is added to the message. */
-  readonly warn: (where: string, trouble: PeerTrouble, more?: string) => void
+  readonly warn: (where: string, problem: PeerProblem, more?: string) => void
 }

@@ -3,7 +3,7 @@ import type { FrameFault } from './frame.ts'
 import type { HandshakeRefusal } from './handshake.ts'
 
 /** Reasons for closing a connection, or for dropping a datagram or message. */
-export type PeerTrouble =
+export type PeerProblem =
   | FrameFault
   | HandshakeRefusal
   | 'handshakeTimeout'
@@ -35,15 +35,15 @@ export class PeerCounters {
   selfGreetings = 0
   /** Number of times that changed certificates took effect. */
   renewals = 0
-  readonly #troubles = new Map<string, number>()
+  readonly #problems = new Map<string, number>()
 
-  count(direction: 'in' | 'out' | 'datagram', trouble: PeerTrouble): void {
-    const name = `${direction} ${trouble}`
-    this.#troubles.set(name, (this.#troubles.get(name) ?? 0) + 1)
+  count(direction: 'in' | 'out' | 'datagram', problem: PeerProblem): void {
+    const name = `${direction} ${problem}`
+    this.#problems.set(name, (this.#problems.get(name) ?? 0) + 1)
   }
 
   /** Returns how often a problem occurred in one direction. */
-  troubles(direction: 'in' | 'out' | 'datagram', trouble: PeerTrouble): number {
-    return this.#troubles.get(`${direction} ${trouble}`) ?? 0
+  problems(direction: 'in' | 'out' | 'datagram', problem: PeerProblem): number {
+    return this.#problems.get(`${direction} ${problem}`) ?? 0
   }
 }

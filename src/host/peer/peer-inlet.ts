@@ -4,6 +4,7 @@
  * this node stops reading from it.
  */
 import type { Socket } from 'node:net'
+import { plainBytes } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
 import type { Respond } from '../../replication/replica/peer-network.ts'
 import {
@@ -12,7 +13,6 @@ import {
   type FrameFault,
   FrameType,
   frameHeaderBytes,
-  plainBytes,
   readTime,
   timedVersion,
   writeTime,
@@ -25,12 +25,12 @@ import {
   type HandshakeRefusal,
   type Hello,
   handshakeBytesMax,
-  strangeness,
+  identityMismatch,
   wordsOf,
 } from './handshake.ts'
 import { MessageReader } from './message-reader.ts'
 import type { PeerContext } from './peer-context.ts'
-import type { PeerTrouble } from './peer-counters.ts'
+import type { PeerProblem } from './peer-counters.ts'
 
 const unreadBytesMax = 16 * 1024
 /**
@@ -118,12 +118,12 @@ export class PeerInlet {
     })
   }
 
-  /** Closes the connection. Counts and logs `trouble` if there is one. */
-  close(trouble?: PeerTrouble): void {
+  /** Closes the connection. Counts and logs `problem` if there is one. */
+  close(problem?: PeerProblem): void {
     // A refused connection may still be open to deliver the reason. It has been counted already.
-    if (trouble !== undefined && !this.#isEnded) {
-      this.#context.counters.count('in', trouble)
-      if (trouble !== 'replaced') this.#context.warn(this.peer?.address ?? this.#remote(), trouble)
+    if (problem !== undefined && !this.#isEnded) {
+      this.#context.counters.count('in', problem)
+      if (problem !== 'replaced') this.#context.warn(this.peer?.address ?? this.#remote(), problem)
     }
     this.#end()
     this.#socket.destroy()
@@ -153,7 +153,7 @@ export class PeerInlet {
     if (type !== FrameType.ping) return 'type'
     if (end - start !== 4) return 'content'
     this.#write(encodeFrame(this.#decoder.version, FrameType.pong, frame.subarray(start, end)))
-    this.#tellTime()
+    this.#sendTime()
     if (this.#socket.writableLength > unreadBytesMax) this.#socket.pause()
     return undefined
   }
@@ -185,7 +185,7 @@ export class PeerInlet {
   }
 
   /** Sends this node's clock to the peer, so that its messages can say when they were queued. */
-  #tellTime(): void {
+  #sendTime(): void {
     if (this.#decoder.version < timedVersion) return
     const payload = new Uint8Array(8)
     writeTime(payload, 0, this.#context.nowMs() + clockBaseMs)
@@ -204,7 +204,7 @@ export class PeerInlet {
       return undefined
     }
     const reason =
-      strangeness(self, hello) ?? (isProven(this.#socket, hello.nodeId) ? this.#admit(this, hello) : 'certificate')
+      identityMismatch(self, hello) ?? (isProven(this.#socket, hello.nodeId) ? this.#admit(this, hello) : 'certificate')
     if (reason !== undefined) {
       this.#refuse(reason)
       return undefined
@@ -213,7 +213,7 @@ export class PeerInlet {
     this.#decoder.version = version
     this.#decoder.payloadBytesMax = Limits.peerFrameBytesMax - frameHeaderBytes
     this.#write(encodeFrame(0, FrameType.welcome, encodeWelcome({ ...self, version })))
-    this.#tellTime()
+    this.#sendTime()
     return undefined
   }
 

@@ -19,22 +19,23 @@
  * connection, too, and sends what was queued meanwhile. So no message is lost.
  */
 import type { Socket } from 'node:net'
+import { plainBytes } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
-import { encodeFrame, FrameDecoder, type FrameFault, FrameType, plainBytes, readTime, timedVersion } from './frame.ts'
+import { encodeFrame, FrameDecoder, type FrameFault, FrameType, readTime, timedVersion } from './frame.ts'
 import {
   commonVersion,
   decodeRefused,
   decodeWelcome,
   encodeHello,
   handshakeBytesMax,
+  identityMismatch,
   type Lane,
-  strangeness,
   wordsOf,
 } from './handshake.ts'
 import { parsePeerAddress } from './peer-address.ts'
 import { PeerClock } from './peer-clock.ts'
 import type { PeerContext } from './peer-context.ts'
-import type { PeerTrouble } from './peer-counters.ts'
+import type { PeerProblem } from './peer-counters.ts'
 import { SendQueue } from './send-queue.ts'
 
 /**
@@ -185,7 +186,7 @@ export class PeerLink {
     this.#askers.push(done)
     this.#restUntilMs = 0
     const isOnItsWay = this.#state === 'dialing' || this.#state === 'greeting'
-    if (!isOnItsWay && (this.#state !== 'resting' || !this.#begin())) this.#tellAskers(false)
+    if (!isOnItsWay && (this.#state !== 'resting' || !this.#begin())) this.#notifyWaiters(false)
   }
 
   /** Calls back when no message is queued or being written. */
@@ -271,9 +272,9 @@ export class PeerLink {
     const { version } = welcome
     const { nodeId, clusterId, isProven, versions } = this.#context
     if (commonVersion(versions, { lowest: version, highest: version }) === undefined) return 'version'
-    const strange = strangeness({ nodeId, clusterId: clusterId() }, welcome)
-    if (strange !== undefined || !isProven(this.#socket!, welcome.nodeId)) {
-      this.#fail(strange ?? 'certificate')
+    const mismatch = identityMismatch({ nodeId, clusterId: clusterId() }, welcome)
+    if (mismatch !== undefined || !isProven(this.#socket!, welcome.nodeId)) {
+      this.#fail(mismatch ?? 'certificate')
       return undefined
     }
     const nowMs = this.#context.nowMs()
@@ -287,7 +288,7 @@ export class PeerLink {
     this.#progressMs = nowMs
     this.#pingDueMs = nowMs
     this.#context.counters.connects++
-    this.#tellAskers(false)
+    this.#notifyWaiters(false)
     this.#flushSoon()
     return undefined
   }
@@ -351,7 +352,7 @@ export class PeerLink {
     if (frame === undefined) return
     this.#write(frame, () => {
       this.#queue.written()
-      if (this.#queue.isEmpty) this.#tellDrained()
+      if (this.#queue.isEmpty) this.#notifyDrained()
       if (this.#state === 'up') this.#flush()
     })
   }
@@ -367,14 +368,14 @@ export class PeerLink {
     })
   }
 
-  #fail(trouble: PeerTrouble, more?: string): void {
+  #fail(problem: PeerProblem, more?: string): void {
     const { counters } = this.#context
-    counters.count('out', trouble)
-    this.#context.warn(this.address, trouble, more)
-    if (trouble === 'dead' || trouble === 'handshakeTimeout') this.#isSilent = true
-    if (trouble === 'sameNode') this.#tellAskers(counters.selfGreetings === this.#selfGreetings)
+    counters.count('out', problem)
+    this.#context.warn(this.address, problem, more)
+    if (problem === 'dead' || problem === 'handshakeTimeout') this.#isSilent = true
+    if (problem === 'sameNode') this.#notifyWaiters(counters.selfGreetings === this.#selfGreetings)
     this.close()
-    if (trouble === 'cluster') this.#context.estranged(this.address)
+    if (problem === 'cluster') this.#context.foundOtherCluster(this.address)
   }
 
   /**
@@ -421,8 +422,8 @@ export class PeerLink {
     counters.disconnects++
     const back = wasUp ? [] : this.#queue.giveBack()
     counters.messagesDropped += back.length + this.#queue.clear()
-    this.#tellDrained()
-    this.#tellAskers(false)
+    this.#notifyDrained()
+    this.#notifyWaiters(false)
     for (const message of back) returned(this.address, message)
     const isGone = wasUp || this.#isPeerInDoubt
     this.#isPeerInDoubt = false
@@ -442,11 +443,11 @@ export class PeerLink {
     this.#decoder.end()
   }
 
-  #tellAskers(isTwin: boolean): void {
+  #notifyWaiters(isTwin: boolean): void {
     for (const done of this.#askers.splice(0)) done(isTwin)
   }
 
-  #tellDrained(): void {
+  #notifyDrained(): void {
     const done = this.#whenDrained
     this.#whenDrained = undefined
     done?.()

@@ -72,7 +72,7 @@ export type PeerTransportOptions = {
    */
   readonly lost?: (address: string, hasEnded: boolean) => void
   /** Called after each attempt to reach an address where a node of another cluster answers. */
-  readonly estranged?: (address: string) => void
+  readonly foundOtherCluster?: (address: string) => void
   /**
    * Called with the reason why this node does not talk to a peer. The same text is repeated at most
    * once a minute.
@@ -169,7 +169,7 @@ export class PeerTransport implements Network {
       lost: (address, hasEnded) => {
         if (!this.#isClosing) options.lost?.(address, hasEnded)
       },
-      estranged: (address) => options.estranged?.(address),
+      foundOtherCluster: (address) => options.foundOtherCluster?.(address),
       warn: (where, trouble, more) => this.#warnings.warn(where, trouble, more),
     }
   }
@@ -222,7 +222,7 @@ export class PeerTransport implements Network {
     if (kind === 'stream') return this.#linksOf(address)?.bulk.send(bytes) ?? false
     const datagrams = this.#datagrams
     const isSent = datagrams?.send(address, bytes) ?? false
-    if (isSent && !datagrams!.isDoubtful(address)) return true
+    if (isSent && !datagrams!.missesEchoes(address)) return true
     return this.#light(address, bytes) || isSent
   }
 

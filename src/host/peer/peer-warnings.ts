@@ -1,6 +1,6 @@
 /** Logs why this node does not talk to a peer. Repeats of a warning are rate-limited. */
 import type { Clock } from '../../env.ts'
-import type { PeerTrouble } from './peer-counters.ts'
+import type { PeerProblem } from './peer-counters.ts'
 
 const restMsDefault = 60_000
 const textsMax = 256
@@ -9,7 +9,7 @@ export class PeerWarnings {
   readonly #clock: Clock
   readonly #tell: ((line: string) => void) | undefined
   /** Time of the last warning by text, oldest first. */
-  readonly #toldMs = new Map<string, number>()
+  readonly #warnedMs = new Map<string, number>()
 
   constructor(clock: Clock, tell: ((line: string) => void) | undefined) {
     this.#clock = clock
@@ -17,22 +17,22 @@ export class PeerWarnings {
   }
 
   /** Logs a problem with the peer at `where`. */
-  warn(where: string, trouble: PeerTrouble, more = ''): void {
-    this.say(`Peer ${where}: ${troubleTexts[trouble]}${more === '' ? '' : ` (${more})`}`)
+  warn(where: string, problem: PeerProblem, more = ''): void {
+    this.say(`Peer ${where}: ${problemTexts[problem]}${more === '' ? '' : ` (${more})`}`)
   }
 
   /** Logs a text, unless it was logged within the last `restMs`. */
   say(text: string, restMs = restMsDefault): void {
     const nowMs = this.#clock.monotonicMs()
-    if (this.#tell === undefined || nowMs - (this.#toldMs.get(text) ?? Number.NEGATIVE_INFINITY) < restMs) return
-    this.#toldMs.delete(text)
-    this.#toldMs.set(text, nowMs)
-    if (this.#toldMs.size > textsMax) this.#toldMs.delete(this.#toldMs.keys().next().value!)
+    if (this.#tell === undefined || nowMs - (this.#warnedMs.get(text) ?? Number.NEGATIVE_INFINITY) < restMs) return
+    this.#warnedMs.delete(text)
+    this.#warnedMs.set(text, nowMs)
+    if (this.#warnedMs.size > textsMax) this.#warnedMs.delete(this.#warnedMs.keys().next().value!)
     this.#tell(text)
   }
 }
 
-const troubleTexts: { readonly [Trouble in PeerTrouble]: string } = {
+const problemTexts: { readonly [Problem in PeerProblem]: string } = {
   magic: 'it does not speak the peer protocol; perhaps only one of the two nodes has certificates',
   version: 'it has no protocol version in common with this node',
   type: 'it sent an unexpected type of frame',

@@ -8,7 +8,7 @@
 import { assert } from '../../base/assert.ts'
 import { FrameType, frameHeaderBytes, sealFrame, timedVersion, writeTime, writeU32 } from './frame.ts'
 import { MemoryBudget } from './memory-budget.ts'
-import { entryHeaderBytes, goesOnBit, MessageReader } from './message-reader.ts'
+import { continuationBit, entryHeaderBytes, MessageReader } from './message-reader.ts'
 
 export type SendQueueLimits = {
   readonly frameBytesMax: number
@@ -165,7 +165,7 @@ export class SendQueue {
     if (this.#end + bytes > this.#limits.frameBytesMax) this.#close()
     if (this.#open === undefined) this.#openSinceMs = nowMs
     const open = this.#roomFor(bytes)
-    writeU32(open, this.#end, goesOn ? end - start + goesOnBit : end - start)
+    writeU32(open, this.#end, goesOn ? end - start + continuationBit : end - start)
     open.set(
       start === 0 && end === message.length ? message : message.subarray(start, end),
       this.#end + entryHeaderBytes,

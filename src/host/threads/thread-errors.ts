@@ -10,8 +10,8 @@ export function workerFailure(cause: unknown): SunwiseError {
 }
 
 export function errorMessageOf(error: unknown): ErrorMessage {
-  const { code, message } = workerFailure(error)
-  return { code, message }
+  if (error instanceof SunwiseError) return { code: error.code, message: error.message }
+  return { code: 'INTERNAL', message: `The node failed unexpectedly: ${String(error)}` }
 }
 
 export function errorOf({ code, message }: ErrorMessage): SunwiseError {

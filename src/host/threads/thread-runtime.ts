@@ -2,14 +2,14 @@
  * The parts that every serving thread has, in shard workers and in the embedded front end: links,
  * readers of all shards' memory, a coordinator, and the bucket table.
  */
-import { SunwiseError } from '../../base/errors.ts'
+import type { SunwiseError } from '../../base/errors.ts'
 import type { ClusterRequests } from '../../cluster/admin-requests.ts'
 import { Coordinator } from '../../replication/coordinator/coordinator.ts'
 import type { Quorums } from '../../replication/coordinator/quorums.ts'
 import { ringOfOne } from '../../replication/coordinator/ring-of-one.ts'
 import { LocalShards } from '../../replication/replica/local-shards.ts'
 import { ReplicaBoard } from '../../replication/replica/replica-board.ts'
-import type { Bucket, BucketAdmin, BucketProperties, Callback, Coordinate } from '../../replication/requests.ts'
+import type { Coordinate } from '../../replication/requests.ts'
 import { FrameKind } from '../../shard/command.ts'
 import { ResidentReader } from '../../storage/memory/resident-reader.ts'
 import type { Allocate } from '../../storage/record.ts'
@@ -21,10 +21,10 @@ import { HostClock } from '../os/clock.ts'
 import { deviceBytesRead } from '../os/device-reads.ts'
 import { HostDisk } from '../os/disk.ts'
 import { nativeCrc32, zstd } from '../os/native-codes.ts'
+import { BucketTable } from './bucket-table.ts'
 import { Doorbell } from './doorbell.ts'
-import type { AdminRequest, FromThread, ThreadSeed, ToThread } from './messages.ts'
+import type { FromThread, ThreadSeed, ToThread } from './messages.ts'
 import { type AskNode, RequestLink } from './request-link.ts'
-import { errorOf } from './thread-errors.ts'
 import { ThreadLinks, threadOfShard } from './thread-links.ts'
 
 const weakOrder = process.arch === 'arm64'
@@ -41,7 +41,7 @@ export class ThreadRuntime {
   readonly coordinator: Coordinator
   /** Undefined if the node is in no cluster. */
   readonly cluster: ClusterRequests | undefined
-  readonly replica: LocalShards
+  readonly localShards: LocalShards
   /** Set in a ring of one. */
   readonly #quorums: Quorums | undefined
   /** Set in a cluster member, except on its node thread. */
@@ -73,8 +73,8 @@ export class ThreadRuntime {
     const { member, hashSeed, clusterKey, durability } = seed
     // On the node thread the rings belong to the `Node`, which gets all their replies.
     const shards = askNode === undefined ? links : new ThreadLinks(seed.shards, this.bell, () => false)
-    this.replica = new LocalShards({ clock, shards, hashSeed, readerOf: (shard) => this.readers[shard]! })
-    const own = { clock, replica: this.replica, durability, allocate }
+    this.localShards = new LocalShards({ clock, shards, hashSeed, readerOf: (shard) => this.readers[shard]! })
+    const own = { clock, localShards: this.localShards, durability, allocate }
     if (member === undefined) {
       const ring = ringOfOne({ ...own, clusterKey })
       this.#quorums = ring.quorums
@@ -94,25 +94,25 @@ export class ThreadRuntime {
   /** Whether a request of this thread waits for its answer. */
   get isWaiting(): boolean {
     const others = (this.#quorums ?? this.#toNode)?.pendingCount ?? 0
-    return this.replica.pendingCount + others + this.buckets.waitingCount > 0
+    return this.localShards.pendingCount + others + this.buckets.waitingCount > 0
   }
 
   /** Handles a reply of a shard or of the node thread. */
   readonly receiveReply = (u8: Uint8Array, i32: Int32Array, start: number): void => {
     if (u8[start] === FrameKind.answer) this.#toNode?.receive(u8, i32, start)
-    else this.replica.receive(u8, i32, start)
+    else this.localShards.receive(u8, i32, start)
   }
 
   /** Fails requests whose deadline has passed. */
   tick(): void {
-    this.replica.tick()
+    this.localShards.tick()
     this.#quorums?.tick()
     this.#toNode?.tick()
   }
 
   /** Fails all requests, because the store is closing or has failed. */
   close(error: SunwiseError): void {
-    this.replica.close()
+    this.localShards.close()
     this.#toNode?.close()
     this.buckets.fail(error)
   }
@@ -154,7 +154,7 @@ export class ThreadRuntime {
         return true
       case 'shardDown':
         this.links.disconnect(threadOfShard(message.shard))
-        this.replica.shardDown(message.shard)
+        this.localShards.shardDown(message.shard)
         return true
       case 'shardMemory':
         this.readers[message.shard] = this.#readerOf(message.memory, this.readPace)
@@ -170,90 +170,5 @@ export class ThreadRuntime {
       default:
         return false
     }
-  }
-}
-
-/**
- * This thread's copy of the bucket table. The node thread, which owns the catalog, makes the
- * changes.
- */
-export class BucketTable implements BucketAdmin {
-  /** Incremented at each change. Code that caches a bucket must then look it up again. */
-  version = 0
-  #byName: Map<string, Bucket>
-  #byId: Map<number, Bucket>
-  readonly #post: (message: FromThread) => void
-  readonly #waiting = new Map<number, Callback<unknown>>()
-  #nextId = 1
-  #failure: SunwiseError | undefined
-
-  constructor(buckets: readonly Bucket[], post: (message: FromThread) => void) {
-    this.#byName = new Map(buckets.map((bucket) => [bucket.name, bucket]))
-    this.#byId = new Map(buckets.map((bucket) => [bucket.id, bucket]))
-    this.#post = post
-  }
-
-  find(name: string): Bucket | undefined {
-    return this.#byName.get(name)
-  }
-
-  all(): readonly Bucket[] {
-    return [...this.#byName.values()]
-  }
-
-  withId(id: number): Bucket | undefined {
-    return this.#byId.get(id)
-  }
-
-  put(
-    name: string,
-    properties: BucketProperties,
-    done: Callback<{ readonly bucket: Bucket; readonly created: boolean }>,
-  ): void {
-    this.#ask({ op: 'putBucket', name, properties }, done as Callback<unknown>)
-  }
-
-  delete(name: string, done: Callback<undefined>): void {
-    this.#ask({ op: 'deleteBucket', name }, done as Callback<unknown>)
-  }
-
-  replace(buckets: readonly Bucket[]): void {
-    this.version++
-    this.#byName = new Map(buckets.map((bucket) => [bucket.name, bucket]))
-    this.#byId = new Map(buckets.map((bucket) => [bucket.id, bucket]))
-  }
-
-  /** Changes in progress. */
-  get waitingCount(): number {
-    return this.#waiting.size
-  }
-
-  /** Fails all pending and later changes, because the node thread has ended or is stopping. */
-  fail(error: SunwiseError): void {
-    this.#failure = error
-    for (const done of this.#waiting.values()) {
-      done(new SunwiseError(error.code, error.message, { outcome: 'unknown' }), undefined)
-    }
-    this.#waiting.clear()
-  }
-
-  settle(id: number, error: { code: SunwiseError['code']; message: string } | undefined, result: unknown): void {
-    const done = this.#waiting.get(id)
-    this.#waiting.delete(id)
-    if (error !== undefined) done?.(errorOf(error), undefined)
-    else done?.(undefined, result)
-  }
-
-  #ask(request: AdminRequest, done: Callback<unknown>): void {
-    if (this.#failure !== undefined) return done(this.#failure, undefined)
-    if (this.#waiting.size >= 64) {
-      return done(
-        new SunwiseError('OVERLOADED', 'Cannot change buckets now: 64 changes are in progress; try again'),
-        undefined,
-      )
-    }
-    const id = this.#nextId++
-    this.#waiting.set(id, done)
-    this.#post({ type: 'admin', id, request })
   }
 }

@@ -50,7 +50,7 @@ export type CoordinatorOptions = {
   /** Id of this node in its cluster. Undefined if it is in none. */
   readonly member: string | undefined
   readonly clock: Clock
-  readonly replica: LocalShards
+  readonly localShards: LocalShards
   readonly board: ReplicaBoard
   /** Durability for buckets that set none. */
   readonly durability: Durability
@@ -99,14 +99,14 @@ export class Coordinator implements DataRequests {
     const { op, bucket, key, value, options } = write
     const problem = checkWrite(bucket, key, value, options)
     if (problem !== undefined) return done(problem, undefined)
-    const { board, member, replica } = this.#options
+    const { board, member, localShards } = this.#options
     const slot = slotOfKey(key, 0, key.length)
     const shown = board.at(partitionOfSlot(slot))
     if (member === undefined) return this.#writeAlone(write, slot, shown, done)
     // A member that was started from old files may wrongly believe that it is alone. So writes that
     // need a tombstone, a timestamp or a session token always use quorums.
     const isPlain = op === 'put' && bucket.conflict !== 'lww' && (session ?? options.session) === undefined
-    if (isSoleHolder(shown) && isPlain && replica.reaches(slot))
+    if (isSoleHolder(shown) && isPlain && localShards.reaches(slot))
       this.#tryAlone({ op, bucket, key: briefCopyOf(key), value: briefCopyOf(value), options }, slot, shown, done)
     else this.#replicate(write, session, done)
   }
@@ -144,7 +144,7 @@ export class Coordinator implements DataRequests {
   /** Writes to a partition that no other node holds. `shown` is its replica board entry. */
   #writeAlone(write: Write, slot: number, shown: number, done: Callback<WriteAnswer>): void {
     const { op, bucket, key, value, options } = write
-    const { replica, member, clock, durability } = this.#options
+    const { localShards, member, clock, durability } = this.#options
     const context =
       checkLevel(options.w ?? bucket.w, bucket.n, 1, 'w') ?? this.#answers.contextIn(bucket.id, key, options.context)
     if (context instanceof SunwiseError) return done(context, undefined)
@@ -165,7 +165,7 @@ export class Coordinator implements DataRequests {
     }
     const ownKey = options.ownsKey === true ? key : this.#answers.copyOf(key)
     const pending = new SoleWrite(this.#answers, shown, bucket.id, ownKey, done)
-    replica.writeAlone(command, slot, member !== undefined, options.timeoutMs ?? Limits.timeoutMsDefault, pending)
+    localShards.writeAlone(command, slot, member !== undefined, options.timeoutMs ?? Limits.timeoutMsDefault, pending)
   }
 
   // Reads.
@@ -191,14 +191,14 @@ export class Coordinator implements DataRequests {
 
   /** Reads shared memory. Returns undefined if the read needs another replica or another thread. */
   #readHere(bucket: Bucket, key: Uint8Array, options: ReadOptions): ReadAnswer | undefined {
-    const { board, replica } = this.#options
+    const { board, localShards } = this.#options
     const partition = partitionOfKey(key)
     const shown = board.at(partition)
     if (!this.#mayReadHere(shown, bucket, options)) return undefined
-    const set = replica.readNow(partition, bucket.id, key, this.#answers.allocate)
+    const set = localShards.readNow(partition, bucket.id, key, this.#answers.allocate)
     // The board changes before a partition is dropped.
     if (set === undefined || board.at(partition) !== shown) return undefined
-    return this.#answers.ofOwnReplica(bucket, key, partition, set, replica.readerOf(partition), shown)
+    return this.#answers.ofOwnReplica(bucket, key, partition, set, localShards.readerOf(partition), shown)
   }
 
   #mayReadHere(shown: number, bucket: Bucket, { r, session }: ReadOptions): boolean {
@@ -257,9 +257,9 @@ export class Coordinator implements DataRequests {
   #getAfterWrites(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadAnswer>): void {
     const problem = checkRead(bucket, key, options)
     if (problem !== undefined) return done(problem, undefined)
-    const { replica, board, quorums } = this.#options
+    const { localShards, board, quorums } = this.#options
     const ownKey = briefCopyOf(key)
-    replica.readInShard(bucket.id, key, true, options.timeoutMs ?? Limits.timeoutMsDefault, (error, held) => {
+    localShards.readInShard(bucket.id, key, true, options.timeoutMs ?? Limits.timeoutMsDefault, (error, held) => {
       const set = error ?? decodedSet(held!.set, quorums!.actors)
       if (set instanceof SunwiseError) return done(set, undefined)
       const receipt = this.#answers.ownReceipt(board.at(partitionOfKey(ownKey)), 1, held!.isDurable, 0)

@@ -56,7 +56,7 @@ export type QuorumWritesOptions = PriorReadsOptions & {
    * Returns whether this node's wall clock is too far from the other nodes' clocks to compare
    * timestamps.
    */
-  readonly isClockAstray: () => boolean
+  readonly isClockSkewed: () => boolean
 }
 
 /** The versions of the key after a write, and the consistency that the write achieved. */
@@ -125,7 +125,7 @@ type WriteOperation = Omit<AskedWrite, 'groups' | 'epoch' | 'key'> & {
   /** Replicas for which a fallback has the write. */
   readonly covered: NodeMap<true>
   /** Fallbacks that refused the write. */
-  readonly unwilling: NodeMap<true>
+  readonly refusedFallbacks: NodeMap<true>
   /** A node failed and may have applied the write. */
   isInDoubt: boolean
   /**
@@ -188,7 +188,7 @@ export class QuorumWrites {
   }
 
   #coordinate(bucket: Bucket, request: WriteRequest, deadlineMs: number, done: Callback<WriteResult>): void {
-    const { clock, isClockAstray, refusal } = this.#options
+    const { clock, isClockSkewed, refusal } = this.#options
     // The write may have waited for its turn or for other replicas, or this process was suspended.
     if (deadlineMs <= clock.monotonicMs()) return done(tooLate(), undefined)
     const routing = this.#options.routing()
@@ -202,7 +202,7 @@ export class QuorumWrites {
     const context = this.#options.contextOf(bucket, key, request.context)
     if (context instanceof SunwiseError) return done(context, undefined)
     const expiresAtMs = expiryOf(request.operation, request.ttlMs, bucket, clock)
-    if ((expiresAtMs !== 0 || bucket.conflict === 'lww') && isClockAstray()) return done(clockUnsure(), undefined)
+    if ((expiresAtMs !== 0 || bucket.conflict === 'lww') && isClockSkewed()) return done(clockUnsure(), undefined)
     const asked = {
       bucket,
       key,
@@ -331,7 +331,7 @@ export class QuorumWrites {
       waiting: new NodeMap(),
       missed: new NodeMap(),
       covered: new NodeMap(),
-      unwilling: new NodeMap(),
+      refusedFallbacks: new NodeMap(),
       isInDoubt: false,
       resendAtMs: new NodeMap(),
       hintAtMs: this.#options.clock.monotonicMs() + silentMs,
@@ -389,10 +389,10 @@ export class QuorumWrites {
   #miss(id: number, operation: WriteOperation, node: string): void {
     operation.missed.set(node, true)
     if (!operation.sloppy || operation.done === undefined) return
-    const { acks, waiting, unwilling, partition, bucket } = operation
+    const { acks, waiting, refusedFallbacks, partition, bucket } = operation
     const routing = this.#options.routing()
     for (const fallback of routing.fallbacksOf(partition, bucket.n, node)) {
-      if (acks.has(fallback) || waiting.has(fallback) || unwilling.has(fallback)) continue
+      if (acks.has(fallback) || waiting.has(fallback) || refusedFallbacks.has(fallback)) continue
       if (!routing.isAlive(fallback) || !this.#sendWrite(id, operation, fallback, node)) continue
       waiting.set(fallback, node)
       return
@@ -412,7 +412,7 @@ export class QuorumWrites {
     BUG: if (plantedBug === 'counts a failure as an ack') error = undefined
     if (error !== undefined) {
       if (error.outcome !== 'none') operation.isInDoubt = true
-      if (hintFor !== undefined) operation.unwilling.set(from, true)
+      if (hintFor !== undefined) operation.refusedFallbacks.set(from, true)
       this.#miss(id, operation, hintFor ?? from)
     } else {
       operation.acks.set(from, { node: from, isFallback: hintFor !== undefined, isDurable: reply?.isDurable === true })

@@ -88,13 +88,13 @@ export type QuorumsOptions = {
    * Returns whether this node's wall clock is too far from the other nodes' clocks to compare
    * timestamps.
    */
-  readonly isClockAstray: () => boolean
+  readonly isClockSkewed: () => boolean
   /** Returns whether a node accepts contexts with a dot. Default: all do. */
   readonly takesDots?: (node: string) => boolean
 }
 
 /** Errors that concern a single replica. The next one may be able to take the write. */
-const ownTroubles: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
+const replicaErrors: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   'TABLE_CORRUPT',
   'RESYNCING',
   'DISK_FAILED',
@@ -228,7 +228,7 @@ export class Quorums {
     this.#writes.tick()
     this.#reads.tick()
     this.#lists.tick()
-    if (this.#postponed.length > 0) this.#beginAnew()
+    if (this.#postponed.length > 0) this.#startPostponed()
   }
 
   // Writes.
@@ -257,7 +257,7 @@ export class Quorums {
       sloppy: options.sloppy,
       level: options.w,
     }
-    this.#entrust(bucket, request, this.#deadline(options.timeoutMs), [], done)
+    this.#routeWrite(bucket, request, this.#deadline(options.timeoutMs), [], done)
   }
 
   /**
@@ -265,7 +265,7 @@ export class Quorums {
    * the next one gets it. Its table may be damaged, for example, or its shard may be restarting.
    * `failed` lists the nodes that could not take it.
    */
-  #entrust(
+  #routeWrite(
     bucket: Bucket,
     request: WriteRequest,
     deadlineMs: number,
@@ -274,20 +274,20 @@ export class Quorums {
   ): void {
     const coordinator = this.#coordinatorOf(bucket, request, failed)
     if (coordinator instanceof SunwiseError) return done(coordinator, undefined)
-    const goOn = (error: SunwiseError): void => {
+    const tryNext = (error: SunwiseError): void => {
       const others = [...failed, coordinator]
       if (this.#coordinatorOf(bucket, request, others) instanceof SunwiseError) done(error, undefined)
-      else this.#entrust(bucket, request, deadlineMs, others, done)
+      else this.#routeWrite(bucket, request, deadlineMs, others, done)
     }
     const answered: Callback<WriteResult> = (error, written) => {
-      BUG: if (plantedBug === 'retries a write that may be applied' && error && ownTroubles.has(error.code))
-        return goOn(error)
+      BUG: if (plantedBug === 'retries a write that may be applied' && error && replicaErrors.has(error.code))
+        return tryNext(error)
       if (error === undefined || error.outcome !== 'none') return done(error, written)
-      if (ownTroubles.has(error.code)) return goOn(error)
+      if (replicaErrors.has(error.code)) return tryNext(error)
       const again = (): void => {
         // Messages carry whole milliseconds.
         if (deadlineMs - this.#options.clock.monotonicMs() < 1) done(error, undefined)
-        else this.#entrust(bucket, request, deadlineMs, failed, done)
+        else this.#routeWrite(bucket, request, deadlineMs, failed, done)
       }
       if (!isTransient(error) || !this.#postpone(request.key.length + request.value.length, deadlineMs, again))
         done(error, undefined)
@@ -296,7 +296,7 @@ export class Quorums {
     const message = { ...request, bucketId: bucket.id }
     if (this.#forwards.send(coordinator, message, deadlineMs, answered)) return
     const unreached = `Cannot reach ${coordinator}, which holds the key`
-    goOn(new SunwiseError('QUORUM_NOT_MET', unreached, { outcome: 'none' }))
+    tryNext(new SunwiseError('QUORUM_NOT_MET', unreached, { outcome: 'none' }))
   }
 
   #coordinate(bucket: Bucket, request: WriteRequest, deadlineMs: number, done: Callback<WriteResult>): void {
@@ -370,7 +370,7 @@ export class Quorums {
     return true
   }
 
-  #beginAnew(): void {
+  #startPostponed(): void {
     const nowMs = this.#options.clock.monotonicMs()
     const due = this.#postponed.filter(({ atMs }) => atMs <= nowMs)
     this.#postponed = this.#postponed.filter(({ atMs }) => atMs > nowMs)
@@ -385,7 +385,7 @@ export class Quorums {
    * here, and never forwarded again.
    */
   coordinate(bucket: Bucket, message: ForwardMessage, ageMs: number, done: Callback<Coordinated>): void {
-    const { key, operation, timeoutMs } = message
+    const { key, timeoutMs } = message
     const answer: Callback<WriteResult> = (error, written) =>
       done(
         error,
@@ -393,10 +393,9 @@ export class Quorums {
       )
     if (ageMs >= timeoutMs) return answer(tooLate(), undefined)
     const deadlineMs = this.#options.clock.monotonicMs() + timeoutMs - ageMs
-    if (operation === 'get') return this.#reads.read(bucket, key, message.level ?? bucket.r, deadlineMs, answer)
     const writers = nodesOf(this.#options.routing().writersOf(partitionOfKey(key), bucket.n))
     if (!writers.includes(this.#options.self)) return answer(wrongEpoch(), undefined)
-    this.#coordinate(bucket, { ...message, operation }, deadlineMs, answer)
+    this.#coordinate(bucket, message, deadlineMs, answer)
   }
 
   // Shared by reads and writes.

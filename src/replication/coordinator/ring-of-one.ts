@@ -19,7 +19,7 @@ const routing: Routing = {
   isAlive: () => true,
   isSuspect: () => false,
   changedAt: () => epoch,
-  standingOf: () => ({ epoch, fence: epoch }),
+  epochsAt: () => ({ epoch, fence: epoch }),
   accepts: () => true,
   holds: () => true,
 }
@@ -30,7 +30,7 @@ function noPeers(): never {
 
 /** Returns what a coordinator needs to know about the ring. */
 export function ringOfOne(
-  options: Pick<QuorumsOptions, 'clock' | 'clusterKey' | 'durability'> & Pick<OwnReplicaOptions, 'replica'>,
+  options: Pick<QuorumsOptions, 'clock' | 'clusterKey' | 'durability'> & Pick<OwnReplicaOptions, 'localShards'>,
 ): {
   readonly member: undefined
   readonly board: ReplicaBoard
@@ -49,7 +49,7 @@ export function ringOfOne(
     replicas: { own, of: () => own, remote: noPeers },
     hints,
     isBehind: () => false,
-    isClockAstray: () => false,
+    isClockSkewed: () => false,
   })
   return { member: undefined, board: ReplicaBoard.ofOne(options.clusterKey, epoch), quorums }
 }

@@ -29,7 +29,7 @@ export type Direction = 'push' | 'pull'
 export type ExchangeOptions = {
   readonly replicas: Pick<Replicas, 'of' | 'own'>
   /** Reads and updates the clocks of this node's partitions. */
-  readonly replica: Pick<LocalShards, 'compare'>
+  readonly localShards: Pick<LocalShards, 'compare'>
   readonly budget: Pick<RepairBudget, 'throttle'>
   readonly bucketOf: (id: number) => Bucket | undefined
   /** Whether a bucket with this id existed and was deleted. */
@@ -138,7 +138,7 @@ export class ReplicaExchange {
 
   /** Starts the exchange. The shard answers in order, so the data loss is known first. */
   begin(): void {
-    this.#options.replica.compare(CompareVerb.fence, this.partition, nothing, answerMs, (_error, bytes) => {
+    this.#options.localShards.compare(CompareVerb.fence, this.partition, nothing, answerMs, (_error, bytes) => {
       if (this.#isEnded) return
       if (bytes === undefined) return this.cut()
       this.generation = new ByteReader(bytes).u32()
@@ -178,8 +178,8 @@ export class ReplicaExchange {
   }
 
   #joinStable(stable: Uint8Array, done: (own: Attested | undefined) => void): void {
-    const { replica, actors } = this.#options
-    replica.compare(CompareVerb.joinStable, this.partition, stable, answerMs, (_error, bytes) => {
+    const { localShards, actors } = this.#options
+    localShards.compare(CompareVerb.joinStable, this.partition, stable, answerMs, (_error, bytes) => {
       if (this.#isEnded) return
       const own = bytes === undefined ? 'length' : decodeAttested(bytes, actors.indexOf)
       if (typeof own === 'string') return this.cut()
@@ -247,7 +247,7 @@ export class ReplicaExchange {
   /** Sends the same request to this node's replica and to the peer. */
   #both(of: 'children' | 'leafKeys', numbers: Uint8Array, done: (own: Uint8Array, theirs: Uint8Array) => void): void {
     const { partition, peer } = this
-    const { replica, replicas, attested, actors } = this.#options
+    const { localShards, replicas, attested, actors } = this.#options
     let own: Uint8Array | undefined
     let theirs: Uint8Array | undefined
     const settle = (): void => {
@@ -277,7 +277,7 @@ export class ReplicaExchange {
       // The peer may have lost what it attested before.
       else attested.delete(`${partition} ${peer}`)
       // The peer's tree leaves out what the peer knows to be stable. This tree must do the same.
-      replica.compare(CompareVerb.joinStable, partition, told.stable, answerMs, (error) => {
+      localShards.compare(CompareVerb.joinStable, partition, told.stable, answerMs, (error) => {
         if (error !== undefined) this.cut()
       })
       look()
@@ -379,7 +379,7 @@ export class ReplicaExchange {
     const writer = new ByteWriter(4 + this.#clock.length)
     writer.u32(this.generation)
     writer.raw(this.#clock)
-    this.#options.replica.compare(CompareVerb.joinClock, this.partition, writer.toBytes(), answerMs, (error) => {
+    this.#options.localShards.compare(CompareVerb.joinClock, this.partition, writer.toBytes(), answerMs, (error) => {
       if (error !== undefined && !noRoom.has(error.code) && error.code !== 'OVERLOADED') return this.cut()
       this.lacksHere = error !== undefined
       this.#end()

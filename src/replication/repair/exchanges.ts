@@ -52,7 +52,7 @@ import type { RepairLedger } from './repair-ledger.ts'
 export type ExchangesOptions = {
   readonly self: string
   readonly clock: Clock
-  readonly replica: Pick<LocalShards, 'compare'>
+  readonly localShards: Pick<LocalShards, 'compare'>
   readonly routing: () => Routing
   readonly partitions: ComparedPartitions
   readonly ledger: RepairLedger
@@ -166,18 +166,18 @@ export class Exchanges {
    * deleted and expired data would stay forever.
    */
   #noteAlone(nowMs: number): void {
-    const { partitions, replica, restMs } = this.#options
+    const { partitions, localShards, restMs } = this.#options
     const { alone } = partitions
     this.#nextAloneMs = nowMs + restMs
     if (alone.length === 0) return
     const partition = alone[this.#aloneAt++ % alone.length]!
-    replica.compare(CompareVerb.joinStable, partition, nothing, answerMs, (_error, bytes) => {
+    localShards.compare(CompareVerb.joinStable, partition, nothing, answerMs, (_error, bytes) => {
       const own = bytes === undefined ? 'length' : decodeAttested(bytes, this.#actors.indexOf)
       if (typeof own === 'string' || own.attested === undefined) return
       // Another node may have become a replica meanwhile and may not have all data yet.
       if (partitions.othersOf(partition).length > 0) return
       const stable = encodeStable(stableOf([own.attested], Limits.expiryGraceMs), this.#actors)
-      replica.compare(CompareVerb.joinStable, partition, stable, answerMs, () => {})
+      localShards.compare(CompareVerb.joinStable, partition, stable, answerMs, () => {})
     })
   }
 
@@ -293,7 +293,7 @@ export class Exchanges {
    * since. Called when a request needs the partition. Checks the current replicas, because they may
    * have changed, and nothing else compares a partition without keys.
    */
-  bringUp(partition: number): void {
+  repairFirst(partition: number): void {
     const { ledger, partitions } = this.#options
     if (this.#endRefill(partition)) return
     for (const other of partitions.othersOf(partition)) {
@@ -325,7 +325,7 @@ export class Exchanges {
     const writer = new ByteWriter(4)
     writer.u32(generation)
     // If the shard does not receive this, the next exchange restarts the refill.
-    this.#options.replica.compare(CompareVerb.fence, partition, writer.toBytes(), answerMs, () =>
+    this.#options.localShards.compare(CompareVerb.fence, partition, writer.toBytes(), answerMs, () =>
       own.endRefill(generation),
     )
     return true

@@ -12,7 +12,7 @@ import { encodeHintKey } from '../../shard/hint-record.ts'
 import type { HintPlace, ListedHint, LocalShards } from '../replica/local-shards.ts'
 
 export type HintLoaderOptions = {
-  readonly replica: Pick<LocalShards, 'listHints'>
+  readonly localShards: Pick<LocalShards, 'listHints'>
   /** Returns false if there is no room for the hint now. */
   readonly take: (hint: ListedHint) => boolean
 }
@@ -64,7 +64,7 @@ export class HintLoader {
     this.#isAsking = true
     this.#slicesLeft--
     const isAlone = place.partition < this.#aloneUntil
-    this.#options.replica.listHints(place, isAlone, sliceBytesMax, answerMs, (error, page) => {
+    this.#options.localShards.listHints(place, isAlone, sliceBytesMax, answerMs, (error, page) => {
       this.#isAsking = false
       if (page === undefined) {
         // After other errors, such as a shard that is still starting, a later tick retries.

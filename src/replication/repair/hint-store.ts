@@ -47,13 +47,13 @@ import type { RepairBudget } from './repair-budget.ts'
 import type { RepairLedger } from './repair-ledger.ts'
 
 /** Stores the records of hints in the shards. */
-export type HintReplica = Pick<LocalShards, 'keepHint' | 'dropHint' | 'readHint' | 'listHints'>
+export type HintShards = Pick<LocalShards, 'keepHint' | 'dropHint' | 'readHint' | 'listHints'>
 
 export type HintStoreOptions = {
   /** Id of this node. */
   readonly self: string
   readonly clock: Clock
-  readonly replica: HintReplica
+  readonly localShards: HintShards
   readonly routing: () => Routing
   /** Records what targets miss, and marks partitions whose hints were dropped. */
   readonly ledger: Pick<RepairLedger, 'missed' | 'mark'>
@@ -155,7 +155,7 @@ export class HintStore implements HintKeeper {
     this.#options = options
     this.#bytesMax = options.bytesMax ?? Limits.hintBytesMax
     this.#ageMsMax = options.ageMsMax ?? Limits.hintAgeMsMax
-    this.#loader = new HintLoader({ replica: options.replica, take: (listed) => this.#takeListed(listed) })
+    this.#loader = new HintLoader({ localShards: options.localShards, take: (listed) => this.#takeListed(listed) })
   }
 
   /** Number of hints in memory. */
@@ -228,7 +228,7 @@ export class HintStore implements HintKeeper {
     }
     const { turn } = hint
     hint.isKeeping = true
-    this.#options.replica.keepHint(hint, set, durability, answerMs, (error, held) => {
+    this.#options.localShards.keepHint(hint, set, durability, answerMs, (error, held) => {
       hint.isKeeping = false
       if (held !== undefined) {
         hint.isKept = true
@@ -409,9 +409,9 @@ export class HintStore implements HintKeeper {
     hint: Hint,
     done: (state: { readonly set: Uint8Array; readonly hasOwn: boolean } | undefined) => void,
   ): void {
-    const { replica, replicas } = this.#options
+    const { localShards, replicas } = this.#options
     const { bucketId, key } = hint
-    replica.readHint(hint, answerMs, (_, read) => {
+    localShards.readHint(hint, answerMs, (_, read) => {
       if (read === undefined) return done(undefined)
       replicas.own.read({ partition: partitionOfKey(key), bucketId, key, wantsSet: true }, ownCall, (_error, held) => {
         if (held === undefined) return done(undefined)
@@ -484,7 +484,7 @@ export class HintStore implements HintKeeper {
     const bucket = this.#options.bucketOf(hint.bucketId)
     const durability = bucket?.durability ?? this.#options.durability
     hint.isKeeping = true
-    this.#options.replica.keepHint(hint, undefined, durability, answerMs, (_, held) => {
+    this.#options.localShards.keepHint(hint, undefined, durability, answerMs, (_, held) => {
       hint.isKeeping = false
       hint.isKept = held !== undefined
     })
@@ -571,7 +571,7 @@ export class HintStore implements HintKeeper {
   /** Removes a hint's record, then the hint itself unless a new write arrived meanwhile. */
   #drop(hint: Hint, dropped: () => void): void {
     const { turn } = hint
-    this.#options.replica.dropHint(hint, answerMs, (error) => {
+    this.#options.localShards.dropHint(hint, answerMs, (error) => {
       const nowMs = this.#options.clock.monotonicMs()
       const isGone = error === undefined && hint.turn === turn
       // The record may be gone despite the error. A new write then stores it again.

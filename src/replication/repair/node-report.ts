@@ -25,8 +25,8 @@
  * Times are milliseconds since 1970. Decoding accepts any bytes and never throws.
  */
 import { ByteReader, ByteWriter, equalBytes } from '../../base/bytes.ts'
+import { readId, writeId } from '../../base/hex-id.ts'
 import { type MoveWait, waitReasons } from '../../cluster/topology/moves.ts'
-import { readId, writeId } from '../../cluster/topology/topology-bytes.ts'
 import { type RepairState, repairStates } from './repair-ledger.ts'
 
 /** The amount of work at its last increase, and what is left of it. */
@@ -98,10 +98,10 @@ export type NodeReport = {
 }
 
 /** `know` asks for a report. `repair` also starts to compare everything that the node holds. */
-export type ReportWish = 'know' | 'repair'
+export type ReportIntent = 'know' | 'repair'
 
 export type ReportMessage =
-  | { readonly type: 'ask'; readonly question: number; readonly wish: ReportWish }
+  | { readonly type: 'ask'; readonly question: number; readonly intent: ReportIntent }
   | { readonly type: 'answer'; readonly question: number; readonly report: NodeReport }
 
 /** Maximum number of entries in each list. The rest is left out. */
@@ -113,7 +113,7 @@ const Kind = { know: 1, repair: 2, answer: 3 } as const
 export function encodeReportMessage(message: ReportMessage): Uint8Array {
   const writer = new ByteWriter(message.type === 'ask' ? 6 : 512)
   writer.u8(version)
-  writer.u8(message.type === 'ask' ? Kind[message.wish] : Kind.answer)
+  writer.u8(message.type === 'ask' ? Kind[message.intent] : Kind.answer)
   writer.u32(message.question)
   if (message.type === 'answer') writeReport(writer, message.report)
   return writer.toBytes()
@@ -135,7 +135,7 @@ function readMessage(reader: ByteReader): ReportMessage | undefined {
   if (reader.failed) return undefined
   if (kind === Kind.answer) return report === undefined ? undefined : { type: 'answer', question, report }
   if (kind !== Kind.know && kind !== Kind.repair) return undefined
-  return { type: 'ask', question, wish: kind === Kind.know ? 'know' : 'repair' }
+  return { type: 'ask', question, intent: kind === Kind.know ? 'know' : 'repair' }
 }
 
 function writeReport(writer: ByteWriter, report: NodeReport): void {

@@ -17,13 +17,13 @@ import type { LostPartitions } from './lost-partitions.ts'
 import { PartitionReplica, type ReplicaFacts, type WantedPartition } from './partition-replica.ts'
 
 export type PartitionKeeperOptions = Pick<ReplicaFacts, 'self' | 'isAlive' | 'exchangedIn'> & {
-  readonly replica: Pick<
+  readonly localShards: Pick<
     LocalShards,
     'track' | 'drop' | 'underWay' | 'compare' | 'neighboursOf' | 'isTouched' | 'touch' | 'isResyncing' | 'isDamaged'
   >
   readonly lost: LostPartitions
   /** Called when a partition that lost data should be compared first. */
-  readonly bringUp: (partition: number) => void
+  readonly repairFirst: (partition: number) => void
   /** Whether the partition is being compared with a peer. */
   readonly isCompared: (partition: number) => boolean
   /** Whether the whole partition is being copied to this node. It is compared afterwards. */
@@ -72,14 +72,14 @@ export class PartitionKeeper implements ComparedPartitions {
     const facts: ReplicaFacts = {
       ...options,
       isListedLost: (partition) => options.lost.has(partition),
-      isFenced: (partition) => options.replica.isResyncing(partition),
+      isFenced: (partition) => options.localShards.isResyncing(partition),
     }
     this.#replicas = Array.from({ length: Limits.partitions }, (_, partition) => new PartitionReplica(partition, facts))
   }
 
   /** Switches to another epoch. Everything after this call belongs to it. */
   adopt(topology: Topology): void {
-    const { replica } = this.#options
+    const { localShards } = this.#options
     this.#topology = topology
     const ring = { epoch: topology.epoch, members: topology.members, counts: replicaCountsOf(topology) }
     for (const [partition, place] of topology.partitions.entries()) {
@@ -87,12 +87,12 @@ export class PartitionKeeper implements ComparedPartitions {
       const wasAlone = each.isAlone
       each.adopt(place, ring)
       // Any thread may have written to a partition that this node held alone.
-      if (each.firstClock === 'all' || (wasAlone && each.firstClock !== undefined)) replica.touch(partition)
+      if (each.firstClock === 'all' || (wasAlone && each.firstClock !== undefined)) localShards.touch(partition)
     }
     this.held = this.#replicas.filter(({ others }) => others.length > 0)
     this.partners = new Set(this.held.flatMap(({ others }) => others))
     this.#select()
-    this.#before = replica.underWay()
+    this.#before = localShards.underWay()
     this.#track()
   }
 
@@ -103,7 +103,7 @@ export class PartitionKeeper implements ComparedPartitions {
   }
 
   /** Tells the shards again which partitions have replicas elsewhere, as after their restart. */
-  trackAnew(): void {
+  retrack(): void {
     if (this.#topology === undefined) return
     for (const each of this.#replicas) each.doubtClock()
     this.adopt(this.#topology)
@@ -127,11 +127,11 @@ export class PartitionKeeper implements ComparedPartitions {
   }
 
   isTouched(partition: number): boolean {
-    return this.#options.replica.isTouched(partition)
+    return this.#options.localShards.isTouched(partition)
   }
 
   isBusy(partition: number): boolean {
-    return this.#options.isCopying(partition) || this.#options.replica.isDamaged(partition)
+    return this.#options.isCopying(partition) || this.#options.localShards.isDamaged(partition)
   }
 
   /**
@@ -174,7 +174,7 @@ export class PartitionKeeper implements ComparedPartitions {
     this.#ticks++
     this.#track()
     if (this.#before.size > 0) {
-      const now = this.#options.replica.underWay()
+      const now = this.#options.localShards.underWay()
       this.#before = new Set([...this.#before].filter((request) => now.has(request)))
     }
     // Until a shard has its clocks, it answers as if no other node held its partitions.
@@ -200,22 +200,22 @@ export class PartitionKeeper implements ComparedPartitions {
       this.#select()
     }
     this.#isTracking = true
-    this.#options.replica.track(numbersOf(group), firstClock !== 'all', answerMs, done, firstClock === 'lost')
+    this.#options.localShards.track(numbersOf(group), firstClock !== 'all', answerMs, done, firstClock === 'lost')
   }
 
   /** After a start, finds the partitions that have data here, including those no longer held. */
   #look(): void {
-    const { replica } = this.#options
+    const { localShards } = this.#options
     if (this.#isLooking || this.hasLooked) return
     const first = this.#nextLook
-    const neighbours = replica.neighboursOf(first, looksPerTick)
-    const asked = neighbours.filter((partition) => !replica.isTouched(partition))
+    const neighbours = localShards.neighboursOf(first, looksPerTick)
+    const asked = neighbours.filter((partition) => !localShards.isTouched(partition))
     this.#nextLook = first + neighbours.length
     if (asked.length === 0) return
     this.#isLooking = true
     const [from] = asked
     const count = asked.at(-1)! - from! + 1
-    replica.compare(CompareVerb.trace, from!, Uint8Array.of(count), answerMs, (_error, traces) => {
+    localShards.compare(CompareVerb.trace, from!, Uint8Array.of(count), answerMs, (_error, traces) => {
       this.#isLooking = false
       if (traces === undefined) {
         this.#nextLook = first
@@ -227,12 +227,12 @@ export class PartitionKeeper implements ComparedPartitions {
   }
 
   #noteTrace(each: PartitionReplica, trace: number): void {
-    const { replica, bringUp } = this.#options
+    const { localShards, repairFirst } = this.#options
     const { partition, isHeld } = each
-    if (trace === Trace.alone) return isHeld ? replica.touch(partition) : undefined
+    if (trace === Trace.alone) return isHeld ? localShards.touch(partition) : undefined
     if (trace === Trace.untouched) return
-    if (isHeld && each.isFenced) bringUp(partition)
-    replica.touch(partition)
+    if (isHeld && each.isFenced) repairFirst(partition)
+    localShards.touch(partition)
     each.noteClock()
   }
 
@@ -246,45 +246,46 @@ export class PartitionKeeper implements ComparedPartitions {
     for (let passed = 0; passed < looks && begun < refillsPerTick; passed++) {
       const each = this.held[this.#nextRefill++ % this.held.length]!
       if (!each.isFenced) continue
-      this.#options.bringUp(each.partition)
+      this.#options.repairFirst(each.partition)
       begun++
     }
   }
 
   /** Checks the next replicas for damage, and for losses that no other node can restore. */
   #checkNext(): void {
-    const { replica, lost } = this.#options
+    const { localShards, lost } = this.#options
     // A node started from old files may not know of other members. After `ticksAlone` ticks, it
     // would have learned of them.
     const isSure = this.#ticks > ticksAlone
     const first = (this.#ticks * looksPerTick) % Limits.partitions
     for (let partition = first; partition < first + looksPerTick; partition++) {
       const each = this.replicaOf(partition)
-      if (replica.isDamaged(partition) && each.maySalvage) {
+      if (localShards.isDamaged(partition) && each.maySalvage) {
         // The salvage erases all signs of the damage, so a restart must find the loss in the list.
         if (lost.add(partition)) this.#ask(partition, each.mayDiscard ? LossStep.discard : LossStep.salvage, false)
       } else if (each.isAlone) {
-        if (each.isFencedInVain || (isSure && lost.has(partition))) this.#ask(partition, LossStep.lift, isSure)
-      } else if (each.isFencedInVain && this.hasLooked) this.#ask(partition, LossStep.lift, false)
+        if (each.isFencedWithoutSource || (isSure && lost.has(partition))) this.#ask(partition, LossStep.lift, isSure)
+      } else if (each.isFencedWithoutSource && this.hasLooked) this.#ask(partition, LossStep.lift, false)
     }
   }
 
   /** Removes partitions from the lost ones when their data is back, or when a move fills them. */
   #forgetLost(): void {
-    const { lost, replica } = this.#options
+    const { lost, localShards } = this.#options
     for (const partition of lost.all) {
       if (this.#asked.size >= looksPerTick) return
       const each = this.replicaOf(partition)
-      if (each.isTracked && !each.isFenced && !replica.isDamaged(partition)) this.#ask(partition, LossStep.none, true)
+      if (each.isTracked && !each.isFenced && !localShards.isDamaged(partition))
+        this.#ask(partition, LossStep.none, true)
     }
   }
 
   /** Asks one question per partition at a time, so that no old answer removes a newer loss. */
   #ask(partition: number, step: number, mayForget: boolean): void {
-    const { lost, replica } = this.#options
+    const { lost, localShards } = this.#options
     if (this.#asked.has(partition)) return
     this.#asked.add(partition)
-    replica.compare(CompareVerb.isWhole, partition, Uint8Array.of(step), answerMs, (_error, isWhole) => {
+    localShards.compare(CompareVerb.isWhole, partition, Uint8Array.of(step), answerMs, (_error, isWhole) => {
       this.#asked.delete(partition)
       if (mayForget && isWhole?.[0] === 1 && !this.isLost(partition)) lost.delete(partition)
     })
@@ -293,7 +294,7 @@ export class PartitionKeeper implements ComparedPartitions {
   /** Drops data that was handed over. Repeats each batch until its drop is on stable storage. */
   #drop(): void {
     if (this.#isDropping || this.#leftOver.length === 0) return
-    const { replica, lost, isCompared, forget } = this.#options
+    const { localShards, lost, isCompared, forget } = this.#options
     const gone = this.#leftOver.filter(({ state }) => state === 'gone')
     for (const each of gone.length === 0 ? this.#leftOver : []) {
       // A running exchange would treat the missing data as deleted.
@@ -303,7 +304,7 @@ export class PartitionKeeper implements ComparedPartitions {
     }
     if (gone.length === 0) return
     this.#isDropping = true
-    replica.drop(numbersOf(gone), answerMs, (error) => {
+    localShards.drop(numbersOf(gone), answerMs, (error) => {
       this.#isDropping = false
       if (error !== undefined) return
       for (const each of gone) {

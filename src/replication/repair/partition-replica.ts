@@ -227,7 +227,7 @@ export class PartitionReplica {
   }
 
   /** Whether the replica is fenced although no other node will refill it. */
-  get isFencedInVain(): boolean {
+  get isFencedWithoutSource(): boolean {
     return (this.isAlone || this.#state === 'empty') && this.isFenced
   }
 

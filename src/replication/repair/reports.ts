@@ -6,7 +6,7 @@
  * that do not answer in time are missing from the result.
  */
 import type { PeerCalls, SideCalls } from '../replica/peer-calls.ts'
-import { decodeReportMessage, encodeReportMessage, type NodeReport, type ReportWish } from './node-report.ts'
+import { decodeReportMessage, encodeReportMessage, type NodeReport, type ReportIntent } from './node-report.ts'
 
 export type ReportsOptions = {
   readonly self: string
@@ -38,8 +38,8 @@ export class Reports {
    * Collects the reports of these nodes, which may include this one. `done` is called once, after
    * about a second at the latest.
    */
-  gather(nodes: readonly string[], wish: ReportWish, done: (reports: GatheredReports) => void): void {
-    const name = `${wish} ${nodes.join()}`
+  gather(nodes: readonly string[], intent: ReportIntent, done: (reports: GatheredReports) => void): void {
+    const name = `${intent} ${nodes.join()}`
     const present = this.#rounds.get(name)
     if (present !== undefined) {
       present.push(done)
@@ -56,10 +56,10 @@ export class Reports {
       this.#rounds.delete(name)
       for (const each of waiting) each(reports)
     }
-    if (wish === 'repair') repair()
+    if (intent === 'repair') repair()
     if (nodes.includes(self)) reports.set(self, report())
     for (const nodeId of others) {
-      const ask = (question: number): void => send(nodeId, encodeReportMessage({ type: 'ask', question, wish }))
+      const ask = (question: number): void => send(nodeId, encodeReportMessage({ type: 'ask', question, intent }))
       this.#calls.ask(nodeId, answerMs, ask, (_error, reply) => {
         if (reply !== undefined) reports.set(nodeId, reply)
         settle()
@@ -74,7 +74,7 @@ export class Reports {
     const { question } = message
     if (message.type !== 'ask') return this.#calls.receive(from, question, message.report)
     const { repair, report, send } = this.#options
-    if (message.wish === 'repair') repair()
+    if (message.intent === 'repair') repair()
     send(from, encodeReportMessage({ type: 'answer', question, report: report() }))
   }
 }

@@ -50,7 +50,7 @@ export type RollbackCheckOptions = {
   readonly isNew: boolean
   readonly clock: Clock
   readonly calls: Pick<PeerCalls, 'side'>
-  readonly replica: Pick<LocalShards, 'countersOf'>
+  readonly localShards: Pick<LocalShards, 'countersOf'>
   readonly hints: Pick<HintStore, 'hinted' | 'isLoading'>
   /**
    * Returns whether this node lost data that other replicas have not returned yet. Then it cannot
@@ -139,8 +139,8 @@ export class RollbackCheck {
   readonly #marks = new Map<string, number>()
   #others: readonly string[] = []
   /** Members that have sent this node its counters, and members that have sent it its mark. */
-  readonly #toldCounters = new Set<string>()
-  readonly #toldMark = new Set<string>()
+  readonly #sentCounters = new Set<string>()
+  readonly #sentMark = new Set<string>()
   /** The highest counters of `actor` in the files, by partition. Undefined until they are read. */
   #own: readonly number[] | undefined
   #askAtMs = 0
@@ -156,7 +156,7 @@ export class RollbackCheck {
   /** Sets the other members. Each is asked until it has answered. */
   adopt(others: readonly string[]): void {
     this.#others = others
-    for (const known of [this.#marks, this.#toldCounters, this.#toldMark])
+    for (const known of [this.#marks, this.#sentCounters, this.#sentMark])
       for (const nodeId of known.keys()) if (!others.includes(nodeId)) known.delete(nodeId)
     this.#judge()
   }
@@ -165,14 +165,14 @@ export class RollbackCheck {
   remembersVotes(voters: readonly string[]): boolean {
     // After `old`, the node votes under a new acceptor.
     if (this.#options.isNew || this.#verdict === 'old') return true
-    const told = voters.filter((voter) => voter === this.#options.self || this.#toldMark.has(voter))
+    const told = voters.filter((voter) => voter === this.#options.self || this.#sentMark.has(voter))
     return told.length >= majorityOf(voters.length)
   }
 
   /** Raises the mark, and tells the other members once it is durable. */
   raiseMark(done: Done = () => {}): void {
     this.#options.storeMark(++this.#mark, (error) => {
-      if (error === undefined) for (const other of this.#others) this.#tellMark(other)
+      if (error === undefined) for (const other of this.#others) this.#sendMark(other)
       done(error)
     })
   }
@@ -181,10 +181,10 @@ export class RollbackCheck {
   receive(from: string, bytes: Uint8Array): void {
     const message = decodeRollbackMessage(bytes)
     if (message === undefined || !this.#others.includes(from)) return
-    if (message.type === 'mark') this.#hearMark(from, message.mark, message.known)
+    if (message.type === 'mark') this.#onMark(from, message.mark, message.known)
     else if (message.type === 'ask') {
-      this.#tellMark(from)
-      this.#tellCounters(from, message.question, message.actor)
+      this.#sendMark(from)
+      this.#sendCounters(from, message.question, message.actor)
     } else this.#calls.receive(from, message.question, message.counters)
   }
 
@@ -198,7 +198,7 @@ export class RollbackCheck {
     this.#withOwn(() => {})
     const { actor, send } = this.#options
     for (const other of this.#others) {
-      if (this.#toldCounters.has(other)) continue
+      if (this.#sentCounters.has(other)) continue
       const request = (question: number): void => send(other, encodeRollbackMessage({ type: 'ask', question, actor }))
       this.#calls.ask(other, replyMs, request, (_error, counters) => {
         if (counters !== undefined) this.#compare(other, counters)
@@ -206,26 +206,26 @@ export class RollbackCheck {
     }
   }
 
-  #tellMark(to: string): void {
+  #sendMark(to: string): void {
     const known = this.#marks.get(to) ?? 0
     this.#options.send(to, encodeRollbackMessage({ type: 'mark', mark: this.#mark, known }))
   }
 
-  #hearMark(from: string, theirs: number, known: number): void {
+  #onMark(from: string, theirs: number, known: number): void {
     this.#marks.set(from, Math.max(theirs, this.#marks.get(from) ?? 0))
     if (known > this.#mark) {
       this.#mark = known
       // Others may also know a mark of a node that came back with an empty disk.
       if (!this.#conclude('old')) this.raiseMark()
     }
-    this.#toldMark.add(from)
+    this.#sentMark.add(from)
   }
 
-  #tellCounters(to: string, question: number, actor: ActorId): void {
-    const { replica, hints, lacksData, send } = this.#options
+  #sendCounters(to: string, question: number, actor: ActorId): void {
+    const { localShards, hints, lacksData, send } = this.#options
     const isUnsure = (): boolean => hints.isLoading || hints.hinted.isFull || lacksData()
     if (isUnsure()) return
-    replica.countersOf(actor, answerMs, (_error, held) => {
+    localShards.countersOf(actor, answerMs, (_error, held) => {
       if (held === undefined || isUnsure()) return
       const hinted = hints.hinted.of(actor)
       const counters = held.flatMap((counter, partition): [number, number][] => {
@@ -238,7 +238,7 @@ export class RollbackCheck {
 
   #compare(from: string, told: Counters): void {
     this.#withOwn((own) => {
-      this.#toldCounters.add(from)
+      this.#sentCounters.add(from)
       const knowsMore = told.some(([partition, counter]) => counter > own[partition]!)
       if (knowsMore && this.#options.isActorNew !== true) this.#conclude('old')
       else this.#judge()
@@ -251,8 +251,8 @@ export class RollbackCheck {
    */
   #withOwn(use: (own: readonly number[]) => void): void {
     if (this.#own !== undefined) return use(this.#own)
-    const { replica, actor } = this.#options
-    replica.countersOf(actor, answerMs, (_error, own) => {
+    const { localShards, actor } = this.#options
+    localShards.countersOf(actor, answerMs, (_error, own) => {
       if (own === undefined) return
       this.#own ??= own
       use(this.#own)
@@ -260,7 +260,7 @@ export class RollbackCheck {
   }
 
   #judge(): void {
-    if (this.#others.every((other) => this.#toldCounters.has(other))) this.#conclude('current')
+    if (this.#others.every((other) => this.#sentCounters.has(other))) this.#conclude('current')
     else if (this.#verdict === undefined && this.#options.clock.monotonicMs() - this.#beganMs >= patienceMs)
       this.#conclude('unknown')
   }

@@ -24,7 +24,6 @@ import {
   setReplyBytes,
   writeCommandBytes,
 } from '../../shard/command.ts'
-import { decodeHintKey, encodeHintKey, type HintKey } from '../../shard/hint-record.ts'
 import {
   compareCommandSize,
   encodeCompareCommand,
@@ -41,7 +40,8 @@ import {
   replicaListSize,
   spelledBytes,
   writeCommandSize,
-} from '../../shard/write-command.ts'
+} from '../../shard/command-codec.ts'
+import { decodeHintKey, encodeHintKey, type HintKey } from '../../shard/hint-record.ts'
 import type { ActorId } from '../../storage/log/log-control.ts'
 import { ReadResult } from '../../storage/memory/resident-reader.ts'
 import {
@@ -408,7 +408,7 @@ export class LocalShards {
     done: (error: SunwiseError | undefined) => void,
     areLost = false,
   ): void {
-    this.#tellShards(FrameKind.track, partitions, areEmpty, areLost, timeoutMs, done)
+    this.#sendToShards(FrameKind.track, partitions, areEmpty, areLost, timeoutMs, done)
   }
 
   /**
@@ -416,10 +416,10 @@ export class LocalShards {
    * not stored the deletion durably yet.
    */
   drop(partitions: readonly number[], timeoutMs: number, done: (error: SunwiseError | undefined) => void): void {
-    this.#tellShards(FrameKind.drop, partitions, false, false, timeoutMs, done)
+    this.#sendToShards(FrameKind.drop, partitions, false, false, timeoutMs, done)
   }
 
-  #tellShards(
+  #sendToShards(
     kind: typeof FrameKind.track | typeof FrameKind.drop,
     partitions: readonly number[],
     areEmpty: boolean,
@@ -597,7 +597,7 @@ export class LocalShards {
     const bytes = i32[(start >>> 2) + 2]!
     const goesOn = (i32[(start >>> 2) + 3]! >>> 16) & 0xff
     let end: Uint8Array | undefined
-    if (goesOn === ListEnd.behindKey) {
+    if (goesOn === ListEnd.afterKey) {
       const key = at + pad4(bytes)
       end = u8.slice(key + 4, key + 4 + i32[key >>> 2]!)
     }
@@ -620,8 +620,8 @@ export class LocalShards {
     }
     const partition = i32[word + 3]! & 0xffff
     const goesOn = (i32[word + 3]! >>> 16) & 0xff
-    let after = goesOn === ListEnd.behindLastRecord ? last : undefined
-    if (goesOn === ListEnd.behindKey) after = u8.slice(end + 4, end + 4 + i32[end >>> 2]!)
+    let after = goesOn === ListEnd.afterLastRecord ? last : undefined
+    if (goesOn === ListEnd.afterKey) after = u8.slice(end + 4, end + 4 + i32[end >>> 2]!)
     return { hints, next: partition >= Limits.partitions ? undefined : { partition, after } }
   }
 

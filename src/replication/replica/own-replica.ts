@@ -1,7 +1,7 @@
 /** Implements `Replica` with the shards of this node. */
 import { SunwiseError } from '../../base/errors.ts'
 import { CompareVerb } from '../../shard/command.ts'
-import type { ReplicaListRequest } from '../../shard/write-command.ts'
+import type { ReplicaListRequest } from '../../shard/command-codec.ts'
 import { ActorRegistry } from '../../versions/actor-registry.ts'
 import type { Callback } from '../requests.ts'
 import type { HeldPage, LocalShards, LocalWrite, WrittenSet } from './local-shards.ts'
@@ -19,19 +19,19 @@ import type {
 import { readWithSeen } from './seen-dots.ts'
 
 export type OwnReplicaOptions = {
-  readonly replica: Pick<LocalShards, 'write' | 'read' | 'merge' | 'list' | 'compare' | 'isResyncing'>
+  readonly localShards: Pick<LocalShards, 'write' | 'read' | 'merge' | 'list' | 'compare' | 'isResyncing'>
   readonly hints: Pick<HintKeeper, 'keep'>
 }
 
 const nothing = new Uint8Array(0)
 
 export class OwnReplica implements Replica {
-  readonly #shards: OwnReplicaOptions['replica']
+  readonly #shards: OwnReplicaOptions['localShards']
   readonly #hints: OwnReplicaOptions['hints']
   readonly #actors = new ActorRegistry()
 
-  constructor({ replica, hints }: OwnReplicaOptions) {
-    this.#shards = replica
+  constructor({ localShards, hints }: OwnReplicaOptions) {
+    this.#shards = localShards
     this.#hints = hints
   }
 

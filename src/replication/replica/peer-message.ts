@@ -26,8 +26,8 @@
  * 4 readReply
  *   20 failure | u32 life | u8 flags: 1 the set, 2 durable, 4 dots | u32 digestLow
  *      | u32 digestHigh | (1) set | (4) u16 bits (seen-dots.ts)
- * 5 forward   coordinate this operation
- *   20 u32 bucketId   24 u8 operation: 1 put, 2 delete, 3 get
+ * 5 forward   coordinate this write
+ *   20 u32 bucketId   24 u8 operation: 1 put, 2 delete
  *   25 u8 flags: 1 context, 2 ifMatch any, 4 ifMatch, 8 ifNoneMatch, 16 ttl, 32 durability,
  *      64 sloppy, 128 not sloppy
  *   26 u8 level   27 u8 durability   28 key | value | content type | (1) context
@@ -154,7 +154,7 @@ export type ReadReplyMessage = Head & {
 }
 export type ForwardMessage = Head & {
   readonly type: 'forward'
-  readonly operation: 'put' | 'delete' | 'get'
+  readonly operation: 'put' | 'delete'
   readonly bucketId: number
   readonly key: Uint8Array
   readonly value: Uint8Array
@@ -254,7 +254,7 @@ export const PeerMessageType = {
   listReply: 10,
 } as const
 const purposes = [undefined, 'handoff', 'repair'] as const
-const operations = ['put', 'delete', 'get'] as const
+const operations = ['put', 'delete'] as const
 const durabilityByNumber: (Durability | undefined)[] = []
 for (const durability of Object.keys(DurabilityNumber) as Durability[]) {
   durabilityByNumber[DurabilityNumber[durability]] = durability

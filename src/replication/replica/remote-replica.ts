@@ -4,7 +4,7 @@
  * Every error is a `CallError` (peer-calls.ts).
  */
 import { partitionOfKey } from '../../cluster/slots.ts'
-import type { ReplicaListRequest } from '../../shard/write-command.ts'
+import type { ReplicaListRequest } from '../../shard/command-codec.ts'
 import type { Callback } from '../requests.ts'
 import type { HeldPage } from './local-shards.ts'
 import type { PeerCalls, PeerRequest } from './peer-calls.ts'
@@ -23,7 +23,7 @@ import type { Routing } from './routing.ts'
 
 export type RemoteReplicaOptions = {
   readonly calls: Pick<PeerCalls, 'ask'>
-  readonly routing: () => Pick<Routing, 'epoch' | 'standingOf'>
+  readonly routing: () => Pick<Routing, 'epoch' | 'epochsAt'>
 }
 
 /** A client's request for another node to coordinate. */
@@ -40,7 +40,7 @@ export class RemoteReplica implements Replica {
 
   read({ partition, bucketId, key, wantsSet, dots }: ReadRequest, call: Call, done: Callback<ReadReply>): void {
     const { calls, routing } = this.#options
-    const { epoch, fence } = routing().standingOf(partition)
+    const { epoch, fence } = routing().epochsAt(partition)
     const { timeoutMs } = call
     calls.ask(this.#node, { type: 'read', epoch, fence, timeoutMs, bucketId, key, wantsSet, dots }, call, done)
   }
@@ -48,7 +48,7 @@ export class RemoteReplica implements Replica {
   merge(request: MergeRequest, call: Call, done: Callback<MergeReply>): void {
     const { calls, routing } = this.#options
     const { partition, bucketId, key, set, lastWriteWins, durability, hintFor } = request
-    const { epoch, fence } = routing().standingOf(partition)
+    const { epoch, fence } = routing().epochsAt(partition)
     const { timeoutMs } = call
     calls.ask(
       this.#node,
@@ -61,20 +61,20 @@ export class RemoteReplica implements Replica {
   page(request: ReplicaListRequest, call: Call, done: Callback<HeldPage>): void {
     const { calls, routing } = this.#options
     const { epoch } = routing()
-    const fence = Math.max(...request.partitions.map((partition) => routing().standingOf(partition).fence))
+    const fence = Math.max(...request.partitions.map((partition) => routing().epochsAt(partition).fence))
     calls.ask(this.#node, { ...request, type: 'list', epoch, fence, timeoutMs: call.timeoutMs }, call, done)
   }
 
   compare(request: CompareRequest, call: Call, done: Callback<CompareReply>): void {
     const { calls, routing } = this.#options
-    const { epoch, fence } = routing().standingOf(request.partition)
+    const { epoch, fence } = routing().epochsAt(request.partition)
     calls.ask(this.#node, { ...request, type: 'compare', epoch, fence, timeoutMs: call.timeoutMs }, call, done)
   }
 
   /** Asks the node to apply a client's write and to replicate it (coordinator/forwards.ts). */
   forward(request: ForwardRequest, call: Call, done: Callback<ForwardReplyMessage>): void {
     const { calls, routing } = this.#options
-    const { epoch, fence } = routing().standingOf(partitionOfKey(request.key))
+    const { epoch, fence } = routing().epochsAt(partitionOfKey(request.key))
     calls.ask(this.#node, { ...request, type: 'forward', epoch, fence, timeoutMs: call.timeoutMs }, call, done)
   }
 }

@@ -38,11 +38,11 @@ export type ReplicaServerOptions = {
   /** Returns a random number that changes with each start of the node. */
   readonly life: () => number
   readonly replicas: Pick<Replicas, 'own'>
-  readonly replica: Pick<LocalShards, 'compare'>
+  readonly localShards: Pick<LocalShards, 'compare'>
   /** Limits the hints that this node accepts from others. */
   readonly credit: HintCredit
   /** Called if another node needs a partition that lost data here. It is then compared at once. */
-  readonly bringUp: (partition: number) => void
+  readonly repairFirst: (partition: number) => void
   /** Returns how many times this node dropped a partition in this run. */
   readonly dropsOf: (partition: number) => number
   /**
@@ -106,7 +106,7 @@ export class ReplicaServer {
     if (refusal !== undefined) return reply(refusal)
     // The key of a late hint may have been deleted long ago. A replica that lost data cannot tell.
     if (isHandoff && replicas.own.isResyncing(partition)) {
-      this.#options.bringUp(partition)
+      this.#options.repairFirst(partition)
       return reply(notCompared(partition))
     }
     replicas.own.merge({ partition, bucketId, key, set, lastWriteWins, durability, hintFor }, call, reply)
@@ -189,7 +189,7 @@ export class ReplicaServer {
     const { own } = this.#options.replicas
     const refusal = this.#refusal(message, partition)
     if (refusal !== undefined) return this.#fail(from, message, refusal)
-    if (own.isResyncing(partition)) this.#options.bringUp(partition)
+    if (own.isResyncing(partition)) this.#options.repairFirst(partition)
     // The shard replies in order. If this call fails, `before` differs from every life.
     let before: number | undefined
     if (wantsClock) {
@@ -214,10 +214,10 @@ export class ReplicaServer {
    * may predate the change.
    */
   #lifeOf(partition: number, timeoutMs: number, done: Callback<number>): void {
-    const { replica, dropsOf } = this.#options
+    const { localShards, dropsOf } = this.#options
     const life = this.#options.life()
     const drops = dropsOf(partition)
-    replica.compare(CompareVerb.fence, partition, nothing, timeoutMs, (error, bytes) => {
+    localShards.compare(CompareVerb.fence, partition, nothing, timeoutMs, (error, bytes) => {
       if (bytes === undefined) done(error, undefined)
       else if (this.#options.life() !== life || dropsOf(partition) !== drops) done(notCompared(partition), undefined)
       else done(undefined, (life + Math.imul(drops, 0x9e37_79b1) + new ByteReader(bytes).u32()) >>> 0)

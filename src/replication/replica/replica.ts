@@ -11,7 +11,7 @@
 import type { SunwiseError } from '../../base/errors.ts'
 import type { Durability } from '../../config.ts'
 import type { Clock } from '../../env.ts'
-import type { ReplicaListRequest } from '../../shard/write-command.ts'
+import type { ReplicaListRequest } from '../../shard/command-codec.ts'
 import type { ContextEntry } from '../../versions/context.ts'
 import type { Digest } from '../../versions/version-set.ts'
 import type { Callback } from '../requests.ts'

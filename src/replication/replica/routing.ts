@@ -1,5 +1,5 @@
 /** The replicas of each partition as this node sees them now. topology-routing.ts implements it. */
-import type { Standing } from '../../cluster/topology/replica-sets.ts'
+import type { Epochs } from '../../cluster/topology/replica-sets.ts'
 
 export type Routing = {
   /** Epoch of the topology. Every message carries it. */
@@ -26,12 +26,12 @@ export type Routing = {
   /** Returns the epoch in which a partition last changed its owners, or the stage of its move. */
   changedAt(partition: number): number
   /** Returns the epoch and fence that requests for a partition carry. */
-  standingOf(partition: number): Standing
+  epochsAt(partition: number): Epochs
   /**
    * Returns whether the sender of a request and this node are at most one stage of the partition
    * apart.
    */
-  accepts(request: Standing, partition: number): boolean
+  accepts(request: Epochs, partition: number): boolean
   /**
    * Returns whether this node is a replica of the partition, is becoming one, or is ceasing to be
    * one.

@@ -31,7 +31,7 @@ export function allSeen(dots: readonly ContextEntry[]): number {
  * Reads a key from this node's own replica. `seen` has a bit for each of `dots` that it has seen.
  */
 export function readWithSeen(
-  replica: Pick<LocalShards, 'read' | 'compare'>,
+  localShards: Pick<LocalShards, 'read' | 'compare'>,
   actors: ActorRegistry,
   where: { readonly partition: number; readonly bucketId: number; readonly key: Uint8Array },
   dots: readonly ContextEntry[],
@@ -39,11 +39,11 @@ export function readWithSeen(
   done: (error: Parameters<Parameters<LocalShards['read']>[3]>[0], held: HeldSet | undefined, seen: number) => void,
 ): void {
   const { partition, bucketId, key } = where
-  replica.read(bucketId, key, timeoutMs, (error, first) => {
+  localShards.read(bucketId, key, timeoutMs, (error, first) => {
     if (first === undefined) return done(error, undefined, 0)
     const seen = seenIn(first, dots, actors)
     if (seen === allSeen(dots)) return done(undefined, first, seen)
-    replica.compare(CompareVerb.clock, partition, new Uint8Array(0), timeoutMs, (_, bytes) => {
+    localShards.compare(CompareVerb.clock, partition, new Uint8Array(0), timeoutMs, (_, bytes) => {
       // Without the clock, report what the vector shows. Another replica may know more.
       if (bytes === undefined) return done(undefined, first, seen)
       if (bytes.length === 0) return done(undefined, first, seen | aloneBit)
@@ -53,7 +53,7 @@ export function readWithSeen(
           ? 0
           : bitsOf(dots, ({ low, high, counter }) => clock.covers(actors.indexOf(low, high), counter))
       if ((covered & ~seen) === 0) return done(undefined, first, seen)
-      replica.read(bucketId, key, timeoutMs, (failed, second) => {
+      localShards.read(bucketId, key, timeoutMs, (failed, second) => {
         if (second === undefined) done(failed, undefined, 0)
         else done(undefined, second, covered | seenIn(second, dots, actors))
       })

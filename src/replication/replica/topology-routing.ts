@@ -1,12 +1,5 @@
 /** Implements `Routing` with this node's latest topology and its view of the other members. */
-import {
-  ackGroups,
-  fenceOf,
-  readSet,
-  replicasOf,
-  type Standing,
-  standingOf,
-} from '../../cluster/topology/replica-sets.ts'
+import { ackGroups, type Epochs, epochsAt, fenceOf, readSet, replicasOf } from '../../cluster/topology/replica-sets.ts'
 import type { Topology } from '../../cluster/topology/topology.ts'
 import { Limits } from '../../config.ts'
 import type { Routing } from './routing.ts'
@@ -100,12 +93,12 @@ export class TopologyRouting implements Routing {
     return this.topology.partitions[partition]!.since
   }
 
-  standingOf(partition: number): Standing {
-    return standingOf(this.topology, partition)
+  epochsAt(partition: number): Epochs {
+    return epochsAt(this.topology, partition)
   }
 
-  accepts(request: Standing, partition: number): boolean {
-    return fenceOf(standingOf(this.topology, partition), request) === 'accepted'
+  accepts(request: Epochs, partition: number): boolean {
+    return fenceOf(epochsAt(this.topology, partition), request) === 'accepted'
   }
 
   holds(partition: number): boolean {

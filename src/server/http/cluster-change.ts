@@ -1,12 +1,12 @@
 /** Parses cluster changes from JSON objects, and defines the fields of each change. */
 import { SunwiseError } from '../../base/errors.ts'
 import { quote, suggest } from '../../base/suggestion.ts'
-import { type ChangeMode, type ClusterChange, changeModes, type MemberWish } from '../../cluster/admin-requests.ts'
+import { type ChangeMode, type ClusterChange, changeModes, type MemberIntent } from '../../cluster/admin-requests.ts'
 import { isNodeId } from '../../cluster/topology/topology.ts'
 import { Limits } from '../../config.ts'
 
 /** The last part of the path of each cluster change. */
-export type ClusterChangeName = MemberWish['type'] | 'init' | 'commit' | 'clear'
+export type ClusterChangeName = MemberIntent['type'] | 'init' | 'commit' | 'clear'
 
 type Fields = {
   readonly nodeId?: string
@@ -59,10 +59,10 @@ export const changeFields: Readonly<
 /** Returns the change that a parsed body describes. @throws SunwiseError `UNPROCESSABLE` */
 export function clusterChangeOf(name: ClusterChangeName, content: unknown): ClusterChange {
   const { nodeId = '', by = '', force = false, weight, zone, mode = 'now', plan } = fieldsOf(name, content)
-  const member = (wish: MemberWish): ClusterChange => {
+  const member = (intent: MemberIntent): ClusterChange => {
     if (mode === 'stage' && (name === 'stay' || force))
       throw new SunwiseError('UNPROCESSABLE', `"${name}"${force ? ' with force' : ''} cannot be staged`)
-    return { type: 'member', wish, mode }
+    return { type: 'member', intent, mode }
   }
   switch (name) {
     case 'init':

@@ -62,10 +62,10 @@ export function answerExplain(front: Front, exchange: Exchange): void {
   const query = parseQuery(target, questionMark, ['key64'])
   const end = questionMark === -1 ? target.length : questionMark
   const slash = target.indexOf('/', explainPathStart.length)
-  const door = clusterOf(front)
+  const member = clusterOf(front)
   const bucket = findBucket(front, target.slice(explainPathStart.length, slash))
   const decoded = query.key64 ? decoder.decode64(target, slash + 1, end) : decoder.decode(target, slash + 1, end)
-  door.question({ about: 'key', bucketId: bucket.id, key: copyOf(decoded) }, answering(exchange))
+  member.question({ about: 'key', bucketId: bucket.id, key: copyOf(decoded) }, answering(exchange))
 }
 
 /**
@@ -74,7 +74,7 @@ export function answerExplain(front: Front, exchange: Exchange): void {
  */
 export function answerClusterChange(front: Front, exchange: Exchange, name: ClusterChangeName): void {
   parseQuery(exchange.target, exchange.target.indexOf('?'), [])
-  const door = clusterOf(front)
+  const member = clusterOf(front)
   checkBodyEncoding(exchange)
   if (exchange.hasBody && mediaTypeOf(exchange.fields.contentType) !== 'application/json')
     throw new SunwiseError('UNSUPPORTED_MEDIA_TYPE', 'A cluster change must be application/json')
@@ -85,7 +85,7 @@ export function answerClusterChange(front: Front, exchange: Exchange, name: Clus
       membersMax: changeMembersMax,
     }
     const content = body.length === 0 ? {} : parseJson(body, limits)
-    door.change(clusterChangeOf(name, content), answering(exchange))
+    member.change(clusterChangeOf(name, content), answering(exchange))
   })
 }
 

@@ -59,7 +59,7 @@ const routerLoadMs = 3000
 const leaveMs = 500
 const leaveCheckMs = 10
 /** Minimum time between two log lines about refused connections. */
-const refusalsToldEveryMs = 60_000
+const refusalLogIntervalMs = 60_000
 
 export const HttpTimeoutDefaults = {
   headersMs: 10_000,
@@ -146,7 +146,7 @@ export class HttpServer {
   readonly #server: Server
   #router: Promise<Router> | undefined
   /** Earliest time of the next log line about refused connections. */
-  #refusalsToldMs = 0
+  #nextRefusalLogMs = 0
   /** Number of connections and requests so far. */
   #arrivals = 0
   #hasServedKeys = false
@@ -324,8 +324,8 @@ export class HttpServer {
     const { counters, clock, logger } = this.#front
     counters.connectionDropped()
     const nowMs = clock.monotonicMs()
-    if (nowMs < this.#refusalsToldMs) return
-    this.#refusalsToldMs = nowMs + refusalsToldEveryMs
+    if (nowMs < this.#nextRefusalLogMs) return
+    this.#nextRefusalLogMs = nowMs + refusalLogIntervalMs
     const advice = 'close connections that are not in use, or raise the limit (ulimit -n)'
     logger?.error(`New connections are refused, to keep file descriptors for the store; ${advice}`, {})
   }

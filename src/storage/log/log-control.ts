@@ -38,7 +38,7 @@ export const ControlKind = {
   clocks: 3,
   trackedClocks: 4,
   timestamps: 5,
-  clocksAnew: 6,
+  replacedClocks: 6,
   dropped: 7,
 } as const
 
@@ -136,10 +136,10 @@ export function encodeClocks(entries: readonly ClockEntry[]): Uint8Array {
 }
 
 /**
- * `clocks` must be in the order of their partitions. `areAnew`: they replace the earlier clocks in
+ * `clocks` must be in the order of their partitions. `areReplacements`: they replace the earlier clocks in
  * the log.
  */
-export function encodeTrackedClocks(clocks: readonly TrackedClock[], areAnew = false): Uint8Array {
+export function encodeTrackedClocks(clocks: readonly TrackedClock[], areReplacements = false): Uint8Array {
   const runs: { readonly first: number; partitions: number; readonly clock: Uint8Array }[] = []
   for (const { partition, clock } of clocks) {
     const last = runs.at(-1)
@@ -154,7 +154,7 @@ export function encodeTrackedClocks(clocks: readonly TrackedClock[], areAnew = f
     writer.u16(partitions)
     writer.bytes(clock)
   }
-  return controlRecord(areAnew ? ControlKind.clocksAnew : ControlKind.trackedClocks, writer.toBytes())
+  return controlRecord(areReplacements ? ControlKind.replacedClocks : ControlKind.trackedClocks, writer.toBytes())
 }
 
 export function encodeTimestamps(through: number): Uint8Array {

@@ -191,7 +191,7 @@ class LogResharder {
       }
     } else if (kind === ControlKind.timestamps) {
       this.#timestampsThrough = Math.max(this.#timestampsThrough, decodeTimestamps(u8, i32, at) ?? 0)
-    } else if (kind === ControlKind.clocksAnew) {
+    } else if (kind === ControlKind.replacedClocks) {
       for (const told of decodeTrackedClocks(u8, i32, at) ?? []) {
         this.#tracked.delete(told.partition)
         this.#track(told.partition, told.clock)

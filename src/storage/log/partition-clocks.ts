@@ -100,7 +100,7 @@ export class PartitionClocks {
   }
 
   /** Replaces a clock during recovery. The log has such a clock where data was lost. */
-  takeAnew(partition: number, clock: PartitionClock): void {
+  replaceClock(partition: number, clock: PartitionClock): void {
     if (this.#clocks[partition] === undefined) this.#trackedCount++
     this.#clocks[partition] = clock
   }

@@ -56,8 +56,8 @@ export class HeldPartitions {
    * Log position of the new clock of each partition that was repaired. It supersedes the
    * partition's earlier clocks in the log.
    */
-  readonly #clocksAnew = new Map<number, number>()
-  #damageNewsSeen = -1
+  readonly #replacedClocks = new Map<number, number>()
+  #damageVersionSeen = -1
   /** Partitions with damage in a table, as of the last `noteDamage`. */
   #damaged: ReadonlySet<number> = new Set()
   /**
@@ -82,7 +82,7 @@ export class HeldPartitions {
   /** Undoes the partition changes of the open log group, which was dropped. */
   dropUnwritten(): void {
     for (const undo of this.#undo.splice(0).reverse()) undo()
-    this.#clocksAnew.clear()
+    this.#replacedClocks.clear()
   }
 
   /**
@@ -162,7 +162,7 @@ export class HeldPartitions {
     for (const partition of present) {
       const clock = this.clocks.clockOf(partition)
       if (clock !== undefined) this.clocks.untrack(partition)
-      this.#clocksAnew.delete(partition)
+      this.#replacedClocks.delete(partition)
       this.#hadWrites.delete(partition)
       this.salvageable.delete(partition)
       this.trees.drop(partition)
@@ -197,7 +197,7 @@ export class HeldPartitions {
     if (this.clocks.clockOf(partition) === undefined) return
     if (this.hasWrites(partition)) this.#hadWrites.add(partition)
     this.clocks.reset(partition)
-    this.#clocksAnew.delete(partition)
+    this.#replacedClocks.delete(partition)
     this.trees.drop(partition)
     if (this.clocks.isReset(partition)) this.wantsActor = true
     // The log position only grows, even over restarts.
@@ -226,8 +226,8 @@ export class HeldPartitions {
   /** Fences the partitions that were found damaged since the last call. */
   noteDamage(): void {
     const { tables } = this.#store
-    if (tables === undefined || tables.damageNews === this.#damageNewsSeen) return
-    this.#damageNewsSeen = tables.damageNews
+    if (tables === undefined || tables.damageVersion === this.#damageVersionSeen) return
+    this.#damageVersionSeen = tables.damageVersion
     const before = this.#damaged
     this.#damaged = new Set(tables.damagedPartitions())
     for (const partition of this.#damaged) {
@@ -275,9 +275,9 @@ export class HeldPartitions {
   }
 
   /** Appends the clock of a partition to the log. Returns false if there is no room. */
-  #logClock(partition: number, clock: PartitionClock, isAnew: boolean): boolean {
+  #logClock(partition: number, clock: PartitionClock, isReplacement: boolean): boolean {
     return this.#store.logControl(() =>
-      encodeTrackedClocks([{ partition, clock: clock.encode(this.#store.actors) }], isAnew),
+      encodeTrackedClocks([{ partition, clock: clock.encode(this.#store.actors) }], isReplacement),
     )
   }
 
@@ -292,12 +292,12 @@ export class HeldPartitions {
     if (this.#mayLose(partition)) return false
     if (clock === undefined) return true
     if (this.#fences.has(partition) || this.clocks.isReset(partition)) return false
-    const anewAt = this.#clocksAnew.get(partition)
-    if (anewAt === undefined) {
-      if (this.#logClock(partition, clock, true)) this.#clocksAnew.set(partition, this.#store.log.position)
+    const replacedAt = this.#replacedClocks.get(partition)
+    if (replacedAt === undefined) {
+      if (this.#logClock(partition, clock, true)) this.#replacedClocks.set(partition, this.#store.log.position)
       return false
     }
-    return this.#store.log.isSynced(anewAt)
+    return this.#store.log.isSynced(replacedAt)
   }
 
   /**

@@ -213,7 +213,7 @@ export function writeDiskState(control: Int32Array, keeper: DiskKeeper): void {
   Atomics.store(control, ControlWord.diskReserveKiB, kibibytes(reserveBytes))
   Atomics.store(control, ControlWord.diskScarce, isScarce ? 1 : 0)
   Atomics.store(control, ControlWord.diskFull, isFull ? 1 : 0)
-  Atomics.store(control, ControlWord.diskNews, news | 0)
+  Atomics.store(control, ControlWord.diskVersion, news | 0)
 }
 
 /** Returns the size of a reserve: the largest flush that memory allows, and as much for a merge. */

@@ -123,7 +123,7 @@ export class Flusher {
   /**
    * Whether no flush is due. Slowing writers down now would only delay the flush that they need.
    */
-  get isAtEase(): boolean {
+  get hasNothingDue(): boolean {
     if (this.#phase !== 'resting' || this.failure !== undefined) return false
     const allowed = this.#store.room.segmentsAllowed()
     return this.#store.log.segmentsUsed + freeSegments(allowed) <= allowed

@@ -30,7 +30,7 @@ type StoreRoomOptions = {
 }
 
 /** The part of the store that `StoreRoom` uses. */
-export type RoomyStore = {
+export type StoreParts = {
   readonly options: StoreRoomOptions
   readonly arena: Arena
   readonly index: HashIndex
@@ -98,7 +98,7 @@ export class StoreRoom {
   #segmentsTouched = 0
   #cachesGrowMs = 0
 
-  constructor({ options, arena, index, live, recycler }: RoomyStore) {
+  constructor({ options, arena, index, live, recycler }: StoreParts) {
     this.#options = options
     this.#arena = arena
     this.#index = index
@@ -158,7 +158,7 @@ export class StoreRoom {
   }
 
   /** Whether the owner may accept more commands. If not, room is coming and it should wait. */
-  get mayGoOn(): boolean {
+  get mayContinue(): boolean {
     const isInReserve = this.#log.segmentsUsed > this.#segmentsUsable()
     return (!isInReserve && this.#log.roomBytes >= waitRoomBytes) || !this.willCome() || this.#isFull(waitRoomBytes)
   }
@@ -319,7 +319,7 @@ export class StoreRoom {
   /** Returns how close writers are to a full stop, from 0 to 1. */
   #pressure({ debt }: Tables): number {
     const merging = (debt - debtFree) / (1 - debtFree)
-    if (this.#flusher?.isAtEase === true) return Math.max(0, Math.min(1, merging))
+    if (this.#flusher?.hasNothingDue === true) return Math.max(0, Math.min(1, merging))
     const usable = this.#segmentsUsable()
     const leftBytes = (usable - this.#log.segmentsUsed) * this.#arena.segmentBytes + this.#log.roomBytes
     const memory = 1 - leftBytes / (usable * this.#arena.segmentBytes * marginShare)

@@ -191,7 +191,7 @@ export type Compaction = PartitionRange & {
 }
 
 /** A merge that a partition needs: rows `newest` to `oldest` of its stack. */
-type Wish = {
+type Candidate = {
   readonly reason: CompactionReason
   /** The greatest weight goes first. */
   readonly weight: number
@@ -279,12 +279,12 @@ class Picking {
   }
 
   pick(): Compaction | undefined {
-    let best: Wish | undefined
+    let best: Candidate | undefined
     let at = -1
     for (let partition = this.#rows.firstPartition; partition < this.#rows.endPartition; partition++) {
-      const wish = this.#wishOf(partition, false)
-      if (wish === undefined || (best !== undefined && wish.weight <= best.weight)) continue
-      best = wish
+      const candidate = this.#candidateOf(partition, false)
+      if (candidate === undefined || (best !== undefined && candidate.weight <= best.weight)) continue
+      best = candidate
       at = partition
     }
     return best === undefined ? undefined : this.#sliceAround(at, best)
@@ -294,11 +294,11 @@ class Picking {
    * Returns the merge that a partition needs. `isJoining` lowers the thresholds, to join a
    * neighbour's merge.
    */
-  #wishOf(partition: number, isJoining: boolean): Wish | undefined {
+  #candidateOf(partition: number, isJoining: boolean): Candidate | undefined {
     const stack = this.#rows.rowsOf(partition)
     if (stack.length === 0) return undefined
     const floor = this.#busySequence(partition)
-    if (floor !== undefined) return this.#wishAbove(stack, floor)
+    if (floor !== undefined) return this.#candidateAbove(stack, floor)
     const count = stack.length
     const { runsWanted, runsLate } = this.#parameters
     if (count > runsWanted + runsLate) return schedule(stack, 'urgent', 1)
@@ -320,7 +320,7 @@ class Picking {
   }
 
   /** While older runs are being merged, merges only newer ones, and only if they are late. */
-  #wishAbove(stack: readonly TableRow[], floor: number): Wish | undefined {
+  #candidateAbove(stack: readonly TableRow[], floor: number): Candidate | undefined {
     const newer = stack.filter((row) => row.sequence > floor)
     return newer.length > this.#parameters.runsLate ? schedule(newer, 'urgent', 1) : undefined
   }
@@ -353,7 +353,7 @@ class Picking {
     return hidden >= records ? bytes : bytes * (hidden / records)
   }
 
-  #settling(stack: readonly TableRow[], partition: number, ease: number): Wish | undefined {
+  #settling(stack: readonly TableRow[], partition: number, ease: number): Candidate | undefined {
     const { idleDeadShareMax, idleYoungShare } = this.#parameters
     if (this.#isDead(stack, partition, idleDeadShareMax * ease)) return whole(stack, 'settle')
     const last = stack.length - 1
@@ -370,7 +370,7 @@ class Picking {
     return { reason: 'settle', weight: weights.settle, newest: 0, oldest, level }
   }
 
-  #rewriting(stack: readonly TableRow[], isJoining: boolean): Wish | undefined {
+  #rewriting(stack: readonly TableRow[], isJoining: boolean): Candidate | undefined {
     const { rewriteShare, joinShare } = this.#parameters
     for (const [index, row] of stack.entries()) {
       const { isWasteful, removableShare, retiredShare } = this.#weigh(row)
@@ -384,16 +384,16 @@ class Picking {
   }
 
   /**
-   * Extends the merge `wish` of `partition` to neighbours that need the same, within the size
+   * Extends the merge `candidate` of `partition` to neighbours that need the same, within the size
    * limits.
    */
-  #sliceAround(partition: number, wish: Wish): Compaction {
+  #sliceAround(partition: number, candidate: Candidate): Compaction {
     const inputs = new Set<TableRow>()
     let bytes = 0
     let hiddenBytes = 0
     let level = 0
     let isLast = true
-    const take = (at: number, taken: Wish): boolean => {
+    const take = (at: number, taken: Candidate): boolean => {
       const stack = this.#rows.rowsOf(at)
       const window = stack.slice(taken.newest, taken.oldest + 1)
       const added = window.reduce((sum, row) => sum + partitionBytes(this.#weigh(row).facts, at), 0)
@@ -410,14 +410,15 @@ class Picking {
     }
     const isFree = (at: number): boolean => at >= this.#rows.firstPartition && at < this.#rows.endPartition
     const joins = (at: number): boolean => {
-      const other = isFree(at) ? this.#wishOf(at, true) : undefined
-      return other !== undefined && this.#isAlike(partition, wish, at, other) && take(at, other)
+      const other = isFree(at) ? this.#candidateOf(at, true) : undefined
+      return other !== undefined && this.#isAlike(partition, candidate, at, other) && take(at, other)
     }
     const comesAlong = (at: number): boolean => {
-      const other = isFree(at) && bytes < this.#parameters.sliceBytesMin ? this.#along(partition, wish, at) : undefined
+      const other =
+        isFree(at) && bytes < this.#parameters.sliceBytesMin ? this.#along(partition, candidate, at) : undefined
       return other !== undefined && take(at, other)
     }
-    take(partition, wish)
+    take(partition, candidate)
     let firstPartition = partition
     let endPartition = partition + 1
     const before = (): number => this.#past(firstPartition - 1, -1)
@@ -436,7 +437,7 @@ class Picking {
         isGrowing = true
       }
     }
-    return this.#compaction({ firstPartition, endPartition }, wish.reason, [...inputs], hiddenBytes, level, isLast)
+    return this.#compaction({ firstPartition, endPartition }, candidate.reason, [...inputs], hiddenBytes, level, isLast)
   }
 
   /**
@@ -454,34 +455,34 @@ class Picking {
   }
 
   /**
-   * Returns the merge with which a neighbour that needs none can join `wish`: its whole stack. Only
+   * Returns the merge with which a neighbour that needs none can join `candidate`: its whole stack. Only
    * merges based on estimates do this. Merges based on the exact number of runs would just cost
    * more.
    */
-  #along(partition: number, wish: Wish, at: number): Wish | undefined {
+  #along(partition: number, candidate: Candidate, at: number): Candidate | undefined {
     if (
-      (wish.reason !== 'dead' && wish.reason !== 'settle') ||
+      (candidate.reason !== 'dead' && candidate.reason !== 'settle') ||
       this.#busySequence(partition) !== this.#busySequence(at)
     )
       return undefined
     const stack = this.#rows.rowsOf(partition)
     const other = this.#rows.rowsOf(at)
-    if (other.length < 1 || wish.oldest < stack.length - 1) return undefined
+    if (other.length < 1 || candidate.oldest < stack.length - 1) return undefined
     const oldest = other.length - 1
-    return { ...wish, oldest, level: Math.max(wish.level, levelOf(other, oldest)) }
+    return { ...candidate, oldest, level: Math.max(candidate.level, levelOf(other, oldest)) }
   }
 
   /** Whether two merges can be combined: both merge the same rows, or both merge whole stacks. */
-  #isAlike(partition: number, wish: Wish, at: number, other: Wish): boolean {
+  #isAlike(partition: number, candidate: Candidate, at: number, other: Candidate): boolean {
     if (this.#busySequence(partition) !== this.#busySequence(at)) return false
     const stack = this.#rows.rowsOf(partition)
     const otherStack = this.#rows.rowsOf(at)
-    if (wish.reason === 'rewrite' || other.reason === 'rewrite') {
-      return wish.reason === other.reason && stack[wish.oldest]!.tableId === otherStack[other.oldest]!.tableId
+    if (candidate.reason === 'rewrite' || other.reason === 'rewrite') {
+      return candidate.reason === other.reason && stack[candidate.oldest]!.tableId === otherStack[other.oldest]!.tableId
     }
-    const isWhole = wish.oldest === stack.length - 1
+    const isWhole = candidate.oldest === stack.length - 1
     if (isWhole !== (other.oldest === otherStack.length - 1)) return false
-    return isWhole || stack[wish.oldest]!.sequence === otherStack[other.oldest]!.sequence
+    return isWhole || stack[candidate.oldest]!.sequence === otherStack[other.oldest]!.sequence
   }
 
   #compaction(
@@ -510,13 +511,13 @@ class Picking {
   #weigh(row: TableRow): Weighing {
     let weighing = this.#weighings.get(row.tableId)
     if (weighing === undefined) {
-      weighing = this.#weighAnew(factsOf(this.#facts, row))
+      weighing = this.#computeWeighing(factsOf(this.#facts, row))
       this.#weighings.set(row.tableId, weighing)
     }
     return weighing
   }
 
-  #weighAnew(facts: TableFacts): Weighing {
+  #computeWeighing(facts: TableFacts): Weighing {
     const { firstPartition, endPartition } = this.#rows
     const { released, nowMs } = this.#state
     const expired = expiredRecords(facts, nowMs)
@@ -539,7 +540,7 @@ class Picking {
  * The merge of the binomial schedule: rows down to `least`, and older ones that do not raise the
  * level.
  */
-function schedule(stack: readonly TableRow[], reason: 'urgent' | 'crowded', least: number): Wish {
+function schedule(stack: readonly TableRow[], reason: 'urgent' | 'crowded', least: number): Candidate {
   const level = levelOf(stack, least)
   let oldest = least
   while (oldest + 1 < stack.length && stack[oldest + 1]!.level <= level) oldest++
@@ -547,7 +548,7 @@ function schedule(stack: readonly TableRow[], reason: 'urgent' | 'crowded', leas
 }
 
 /** The merge of a whole stack. The schedule did not ask for it, so the level does not grow. */
-function whole(stack: readonly TableRow[], reason: 'dead' | 'settle'): Wish {
+function whole(stack: readonly TableRow[], reason: 'dead' | 'settle'): Candidate {
   const oldest = stack.length - 1
   return { reason, weight: weights[reason], newest: 0, oldest, level: Math.max(1, levelOf(stack, oldest)) }
 }

@@ -56,7 +56,7 @@ export type MergeScheduleOptions = {
 }
 
 /** What can be merged. */
-export type MergeScene = {
+export type MergeInputs = {
   readonly rows: TableRows
   readonly facts: FactsById
   /** Ranges with damaged tables, which merges must not cross. */
@@ -186,7 +186,7 @@ export class MergeSchedule {
   /** Notes the state of the disk. Returns whether another merge may start now. */
   look(monotonicMs: number, { isScarce, isFull }: DiskRoom): boolean {
     const looksIntoMemory = isFull || this.#isAtRest(monotonicMs)
-    if (looksIntoMemory) this.#heedDeletions(monotonicMs, isFull)
+    if (looksIntoMemory) this.#handleDeletions(monotonicMs, isFull)
     this.#looksIntoMemory = looksIntoMemory
     if (this.#isScarce && !isScarce) this.retrySpace()
     this.#isDiskFull = isFull
@@ -204,7 +204,7 @@ export class MergeSchedule {
   }
 
   /** Updates the counts of records deleted in memory. New counts may make new merges worthwhile. */
-  #heedDeletions(monotonicMs: number, isFull: boolean): void {
+  #handleDeletions(monotonicMs: number, isFull: boolean): void {
     const { deletions } = this.#options
     if (!this.#looksIntoMemory || (isFull && !this.#isDiskFull)) {
       deletions.restart()
@@ -221,7 +221,7 @@ export class MergeSchedule {
    * all of it, others only a part.
    */
   pick(
-    scene: MergeScene,
+    mergeInputs: MergeInputs,
     monotonicMs: number,
     epochMs: number,
     { roomBytes }: DiskRoom,
@@ -230,7 +230,7 @@ export class MergeSchedule {
     if (!this.#isNews && monotonicMs < this.#nextPickMs) return undefined
     this.#isNews = false
     this.#nextPickMs = monotonicMs + picksEveryMs
-    const { rows, facts, walls, debt } = scene
+    const { rows, facts, walls, debt } = mergeInputs
     const [isDiskFull, isScarce] = [this.#isDiskFull, this.#isScarce]
     const parameters = this.#parameters(roomBytes)
     this.#beganMs = Math.min(this.#beganMs, epochMs)
@@ -321,10 +321,10 @@ export class MergeSchedule {
     beganEpochMs: number,
   ): void {
     const bytes = tables.reduce((sum, { fileBytes }) => sum + fileBytes, 0)
-    const isInVain = merge.reason === 'rewrite' && bytes > merge.inputBytes * restingShare
+    const gainedLittle = merge.reason === 'rewrite' && bytes > merge.inputBytes * restingShare
     for (const { tableId } of tables) {
-      if (isInVain) this.#resting.set(tableId, monotonicMs + restingMs)
-      this.#writtenMs.set(tableId, isInVain ? Number.POSITIVE_INFINITY : beganEpochMs)
+      if (gainedLittle) this.#resting.set(tableId, monotonicMs + restingMs)
+      this.#writtenMs.set(tableId, gainedLittle ? Number.POSITIVE_INFINITY : beganEpochMs)
     }
     this.#underWay.delete(merge)
     this.#show()

@@ -91,7 +91,7 @@ export class TableHealth {
    * Notes that a merge found damage or an error in a table. Merges avoid known damage, so it must
    * be new.
    */
-  suspectAnew(tableId: string): void {
+  noteNewDamage(tableId: string): void {
     if (!this.#failed.has(tableId)) this.#suspects.add(tableId)
   }
 

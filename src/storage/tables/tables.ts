@@ -167,7 +167,7 @@ export class Tables {
   /** Changes whenever the tables change. Sources from `reads` are valid until then. */
   version = 0
   /** How often the known damage has changed. */
-  damageNews = 0
+  damageVersion = 0
   /** Partitions whose damaged blocks the running merge leaves out. */
   salvaging: readonly number[] = []
 
@@ -398,8 +398,8 @@ export class Tables {
       return
     }
     const walls = this.#health.walls(this.#rows)
-    const scene = { rows: this.#rows, facts: this.#facts, walls, debt: this.#debt }
-    const picked = this.#schedule.pick(scene, monotonicMs, epochMs, room, removalMs)
+    const mergeInputs = { rows: this.#rows, facts: this.#facts, walls, debt: this.#debt }
+    const picked = this.#schedule.pick(mergeInputs, monotonicMs, epochMs, room, removalMs)
     if (picked !== undefined) this.#compact(picked, monotonicMs, epochMs, removalMs)
   }
 
@@ -483,7 +483,7 @@ export class Tables {
           if (failure === undefined) for (const { tableId, left } of narrowed) this.#health.narrow(tableId, left)
           release()
           if (failure !== undefined) return this.#compactionFailed(compaction, failure, monotonicMs)
-          if (isDrop || isSalvage) this.damageNews++
+          if (isDrop || isSalvage) this.damageVersion++
           if (isSalvage) {
             this.salvaging = []
             partitions.noteSalvaged(losing)
@@ -519,7 +519,7 @@ export class Tables {
     if (code === 'CLOSED') return
     // Check which input is damaged, and where, before the next merge starts.
     if (code === 'TABLE_CORRUPT' || code === 'DISK_FAILED') {
-      for (const { tableId } of compaction.inputs) this.#health.suspectAnew(tableId)
+      for (const { tableId } of compaction.inputs) this.#health.noteNewDamage(tableId)
     }
     const { reason } = compaction
     if (reason === 'salvage' || reason === 'drop') this.#rewrites.failed(compaction, monotonicMs)
@@ -638,7 +638,7 @@ export class Tables {
    */
   #quarantine(text: string, damage: readonly Damage[]): void {
     this.#schedule.changed()
-    this.damageNews++
+    this.damageVersion++
     if (damage.length > 0) this.#reportDamage(text, damage)
     this.#exclusively((release) => {
       // The table may have been removed or salvaged while another row change was in progress.

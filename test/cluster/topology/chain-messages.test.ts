@@ -4,6 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { noId } from '../../../src/base/hex-id.ts'
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'
 import {
   type ChainMessage,
@@ -19,7 +20,6 @@ import {
   encodeVote,
   type StoredVote,
 } from '../../../src/cluster/topology/chain-store.ts'
-import { noId } from '../../../src/cluster/topology/topology-bytes.ts'
 import { Limits } from '../../../src/config.ts'
 import { fuzz } from '../../fuzz/fuzzing.ts'
 

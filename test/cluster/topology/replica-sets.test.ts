@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { beginMoves } from '../../../src/cluster/topology/moves.ts'
-import { ackGroups, fenceOf, readSet, replicasOf, standingOf } from '../../../src/cluster/topology/replica-sets.ts'
+import { ackGroups, epochsAt, fenceOf, readSet, replicasOf } from '../../../src/cluster/topology/replica-sets.ts'
 import { type PartitionState, type Stage, stages, type Topology } from '../../../src/cluster/topology/topology.ts'
 import { changeMembers } from '../../../src/cluster/topology/transitions.ts'
 import { clusterOf, joinOf, nextMove, stepped, walk } from './topology-rig.ts'
@@ -59,7 +59,7 @@ test('Fences: a replica accepts requests only from its own and adjacent stages',
   assert.equal(epochs.length, stages.length + 1)
   for (const [own, replica] of epochs.entries()) {
     for (const [other, request] of epochs.entries()) {
-      const outcome = fenceOf(standingOf(replica, partition), standingOf(request, partition))
+      const outcome = fenceOf(epochsAt(replica, partition), epochsAt(request, partition))
       const wanted = Math.abs(own - other) <= 1 ? 'accepted' : other < own ? 'requestBehind' : 'replicaBehind'
       assert.equal(outcome, wanted, `replica at ${own}, request at ${other}`)
     }
@@ -78,7 +78,7 @@ test('Fences: if a request is accepted, read and write majorities overlap', () =
     for (const [own, replica] of epochs.entries()) {
       for (const request of epochs.slice(Math.max(0, own - 12), own)) {
         for (const index of replica.partitions.keys()) {
-          if (fenceOf(standingOf(replica, index), standingOf(request, index)) !== 'accepted') continue
+          if (fenceOf(epochsAt(replica, index), epochsAt(request, index)) !== 'accepted') continue
           pairs++
           const sides = [replica.partitions[index]!, request.partitions[index]!] as const
           for (const [reader, writer] of [sides, sides.toReversed() as [PartitionState, PartitionState]]) {

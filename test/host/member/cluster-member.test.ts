@@ -685,7 +685,7 @@ test('A member logs once that another node has a different topology of the same 
     received: () => {},
     returned: () => {},
     lost: () => {},
-    estranged: () => {},
+    foundOtherCluster: () => {},
   })
   const have = encodeChainMessage({ type: 'have', clusterId, sender, epoch, digest: sender })
   const chainChannel = 3

@@ -20,7 +20,7 @@ const founded = create({
   member: memberOf('000000000000000b', '10.0.0.2:7071'),
 }) as Topology
 
-function standingOf(
+function epochsAt(
   address: string,
   place: Partial<WantedPlace>,
   said: string[],
@@ -55,7 +55,7 @@ function joining(
   refusal?: Refusal,
 ): { changes: number; said: string[] } {
   const found = { changes: 0, said: [] as string[] }
-  const standing = standingOf(address, place, found.said)
+  const standing = epochsAt(address, place, found.said)
   const change: Node['change'] = (_, done) => {
     found.changes++
     if (refusal !== undefined) done({ type: 'refused', refusal })
@@ -68,7 +68,7 @@ function joining(
 
 test('A node outside any cluster logs how to found one after 5 seconds and then repeatedly', () => {
   const said: string[] = []
-  const standing = standingOf('10.0.0.3:7071', {}, said)
+  const standing = epochsAt('10.0.0.3:7071', {}, said)
   for (let nowMs = 0; nowMs < 15_000; nowMs += 100) standing.tick(undefined, nowMs)
   assert.equal(said.length, 1, said.join('\n'))
   assert.match(said[0]!, /^waiting for a cluster of 10\.0\.0\.1:7071.*: sunwise cluster init$/)
@@ -79,7 +79,7 @@ test('A node outside any cluster logs how to found one after 5 seconds and then 
 test('A node suggests founding a cluster only after a listed node answered and before it joins', () => {
   const said: string[] = []
   let isAnswered = false
-  const standing = standingOf('10.0.0.3:7071', {}, said, { canFound: () => isAnswered })
+  const standing = epochsAt('10.0.0.3:7071', {}, said, { canFound: () => isAnswered })
   standing.tick(undefined, 5_000)
   isAnswered = true
   standing.tick(undefined, 15_000)
@@ -138,7 +138,7 @@ test('A member adopts its name once all members support names, and fails if the 
     const fail = (error: unknown): void => {
       outcome = String(error)
     }
-    const standing = standingOf(own.address, { name }, [], { canName: () => canName, fail })
+    const standing = epochsAt(own.address, { name }, [], { canName: () => canName, fail })
     const reports = { gather: () => {} }
     const node = { topology: { ...founded, members }, isAlive: () => true, reports, change }
     standing.tick(node as unknown as Node, 0)

@@ -115,7 +115,7 @@ test('PeerTransport: messages of unknown age are dropped after the receiver cloc
   await until('the first message has come', () => arrived.length === 1)
   clocks[1].sinceMs -= 5000
   send('of unknown age')
-  await until('the connection is closed', () => to.transport.counters.troubles('in', 'clock') === 1)
+  await until('the connection is closed', () => to.transport.counters.problems('in', 'clock') === 1)
   await until('the next connection goes by the clock as it is now', () => {
     send('after')
     return arrived.length > 1

@@ -106,10 +106,10 @@ test('PeerTransport: only nodes with a certificate of the cluster are heard, eac
   const a = await open(t, 1, { certificates: member })
   const { address, counters } = a.transport
   const hasNoWay = async (options: Partial<PeerTransportOptions>, trouble: 'tls' | 'certificate'): Promise<PeerRig> => {
-    const before = counters.troubles('in', trouble)
+    const before = counters.problems('in', trouble)
     const rig = await open(t, 2, options)
     for (const kind of ['stream', 'datagram'] as const) rig.transport.send(address, textOf('let me in'), kind)
-    await until(`it is turned away: ${trouble}`, () => counters.troubles('in', trouble) > before)
+    await until(`it is turned away: ${trouble}`, () => counters.problems('in', trouble) > before)
     await until('it hears of it', () => rig.warnings.length > 0)
     return rig
   }
@@ -135,9 +135,9 @@ test('PeerTransport: a node with the certificate of another node is refused in b
   const a = await open(t, 1, { certificates: filesOf(1) })
   const impostor = await impersonate(t, filesOf(2), idOf(3))
   impostor.dial(a.transport.port)
-  await until('it is turned away', () => a.transport.counters.troubles('in', 'certificate') === 1)
+  await until('it is turned away', () => a.transport.counters.problems('in', 'certificate') === 1)
   a.transport.send(impostor.address, textOf('secret'), 'stream')
-  await until('it is not spoken to', () => a.transport.counters.troubles('out', 'certificate') === 1)
+  await until('it is not spoken to', () => a.transport.counters.problems('out', 'certificate') === 1)
   assert.equal(impostor.heard(), 0)
 })
 
@@ -199,7 +199,7 @@ test('PeerTransport reloads certificates without a restart and loses no messages
   await until('who has an old one is turned away', () => {
     clock.advance(100)
     leaver.transport.send(address, textOf('still here?'), 'stream')
-    return b.transport.counters.troubles('in', 'tls') > 0
+    return b.transport.counters.problems('in', 'tls') > 0
   })
   assert.equal(fromOthers, 1)
 })

@@ -68,7 +68,7 @@ test('PeerTransport: a peer that stops reading uses bounded memory and is declar
   a.transport.tick()
   clock.advance(Limits.peerDeadMs + 1)
   a.transport.tick()
-  assert.equal(a.transport.counters.troubles('out', 'dead'), 1)
+  assert.equal(a.transport.counters.problems('out', 'dead'), 1)
   assert.equal(a.transport.peers()[0]!.queueBytes, 0)
 })
 
@@ -86,7 +86,7 @@ test('PeerTransport: a peer that stalls within a frame is closed after a timeout
   clock.advance(1)
   b.transport.tick()
   await until('it is closed', closed)
-  assert.equal(b.transport.counters.troubles('in', 'dead'), 1)
+  assert.equal(b.transport.counters.problems('in', 'dead'), 1)
 })
 
 test('PeerTransport: a lost peer is reported even if a proxy still accepts connections', async (t) => {

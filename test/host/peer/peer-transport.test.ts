@@ -27,7 +27,7 @@ for (const [way, optionsOf] of ways) {
       nodes: [underTest(0), underTest(1), underTest(2)],
       until,
       takeDown: (node) => rigs[node]!.transport.close(0),
-      bringUp: async (node) => {
+      repairFirst: async (node) => {
         rigs[node] = await openPeer({ nodeId: idOf(node + 1), ...optionsOf(node + 1), port: ports[node]! })
       },
       tooManyBytes: 2 * Limits.peerQueueBytesMax,
@@ -53,9 +53,9 @@ test('PeerTransport: a node of another cluster is refused, a node without a clus
   const [a, b] = await pair(t, [{}, { clusterId: 'ffffffffffffffff' }])
   a.transport.send(b.transport.address, textOf('x'), 'stream')
   a.transport.send(b.transport.address, textOf('x'), 'datagram')
-  await until('the dialer is told', () => a.transport.counters.troubles('out', 'cluster') === 1)
-  await until('the datagram is dropped', () => b.transport.counters.troubles('datagram', 'cluster') === 1)
-  assert.equal(b.transport.counters.troubles('in', 'cluster'), 1)
+  await until('the dialer is told', () => a.transport.counters.problems('out', 'cluster') === 1)
+  await until('the datagram is dropped', () => b.transport.counters.problems('datagram', 'cluster') === 1)
+  assert.equal(b.transport.counters.problems('in', 'cluster'), 1)
   assert.match(a.warnings[0]!, /another cluster/)
   const c = await openPeer({ nodeId: idOf(3), clusterId: undefined })
   t.after(() => c.transport.close(0))
@@ -66,7 +66,7 @@ test('PeerTransport: a node of another cluster is refused, a node without a clus
   c.transport.setCluster(clusterId, undefined)
   await until('it is refused now', () => {
     c.transport.send(b.transport.address, textOf('x'), 'stream')
-    return b.transport.counters.troubles('in', 'cluster') === 2
+    return b.transport.counters.problems('in', 'cluster') === 2
   })
   assert.equal(b.come.length, 1)
 })
@@ -74,7 +74,7 @@ test('PeerTransport: a node of another cluster is refused, a node without a clus
 test('PeerTransport: a node with a copy of this directory is refused', async (t) => {
   const [a, b] = await pair(t, [{}, { nodeId: idOf(1) }])
   a.transport.send(b.transport.address, textOf('x'), 'stream')
-  await until('it is refused', () => a.transport.counters.troubles('out', 'sameNode') === 1)
+  await until('it is refused', () => a.transport.counters.problems('out', 'sameNode') === 1)
   assert.match(a.warnings[0]!, /data directory was copied/)
   assert.equal(b.come.length, 0)
   const c = await openPeer({ nodeId: idOf(3) })
@@ -155,11 +155,11 @@ test('PeerTransport: invalid bytes close their connection and leave others open'
     ['type', Buffer.concat([helloFrame(), helloFrame()])],
   ] as const
   for (const [trouble, bytes] of cases) {
-    const before = counters.troubles('in', trouble)
+    const before = counters.problems('in', trouble)
     const { socket, closed } = await stranger(t, port)
     socket.write(bytes)
     await until(`${trouble}: the connection is closed`, closed)
-    assert.equal(counters.troubles('in', trouble), before + 1, trouble)
+    assert.equal(counters.problems('in', trouble), before + 1, trouble)
   }
   a.transport.send(b.transport.address, textOf('well'), 'stream')
   await until('others go on', () => b.come.length === 1)
@@ -233,7 +233,7 @@ test('PeerTransport: slow and surplus handshakes are closed', async (t) => {
   clock.advance(Limits.peerHandshakeMs + 1)
   b.transport.tick()
   await until('it is closed', slow.closed)
-  assert.equal(counters.troubles('in', 'handshakeTimeout'), 1)
+  assert.equal(counters.problems('in', 'handshakeTimeout'), 1)
   const first = await stranger(t, b.transport.port)
   for (let more = 0; more < Limits.peerStrangersMax; more++) await stranger(t, b.transport.port)
   await until('the oldest is closed', first.closed)
@@ -280,7 +280,7 @@ test('PeerTransport: with a cluster key, unauthenticated datagrams are dropped',
   const c = await openPeer({ nodeId: idOf(3) })
   t.after(() => c.transport.close(0))
   c.transport.send(b.transport.address, textOf('not coded'), 'datagram')
-  await until('it is dropped', () => b.transport.counters.troubles('datagram', 'code') === 1)
+  await until('it is dropped', () => b.transport.counters.problems('datagram', 'code') === 1)
   assert.equal(b.come.length, 1)
 })
 

@@ -55,7 +55,7 @@ class Rig {
     this.coordinator = new Coordinator({
       member: self,
       clock: options.clock,
-      replica: new LocalShards(options),
+      localShards: new LocalShards(options),
       board: this.board,
       durability: 'sync',
       nodeThread: (request) => this.sent.push(request),

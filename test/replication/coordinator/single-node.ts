@@ -10,8 +10,8 @@ export class SingleNode extends LocalShards {
 
   constructor(options: LocalShardsOptions & { readonly clusterKey: Uint8Array; readonly durability: Durability }) {
     super(options)
-    this.#ring = ringOfOne({ ...options, replica: this })
-    this.coordinator = new Coordinator({ ...options, replica: this, ...this.#ring })
+    this.#ring = ringOfOne({ ...options, localShards: this })
+    this.coordinator = new Coordinator({ ...options, localShards: this, ...this.#ring })
   }
 
   override tick(): void {

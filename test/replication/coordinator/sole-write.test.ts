@@ -18,7 +18,7 @@ test('Sole writes: a thread that has not noticed a new member loses no write', (
   const worker = new Coordinator({
     member: founder.nodeId,
     clock: founder.clock,
-    replica: founder.node.replica,
+    localShards: founder.node.localShards,
     board,
     durability: 'sync',
     nodeThread: (request, done) => {

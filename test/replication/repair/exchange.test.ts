@@ -74,7 +74,7 @@ class Rig {
   begin(partition: number): ReplicaExchange {
     const begun = { partition, peer: 'n1', epoch: 1, number: 1, asOfMs: 0, monotonicMs: 0 }
     const exchange = new ReplicaExchange(begun, true, {
-      replica: shards,
+      localShards: shards,
       replicas: { own: replicasOf('n0', shards).own, of: () => this.#peer },
       budget: { throttle: () => ({ admit: (_bytes, send) => send(), charge: () => {} }) },
       bucketOf: (id) => ({ id, conflict: 'siblings' }) as Bucket,

@@ -71,7 +71,7 @@ class Rig {
       { isResyncing: () => false, compare: (_verb, _partition, _numbers, _timeoutMs, done) => done(undefined, lanes) },
       this.calls,
     ),
-    replica: {
+    localShards: {
       compare: (verb, partition, payload, _timeoutMs, done) => {
         if (verb !== CompareVerb.fence) return done(undefined, answerTo(verb))
         const generation = Buffer.alloc(4)
@@ -89,7 +89,7 @@ class Rig {
       isSuspect: () => false,
       isAlive: (node) => this.alive.has(node),
       changedAt: () => 1,
-      standingOf: () => ({ epoch: this.epoch, fence: 1 }),
+      epochsAt: () => ({ epoch: this.epoch, fence: 1 }),
       accepts: () => true,
       holds: () => true,
     }),
@@ -271,7 +271,7 @@ test('Exchanges: a replica that lost data is complete after comparison with all 
   /** Peers request the missing data until this node has it. */
   const passAsked = (): string[] =>
     Array.from({ length: 10 }, () => {
-      if (rig.lost.has(untouched)) rig.exchanges.bringUp(untouched)
+      if (rig.lost.has(untouched)) rig.exchanges.repairFirst(untouched)
       return rig.pass(200)
     }).flat()
   rig.alive.add('n3')

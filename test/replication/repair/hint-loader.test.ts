@@ -50,28 +50,28 @@ class Shards {
 }
 
 test('HintLoader: loads every hint once, a few per tick', () => {
-  const replica = new Shards()
+  const localShards = new Shards()
   const taken: ListedHint[] = []
-  const loader = new HintLoader({ replica, take: (hint) => taken.push(hint) > 0 })
+  const loader = new HintLoader({ localShards, take: (hint) => taken.push(hint) > 0 })
   loader.tick(0)
-  assert.equal(replica.asked, 8, 'So many slices in one tick')
+  assert.equal(localShards.asked, 8, 'So many slices in one tick')
   for (let nowMs = 1; !loader.isDone; nowMs++) loader.tick(nowMs)
   assert.deepEqual(taken, hints)
-  const { asked } = replica
+  const { asked } = localShards
   loader.tick(1_000_000)
-  assert.equal(replica.asked, asked)
+  assert.equal(localShards.asked, asked)
 })
 
 test('HintLoader: pauses while the store is full and continues from the same place', () => {
-  const replica = new Shards()
+  const localShards = new Shards()
   const taken: ListedHint[] = []
   let room = 10
-  const loader = new HintLoader({ replica, take: (hint) => room-- > 0 && taken.push(hint) > 0 })
+  const loader = new HintLoader({ localShards, take: (hint) => room-- > 0 && taken.push(hint) > 0 })
   for (let nowMs = 0; nowMs < 50; nowMs++) loader.tick(nowMs)
   assert.deepEqual(taken, hints.slice(0, 10))
-  const { asked } = replica
+  const { asked } = localShards
   loader.tick(50)
-  assert.equal(replica.asked, asked, 'It does not ask without room')
+  assert.equal(localShards.asked, asked, 'It does not ask without room')
   room = 1000
   loader.roomCame()
   for (let nowMs = 51; nowMs < 100; nowMs++) loader.tick(nowMs)
@@ -80,22 +80,22 @@ test('HintLoader: pauses while the store is full and continues from the same pla
 })
 
 test('HintLoader: retries a refused request after a delay', () => {
-  const replica = new Shards()
-  replica.refuses = 2
+  const localShards = new Shards()
+  localShards.refuses = 2
   const taken: ListedHint[] = []
-  const loader = new HintLoader({ replica, take: (hint) => taken.push(hint) > 0 })
+  const loader = new HintLoader({ localShards, take: (hint) => taken.push(hint) > 0 })
   for (let nowMs = 0; nowMs < 1000; nowMs += 50) loader.tick(nowMs)
-  assert.equal(replica.asked, 1)
+  assert.equal(localShards.asked, 1)
   for (let nowMs = 1000; nowMs < 5000; nowMs += 50) loader.tick(nowMs)
   assert.deepEqual(taken, hints)
 })
 
 test('HintLoader: skips only the partitions that cannot be read', () => {
-  const replica = new Shards()
+  const localShards = new Shards()
   const damaged = partitionOf(hints[30]!)
-  replica.damaged.add(damaged)
+  localShards.damaged.add(damaged)
   const taken: ListedHint[] = []
-  const loader = new HintLoader({ replica, take: (hint) => taken.push(hint) > 0 })
+  const loader = new HintLoader({ localShards, take: (hint) => taken.push(hint) > 0 })
   for (let nowMs = 0; nowMs < 5_000_000 && !loader.isDone; nowMs += 50) loader.tick(nowMs)
   assert.ok(loader.isDone)
   assert.deepEqual(

@@ -103,7 +103,7 @@ class HintRig {
       self: 'n0',
       clock: this.clock,
       replicas: replicasOf('n0', rig.replica, this.calls, () => this.epoch),
-      replica: rig.replica,
+      localShards: rig.replica,
       routing: () => ({
         epoch: this.epoch,
         readersOf: () => this.writers,
@@ -113,7 +113,7 @@ class HintRig {
         isSuspect: () => false,
         isAlive: (node) => this.alive.has(node),
         changedAt: () => 1,
-        standingOf: () => ({ epoch: this.epoch, fence: this.epoch }),
+        epochsAt: () => ({ epoch: this.epoch, fence: this.epoch }),
         accepts: () => true,
         holds: () => true,
       }),

@@ -47,8 +47,8 @@ const busy: NodeReport = {
   },
 }
 const messages: readonly ReportMessage[] = [
-  { type: 'ask', question: 5, wish: 'know' },
-  { type: 'ask', question: 0xffff_ffff, wish: 'repair' },
+  { type: 'ask', question: 5, intent: 'know' },
+  { type: 'ask', question: 0xffff_ffff, intent: 'repair' },
   { type: 'answer', question: 6, report: quiet },
   { type: 'answer', question: 7, report: busy },
 ]

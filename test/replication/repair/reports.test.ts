@@ -44,9 +44,11 @@ class Rig {
     }
   }
 
-  ask(wish: 'know' | 'repair' = 'know'): { readonly told: (readonly string[])[] } {
+  ask(intent: 'know' | 'repair' = 'know'): { readonly told: (readonly string[])[] } {
     const told: (readonly string[])[] = []
-    this.members.get(nodes[0])!.gather(nodes, wish, (reports: GatheredReports) => told.push([...reports.keys()].sort()))
+    this.members
+      .get(nodes[0])!
+      .gather(nodes, intent, (reports: GatheredReports) => told.push([...reports.keys()].sort()))
     return { told }
   }
 }

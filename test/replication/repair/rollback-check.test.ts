@@ -41,7 +41,7 @@ class Members {
       isActorNew,
       clock: this.clock,
       calls: new PeerCalls({ clock: this.clock, random: new SeededRandom(self), send: () => false }),
-      replica: {
+      localShards: {
         countersOf: (_actor, _timeoutMs, done) => {
           const counters = new Array<number>(Limits.partitions).fill(0)
           counters[partition] = files.counter

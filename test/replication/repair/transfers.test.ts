@@ -76,7 +76,7 @@ class Rig {
         isAlive: (node) => this.alive.has(node),
         isSuspect: () => false,
         changedAt: () => 1,
-        standingOf: () => ({ epoch: 5, fence: 1 }),
+        epochsAt: () => ({ epoch: 5, fence: 1 }),
         accepts: () => true,
         holds: () => true,
       }),

@@ -1,8 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { CallError, PeerCalls, RecentIds, RepeatedRequests } from '../../../src/replication/replica/peer-calls.ts'
+import { CallError, PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
 import { decodePeerMessage, type PeerMessage } from '../../../src/replication/replica/peer-message.ts'
+import { RecentIds, RepeatedRequests } from '../../../src/replication/replica/repeated-requests.ts'
 import type { Throttle } from '../../../src/replication/replica/replica.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 

@@ -93,7 +93,7 @@ const arbitraryMessage = fc
     fc.record({
       ...head,
       type: fc.constant('forward'),
-      operation: fc.constantFrom('put', 'delete', 'get'),
+      operation: fc.constantFrom('put', 'delete'),
       bucketId,
       key,
       value: bytes,
@@ -418,7 +418,7 @@ test('decodePeerMessage() refuses a forwarded request with level 0', () => {
     requestId: 1,
     timeoutMs: 1,
     bucketId: 1,
-    operation: 'get',
+    operation: 'delete',
     key: Uint8Array.of(1),
     value: new Uint8Array(0),
     contentType: '',

@@ -25,7 +25,7 @@ class Rig {
   readonly #replica = new ReplicaServer({
     life: () => this.life,
     dropsOf: () => this.drops,
-    bringUp: () => {},
+    repairFirst: () => {},
     isRetiredBucket: () => false,
     routing: () => ({ epoch: 1, accepts: () => true, holds: () => true }) as unknown as Routing,
     replica: this.#shards,

@@ -86,7 +86,7 @@ test('Cluster changes are validated before the node is asked', async () => {
   assert.equal((await harness.call('POST', '/v1/cluster/commit')).status, 200)
   assert.equal((await harness.call('POST', '/v1/cluster/clear', post({ nodeId }))).status, 200)
   assert.deepEqual(cluster.asked, [
-    ...changes.map(([, , wish, mode]) => ({ type: 'member', wish, mode })),
+    ...changes.map(([, , intent, mode]) => ({ type: 'member', intent, mode })),
     { type: 'commit', plan: undefined },
     { type: 'clear', nodeId },
   ])

@@ -46,9 +46,9 @@ test('Coordinator: a node with a wrong clock forwards writes that need timestamp
   sim.pass(5000)
   const taken: string[] = []
   for (const node of sim.nodes) {
-    const { replica } = node.node
-    const write = replica.write.bind(replica)
-    replica.write = (asked, timeoutMs, done) => {
+    const { localShards } = node.node
+    const write = localShards.write.bind(localShards)
+    localShards.write = (asked, timeoutMs, done) => {
       taken.push(node.name)
       write(asked, timeoutMs, done)
     }
@@ -58,7 +58,7 @@ test('Coordinator: a node with a wrong clock forwards writes that need timestamp
   assert.equal(taken.length, 2)
   assert.ok(!taken.includes(first!.name), 'It gives no times')
   assert.equal(put(sim, first!, {}), undefined)
-  for (const { node } of sim.nodes) assert.equal(node.clockWatch.isAstray, node === first!.node)
+  for (const { node } of sim.nodes) assert.equal(node.clockWatch.isSkewed, node === first!.node)
   first!.clock.jumpEpoch(-3_600_000)
   sim.pass(5000)
   assert.equal(put(sim, first!, { ttlMs: 60_000 }), undefined)

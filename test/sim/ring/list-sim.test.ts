@@ -286,8 +286,8 @@ test('LocalShards: a page ends at its limit of bytes or keys, and reports where'
   }
   const held = (bytesMax: number, limit: number, withValues: boolean): HeldPage => {
     let got: HeldPage | undefined
-    sim.nodes[0]!.act(({ replica }) =>
-      replica.list({ ...usual, bytesMax, limit, withValues }, 1000, (_, given) => {
+    sim.nodes[0]!.act(({ localShards }) =>
+      localShards.list({ ...usual, bytesMax, limit, withValues }, 1000, (_, given) => {
         got = given
       }),
     )

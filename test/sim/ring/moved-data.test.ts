@@ -128,10 +128,10 @@ test('Moves: a node with a full disk can hand over its data and leave (slow)', (
   client.writeAlone(full, own)
   full.start()
   sim.passUntilNoticed()
-  const { replica } = full.node
+  const { localShards } = full.node
   const refusal = new SunwiseError('DISK_FULL', 'Refused by the test', { outcome: 'none' })
-  replica.merge = (...asked) => asked[6](refusal, undefined)
-  replica.write = (_asked, _timeoutMs, done) => done(refusal, undefined)
+  localShards.merge = (...asked) => asked[6](refusal, undefined)
+  localShards.write = (_asked, _timeoutMs, done) => done(refusal, undefined)
   for (const key of late) client.put(sim.nodes[0]!, key, 'late')
   change(client, sim.nodes[0]!, { type: 'leave', nodeId: full.nodeId })
   rest(client)

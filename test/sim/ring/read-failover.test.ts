@@ -32,9 +32,9 @@ test('Coordinator: a read succeeds when a replica with a full disk missed the wr
     client.put(sim.nodes[0]!, 'key', 'before', { w: 'all' })
     const full = sim.replicasOf('key')[place]!
     const refusal = new SunwiseError('DISK_FULL', 'Refused by the test', { outcome: 'none' })
-    const { replica } = full.node
-    replica.merge = (...asked) => asked[6](refusal, undefined)
-    replica.write = (_asked, _timeoutMs, done) => done(refusal, undefined)
+    const { localShards } = full.node
+    localShards.merge = (...asked) => asked[6](refusal, undefined)
+    localShards.write = (_asked, _timeoutMs, done) => done(refusal, undefined)
     client.put(sim.nodes[0]!, 'key', 'after', { context: client.get(sim.nodes[0]!, 'key').context })
     assert.equal(client.held(full, 'key'), 'before')
     readEverywhere(sim, client, 'after', 300)

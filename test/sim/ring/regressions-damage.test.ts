@@ -48,8 +48,8 @@ function damage({ disk }: SimNode, every: number, from = 100, share = 1): void {
 /** Reads a key from a node's own replica. Returns the encoded versions or the error code. */
 function said({ sim }: RingClient, at: SimNode, key: string): string {
   let answer: string | undefined
-  at.act(({ replica }) =>
-    replica.read(1, Buffer.from(key), 1000, (error, held) => {
+  at.act(({ localShards }) =>
+    localShards.read(1, Buffer.from(key), 1000, (error, held) => {
       answer = error?.code ?? Buffer.from(held!.set).toString('latin1')
     }),
   )
@@ -76,9 +76,9 @@ function listedBy({ sim }: RingClient, at: SimNode): string {
   let worst = ''
   for (const partition of new Set(keys.map(partitionOf))) {
     let isOver = false
-    at.act(({ replica }) => {
+    at.act(({ localShards }) => {
       const range = { partitions: [partition], bucketId: 1, prefix: new Uint8Array(0), after: undefined, limit: 1000 }
-      replica.list({ ...range, bytesMax: 1 << 20, withValues: false }, 1000, (error) => {
+      localShards.list({ ...range, bytesMax: 1 << 20, withValues: false }, 1000, (error) => {
         if (error !== undefined) worst = error.code
         isOver = true
       })
@@ -92,8 +92,8 @@ function listedBy({ sim }: RingClient, at: SimNode): string {
 function attestedBytes({ sim }: RingClient, at: SimNode, key: string): number {
   const partition = partitionOf(key)
   let clockBytes: number | undefined
-  at.act(({ replica }) =>
-    replica.compare(CompareVerb.joinStable, partition, new Uint8Array(0), 1000, (_error, answer) => {
+  at.act(({ localShards }) =>
+    localShards.compare(CompareVerb.joinStable, partition, new Uint8Array(0), 1000, (_error, answer) => {
       clockBytes = Buffer.from(answer!).readUInt32LE(8)
     }),
   )
@@ -225,9 +225,9 @@ for (const [when, isBeforeJoin] of [
     const hit = partitionOf(keys[0]!)
     let isClockAsked = false
     let resume: (() => void) | undefined
-    const { replica } = bad.node
-    const compare = replica.compare.bind(replica)
-    replica.compare = (asked, partition, ...rest) => {
+    const { localShards } = bad.node
+    const compare = localShards.compare.bind(localShards)
+    localShards.compare = (asked, partition, ...rest) => {
       if (partition === hit && asked === CompareVerb.clock) isClockAsked = true
       const isDue = isBeforeJoin ? asked === CompareVerb.joinClock : isClockAsked && asked === CompareVerb.children
       if (partition === hit && isDue && resume === undefined) resume = () => compare(asked, partition, ...rest)
@@ -237,10 +237,10 @@ for (const [when, isBeforeJoin] of [
     // The command waits until a damaged block is found and removed, but not until it times out.
     const { partitions } = bad.shard.store
     assert.ok(damageValue(bad, keys[0]!) && refuses(client, bad, keys[0]!))
-    assert.ok(sim.passUntil(() => replica.isDamaged(hit), 1000))
+    assert.ok(sim.passUntil(() => localShards.isDamaged(hit), 1000))
     const isRemoved = (): boolean => {
       partitions.salvage(hit)
-      return !replica.isDamaged(hit)
+      return !localShards.isDamaged(hit)
     }
     assert.ok(sim.passUntil(isRemoved, 1000))
     bad.act(resume!)
@@ -374,8 +374,8 @@ for (const met of ['by the merge', 'by reads']) {
     )
     assert.ok(bad.damageNoted > 0, 'And is not mended yet')
     damage(bad, 2000, 1100, 0.6)
-    bad.act(({ replica }) => {
-      if (met === 'by reads') for (const key of keys) replica.read(1, Buffer.from(key), 1000, () => {})
+    bad.act(({ localShards }) => {
+      if (met === 'by reads') for (const key of keys) localShards.read(1, Buffer.from(key), 1000, () => {})
     })
     sim.pass(60_000)
     const isMended = (): boolean => bad.damageNoted === 0 && bad.shard.store.tables!.damagedTables === 0

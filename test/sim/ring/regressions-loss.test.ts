@@ -64,7 +64,7 @@ test('Regression: restoring an old disk image does not bring back deleted values
   }
   third!.restoreSnapshot()
   third!.start()
-  assert.ok(third!.node.replica.isResyncing(partition), 'The shard refuses reads before the first tick of the node')
+  assert.ok(third!.node.localShards.isResyncing(partition), 'The shard refuses reads before the first tick of the node')
   for (let tries = 0; tries < 100; tries++) {
     for (const node of [first!, second!, third!]) {
       if (node.node.topology !== undefined) assert.notEqual(seen(client, node), 'old')
@@ -91,7 +91,7 @@ test('Regression: a node with an old disk image stays in resync across restarts'
     third!.start()
     sim.passUntilNoticed()
     sim.pass(3000)
-    assert.ok(third!.node.replica.isResyncing(partition), `start ${start}`)
+    assert.ok(third!.node.localShards.isResyncing(partition), `start ${start}`)
     third!.cutPower()
   }
   third!.start()
@@ -99,11 +99,11 @@ test('Regression: a node with an old disk image stays in resync across restarts'
   sim.passUntilNoticed()
   client.settle()
   for (const node of [first!, second!, third!]) assert.equal(client.held(node, key), 'new')
-  assert.ok(sim.passUntil(() => !third!.node.replica.isResyncing(partition), 60_000))
+  assert.ok(sim.passUntil(() => !third!.node.localShards.isResyncing(partition), 60_000))
   sim.pass(5000)
   third!.kill()
   third!.start()
-  assert.ok(!third!.node.replica.isResyncing(partition), 'Once it was compared it is as any other')
+  assert.ok(!third!.node.localShards.isResyncing(partition), 'Once it was compared it is as any other')
 })
 
 test('Regression: a read never returns nothing because a replica lost its disk', () => {

@@ -490,8 +490,8 @@ test('Regression: flipped bits. A replica with damaged tables reports them until
   }
   const saidOf = (each: string): string => {
     let said: string | undefined
-    bad!.act(({ replica }) =>
-      replica.read(1, Buffer.from(each), 1000, (error, held) => {
+    bad!.act(({ localShards }) =>
+      localShards.read(1, Buffer.from(each), 1000, (error, held) => {
         said = error?.code ?? Buffer.from(held!.set).toString('latin1')
       }),
     )

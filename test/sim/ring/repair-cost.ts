@@ -102,8 +102,8 @@ export class RepairCostRig {
         const set = encodeSet({ versions: [version], vector: [{ actor: 0, counter }] }, table)
         for (const node of nodes) {
           left++
-          node.act(({ replica }) =>
-            replica.merge(1, key, set, false, 'os', 60_000, (error) => {
+          node.act(({ localShards }) =>
+            localShards.merge(1, key, set, false, 'os', 60_000, (error) => {
               assert.equal(error, undefined)
               left--
             }),

@@ -468,7 +468,7 @@ export class RingSim {
   /** Reads a key on some node, including writes that no client may ever see. */
   lookAt(ofBucket: number, key: string): void {
     this.random.pick(this.nodes).act((node) =>
-      node.replica.read(ofBucket, bytesOf(key), 1000, (_, found) => {
+      node.localShards.read(ofBucket, bytesOf(key), 1000, (_, found) => {
         if (found !== undefined) this.#noteDots(ofBucket, key, found.set)
       }),
     )
@@ -497,10 +497,10 @@ export class RingSim {
   /** Checks that all queues are within their limits. */
   #checkLimits(): void {
     for (const { name, node } of this.nodes.filter(({ isUp }) => isUp)) {
-      const { quorums, replica, hints } = node
+      const { quorums, localShards, hints } = node
       const isWithin =
         quorums.pendingCount <= Limits.pendingRequestsMax &&
-        replica.pendingCount <= Limits.pendingRequestsMax &&
+        localShards.pendingCount <= Limits.pendingRequestsMax &&
         hints.bytes <= Limits.hintBytesMax
       assert.ok(isWithin, `Of ${name} more waits than may`)
     }
@@ -782,7 +782,7 @@ export class RingSim {
     this.pass(oldNewsMs)
     this.passUntilNoticed()
     this.#passUntilQuiet(20_000)
-    for (const node of this.nodes) this.#bringUp(node)
+    for (const node of this.nodes) this.#repairFirst(node)
     if (this.options.faults.includes('damage')) this.#mend()
   }
 
@@ -790,11 +790,11 @@ export class RingSim {
    * Reads partitions so that a replica repairs what it lost, including partitions without keys.
    * Partitions that the replica does not hold are not waited for.
    */
-  #bringUp(node: SimNode): void {
+  #repairFirst(node: SimNode): void {
     const { keeper, exchanges } = node.node
     const isHeld = (partition: number): boolean => keeper.othersOf(partition).length > 0
     const asked = node.resyncing.filter(isHeld).slice(0, askedMax)
-    for (const partition of asked) exchanges.bringUp(partition)
+    for (const partition of asked) exchanges.repairFirst(partition)
     const isLeft = (partition: number): boolean => asked.includes(partition) || !isHeld(partition)
     const isDone = this.passUntil(() => !node.resyncing.some(isLeft), mendMs)
     const left = node.resyncing.filter(isLeft)
@@ -942,7 +942,7 @@ export class RingSim {
       assert.equal(node.quorums.pendingCount, 0, `${name} has operations left`)
       assert.equal(node.quorums.pendingBytes, 0, `${name} counts bytes of operations that ended`)
       assert.equal(node.hints.count, 0, `${name} has hints left`)
-      const isResting = (): boolean => node.exchanges.isResting && node.replica.pendingCount === 0
+      const isResting = (): boolean => node.exchanges.isResting && node.localShards.pendingCount === 0
       assert.ok(this.passUntil(isResting, 20_000), `${name} has something under way for ever`)
       assert.equal(node.hints.isLoading, false, `${name} has hints left that were not read back`)
     }
@@ -1023,7 +1023,7 @@ export class RingSim {
     const done = (_: unknown, found: { readonly set: Uint8Array } | undefined): void => {
       held = found?.set
     }
-    at.act((node) => node.replica.read(ofBucket, bytesOf(key), 1000, done, isForRepair))
+    at.act((node) => node.localShards.read(ofBucket, bytesOf(key), 1000, done, isForRepair))
     this.#runUntil(() => held !== undefined, 5000)
     return held!
   }

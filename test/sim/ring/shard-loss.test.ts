@@ -109,7 +109,7 @@ test('Ring: a former sole node restored from an old copy resyncs before it serve
   first!.start()
   assert.ok(sim.passUntil(() => first!.node.topology!.partitions[partition]!.stage === 'writeBothReadNew', 60_000))
   sim.pass(500)
-  assert.ok(first!.node.replica.isResyncing(partition))
+  assert.ok(first!.node.localShards.isResyncing(partition))
   sim.dispose()
 })
 

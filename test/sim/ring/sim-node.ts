@@ -276,7 +276,7 @@ export class SimNode {
         ...common,
         member: this.nodeId,
         board,
-        replica: new LocalShards(common),
+        localShards: new LocalShards(common),
         nodeThread: () => {},
       })
       return worker
@@ -436,7 +436,7 @@ export class SimNode {
           this.#couldNotOpen(failure)
           return
         }
-        links.bringUp(0)
+        links.repairFirst(0)
         this.#planTurn()
       })
     })
@@ -643,9 +643,9 @@ export class SimNode {
    * hold. Partitions without keys may wait until they are read.
    */
   get resyncing(): readonly number[] {
-    const { replica } = this.node
+    const { localShards } = this.node
     return Array.from({ length: Limits.partitions }, (_, partition) => partition).filter((partition) =>
-      replica.isResyncing(partition),
+      localShards.isResyncing(partition),
     )
   }
 

@@ -56,10 +56,10 @@ function remove(sim: RingSim, at: SimNode, options: WriteOptions = {}): Said {
 
 /** Makes the node's own shard refuse the next `times` client writes. */
 function refuse(node: SimNode, code: ErrorCode, outcome: 'none' | 'unknown', times = Number.POSITIVE_INFINITY): void {
-  const { replica } = node.node
-  const write = replica.write.bind(replica)
+  const { localShards } = node.node
+  const write = localShards.write.bind(localShards)
   let left = times
-  replica.write = (asked, timeoutMs, done) => {
+  localShards.write = (asked, timeoutMs, done) => {
     if (left-- > 0) done(new SunwiseError(code, 'Refused by the test', { outcome }), undefined)
     else write(asked, timeoutMs, done)
   }
@@ -90,9 +90,9 @@ test('Coordinator: a write with an unknown outcome is not retried on the next re
   refuse(first!, 'DISK_FAILED', 'unknown')
   let tried = 0
   for (const { node } of [second!, third!]) {
-    const { replica } = node
-    const write = replica.write.bind(replica)
-    replica.write = (...asked) => {
+    const { localShards } = node
+    const write = localShards.write.bind(localShards)
+    localShards.write = (...asked) => {
       tried++
       write(...asked)
     }

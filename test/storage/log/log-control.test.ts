@@ -40,7 +40,7 @@ test('LogControl: control record kinds do not change, because they are stored on
     clocks: 3,
     trackedClocks: 4,
     timestamps: 5,
-    clocksAnew: 6,
+    replacedClocks: 6,
     dropped: 7,
   })
 })
@@ -88,7 +88,7 @@ test('LogControl: reserved timestamps have exactly these bytes, and decode', () 
   assert.equal(decodeTimestamps(bytes, words(bytes), 0), undefined, 'No time that a number holds exactly')
 })
 
-test('LogControl: clocksAnew records have their own kind and the format of trackedClocks', () => {
+test('LogControl: replacedClocks records have their own kind and the format of trackedClocks', () => {
   const clock = Uint8Array.of(1, 2, 3)
   const bytes = encodeTrackedClocks([{ partition: 5, clock }], true)
   assert.equal(

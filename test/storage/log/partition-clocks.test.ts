@@ -136,7 +136,7 @@ test('fittingClocks() encodes clocks that do not fit as empty, and respects the 
   assert.ok(bytes[3]! < 300, 'Those that are empty take next to nothing')
 })
 
-test('PartitionClocks: takeAnew() replaces the earlier clock, and take() adds to it', () => {
+test('PartitionClocks: replaceClock() replaces the earlier clock, and take() adds to it', () => {
   const clocks = new PartitionClocks()
   const [before, anew, after] = [3, 1, 2].map((counter) => {
     const clock = new PartitionClock()
@@ -144,7 +144,7 @@ test('PartitionClocks: takeAnew() replaces the earlier clock, and take() adds to
     return clock
   })
   clocks.take(4, before!)
-  clocks.takeAnew(4, anew!)
+  clocks.replaceClock(4, anew!)
   clocks.take(4, after!)
   assert.equal(clocks.clockOf(4)!.covers(7, 1), true)
   assert.equal(clocks.clockOf(4)!.covers(7, 2), true)

@@ -161,10 +161,10 @@ test('writeDiskState() publishes the disk state in the control memory', () => {
   const { keeper } = keeperOn(disk)
   const control = new Int32Array(controlWords)
   writeDiskState(control, keeper)
-  const { diskFull, diskScarce, diskNews, diskFreeKiB, diskReserveKiB } = ControlWord
+  const { diskFull, diskScarce, diskVersion, diskFreeKiB, diskReserveKiB } = ControlWord
   assert.deepEqual([control[diskFull], control[diskReserveKiB]], [0, 64])
   assert.equal(control[diskFreeKiB], Math.floor(keeper.freeBytes / KiB))
-  assert.equal(control[diskNews], keeper.news)
+  assert.equal(control[diskVersion], keeper.news)
   assert.equal(control[diskScarce], 0)
   disk.capacityBytes = 100 * KiB
   keeper.tick(500)

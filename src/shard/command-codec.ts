@@ -297,7 +297,7 @@ export function encodeReplicaListCommand(
     ListFlag.forReplica |
     (sole?.wholePartitions === true ? ListFlag.whole : 0) |
     (withValues ? ListFlag.withValues : 0) |
-    (after === undefined ? 0 : ListFlag.behindKey)
+    (after === undefined ? 0 : ListFlag.afterKey)
   i32[word] = FrameKind.list | (flags << 8) | (partitions.length << 16)
   i32[word + 1] = requestId
   i32[word + 2] = bucketId
