@@ -28,7 +28,7 @@ class Rig {
     repairFirst: () => {},
     isRetiredBucket: () => false,
     routing: () => ({ epoch: 1, accepts: () => true, holds: () => true }) as unknown as Routing,
-    replica: this.#shards,
+    localShards: this.#shards,
     replicas: replicasOf('n0', this.#shards),
     send: (_to, bytes) => this.said.push(decodePeerMessage(bytes) as CompareReplyMessage) > 0,
   } as Partial<ReplicaServerOptions> as ReplicaServerOptions)
