@@ -73,7 +73,8 @@ export class ThreadRuntime {
     const { member, hashSeed, clusterKey, durability } = seed
     // On the node thread the rings belong to the `Node`, which gets all their replies.
     const shards = askNode === undefined ? links : new ThreadLinks(seed.shards, this.bell, () => false)
-    this.localShards = new LocalShards({ clock, shards, hashSeed, readerOf: (shard) => this.readers[shard]! })
+    const readerOf = (shard: number): ShardReader => this.readers[shard]!
+    this.localShards = new LocalShards({ clock, shards, hashSeed, readerOf, isStandalone: member === undefined })
     const own = { clock, localShards: this.localShards, durability, allocate }
     if (member === undefined) {
       const ring = ringOfOne({ ...own, clusterKey })

@@ -72,6 +72,11 @@ export type LocalShardsOptions = {
    * Whether a partition lost its data here and its shard does not know this yet. Default: none did.
    */
   readonly isLost?: (partition: number) => boolean
+  /**
+   * Whether the node is in no cluster. Its shards still fence damaged partitions if it was restored
+   * from a member's backup. No replica refills them, so requests ignore the fences. Default: false.
+   */
+  readonly isStandalone?: boolean
   /** Called when a request is refused because the partition must be compared first. */
   readonly refused?: (partition: number) => void
 }
@@ -325,6 +330,7 @@ export class LocalShards {
 
   /** Whether a partition lost data that is not restored yet. A missing key then proves nothing. */
   isResyncing(partition: number): boolean {
+    if (this.#options.isStandalone === true) return false
     if (this.#options.isLost?.(partition) === true) return true
     const reader = this.#options.readerOf(shardOfPartition(partition, this.#options.shards.count))
     return reader.isResyncing?.(partition) === true

@@ -33,6 +33,7 @@ import { HostCatalog } from '../../../src/host/os/catalog.ts'
 import { type LocalStore, type OpenOptions, open } from '../../../src/index.ts'
 import { tableFileName } from '../../../src/storage/tables/table-catalog.ts'
 import { FakeTerminal } from '../../cli/fake-terminal.ts'
+import { until } from '../../wait.ts'
 
 const MiB = 1024 * 1024
 const root = mkdtempSync(join(tmpdir(), 'sunwise-backup-'))
@@ -518,6 +519,36 @@ test('Store.backup() refuses a damaged table, and leaves earlier backups intact 
   writeFileSync(path, whole)
   await createBackup(options)
   for (const number of [1, 2]) assert.deepEqual(await verifyBackup(backups, number, nothing), [])
+})
+
+test('damage in the restored backup of a member fails only the keys of the damaged block (slow)', async () => {
+  const [data, backups, restored] = [newDirectory('data'), newDirectory('backups'), newDirectory('restored')]
+  cpSync(present.data, data, { recursive: true, filter: (path) => !/\/(lock\.|control)/.test(path) })
+  {
+    await using first = await openStore(data, { peer: '127.0.0.1:0' })
+    await using _second = await openStore(newDirectory('second'), { join: [first.peerAddress!] })
+    const sharesAll = async (): Promise<boolean> =>
+      (await first.members()).filter(({ partitions }) => partitions === 1024).length === 2
+    await until('Both members hold every partition', sharesAll)
+    await first.backup(backups)
+  }
+  await restoreBackup(backups, 1, restored, nothing)
+  for (const table of readdirSync(join(restored, 'tables'))) {
+    const bytes = readFileSync(join(restored, 'tables', table))
+    bytes[100_000] = bytes[100_000]! ^ 4
+    writeFileSync(join(restored, 'tables', table), bytes)
+  }
+  const log: string[] = []
+  await using store = await openStore(restored, { log: (line) => log.push(line) })
+  const failures = async (): Promise<Set<ErrorCode>> => {
+    const codes = new Set<ErrorCode>()
+    for (let key = 0; key < keys; key++)
+      await store.get(`key ${key}`, { timeoutMs: 1000 }).catch(({ code }: SunwiseError) => codes.add(code))
+    return codes
+  }
+  await failures()
+  await until('A check confirms the damage', () => log.some((line) => line.includes('is damaged')))
+  assert.deepEqual([...(await failures())], ['TABLE_CORRUPT'])
 })
 
 test('a backup fails if a table is missing or truncated, and reports the table', async () => {
