@@ -1,10 +1,11 @@
 /** A disk that is full of the store's own garbage: deletes free space without outside help. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { ShardRig } from '../shard/shard-rig.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
-import { bytesOf, textOf } from './store-rig.ts'
+import { bytesOf, logDirectory, StoreRig, textOf } from './store-rig.ts'
 
 const segmentBytes = 16 * 1024
 const value = 'x'.repeat(150)
@@ -57,3 +58,27 @@ for (const segmentsThatFit of [6, 9, 14]) {
     for (const key of held) assert.equal(textOf(again.get(bytesOf(key)).values[0]!.value), value, key)
   })
 }
+
+test('Store: a write that a full disk refused with outcome none stays absent when its log file grows', () => {
+  const options = { segmentBytes: 1024 * 1024, segments: 8, preallocate: true }
+  for (let change = 1; change <= 12; change++) {
+    const disk = new SimDisk({ capacityBytes: 64 * 1024 })
+    disk.makeDirectoryNow(logDirectory)
+    const rig = new StoreRig(disk, options).open()
+    rig.put('first', bytesOf(value))
+    rig.store.flush()
+    rig.put('zeros', new Uint8Array(100 * 1024))
+    rig.store.flush()
+    const { code, outcome } = rig.failures[0]!.error
+    assert.equal(code, 'DISK_FULL')
+    // The next group extends the file with zeros before it overwrites the refused one.
+    disk.capacityBytes = Number.POSITIVE_INFINITY
+    rig.store.log.retrySpace()
+    rig.put('next', new Uint8Array(300 * 1024).fill(1))
+    disk.crashAtChange(change)
+    rig.store.flush()
+    disk.kill(new SeededRandom(change))
+    const isStored = new StoreRig(disk, options).open().get('zeros') !== undefined
+    assert.ok(outcome === 'unknown' || !isStored, `Killed at change ${change}`)
+  }
+})

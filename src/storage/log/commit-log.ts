@@ -302,7 +302,8 @@ export class CommitLog {
       active.file!.writeNow(arena.u8[slab]!, start, end, this.#groupStart)
     } catch (error) {
       const failed = this.#noteWriteError(error)
-      const mayStand = failed.code === 'DISK_FULL' && this.#mayStand(active.file!)
+      const mayStand =
+        failed.code === 'DISK_FULL' && this.#mayStand(active.file!, arena.u8[slab]!.subarray(segmentStart, end))
       // Drops the records. The head of a segment stays in its first group.
       this.#groupEnd = this.#groupNumber === 0 ? this.#headEnd : this.#groupStart
       if (mayStand) throw new SunwiseError('DISK_FULL', failed.message, { outcome: 'unknown', cause: failed.cause })
@@ -343,11 +344,12 @@ export class CommitLog {
   /**
    * Whether recovery might accept the open group although only part of it was written. Old bytes of
    * the file can equal the missing ones: a prepared file holds zeros, and values may end with
-   * zeros.
+   * zeros. The file may also grow by zeros later. `image` is the segment up to the group's end.
    */
-  #mayStand(file: DiskFile): boolean {
+  #mayStand(file: DiskFile, image: Uint8Array): boolean {
     try {
-      return file.sizeNow() >= this.#groupEnd
+      const missing = image.subarray(file.sizeNow())
+      return missing.length === 0 || (this.#options.preallocate && missing.every((byte) => byte === 0))
     } catch {
       return true
     }
