@@ -96,7 +96,9 @@ export async function startThreadHttp(
       hasWarmUpTime = false
     }, http.warmUpMs).unref()
     // A restarted node checks whether it can keep its actor. A write meanwhile forces a new one.
-    const mayWrite = (): boolean => controls().every((control) => Atomics.load(control, ControlWord.actorInDoubt) === 0)
+    const isActorSure = (control: Int32Array): boolean => Atomics.load(control, ControlWord.actorInDoubt) === 0
+    // Even a write that fails its precondition stores a hint for each replica that is down.
+    const mayWrite = (): boolean => controls().every(isActorSure) && (board?.areAllAlive ?? true)
     if (isWarmingUp()) await warmUp(options, { isOver: () => !isWarmingUp(), mayWrite })
   }
   if (hasWarmUpTime) warmUpWhenReady().catch((error: unknown) => report(`The warm-up was skipped: ${String(error)}`))

@@ -58,6 +58,16 @@ const clockOffset: Gauge = {
   read: ({ node }) => node.clockWatch.offsetMs / 1000,
 }
 
+const membersByState = memberStates.map(
+  (state): Gauge => ({
+    name: 'sunwise_cluster_members',
+    help: 'Members of the cluster, by liveness',
+    type: 'gauge',
+    labels: `state="${state}"`,
+    read: ({ states }) => states[state],
+  }),
+)
+
 const gauges: readonly Gauge[] = [
   missing,
   {
@@ -66,15 +76,7 @@ const gauges: readonly Gauge[] = [
     type: 'gauge',
     read: ({ node }) => node.topology!.epoch,
   },
-  ...memberStates.map(
-    (state): Gauge => ({
-      name: 'sunwise_cluster_members',
-      help: 'Members of the cluster, by liveness',
-      type: 'gauge',
-      labels: `state="${state}"`,
-      read: ({ states }) => states[state],
-    }),
-  ),
+  ...membersByState,
   {
     name: 'sunwise_cluster_moves_left',
     help: 'Partitions that are moving or planned to move',
@@ -285,6 +287,12 @@ export class MemberBoard {
   /** Number of partitions for which the node reaches no majority of the replicas. */
   get quorumsMissing(): number {
     return this.#values[firstGauge + gauges.indexOf(missing)]!
+  }
+
+  /** Whether every member is alive. False before the first update. */
+  get areAllAlive(): boolean {
+    const hasMembers = (gauge: Gauge): boolean => this.#values[firstGauge + gauges.indexOf(gauge)]! > 0
+    return membersByState.every((gauge, index) => hasMembers(gauge) === (memberStates[index] === 'alive'))
   }
 
   /** Updates all values. */

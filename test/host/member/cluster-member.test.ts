@@ -718,3 +718,20 @@ test('A member that warms up is not ready, stores nothing, and stops for the fir
   assert.equal((await ask(second, 'GET', '/v1/kv/default/a')).status, 404)
   assert.equal((await ask(second, 'GET', '/readyz')).status, 200)
 })
+
+test('A member that warms up stores no hints for a member that is down', async () => {
+  await using started = new Started()
+  const place = { started, peers: new PeersDouble() }
+  const first = await begin(place, 'unhinted-1', [])
+  for (const name of ['unhinted-2', 'unhinted-3']) await begin(place, name, ['unhinted-1:1'])
+  const metric = async (server: RunningServer, name: string): Promise<number> =>
+    Number(new RegExp(`^${name} (\\d+)$`, 'm').exec((await ask(server, 'GET', '/metrics')).body.toString())![1])
+  await until('All three hold every partition', async () => {
+    const { headers } = await ask(first, 'GET', '/v1/kv/default/a?r=all')
+    return headers['sunwise-acks'] === '3/3' && (await metric(first, 'sunwise_cluster_moves_left')) === 0
+  })
+  await started.servers.pop()!.close()
+  const fourth = await begin({ ...place, warmUpMs: 1000 }, 'unhinted-4', ['unhinted-1:1'])
+  await until('The warm-up ends', async () => (await ask(fourth, 'GET', '/readyz')).status === 200)
+  for (const server of started.servers) assert.equal(await metric(server, 'sunwise_hints_kept_total'), 0)
+})
