@@ -201,7 +201,9 @@ export class TableIterator {
     this.#portionBlock = block
     this.#portionEnd = end
     const read = file.readNow(this.#portionU8, 0, bytes, from)
-    if (read !== bytes) throw this.#damaged(block)
+    // The blocks before the end of a truncated file are still intact.
+    while (blockOffset(meta, 0, this.#portionEnd) - from > read) this.#portionEnd--
+    if (this.#portionEnd === block) throw this.#damaged(block)
     return true
   }
 

@@ -5,7 +5,8 @@ import type { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { ReusedMemory } from '../../../src/base/work-memory.ts'
 import { MetaWord, tableIdOf, tableIdText } from '../../../src/storage/tables/sstable.ts'
-import { readTableIndex, readTableMeta } from '../../../src/storage/tables/sstable-meta.ts'
+import { TableIterator } from '../../../src/storage/tables/sstable-iterator.ts'
+import { blockOffset, firstBlockOf, readTableIndex, readTableMeta } from '../../../src/storage/tables/sstable-meta.ts'
 import { fc } from '../../property.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { scale } from '../../tier.ts'
@@ -255,6 +256,25 @@ test('SSTable: a truncated file is detected (slow)', () => {
       `${bytes} bytes`,
     )
   }
+})
+
+test('SSTable: an iterator that skips damage returns every block before the end of a truncated file', () => {
+  const partitions = [0, 1, 2, 3]
+  const entries = partitions.map((partition) => ({
+    partition,
+    bucketId: 1,
+    key: textBytes('key'),
+    set: valueSet(new Uint8Array(100)),
+  }))
+  const table = writeTable(entries)
+  const file = table.disk.openNow(table.path)
+  const meta = readTableMeta(file, tableId, crc32)
+  table.disk.truncate(table.path, blockOffset(meta, 0, firstBlockOf(meta, 0, 3)) + 1)
+  const range = { firstPartition: 0, endPartition: 4, portionBytes: 65536, skipsDamageIn: partitions }
+  const iterator = new TableIterator({ file, meta, crc32, codec: undefined, pace: () => {}, ...range })
+  const found: Entry[] = []
+  while (iterator.next()) found.push(entryAt(iterator))
+  assert.deepEqual(found, entries.slice(0, 3))
 })
 
 test('SSTable: swapped blocks and a wrong table id are detected', () => {
