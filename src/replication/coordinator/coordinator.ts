@@ -255,7 +255,7 @@ export class Coordinator implements DataRequests {
 
   /** Reads a key through its shard, after all writes sent earlier. Used only outside a cluster. */
   #getAfterWrites(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadAnswer>): void {
-    const problem = checkRead(bucket, key, options)
+    const problem = checkRead(bucket, key, options) ?? checkLevel(options.r ?? bucket.r, bucket.n, 1, 'r')
     if (problem !== undefined) return done(problem, undefined)
     const { localShards, board, quorums } = this.#options
     const ownKey = briefCopyOf(key)

@@ -384,6 +384,22 @@ test('Coordinator.batch(): a full queue fails operations with OVERLOADED and out
   assert.deepEqual(empty.answer, [])
 })
 
+test('Coordinator.batch(): a read after a write of its key is refused if its level needs more replicas', () => {
+  const rig = new ShardRig({ disk: new SimDisk(), clock: new SimClock() }).open()
+  const key = bytesOf('key')
+  const operations = [
+    { op: 'put', key, value: bytesOf('value') },
+    { op: 'get', key },
+  ] as const
+  const { answer } = rig.wait<readonly BatchResult[]>((done) =>
+    rig.coordinator.batch({ ...bucketOf(), n: 3 }, operations, { r: 2 }, done),
+  )
+  assert.deepEqual(
+    answer!.map((result) => ('error' in result ? result.error.code : result.op)),
+    ['put', 'QUORUM_NOT_MET'],
+  )
+})
+
 test('Coordinator.batch(): operations on the same key take effect in batch order', () => {
   const operation = fc.record({
     op: fc.constantFrom('get', 'put', 'put', 'delete'),
