@@ -51,7 +51,9 @@ export class RequestLink {
   /** Sends a copy of the request. Fails with OVERLOADED if too many requests wait. */
   readonly ask: AskNode = (request, done) => {
     const message = encodeMessage(request)
-    const target = this.#pending.isFull ? undefined : this.#links.beginTo(nodeThread, pad4(headBytes + message.length))
+    const bytes = pad4(headBytes + message.length)
+    if (bytes > Limits.ringMessageBytesMax) return done(tooLarge(bytes), undefined)
+    const target = this.#pending.isFull ? undefined : this.#links.beginTo(nodeThread, bytes)
     if (target === undefined) {
       return done(
         new SunwiseError('OVERLOADED', 'Too many requests are waiting for the node thread; try again', {
@@ -140,6 +142,11 @@ export function endingOnBugs(run: AskNode): AskNode {
       throw thrown
     }
   }
+}
+
+function tooLarge(bytes: number): SunwiseError {
+  const message = `Cannot run a request of ${bytes} bytes: the limit is ${Limits.ringMessageBytesMax}. Split the batch`
+  return new SunwiseError('REQUEST_TOO_LARGE', message)
 }
 
 function writeFrame(

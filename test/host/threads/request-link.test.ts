@@ -4,6 +4,7 @@ import { spawnSync } from 'node:child_process'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
+import { Limits } from '../../../src/config.ts'
 import type { FrameTarget } from '../../../src/env.ts'
 import { type NodeRequest, RequestLink, requestServer } from '../../../src/host/threads/request-link.ts'
 import type { Callback, WriteOptions } from '../../../src/replication/requests.ts'
@@ -112,6 +113,14 @@ test('RequestLink settles each request exactly once, even when the answer is los
   for (const { done } of rig.asked) done(undefined, {})
   assert.deepEqual(rig.takeErrors(), ['CLOSED unknown'])
   assert.equal(rig.link.pendingCount, 0)
+})
+
+test('RequestLink refuses a request that is too large for a ring', () => {
+  const rig = new Rig()
+  const operation = { op: 'put', key, value: new Uint8Array(Limits.ringMessageBytesMax / 2) } as const
+  rig.ask({ op: 'batch', bucketId: 7, operations: [operation, operation], options: {} })
+  assert.deepEqual(rig.takeErrors(), ['REQUEST_TOO_LARGE none'])
+  assert.deepEqual([rig.asked.length, rig.link.pendingCount], [0, 0])
 })
 
 test('RequestLink: the time that a request waited in its ring counts towards its deadline', () => {
