@@ -5,6 +5,8 @@
 import { SunwiseError } from '../base/errors.ts'
 import { OptionNames } from '../base/option-names.ts'
 import { quote } from '../base/suggestion.ts'
+import { wholeMs } from '../base/whole-ms.ts'
+import { Limits } from '../config.ts'
 import type {
   BatchOperation,
   BatchOptions,
@@ -73,4 +75,15 @@ export function checkOperation(given: BatchOperation): void {
 export function keysMaxOf({ limit = Number.POSITIVE_INFINITY }: ListOptions): number {
   if (limit === Number.POSITIVE_INFINITY || (Number.isSafeInteger(limit) && limit > 0)) return limit
   throw new SunwiseError('BAD_REQUEST', `The option 'limit' is ${limit}; expected a positive integer`)
+}
+
+export function isTimeout(timeoutMs: number): boolean {
+  return typeof timeoutMs === 'number' && timeoutMs > 0 && wholeMs(timeoutMs) <= Limits.timeoutMsMax
+}
+
+/** @throws BAD_TIMEOUT */
+export function checkTimeout(timeoutMs: number): void {
+  if (isTimeout(timeoutMs)) return
+  const message = `The timeout is ${timeoutMs}; expected a number of milliseconds up to ${Limits.timeoutMsMax}`
+  throw new SunwiseError('BAD_TIMEOUT', message)
 }

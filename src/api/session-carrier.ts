@@ -9,6 +9,7 @@
  */
 import { SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
+import { checkTimeout } from './option-checks.ts'
 
 export class SessionCarrier {
   #tokens: readonly string[]
@@ -36,6 +37,7 @@ export class SessionCarrier {
     send: (session: string, timeoutMs: number) => Promise<Answer>,
     tokenOf: (answer: Answer) => string | undefined,
   ): Promise<Answer> {
+    checkTimeout(timeoutMs)
     const deadline = performance.now() + timeoutMs
     while (this.#underWay >= Limits.sessionTokensMax) await this.#turn(deadline, signal)
     this.#underWay++

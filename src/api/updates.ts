@@ -4,10 +4,9 @@
  */
 import { SunwiseError } from '../base/errors.ts'
 import { ownBytesOfKey } from '../base/given-bytes.ts'
-import { wholeMs } from '../base/whole-ms.ts'
-import { Limits } from '../config.ts'
 import { EntryAnswer, entryOf, type Found, textOfContext, ValueAnswer } from './answers.ts'
 import { contentTypeOf, encodeValue } from './given-value.ts'
+import { checkTimeout } from './option-checks.ts'
 import type { CallOptions, DeleteOptions, Entry, Key, Merge, PutOptions, UpdateOptions, Written } from './store.ts'
 
 /**
@@ -143,17 +142,6 @@ export class Updates {
  * Checks a timeout. Untyped callers may pass a string, which compares like a number but
  * concatenates instead of adding.
  */
-export function isTimeout(timeoutMs: number): boolean {
-  return typeof timeoutMs === 'number' && timeoutMs > 0 && wholeMs(timeoutMs) <= Limits.timeoutMsMax
-}
-
-/** @throws BAD_TIMEOUT */
-export function checkTimeout(timeoutMs: number): void {
-  if (isTimeout(timeoutMs)) return
-  const message = `The timeout is ${timeoutMs}; expected a number of milliseconds up to ${Limits.timeoutMsMax}`
-  throw new SunwiseError('BAD_TIMEOUT', message)
-}
-
 function isPromise<Result>(work: Result | Promise<Result>): work is Promise<Result> {
   return typeof work === 'object' && work !== null && 'then' in work && typeof work.then === 'function'
 }

@@ -19,6 +19,7 @@ import { entryOf, KeyAnswer, ListedAnswer, WrittenAnswer } from '../api/answers.
 import { contentTypeOf, encodeValue } from '../api/given-value.ts'
 import {
   checkOperation,
+  isTimeout,
   keysMaxOf,
   optionsOfBatch,
   optionsOfDelete,
@@ -54,7 +55,7 @@ import type {
   ValueOptions,
   Written,
 } from '../api/store.ts'
-import { isTimeout, Updates } from '../api/updates.ts'
+import { Updates } from '../api/updates.ts'
 import { parseDurationMs } from '../base/duration.ts'
 import { type Outcome, SunwiseError } from '../base/errors.ts'
 import { bytesOfKey, ownBytesOfKey } from '../base/given-bytes.ts'

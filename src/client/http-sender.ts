@@ -16,6 +16,7 @@
  * a second one, and the first answer wins (Dean and Barroso, "The tail at scale", 2013). At most
  * one read in ten is hedged in this way.
  */
+import { checkTimeout } from '../api/option-checks.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { checkSignal } from '../base/option-names.ts'
 import { plantedBug } from '../base/planted-bug.ts'
@@ -112,10 +113,7 @@ export class HttpSender {
   /** Sends `call` and retries it if that is safe. @throws SunwiseError, always by the deadline */
   async call(call: Call): Promise<Reply> {
     const timeoutMs = wholeMs(call.options.timeoutMs ?? this.#options.timeoutMs)
-    if (!(typeof timeoutMs === 'number' && timeoutMs > 0 && timeoutMs <= Limits.timeoutMsMax)) {
-      const message = `The timeout is ${timeoutMs}; expected a number of milliseconds up to ${Limits.timeoutMsMax}`
-      throw new SunwiseError('BAD_TIMEOUT', message)
-    }
+    checkTimeout(timeoutMs)
     checkSignal(call.options.signal)
     const bytes = call.body?.length ?? 0
     if (

@@ -292,6 +292,7 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
     for (const timeoutMs of [0, -1, Number.NaN, 1e15, untyped('5s'), untyped('5000')]) {
       await rejectsWith(store.get('mistakes', { timeoutMs }), 'BAD_TIMEOUT')
       await rejectsWith(store.put('mistakes', 'v', { timeoutMs }), 'BAD_TIMEOUT')
+      await rejectsWith(store.session().put('mistakes', 'v', { timeoutMs }), 'BAD_TIMEOUT')
       await rejectsWith(store.batch([{ op: 'get', key: 'mistakes' }], { timeoutMs }), 'BAD_TIMEOUT')
       await rejectsWith(
         store.update('mistakes', () => 'v', { timeoutMs }),

@@ -3,6 +3,7 @@ import { entryOf, KeyAnswer, ListedAnswer, textOfContext, WrittenAnswer } from '
 import { encodeValue } from '../../api/given-value.ts'
 import {
   checkOperation,
+  checkTimeout,
   keysMaxOf,
   optionsOfBatch,
   optionsOfGet,
@@ -30,7 +31,7 @@ import type {
   Value,
   Written,
 } from '../../api/store.ts'
-import { checkTimeout, type Updates } from '../../api/updates.ts'
+import type { Updates } from '../../api/updates.ts'
 import { copyOf } from '../../base/bytes.ts'
 import { type Outcome, SunwiseError } from '../../base/errors.ts'
 import { type BytesLike, bytesOfBuffer, bytesOfKey, malformedText, ownBytesOfKey } from '../../base/given-bytes.ts'
