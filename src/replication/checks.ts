@@ -77,7 +77,9 @@ function checkListPrefix(prefix: Uint8Array): SunwiseError | undefined {
   return new SunwiseError('BAD_KEY', `Cannot list with a prefix of ${prefix.length} bytes: no key is that long`)
 }
 
-/** Allows visible ASCII and spaces, as in an HTTP header, so that it can be returned. */
+/**
+ * Allows visible ASCII and spaces, as in an HTTP header, so that the type can be sent back in one.
+ */
 function checkContentType(contentType: string): SunwiseError | undefined {
   let isPlain = contentType.length <= Limits.contentTypeBytesMax
   for (let index = 0; index < contentType.length && isPlain; index++) {

@@ -103,8 +103,8 @@ export function isTransient(failure: { readonly code: SunwiseError['code'] } | u
 }
 
 /**
- * Like `isTransient`, for reads. A replica that lost data answers after it was compared. Writes try
- * the next replica instead.
+ * Like `isTransient`, for reads. A replica that lost data can answer again once it is repaired.
+ * Writes try the next replica instead.
  */
 export function isTransientForRead(failure: { readonly code: SunwiseError['code'] } | undefined): boolean {
   return isTransient(failure) || failure?.code === 'RESYNCING'

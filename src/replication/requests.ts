@@ -97,9 +97,9 @@ export type WriteOptions = {
 /** One node's part in an answer. */
 export type ReceiptNode = {
   readonly node: string
-  /** It keeps the value for a replica that was unreachable. */
+  /** The node keeps the value for a replica that was unreachable. */
   readonly isFallback: boolean
-  /** Its data was on stable storage when it answered. */
+  /** The node's data was on stable storage when it answered. */
   readonly isDurable: boolean
 }
 

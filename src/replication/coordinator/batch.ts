@@ -111,7 +111,7 @@ class Batch {
     this.#startReady()
   }
 
-  /** Returns the latest unfinished operation on the key of `index`. `latest` has them by key. */
+  /** Returns the latest unfinished operation on the key of `index`. `latest` lists them by key. */
   #unfinishedBefore(latest: Map<string, number[]>, index: number): number | undefined {
     const text = keyText(this.#operations[index]!.key)
     const earlier = latest.get(text) ?? []
@@ -174,7 +174,7 @@ class Batch {
   }
 }
 
-/** A class for the reason given in sole-write.ts. */
+/** A class instead of an object literal. sole-write.ts explains why. */
 class WriteResult {
   readonly op: 'put' | 'delete'
   readonly answer: WriteAnswer

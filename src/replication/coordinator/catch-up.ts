@@ -17,8 +17,8 @@
  * comparisons since this node was last cut off count. This also ends the uncertainty.
  *
  * Successive writers can still leave siblings around a failover, for two reasons. This node notices
- * a lost connection between two nodes only after some seconds (`validMs`). And marks for hints that
- * found no room are lost when the node that holds them restarts.
+ * a lost connection between two nodes only after some seconds (`validMs`). And a mark that replaced
+ * a dropped hint is lost when its node restarts.
  *
  * Messages: u8 version, u8 type (1 ask, 2 kept, 3 nothing). They announce a state, so they have
  * no request ids or deadlines. `receive` and `tick` drive the class.
@@ -31,7 +31,7 @@ export type CatchUpOptions = {
   /** Nodes that share partitions with this one. */
   readonly partners: () => ReadonlySet<string>
   readonly isAlive: (nodeId: string) => boolean
-  /** Returns a test of whether this node keeps anything for a peer, valid for one moment. */
+  /** Returns a test of whether this node keeps anything for a peer. Use it immediately. */
   readonly pendingNow: () => (nodeId: string) => boolean
   /** Whether a complete comparison with a peer began at `sinceMs` (monotonic) or later. */
   readonly isCompared: (partition: number, nodeId: string, sinceMs: number) => boolean
@@ -69,7 +69,7 @@ export class CatchUp {
   readonly #options: CatchUpOptions
   readonly #peers = new Map<string, Peer>()
   #nextCheckMs = 0
-  /** Time since which this node may lack data that it had itself. -1: it lacks none. */
+  /** When this node may last have lost its own data. -1: it has not. */
   #uncertainSinceMs = -1
 
   constructor(options: CatchUpOptions) {
@@ -165,7 +165,8 @@ export class CatchUp {
       peer.wasAlive = isAlive
     }
     if (!isAnyBack) return
-    // Perhaps this node was the one cut off. Then peers that are still away may also have writes.
+    // This node may have been the one cut off, so it may also lack writes of peers that are still
+    // down.
     for (const peer of this.#peers.values()) {
       if (peer.wasAlive) continue
       peer.isCaughtUp = false

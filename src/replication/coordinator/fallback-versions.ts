@@ -153,7 +153,7 @@ function heapBytesOf(name: string, set: VersionSet | undefined): number {
   return objects + name.length + valueBytesOf(set)
 }
 
-/** Returns why a key cannot have these siblings, or undefined if it can. */
+/** Returns an error if the siblings are too many or too large. */
 function refusalOf(set: VersionSet, bytesMax: number): SunwiseError | undefined {
   if (set.versions.length > Limits.siblingsMax) return refused('TOO_MANY_SIBLINGS')
   return set.versions.length > 1 && valueBytesOf(set) > bytesMax ? refused('VERSION_SET_TOO_LARGE') : undefined

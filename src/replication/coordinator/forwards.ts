@@ -3,7 +3,7 @@
  * If it is refused, the caller decides what to do.
  *
  * After the outcome `unknown`, a client may write the key again, so the first write must not start
- * any more. The other node starts no write after its deadline, even if the message was delayed
+ * after that. The other node starts no write after its deadline, even if the message was delayed
  * (node.ts: receive). So a write without an answer fails at its deadline. It fails earlier only if
  * the other node's process has ended, because a node that is paused or cut off may still start it.
  */

@@ -1,6 +1,6 @@
 /**
- * Reads what each replica of a key has, so that people can see why a read returns what it does.
- * Merges and repairs nothing.
+ * Reads a key from each of its replicas, so that an operator can see why a read returns what it
+ * does. Merges and repairs nothing.
  */
 import { copyOf } from '../../base/bytes.ts'
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
@@ -44,8 +44,8 @@ export class KeyInspector {
   }
 
   /**
-   * Asks every node that reads or writes of the key go to. Nodes that do not answer by the deadline
-   * are reported with `TIMEOUT`.
+   * Asks every node that serves reads or writes of the key. Nodes that do not answer by the
+   * deadline are reported with `TIMEOUT`.
    */
   inspect(bucket: Bucket, key: Uint8Array, timeoutMs: number, done: Callback<readonly InspectedReplica[]>): void {
     const { replicas } = this.#options

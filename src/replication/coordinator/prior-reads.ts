@@ -51,7 +51,7 @@ export type PriorReadsOptions = {
 type Dependent = Pick<ForwardMessage, 'operation' | 'key' | 'context' | 'ifMatch' | 'ifNoneMatch'> &
   Pick<ForwardMessage, 'durability' | 'sloppy'>
 
-/** Without an error, the write may continue. */
+/** The write may continue if `error` is undefined. */
 type Done = (error: SunwiseError | undefined) => void
 
 export class PriorReads {

@@ -3,13 +3,13 @@
  * reads some adjacent partitions. R replicas of each partition return their next keys, including
  * dead ones, and the answers are merged by key.
  *
- * A node gets one question for all partitions that it is asked about. It answers in their order
- * until its answer is full. The round ends where the first of these answers ends, and the next
- * round begins there.
+ * Each node gets one request for all its partitions in the round. It returns them in order until
+ * its reply is full. The round ends where the shortest reply ends, and the next round
+ * begins there.
  *
  * If nodes are slower than usual, one more replica of each unanswered partition is asked, as for
  * reads (quorum-read.ts). Slow nodes are asked last for the rest of the list. An error concerns
- * only the first partition of a question. The others are read from other replicas, or in the next
+ * only the first partition of a request. The others are read from other replicas, or in the next
  * round.
  *
  * Dead keys are included because another replica may not know of the delete. Lists repair nothing:
@@ -21,9 +21,9 @@
  * list, even after moves and restarts. A replica that disagrees on who holds a partition is asked
  * again, under the topology of that time. If a partition cannot be read, the page fails.
  *
- * Memory: the answers of a round take at most `roundBytesMax` together, and one key more from each
- * node. A page ends at `Limits.listReplyBytesMax`. Has no thread of its own: the caller starts
- * lists with a callback, and drives them with `tick`.
+ * Memory: the answers of a round take at most `roundBytesMax` together, plus one key per node. A
+ * page ends at `Limits.listReplyBytesMax`. Has no thread of its own: the caller starts lists with a
+ * callback, and drives them with `tick`.
  */
 import { copyOf, equalBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -75,7 +75,7 @@ type PartitionRead = {
   readonly pages: Map<string, ReplicaPage>
 }
 
-/** A question to one node. */
+/** A request to one node. */
 type Question = {
   readonly list: List
   readonly node: string
@@ -112,7 +112,7 @@ type List = {
   hedgeAtMs: number
   /** When to repeat the round, because too few replicas could answer. Otherwise infinite. */
   againAtMs: number
-  /** Unanswered questions of the round. */
+  /** Unanswered requests of the round. */
   readonly questions: Set<Question>
   /** Nodes that were slow. */
   readonly slow: Set<string>
@@ -457,12 +457,12 @@ export class QuorumList {
   }
 }
 
-/** Returns whether enough replicas answered. `more` further answers are assumed. */
+/** Returns whether enough replicas answered, counting `more` answers that are still expected. */
 function isEnough({ pages, needed }: PartitionRead, more = 0): boolean {
   return pages.size + more >= needed
 }
 
-/** Returns whether the page takes all keys that a partition's answer has, even beyond its limit. */
+/** Returns whether the page takes all keys returned for a partition, even beyond its limit. */
 function staysWhole({ wholePartitions }: List, { replicas }: PartitionRead): boolean {
   return wholePartitions && replicas === 1
 }

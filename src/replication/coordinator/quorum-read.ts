@@ -7,10 +7,10 @@
  * Scale", CACM 2013). If replicas refuse because they are at another epoch or lost data, the read
  * is repeated until its deadline.
  *
- * A replica for which the merged set is too large stays as it is, and the read still succeeds: only
- * a client that sees all siblings can resolve them. If a replica cannot store the set for another
- * reason, such as a full disk, the read is repeated with the other replicas. If it is slow, a
- * second read with the others runs in parallel.
+ * If the merged set is too large for a replica, that replica is not repaired, but the read still
+ * succeeds: only a client that sees all siblings can resolve them. If a replica cannot store the
+ * set for another reason, such as a full disk, the read is repeated with the other replicas. If it
+ * is slow, a second read with the others runs in parallel.
  *
  * A read for a client session names the writes that its answer must include. Each replica reports
  * which of them it has seen (seen-dots.ts). If a write is missing on all replicas asked so far, the
@@ -61,7 +61,7 @@ const noDots: readonly ContextEntry[] = []
 /** If repairs take longer than this, other replicas are read instead. */
 const repairMs = 500
 
-/** The versions that enough replicas have, and the consistency that the read achieved. */
+/** The versions that a quorum of replicas holds, and the consistency that the read achieved. */
 export type Found = { readonly set: VersionSet; readonly receipt: Receipt }
 
 /** A decoded `ReadReply`. */
@@ -146,11 +146,11 @@ export class QuorumReads {
   }
 
   /**
-   * Reads a key. `done` receives the merged versions of `level` replicas, which all have them by
-   * then. Some replicas can only answer later, because they are being compared or are taking over
-   * the partition. The read waits for them until the deadline, unless `isPatient` is false. `dots`
-   * are writes that the answer must include or have replaced. The read fails with SESSION_NOT_MET
-   * if one of them is missing on all available replicas.
+   * Reads a key. `done` receives the merged versions of `level` replicas, after stale ones were
+   * repaired. A replica cannot answer while it is resyncing or taking over the partition. The read
+   * waits for it until the deadline, unless `isPatient` is false. `dots` are writes that the answer
+   * must include or have replaced. The read fails with SESSION_NOT_MET if one of them is missing on
+   * all available replicas.
    */
   read(
     bucket: Bucket,
@@ -248,8 +248,8 @@ export class QuorumReads {
   }
 
   /**
-   * Asks one more replica. It must return the set if none is here yet, because the replica that was
-   * asked for the set is slow or failed.
+   * Asks one more replica. Requests the full set if none has arrived yet, which means that the
+   * first replica is slow or has failed.
    */
   #askNext(id: number, read: Read): void {
     const node = read.others.shift()
@@ -292,8 +292,7 @@ export class QuorumReads {
     }
     BUG: if (plantedBug === 'counts a late stale reply' && !(reply instanceof SunwiseError))
       read.replies.set(from, reply)
-    // This reply is too late to be merged, so its replica does not count as one that has the
-    // result.
+    // This reply is too late to be merged, so its replica does not count toward the quorum.
     if (read.merged !== undefined) return
     if (reply instanceof SunwiseError) {
       read.failure = reply
@@ -501,8 +500,7 @@ function sameDigest(a: Digest, b: Digest): boolean {
 }
 
 /**
- * Returns whether a read still collects replies. It does not while it repairs, or waits to be
- * repeated.
+ * Returns whether a read is still collecting replies, rather than repairing or waiting to retry.
  */
 function isAsking({ merged, againAtMs }: Read): boolean {
   return merged === undefined && againAtMs === Number.POSITIVE_INFINITY

@@ -14,8 +14,8 @@
  *
  * Two nodes may create the same key at the same moment, since neither sees a value. So each replica
  * reports whether it already has another value. Such an ack does not count for a create
- * (`If-None-Match: *`). Two quorums share at least one replica, and one create comes second there,
- * so at most one succeeds. The other deletes its value and fails as `partial`, because a client may
+ * (`If-None-Match: *`). Any two quorums share a replica, which receives one of the creates second.
+ * So at most one succeeds. The other deletes its value and fails as `partial`, because a client may
  * have read that value in the meantime.
  *
  * The outcome of a failure is exact: `none` only if nothing was sent or applied, `partial` if at
@@ -281,7 +281,7 @@ export class QuorumWrites {
     const tombstone = request.operation === 'delete'
     BUG: if (plantedBug === 'accepts a blind delete on a fallback' && tombstone) context ??= []
     if (tombstone && context === undefined && bucket.conflict !== 'lww') return done(deletesNothing(), undefined)
-    // Such a context covers the client's own last write only by its dot, which has no effect
+    // A context with a dot covers the client's own last write only by its dot, which has no effect
     // without a replica.
     if (tombstone && context?.some(({ isDot }) => isDot === true)) return done(deletesNothing(), undefined)
     const { contentType, value } = request
@@ -347,8 +347,8 @@ export class QuorumWrites {
 
   /**
    * Stores hints for unreachable owners before the write is applied. So the hints precede the write
-   * in the shard's log, usually in the same group, and no crash can lose them alone. If fallbacks
-   * are allowed, they store the hints instead.
+   * in the shard's log, usually in the same group, and no crash can lose the hints but keep the
+   * write. If fallbacks are allowed, they store the hints instead.
    */
   #hintBefore(bucket: Bucket, key: Uint8Array, groups: readonly (readonly string[])[]): void {
     BUG: if (plantedBug === 'stores hints only after the write') return
@@ -639,8 +639,8 @@ function clockUnsure(): SunwiseError {
 }
 
 /**
- * Copies the bytes of a slow write. Thousands of writes may wait for a replica that hangs. They
- * must keep only the bytes that were counted for them, and not the larger blocks around these.
+ * Copies the bytes of a slow write. Thousands of writes may wait for an unresponsive replica. Each
+ * must retain only the bytes that it was charged for, not the pooled blocks that contain them.
  */
 function keep(operation: WriteOperation): void {
   const { key, bytes, set } = operation

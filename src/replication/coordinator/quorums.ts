@@ -121,7 +121,7 @@ type Postponed = { readonly atMs: number; readonly heldBytes: number; readonly b
 export class Quorums {
   readonly #options: QuorumsOptions
   readonly #mac: SipHash
-  /** Names the actors in the version sets of results. */
+  /** Resolves the actor indexes in returned version sets. */
   readonly actors = new ActorRegistry()
   readonly #room: PendingRoom
   readonly #reads: QuorumReads
@@ -162,7 +162,7 @@ export class Quorums {
     return this.#room.bytes
   }
 
-  /** Reads a key. The caller has checked the request, and does not change `key` any more. */
+  /** Reads a key. The caller must have validated the request, and must not modify `key`. */
   read(
     bucket: Bucket,
     key: Uint8Array,
@@ -233,7 +233,7 @@ export class Quorums {
 
   // Writes.
 
-  /** Writes a key. The caller has checked the request, and does not change `key` any more. */
+  /** Writes a key. The caller must have validated the request, and must not modify `key`. */
   write(
     operation: 'put' | 'delete',
     bucket: Bucket,

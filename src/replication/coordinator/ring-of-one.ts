@@ -1,4 +1,4 @@
-/** A node that is in no cluster: a ring with one member, which holds every partition for ever. */
+/** A node that is in no cluster: a ring with one member, which holds every partition forever. */
 import { assert } from '../../base/assert.ts'
 import { SeededRandom } from '../../base/seeded-random.ts'
 import { Limits } from '../../config.ts'

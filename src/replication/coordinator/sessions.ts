@@ -1,7 +1,7 @@
 /**
  * Client sessions in the coordinator (Terry et al., 1994). They guarantee read-your-writes and
- * monotonic reads through any node, or fail with SESSION_NOT_MET. Servers store nothing of a
- * session. The client brings all that it has seen in a token (versions/session-token.ts).
+ * monotonic reads through any node, or fail with SESSION_NOT_MET. Servers keep no session state.
+ * The client sends a token that records the writes it has seen (versions/session-token.ts).
  */
 import { SunwiseError } from '../../base/errors.ts'
 import type { SipHash } from '../../base/siphash.ts'
@@ -72,9 +72,8 @@ export class OpenSession {
 
   /**
    * Returns the writes that a read must show, and its level, which is at least `level`. Returns
-   * SESSION_NOT_MET if no level can guarantee them. That takes three conditions. The token no
-   * longer lists the key, the writes may be on only a minority, and the replicas have changed
-   * since.
+   * SESSION_NOT_MET if no level can guarantee them. That happens if the token no longer lists the
+   * key, the writes may be on only a minority, and the replicas have changed since.
    */
   needOf(bucket: Bucket, key: Uint8Array, hash: Digest, level: QuorumLevel): SessionRead | SunwiseError {
     const need = needOf(this.#session, hash)

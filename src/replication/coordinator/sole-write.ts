@@ -2,9 +2,9 @@
  * A write to a partition that no other node holds. No replica needs its versions, so the shard
  * replies with a short summary (shard/command.ts: reply to a write).
  *
- * These are classes because V8 learns which object literals survive garbage collections. After one
- * large batch it would allocate them all in the old generation. They would keep everything they
- * refer to alive, and throughput would fall to a third.
+ * These are classes because V8 pretenures object literals that tend to survive garbage collection.
+ * After one large batch it would allocate them all in the old generation. They would keep
+ * everything they refer to alive, and throughput would fall to a third.
  */
 import { errorCodeOf, outcomeOf, SunwiseError } from '../../base/errors.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'

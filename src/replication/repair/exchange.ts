@@ -2,8 +2,8 @@
  * One exchange: compares a partition of this node with a peer's replica and repairs the keys that
  * differ. exchanges.ts describes the protocol and schedules the pairs.
  *
- * An exchange ends exactly once: when it is complete, by `cut`, or when an answer is missing. Late
- * answers can then only change keys, which merge.
+ * An exchange ends exactly once: when it is complete, by `cut`, or when an answer is missing. A
+ * late answer can still merge versions into a key, which is harmless.
  */
 import { ByteReader, ByteWriter, equalBytes } from '../../base/bytes.ts'
 import type { ErrorCode } from '../../base/errors.ts'
@@ -56,9 +56,9 @@ type KeyDifference = {
 
 type ListedKey = { readonly bucketId: number; readonly key: Uint8Array; readonly low: number; readonly high: number }
 
-/** A peer that takes longer to answer counts as not answering. */
+/** Timeout for each request of an exchange. */
 export const answerMs = 3000
-/** Errors of a replica that is out of space and accepts only what does not grow. */
+/** Errors of a replica that is out of space and accepts only writes that add no data. */
 const noRoom: ReadonlySet<ErrorCode> = new Set<ErrorCode>(['DISK_FULL', 'STORE_FULL'])
 /**
  * Maximum number of keys that all exchanges repair at a time. Each exchange may always repair one,
@@ -136,7 +136,10 @@ export class ReplicaExchange {
     return this.begun.peer
   }
 
-  /** Starts the exchange. The shard answers in order, so the data loss is known first. */
+  /**
+   * Starts the exchange. The shard answers in order, so any data loss is known before the
+   * comparison.
+   */
   begin(): void {
     this.#options.localShards.compare(CompareVerb.fence, this.partition, nothing, answerMs, (_error, bytes) => {
       if (this.#isEnded) return
@@ -161,9 +164,9 @@ export class ReplicaExchange {
   }
 
   /**
-   * First, both sides take over what either knows to be stable, so that their trees cover the same
-   * data. Stable is only what all replicas have attested, in earlier exchanges or in this one,
-   * because none of them can lose it.
+   * First, both sides merge what they know to be stable, so that their trees cover the same data.
+   * Data is stable once all replicas have attested it, in this exchange or earlier, because none of
+   * them can lose it then.
    */
   #noteStable(): void {
     const { othersOf, attested, actors } = this.#options
@@ -230,9 +233,8 @@ export class ReplicaExchange {
   /**
    * Leaves the remaining differences to the next exchange. It starts at once and finds fewer.
    *
-   * If one side is full, the next exchange would find the same differences again. So an exchange
-   * that a move waits for, or that restores lost data, then continues until the other side has
-   * everything.
+   * If one side is full, the next exchange would find the same differences again. In that case, an
+   * exchange for a move or a refill continues until the other side has everything.
    */
   #goOn(): void {
     const next = this.#nodesLeft.pop()
@@ -320,8 +322,8 @@ export class ReplicaExchange {
 
   /**
    * Merges the peer's versions of a key here, then sends the result to the peer, which merges it.
-   * If there is no room for the first step, the second still runs, so that a full node can give
-   * away its data.
+   * If there is no room for the first step, the second still runs, so that a full node can hand
+   * over its data.
    */
   #repair(bucket: Bucket, difference: KeyDifference, done: (isHere: boolean, isThere: boolean) => void): void {
     const { replicas, durability } = this.#options
@@ -356,7 +358,7 @@ export class ReplicaExchange {
         },
         this.#clock,
       )
-    // What the peer has seen but no longer has was deleted there.
+    // If the peer has seen a version but no longer stores it, the version was deleted there.
     if (!difference.isThere) return pull(emptySet)
     peer.read(read, this.#call, (_error, reply) => {
       if (reply?.set === undefined || reply.life !== this.#life) done(false, false)

@@ -4,7 +4,7 @@
  * reached only some replicas.
  *
  *   this node                             peer
- *     both take over what either knows to be on all replicas (versions/stability.ts)
+ *     both merge what either knows to be on all replicas (versions/stability.ts)
  *     root, then what differs below   ->  hashes of the children (versions/hash-tree.ts), and clock
  *     leaves that differ              ->  their keys, each with the digest of its dots
  *     for each differing key: merge the peer's versions here under that clock, send the result
@@ -26,10 +26,10 @@
  * valid. If this node loses data, the clock is not joined.
  *
  * Marked pairs (repair-ledger.ts) and those that a move waits for start at once. Several run
- * concurrently, since each mostly waits for threads and peers. The other pairs run in turn, one at
- * a time, at intervals. A partition is never in two exchanges here: keys that one repairs while the
- * other reads the tree would look like differences. If this node may have lost data, all its
- * exchanges end.
+ * concurrently, since each mostly waits for threads and peers. The other pairs get routine
+ * exchanges: round-robin, one at a time, with pauses. A node runs at most one exchange per
+ * partition. Otherwise keys that one repairs while the other reads the tree would look like
+ * differences. If this node may have lost data, all its exchanges end.
  *
  * Everything sent waits for the repair budget. The class has no thread: `tick` drives it.
  */
@@ -62,7 +62,7 @@ export type ExchangesOptions = {
   readonly isRetiredBucket: (id: number) => boolean
   readonly replicas: Pick<Replicas, 'of' | 'own'>
   readonly durability: Durability
-  /** Pause between two exchanges that run in turn, in milliseconds. */
+  /** Pause between two routine exchanges, in milliseconds. */
   readonly restMs: number
   /** Called when more of a partition differs than one exchange can repair. */
   readonly muchDiffers: (partition: number) => void
@@ -92,9 +92,9 @@ export type ComparedPartitions = {
 
 /** Enough concurrent exchanges to hide the waiting times of each. */
 const exchangesMax = 8
-/** One in this many exchanges is the next in turn, however many pairs are marked or wanted. */
+/** One in this many exchanges is a routine one, however many pairs are marked or wanted. */
 const turnsApart = 8
-/** Pauses before marked and wanted pairs are tried again: if none could begin, if one failed. */
+/** Retry delays for marked and wanted pairs: after none could begin, and after one failed. */
 const urgentRestMs = 100
 const failedRestMs = 1000
 
@@ -107,10 +107,10 @@ export class Exchanges {
   /** Running exchanges by partition. */
   readonly #underWay = new Map<number, ReplicaExchange>()
   #isBeginning = false
-  /** When the next exchange in turn begins. Infinite while one is running. */
+  /** When the next routine exchange begins. Infinite while one is running. */
   #nextMs: number
   #nextUrgentMs = 0
-  /** Position in turn: index of the held partition, and of the peer among its other nodes. */
+  /** Round-robin position: index of the held partition, and of the peer among its other nodes. */
   #heldAt = 0
   #otherAt = 0
   #turns = 0
@@ -139,7 +139,7 @@ export class Exchanges {
       lost: (exchange) => this.#beginRefill(exchange),
       ended: (exchange) => this.#ended(exchange),
     }
-    // A node that starts has more urgent work, and so have nodes that start at the same time.
+    // Wait at first: a starting node has more urgent work, as do peers that start with it.
     this.#nextMs = options.clock.monotonicMs() + options.restMs
     this.#nextAloneMs = this.#nextMs
     this.#nextUrgentMs = options.clock.monotonicMs() + Math.min(options.restMs, failedRestMs)
@@ -190,8 +190,8 @@ export class Exchanges {
   }
 
   /**
-   * Begins one exchange. Alternates between marked and wanted pairs. Regularly, and if there are
-   * none, takes the pair next in turn. Returns false if none can begin now.
+   * Begins one exchange. Alternates between marked and wanted pairs. Begins a routine exchange if
+   * there are none, and once every `turnsApart` exchanges. Returns false if none can begin now.
    */
   #beginNext(nowMs: number): boolean {
     const isInTurn = nowMs >= this.#nextMs
@@ -289,9 +289,9 @@ export class Exchanges {
   }
 
   /**
-   * Compares a partition that lost data with all other replicas that it was not compared with
-   * since. Called when a request needs the partition. Checks the current replicas, because they may
-   * have changed, and nothing else compares a partition without keys.
+   * Compares a partition that lost data with each replica that has not refilled it yet. Called when
+   * a request needs the partition. Checks the current replicas, because they may have changed, and
+   * nothing else compares a partition without keys.
    */
   repairFirst(partition: number): void {
     const { ledger, partitions } = this.#options

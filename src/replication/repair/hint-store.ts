@@ -1,19 +1,19 @@
 /**
- * Hinted handoff (Dynamo, section 4.6): keeps the writes that a replica missed until it has taken
- * them. Each hint is a record in a shard of this node (shard/hint-record.ts), so it survives a
+ * Hinted handoff (Dynamo, section 4.6): keeps the writes that a replica missed until they are
+ * delivered. Each hint is a record in a shard of this node (shard/hint-record.ts), so it survives a
  * restart. Memory holds only its target and key.
  *
  *   kept       The record is in the shard. A fallback acknowledges a write only then.
  *              A replica's own hint is written in the background.
  *   waiting    The target is unreachable, or the hint's turn has not come.
  *   in flight  The record and this node's own version set are read, merged and sent.
- *   dropped    The target took it and no new write arrived: first the record goes, then the hint.
+ *   dropped    The target has it and no new write arrived. The record is deleted, then the hint.
  *
- * A hint may be sent twice or late, since the receiver merges. So a hint that fails on the way
- * waits and is sent again. If its target is no longer a replica of the key, the current replicas
- * get hints of their own. A replica's own hint names only the key. If the partition has moved away
- * from this node since, the hint has nothing to send. Then the next exchange between the new
- * replicas repairs the target.
+ * A hint may be sent twice or late, since the receiver merges. So a failed delivery is simply
+ * retried. If its target is no longer a replica of the key, the current replicas get hints of their
+ * own. A replica's own hint names only the key. If the partition has moved away from this node
+ * since, the hint has nothing to send. Then the next exchange between the new replicas repairs the
+ * target.
  *
  * Memory is limited to `bytesMax`. Beyond that, a replica's own hint is dropped and its partition
  * is marked, so that it is soon compared with the target (repair-ledger.ts). A fallback's hint is
@@ -100,7 +100,7 @@ type Hint = HintKey & {
   /** Whether the hint is not being read, sent or dropped. */
   isWaiting: boolean
   notBeforeMs: number
-  /** Monotonic time of the latest write for this hint. May lie before the start of the process. */
+  /** Monotonic time of the latest write for this hint. May predate the start of the process. */
   leftMs: number
   /** The last epoch in which the target was known to own the key. */
   epoch: number
@@ -322,7 +322,7 @@ export class HintStore implements HintKeeper {
         this.#expire(hint)
       } else if (hint.epoch !== epoch && !this.#isOwner(hint, hint.target)) {
         if (this.#queues.get(hint.target)!.busy >= reassignedMax) continue
-        // Hints for the new owners need room beside this one, which is dropped last.
+        // This hint is dropped last, so the hints for the new owners need additional room.
         if (this.#isRoomFor(hint, this.#ownersOf(hint).length)) this.#deliver(hint, nowMs)
         else this.#expire(hint)
       } else if (!hint.isKept && !hint.isKeeping) this.#keep(hint)

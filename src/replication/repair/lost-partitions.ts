@@ -113,8 +113,8 @@ export function lostEdit(partitions: ReadonlySet<number>): CatalogEdit {
 }
 
 /**
- * Returns the edit that marks all partitions as lost. Commit it together with the change that
- * records that the files are different.
+ * Returns the edit that marks all partitions as lost. Commit it atomically with the edit that
+ * records the change of files.
  */
 export function allLostEdit(): CatalogEdit {
   return lostEdit(new Set(Array.from({ length: Limits.partitions }, (_, partition) => partition)))

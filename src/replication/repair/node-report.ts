@@ -2,7 +2,7 @@
  * A node's report on its own work. Members exchange reports, so that any of them can answer for the
  * whole cluster (reports.ts). Little-endian, version 2:
  *
- *   ask        u8 version   u8 wish: 1 report, 2 report and compare all held partitions now
+ *   ask        u8 version   u8 intent: 1 report, 2 report and compare all held partitions now
  *              u32 question
  *   answer     u8 version   u8 3   u32 question   report
  *
@@ -29,7 +29,7 @@ import { readId, writeId } from '../../base/hex-id.ts'
 import { type MoveWait, waitReasons } from '../../cluster/topology/moves.ts'
 import { type RepairState, repairStates } from './repair-ledger.ts'
 
-/** The amount of work at its last increase, and what is left of it. */
+/** The size of a backlog when it last grew, and how much of it is left. */
 export type Progress = {
   readonly total: number
   readonly left: number
@@ -41,8 +41,8 @@ export type Progress = {
 export type Transfer = {
   readonly partition: number
   /**
-   * True if the node has lost the partition and gives its data to the new replicas. False if the
-   * node is new and takes their data.
+   * True if the node is giving up the partition and sends its data to the new replicas. False if
+   * the node is a new replica and receives data.
    */
   readonly isHandingOver: boolean
   /** Number of replicas that it was compared with, and the number required. */

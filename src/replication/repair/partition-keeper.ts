@@ -44,7 +44,7 @@ export class PartitionKeeper implements ComparedPartitions {
   readonly #options: PartitionKeeperOptions
   readonly #replicas: readonly PartitionReplica[]
   #topology: Topology | undefined
-  /** Selections of the replicas, so that a tick need not visit all of them: see `#select`. */
+  /** Subsets of the replicas, so that a tick need not visit all of them: see `#select`. */
   #untracked: readonly PartitionReplica[] = []
   #moving: readonly PartitionReplica[] = []
   #leftOver: readonly PartitionReplica[] = []
@@ -102,7 +102,10 @@ export class PartitionKeeper implements ComparedPartitions {
     this.#leftOver = this.#replicas.filter((each) => !each.isHeld && each.state !== 'empty')
   }
 
-  /** Tells the shards again which partitions have replicas elsewhere, as after their restart. */
+  /**
+   * Tells the shards again which partitions have replicas elsewhere, for example after they
+   * restart.
+   */
   retrack(): void {
     if (this.#topology === undefined) return
     for (const each of this.#replicas) each.doubtClock()
@@ -237,8 +240,8 @@ export class PartitionKeeper implements ComparedPartitions {
   }
 
   /**
-   * Starts to refill fenced replicas in turn, even if no request needs them. This must be soon. If
-   * another node is lost first, it may have had the last copy of a write.
+   * Starts to refill fenced replicas round-robin, even if no request needs them. This is urgent:
+   * the next node to fail may hold the last copy of a write.
    */
   #refillNext(): void {
     let begun = 0
@@ -269,7 +272,7 @@ export class PartitionKeeper implements ComparedPartitions {
     }
   }
 
-  /** Removes partitions from the lost ones when their data is back, or when a move fills them. */
+  /** Removes partitions from the lost list when their data is back, or when a move fills them. */
   #forgetLost(): void {
     const { lost, localShards } = this.#options
     for (const partition of lost.all) {
@@ -280,7 +283,7 @@ export class PartitionKeeper implements ComparedPartitions {
     }
   }
 
-  /** Asks one question per partition at a time, so that no old answer removes a newer loss. */
+  /** Sends one query per partition at a time, so that a stale reply cannot clear a newer loss. */
   #ask(partition: number, step: number, mayForget: boolean): void {
     const { lost, localShards } = this.#options
     if (this.#asked.has(partition)) return

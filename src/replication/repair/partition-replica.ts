@@ -253,8 +253,8 @@ export class PartitionReplica {
   }
 
   /**
-   * The number of the fence that may be lifted now, if any. That takes an exchange with every other
-   * replica, since each may have the only other copy of a write.
+   * The number of the fence that may be lifted now, if any. Lifting it requires an exchange with
+   * every other replica, since each may have the only other copy of a write.
    */
   get fenceToLift(): number | undefined {
     if (this.#refill === undefined || this.others.length === 0) return undefined
@@ -268,8 +268,8 @@ export class PartitionReplica {
 
   /**
    * Whether the refill can skip a node. The node must be dead and being removed, and every majority
-   * that contains it must also contain a whole replica that refilled this one. Without this rule it
-   * could never be replaced: its replacement waits for whole replicas.
+   * that contains it must also contain a whole replica that refilled this one. Without this rule
+   * the dead node could never be replaced: its replacement waits for whole replicas.
    */
   canSpare(dead: string): boolean {
     const { counts } = this.#ring

@@ -9,8 +9,8 @@
  *
  * It is a token bucket with one token per byte. Requests wait while it is empty. Each kind has its
  * own queue, and the kind that used the fewest bytes recently is next. So each waiting kind gets
- * its share, and the others get what one does not need. A request may take more tokens than there
- * are. The next ones wait until the debt is paid, so large values pass at the same average rate.
+ * its share, and an unused share goes to the others. A request may take more tokens than there are.
+ * The next ones wait until the debt is paid, so large values pass at the same average rate.
  *
  * The size of an answer is known only when it arrives, and is charged then.
  *
@@ -41,8 +41,8 @@ export class RepairBudget {
   #filledMs: number
   readonly #lines: Record<RepairKind, Waiting[]> = { hints: [], exchanges: [], moves: [] }
   /**
-   * Bytes of each kind since requests began to wait. A kind that joins starts at least at the
-   * lowest share of the waiting ones.
+   * Bytes of each kind since requests began to wait. When a kind starts to wait, its count is
+   * raised to the lowest count among the waiting kinds.
    */
   readonly #shares: Record<RepairKind, number> = { hints: 0, exchanges: 0, moves: 0 }
   /** Total bytes of each kind. */

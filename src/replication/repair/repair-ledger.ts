@@ -33,14 +33,14 @@ export type RepairStatus = {
 type Entry = {
   equalAsOfMs: number | undefined
   /**
-   * When the last exchange began that brought all data of the peer here, on the monotonic clock.
+   * Monotonic start time of the last exchange that received all of the peer's data.
    * -1: none.
    */
   receivedMs: number
   epoch: number
   /**
-   * Epochs in which the last exchanges began that brought all data of the peer here (`receivedIn`),
-   * and all data from here to the peer (`givenIn`). 0: none.
+   * Start epochs of the last exchange that received all of the peer's data (`receivedIn`), and of
+   * the last that sent all of this node's data (`givenIn`). 0: none.
    */
   receivedIn: number
   givenIn: number
@@ -78,7 +78,7 @@ export class RepairLedger {
     this.#clock = clock
   }
 
-  /** Pairs to compare first. They begin with the one that was tried least recently. */
+  /** Pairs to compare first. The least recently tried pair comes first. */
   get marks(): Iterable<Mark> {
     return this.#marks.values()
   }
@@ -157,7 +157,7 @@ export class RepairLedger {
   }
 
   /**
-   * Returns the epoch in which the last exchange began that was complete in one direction.
+   * Returns the start epoch of the last exchange that was complete in one direction.
    * `isGiven`: from here to the peer. 0: none.
    */
   exchangedIn(partition: number, peer: string, isGiven: boolean): number {

@@ -2,7 +2,7 @@
  * Collects the work reports of the members (node-report.ts), so that any node can answer for the
  * whole cluster.
  *
- * Concurrent callers with the same question for the same nodes share one round of messages. Nodes
+ * Concurrent callers with the same intent and the same nodes share one round of messages. Nodes
  * that do not answer in time are missing from the result.
  */
 import type { PeerCalls, SideCalls } from '../replica/peer-calls.ts'
@@ -26,7 +26,7 @@ const answerMs = 1000
 export class Reports {
   readonly #options: ReportsOptions
   readonly #calls: SideCalls<NodeReport>
-  /** The callers that wait for each round, by wish and nodes. */
+  /** The callers that wait for each round, by intent and nodes. */
   readonly #rounds = new Map<string, ((reports: GatheredReports) => void)[]>()
 
   constructor(options: ReportsOptions) {

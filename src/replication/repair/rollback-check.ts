@@ -1,7 +1,7 @@
 /**
- * Finds out whether this node's files are older than the node itself, because a snapshot of its
- * disk was restored. The files cannot show that. A node that continued from them would name new
- * writes like earlier ones, and the other replicas would drop the new ones as known.
+ * Detects that this node's files were rolled back, for example by restoring a disk snapshot. The
+ * files alone cannot show that. A node that continued from them would reuse dots, and the other
+ * replicas would drop its new writes as duplicates.
  *
  * After a start the node asks all other members, before it serves:
  *
@@ -14,9 +14,8 @@
  * node sends it. The other members keep it in memory, and return it to a node that asks. A node
  * votes on epochs only after a majority of the voters has sent it its mark.
  *
- * A member answers the question for counters only while it has all its data and has read all its
- * hints. A member of an earlier release does not know the messages. It counts as one that does not
- * answer.
+ * A member reports counters only while it has all its data and has read all its hints. A member
+ * of an earlier release does not know the messages. It counts as unresponsive.
  *
  * Messages, little-endian, version 1:
  *
@@ -53,7 +52,7 @@ export type RollbackCheckOptions = {
   readonly localShards: Pick<LocalShards, 'countersOf'>
   readonly hints: Pick<HintStore, 'hinted' | 'isLoading'>
   /**
-   * Returns whether this node lost data that other replicas have not returned yet. Then it cannot
+   * Returns whether this node lost data that other replicas have not restored yet. Then it cannot
    * say what others have written.
    */
   readonly lacksData: () => boolean
@@ -138,7 +137,7 @@ export class RollbackCheck {
   /** The highest mark of each other member. */
   readonly #marks = new Map<string, number>()
   #others: readonly string[] = []
-  /** Members that have sent this node its counters, and members that have sent it its mark. */
+  /** Members that have reported this node's counters, and those that have reported its mark. */
   readonly #sentCounters = new Set<string>()
   readonly #sentMark = new Set<string>()
   /** The highest counters of `actor` in the files, by partition. Undefined until they are read. */
@@ -246,8 +245,8 @@ export class RollbackCheck {
   }
 
   /**
-   * Passes this node's own counters, unless they cannot be read now. The node writes nothing under
-   * a kept actor before the verdict `current`, so they do not change.
+   * Calls `use` with this node's own counters, unless they cannot be read now. The node writes
+   * nothing under a kept actor before the verdict `current`, so they do not change.
    */
   #withOwn(use: (own: readonly number[]) => void): void {
     if (this.#own !== undefined) return use(this.#own)

@@ -114,7 +114,7 @@ export class WorkReporter {
 
 export const nothingLeft: Progress = { total: 0, left: 0, sinceMs: 0 }
 
-/** Returns the progress after the remaining work changed to `left`. */
+/** Returns the updated progress, given that `left` items remain. */
 export function progressed(before: Progress, left: number, nowMs: number): Progress {
   if (left === 0) return nothingLeft
   return left > before.left ? { total: left, left, sinceMs: nowMs } : { ...before, left }

@@ -6,14 +6,14 @@
  * nodes. So the window starts small and grows while hints are applied quickly. It halves when a
  * shard refuses a hint or is slow.
  *
- *   window   hints in flight from all nodes: first 4, one more per good window, at most `windowMax`
+ *   window   hints in flight from all nodes: starts at 4, grows by 1 per window, up to `windowMax`
  *   share    the window divided by the number of recent senders. 0: send none for a while
  */
 import type { Clock } from '../../env.ts'
 
 const windowFirst = 4
 const windowMax = 64
-/** A hint that takes longer than this shows that there are too many. */
+/** A hint that takes longer than this is a sign of overload. */
 const slowMs = 200
 /** A node that sent no hint for this long no longer counts as a sender. */
 const senderMs = 5000

@@ -96,7 +96,7 @@ export type LocalWrite = {
   readonly ifNoneMatch: boolean
   readonly contentType: string
   readonly expiresAtMs: number
-  /** For last-write-wins: the earliest timestamp, later than all that the context has seen. */
+  /** For last-write-wins: the earliest timestamp, later than any in the context. */
   readonly notBeforeMs?: number
   readonly durability: Durability
 }
@@ -384,9 +384,9 @@ export class LocalShards {
   }
 
   /**
-   * Returns the next keys of partitions with their version sets, including deleted keys. Covers the
-   * first partition, and those after it while they fit, belong to the same shard and have lost
-   * nothing.
+   * Returns the next keys of partitions with their version sets, including deleted keys. Always
+   * covers the first partition. Later ones are included as long as they fit, belong to the same
+   * shard and have lost no data.
    */
   list(request: ReplicaListRequest, timeoutMs: number, done: Done<HeldPage>): void {
     const { count } = this.#options.shards
@@ -405,7 +405,7 @@ export class LocalShards {
 
   /**
    * Tells the shards that these partitions have replicas on other nodes. `areEmpty`: this node has
-   * no data of them. `areLost`: it had data and lost it. Calls `done` once every shard knows.
+   * no data for them. `areLost`: it had data and lost it. Calls `done` once every shard knows.
    */
   track(
     partitions: readonly number[],
@@ -586,7 +586,7 @@ export class LocalShards {
     this.#options.shards.commit(shard)
   }
 
-  /** Lists hints from a position on, within one shard. `isAlone`: only of that partition. */
+  /** Lists one shard's hints, starting at `place`. `isAlone`: lists only that partition. */
   listHints(place: HintPlace, isAlone: boolean, bytesMax: number, timeoutMs: number, done: Done<HintPage>): void {
     const { partition, after } = place
     const shard = shardOfPartition(partition, this.#options.shards.count)

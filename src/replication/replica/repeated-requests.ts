@@ -20,7 +20,7 @@ export class RepeatedRequests {
 
   /**
    * Returns the number of a node. If the table is full, it is cleared, and all nodes get new
-   * numbers. No request is repeated after such a long time.
+   * numbers. That happens too rarely for a duplicate to slip through in practice.
    */
   #numberOf(node: string): number {
     const known = this.#senders.get(node)

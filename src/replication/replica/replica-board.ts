@@ -12,8 +12,8 @@
  *
  * One word describes a partition, so no reader sees half of an update. All words are cleared before
  * the node adopts another epoch. A reader checks the word before and after its read. If it is the
- * same, the read came before any consequence of the change, such as dropping data that moved away.
- * Shards record in their own memory whether they run and what they lack
+ * same, the read finished before any effect of a new epoch, such as dropping data that moved away.
+ * Shards record in their own memory whether they are running and which data they lack
  * (storage/tables/partition-marks.ts).
  */
 import { readSet } from '../../cluster/topology/replica-sets.ts'
@@ -68,7 +68,7 @@ export class ReplicaBoard {
   }
 
   /**
-   * Shows the partitions that this node may serve reads of. Returns false if it left out some that
+   * Shows the partitions that this node may serve reads for. Returns false if it left out some that
    * the node holds, because they are not complete.
    */
   show({ epoch, partitions, members }: Topology, self: string, isWhole: (partition: number) => boolean): boolean {

@@ -59,7 +59,7 @@ export type PageRange = {
 
 /**
  * Splits an answer into one page for each partition that it covers. Returns undefined if it does
- * not match the question, because the bytes of peers are not trusted.
+ * not match the request, because the bytes of peers are not trusted.
  */
 export function readPages(
   { partitions, prefix, after }: PageRange,

@@ -208,10 +208,10 @@ export class ReplicaServer {
   }
 
   /**
-   * Computes `life` from the start of this node and its shards, the damage that the partition is
-   * recovering from, and the number of times that it was dropped. Each of these may have removed
-   * data. Fails with NOT_READY if one changes during the query, because the shard's next answers
-   * may predate the change.
+   * Computes `life` from three inputs: the current run of this node and its shards, the data loss
+   * that the partition is recovering from, and how often it was dropped. Each of these may have
+   * removed data. Fails with NOT_READY if one changes during the query, because the shard's next
+   * answers may predate the change.
    */
   #lifeOf(partition: number, timeoutMs: number, done: Callback<number>): void {
     const { localShards, dropsOf } = this.#options

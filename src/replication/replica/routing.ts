@@ -16,20 +16,23 @@ export type Routing = {
   writersOf(partition: number, n: number): readonly (readonly string[])[]
   /**
    * Returns other nodes that may keep writes for the unreachable replica `missing`. Those in its
-   * zone come first. Both parts are in ring order.
+   * zone come first. Otherwise they are in ring order.
    */
   fallbacksOf(partition: number, n: number, missing: string): readonly string[]
   /** Returns whether a node is believed to answer. */
   isAlive(node: string): boolean
-  /** Returns whether a node is only suspected of being down. This is settled within moments. */
+  /**
+   * Returns whether a node is only suspected of being down. A suspicion is soon confirmed or
+   * refuted.
+   */
   isSuspect(node: string): boolean
   /** Returns the epoch in which a partition last changed its owners, or the stage of its move. */
   changedAt(partition: number): number
   /** Returns the epoch and fence that requests for a partition carry. */
   epochsAt(partition: number): Epochs
   /**
-   * Returns whether the sender of a request and this node are at most one stage of the partition
-   * apart.
+   * Returns whether the sender of a request and this node are at most one stage apart in the
+   * partition's move.
    */
   accepts(request: Epochs, partition: number): boolean
   /**

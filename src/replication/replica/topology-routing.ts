@@ -14,7 +14,7 @@ export class TopologyRouting implements Routing {
   readonly #self: string
   readonly #peers: PeersAlive
   readonly #zones: ReadonlyMap<string, string>
-  /** All members by partition, in ring order from there. */
+  /** For each partition, all members in ring order starting at that partition. */
   readonly #clockwise = new Map<number, readonly string[]>()
   /** Results by partition and `n`. They are cached because nearly every request needs them. */
   readonly #readers = new Map<number, readonly string[]>()
@@ -63,8 +63,8 @@ export class TopologyRouting implements Routing {
   }
 
   /**
-   * Returns all members in ring order, starting at a partition. Each member comes where it holds
-   * its next partition.
+   * Returns all members in ring order, starting at a partition. Members are ordered by the first
+   * partition that they hold from there on.
    */
   #clockwiseFrom(partition: number): readonly string[] {
     const known = this.#clockwise.get(partition)
