@@ -22,7 +22,7 @@ export class BucketRegistry {
   readonly #valueBytesMax: number
   readonly #changed: (buckets: readonly Bucket[]) => Promise<void>
   #stored: BucketSet
-  /** Ends when all changes so far have been stored, or have failed. */
+  /** Resolves when all changes so far have been stored, or have failed. */
   #queue: Promise<unknown> = Promise.resolve()
 
   /**

@@ -295,7 +295,8 @@ export class NodeHost {
 
   /**
    * Identifies the data directory: a copy has another value. The device number is left out because
-   * it can change when the machine restarts. So is the birth time, which some file systems invent.
+   * it can change when the machine restarts. So is the birth time, which some file systems do not
+   * really record.
    */
   get place(): string {
     return `${this.#actor.row.inode} ${this.#actor.row.catalogInode}`
@@ -307,7 +308,8 @@ export class NodeHost {
   }
 
   /**
-   * Keeps the actor. Call this when no other member has seen a higher counter of it than this node.
+   * Keeps the actor. Call this once it is certain that no other member has seen a higher counter
+   * for it.
    */
   trustActor(): void {
     this.#actor.isInDoubt = false
@@ -543,8 +545,8 @@ export class NodeHost {
       new Promise((resolve) => {
         commitTables(this.#catalog, this.shards, shard, edits, unnamed, (error, orphans) => {
           resolve()
-          // Whether the rows were written is unknown until the catalog is reopened. No shard can
-          // continue with either assumption.
+          // Whether the rows were written is unknown until the catalog is reopened. A shard cannot
+          // safely assume either outcome.
           if (error?.code === 'DISK_FAILED') return this.#fatal(error)
           if (error?.code === 'DISK_FULL') this.#diskWatch.met()
           answer({ type: 'tableCommitted', id, error: error && errorMessageOf(error), orphans })
@@ -587,7 +589,7 @@ export class NodeHost {
     this.#fatal(new SunwiseError('DIRECTORY_UNUSABLE', message))
   }
 
-  /** Sets the rate of background jobs from the load that requests see. */
+  /** Sets the rate of background jobs according to how much they delay requests. */
   #paceJobs(): void {
     let debt = 0
     let lateMs = 0

@@ -26,7 +26,7 @@ export class ShardThreads {
       const forget = (): void => {
         if (this.#waiting.get(shard) === thread) this.#waiting.delete(shard)
       }
-      // Then `start` creates another one, and its caller gets the error.
+      // If the thread fails early, `start` creates another one, whose caller then sees the error.
       thread.worker.on('error', forget).on('exit', forget)
     }
   }

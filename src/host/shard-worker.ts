@@ -48,7 +48,7 @@ const describe = (error: unknown): ErrorMessage =>
     ? { code: error.code, message: error.message }
     : { code: 'INTERNAL', message: error instanceof Error ? (error.stack ?? error.message) : String(error) }
 
-/** Loads while the log is read. Embedded stores do without it. */
+/** Loads while the log is read. Embedded stores do not load it. */
 const threadHttp = own.http === undefined ? undefined : import('./thread-http.ts')
 
 function knownBuckets(told: Pick<ThreadSeed, 'buckets' | 'bucketsBelow'>): KnownBuckets {

@@ -35,7 +35,7 @@ export type ThreadHttpOptions = {
 
 const warmUpPollMs = 50
 
-/** Why a node should get no requests, by its standing in the cluster. */
+/** Why a node should get no requests, by its membership state. */
 const standingProblems: Readonly<Record<Exclude<Standing, 'noCluster'>, string | undefined>> = {
   waiting: 'the node is not yet a member of its cluster',
   member: undefined,

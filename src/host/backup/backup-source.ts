@@ -1,6 +1,6 @@
 /**
- * Opens the source of a backup. A running node holds its files when asked over its control socket.
- * If no node runs on the directory, its lock is held instead.
+ * Opens the source of a backup. A running node is asked over its control socket to hold its files.
+ * If no node is running, this process takes the directory lock instead.
  */
 import { statSync } from 'node:fs'
 import { join } from 'node:path'

@@ -227,7 +227,7 @@ class BackupWriter {
   }
 
   /**
-   * Keeps a table damaged at its source from replacing an intact backup. Rejects with
+   * Verifies a copied table, so that a damaged source cannot replace an intact backup. Rejects with
    * TABLE_CORRUPT.
    */
   async #checkTable(name: string): Promise<void> {
@@ -317,7 +317,7 @@ async function refuseOthers(directory: string): Promise<void> {
 }
 
 /**
- * Refuses a copy inside the directory that is copied. It would be lost with that directory, or
+ * Refuses a destination inside the source directory. The copy would be lost with the source, or
  * mistaken for a part of it.
  */
 async function refuseInside(directory: string, outer: string, action: string): Promise<void> {

@@ -1,10 +1,10 @@
 /**
  * Holds a node's files for a backup. There is one hold at a time, and it covers all shards. A
- * crashed shard forgets its hold, so a crash breaks it. The node also aborts a hold that harms it:
+ * crashed shard forgets its hold, so a crash breaks it. The node also aborts a hold in these cases:
  *
  * - The logs are held too long. Their memory cannot be reused meanwhile.
  * - The copying process has been silent for too long.
- * - The disk is full, and the backup may keep files there that nothing else needs.
+ * - The disk is full, and the hold may prevent obsolete files from being removed.
  *
  * All files are then released, and another backup may begin. The copying process regularly checks
  * that the hold is still valid, and again before it relies on its copies.

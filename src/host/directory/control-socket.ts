@@ -124,7 +124,7 @@ class ControlConnection {
 
   #take(text: string): void {
     this.#request += text
-    // Disconnect clients that send too much, or more before they have their answer.
+    // Disconnect clients that send too much, or send a request before the last one was answered.
     if (this.#isAsked || this.#request.length > requestBytesMax) return void this.#socket.destroy()
     if (!this.#request.endsWith('\n')) return
     const request = this.#request

@@ -87,7 +87,7 @@ export function newClusterId(): string {
   return randomBytes(8).toString('hex')
 }
 
-/** Identifies the files of a data directory. A copy of the directory has another place. */
+/** Identifies the files of a data directory. A copy of the directory gives a different result. */
 export function placeOf(directory: string): Omit<ActorRow, 'low' | 'high'> {
   const { dev, ino } = statSync(directory)
   // A backup restored into the same directory brings new files, but they may reuse the old inode
@@ -112,8 +112,8 @@ export async function loadActor(record: NodeRecord, directory: string, salvage: 
     present.catalogBornMs === place.catalogBornMs
   if (isSame && !record.isUnsynced && !salvage) return { ...present }
   const actor: ActorRow = { ...randomWords(), ...place }
-  // A copy may be old and lack writes that other nodes have seen. Only inodes show a copy: the
-  // device number and birth time can change without one.
+  // A copy may be old and lack writes that other nodes have seen. Only inodes reveal a copy: the
+  // device number and birth time can also change for other reasons.
   const isCopy = present?.inode !== place.inode || present.catalogInode !== place.catalogInode
   await record.putActor(actor, isCopy && record.isMember ? [allLostEdit()] : [])
   return actor

@@ -16,7 +16,8 @@
  * Two processes cannot hold the lock, because:
  *
  * - The highest number never decreases: no process removes the highest name.
- * - A socket listens before it gets its name. So a name is dead only after its process has let go.
+ * - A socket listens before it gets its name. So a name is dead only after its process has released
+ *   the lock or exited.
  * - Once a process has verified that its number is the highest, every later one finds it listening.
  *   A process takes a number only after it has found the number below dead.
  *
@@ -53,7 +54,7 @@ const triesMax = 16
 const directoryBytesMax = 64
 const namePattern = /^lock\.([1-9][0-9]{0,14})$/
 const newNamePrefix = 'lock.new.'
-/** Stands for a holder that does not tell its process id. */
+/** Placeholder for a holder that does not report its process id. */
 const unknownHolder = 'unknown'
 
 export type DirectoryLock = {
@@ -108,8 +109,8 @@ export async function acquireDirectoryLock(directory: string): Promise<Directory
 }
 
 /**
- * Returns the process id of a directory's holder as text, or `unknown` if the holder does not tell.
- * Undefined if there is no holder.
+ * Returns the process id of a directory's holder as text, or `unknown` if the holder does not
+ * report it. Undefined if there is no holder.
  */
 export async function holderOf(directory: string): Promise<string | undefined> {
   if (!existsSync(directory)) return undefined
@@ -220,8 +221,8 @@ function askHolder(directory: string, path: string, name: string): Promise<strin
     socket.on('error', (error) => {
       const code = 'code' in error ? error.code : undefined
       if (code === 'EACCES' || code === 'EPERM') return reject(accessError(directory, join(directory, name), error))
-      // Only these two codes mean that no process listens. EAGAIN, a full backlog, means the
-      // opposite.
+      // Only these two codes mean that no process listens. EAGAIN means a live listener with a full
+      // backlog.
       finish(code === 'ECONNREFUSED' || code === 'ENOENT' ? undefined : unknownHolder)
     })
   })

@@ -1,7 +1,7 @@
 /**
- * The generations of a node's log: `log/<generation>/<shard>`. If the number of shards or the
- * segment size changes, the next start rewrites the log as a new generation before any worker runs.
- * The switch takes effect with one catalog commit.
+ * Manages the generations of a node's log: `log/<generation>/<shard>`. If the number of shards or
+ * the segment size changes, the next start rewrites the log as a new generation before any worker
+ * runs. The switch takes effect with one catalog commit.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { firstPartitionOfShard, partitionOfSlot, shardOfPartition } from '../../cluster/slots.ts'

@@ -15,7 +15,7 @@ export class RunActor {
   #isUnsyncedNoted: boolean
   #noting: Promise<void> | undefined
   /**
-   * Whether the files may be older than what other nodes know: they may have later writes of this
+   * Whether the files may have been rolled back, so that other nodes have later writes by this
    * actor.
    */
   isInDoubt: boolean

@@ -10,7 +10,7 @@ import { partitionsOf } from './reshard.ts'
 /**
  * Checks that the filters and indexes of the existing tables fit into each shard's memory. Runs
  * before a start changes anything. `shardsBefore` is the number of shards in the catalog. Returns a
- * warning if the node can start but will refuse writes that grow.
+ * warning if the node can start but will refuse writes that add data.
  * @throws BAD_CONFIG if the tables do not fit at all
  */
 export function checkTableMemory(

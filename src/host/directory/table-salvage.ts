@@ -1,8 +1,7 @@
 /**
  * Removes damaged partitions of tables from the catalog, so that the rest can be served. Every
- * table is read completely. A table with nothing left is renamed. Older tables may then show old
- * values of the same keys, and deleted keys again. That is why a salvage takes a new actor and logs
- * what it removed.
+ * table is read completely. A table with nothing left is renamed. Old values and deleted keys in
+ * older tables may then reappear. That is why a salvage takes a new actor and logs what it removed.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'

@@ -16,13 +16,13 @@ export type MemberOptions = {
    */
   readonly peer?: string
   /**
-   * Addresses of the cluster's nodes, the same list for all of them. Without any, the store founds
-   * a cluster or continues in its own.
+   * Addresses of the cluster's nodes, the same list for all of them. If empty, the store founds a
+   * cluster or stays in its current one.
    */
   readonly join?: readonly string[]
   /** Address where other nodes reach this one, if it differs from the one it listens on. */
   readonly advertise?: string
-  /** Name for people, used by `members()` and commands. Must be unique in the cluster. */
+  /** Human-readable name, used by `members()` and commands. Must be unique in the cluster. */
   readonly name?: string
   /** Location of the node. Replicas of a key are in different zones if there are enough zones. */
   readonly zone?: string

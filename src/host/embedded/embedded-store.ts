@@ -176,7 +176,7 @@ export class EmbeddedStore {
     return this.#failure
   }
 
-  /** Number of wakes that this thread sent and received, for benchmarks. */
+  /** Number of wake-ups that this thread sent and received, for benchmarks. */
   get wakes(): { readonly rung: number; readonly heard: number } {
     return { rung: this.runtime.bell.bellsRung, heard: this.runtime.bell.bellsHeard }
   }

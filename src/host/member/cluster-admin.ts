@@ -27,7 +27,7 @@ export type ClusterAdminOptions = {
    * connected.
    */
   readonly protocolWith: (address: string) => number | undefined
-  /** Returns this node as it would join. */
+  /** Returns the member entry with which this node would join. */
   readonly self: () => NewMember
 }
 
@@ -90,7 +90,7 @@ export class ClusterAdmin {
     )
   }
 
-  /** Makes any change but `init`. */
+  /** Handles every change except `init`. */
   change(node: Node, change: ClusterChange, done: Callback<unknown>): void {
     const topology = node.topology!
     const isAlive = (nodeId: string): boolean => node.isAlive(nodeId)

@@ -101,15 +101,15 @@ export type ClusterMemberOptions = WantedPlace & {
 
 const tickMs = 25
 /**
- * A stopping node waits at most `answerMs` for open requests. Before that, it gives other nodes
- * `hearMs` to learn of the stop.
+ * A stopping node waits at most `answerMs` for requests in progress. Before that, it gives other
+ * nodes `hearMs` to learn of the stop.
  */
 const answerMs = 2_000
 const hearMs = 50
 /** Tick interval while partitions move. It is shorter, because moves advance only on ticks. */
 const movingTickMs = 5
 /**
- * Interval for asking nodes about their progress with a move. Only the move waits for the answers.
+ * Interval for asking nodes about their progress with a move. It affects only the speed of moves.
  */
 const moveAskIntervalMs = 50
 /** Pause between two exchanges with other replicas, in milliseconds. */

@@ -105,9 +105,7 @@ export function isAtRest(topology: Topology): boolean {
   return movesLeft(topology) === 0 && topology.members.every(({ state }) => state === 'normal')
 }
 
-/**
- * Returns a member change without the id under which the node votes, which operators do not need.
- */
+/** Returns a member change without the acceptor id, which operators do not need. */
 export function changeDocument(change: MemberChange): Record<string, unknown> {
   if (change.type === 'replace') {
     const { acceptor: _, ...joiner } = change.joiner

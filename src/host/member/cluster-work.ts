@@ -82,7 +82,7 @@ export function transfersDocument(work: ClusterWork): Record<string, unknown> {
 const worstMax = 50
 
 /**
- * Returns the document of `/v1/repair`: how far replicas differ, worst first. Each pair appears
+ * Returns the document of `/v1/repair`: how much replicas differ, worst first. Each pair appears
  * once for each side.
  */
 export function repairDocument(work: ClusterWork): Record<string, unknown> {

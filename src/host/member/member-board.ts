@@ -1,10 +1,10 @@
 /**
  * Shares the state of a cluster member with its workers, in shared memory: whether the node serves,
  * and the cluster metrics for `/metrics`. Only the node thread writes. Readers never wait for it.
- * While it is busy, they get the values of a moment before.
+ * While it is busy, they get slightly stale values.
  *
- * The array holds 64-bit floats: the standing, the clock correction, then the gauges in the order
- * of their table. On 64-bit machines a number is never half written.
+ * The array holds 64-bit floats: the membership state (`Standing`), the clock correction, then the
+ * gauges in the order of their table. On 64-bit machines a number is never half written.
  */
 import { type MemberState, memberStates } from '../../cluster/membership/messages.ts'
 import { movesLeft } from '../../cluster/topology/moves.ts'

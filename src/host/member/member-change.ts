@@ -10,7 +10,7 @@ export type OrderlyIntent =
   | { readonly type: 'remove'; readonly nodeId: string }
 
 export type IntentContext = {
-  /** The node that received the request, as it would join. */
+  /** The member entry with which the node that received the request would join. */
   readonly own: NewMember
   readonly isAlive: (nodeId: string) => boolean
 }

@@ -1,6 +1,8 @@
 /** Messages of a node that waits for a cluster, for its log, `/readyz` and clients. */
 
-/** Says how to found a cluster. `command` founds it, `listed` has the addresses in --join. */
+/**
+ * Says how to found a cluster. `command` is the command to run, `listed` the addresses in --join.
+ */
 export function waitsForCluster(command: string, listed: readonly string[] = []): string {
   const nodes = listed.length === 0 ? '' : ` of ${listed.join(', ')}`
   return `waiting for a cluster${nodes}. If there is none yet, run this once, at one node: ${command}`
@@ -12,8 +14,8 @@ export function waitsForAnswer(listed: readonly string[]): string {
 }
 
 /**
- * Returns the command that founds a cluster at the server with this listen address. It runs on any
- * host that reaches the address.
+ * Returns the command that founds a cluster at the server with this listen address. The command
+ * works from any host that can reach the address.
  */
 export function initCommandOf({ host, port }: { readonly host: string; readonly port: number }): string {
   const isLocal = ['127.0.0.1', 'localhost', '0.0.0.0', '::'].includes(host)

@@ -65,7 +65,7 @@ export type OwnStandingOptions = {
   readonly initCommand: string
   /** Whether an operator can found a cluster at this node now. */
   readonly canFound: () => boolean
-  /** Called when the standing changes. */
+  /** Called when the membership state changes. */
   readonly changed: (standing: Standing) => void
   /** Called when the node must stop. */
   readonly fail: (error: unknown) => void
@@ -76,7 +76,7 @@ export type OwnStandingOptions = {
 const joinRetryMs = 1000
 /** Interval between log lines that say what the node waits for. */
 const waitingNoteMs = 10_000
-/** Delay of the first such line. Joining a running cluster takes less, and then logs nothing. */
+/** Delay of the first such line. Joining a running cluster is faster, so it logs nothing. */
 const firstNoteMs = 5_000
 /**
  * After this time a member serves even if it reaches too few other nodes. They may be waiting for
@@ -85,8 +85,8 @@ const firstNoteMs = 5_000
 const reachMs = 5_000
 
 /**
- * Another member with this node's address or name. `shares` says which, `otherwise` what to do if
- * the two are different nodes.
+ * Another member with this node's address or name. `shares` says which of the two. `otherwise` is
+ * the advice in case it really is a different node.
  */
 type OtherMember = { readonly nodeId: string; readonly shares: string; readonly otherwise: string }
 
@@ -138,8 +138,8 @@ export class OwnStanding {
   }
 
   /**
-   * Takes the next step towards a serving member. `node` is undefined until a cluster has admitted
-   * this node.
+   * Takes the next step towards becoming a serving member. `node` is undefined until a cluster has
+   * admitted this node.
    */
   tick(node: Node | undefined, nowMs: number): void {
     if (this.#now === 'member' && this.#isSettled) return

@@ -39,8 +39,8 @@ const depthMax = 32
 /** Flag of a tree whose keys are integers in the machine's byte order. */
 const integerKeys = 0x08
 /**
- * Maximum bytes by which the last page may lie beyond the end of the file. LMDB never writes pages
- * at the end that one transaction both allocated and freed.
+ * Maximum bytes by which the last page may lie beyond the end of the file. LMDB does not write
+ * trailing pages that were allocated and freed in the same transaction.
  */
 const bytesBehindMax = 64 * 1024 * 1024
 /** LMDB's root number of an empty tree. */
@@ -147,8 +147,8 @@ class TreeWalk {
   #entries = 0
   #hasOrderedBytes = true
   /**
-   * The last key seen, and whether a branch has it. The next leaf may have the same key as the
-   * branch.
+   * The last key seen, and whether it came from a branch. The next leaf may have the same key as
+   * the branch.
    */
   #lastKey: Buffer | undefined
   #isBound = false

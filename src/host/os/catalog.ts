@@ -1,6 +1,7 @@
 /**
- * Implements `Catalog` with an LMDB environment in its own directory. It holds small data of one
- * thread. Reads are served from LMDB's pages. A commit calls back after LMDB has synced it.
+ * Implements `Catalog` with an LMDB environment in its own directory. It holds little data, and
+ * only one thread uses it. Reads are served from LMDB's pages. A commit calls back after LMDB has
+ * synced it.
  *
  * LMDB has no checksums, so a row is stored as
  *
@@ -9,8 +10,8 @@
  *
  * The row `#format` holds the version of this layout in decimal digits.
  *
- * LMDB trusts its file and the disk too much. A damaged file ends the process with a signal, and a
- * write to a full disk corrupts the heap. Three measures prevent that:
+ * LMDB does not handle damaged files or full disks. A damaged file ends the process with a signal,
+ * and a write to a full disk corrupts the heap. Three measures prevent that:
  *
  * - The file is checked before LMDB maps it (catalog-file.ts).
  * - Room for a commit is written to the file first. A full disk then causes a plain DISK_FULL, and
@@ -253,7 +254,7 @@ function messageOf(error: unknown): string {
 }
 
 function openEnvironment(directory: string): RootDatabase<Buffer, string> {
-  // Loaded here, while the threads of the shards load their code. The ES module of LMDB is many
+  // Load LMDB only now, while the shard threads load their code. Its ES module consists of many
   // files and would take 40 ms longer.
   const { open }: typeof import('lmdb') = require('lmdb')
   try {

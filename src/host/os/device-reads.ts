@@ -9,7 +9,7 @@ let isKnown = process.platform === 'linux'
 
 /**
  * Returns the bytes that devices have read for the calling thread so far. Undefined if the system
- * does not tell, or not now. Takes some microseconds.
+ * does not report this, or no file descriptor is free. Takes a few microseconds.
  */
 export function deviceBytesRead(): number | undefined {
   if (!isKnown) return undefined

@@ -18,7 +18,7 @@ export function makeDirectories(path: string, mode: number): void {
   }
 }
 
-/** Returns the closest existing directory above `path`, as far as this process may look. */
+/** Returns the closest existing directory above `path`, among those that this process can see. */
 export function existingParent(path: string): string {
   const parent = dirname(resolve(path))
   return existsSync(parent) || parent === dirname(parent) ? parent : existingParent(parent)

@@ -1,12 +1,12 @@
 /**
  * Decides whether syncs run inline or on the pool, from the latest 128 durations. They run inline
- * while the 99th percentile is below 1 ms. A fast device finishes sooner than the pool could take
- * over the sync. A slow one would block everything else on the thread.
+ * while the 99th percentile is below 1 ms. A fast device finishes sooner than a handoff to the pool
+ * would take. A slow one would block everything else on the thread.
  *
  * Inline durations exclude the time that the thread waited for a CPU (run-delay.ts). On the pool
- * that time cannot be separated, so on a busy machine most syncs look slow there. So syncs return
- * to inline on weaker evidence: if few were slow, or if some were fast. If an inline period ends
- * early, the next attempt waits longer.
+ * that time cannot be separated, so on a busy machine most syncs look slow there. Switching back to
+ * inline therefore needs weaker evidence: if few were slow, or if some were fast. If an inline
+ * period ends early, the next attempt waits longer.
  */
 
 const durationsKept = 128

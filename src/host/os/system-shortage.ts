@@ -1,6 +1,6 @@
 /**
- * Shortages of file descriptors and threads. They pass, so operations that fail for this reason are
- * retried later and not treated as faults.
+ * Shortages of file descriptors and threads. They are temporary, so operations that fail for this
+ * reason are retried later and not treated as faults.
  *
  * Client connections must leave enough descriptors for the store's files. The system always assigns
  * the lowest free number. The number of a new connection therefore shows how many descriptors the
@@ -24,8 +24,8 @@ export function isShortage(error: unknown): boolean {
 }
 
 /**
- * Returns how many file descriptors this process may open. Infinite if unknown: only Linux has a
- * file that tells.
+ * Returns how many file descriptors this process may open. Infinite if unknown: only Linux exposes
+ * the limit in a file.
  */
 function descriptorsMax(): number {
   try {

@@ -4,7 +4,7 @@
  *
  *   0  u32 magic "SWn1"
  *   4  u32 crc32 of everything that follows
- *   8  u8  version: the negotiated one; 0 for hello, welcome and refused, whose form never changes
+ *   8  u8  version: the negotiated one; 0 for hello, welcome and refused, whose format is fixed
  *   9  u8  type
  *   10 u16 flags: 0, none are defined
  *   12 u32 length of the payload

@@ -1,7 +1,7 @@
 /**
  * Handshake of two nodes before they exchange messages, as payloads of frames of version 0
  * (frame.ts). The dialing node sends hello, and the other one answers with welcome or refused.
- * Numbers are little-endian. These forms never change.
+ * Numbers are little-endian. These formats never change.
  *
  *   hello     0 u8 lowest version   1 u8 highest version   2 u8 lane: 0 bulk, 1 light   3 u8 0
  *             4 u64 cluster, 0 if unknown   12 u64 node

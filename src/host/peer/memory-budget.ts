@@ -1,7 +1,7 @@
 /**
- * Limits the memory that connections use together. After taking some, a connection may hold at most
- * as much as was free before. So a connection that never returns its memory does not starve those
- * that need little.
+ * Limits the memory that connections use together. A reservation fails if the connection would then
+ * hold more than is currently free. So a connection that never returns its memory does not starve
+ * those that need little.
  */
 import { assert } from '../../base/assert.ts'
 

@@ -1,7 +1,7 @@
 /**
  * Extracts messages from the payloads of frames (frame.ts) and joins the pieces of long ones. Every
- * piece but the last has at least `pieceBytesMin` bytes. So the memory that a peer makes this node
- * use is little more than what the peer sends.
+ * piece but the last has at least `pieceBytesMin` bytes. So a peer cannot make this node use much
+ * more memory than the bytes that it sends.
  */
 import { copyOf } from '../../base/bytes.ts'
 import { type FrameFault, readU32 } from './frame.ts'

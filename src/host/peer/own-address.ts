@@ -1,8 +1,8 @@
 /**
  * Finds the address where other nodes reach this one, so that all hosts can have the same settings.
  * It is the source address of this machine's route to the listed nodes. If the list contains this
- * machine, that entry is used unchanged. A name in it stays valid when the machine gets another
- * address.
+ * machine, that entry is used unchanged. A host name in that entry stays valid when the machine
+ * gets another address.
  */
 import { createSocket } from 'node:dgram'
 import { lookup } from 'node:dns/promises'

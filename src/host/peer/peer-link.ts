@@ -9,14 +9,14 @@
  * After a failure the link backs off (`resting`) for a random time and accepts no messages. The
  * maximum backoff grows with each failure, and the minimum is always 0 (full jitter).
  *
- * Messages arrive in order and at most once. When a connection is lost, so are all queued messages
- * and those in flight. If no connection was established, queued messages are returned to the sender
- * instead. A connection is dead if a written ping gets no answer, or if writing makes no progress.
- * A slow peer that still reads is not dead.
+ * Messages arrive in order and at most once. A lost connection drops all queued and in-flight
+ * messages. If no connection was established, queued messages are returned to the sender instead. A
+ * connection is dead if a written ping gets no answer, or if writing makes no progress. A slow peer
+ * that still reads is not dead.
  *
- * Either side may end a connection on purpose. It then still delivers the messages already written,
- * and it never ends within a message. The link connects again when the other side has closed the
- * connection, too, and sends what was queued meanwhile. So no message is lost.
+ * Either side may end a connection on purpose. Messages already written are still delivered, and
+ * the connection never ends in the middle of a message. The link connects again when the other side
+ * has closed the connection, too, and sends what was queued meanwhile. So no message is lost.
  */
 import type { Socket } from 'node:net'
 import { plainBytes } from '../../base/bytes.ts'
@@ -39,8 +39,8 @@ import type { PeerProblem } from './peer-counters.ts'
 import { SendQueue } from './send-queue.ts'
 
 /**
- * Maximum number of consecutive connections that may be closed cleanly soon after they opened. Each
- * further one counts as a failure, because such a peer is not usable.
+ * Maximum number of consecutive connections that may be closed cleanly soon after they opened.
+ * Beyond that, the link backs off as after a failure.
  */
 const shortStaysMax = 3
 /**
@@ -388,7 +388,10 @@ export class PeerLink {
     this.#socket!.end()
   }
 
-  /** Handles the end of the peer's side. The peer wants a new connection, or it is gone. */
+  /**
+   * Called when the peer half-closes the connection. The peer wants a new connection, or it is
+   * gone.
+   */
   #peerLeaves(socket: Socket): void {
     if (this.#socket !== socket || this.#state === 'leaving') return
     if (this.#state !== 'up') return void socket.destroy()
@@ -405,8 +408,7 @@ export class PeerLink {
     this.#forget()
     this.#context.counters.disconnects++
     // The connection ended between two messages, so the queued ones are complete. If the peer ended
-    // it, always reconnect: a killed process ends its connections just like one that wants new
-    // ones.
+    // it, always reconnect: a killed process looks just like a peer that wants a new connection.
     if (!this.#queue.isEmpty || this.#isPeerInDoubt) this.#begin()
   }
 

@@ -52,13 +52,13 @@ export type PeerTransportOptions = {
   readonly insecure: boolean
   /** Supported protocol versions. Default: those of this program. */
   readonly versions?: Versions
-  /** False: sends no datagrams and uses only TCP. This is always so with certificates. */
+  /** False: sends no datagrams and uses only TCP. With certificates, UDP is never used. */
   readonly udp?: boolean
   readonly clock: Clock
   readonly random: Random
   /**
    * Called with each message and the maximum milliseconds that it was in transit (peer-context.ts).
-   * The bytes do not change, but may be part of a larger buffer. Copy them to keep them for long.
+   * The bytes do not change, but may be part of a larger buffer. Copy them if you retain them.
    */
   readonly receive: (from: Peer, message: Uint8Array, ageMs: number, answer: Respond | undefined) => void
   /**
@@ -107,8 +107,7 @@ export class PeerTransport implements Network {
   readonly #context: PeerContext
   readonly #links = new Map<string, Links>()
   /**
-   * Incoming connections: those that have not identified themselves, oldest first, and the others
-   * by node and lane.
+   * Incoming connections: unidentified ones, oldest first, and identified ones by node and lane.
    */
   readonly #strangers = new Set<PeerInlet>()
   readonly #inlets = new Map<string, PeerInlet>()

@@ -3,7 +3,7 @@
  * one fills. The bytes are limited per peer and for all peers together.
  *
  * A frame carries the time at which its first message was queued. It accepts further messages for
- * at most `gatherMsMax`, so that they seem only a little older than they are.
+ * at most `gatherMsMax`, so that their age is overestimated only slightly.
  */
 import { assert } from '../../base/assert.ts'
 import { FrameType, frameHeaderBytes, sealFrame, timedVersion, writeTime, writeU32 } from './frame.ts'
@@ -109,7 +109,7 @@ export class SendQueue {
     const frame = this.#whole.shift()
     if (frame === undefined) return undefined
     this.#underWay = frame
-    // A frame in which no message ends holds a piece that others follow.
+    // If no message ends in the frame, more pieces of its message follow.
     this.isWithinMessage = frame.messages === 0
     if (version >= timedVersion) writeTime(frame.bytes, frameHeaderBytes, Math.max(0, frame.sinceMs + aheadMs))
     const sealed = frame.bytes.subarray(version >= timedVersion ? 0 : timeBytes, frame.end)

@@ -4,9 +4,9 @@
  * no data: the woken thread checks all of its rings.
  *
  * Ringing is expensive. The sender needs about 8 us, and the receiver wakes 25 us later. So a
- * thread rings only when a ring asks for it, and rings are counted. `Atomics.waitAsync` is equally
- * fast, but it does not keep the event loop alive. It also needs a promise per sleep and cannot be
- * cancelled when a thread ends.
+ * thread rings the bell only when a ring buffer requests a wake-up, and counts how often it does.
+ * `Atomics.waitAsync` is equally fast, but it does not keep the event loop alive. It also needs a
+ * promise per sleep and cannot be cancelled when a thread ends.
  *
  * The doorbell does not know the rings and does not detect dead threads. Messages to a dead thread
  * are lost.

@@ -2,9 +2,9 @@
  * Limits the speed of compaction and other background jobs, so that they give way to requests (like
  * SILK: Balmau et al., ATC 2019). While table reads are slow or shards are late for their turns,
  * jobs slow down step by step. They speed up again when requests are undisturbed. Merge debt sets a
- * minimum rate, because postponed merging makes every read more expensive. At half of the debt that
- * stops writers, jobs have no limit and do not pause between bursts (job-worker.ts). Flushes have
- * no limit, because writers wait for them.
+ * minimum rate, because postponed merging makes every read more expensive. Once the debt reaches
+ * half of the level that stalls writers, jobs have no limit and do not pause between bursts
+ * (job-worker.ts). Flushes have no limit, because writers wait for them.
  *
  * This file only calculates. The node thread reads the signals and sets the rate.
  */
@@ -30,7 +30,7 @@ const leastBytesPerSecond = 24 * MiB
 const mostBytesPerSecond = 512 * MiB
 const slowReadsMax = 16
 const lateMsMax = 5
-/** From this debt on, jobs have no limit. */
+/** At or above this debt, jobs have no limit. */
 const debtFree = 0.5
 
 export class JobPace {

@@ -83,7 +83,7 @@ export class JobPool implements Jobs {
   }
 }
 
-/** Loads piscina with the first job. A store that is opened for a moment has none. */
+/** Loads piscina with the first job. A short-lived store runs no jobs. */
 async function makePool(maxThreads: number): Promise<Piscina> {
   const { Piscina } = await import('piscina')
   const pool = new Piscina({
@@ -103,7 +103,7 @@ async function makePool(maxThreads: number): Promise<Piscina> {
 
 /**
  * Starts a thread again after one failed to start, for example without free file descriptors. The
- * pool starts threads only when it gets a new job, and there may be none while others wait.
+ * pool starts threads only when it gets a new job, so queued jobs could otherwise wait forever.
  */
 function startThreadsAgain(pool: Piscina): void {
   let isDue = false

@@ -129,7 +129,7 @@ export type ToThread =
   | { readonly type: 'close' }
   /** Hold the files that a backup copies. Answered by `held`. */
   | { readonly type: 'hold' }
-  /** Release held files: only the log, which is copied now, or everything. */
+  /** Release held files: only the log, once it is copied, or everything. */
   | { readonly type: 'release'; readonly what: 'log' | 'all' }
 
 export type AdminRequest =
@@ -149,7 +149,8 @@ export type FromThread =
   | { readonly type: 'bucketsTaken'; readonly version: number }
   | { readonly type: 'unsyncedWanted' }
   /**
-   * The actor must be replaced: clients or other nodes know writes of it that are missing here.
+   * The actor must be replaced: clients or other nodes have seen writes by it that are missing
+   * here.
    */
   | { readonly type: 'actorIsStale'; readonly low: number; readonly high: number }
   | { readonly type: 'listening'; readonly port: number; readonly reusePort: boolean }

@@ -5,7 +5,7 @@
  *   12 i32 low bits of the monotonic send time in ms, which all threads of a process share
  *   16 the request, its answer or its error (request-codec.ts)
  *
- * The node thread answers every request by its deadline. If an answer finds no room in the ring,
+ * The node thread answers every request by its deadline. If the ring has no room for an answer,
  * the request times out at its sender a little later.
  */
 import { pad4 } from '../../base/bytes.ts'
@@ -26,7 +26,7 @@ export type AskNode = (request: NodeRequest, done: Callback<unknown>) => void
 
 const nodeThread = 0
 const headBytes = 16
-/** Time after its deadline at which a request fails at its sender. */
+/** How long the sender keeps waiting after a request's deadline. */
 const graceMs = 2000
 /** A change of the cluster takes several rounds between its voters. */
 const changeMs = 60_000

@@ -34,7 +34,7 @@ import type { Doorbell } from './doorbell.ts'
  * then start early. With 64 writes in progress this more than doubles the throughput.
  */
 const framesPerPublish = 16
-/** Frames taken from one ring before `mayContinue` is asked again. */
+/** Frames taken from one ring before `mayContinue` is called again. */
 const framesPerDrain = 64
 /** Batches of `framesPerDrain` frames taken from one ring before the next ring's turn. */
 const drainsPerTurn = 8

@@ -24,7 +24,9 @@ const heldUpMs = 1
  */
 export type TurnResult = 'worked' | 'idle' | 'heldUp'
 
-/** Maximum time that a turn takes frames, in milliseconds. Sockets and timers run afterwards. */
+/**
+ * Maximum time that a turn spends on frames, in milliseconds. Sockets and timers run afterwards.
+ */
 export const turnMsMax = 1
 
 export class TurnLoop {
