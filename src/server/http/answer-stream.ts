@@ -62,7 +62,7 @@ export class AnswerStream {
     this.#exchange.response.write(part)
   }
 
-  /** Calls `resume` when the connection can take more, and never if the client disconnects. */
+  /** Calls `resume` when the connection can take more data. Never calls it after a disconnect. */
   whenReady(resume: () => void): void {
     const { response } = this.#exchange
     const guarded = (): void => {

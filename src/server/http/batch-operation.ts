@@ -7,8 +7,8 @@
  *     {"op":"delete","key":"a","ifNoneMatch":"*"}
  *
  * `key64` and `context` are base64url, `value64` is padded base64. `key` and `value` stand for the
- * UTF-8 bytes of the text. A text with half a surrogate pair has none and is refused. A bad
- * operation gets its own problem and does not stop the others.
+ * UTF-8 bytes of the text. A string with an unpaired surrogate is refused. An invalid operation
+ * gets its own problem document and does not stop the others.
  */
 import { durationExpected } from '../../base/duration.ts'
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'

@@ -24,7 +24,8 @@ const untakenBytesMax = 16 * 1024
 const answerHeadBytes = 512
 
 /**
- * Maximum number of reads of one connection that run at once. Their answers are not counted yet.
+ * Maximum number of reads of one connection that run at once. The size of their answers is still
+ * unknown.
  */
 const readsTogetherMax = 32
 
@@ -52,10 +53,10 @@ export class Connection implements ExchangeConnection {
    */
   #lastResponse: ServerResponse | undefined
   #lastBegun: ServerResponse | undefined
-  /** Answer bytes since all answers were last known to be sent. */
+  /** Bytes of answers produced since the connection was last known to be drained. */
   #untakenBytes = 0
   #awaitsTaking = false
-  /** Callbacks of streamed answers, for the end of the connection. */
+  /** Callbacks that notify streamed answers when the connection closes. */
   readonly #streams = new Map<Exchange, () => void>()
 
   /** `start` is called for each request when its turn has come. */
@@ -82,7 +83,7 @@ export class Connection implements ExchangeConnection {
       last.once('finish', () => {
         this.#awaitsTaking = false
         this.#untakenBytes = 0
-        // If that answer closed the connection, no further one can be sent, so start nothing.
+        // If that answer closed the connection, no further answer can be sent, so start nothing.
         if (this.socket.writable) this.#advance()
       })
     }
@@ -157,7 +158,7 @@ export class Connection implements ExchangeConnection {
   }
 
   /**
-   * Calls `act` when an answer without a request can be sent: all finished answers were sent, and
+   * Calls `act` when an unsolicited answer can be sent: all finished answers were sent, and
    * at most the latest request is still unanswered. Never calls it if the connection closes first.
    */
   afterAnswers(act: () => void): void {

@@ -3,9 +3,9 @@
  * each has a request id and a length and is counted once. While the server drains it closes the
  * connection after the answer, and it never writes to a closed connection.
  *
- * If the server closed a connection while a request's body still arrives, the kernel would reset
- * the connection and the client would lose the answer. Such an answer is therefore sent completely.
- * The server then discards further input for a short time (`Limits.lingerMs`,
+ * If the server closed a connection while a request's body is still arriving, the kernel would
+ * reset the connection and the client would lose the answer. Such an answer is therefore sent
+ * completely. The server then discards further input for a short time (`Limits.lingerMs`,
  * `Limits.lingerBytesMax`) before it closes the connection.
  *
  * Streamed answers are in answer-stream.ts and share `begin` and `settle`.
@@ -34,10 +34,10 @@ const dumpBytesMax = 64 * 1024
  */
 const joinedBytesMax = 4096
 
-/** The error message of a read whose answer finds no room. */
+/** The error message of a read that is refused for lack of memory for its answer. */
 export const unreadDetail = 'Too many responses are waiting for slow clients; try again'
 
-/** What an exchange needs of its connection. */
+/** What an exchange needs from its connection. */
 export type ExchangeConnection = {
   readonly socket: Socket
   /** Number of unanswered requests. */
@@ -109,7 +109,7 @@ export class Exchange {
 
   /** Whether the client has disconnected. */
   get gone(): boolean {
-    // The response itself is not told if it waits behind others of its connection.
+    // Node does not destroy a response that is queued behind others, so check the socket too.
     return this.response.destroyed || this.#connection.socket.destroyed
   }
 
@@ -166,8 +166,8 @@ export class Exchange {
   }
 
   /**
-   * Calls `act` when `bytes` of memory are free for the data it reads. `act` has to call its
-   * argument at the end. Answers with an error if `act` throws, or if no memory becomes free within
+   * Calls `act` when `bytes` of memory are free for the data it reads. `act` must call `ended` to
+   * release the memory. Answers with an error if `act` throws, or if no memory becomes free within
    * half of the request's timeout.
    */
   whenRoom(bytes: number, timeoutMs: number | undefined, act: (ended: () => void) => void): void {
@@ -284,9 +284,9 @@ export class Exchange {
   }
 
   /**
-   * Continues with a write. If the thread was stalled (pause-watch.ts), it may be too late for
-   * that: the client has disconnected or the request's timeout has passed. Then the write is
-   * dropped. After a timeout, so are all later requests of the connection.
+   * Continues a write after a stall of the thread (pause-watch.ts). Drops the write if the client
+   * has disconnected or the request has timed out. A timeout also drops all later requests of the
+   * connection.
    */
   unlessGivenUp(goOn: () => void): void {
     this.front.pauses.whenCaughtUp((waitedMs) => {
@@ -301,8 +301,8 @@ export class Exchange {
   }
 
   /**
-   * Calls `act` if the connection closes before the exchange has ended. An answer that waits behind
-   * others is not told otherwise.
+   * Calls `act` if the connection closes before the exchange has ended. Node emits no event for a
+   * response that is queued behind others.
    */
   onceCut(act: () => void): void {
     this.#connection.onceCut(this, act)

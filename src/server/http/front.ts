@@ -39,9 +39,9 @@ export type HttpLimits = {
    */
   readonly pendingBodyBytesMax: number
   /**
-   * Maximum bytes of answers that clients have not received yet, over all connections and without
-   * small answers. A read that does not fit gets 503 OVERLOADED. One answer is always allowed,
-   * whatever its size.
+   * Maximum bytes of answers that clients have not received yet, summed over all connections. Small
+   * answers do not count. A read that does not fit gets 503 OVERLOADED. One answer is always
+   * allowed, whatever its size.
    */
   readonly pendingAnswerBytesMax: number
 }
@@ -98,7 +98,7 @@ export class Front {
   readonly counters: HttpCounters
   readonly logger: HttpLogger | undefined
   readonly answerBudget: AnswerBudget
-  /** Average bytes that recent reads of batches returned. */
+  /** Moving average of the bytes returned per read in a batch. */
   batchReadBytes = 0
   /** Whether the server is stopping. Every answer then closes its connection. */
   draining = false

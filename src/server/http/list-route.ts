@@ -46,8 +46,8 @@ function bytesOf(page: ListPage): number {
 }
 
 /**
- * Returns the maximum memory that a page needs while it is built. Its bytes are limited, and
- * counted twice because they are copied once.
+ * Returns the maximum memory that a page needs while it is built. Keys and values count twice,
+ * because they are copied once.
  */
 function bytesAtMost({ limit, values }: ListOptions): number {
   const { listReplyBytesMax, keyBytesMax } = Limits

@@ -16,8 +16,8 @@ export const pauseMsMin = 1000
 const lookMs = 200
 const quietTurns = 2
 /**
- * New connections could keep the watch waiting forever. At most this many can have waited when the
- * thread continued, because that is the maximum backlog of a listener.
+ * New connections could keep the watch waiting forever. At most this many can have queued up during
+ * the stall, because that is the maximum backlog of a listener.
  */
 const acceptedMax = 512
 

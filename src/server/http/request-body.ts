@@ -1,7 +1,7 @@
 /**
- * Reads request bodies. Their size is checked while they arrive. A body with a larger announced
- * length is refused before it is read. If the client disconnects early, the body is dropped. A body
- * of one chunk is not copied.
+ * Reads request bodies. Their size is checked while they arrive. A body whose Content-Length
+ * exceeds the limit is refused before it is read. If the client disconnects early, the body is
+ * dropped. A body of one chunk is not copied.
  *
  * Memory is reserved as a body arrives: a multiple of the received bytes, at most its announced
  * length. A client that only announces a large body thus blocks no others, while a body that has
@@ -73,9 +73,7 @@ export function readBody(exchange: Exchange, bytesMax: number, tooLarge: ErrorCo
     isEnded = true
     if (arriving !== undefined) front.arriving.delete(arriving)
   }
-  /**
-   * For bodies that are not read to the end. Otherwise the listeners are freed with their request.
-   */
+  /** Removes the listeners. Needed only if the body is not read to the end. */
   const detach = (): void => {
     arrived()
     request.removeListener('data', onData)
@@ -118,8 +116,8 @@ export function readBody(exchange: Exchange, bytesMax: number, tooLarge: ErrorCo
   }
   const onEnd = (): void => {
     arrived()
-    // The parser may find an error after the body, at the end of the message. The request was
-    // answered then and must not be applied.
+    // The parser may find an error after the body, at the end of the message. In that case the
+    // request is already answered and must not be applied.
     if (exchange.over) return
     front.pauses.look()
     if (front.pauses.isCatchingUp) exchange.unlessGivenUp(take)

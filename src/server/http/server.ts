@@ -228,7 +228,7 @@ export class HttpServer {
     }
   }
 
-  /** Waits until all connections are closed, for about `limitMs`. */
+  /** Waits up to about `limitMs` for all connections to close. */
   async #letLeave(limitMs: number): Promise<void> {
     const byMs = performance.now() + limitMs
     while (performance.now() < byMs && (await this.connections) > 0)
@@ -286,8 +286,8 @@ export class HttpServer {
     server.setTimeout(idleMs, (socket) => this.#onIdle(socket))
     const onRequest = (request: IncomingMessage, response: ServerResponse): void => this.#onRequest(request, response)
     server.on('request', onRequest)
-    // The handler sends `100 Continue` when it reads the body. A request refused for its headers
-    // then never sends one.
+    // The handler sends `100 Continue` when it reads the body. So a client whose headers are
+    // refused never sends the body.
     server.on('checkContinue', onRequest)
     server.on('checkExpectation', onRequest)
     server.on('clientError', (error, socket) => this.#onClientError(error, socket as Socket))
@@ -348,7 +348,7 @@ export class HttpServer {
     if (connection.isDismissed) return
     const exchange = new Exchange(this.#front, connection, request, response)
     if (!connection.arrive(exchange)) {
-      exchange.failWith('OVERLOADED', 'Too many pipelined requests are waiting on this connection', 'none')
+      exchange.failWith('OVERLOADED', 'Too many pipelined requests are waiting; try again', 'none')
     }
   }
 

@@ -1,7 +1,7 @@
 /**
- * How stored values appear in answers: a Content-Type that is safe to send, and the JSON form. JSON
- * has a value as text (`value`) only if it is valid UTF-8, so that no byte is changed. Otherwise it
- * has `value64`.
+ * How stored values appear in answers: a Content-Type that is safe to send, and the JSON form. In
+ * JSON, a value is text (`value`) only if it is valid UTF-8, so that no byte is changed. Otherwise
+ * it is base64 (`value64`).
  */
 import { isUtf8 } from 'node:buffer'
 import type { ReadAnswer, Receipt, StoredValue, WriteAnswer } from '../../replication/requests.ts'

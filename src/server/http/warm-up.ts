@@ -1,5 +1,5 @@
 /**
- * Sends requests through a new node, so that V8 compiles the hot paths before clients come.
+ * Sends requests through a new node, so that V8 compiles the hot paths before clients arrive.
  *
  * The requests store nothing. They read random keys, and write others with `If-Match: *`, which
  * fails. They go to a temporary server on loopback, so the HTTP metrics do not count them.
@@ -12,7 +12,7 @@ import { createHttpServer, type HttpServerOptions } from './server.ts'
 const connections = 16
 const value = 'x'.repeat(100)
 
-/** Asked before each request. */
+/** Checked before each request. */
 type Conditions = { readonly isOver: () => boolean; readonly mayWrite: () => boolean }
 
 /** Sends requests until `isOver` returns true. `options` are those of the node's real server. */
@@ -24,7 +24,7 @@ export async function warmUp(options: HttpServerOptions, conditions: Conditions)
   await server.drain(0)
 }
 
-/** Reads and writes in turns over one connection. Resolves when it is closed. */
+/** Alternates reads and writes over one connection. Resolves when it is closed. */
 function sendRequests(host: string, port: number, { isOver, mayWrite }: Conditions): Promise<void> {
   const socket = connect({ host, port, noDelay: true })
   let count = 0
