@@ -18,7 +18,7 @@ import type {
   UpdateOptions,
 } from './store.ts'
 
-/** Names of options in HTTP, on the command line and in other stores. */
+/** Maps option names from HTTP, the command line and other stores to ours, for suggestions. */
 const elsewhere = { deadline: 'timeoutMs', timeout: 'timeoutMs', ttl: 'ttlMs' }
 const call = { timeoutMs: true, signal: true } as const
 const write = { ...call, w: true, sloppy: true, durability: true } as const

@@ -134,8 +134,8 @@ export type ListedKey = {
 }
 
 /**
- * A key with its values. `value` and its properties belong to the winner, which every node chooses
- * alike.
+ * A key with its values. `value` and its properties belong to the winner, which is the same on
+ * every node.
  */
 export type ListedEntry = ListedKey &
   StoredValue & {
@@ -243,14 +243,14 @@ export interface Bucket {
    */
   batch(operations: readonly BatchOperation[], options?: BatchOptions): Promise<readonly BatchResult[]>
 
-  /** Yields all keys with a prefix, in no useful order. The time limit applies to each page. */
+  /** Yields all keys with a prefix, in no particular order. The time limit applies to each page. */
   list(options: ListOptions & { readonly values: false }): AsyncGenerator<ListedKey, void, undefined>
   list(options?: ListOptions): AsyncGenerator<ListedEntry, void, undefined>
 }
 
 /**
- * A client session over any number of buckets. Its reads include everything that it has written and
- * read before, whichever node answers. Otherwise they reject with SESSION_NOT_MET.
+ * A client session over any number of buckets. Its reads reflect all its earlier reads and writes,
+ * whichever node answers. A read that cannot guarantee this rejects with SESSION_NOT_MET.
  */
 export interface Session extends Bucket {
   /**

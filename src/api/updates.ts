@@ -9,9 +9,7 @@ import { contentTypeOf, encodeValue } from './given-value.ts'
 import { checkTimeout } from './option-checks.ts'
 import type { CallOptions, DeleteOptions, Entry, Key, Merge, PutOptions, UpdateOptions, Written } from './store.ts'
 
-/**
- * After a conflict, an update pauses for at most this power of 2 times the duration of its attempt.
- */
+/** The pause after a conflict is at most `2 ** pauseDoublingsMax` times the attempt's duration. */
 const pauseDoublingsMax = 5
 /**
  * Longest time that a merge blocks other updates of its key. The merge may itself wait for one of
@@ -109,8 +107,8 @@ export class Updates {
 
   /**
    * Waits until the previous update of the key ends. Concurrent updates would only make each other
-   * retry. The preconditions of the writes keep updates correct, so a turn may end early. It does
-   * if a merge takes long.
+   * retry. The preconditions of the writes keep updates correct, so a turn can safely end early if
+   * a merge is slow.
    */
   async #turn(name: string, deadline: number, signal: AbortSignal | undefined): Promise<Turn> {
     const before = this.#turns.get(name)
@@ -159,7 +157,7 @@ async function settledBy<Result>(
     reject(new SunwiseError('ABORTED', 'The caller aborted the update', { outcome: 'none', cause: signal?.reason }))
   signal?.addEventListener('abort', abort)
   const timer = setTimeout(
-    () => reject(new SunwiseError('TIMEOUT', 'The update timed out while it merged siblings', { outcome: 'none' })),
+    () => reject(new SunwiseError('TIMEOUT', 'The update timed out before it could write', { outcome: 'none' })),
     Math.max(0, deadline - performance.now()),
   )
   try {
