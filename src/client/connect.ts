@@ -105,9 +105,7 @@ const CONNECTIONS_MAX = 32
  * long.
  */
 const BATCH_MAX = 128
-/**
- * Default maximum of attempts per request. With the pauses between them, the deadline comes first.
- */
+/** Default maximum of attempts per request. With backoff, the deadline usually comes first. */
 const ATTEMPTS_MAX = 16
 
 export type ConnectOptions = {
@@ -212,7 +210,7 @@ class Connection {
 }
 
 /**
- * Whether a call can be part of a batch. A write with a precondition is sent alone, because it can
+ * Whether a call can be part of a batch. A write with a precondition is sent alone, so that it can
  * be retried.
  */
 function isPlain(options: object): boolean {
@@ -374,7 +372,7 @@ export class Client extends ClientBucket implements Store {
   }
 
   /**
-   * Epoch of the ring by which keys are routed. Undefined if none is known yet, or with a single
+   * Epoch of the ring used to route keys. Undefined if none is known yet, or with a single
    * endpoint.
    */
   get ringEpoch(): number | undefined {

@@ -182,7 +182,7 @@ export class Endpoint {
     sent.on('socket', (socket) => {
       if (!socket.connecting) isConnected = true
       else {
-        // Start the time limit here. Before, the request waited for a free socket of this client.
+        // Start the time limit here. Until now, the request was only waiting for a free socket.
         if (connectMs !== undefined) {
           connectTimer = setTimeout(
             () => fail('NOT_READY', `No connection to ${where} within ${Math.round(connectMs)} ms`),

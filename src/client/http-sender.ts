@@ -10,11 +10,11 @@
  *
  * Servers that hold the key come first, if the ring is known, then the others in rotation. Servers
  * with an open circuit come last. If a server is not ready, the request goes to the next one at
- * once. If it refused, there is a random pause first.
+ * once. After any other refusal, the retry waits for a random time.
  *
- * A read that exceeds that server's 95th latency percentile for its kind of request is also sent to
- * a second one, and the first answer wins (Dean and Barroso, "The tail at scale", 2013). At most
- * one read in ten is hedged in this way.
+ * A read that takes longer than the server's 95th percentile for its kind of request is also sent
+ * to a second server, and the first answer wins (Dean and Barroso, "The tail at scale", 2013). At
+ * most one read in ten is hedged in this way.
  */
 import { checkTimeout } from '../api/option-checks.ts'
 import { SunwiseError } from '../base/errors.ts'

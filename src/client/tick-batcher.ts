@@ -3,7 +3,7 @@
  * and writes separated so that reads can be retried and hedged. A single operation is sent without
  * a batch.
  *
- * The number of operations and the size of a batch are bounded. The client bounds what is in
+ * The number of operations and the size of a batch are bounded. The client limits the operations in
  * progress. If an operation in a batch failed, it is sent once more on its own, within its
  * deadline. This applies to reads, and to writes that changed nothing.
  */
