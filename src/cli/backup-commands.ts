@@ -165,7 +165,7 @@ export async function backupVerifyCommand(context: CommandContext, directory: st
     if (findings.some((finding) => finding.startsWith('tables/'))) {
       note(terminal, 'remove damaged files in tables/; the next backup copies them again if the node still has them')
     }
-    note(terminal, `backup ${number} is ${isWell ? 'whole' : 'damaged'}; read in ${formatDuration(elapsedMs)}`)
+    note(terminal, `backup ${number} is ${isWell ? 'intact' : 'damaged'}; read in ${formatDuration(elapsedMs)}`)
   }
   return isWell ? 0 : 1
 }

@@ -117,7 +117,7 @@ export async function clusterLeaveCommand(context: CommandContext, node: string)
   await change(context, client, 'leave', { nodeId }, `${node} leaves`)
 }
 
-/** Cancels that a node leaves. */
+/** Cancels the removal or replacement of a node. */
 export async function clusterStayCommand(context: CommandContext, node: string): Promise<void> {
   await using client = clientOf(context)
   const nodeId = await nodeOf(client, node)

@@ -1,4 +1,4 @@
-/** The input of every command: its process, the settings, and its own options as typed. */
+/** The input of every command: its process, the settings, and its own unparsed options. */
 import { durationExpected, parseDurationMs } from '../base/duration.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { HttpClient } from '../client/http-client.ts'

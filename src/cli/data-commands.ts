@@ -1,6 +1,6 @@
 /**
  * `get`, `put`, `delete` and `list`. Each sends one request, and `list` sends one per page. `get`
- * writes exactly the bytes of the value. Only on a terminal, a newline follows. `-o json` prints
+ * writes exactly the bytes of the value. It adds a newline only on a terminal. `-o json` prints
  * `value` for text, and `value64` for other bytes.
  */
 import { open } from 'node:fs/promises'

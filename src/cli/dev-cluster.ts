@@ -28,7 +28,7 @@ import { note, tell } from './terminal.ts'
 
 /** Pause before a restart. It gives users time to see how the others react. */
 const restartMs = 5000
-/** This many exits of one node in a row, each within `steadyMs` of its start, end the cluster. */
+/** The cluster stops if a node exits this many times in a row within `steadyMs` of starting. */
 const endsMax = 3
 const steadyMs = 30_000
 const foundRetryMs = 50
@@ -47,7 +47,7 @@ export function devNodesOf(context: CommandContext): number {
 /** Settings that differ between the nodes. */
 const ownSettings: readonly SettingName[] = ['dataDir', 'name', 'http', 'peer', 'join', 'output']
 
-/** Returns the typed options that all nodes share. They inherit the environment anyway. */
+/** Returns the command-line options that all nodes share. They inherit the environment anyway. */
 function commonWords({ options, settings }: CommandContext, count: number): string[] {
   // The nodes share the cores of one machine.
   const words = settings.shards === 0 ? [`--shards=${Math.max(1, Math.floor(availableParallelism() / count))}`] : []
@@ -134,8 +134,8 @@ class DevCluster {
   }
 
   /**
-   * Makes n1 found the cluster. n1 refuses until enough other nodes answer, and if it is in a
-   * cluster already.
+   * Makes n1 found the cluster. n1 refuses while too few other nodes answer, or if it is already in
+   * a cluster.
    */
   async #found(ready: DevProcess['ready']): Promise<void> {
     let isDone = false

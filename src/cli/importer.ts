@@ -7,7 +7,7 @@
  * - If the server fails as a whole, no more records are sent. `resumeAfter` is the number of
  *   leading records that need not be sent again.
  * - Memory is bounded: at most `concurrency` batches plus the one being filled, each of at most
- *   `BATCH_BYTES` and one record.
+ * `BATCH_BYTES` plus one record.
  */
 import { SunwiseError } from '../base/errors.ts'
 import type { HttpClient } from '../client/http-client.ts'

@@ -38,8 +38,7 @@ process.stdout.on('error', () => servesOthers || process.exit(1))
 // Messages on stderr are optional.
 process.stderr.on('error', () => {})
 
-// A child process with an IPC channel, as `dev --nodes` starts them, stops when its parent has
-// ended.
+// `dev --nodes` starts its nodes with an IPC channel. Such a node stops when its parent exits.
 if (process.channel !== undefined) process.once('disconnect', () => process.kill(process.pid, 'SIGTERM'))
 
 // Loaded only by the commands that need them.

@@ -414,8 +414,8 @@ export async function runCommandLine(
     return code
   } catch (error) {
     if (error instanceof CommanderError) {
-      // Commander has printed the error. Requested help is a success. Help because a command is
-      // missing is an error.
+      // Commander has printed the error. `--help` is a success, but help shown for a missing
+      // command is an error.
       return error.exitCode === 0 ? 0 : 2
     }
     reportFailure(terminal, error, 'text')

@@ -1,5 +1,5 @@
 /**
- * Shows the progress of long work on stderr: an updated bar on a terminal, or a line every ten
+ * Shows the progress of long-running work on stderr: a live bar on a terminal, or a line every ten
  * seconds elsewhere, which keeps logs short.
  */
 import { formatBytes, formatCount, formatDuration } from './quantity.ts'

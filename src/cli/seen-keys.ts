@@ -6,7 +6,7 @@
 import { KeyHash } from '../base/key-hash.ts'
 
 const firstSlots = 1 << 12
-/** These keys need 128 MiB of slots, half of which are used. */
+/** This many keys need a table of 128 MiB, at a load factor of one half. */
 const keysMax = 1 << 23
 
 export class SeenKeys {

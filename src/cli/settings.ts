@@ -56,7 +56,7 @@ export type SettingValues = {
 export type SettingName = keyof SettingValues
 
 /**
- * A row of the table. `parse` receives the text as typed. It returns the value, or undefined if the
+ * A row of the table. `parse` receives the raw text. It returns the value, or undefined if the
  * text is invalid.
  */
 export type Setting<Value> = {
@@ -408,7 +408,7 @@ const foreignVariable =
 
 /** The sources of settings. */
 export type SettingSources = {
-  /** Typed values of flags by setting name. `true` for a flag without an argument. */
+  /** Unparsed values of flags, by setting name. `true` for a flag without an argument. */
   readonly flags: Readonly<Record<string, unknown>>
   readonly environment: Readonly<Record<string, string | undefined>>
   /**

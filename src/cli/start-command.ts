@@ -174,7 +174,7 @@ export function startCommand(context: CommandContext, startServer: StartServer):
   return serve(context, startServer)
 }
 
-/** Prints examples on stderr that write to one node and read from another one, or from the same. */
+/** Prints example commands on stderr. They write to `writtenAt` and read from `readAt`. */
 export function printExamples(context: CommandContext, writtenAt: string, readAt: string): void {
   const { terminal } = context
   if (context.output === 'json') return

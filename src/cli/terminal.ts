@@ -42,7 +42,7 @@ export function isPlainLine(text: string): boolean {
   return !commanding.test(text)
 }
 
-/** Escapes control characters except newlines, in the syntax of JSON. So JSON keeps its meaning. */
+/** Replaces control characters, except newlines, with JSON escapes, so that JSON stays valid. */
 export function escapeCommands(text: string): string {
   return text.replace(commandingButNewline, (character) =>
     Array.from({ length: character.length }, (_, unit) => {

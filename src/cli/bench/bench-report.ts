@@ -50,8 +50,8 @@ export function resultObject(result: BenchResult): Record<string, number | strin
 }
 
 /**
- * Returns one line per power of two, in nanoseconds, that has operations: their number, their
- * share, the cumulative share and a bar.
+ * Returns one line for each non-empty latency bucket (powers of two, in nanoseconds): the number of
+ * operations, their share, the cumulative share and a bar.
  */
 export function histogramLines(result: BenchResult): string[] {
   const { histogram } = result

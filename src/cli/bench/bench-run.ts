@@ -3,8 +3,8 @@
  * the previous one is done. Reads are synchronous on this thread, as in an application. Writes are
  * awaited.
  *
- * A read must return a value that was written for its record. If this command had a write of the
- * record acknowledged, the read must find one. Any other result ends the run.
+ * A read must return a value that was written for its record. If this command has successfully
+ * written the record, the read must find a value. Any other result ends the run.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { SunwiseError } from '../../base/errors.ts'

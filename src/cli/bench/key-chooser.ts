@@ -79,8 +79,8 @@ export class ZipfianChooser implements KeyChooser {
 }
 
 /**
- * Has the popularity of a Zipfian distribution, but the popular records are spread over all
- * numbers. As in YCSB, several ranks can map to the same record.
+ * Follows a Zipfian distribution, but spreads the popular records over all numbers. As in YCSB,
+ * several ranks can map to the same record.
  */
 export class ScrambledChooser implements KeyChooser {
   readonly #zipfian: ZipfianChooser
