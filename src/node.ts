@@ -324,7 +324,7 @@ export class Node {
     this.membership.join([...new Set([...others, ...options.seeds])], nowMs)
   }
 
-  /** Whether a topology from an earlier run is not used yet, because the files may be old. */
+  /** Whether the stored topology is on hold until the rollback check has a verdict. */
   get #isChecking(): boolean {
     return this.#routing === undefined && this.chain.topology !== undefined
   }
@@ -343,7 +343,7 @@ export class Node {
     if (verdict === 'current') this.#options.trustActor()
     if (verdict !== 'old') return this.#begin()
     this.chain.forgetVotes()
-    // Serve nothing until the catalog has this. Otherwise the next start would not know it.
+    // Serve nothing until the loss is in the catalog. Otherwise a restart would forget it.
     this.#lost.addAll(() => this.#begin())
     if (this.#routing === undefined) return
     this.#doubt()
@@ -422,8 +422,8 @@ export class Node {
   }
 
   /**
-   * Call this when a shard has stopped. It returns with the data in its log, which may be less than
-   * it reported. So its exchanges restart.
+   * Call this when a shard has stopped. It will recover only the data in its log, which may be less
+   * than it reported. So all exchanges restart.
    */
   shardDown(shard: number): void {
     this.#doubt()
@@ -492,8 +492,8 @@ export class Node {
   }
 
   /**
-   * Handles a message that was not sent because no process listened at its address. The request
-   * behind it is refused at once instead of timing out.
+   * Handles a message that was not sent because no process listened at its address. The request in
+   * it is refused at once instead of timing out.
    */
   returned(address: string, bytes: Uint8Array): void {
     const routing = this.#routing
@@ -588,8 +588,8 @@ export class Node {
 }
 
 /**
- * Returns a higher number than at any earlier start. If it cannot be stored, the other members
- * report the last one, and the node goes above it.
+ * Returns an incarnation number above that of any earlier start. If storing it fails, the next run
+ * learns the last number from the other members and picks a higher one.
  */
 function nextIncarnation(catalog: Catalog): number {
   const incarnation = storedNumber(catalog, incarnationKey) + 1
