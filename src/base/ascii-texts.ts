@@ -1,7 +1,7 @@
 /**
  * A fixed-size cache of strings decoded from ASCII bytes, such as node names and content types. A
- * hit allocates nothing. A new string replaces the one in the same place, so the cache holds at
- * most `places` strings.
+ * hit allocates nothing. A new string replaces the one in the same slot, so the cache holds at most
+ * `places` strings.
  */
 import { assert } from './assert.ts'
 

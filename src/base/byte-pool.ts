@@ -10,7 +10,7 @@ import { copyBytes, copyOf } from './bytes.ts'
 const blockBytes = 64 * 1024
 /** A sixteenth of a block, which bounds the space lost at a block's end. */
 const pooledBytesMax = 4 * 1024
-/** Slack below this size does not justify a copy. */
+/** Wasting fewer bytes than this is cheaper than a copy. */
 const smallBytes = 256
 
 export class BytePool {

@@ -32,7 +32,7 @@ export function copyBytes(source: Uint8Array, from: number, target: Uint8Array, 
   for (let index = 0; index < bytes; index++) target[to + index] = source[from + index]!
 }
 
-/** Returns a copy in a buffer of its own. `slice` would not do: on a Buffer it returns a view. */
+/** Returns a copy in a new buffer. Avoids `slice`, which returns a view if called on a Buffer. */
 export function copyOf(bytes: Uint8Array, start = 0, end: number = bytes.length): Uint8Array {
   const copy = new Uint8Array(end - start)
   copyBytes(bytes, start, copy, 0, end - start)

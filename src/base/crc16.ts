@@ -4,8 +4,8 @@
  */
 
 /**
- * Four tables of 256 entries, for slicing by 4. Table k gives the effect of a byte that k more
- * bytes follow.
+ * Four tables of 256 entries, for slicing by 4. Table k gives the effect of a byte that is followed
+ * by k more bytes.
  */
 const tables = new Uint16Array(4 * 256)
 for (let byte = 0; byte < 256; byte++) {

@@ -10,9 +10,7 @@ import { type ErrorCode, SunwiseError } from './errors.ts'
 export type BytesLike = ArrayBufferView | ArrayBufferLike
 
 const encoder = new TextEncoder()
-/**
- * Strings up to this length are encoded in JavaScript, because a call of the encoder costs more.
- */
+/** Strings up to this length are encoded in JavaScript, because calling TextEncoder costs more. */
 const shortTextMax = 64
 
 /** Returns the bytes of a key. Does not check the length. @throws BAD_KEY */

@@ -4,7 +4,7 @@
  */
 import type { ByteReader, ByteWriter } from './bytes.ts'
 
-/** Stands for an absent id. No node or cluster has it. */
+/** Represents a missing id. No node or cluster has it. */
 export const noId = '0000000000000000'
 
 export function idOf(low: number, high: number): string {

@@ -16,7 +16,7 @@ export function checkSignal(signal: unknown, code: 'BAD_REQUEST' | 'BAD_CONFIG' 
   throw new SunwiseError(code, "The option 'signal' is not an AbortSignal; pass the `signal` of a controller")
 }
 
-/** Refuses strings: they compare like numbers but concatenate instead of adding. */
+/** Requires a number. A numeric string would pass range checks, but `+` would concatenate it. */
 function checkMs(name: string, value: unknown, code: ErrorCode): void {
   if (typeof value === 'number') return
   throw new SunwiseError(code, `The option '${name}' is of type ${typeof value}; expected a number of milliseconds`)

@@ -19,7 +19,7 @@
  * A frame starts at a multiple of 8 and does not wrap around the end of the data:
  *
  *      0 u32 kind << 29 | bytes   bytes: length of the payload, without padding
- *      4 u32 stamp                index of the frame xor 'RING', which tells it from earlier laps
+ *      4 u32 stamp                index of the frame xor 'RING', to detect frames of earlier laps
  *      8 payload, padded to 8
  *
  *     kind 0  whole     the payload is one message

@@ -57,8 +57,8 @@ export class RingProducer {
   #targetI32: Int32Array
   #start = 0
   /**
-   * Bytes of the outbox's oldest message that are already in the ring, or -1 if its first piece is
-   * not.
+   * Bytes of the outbox's oldest message that are already in the ring, or -1 before its first
+   * piece.
    */
   #headSent = -1
 
@@ -197,7 +197,7 @@ export class RingProducer {
   /**
    * Asks the consumer to ring when half of the ring is free. Call it after `reserve` returned -1
    * and after `publish`. Returns true if half is free already: no bell will ring, and either any
-   * frame fits or `publish` can move the outbox on.
+   * frame fits or `publish` can move more of the outbox into the ring.
    */
   wantRoom(): boolean {
     Atomics.store(this.#header, HeaderWord.producerWaits, 1)
@@ -267,7 +267,7 @@ export class RingProducer {
     const sent = isFirst ? 0 : this.#headSent
     const prefixBytes = isFirst ? firstPrefixBytes : 0
     let pieceBytes = Math.min(bytes - sent, this.frameBytesMax - prefixBytes)
-    // Cut the piece to end with the data instead of adding padding, unless that makes it tiny.
+    // Shorten the piece to fit before the wrap-around instead of padding, unless it would be tiny.
     const toEnd = this.#capacityBytes - (this.#write & this.#indexMask) - frameHeaderBytes - prefixBytes
     if (toEnd < pieceBytes && toEnd * 4 >= this.frameBytesMax) pieceBytes = toEnd
     const start = this.#reserveInRing(prefixBytes + pieceBytes)

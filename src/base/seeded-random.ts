@@ -11,7 +11,7 @@
 import { assert } from './assert.ts'
 
 /**
- * A seeded generator with the draws that tests and simulators need. It satisfies `Random` of env.ts
+ * A seeded generator with helper methods for tests and simulators. It satisfies `Random` of env.ts
  * but cannot declare it, because this layer may not import that file.
  */
 export class SeededRandom {

@@ -27,7 +27,10 @@ export const freshMemory: WorkMemory = {
 
 const bytesLeast = 1 << 10
 
-/** Returns the bytes of a size class. Each power of two has four, so at most a fifth is wasted. */
+/**
+ * Returns the bytes of a size class. There are four classes per power of two, so at most a fifth is
+ * wasted.
+ */
 function bytesOf(size: number): number {
   return (bytesLeast / 4) * (4 + (size % 4)) * 2 ** Math.floor(size / 4)
 }
