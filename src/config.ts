@@ -28,7 +28,8 @@ export const Limits = {
    */
   clusterMembersMax: 1000,
   /**
-   * Nodes that gossip covers, including joining and removed ones. News of further nodes is ignored.
+   * Nodes that gossip covers, including joining and removed ones. Updates about any others are
+   * ignored.
    */
   membersKnownMax: 2000,
   memberAddressBytesMax: 255,
@@ -40,15 +41,15 @@ export const Limits = {
    */
   clockOffsetMsMax: 500,
   /**
-   * Partitions that move at the same time. The number starts at the minimum and grows to what moves
-   * in a few seconds (cluster/topology/move-driver.ts). Small batches keep barriers short and
-   * aborts cheap. The maximum is all partitions of a default cluster.
+   * Partitions that move at the same time. The batch size starts at the minimum and grows until a
+   * batch takes a few seconds (cluster/topology/move-driver.ts). Small batches keep barriers short
+   * and aborts cheap. The maximum is all partitions of a default cluster.
    */
   movingPartitionsMin: 64,
   movingPartitionsMax: 1024,
   /**
-   * Recent changes listed in a topology. A node that lags by no more than this learns the result of
-   * its own change.
+   * Recent changes listed in a topology. A node that lags by at most this many epochs can still
+   * tell whether its own change was applied.
    */
   topologyChangesMax: 64,
   /**
@@ -79,7 +80,7 @@ export const Limits = {
   contentTypeBytesMax: 255,
   /** A longer If-Match list is 400 BAD_REQUEST. Frames hold its length in one byte. */
   ifMatchETagsMax: 255,
-  /** From this many siblings on, each write counts as a warning. */
+  /** A write that leaves at least this many siblings counts as a warning. */
   siblingsWarn: 25,
   /**
    * Maximum siblings of a key. Client writes that would add one more get 409 TOO_MANY_SIBLINGS.
@@ -89,7 +90,7 @@ export const Limits = {
   /** A context token longer than this is 400 BAD_CONTEXT. */
   contextBytesMax: 6 * KiB,
   /**
-   * A longer session token is 400 BAD_SESSION. This size fits some 125 keys. Reads of other keys
+   * A longer session token is 400 BAD_SESSION. This size fits about 125 keys. Reads of other keys
    * that the session used ask more replicas (versions/session-token.ts). A few tokens fit in the
    * header of a request.
    */
@@ -129,8 +130,8 @@ export const Limits = {
   listWholeKeysMax: 1000,
   /**
    * Share of a shard's memory budget for the key orders that lists of large partitions need. Beyond
-   * it, the least recently used order is dropped. An order that alone exceeds it is cut short, and
-   * the list then waits for another one.
+   * it, the least recently used order is dropped. If a single order exceeds it, that order is
+   * truncated, and the list waits for a new order for the remaining keys.
    */
   listOrdersShare: 1 / 16,
   /** A key order that no list has used for this long is dropped. */
@@ -165,8 +166,8 @@ export const Limits = {
    */
   hintAgeMsMax: 3 * 3_600_000,
   /**
-   * Default rate, per second, for hints, replica comparison and moves together. It is a quarter of
-   * a gigabit link, which leaves the rest to requests. 100 GiB move in less than an hour.
+   * Default combined rate limit for hints, replica comparison and moves. It is a quarter of a
+   * gigabit link, which leaves the rest to requests. 100 GiB move in less than an hour.
    */
   repairBytesPerSecondDefault: 32 * MiB,
   /**
@@ -189,7 +190,7 @@ export const Limits = {
   jobMemoryBytes: 16 * MiB,
   jobMemoryShare: 1 / 8,
   /**
-   * Share of a shard's memory for the filters and indexes of its tables, which need some 3 bytes
+   * Share of a shard's memory for the filters and indexes of its tables, which need about 3 bytes
    * per record of 100 bytes. Beyond it, writes that grow the data get 507 STORE_FULL. The rest is
    * for newer records and caches.
    */
@@ -217,9 +218,9 @@ export const Limits = {
   shardColdBytesMax: 16 * MiB,
   /**
    * Memory per replicated partition for the list of records that will leave its hash tree
-   * (storage/partitions/leaving-list.ts). It fits some thousand deletes and expiring versions, and
-   * is no larger than the tree. If there are more, those that leave last are not listed, and the
-   * tree is rebuilt when their time comes.
+   * (storage/partitions/leaving-list.ts). It fits about a thousand deletes and expiring versions,
+   * and is no larger than the tree. If there are more, the ones that expire last are omitted, and
+   * the tree is rebuilt when they expire.
    */
   treeLeavingBytesMax: 32 * KiB,
   /**
@@ -338,19 +339,19 @@ export const Limits = {
    */
   peerReceiveBytesAllMax: 256 * MiB,
   /**
-   * Addresses for which a node keeps connections or their history. To add one, the least recently
-   * used is dropped. If none can be dropped, `send` refuses.
+   * Addresses for which a node keeps connections or connection history. At the limit, the least
+   * recently used is dropped. If none can be dropped, `send` refuses.
    */
   peerAddressesMax: 4096,
   /** Peer connections after the handshake: two per member. Further ones are refused. */
   peerConnectionsMax: 2048,
-  /** Peer connections before the end of the handshake. For a further one, the oldest is closed. */
+  /** Peer connections before the end of the handshake. At the limit, the oldest is closed. */
   peerStrangersMax: 256,
   /** Time limit for each side of the handshake. After it, the connection is closed. */
   peerHandshakeMs: 5_000,
   /**
-   * If a peer sends messages while this node is still dialing it after this time, the node drops
-   * the attempt and dials again.
+   * If a message arrives from a peer that this node has been dialing for longer than this, the node
+   * aborts the attempt and dials again.
    */
   peerRedialMs: 500,
   /** Time between two pings on a connection. */
@@ -431,7 +432,7 @@ export type Config = {
    */
   readonly scrubBytesPerSecond: number
   /**
-   * Rate of a cluster member for hints, replica comparison and moves together, in bytes per second.
+   * A member's combined rate limit for hints, replica comparison and moves, in bytes per second.
    */
   readonly repairBytesPerSecond: number
   /**
@@ -475,8 +476,8 @@ export function residentBytesMax(memoryBytes: number): number {
 
 /**
  * Returns the heap limit for old objects of a shard's thread, in bytes. Beyond it, the thread dies
- * and the node restarts it. The thread needs 15 MiB plus the bodies and answers in flight, which
- * twice their shares cover.
+ * and the node restarts it. The thread needs 15 MiB plus the bodies and answers in flight. The
+ * limit allows twice their share of the budget.
  *
  * The limit also controls how often V8 collects garbage. Below 2 GiB, V8 lets a heap grow to 1.3 to
  * 2 times its live size. Above, it allows four times, which wastes memory (V8,
@@ -490,7 +491,8 @@ export function shardHeapBytesMax({ memoryBytes, shards }: Pick<Config, 'memoryB
 }
 
 /**
- * Log space beside values: headers of segments and groups, and tombstones, which are never refused.
+ * Log space needed in addition to values: segment and group headers, and tombstones, which are
+ * never refused.
  */
 const recordOverheadBytes = 64 * KiB
 
@@ -499,9 +501,9 @@ const recordOverheadBytes = 64 * KiB
  * refused. Repair is exempt.
  *
  * Replicas that cannot reach each other can each accept this much. The merged set must still fit
- * into one record on every node, however little memory it has. So the replicas divide what the
- * smallest segment takes (`segmentBytesOf` in host/memory-plan.ts), which is 1.5 times the limit of
- * a single node. With 5 replicas, each still accepts a value of the maximum size.
+ * into one record on every node, however little memory it has. So the replicas share the capacity
+ * of the smallest segment (`segmentBytesOf` in host/memory-plan.ts), which is 1.5 times the limit
+ * of a single node. With 5 replicas, each still accepts a value of the maximum size.
  */
 export function versionSetBytesMax(valueBytesMax: number, replicas = 1): number {
   const alone = Math.max(4 * valueBytesMax, 4 * MiB)

@@ -50,8 +50,8 @@ export type ReadDone = (error: SunwiseError | undefined, bytesRead: number) => v
 export type DiskFile = {
   readonly path: string
   /**
-   * Any thread of this process can read the file by this number, with `Disk.readHandleNow`, until
-   * `close`.
+   * Until `close`, any thread of this process can read the file by passing this number to
+   * `Disk.readHandleNow`.
    */
   readonly handle: number
   /** Returns the current size of the file. */
@@ -184,7 +184,7 @@ export type JobWorld = {
   pace(bytes: number): void
   /** True if the result is no longer needed. The job should then throw CLOSED soon. */
   readonly isCancelled: boolean
-  /** Buffers for the job. It owns what it takes until it ends. The next job reuses them. */
+  /** Buffers that the job owns until it ends. The next job reuses them. */
   readonly memory: WorkMemory
 }
 
