@@ -16,17 +16,17 @@
  *
  * The invariant: a token covers only what its client has seen of this key. A forged context, or one
  * of another key, bucket or cluster, would cover writes that the client never saw, and silently
- * lose them. The mac prevents that. The word at its front keeps contexts apart from other tokens
- * under the same key. Tokens contain 64-bit actor ids, so every node can read them, and a vector
- * has the same token on every node.
+ * lose them. The mac prevents that. Its prefix 'CTX1' separates contexts from other tokens that are
+ * signed with the same key. Tokens contain 64-bit actor ids, so every node can read them, and a
+ * vector has the same token on every node.
  *
  * The dot: a write that leaves siblings returns a context that covers the written version, but not
  * the siblings (version-set.ts: shownToWriter). A vector entry for the written version would also
  * cover earlier siblings of the same actor.
  *
  * The time: a write with a context must be later than everything that its client saw, on any node
- * and however far the clocks differ. Otherwise it would replace the version that the client saw,
- * and then lose, by its time, to one that this version had replaced.
+ * and however far the clocks differ. Otherwise it could replace the version that the client saw,
+ * and then lose to an older version that has a later timestamp.
  *
  * The token is not encrypted: it holds only write counts and a time. It does not expire.
  */
@@ -51,7 +51,7 @@ const macBytes = 8
  */
 const macDomain = 0x31585443
 
-/** Maximum number of actors in a token: 437. */
+/** Maximum number of actors in a token without a dot: 437. */
 export const contextEntriesMax = Math.floor((contextTokenBytesMax - headerBytes - timeBytes - macBytes) / entryBytes)
 
 /**
@@ -62,7 +62,7 @@ export type ContextEntry = {
   readonly high: number
   readonly low: number
   readonly counter: number
-  /** Set for a dot beside the vector: it covers only this write, not those before it. */
+  /** Set for a dot outside the vector: it covers only this write, not those before it. */
   readonly isDot?: true
 }
 
@@ -83,7 +83,7 @@ function extraBytes(version: number): number {
   return version === versionWithTime ? timeBytes : version === versionWithDot ? entryBytes : 0
 }
 
-/** Whether a token names a write by a dot beside its vector. */
+/** Whether a token has a dot in addition to its vector. */
 export function contextHasDot(token: Uint8Array): boolean {
   return token[0] === versionWithDot
 }
@@ -99,7 +99,7 @@ export function contextTimeOf(token: Uint8Array): number {
  * `contextTokenBytesMax`.
  *
  * `latestMs`: the time of the latest version in an lww bucket, else 0. `dot`: a write that is
- * covered beside the vector, only in buckets that keep siblings.
+ * covered in addition to the vector, only in buckets that keep siblings.
  */
 export function encodeContext(
   siphash: SipHash,

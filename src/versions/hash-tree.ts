@@ -1,13 +1,13 @@
 /**
- * Summarises what a replica has of a partition, in 34 KiB: a tree with 4096 leaves over the hashes
+ * Summarises a replica's data for one partition in 34 KiB: a tree with 4096 leaves over the hashes
  * of (key, dots) of all its keys. Two replicas compare their roots, then the children of each node
  * that differs. So the traffic is proportional to the number of leaves that differ.
  *
  * A leaf is the sum of its hashes, each lane modulo 2^32, and a node is the sum of its children. So
  * a write subtracts the key's old hash and adds the new one, without reading the leaf's other keys.
- * It uses sums and not XOR, because the same hash twice must show. (Riak's TicTac trees use XOR of
- * 4 bytes. Cassandra builds chained trees by reading all data.) There are two lanes of 32 bits, so
- * one in 2^64 random differences goes unnoticed.
+ * It uses sums and not XOR, because a hash that is added twice must not cancel out. (Riak's TicTac
+ * trees use XOR of 4 bytes. Cassandra builds chained trees by reading all data.) There are two
+ * lanes of 32 bits, so one in 2^64 random differences goes unnoticed.
  *
  *   node 0        root                 children of node n: 16 n + 1 to 16 n + 16
  *   node 1        first of 16

@@ -42,7 +42,7 @@ export const dotsAheadMax = 65_536
 const entriesMax = 0xffff
 const noBits = new Uint32Array(0)
 /**
- * An empty bitmap up to this size is kept for later dots out of order. A larger one is released.
+ * An empty bitmap up to this size is kept for later out-of-order dots. A larger one is released.
  */
 const keptWordsMax = 32
 
@@ -203,8 +203,8 @@ export class PartitionClock {
   }
 
   /**
-   * Returns the greatest counter of `actor` that has arrived, or 0 for an unknown actor. If it is
-   * this node's own actor, and the counter is above any that this run has used, something is wrong.
+   * Returns the greatest counter of `actor` that has arrived, or 0 for an unknown actor. For this
+   * node's own actor, a counter above any that this run has used indicates a rollback.
    */
   top(actor: ActorIndex): number {
     return this.#find(actor)?.top ?? 0

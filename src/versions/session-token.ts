@@ -1,7 +1,7 @@
 /**
  * The session token: what a client session has written and seen (Terry et al., "Session Guarantees
- * for Weakly Consistent Replicated Data", 1994). The client carries it from node to node. A node
- * that answers a read learns from it what the answer must show. Little-endian, version 1:
+ * for Weakly Consistent Replicated Data", 1994). The client carries it from node to node. It tells
+ * the node that serves a read which writes the answer must include. Little-endian, version 1:
  *
  *     0 u8  format version
  *     1 u8  dropped keys: 0 none, 1 only keys on a majority of their replicas, 2 others, too
@@ -26,14 +26,14 @@
  * a node that died. For a single key its last dots are enough. Version sets travel whole, so a
  * replica that has a write has, or had, everything that its writer saw.
  *
- * **When the token is full** (`sessionTokenBytesMax`, some 125 keys), the keys unused for longest
+ * **When the token is full** (`sessionTokenBytesMax`, about 125 keys), the least recently used keys
  * are dropped. Those on a majority of their replicas go first. From then on, a key that the token
  * does not name is read from a majority of its replicas. It is read from all of them if a dropped
  * key may have been on fewer. So the guarantee holds at a higher cost, and never ends silently.
  *
  * Only this cluster can make tokens. A forged one could make reads fail, or make each of them ask
  * all replicas. The token is not encrypted: it holds only hashes of keys, and counters. It does not
- * expire, and names no node or replica. So any member can read it, also after moves and restarts.
+ * expire, and names no node or replica. So any member can read it, even after moves and restarts.
  */
 
 import { plantedBug } from '../base/planted-bug.ts'
@@ -44,8 +44,8 @@ import { type ActorTable, covers, type Digest, type Vector, type VersionSet } fr
 export const sessionFormatVersion = 1
 
 /**
- * A longer token is refused unread, and none is made. Equals `Limits.sessionBytesMax`, which a test
- * checks.
+ * Longer tokens are never issued, and are refused without being parsed. Equals
+ * `Limits.sessionBytesMax`, which a test checks.
  */
 export const sessionTokenBytesMax = 2 * 1024
 
@@ -93,8 +93,8 @@ export type Session = {
 export type SessionFault = 'length' | 'version' | 'form' | 'code'
 
 /**
- * What a read must show: the dots, or what replaced them. `level`: how many replicas it must read
- * at least.
+ * What a read must show: the dots, or what replaced them. `level`: the minimum number of replicas
+ * to read.
  */
 export type SessionNeed = { readonly dots: readonly ContextEntry[]; readonly level: 'one' | 'quorum' | 'all' }
 
@@ -133,8 +133,8 @@ export function afterRead(
 }
 
 /**
- * Returns the session after a write that left `set`. What the session knew and `set` does not cover
- * is kept, because the replica that took the write may have lacked it.
+ * Returns the session after a write that left `set`. Keeps the session's dots that `set` does not
+ * cover, because the replica that applied the write may have lacked them.
  */
 export function afterWrite(
   session: Session,

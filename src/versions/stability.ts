@@ -1,8 +1,8 @@
 /**
  * Causal stability: which writes of a partition have reached every replica of it. A tombstone can
- * be dropped once all replicas have it and everything that it replaced. If a copy of what it
- * deleted still arrives late, every clock covers it. Age does not matter: a replica that is away
- * holds tombstones back.
+ * be dropped once all replicas have it and everything that it replaced. If a copy of the deleted
+ * version arrives late, every clock covers it, so it is ignored. Age does not matter: tombstones
+ * are kept as long as a replica is down.
  *
  * The same applies to versions with an expiry. A replica may forget one when every replica has it,
  * and it has expired by every replica's own clock.

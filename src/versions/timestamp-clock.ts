@@ -1,9 +1,9 @@
 /**
- * Assigns the times of writes where the last write wins: a hybrid logical clock (Kulkarni et al.,
+ * Assigns timestamps in last-write-wins buckets, with a hybrid logical clock (Kulkarni et al.,
  * 2014). A write gets this host's time, raised if needed to exceed its key's latest timestamp. It
- * never gets a time before one that was assigned or seen earlier, on whatever key. The reason is
- * that earlier versions of the key may have been deleted and forgotten. If a late copy of them
- * arrives from another node, the newer write must win, even if this host's clock was set back.
+ * never gets a time before one that was assigned or seen earlier for any key. The reason is that
+ * earlier versions of the key may have been deleted and forgotten. If a late copy of them arrives
+ * from another node, the newer write must win, even if this host's clock was set back.
  *
  *   mark  the highest time assigned or seen. It never goes back. After a restart it starts where
  *         `begin` says (storage/log/reserved-times.ts stores that)

@@ -149,9 +149,9 @@ function compareDots(a: VectorEntry, b: VectorEntry): number {
  * other versions stay as its siblings. Without a context the write replaces everything that the
  * coordinator sees, as if it had just read it.
  *
- * `dot` is a write that the context covers beside its vector. Its version is replaced if `set` has
- * it. Otherwise the dot is ignored: the vector of a set cannot name it without all earlier writes
- * of its actor.
+ * `dot` is a write that the context covers in addition to its vector. Its version is replaced if
+ * `set` has it. Otherwise the dot is ignored: the vector of a set cannot name it without all
+ * earlier writes of its actor.
  *
  * The dot of `version` must be new. The caller has checked that its counter is above what `set` and
  * `context` know of its actor.
@@ -177,11 +177,11 @@ export function update(set: VersionSet, context: Vector | undefined, version: Ve
 }
 
 /**
- * What an answer shows of a set: the dots that its context covers, and the versions that its ETag
- * names.
+ * The part of a set that an answer reveals: the dots that its context covers, and the versions that
+ * its ETag names.
  */
 export type ShownSet = VersionSet & {
-  /** Covered beside the vector, which would also cover earlier writes of the same actor. */
+  /** Kept outside the vector, where it would also cover earlier writes of the same actor. */
   readonly dot?: VectorEntry | undefined
 }
 
@@ -362,8 +362,8 @@ export function latestOf({ versions }: VersionSet): number {
 }
 
 /**
- * Keeps only the winner, be it a value or a tombstone. For buckets where the last write wins. The
- * vector stays whole, so the losers do not come back.
+ * Keeps only the winning value or tombstone, for last-write-wins buckets. The vector is unchanged,
+ * so the losers do not come back.
  */
 export function resolveLastWriteWins(set: VersionSet, actors: ActorTable): VersionSet {
   if (set.versions.length <= 1) return set
@@ -415,11 +415,11 @@ export function addDotDigest(
 /**
  * Returns a 64-bit digest of the dots and tombstone flags of a set. Equal sets have equal digests
  * on every node, whatever the indices of their actors are there. Different sets have equal digests
- * with a probability of 2^-64. Clients do not choose dots, so they cannot provoke that.
+ * with a probability of 2^-64. Clients do not choose dots, so they cannot force a collision.
  *
  * The digest does not include the values, because a dot names one write. Nor does it include the
- * vector: without `resolveLastWriteWins` the vector follows from the dots. An
- * update of one key changes the digest by known summands.
+ * vector: without `resolveLastWriteWins` the vector follows from the dots. The digest is a sum over
+ * the dots.
  */
 export function digest(set: VersionSet, actors: ActorTable): Digest {
   const sum = { low: 0, high: 0 }
@@ -430,7 +430,7 @@ export function digest(set: VersionSet, actors: ActorTable): Digest {
   return sum
 }
 
-/** Returns the digest of a set whose only version is this one, without the set. */
+/** Returns the digest of a set with this single version, without building the set. */
 export function digestOfDot(actorLow: number, actorHigh: number, counter: number, isTombstone: boolean): Digest {
   const sum = { low: 0, high: 0 }
   addDotDigest(sum, actorLow, actorHigh, counter, isTombstone)
