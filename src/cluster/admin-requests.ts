@@ -1,4 +1,4 @@
-/** The requests of operators about a cluster. */
+/** Operator requests that inspect or change a cluster. */
 import type { SunwiseError } from '../base/errors.ts'
 
 /**
@@ -24,7 +24,7 @@ export type MemberIntent =
     }
 
 /**
- * `now` makes the change. `stage` plans it until a `commit`, together with others. `preview`
+ * `now` makes the change. `stage` adds it to the plan, which `commit` applies as a whole. `preview`
  * changes nothing and returns the expected effects.
  */
 export const changeModes = ['now', 'stage', 'preview'] as const
@@ -35,9 +35,9 @@ export type ClusterChange =
   | { readonly type: 'member'; readonly intent: MemberIntent; readonly mode: ChangeMode }
   /** Founds a cluster at this node, which must be waiting for one. */
   | { readonly type: 'init' }
-  /** Applies the planned changes. `plan` identifies those that the operator has seen. */
+  /** Applies the planned changes. `plan` identifies the plan that the operator reviewed. */
   | { readonly type: 'commit'; readonly plan: string | undefined }
-  /** Drops all planned changes, or that of one node. */
+  /** Drops all planned changes, or only the change of one node. */
   | { readonly type: 'clear'; readonly nodeId: string | undefined }
   /** Starts to compare all replicas now. */
   | { readonly type: 'repair' }

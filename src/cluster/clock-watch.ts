@@ -15,8 +15,7 @@
  * both distrust their clocks.
  *
  * A node that is off uses the time of the others to decide what has expired (`correctionMs`). With
- * two nodes each uses the earlier time: a value that is shown for too long is better than a lost
- * one.
+ * two nodes each uses the earlier time: serving a value for too long is better than losing it.
  *
  * Messages are little-endian, version 1:
  *
@@ -73,7 +72,7 @@ export function decodeClockMessage(bytes: Uint8Array): ClockMessage | undefined 
 
 /**
  * Returns how many milliseconds the other clocks are ahead of this one: the median of `offsets` and
- * of this node's own 0. Of the two middle values of an even number it takes the one farther from 0.
+ * of this node's own 0. With an even count, it takes the middle value that is farther from 0.
  */
 export function medianOffset(offsets: readonly number[]): number {
   const sorted = [...offsets, 0].sort((a, b) => a - b)
@@ -159,8 +158,8 @@ export class ClockWatch {
   tick(nowMs: number): void {
     if (nowMs < this.#nextAskMs) return
     this.#nextAskMs = nowMs + askIntervalMs
-    // If all peers are silent, the offset that several of them showed still counts. That of a
-    // single peer does not, because its clock may have been the wrong one.
+    // If all peers are silent, keep an offset that was measured against several of them. Discard
+    // one measured against a single peer, whose own clock may have been wrong.
     const endMs = this.#heard.size > 1 ? this.#heardMs : nowMs
     for (const [peer, { atMs }] of this.#heard) {
       if (endMs - atMs <= rememberMs) break

@@ -1,9 +1,9 @@
 /**
  * Lets a node without a cluster join one. The node asks the `--join` addresses until a member
- * answers. The answer holds the key that signs the cluster's contexts and cursors, so that those of
- * one node are valid at every other. Only nodes that the transport admits get the key: with
- * certificates, those of this cluster. Without certificates anybody may read and write everything
- * anyway. The key is never sent over HTTP.
+ * answers. The answer holds the key that signs the cluster's contexts and cursors, so that every
+ * node accepts the tokens of the others. Only nodes that the transport admits get the key. With
+ * certificates, it admits only nodes of this cluster. Without them, any peer can already read and
+ * write all data. The key is never sent over HTTP.
  *
  * If there is no cluster yet, `sunwise cluster init` founds one at one node. That node needs the
  * votes of a majority of the listed nodes, its own included. A node votes for one founder at a
@@ -66,7 +66,7 @@ const askIntervalMs = 500
 const askSoonMs = 50
 /** How long the founder waits for votes. A node that is running answers within this time. */
 const claimMs = 3_000
-/** How long a vote binds. By then the founder has founded its cluster, or has failed. */
+/** How long a vote is binding. By then the founder has founded its cluster, or has failed. */
 const voteMs = 10_000
 
 export function encodeAdmission(message: AdmissionMessage): Uint8Array {

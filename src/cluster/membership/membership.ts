@@ -112,8 +112,8 @@ export type MembershipOptions = {
   /** Called with a new incarnation of this node, which must be stored. */
   refuted?(incarnation: number): void
   /**
-   * Whether a member that is down stays in the list, because the cluster still has it as far as
-   * this node knows. Default: always.
+   * Whether to keep a member that is down, because it is still in this node's topology. Default:
+   * always.
    */
   isWanted?(nodeId: string): boolean
   /**
@@ -154,7 +154,7 @@ type Probe = {
 /** A ping on behalf of another member. */
 type Relay = { readonly requester: string; readonly sequence: number; nackAtMs: number; endMs: number }
 
-/** After this many probe intervals, one expected member that is still unknown is contacted. */
+/** Number of probe intervals between attempts to contact an expected but unknown member. */
 const strangerProbes = 5
 const relaysMax = 1024
 /** Maximum number of members that a random choice examines. */
@@ -168,7 +168,7 @@ export class Membership {
   /** All members except this node. */
   #others: Known[] = []
   readonly #suspects = new Set<Known>()
-  /** How many members updates have to reach: those alive or suspected, including this node. */
+  /** Number of alive or suspected members, including this node. Updates must reach them all. */
   #reachable = 1
   readonly #queue: UpdateQueue<MemberUpdate>
   readonly #relays = new Map<number, Relay>()
@@ -445,14 +445,14 @@ export class Membership {
   }
 
   #ping(target: Known, sequence: number, kind: 'datagram' | 'stream'): void {
-    // A member that is suspected or considered dead learns that first, so that it can refute it.
+    // Tell a suspected or dead member its own state first, so that it can refute it.
     const told = target.state === 'alive' ? [] : [this.#updateOf(target)]
     this.#send(target.address, { type: 'ping', sequence, target: target.nodeId }, kind, told)
   }
 
   /**
    * Pings a dead member, which may only have been cut off. A datagram reaches it as soon as the
-   * network heals. A connection may wait before it retries.
+   * network heals. A stream may still be backing off by then.
    */
   #pingLost(): void {
     for (const lost of this.#pickRandom(1, ({ state }) => state === 'dead'))
@@ -578,7 +578,7 @@ export class Membership {
 
   /**
    * Contacts an expected member that is unknown. Nodes that started on different sides of a network
-   * partition never heard of each other, so they do not consider each other dead.
+   * partition do not know each other, so the pings to dead members would never connect them.
    */
   #askStranger(): void {
     const strangers = [...(this.#options.expected?.() ?? [])].filter(([nodeId]) => !this.#members.has(nodeId))
@@ -595,7 +595,7 @@ export class Membership {
     this.#options.send(address, encodeMessage(message), 'stream')
   }
 
-  /** Equal for nodes that know the same, in whatever order they learned it. */
+  /** Hashes the member list. The result does not depend on the order of the members. */
   #digest(): string {
     let low = 0
     let high = 0

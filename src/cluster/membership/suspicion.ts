@@ -10,7 +10,7 @@
  *           of their number
  *
  * A very small cluster has too few other members to confirm. There the time is `least` from the
- * start, but never below `smallClusterMs`, so that one lost ping cannot make a member dead.
+ * start, but never below `smallClusterMs`, so that one lost ping cannot get a member declared dead.
  *
  * In a large cluster updates need more hops, so `least` grows with log n. Each hop takes only a
  * fraction of a second, so beyond `leastMsMax` a stalled member needs no more time to refute.

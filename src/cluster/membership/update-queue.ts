@@ -1,8 +1,7 @@
 /**
- * Updates about members that wait to be sent. They travel with messages that are sent anyway, the
- * least sent first. Each is sent until all members have it with high probability (Das, Gupta,
- * Motivala, "SWIM", 2002: a multiple of log n times). A newer update about a member replaces the
- * older one.
+ * Updates about members that wait to be sent. They are piggybacked on other messages, least often
+ * sent first. Each is sent until all members have it with high probability (Das, Gupta, Motivala,
+ * "SWIM", 2002: a multiple of log n times). A newer update about a member replaces the older one.
  */
 
 type Queued<Update> = { readonly update: Update; readonly bytes: number; sent: number; readonly order: number }

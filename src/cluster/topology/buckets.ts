@@ -6,8 +6,8 @@ import { type BucketLevel, type Refusal, refusal, type Topology, type TopologyBu
 type Properties = Omit<TopologyBucket, 'id' | 'name'>
 
 /**
- * Requested properties of a bucket. Undefined leaves a property as it is. Null resets it to the
- * server's default, or to none.
+ * Requested properties of a bucket. Undefined leaves a property as it is. Null clears it, so that
+ * the server's default applies if there is one.
  */
 export type BucketProperties = {
   readonly [Name in keyof Properties]?:

@@ -123,8 +123,8 @@ export type ChainOptions = {
   /** Called after this node has adopted another epoch. */
   changed?(topology: Topology, before: Topology | undefined): void
   /**
-   * Called each time a node turns out to have a different topology of the same epoch. Either a
-   * chain was forced, or data was copied. An operator has to look into it.
+   * Called each time a node turns out to have a different topology of the same epoch. Either an
+   * epoch was forced, or a data directory was copied. An operator must investigate.
    */
   forked?(epoch: number, nodeId: string): void
 }

@@ -1,8 +1,8 @@
 /**
  * Changes of members that an operator plans, reviews and then commits.
  *
- * Changes are staged one by one and made in one step, so that data moves only once. The topology
- * contains them. So every node shows the same changes, and no restart loses them. A node has at
+ * Changes are staged one by one and made in one step, so that data moves only once. They are stored
+ * in the topology, so every node shows the same changes and they survive restarts. A node has at
  * most one staged change. A later one replaces it.
  *
  * `planOf` computes the effect of changes before they are made: how much each node would hold, what
@@ -37,7 +37,7 @@ export function stage(topology: Topology, change: StageableChange): Topology | R
   const at = topology.staged.findIndex(isReplaced)
   const next = stagedOf(topology, change)
   const rest = topology.staged.filter((each, index) => index !== at && !isReplaced(each))
-  // A change to what the member is already only removes the staged one.
+  // If the change would have no effect on the member, only remove its staged change.
   const isNeeded = membersAfter(topology, [next]) !== topology.members
   const staged = isNeeded ? rest.toSpliced(at === -1 ? rest.length : at, 0, next) : rest
   if (staged.length > Limits.stagedChangesMax)
@@ -97,7 +97,7 @@ export type NodeShare = {
   readonly nodeId: string
   readonly before: number
   readonly after: number
-  /** Those that it does not have yet. */
+  /** Partitions that it must receive from other nodes. */
   readonly receives: number
 }
 

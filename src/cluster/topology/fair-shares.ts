@@ -30,7 +30,7 @@ export type ZoneSpread = {
   readonly full: number
 }
 
-/** Operators are warned above this. */
+/** Operators get a warning if the fullest node holds more than this multiple of its share. */
 const unevennessMax = 1.1
 
 type Bounded = { readonly weight: number; readonly least: number; readonly most: number }
@@ -50,7 +50,7 @@ export function zoneSpreadOf(members: readonly PlacementMember[], copies: number
 
 /**
  * Returns the load of the fullest of `members` equal nodes, relative to its fair share. No
- * placement can do better, because replicas are whole.
+ * placement can do better, because a replica cannot be split.
  */
 export function leastUnevenness(members: number, copies: number, partitions: number = Limits.partitions): number {
   const share = (partitions * Math.min(copies, members)) / members

@@ -37,7 +37,7 @@ export function invariantsOf(topology: Topology): readonly string[] {
   return problems
 }
 
-/** Returns what is wrong with a member by itself, or undefined. */
+/** Returns what is wrong with a member's own fields, or undefined. */
 export function memberProblem({ nodeId, address, weight, zone }: StagedMember): string | undefined {
   if (!isNodeId(nodeId)) return `id "${nodeId.slice(0, 100)}": it must be 16 hexadecimal digits`
   if (!isText(address, 1, Limits.memberAddressBytesMax)) return 'address: it is empty or too long'

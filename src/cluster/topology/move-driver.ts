@@ -1,7 +1,7 @@
 /**
- * Takes the moves of a topology from stage to stage, as soon as its nodes are ready. One node
- * drives them: the first voter that answers. If two nodes consider themselves the driver, that does
- * no harm, because each step names the stage that it starts from.
+ * Advances partition moves from stage to stage, as soon as the nodes are ready. One node drives
+ * them: the first voter that answers. If two nodes consider themselves the driver, that does no
+ * harm, because each step names the stage that it starts from.
  *
  * Before a step the driver waits for:
  *
@@ -72,7 +72,7 @@ export type MoveParameters = {
 
 export const moveDefaults: MoveParameters = { askIntervalMs: 200, abortAfterMs: 60_000 }
 
-/** For this many intervals after a question, the driver is sent this node's progress. */
+/** After a request from the driver, this node reports its progress for this many intervals. */
 const toldIntervals = 10
 
 function isSame(a: MoveProgress | undefined, b: MoveProgress): boolean {
@@ -207,9 +207,7 @@ export class MoveDriver {
     if (topology.members.some(({ state }) => state !== 'normal')) this.#change(finish)
   }
 
-  /**
-   * Returns whether a node answers. The state of each node is looked up once for all partitions.
-   */
+  /** Returns a predicate for whether a node answers. Looks up each node once for all partitions. */
   #answering({ members }: Topology): (nodeId: string) => boolean {
     const { nodeId: self, isAlive } = this.#options
     const silent = new Set(members.flatMap(({ nodeId }) => (nodeId === self || isAlive(nodeId) ? [] : [nodeId])))
@@ -244,7 +242,7 @@ export class MoveDriver {
     this.#isChanging = true
     this.#options.change(apply, () => {
       this.#isChanging = false
-      // What nodes have reported belongs to the epoch before.
+      // The reports so far refer to the previous epoch, so ask again at once.
       this.#nextAskMs = 0
     })
   }
@@ -323,7 +321,7 @@ class BatchSize {
     this.#isBetween = true
     if (ended === undefined) return this.#next
     const { partitions, beganMs, stage } = ended
-    // A batch that was rolled back only shows that something is wrong.
+    // The duration of a batch that was rolled back says nothing about the transfer speed.
     const isKnown = beganMs !== undefined && !canBeTakenBack(stage)
     this.#next = isKnown ? sizeAfter(partitions, nowMs - beganMs) : Limits.movingPartitionsMin
     return this.#next

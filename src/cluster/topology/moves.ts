@@ -7,10 +7,10 @@
  * the stage that it starts from. So two drivers at once, or a late one, cannot skip a stage.
  *
  * Before a step, nodes have work to do (`workOf`). A bucket uses the first n of a list of replicas.
- * So there is one move for each n that buckets have, and each is judged by itself. For example,
- * with n = 1 a single node has the data. If the first n are the same nodes before and after,
- * nothing moves for those buckets, and no node is waited for. At every stage their requests go to
- * the same nodes.
+ * So the conditions of a move are checked separately for each n in use. For example, with n = 1 a
+ * single node has the data. If the first n are the same nodes before and after, nothing moves for
+ * those buckets, and the driver waits for no node. At every stage their requests go to the same
+ * nodes.
  */
 
 import { plantedBug } from '../../base/planted-bug.ts'
@@ -125,7 +125,7 @@ function atStage(partition: PartitionState, stage: Stage, epoch: number): Partit
   return { ...partition, stage, since: epoch, fence: partition.since }
 }
 
-/** Exchanges with `needed` of the `others`. A node with several of these must do them all. */
+/** The node must exchange data with `needed` of the `others`. It must do all of its entries. */
 export type MoveWork = { readonly others: readonly string[]; readonly needed: number }
 
 /**
@@ -168,9 +168,8 @@ export function isMajorityAt(
 }
 
 /**
- * Returns the silent nodes that a partition cannot move without. These are nodes that have to catch
- * up, and nodes of a list of which no majority answers. Such a node may hold data that no other
- * has.
+ * Returns the unreachable nodes that block a partition's move: nodes that must catch up, and nodes
+ * in a replica list that has no reachable majority. Such a node may hold data that no other has.
  */
 export function missingOf(
   partition: PartitionState,
@@ -293,8 +292,8 @@ export function answersOrJoins(before: Topology, isAlive: (nodeId: string) => bo
 }
 
 /**
- * Returns each node that the moves wait for, once. If there is none, the next step is due. `told`:
- * the progress that nodes have reported.
+ * Returns the nodes that the moves wait for, without duplicates. If there are none, the next step
+ * is due. `told`: the progress that nodes have reported.
  */
 export function waitsOf(
   topology: Topology,

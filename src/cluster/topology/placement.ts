@@ -17,7 +17,7 @@
  * 5. Order: the first node of a list coordinates. Lists are reordered so that each node is first in
  *    its share of them. This moves no data.
  *
- * The result is deterministic and does not depend on the order of members. It takes some
+ * The result is deterministic and does not depend on the order of members. It takes a few
  * milliseconds for a hundred nodes.
  */
 import { assert } from '../../base/assert.ts'
@@ -128,8 +128,8 @@ class Placing {
   walk(): void {
     let ring: readonly VirtualNode[] = this.#ring()
     for (const [partition, list] of this.lists.entries()) {
-      // Drop nodes that have their share. Otherwise the last walks of a large ring would go all the
-      // way round.
+      // Drop nodes that already have their share. Otherwise the last walks on a large ring would
+      // have to scan all of it.
       if (partition % partitionsPerSweep === 0) ring = ring.filter(({ nodeId }) => this.#excess(nodeId) < -rounding)
       if (list.length === this.#spread.copies) continue
       const start = firstAtOrAfter(ring, (partition / this.#partitions) * 2 ** 32)
@@ -155,8 +155,8 @@ class Placing {
   }
 
   /**
-   * Gives replicas that move in any case to nodes that are a replica or more below their share. On
-   * a new ring `level` does this.
+   * Reassigns replicas that must move anyway to nodes that are at least one replica below their
+   * share. On a new ring `level` does this.
    */
   refill(): void {
     const refilled = [...this.lists.keys()].filter((partition) => {
@@ -169,8 +169,8 @@ class Placing {
   }
 
   /**
-   * Gives `nodeId` a replica along the shortest chain to a node above its share. Each node of the
-   * chain takes a place of the next. Returns false if that fails.
+   * Gives `nodeId` a replica along the shortest chain to a node above its share. Each node in the
+   * chain takes over one replica from the next. Returns false if that fails.
    */
   #refillOne(nodeId: string, refilled: readonly number[]): boolean {
     const met = new Set([nodeId])
@@ -205,8 +205,8 @@ class Placing {
   }
 
   /**
-   * Moves single replicas from nodes above their share to nodes below theirs, while that brings
-   * both closer.
+   * Moves single replicas from nodes above their share to nodes below theirs, as long as that evens
+   * out their loads.
    */
   level(): void {
     for (let isMoving = true; isMoving; ) {
@@ -265,8 +265,8 @@ class Placing {
     const own = inZone(zone)
     if (own < Math.min(full, this.#zones.get(zone)!)) return true
     if (own > full) return false
-    // The zone has its `full` replicas. One more must leave enough places for the zones that lack
-    // some.
+    // The zone already has `full` replicas. Allow one more only if enough places remain for the
+    // zones that have fewer.
     let lacking = 0
     for (const [other, nodes] of this.#zones)
       if (other !== zone) lacking += Math.max(0, Math.min(full, nodes) - inZone(other))

@@ -2,13 +2,13 @@
  * The changes that this node wants to make in the chain. They wait in a queue. The first one is
  * proposed for the epoch after the current one.
  *
- *   ballot     stored before it is used, because after a restart it must not stand for another
+ *   ballot     stored before it is used, because after a restart it must not be reused for another
  *              value
  *   no answer  the request is repeated. After several times a new ballot starts
  *   barred     the voter may have forgotten its votes, and counts as one that does not answer. If
  *              the change times out, the error names the voter
- *   beaten     another proposer used a higher ballot. A new ballot starts after a random pause,
- *              which gets longer each time. So two proposers do not beat each other forever
+ *   rejected   another proposer used a higher ballot. A new ballot starts after a random pause,
+ *              which gets longer each time. So two proposers cannot livelock
  *   decided    if the new epoch names the change, the change is made. If it does not, the change is
  *              applied to that epoch and proposed again. After too many epochs this cannot be
  *              known, and the result says so
@@ -28,14 +28,12 @@ import { decodeTopology, encodeTopology } from './topology-bytes.ts'
 
 export type ProposalParameters = {
   /**
-   * A voter that has not answered is asked again after this time, plus or minus half of it. After
+   * A voter that has not answered is asked again after this time, with 50% jitter. After
    * `resendsMax` repetitions a new ballot starts.
    */
   readonly resendMs: number
   readonly resendsMax: number
-  /**
-   * How long a beaten proposal waits, plus or minus half of it. The time doubles with each defeat.
-   */
+  /** Backoff after a ballot is rejected, with 50% jitter. It doubles with each rejection. */
   readonly backoffMs: number
   readonly backoffMsMax: number
   /** A change that is not decided within this time is abandoned. */
@@ -183,7 +181,7 @@ export class Proposals {
     }
   }
 
-  /** Called after another epoch was adopted. Finds out what has become of the proposal. */
+  /** Called after another epoch was adopted. Determines the outcome of the proposal. */
   conclude(topology: Topology): void {
     const proposal = this.#proposal
     if (proposal === undefined || proposal.epoch > topology.epoch) return
@@ -274,9 +272,7 @@ export class Proposals {
     pending.done(outcome)
   }
 
-  /**
-   * Returns a random time around `ms`, plus or minus half of it, so that nodes do not act in step.
-   */
+  /** Returns `ms` with 50% jitter, so that nodes do not act in lockstep. */
   #jittered(ms: number): number {
     return ms * (0.5 + this.#options.random.u32() / 2 ** 32)
   }

@@ -1,6 +1,5 @@
 /**
- * Which replicas take part in a request for a partition, by its stage, and which are too far
- * behind.
+ * Selects the replicas for a request by the partition's stage, and detects stale epochs.
  *
  *   stage               reads   writes to      W acknowledgements in
  *   stable              old     old            old
@@ -31,8 +30,9 @@ export function readSet({ stage, old, new: added }: PartitionState, n: number = 
 }
 
 /**
- * Returns the groups of replicas that must acknowledge a write. It succeeds when W of each group
- * have, where W depends on the length of the group. Two groups of the same nodes count as one.
+ * Returns the groups of replicas that must acknowledge a write. It succeeds with W acknowledgements
+ * from each group, where W depends on the length of the group. Two groups of the same nodes count
+ * as one.
  */
 export function ackGroups(partition: PartitionState, n: number = Limits.replicasMax): readonly (readonly string[])[] {
   const { stage } = partition
@@ -43,7 +43,7 @@ export function ackGroups(partition: PartitionState, n: number = Limits.replicas
   return isSameSet(old, added) ? [old] : [old, added]
 }
 
-/** Returns the nodes that a request goes to, those that reads go to first. */
+/** Returns the nodes that a request goes to. The read replicas come first. */
 export function replicasOf(
   partition: PartitionState,
   purpose: ReplicaUse,
@@ -73,8 +73,8 @@ export function quorumsMissing({ partitions }: Topology, answers: (nodeId: strin
 }
 
 /**
- * One node's view of a partition. Requests carry the standing of the sender, and the replica
- * compares it with its own.
+ * One node's view of a partition. Requests carry the sender's epochs, and the replica compares them
+ * with its own.
  */
 export type Epochs = {
   readonly epoch: number

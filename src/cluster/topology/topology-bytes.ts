@@ -67,13 +67,13 @@ type Frame = Pick<Topology, 'clusterId' | 'epoch' | 'isPlanDue' | 'batch' | 'nex
   readonly partitionCount: number
 }
 
-/** The encoded topology, and its digest once it was needed. */
+/** The encoded topology, and its lazily computed digest. */
 type Form = { readonly bytes: Uint8Array; digest: string | undefined }
 
 /**
- * Caches, because voting on, storing and sending an epoch each encode or decode it. Topologies are
- * immutable, so each keeps its encoding and the result of the last delta applied to it. Recently
- * decoded topologies are looked up by their bytes.
+ * These caches avoid repeated work: voting, storing and sending all encode or decode an epoch.
+ * Topologies are immutable, so each keeps its encoding and the result of the last delta applied to
+ * it. Recently decoded topologies are looked up by their bytes.
  */
 const forms = new WeakMap<Topology, Form>()
 const successors = new WeakMap<Topology, { readonly delta: Uint8Array; readonly after: Topology }>()

@@ -188,8 +188,8 @@ export function replicaCountsOf({ buckets }: Pick<Topology, 'buckets'>): readonl
 
 /**
  * Returns the members that can become voters. Joining and leaving members cannot, because a
- * majority must not depend on them. Members without an acceptor cannot either, unless all members
- * that have finished joining lack one.
+ * majority must not depend on them. A member also needs an acceptor id, unless no member that has
+ * finished joining has one.
  */
 export function electableMembers(members: readonly TopologyMember[]): readonly TopologyMember[] {
   const isAnyNamed = members.some(({ state, acceptor }) => state !== 'joining' && acceptor !== undefined)
@@ -197,8 +197,8 @@ export function electableMembers(members: readonly TopologyMember[]): readonly T
 }
 
 /**
- * Returns the voters: the first 1, 3 or 5 electable members in join order, but one of each zone
- * before a second of any.
+ * Returns the voters: the first 1, 3 or 5 electable members in join order, taking one from every
+ * zone before a second from any zone.
  */
 export function votersOf(members: readonly TopologyMember[]): readonly string[] {
   const normal = [...electableMembers(members)].sort(compareMembers)
@@ -275,7 +275,7 @@ export type RefusalCode =
   | 'LAST_MEMBER'
   /** The member may hold data that no other reachable node has. */
   | 'FORCE_NEEDED'
-  /** Everything is as requested. */
+  /** The topology is already in the requested state. */
   | 'NO_CHANGE'
   /** No change is staged, or the staged changes are not those that the operator has seen. */
   | 'NOTHING_STAGED'

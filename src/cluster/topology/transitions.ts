@@ -63,9 +63,7 @@ export type MemberChange =
       readonly address?: string
       readonly name?: string
     }
-  /**
-   * Cancels the removal of a member. If another member was to replace it, that one leaves instead.
-   */
+  /** Cancels the removal of a member. If it was being replaced, the replacement leaves instead. */
   | { readonly type: 'stay'; readonly nodeId: string }
 
 export type Creation = {
@@ -234,7 +232,7 @@ function left(topology: Topology, members: Members, nodeId: string, isDown: bool
         'or use force and lose them',
     )
   }
-  // If it was replacing another member, that one still leaves.
+  // If this node was replacing another member, that member still leaves.
   return members.map((member) => (member === leaver ? { ...member, state: 'leaving', replaces: undefined } : member))
 }
 
