@@ -44,8 +44,8 @@ export function isForgettable(u8: Uint8Array, i32: Int32Array, at: number, stabl
 /**
  * Whether hash trees omit a record, given what is stable. This depends only on the dots of its
  * versions, not on what they replaced. One replica may remember more replaced dots than another. A
- * replaced dot that never reached any replica never becomes stable. The trees would then differ for
- * ever.
+ * replaced dot that never reached any replica never becomes stable. The trees would then differ
+ * forever.
  */
 export function isLeftOut(u8: Uint8Array, i32: Int32Array, at: number, stable: Stable): boolean {
   if ((u8[at + 12]! & RecordFlag.simple) !== 0) return isForgettable(u8, i32, at, stable)

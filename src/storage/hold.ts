@@ -43,7 +43,7 @@ export type HeldShard = {
   readonly flushedThrough: number
 }
 
-/** Bytes kept of a file without a live segment. Both retirement marks lie within them. */
+/** Bytes to copy from a file without a live segment. Both retirement marks lie within them. */
 const heldHeadBytes = 1024
 
 /** The part of the store that a hold uses. */

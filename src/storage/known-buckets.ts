@@ -17,7 +17,7 @@ export function isRetired({ live, below }: KnownBuckets, bucketId: number): bool
 
 /**
  * Whether `after` has a deleted bucket that did not count as deleted in `before`. This includes
- * buckets created and deleted in between, since other threads may have sent data of them.
+ * buckets created and deleted in between, since other threads may have sent data for them.
  */
 export function retiresMore(before: KnownBuckets, after: KnownBuckets): boolean {
   for (const bucketId of before.live) if (isRetired(after, bucketId)) return true

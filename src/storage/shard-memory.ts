@@ -135,12 +135,12 @@ export type ShardPlan = {
 /** Maximum share of the budget for table caches. */
 const cacheShareMax = 1 / 2
 
-/** Minimum number of segments with which the recycler can work beside writers. */
+/** Minimum number of segments with which the recycler can run alongside writers. */
 export const segmentsMin = 8
 
 /**
- * Divides a shard's budget into at least `segmentsMin` segments, and reserves address space for 50
- * % more. The index may take up to half of the budget, which records of 28 bytes would need. A log
+ * Divides a shard's budget into at least `segmentsMin` segments, and reserves 50% more address
+ * space. The index may take up to half of the budget, which records of 28 bytes would need. A log
  * on disk may be larger than the current budget, so address space is reserved for all of it.
  */
 export function planShard(budgetBytes: number, segmentBytes: number, segmentsOnDisk: number): ShardPlan {

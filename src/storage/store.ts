@@ -67,7 +67,7 @@ export type StoreOptions = {
   readonly hashSeed: HashSeed
   readonly shard: number
   readonly shards: number
-  /** The actor that names the writes of this run. */
+  /** The actor under which this run writes. */
   readonly actor: ActorId
   readonly preallocate: boolean
   readonly syncIntervalMs: number
@@ -223,7 +223,7 @@ export class Store {
     return !this.log.hasUnsynced
   }
 
-  /** Whether nothing is staged, written or in flight. */
+  /** Whether nothing is staged or in flight. */
   get isIdle(): boolean {
     const isBusyWithTables = this.passes.isReading || this.tables?.isCommitting === true
     return this.isPublished && !this.log.syncing && !this.log.retiring && !isBusyWithTables
@@ -351,8 +351,8 @@ export class Store {
   }
 
   /**
-   * Switches to a new actor after recovery. The previous one may have named writes that this log
-   * does not hold.
+   * Switches to a new actor after recovery. The previous actor may have made writes that are
+   * missing from this log.
    */
   changeActor(actor: ActorId): void {
     this.actor = this.actors.adopt(actor)

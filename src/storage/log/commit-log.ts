@@ -193,7 +193,7 @@ export class CommitLog {
   }
 
   /**
-   * Whether the log can lose its oldest segment. The head of each segment repeats the clocks and
+   * Whether the oldest segment may be retired. The head of each segment repeats the clocks and
    * actors, so a newer head must be on stable storage first.
    */
   get hasSuccessor(): boolean {
@@ -317,8 +317,9 @@ export class CommitLog {
   }
 
   /**
-   * Zeros to keep ahead of the records. They let clients replace and delete every key of a small
-   * log on a full disk. Larger logs have a whole spare segment, and the reserve of disk-keeper.ts.
+   * Bytes to preallocate past the last record. They let clients replace and delete every key of a
+   * small log on a full disk. Larger logs have a whole spare segment, and the reserve of
+   * disk-keeper.ts.
    */
   get #aheadBytes(): number {
     if (!this.#options.preallocate) return 0
@@ -496,7 +497,7 @@ export class CommitLog {
 
   /**
    * Stops retiring segments until `release`. A retirement in progress finishes, but its segment is
-   * not reused before.
+   * not reused until then.
    */
   hold(): void {
     this.#isHeld = true

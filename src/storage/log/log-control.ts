@@ -19,7 +19,7 @@
  *       Up to the next record of this kind, no last-write-wins record has a timestamp above this.
  *       It is written before those timestamps are assigned. The next run starts above it, and so
  *       never assigns a timestamp twice, whatever its clock says.
- *   kind 6, clocks anew: like kind 4, but replaces the earlier clocks of these partitions.
+ *   kind 6, replaced clocks: like kind 4, but replaces the earlier clocks of these partitions.
  *       Written after damage, which destroyed data that the earlier clocks cover.
  *   kind 7, dropped partitions: u8 x partitions / 8, bit p & 7 of byte p >> 3 for partition p
  *       Other nodes hold these partitions now. Their data in tables and in the log is void, except
@@ -136,8 +136,8 @@ export function encodeClocks(entries: readonly ClockEntry[]): Uint8Array {
 }
 
 /**
- * `clocks` must be in the order of their partitions. `areReplacements`: they replace the earlier clocks in
- * the log.
+ * `clocks` must be in the order of their partitions. `areReplacements`: they replace the earlier
+ * clocks in the log.
  */
 export function encodeTrackedClocks(clocks: readonly TrackedClock[], areReplacements = false): Uint8Array {
   const runs: { readonly first: number; partitions: number; readonly clock: Uint8Array }[] = []

@@ -118,8 +118,8 @@ export function groupSyncedBytes(i32: Int32Array, start: number): number {
 }
 
 /**
- * Returns the retirement mark of a segment. What replaced its records is on stable storage before
- * `synced`.
+ * Returns the retirement mark of a segment. The records that replaced its data lie before `synced`,
+ * on stable storage.
  */
 export function retirementMark(sequence: number, synced: LogPosition, seal: LogSeal): Uint8Array {
   const mark = new Uint8Array(retirementMarkBytes)
@@ -139,14 +139,14 @@ export function retirementMark(sequence: number, synced: LogPosition, seal: LogS
  */
 export function retiredSequence(u8: Uint8Array, i32: Int32Array, start: number, seal: LogSeal): number {
   const word = start >>> 2
-  // The 32-bit checksum alone accepts some bytes that were never written as a mark, such as eight
-  // of 0xff between a magic and 0.
+  // The 32-bit checksum alone accepts some bytes that were never written as a mark, such as a
+  // magic, eight 0xff bytes, and zeros.
   if (i32[word] !== retiredMagic || i32[word + 3] !== retiredMagic) return -1
   if (i32[word + 1] !== ((seal.crc32(u8, start + 8, start + retirementMarkBytes) ^ seal.low) | 0)) return -1
   return i32[word + 2]! >>> 0
 }
 
-/** Returns where the log was synced to when the valid mark at `start` was written. */
+/** Returns the log's synced position at the time the valid mark at `start` was written. */
 export function retiredSynced(i32: Int32Array, start: number): LogPosition {
   const word = start >>> 2
   return { sequence: i32[word + 4]! >>> 0, bytes: i32[word + 5]! >>> 0 }

@@ -419,8 +419,8 @@ class Recovery {
       if (loaded.head === undefined) {
         const { sequenceSeen, retired, claimed } = loaded
         if (retired >= 0 || sequenceSeen === 0 || loaded.retiredBefore === sequenceSeen) continue
-        // A newer segment began in this file but has no complete group. The other groups are of a
-        // retired segment.
+        // A newer segment began in this file but has no complete group. The other groups belong to
+        // a retired segment.
         if (claimed > Math.max(newest.sequence, sequenceSeen) && !this.#isFirstGroupOf(loaded, sequenceSeen)) continue
         loaded.sequence = sequenceSeen
       }
@@ -450,8 +450,8 @@ class Recovery {
   }
 
   /**
-   * Whether a newer segment began in this file without a head, and has no complete group. The
-   * groups left in the file are then of a retired segment, since no other file is ever overwritten.
+   * Whether a newer segment began in this file, but has neither a head nor a complete group. The
+   * remaining groups then belong to a retired segment, because only those are overwritten.
    */
   #isTaken(loaded: LoadedFile): boolean {
     BUG: if (plantedBug === 'misses that a torn segment reused a file') return false
@@ -478,8 +478,8 @@ class Recovery {
   }
 
   /**
-   * Whether the first group is intact except for its sequence or number. These are then damaged,
-   * and no newer segment began here.
+   * Whether the first group is intact except for its sequence or number. If so, that field is
+   * damaged, and no newer segment began here.
    */
   #isFirstGroupOf(loaded: LoadedFile, sequence: number): boolean {
     const { arena, seal } = this.#options

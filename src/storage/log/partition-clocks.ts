@@ -3,17 +3,17 @@
  * counter of every other actor, and a clock for each partition with replicas on other nodes
  * (versions/partition-clock.ts). The clock says which writes have reached this replica.
  *
- * A partition whose only replica is here has all its writes and needs no clock. Its clock starts,
- * with all those writes, before the first version from another node arrives. From then on, a dot
+ * A partition whose only replica is here has all its writes and needs no clock. Before the first
+ * version from another node arrives, it gets a clock that covers those writes. From then on, a dot
  * enters the clock only when its version is published. The clock must never be ahead of the data: a
  * dot that the clock covers but the data lacks counts as replaced, and late copies are dropped.
  *
  * All of this is written to the head of every log segment (log-control.ts) and restored from the
  * log. Clocks that do not fit there are left out. Such a clock lags, which is safe.
  *
- * Hints are this node's own notes and not versions of the partition (shard/hint-record.ts). They
- * use no counters and never enter a clock. Otherwise other nodes would look for dots that nobody
- * has.
+ * Hints are local to this node and are not versions of the partition (shard/hint-record.ts). They
+ * use no counters and never enter a clock. Otherwise other nodes would look for dots that no
+ * replica has.
  */
 import { assert } from '../../base/assert.ts'
 import { plantedBug } from '../../base/planted-bug.ts'

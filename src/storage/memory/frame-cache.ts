@@ -1,9 +1,9 @@
 /**
  * A cache of immutable pieces of tables in shared memory. Any thread reads it without a lock, and
- * any thread fills it. Two words name a piece: its owner, and its number within the owner. A name
- * always stands for the same data, so nothing is ever invalidated. Pieces of removed tables are
- * evicted over time. A piece larger than a frame takes several frames, each in its own set. It can
- * be read only while all of them are there.
+ * any thread fills it. The key of a piece is two words: its owner, and its number within the owner.
+ * A key always refers to the same data, so nothing is ever invalidated. Pieces of removed tables
+ * are evicted over time. A piece larger than a frame takes several frames, each in its own set. It
+ * can be read only while all of them are there.
  *
  *   control, i32:          0 ways in use   1 pieces evicted so far
  *   sets, i32 x 32 each:   0 lock: 1 while a thread fills a frame   1 hand of the clock

@@ -92,7 +92,7 @@ export class HashIndex {
   #foundSlab = 0
   #foundWord = 0
 
-  /** Called for each key that had no entry and got one. Set only while keys are kept in order. */
+  /** Called for each newly inserted key. Set only while keys are kept in order. */
   added: ((partition: number, hash: number, address: number) => void) | undefined
 
   constructor(memory: IndexMemory, arena: Arena) {

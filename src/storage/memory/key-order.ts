@@ -56,8 +56,8 @@ export class KeyOrder {
   readonly #from: KeyPlace | undefined
   readonly #leaves: Leaf[] = [leafUpTo(undefined)]
   /**
-   * Length of the common prefix of the greatest keys of all leaves, in bytes, buckets included.
-   * `#heads` has the next bytes of each.
+   * Length in bytes of the prefix that the `last` keys of all leaves share, bucket id included.
+   * `#heads` has the bytes that follow it in each key.
    */
   #shared = Number.POSITIVE_INFINITY
   #heads = new Float64Array(64)
@@ -195,7 +195,7 @@ export class KeyOrder {
 
   /**
    * Makes room in a leaf. Moves the lower half of its keys to a new leaf, or only cleans the leaf
-   * if enough of its hashes lead nowhere.
+   * if enough of its hashes are stale.
    */
   #divide(place: number): void {
     const leaf = this.#leaves[place]!
@@ -221,7 +221,7 @@ export class KeyOrder {
     this.#noteHead(place, lower.last!)
   }
 
-  /** Adds the greatest key of a new leaf to what `leafOf` searches. */
+  /** Adds the greatest key of a new leaf to `#heads`, which `leafOf` searches. */
   #noteHead(place: number, { bucketId, key }: KeyPlace): void {
     const leaves = this.#leaves
     const other = leaves[place === 0 ? 1 : 0]!.last

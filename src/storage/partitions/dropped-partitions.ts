@@ -117,12 +117,12 @@ export class DroppedPartitions {
     this.#leaving.delete(partition)
   }
 
-  /** Drops a partition again whose return was not written to the log. Nothing of it is left. */
+  /** Marks a partition as dropped again if its reassignment failed to be logged. It has no data. */
   leaveGone(partition: number): void {
     this.#isDropped[partition] = 1
   }
 
-  /** Notes that tables have nothing left of a partition but hints. */
+  /** Notes that only the hints of a partition remain in tables. */
   cut(partition: number): void {
     this.#leaving.delete(partition)
   }

@@ -45,7 +45,7 @@ export class HeldPartitions {
   readonly trees: PartitionTrees
   readonly dropped: DroppedPartitions
   readonly salvageable = new Set<number>()
-  /** The number of each partition's fence. It separates exchanges before and after a loss. */
+  /** Each partition's fence number. It tells exchanges from before a loss from those after it. */
   readonly #fences = new Map<number, number>()
   /** Partitions whose clocks covered writes before a fence emptied them. */
   readonly #hadWrites = new Set<number>()
@@ -93,7 +93,8 @@ export class HeldPartitions {
    */
   track(partitions: readonly number[], areEmpty: boolean, areLost = false): boolean {
     const fresh = partitions.filter((partition) => this.clocks.clockOf(partition) === undefined)
-    // Partitions tracked earlier are lost too, if the node finds out that its files are old.
+    // If the node finds that its files are stale, partitions that were already tracked are lost
+    // too.
     if (areLost) for (const partition of partitions) if (!fresh.includes(partition)) this.noteLost(partition)
     if (fresh.length === 0) return true
     if (!fresh.every((partition) => !this.dropped.has(partition) || this.#mayReturn(partition))) return false
@@ -282,10 +283,10 @@ export class HeldPartitions {
   }
 
   /**
-   * Whether a partition has its lost data back, so that the catalog may forget the loss. Until the
-   * catalog does, every start resets the partition's clock. There are two conditions. The new clock
-   * must be on stable storage, so that it supersedes the old one in the log. And the shard must
-   * have stopped using the actor whose writes were lost. Call it again until it returns true.
+   * Whether a partition has recovered its lost data, so that the catalog may forget the loss. Until
+   * the catalog does, every start resets the partition's clock. There are two conditions. The new
+   * clock must be on stable storage, so that it supersedes the old one in the log. And the shard
+   * must have stopped using the actor whose writes were lost. Call it again until it returns true.
    */
   isWhole(partition: number): boolean {
     const clock = this.clocks.clockOf(partition)

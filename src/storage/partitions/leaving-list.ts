@@ -10,8 +10,8 @@
  *                 3, 4 expiry in ms (low, high; 0: a tombstone)
  *                 5.. three words for each write that must be stable: actor, counter (low, high)
  *
- * Memory is limited. A full list keeps the entries that leave first, and remembers up to which
- * expiry it is complete. The tree is rebuilt only if an entry that was not kept may have left it.
+ * Memory is limited. A full list keeps the entries that leave first, and records the expiry time up
+ * to which it is complete. The tree is rebuilt only if an entry that was not kept may have left it.
  */
 import { assert } from '../../base/assert.ts'
 import { Limits } from '../../config.ts'
@@ -46,7 +46,7 @@ export class LeavingList {
     // Making room may have excluded entries that expire as late as this one.
     if (expiresAtMs >= this.#wholeBeforeMs) return
     const words = this.#words
-    assert(this.#end + length <= words.length, 'The reserved space is large enough')
+    assert(this.#end + length <= words.length, 'The entry must fit into the reserved space')
     let at = this.#end
     words[at] = length | (leaf << 16)
     words[at + 1] = low

@@ -6,7 +6,8 @@
  *   memory   first, in hash order: hashes from `#hashEnd` on are not visited yet
  *   tables   then, in key order: keys after `#key` are not visited yet; keys in memory are skipped
  *
- * A change at a visited position is applied at once. The pass will meet a change further ahead.
+ * A change at a visited position is applied at once. The pass picks up other changes when it
+ * reaches them.
  *
  * Records also move: a flush moves them from memory to tables, and a write moves a key back. A move
  * counts as a removal at the old position and an addition at the new one. Each of them applies only
@@ -45,7 +46,7 @@ const noKey = new Uint8Array(0)
 const neverDrops = { nowMs: 0, graceMs: 0, dropsTombstones: false, isRetiredBucket: () => false } as const
 /** Cost of visiting a chunk of the hash table, in records. */
 const chunkCost = 4
-/** A table record costs one more for each 2 ** 7 bytes, because all of it is read. */
+/** A table record costs one extra unit per 128 bytes, because the whole record is read. */
 const bytesPerCostBits = 7
 
 export class PartitionPass {
@@ -158,8 +159,8 @@ export class PartitionPass {
 
   /**
    * Notes that a record was published in memory. `gone` is the record that it replaced there. If
-   * there was none, `hidden` is a record in memory with the same content as the one in tables. 0:
-   * none. `isCopy` says that the record only copies what the store already had.
+   * there was none, `hidden` is the address of an in-memory copy of the table record that it now
+   * hides. Either may be 0. `isCopy` says that the record only copies what the store already had.
    */
   published(hash: number, address: number, gone: number, hidden: number, isCopy: boolean): void {
     if (isCopy && (gone !== 0 || this.#isThrough)) return

@@ -49,8 +49,8 @@ export class PartitionPasses {
   }
 
   /**
-   * Like `follow`, but the pass advances by itself after those before it. After an error it is no
-   * longer followed.
+   * Like `follow`, but queues the pass, so that `goOn` advances it. After an error it is no longer
+   * followed.
    */
   begin(partition: number, gathered: Gathered, done: Done): PartitionPass {
     const pass = this.follow(partition, gathered)

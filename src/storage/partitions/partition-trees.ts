@@ -7,8 +7,8 @@
  * their next use.
  *
  * Trees are also checked: one at a time is slowly built a second time and compared. If the two
- * differ, a change was missed or the data has changed by itself. The difference is reported, and
- * the new tree replaces the old one.
+ * differ, a change was missed or the data is corrupt. The difference is reported, and the new tree
+ * replaces the old one.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
@@ -110,7 +110,7 @@ export class PartitionTrees {
     this.#passes.restart(partition)
   }
 
-  /** Rebuilds a tree that callers wait for. Otherwise it is rebuilt at its next use. */
+  /** Restarts a tree that is still being built. Drops a complete one until its next use. */
   #startPostponed(partition: number, { pass }: PartitionTree): void {
     if (!pass.isThrough) return pass.restart()
     this.#passes.leave(pass)

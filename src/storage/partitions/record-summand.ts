@@ -4,9 +4,8 @@
  *   leaf      12 bits of the key's hash
  *   summand   64 bits of (bucket, key, digest of the dots)
  *
- * The key's hash is the same on every node. Some records add nothing: keys without versions, which
- * look to other replicas as if they had never existed, hints, which no other node has, and records
- * of deleted buckets.
+ * The key's hash is the same on every node. Hints add nothing, because no other node has them. Nor
+ * do records of deleted buckets, or keys without versions, which other replicas treat as absent.
  */
 import { KeyHash } from '../../base/key-hash.ts'
 import { hintBucketId } from '../../config.ts'

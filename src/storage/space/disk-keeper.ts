@@ -7,8 +7,9 @@
  * The reserve is a file of zeros beside the logs and tables. It holds no data, so a start may find
  * it complete, partial or missing.
  *
- * `news` is a counter for the shards. It increases when there may be new room: the reserve was
- * released, space was freed, or growth resumed. The shards then retry what failed for lack of room.
+ * The shards watch the counter `news`, published as `ControlWord.diskVersion`. It increases when
+ * there may be new room: the reserve was released, space was freed, or growth resumed. The shards
+ * then retry what failed for lack of room.
  *
  * On a file system that compresses, removing zeros frees nothing. There, only the free bytes count.
  */
@@ -34,7 +35,7 @@ export type DiskKeeperOptions = {
   readonly changed: (keeper: DiskKeeper) => void
   /**
    * Called with the first error other than a full disk: the free space could not be read, or the
-   * reserve not be created or removed.
+   * reserve could not be created or removed.
    */
   readonly report: (error: SunwiseError) => void
 }
@@ -45,7 +46,7 @@ export const diskFullWarning = 'the disk is full: writes that add data are refus
 export const reservePath = 'reserve'
 const sectorBytes = 4096
 /**
- * While the disk is full, `news` increases each time this share of the reserve's size comes free.
+ * While the disk is full, `news` increases whenever free space grows by this share of the reserve.
  */
 const newsShare = 1 / 8
 
@@ -216,7 +217,7 @@ export function writeDiskState(control: Int32Array, keeper: DiskKeeper): void {
   Atomics.store(control, ControlWord.diskVersion, news | 0)
 }
 
-/** Returns the size of a reserve: the largest flush that memory allows, and as much for a merge. */
+/** Returns the size of the reserve: room for the largest flush, plus the same again for a merge. */
 export function reserveBytesOf(flushBytes: number, memoryBytes: number): number {
   return Math.min(2 * flushBytes, Math.floor(memoryBytes * Limits.diskReserveMemoryShare), Limits.diskReserveBytesMax)
 }

@@ -16,9 +16,10 @@
  * Available bytes do not include the reserve: while it is missing, its size is subtracted from the
  * free bytes. The reserve is removed after a DISK_FULL. It is created again when there is room for
  * it and `highBytes` more, so the state does not flap. A disk may report room and still refuse
- * writes, for example because of a quota. Then each return to growth waits longer.
+ * writes, for example because of a quota. In that case the wait before growth resumes gets longer
+ * each time.
  *
- * Not here: files and numbers (disk-keeper.ts), what is refused (store.ts).
+ * Not here: files and numbers (disk-keeper.ts), what is refused (store-room.ts).
  */
 import { assert } from '../../base/assert.ts'
 
@@ -73,7 +74,7 @@ export class DiskSpace {
     return this.#holdsReserve
   }
 
-  /** Notes a DISK_FULL error. The remaining room is not for growth. */
+  /** Notes a DISK_FULL error. Growth is refused, even if some space remains. */
   met(nowMs: number): void {
     if (!this.#isFull) {
       const isSoon = nowMs - this.#roomySinceMs < calmMs
@@ -121,7 +122,8 @@ export class DiskSpace {
   }
 
   /**
-   * This run cannot have a reserve, for a reason other than room. Only the free bytes decide now.
+   * This run cannot have a reserve, for a reason other than lack of space. Only the free bytes
+   * decide now.
    */
   goWithout(): void {
     this.#holdsReserve = false

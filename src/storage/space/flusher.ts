@@ -47,14 +47,14 @@ type Phase = 'resting' | 'writing' | 'syncing' | 'committing' | 'sweeping' | 're
 
 /** Maximum size of one flush. */
 const flushBytesMax = 64 * 1024 * 1024
-/** Segments of the budget that data may not grow into (store.ts). */
+/** Segments of the budget that data may not grow into (store-room.ts). */
 export const growthReserve = 3
 /** Share of the other segments that is kept free, so that writers can continue during a flush. */
 const freeShare = 1 / 3
 const freeSegmentsLeast = 1
 /**
- * If a smaller share of the segments is live, copying it (recycling, store.ts) is cheaper than
- * writing a table.
+ * If a smaller share of the segments is live, copying it (recycler.ts) is cheaper than writing a
+ * table.
  */
 const liveShareLeast = 0.5
 const chunksPerStep = 256
@@ -146,7 +146,7 @@ export class Flusher {
     // Without free segments there is no room for recycling. This happens after a start with less
     // memory.
     if (!this.#store.index.hasRoom() || log.segmentsUsed >= allowed) return true
-    // Otherwise neither would free memory, and writers would wait for ever.
+    // Otherwise neither would free memory, and writers would wait forever.
     if (!this.#store.recycler.willHelp) return true
     const live = segments.reduce((sum, segment) => sum + this.#store.live.bytesOf(segment), 0)
     return live >= liveShareLeast * segments.length * this.#store.arena.segmentBytes
@@ -254,7 +254,7 @@ export class Flusher {
     const tables = this.#tables
     // One more run would make reads too slow. Writers wait until some runs are merged.
     if (tables.runs >= runsMax) return
-    // The last room on a disk is for merges that free some.
+    // Leave the last free disk space to merges that free more.
     if (tables.isMakingRoom) return
     const segments = this.#oldest()
     this.#isGone.fill(0)

@@ -34,12 +34,12 @@
  * bytes vary a lot. Merges of whole stacks therefore include neighbours that need no merge, up to
  * `sliceBytesMin`.
  *
- * An idle store comes to rest. A merge of several runs leaves one run in each of its partitions,
- * and only a flush adds runs, so the number of merges is finite. A rewritten table is not a reason
- * for another rewrite at the same time: it has no waste, its tombstones count as held, and nothing
- * in it has expired. This does not depend on accurate estimates. It depends on merges that report
- * correct facts (`Compaction`), and on a caller that lists tables in `resting` after a rewrite that
- * saved nothing.
+ * An idle store eventually stops merging. A merge of several runs leaves one run in each of its
+ * partitions, and only a flush adds runs, so the number of merges is finite. A table that was just
+ * rewritten does not trigger another rewrite: it has no waste, its tombstones count as held, and
+ * nothing in it has expired. This does not depend on accurate estimates. It depends on merges that
+ * report correct facts (`Compaction`), and on a caller that lists tables in `resting` after a
+ * rewrite that saved nothing.
  *
  * Not here: merging, pacing, and which partitions are served by other nodes.
  */
@@ -74,9 +74,9 @@ export type CompactionParameters = {
   readonly deadShareMax: number
   /** The same threshold while the shard is idle. */
   readonly idleDeadShareMax: number
-  /** While idle, newer runs of this share of the next run's size are merged with it. */
+  /** While idle, newer runs are merged with the next one once they reach this share of its size. */
   readonly idleYoungShare: number
-  /** Factor on these shares, and on `rewriteShare`, for neighbours: they join a merge earlier. */
+  /** Scales these thresholds and `rewriteShare` for neighbours, so they join a merge sooner. */
   readonly joinShare: number
   /** A run is rewritten if this share of its records can be dropped. */
   readonly rewriteShare: number
@@ -119,7 +119,7 @@ export const compactionDefaults: CompactionParameters = {
   deadBytesMax: 4 * GiB,
 }
 
-/** Maximum runs of a partition. Filters and readers are sized for it. `debt` reaches 1 earlier. */
+/** Maximum runs of a partition. Flushes wait at this limit. `debt` reaches 1 earlier. */
 export const runsMax = 24
 /** `debt` is 1 at this many runs, since flushes in progress may still add some. */
 const runsStop = runsMax - 2
@@ -154,8 +154,8 @@ export type CompactionState = {
   readonly buckets?: KnownBuckets | undefined
   /**
    * Returns the number of records in a partition's tables that are deleted in memory, if merges
-   * look there. It must not count records that a merge has already left out, or the store never
-   * comes to rest.
+   * look there. It must not count records that a merge has already left out, or merging never
+   * stops.
    */
   readonly hiddenRecords?: ((partition: number) => number) | undefined
 }
@@ -455,9 +455,8 @@ class Picking {
   }
 
   /**
-   * Returns the merge with which a neighbour that needs none can join `candidate`: its whole stack. Only
-   * merges based on estimates do this. Merges based on the exact number of runs would just cost
-   * more.
+   * Lets a neighbour that needs no merge join `candidate` with its whole stack. Only merges based
+   * on estimates do this. Merges based on the exact number of runs would just cost more.
    */
   #along(partition: number, candidate: Candidate, at: number): Candidate | undefined {
     if (
@@ -537,8 +536,8 @@ class Picking {
 }
 
 /**
- * The merge of the binomial schedule: rows down to `least`, and older ones that do not raise the
- * level.
+ * Returns the merge of the binomial schedule: the rows from the newest to index `least`, and older
+ * ones that do not raise the level.
  */
 function schedule(stack: readonly TableRow[], reason: 'urgent' | 'crowded', least: number): Candidate {
   const level = levelOf(stack, least)
@@ -571,9 +570,9 @@ function bytesOf(facts: FactsById, row: TableRow): number {
 }
 
 /**
- * Estimates the number of records with an expired version. Returns 0 until half of those that can
- * expire have expired. A rewrite then drops at least half of them, which limits how often a table
- * is rewritten for its expiries.
+ * Estimates the number of records with an expired version. Returns 0 until half of the records with
+ * an expiry have expired. A rewrite then drops at least half of them, which limits how often a
+ * table is rewritten for its expiries.
  */
 function expiredRecords(facts: TableFacts, nowMs: number): number {
   const sinceMs = nowMs - Limits.expiryGraceMs - facts.medianExpiryMs

@@ -39,7 +39,7 @@ export type CompactionInput = {
     readonly opened?: { readonly handle: number; readonly meta: Int32Array } | undefined
   }[]
   readonly actors: readonly ActorId[]
-  /** Names for the largest number of tables that the merge may write. */
+  /** Paths and ids for the output tables. The merge writes at most this many. */
   readonly outputs: readonly { readonly path: string; readonly tableId: TableId }[]
   readonly directory: string
   /** A table ends at the first partition border after this many bytes. */
@@ -57,7 +57,7 @@ export type CompactionInput = {
   readonly skipsDamageIn?: readonly number[]
   /** Reads and keeps only this bucket. Undefined: keeps all buckets. */
   readonly onlyBucket?: number | undefined
-  /** Whether to compress blocks of the outputs that become shorter by it. */
+  /** Whether to compress output blocks where that saves space. */
   readonly compresses: boolean
   readonly buckets: KnownBuckets
   /** Partitions that have replicas on other nodes. */
@@ -173,8 +173,8 @@ export function compact(input: CompactionInput, world: JobWorld, tools: StorageT
  * or until no table has the key.
  *
  * Only tombstones count, not overwrites. A reader may look into memory just before the write and
- * into the new tables just after it, and so find nothing. For a delete that was true in between.
- * For an overwrite it never was.
+ * into the new tables just after it, and so find nothing. That is a correct result if the write was
+ * a delete, but not if it was an overwrite.
  */
 function deletedIn({ memory, hashSeed }: NonNullable<CompactionInput['deletions']>): MergeOptions['isDeletedSince'] {
   const hash = new KeyHash(hashSeed)

@@ -65,7 +65,7 @@ export type MergeInputs = {
   readonly debt: number
 }
 
-/** A shard is idle when its last flush was longer ago than this. */
+/** A shard is idle after this long without a flush. */
 const restMs = 5_000
 /** Pause between two counts of records deleted in memory. */
 const countPauseMs = { full: 1_000, atRest: 20_000 } as const
@@ -142,7 +142,7 @@ export class MergeSchedule {
 
   /**
    * Whether merges also drop records that are deleted in memory. They do on a full disk, and while
-   * the shard is idle and no flush brings the tombstones to tables.
+   * the shard is idle and no flush writes the tombstones to tables.
    */
   get looksIntoMemory(): boolean {
     return this.#looksIntoMemory
@@ -255,7 +255,7 @@ export class MergeSchedule {
         this.#isNews = true
         return picked
       }
-      // While merging keeps up, waiting for space is not counted.
+      // Count a lack of space only if the disk is full or merging is far behind.
       if (!this.#failedForSpace && (isDiskFull || debt > debtMuch)) this.spaceWants++
       this.#failedForSpace = true
       this.#tooLarge.push(picked)

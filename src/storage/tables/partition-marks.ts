@@ -17,7 +17,7 @@ export class PartitionMarks {
     return this.#has(ViewWord.resyncing, partition)
   }
 
-  /** Whether a damaged table may have data of a partition. */
+  /** Whether a damaged table may hold data for a partition. */
   isDamaged(partition: number): boolean {
     return this.#has(ViewWord.damaged, partition)
   }

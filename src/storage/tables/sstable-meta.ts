@@ -31,8 +31,8 @@ import {
 } from './sstable.ts'
 
 /**
- * Maximum size of a meta in bytes. A table of 16 GiB with only the smallest records would have one
- * of 8 GiB, but no table gets there.
+ * Maximum size of a meta in bytes. A table of 16 GiB with only the smallest records would need 8
+ * GiB, but no table gets that large.
  */
 const metaBytesMax = Limits.slabBytesMax
 
@@ -248,7 +248,8 @@ export function metaMayContain(i32: Int32Array, base: number, hashLow: number, h
 }
 
 /**
- * Returns the file offset of a block. For the number of blocks, returns the end of the last block.
+ * Returns the file offset of a block. If `block` is the block count, returns the end of the last
+ * block.
  */
 export function blockOffset(i32: Int32Array, base: number, block: number): number {
   return (i32[base + i32[base + MetaWord.index]! + block * indexEntryWords]! >>> 0) * 4

@@ -69,7 +69,9 @@ export const blockHeaderBytes = 24
  * its own.
  */
 export const blockBytesWanted = 2048
-/** A `length` in the index from this value on is a heap offset plus this value. */
+/**
+ * A `length` in the index of at least this value encodes a heap offset: `length - longSeparator`.
+ */
 export const longSeparator = 16
 /** Maximum size of a table: the index stores file offsets as u32 counts of 4 bytes. */
 export const tableBytesMax = 2 ** 34

@@ -109,8 +109,8 @@ export function commitTables(
 
 /**
  * Returns the edits for a new number of shards, which own the partitions in `after`. Each shard
- * gets the rows of its partitions. The tables do not change. The shards start new logs, so nothing
- * of them is flushed yet.
+ * gets the rows of its partitions. The tables do not change. The shards start new logs, so their
+ * flush positions are cleared.
  *
  * @throws CATALOG_CORRUPT, DISK_FAILED
  */

@@ -2,7 +2,7 @@
  * Tracks the damage of a shard's tables, and decides which table to check next. Suspect tables come
  * first: a merge or a read has found damage or an error in them. All others are checked once a day,
  * in random order and at a limited rate. The order is random because a restart forgets how far the
- * last pass got. So a node that restarts often still checks all of its tables in time.
+ * last pass got. So a node that restarts often still checks all of its tables eventually.
  *
  * Damage is recorded per table and partition, and survives restarts in the catalog. In a partition
  * with a damaged table, merges only use newer tables. This limits the number of runs, and older
@@ -88,8 +88,8 @@ export class TableHealth {
   }
 
   /**
-   * Notes that a merge found damage or an error in a table. Merges avoid known damage, so it must
-   * be new.
+   * Notes that a merge found damage or an error in a table. Merges avoid known damage, so this
+   * damage is new.
    */
   noteNewDamage(tableId: string): void {
     if (!this.#failed.has(tableId)) this.#suspects.add(tableId)
@@ -161,8 +161,8 @@ export class TableHealth {
   }
 
   /**
-   * Notes that a table was opened as unreadable. It stays so until the next start, even if its file
-   * is restored.
+   * Notes that a table was opened as unreadable. It remains unreadable until the next start, even
+   * if its file is restored.
    */
   stays(tableId: string): void {
     this.#suspects.delete(tableId)

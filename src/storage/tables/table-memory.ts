@@ -1,7 +1,7 @@
 /**
- * Calculates the memory for table filters and indexes. Both are in memory completely while a table
- * is open. These functions return how much a shard may use, how much its tables will need, and how
- * much memory a node should have.
+ * Calculates the memory for table filters and indexes. Both are held entirely in memory while a
+ * table is open. These functions return how much a shard may use, how much its tables will need,
+ * and how much memory a node should have.
  *
  *   up to `indexBytesMax`        no restriction
  *   beyond                       writes that grow are refused; the rest is for the data already in

@@ -49,7 +49,9 @@ export class TableRewrites {
   /** Number of salvageable partitions, and when it last grew. */
   #ready = 0
   #readySinceMs = 0
-  /** A salvage starts here if it can, so that one that keeps failing does not block the others. */
+  /**
+   * The next salvage starts at this partition if it can, so a failing range cannot block others.
+   */
   #firstChoice = 0
 
   constructor(options: TableRewritesOptions) {

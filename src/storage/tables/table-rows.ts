@@ -2,10 +2,10 @@
  * Records which tables hold the data of a shard, and in which order they are read.
  *
  * A row assigns a table to the partitions [firstPartition, endPartition) of one shard. Its
- * `sequence` is its age: larger is newer. The stack of a partition is the list of rows that cover
- * it, newest first. A read goes down the stack and stops at the first hit. A table may have several
- * rows: in one shard, after a merge has replaced its middle, or in several, after the number of
- * threads has changed. Its file exists as long as any row names it.
+ * `sequence` orders it in time: larger is newer. The stack of a partition is the list of rows that
+ * cover it, newest first. A read goes down the stack and stops at the first hit. A table may have
+ * several rows: in one shard, after a merge has replaced its middle, or in several, after the
+ * number of threads has changed. Its file exists as long as any row names it.
  *
  * `TableRows` checks and keeps these invariants:
  *   - The rows of a stack have distinct sequences, so their order is always clear. All rows of a
@@ -67,11 +67,11 @@ export type RowPart = PartitionRange & {
 
 /** A table in the stacks of a range of partitions of one shard. */
 export type TableRow = RowPart & {
-  /** Age: larger is newer. The output of a merge takes the largest sequence of its inputs. */
+  /** Larger is newer. The output of a merge takes the largest sequence of its inputs. */
   readonly sequence: number
   /**
-   * Number of merges behind the most merged part of the table: see compaction-policy.ts. 0 after a
-   * flush.
+   * Highest number of merges that any part of the table has gone through: see compaction-policy.ts.
+   * 0 after a flush.
    */
   readonly level: number
 }
@@ -335,8 +335,8 @@ export class TableRows {
   }
 
   /**
-   * Returns a problem if, in some partition, a remaining row lies in age between removed and added
-   * ones.
+   * Returns a problem if a remaining row's sequence lies between those of removed and added rows in
+   * any partition.
    */
   #orderProblem(edit: TableEdit, rest: readonly TableRow[], added: readonly TableRow[]): string | undefined {
     const isFlush = edit.remove.length === 0

@@ -31,7 +31,7 @@ import { createFrameCacheMemory, FrameCache, type FrameCacheMemory } from '../me
 import { blockBytesWanted, MetaWord, type TableId } from './sstable.ts'
 import { loadMeta, metaActors, metaIsComplete, readActorCount, readTableFoot, tableCorrupt } from './sstable-meta.ts'
 
-/** Maximum number of tables per partition. Writers are stopped long before. */
+/** Maximum number of tables per partition. Writers are stopped well before this limit. */
 export const runsMax = 32
 /** Maximum number of open tables of a shard. */
 export const tableSlotsMax = 4096

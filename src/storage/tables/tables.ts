@@ -230,8 +230,9 @@ export class Tables {
   }
 
   /**
-   * Grows the table caches by one step if they evict much and the step fits into `spareBytes`. Call
-   * it about once a second. Caches never shrink, because the process would keep the memory anyway.
+   * Grows the table caches by one step if they evict many entries and the step fits into
+   * `spareBytes`. Call it about twice a second. Caches never shrink, because the process would keep
+   * the memory anyway.
    */
   growCaches(spareBytes: number): void {
     const displaced = this.#view.cacheDisplaced
@@ -407,13 +408,13 @@ export class Tables {
    * Stops all changes. The results of running jobs are ignored. No row change may be in progress.
    */
   freeze(): void {
-    assert(!this.#isCommitting, 'No commit is running when the tables freeze')
+    assert(!this.#isCommitting, 'No commit may be running when the tables are frozen')
     this.#isClosed = true
   }
 
   /** Closes all files. Call `freeze` first. */
   close(): void {
-    assert(this.#isClosed, 'The tables are frozen before they close')
+    assert(this.#isClosed, 'The tables must be frozen before they are closed')
     this.#view.closeAll(this.#open.values())
     this.#open.clear()
   }
@@ -439,7 +440,7 @@ export class Tables {
         const { tableId, actors: own, isReadable } = table
         if (isDrop && this.#health.isWholly(text)) return []
         if (!isReadable) {
-          assert(isSalvage, 'Only a mend may include an unreadable table')
+          assert(isSalvage, 'Only a salvage may include an unreadable table')
           return []
         }
         return {
@@ -503,7 +504,7 @@ export class Tables {
       const merged = output as CompactionOutput
       if (merged.counts.hidden === 0) return commit(merged)
       // The merge dropped records because memory has their tombstones. Those tombstones must be
-      // durable before the merge counts.
+      // durable before the merge is committed.
       this.#store.whenSynced((failure) => {
         if (this.#isClosed) return
         if (failure === undefined) return commit(merged)
