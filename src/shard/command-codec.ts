@@ -239,8 +239,8 @@ export function encodeHintCommand(
 }
 
 /**
- * Encodes a list of a shard's hints with their values, starting after a key. The answer can exceed
- * `bytesMax` slightly.
+ * Encodes a command that lists a shard's hints with their values, starting after a key. The answer
+ * can exceed `bytesMax` slightly.
  */
 export function encodeHintListCommand(
   { u8, i32, start }: FrameTarget,
@@ -268,7 +268,7 @@ export type ReplicaListRequest = {
   readonly partitions: readonly number[]
   readonly bucketId: number
   readonly prefix: Uint8Array
-  /** Only keys of the first partition after this one. Undefined starts at its beginning. */
+  /** Resumes after this key in the first partition. Undefined: starts at its first key. */
   readonly after: Uint8Array | undefined
   readonly limit: number
   /** Approximate size of the answer. It has at least one key. */
@@ -324,7 +324,7 @@ export function partitionsCommandSize(partitions: number): number {
 
 /**
  * Encodes a track or drop command. `areEmpty`: the partitions are new to this replica, which has no
- * data of them. `areLost`: it lost its data of them.
+ * data for them. `areLost`: the replica lost its data for them.
  */
 export function encodePartitionsCommand(
   { u8, i32, start }: FrameTarget,

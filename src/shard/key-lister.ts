@@ -6,8 +6,8 @@
  * one short pass or a few leaves, and no more memory or sorting than the page needs. Records from
  * tables are merged in. A record in memory, dead or alive, hides those in tables.
  *
- * A page ends early if too many dead records were checked, or if more of a table would have to be
- * read from a slow disk. All of this happens within one turn, so a page is a snapshot.
+ * A page ends early after too many dead records, or if it would need another read from a slow disk.
+ * All of this happens within one turn, so a page is a snapshot.
  */
 import { compareBytes, copyWords } from '../base/bytes.ts'
 import { plantedBug } from '../base/planted-bug.ts'

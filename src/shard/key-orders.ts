@@ -1,8 +1,9 @@
 /**
  * Maintains the key orders of large partitions (storage/memory/key-order.ts). The first list that
  * needs an order starts its construction, one slice per turn. Orders are kept up to date while
- * lists use them. Their memory is bounded: the least recently used order is dropped first. An order
- * that alone exceeds the bound is cut short, and a list needs another one after its end.
+ * lists use them. Their memory is bounded: the least recently used order is dropped first. If a
+ * single order exceeds the bound, it is truncated, and a list needs a new order for the remaining
+ * keys.
  */
 import { Limits } from '../config.ts'
 import type { Arena } from '../storage/memory/arena.ts'

@@ -2,8 +2,8 @@
  * Collects the keys in some leaves of a hash tree, with the digests of their dots, during a pass
  * over the partition. It is the answer to the `leafKeys` command (command.ts).
  *
- * The answer is bounded. If there are too many keys, the leaves named last are left out, and the
- * other replica must ask for them again.
+ * The answer is bounded. If there are too many keys, the last leaves of the request are left out,
+ * and the other replica must ask for them again.
  */
 import { ByteWriter } from '../base/bytes.ts'
 import type { Gathered } from '../storage/partitions/partition-pass.ts'

@@ -1,7 +1,7 @@
 /**
- * Answers questions for the keys of leaves (leaf-keys.ts), which need a pass over the partition. A
- * pass can take longer than the requester waits. So the latest result is kept and updated with each
- * write, and the same question is answered at once when it comes again.
+ * Answers requests for the keys in hash tree leaves (leaf-keys.ts). Each needs a pass over the
+ * partition. A pass can take longer than the requester waits. So the latest result is kept and
+ * updated with each write, and a repeated request is answered at once.
  */
 import type { SunwiseError } from '../base/errors.ts'
 import type { PartitionPass } from '../storage/partitions/partition-pass.ts'

@@ -62,7 +62,7 @@ type ListCommand = {
   readonly after: Uint8Array | undefined
   readonly nowMs: number
   readonly withValues: boolean
-  /** Returns a partition that fits in the answer as a whole, even beyond the limit. */
+  /** Returns all keys of a partition if they fit in the answer, even if that exceeds `limit`. */
   readonly wholePartitions: boolean
   /** The answer has version sets instead of records. It includes dead keys if `nowMs` is 0. */
   readonly forReplica: boolean
@@ -92,8 +92,8 @@ export class Lists {
   readonly #lister: KeyLister
   readonly #orders: KeyOrders
   /**
-   * Lists that wait for a turn, lists that wait to fetch blocks, running fetches, and unanswered
-   * lists.
+   * The next four fields: lists that wait for a turn, lists that wait to fetch blocks, and the
+   * counts of running fetches and unanswered lists.
    */
   readonly #queue: ListCommand[] = []
   readonly #toFetch: ListCommand[] = []
@@ -173,7 +173,7 @@ export class Lists {
       const isFirst = index === 0
       const staysWhole = wanted.wholePartitions && after === undefined
       const room = staysWhole ? Math.max(limit - chosen.length, Limits.listWholeKeysMax) : limit - chosen.length
-      // One more than fits, to find out whether the partition has more.
+      // Ask for one extra key, to find out whether the partition has more.
       const range: KeyRange = {
         bucketId,
         prefix,

@@ -1,4 +1,4 @@
-/** Applies the commands of a shard about whole partitions: track, drop and compare. */
+/** Applies the shard commands that act on whole partitions: track, drop and compare. */
 import { SunwiseError } from '../base/errors.ts'
 import type { Store } from '../storage/store.ts'
 import { compareCommandBytes } from './command.ts'

@@ -41,7 +41,7 @@ export type ShardClock = {
 }
 
 const pendingMax = Limits.shardAnswersPendingMax
-/** Ordinals of pending replies that staged no record: for a write, and for a read. */
+/** Placeholder ordinals for pending writes and reads that staged no record. */
 export const noOrdinal = -1
 export const readOrdinal = -2
 /**

@@ -584,7 +584,7 @@ export class Shard {
     const keyStart = start + writeCommandBytes
     const valueStart = keyStart + pad4(keyBytes)
     const durability = u8[start + 30]!
-    assert(bucketId === hintBucketId, 'A hint must lie in the bucket of hints')
+    assert(bucketId === hintBucketId, 'A hint must be in the hint bucket')
     const incoming = u8.slice(valueStart, valueStart + (i32[word + 6]! >>> 0))
     if (!isHintValue(incoming)) {
       return this.#refuse(thread, requestId, new SunwiseError('UNPROCESSABLE', 'The versions are malformed'))
@@ -675,9 +675,9 @@ export class Shard {
   }
 
   /**
-   * Finds a key in tables that is not in memory, and stages its record again for a write that
-   * depends on it. Returns the address, or 0 if the key does not exist. Returns -1 if the command
-   * was refused, or waits for space or for a block.
+   * Looks in the tables for a key that is not in memory, and stages a copy of its record for a
+   * write that depends on it. Returns the address, or 0 if the key does not exist. Returns -1 if
+   * the command was refused, or waits for space or for a block.
    */
   #fetch(
     thread: number,
@@ -742,9 +742,9 @@ export class Shard {
   }
 
   /**
-   * Whether a command that changes nothing can skip writing a record. It cannot if it asks for
-   * `sync` and the existing record is not on stable storage yet. Nor can it after a log failure,
-   * because the log may have writes that are not visible yet.
+   * Whether a command that changes nothing can skip writing a record. It must write if it asks for
+   * `sync` and the existing record is not on stable storage yet. It must also write after a log
+   * failure, because the log may have writes that are not visible yet.
    */
   #mayStayAsItIs(old: number, durability: number): boolean {
     if (this.store.failure !== undefined) return false

@@ -79,7 +79,7 @@ export class WaitingCommands {
     return this.#resuming?.given ?? noBlocks
   }
 
-  /** Keeps a new command if it must wait behind others. Returns whether it does. */
+  /** Queues a new command if it must wait behind others. Returns true if it was queued. */
   takes(thread: number, u8: Uint8Array, i32: Int32Array, start: number): boolean {
     if (this.#cold.size > 0 && isOfKey(u8[start]!)) {
       const cold = this.#cold.get(i32[(start >>> 2) + 3]!)
