@@ -185,6 +185,9 @@ const oldest = manifest.engines.node.replace('>=', '')
 for (const version of [oldest, '24']) {
   test(`Package: library, program and server work on Node ${version} (slow)`, async () => {
     const node = await nodeOf(version)
+    // The exit code also depends on the machine.
+    const doctor = await run(node, [program, 'doctor'], { cwd: app }).catch((error) => error)
+    assert.match(doctor.stdout, /^ok +node/m)
     const script = join(app, 'any-node.cjs')
     writeFileSync(
       script,

@@ -5,6 +5,7 @@
  *
  * `DeepCheck` checks the content of logs and tables.
  */
+
 import { accessSync, constants, existsSync, readdirSync, readFileSync, statfsSync, statSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { availableParallelism, freemem, totalmem } from 'node:os'
@@ -14,6 +15,7 @@ import { refuseBackups } from '../host/backup/backup-manifest.ts'
 import { accessError, checkAccess } from '../host/directory/directory-access.ts'
 import { holderOf } from '../host/directory/directory-lock.ts'
 import { directoryFormatVersion, NodeRecord } from '../host/directory/node-record.ts'
+import { isNodeTooOld, nodeVersionMin } from '../host/node-version.ts'
 import { machineMemoryBytes } from '../host/os/machine-memory.ts'
 import { existingParent } from '../host/os/make-directory.ts'
 import type { CommandContext } from './command-context.ts'
@@ -36,17 +38,13 @@ export type Verdict = {
 /** Checks the log and the tables of a data directory that no process uses. */
 export type DeepCheck = (directory: string) => Promise<readonly Verdict[]>
 
-const NODE_VERSION_MIN = [24, 14] as const
 const OPEN_FILES_MIN = 1024
 /** Space for a few log segments and compactions. */
 const FREE_BYTES_MIN = 1024 ** 3
 
 function checkNode(version: string): Verdict {
-  const [major = 0, minor = 0] = version.replace(/^v/, '').split('.').map(Number)
-  const [majorMin, minorMin] = NODE_VERSION_MIN
-  const isOld = major < majorMin || (major === majorMin && minor < minorMin)
-  return isOld
-    ? { check: 'node', state: 'bad', detail: version, advice: `install Node ${majorMin}.${minorMin} or later` }
+  return isNodeTooOld(version)
+    ? { check: 'node', state: 'bad', detail: version, advice: `install Node ${nodeVersionMin} or later` }
     : { check: 'node', state: 'ok', detail: version }
 }
 

@@ -1,13 +1,16 @@
 /** Checks the version of Node. This file must load in an old Node too. */
 
 /** Must match `engines` in package.json. */
-const needed = '22.15'
+export const nodeVersionMin = '22.15'
 
-const [major, minor] = process.versions.node.split('.').map(Number) as [number, number]
-const [neededMajor, neededMinor] = needed.split('.').map(Number) as [number, number]
-const isOld = major < neededMajor || (major === neededMajor && minor < neededMinor)
+/** `version` is a text such as `v22.15.0`, with or without the `v`. */
+export function isNodeTooOld(version: string): boolean {
+  const [major, minor] = version.replace(/^v/, '').split('.').map(Number) as [number, number]
+  const [majorMin, minorMin] = nodeVersionMin.split('.').map(Number) as [number, number]
+  return major < majorMin || (major === majorMin && minor < minorMin)
+}
 
 /** The message for the user. Undefined if Node is new enough. */
-export const nodeProblem: string | undefined = isOld
-  ? `Sunwise needs Node ${needed} or later; this is ${process.versions.node}`
+export const nodeProblem: string | undefined = isNodeTooOld(process.versions.node)
+  ? `Sunwise needs Node ${nodeVersionMin} or later; this is ${process.versions.node}`
   : undefined
