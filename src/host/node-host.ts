@@ -505,7 +505,7 @@ export class NodeHost {
       case 'tableCommit':
         this.#commitTables(shard.shard, message, answer)
         return
-      case 'trouble':
+      case 'problem':
         this.#options.log(`Shard ${shard.shard}: ${message.error.message}`)
         return
       case 'bucketsTaken':

@@ -108,7 +108,7 @@ const shard = new Shard(
       pace: runtime.readPace,
       compresses: own.compression === 'zstd',
       buckets: () => buckets,
-      report: (error) => post({ type: 'trouble', error: describe(error) }),
+      report: (error) => post({ type: 'problem', error: describe(error) }),
     },
   },
   runtime.clock,
@@ -212,7 +212,7 @@ async function listen(
       runtime,
       memberBoard: seed.member?.board,
       controls: () => controls,
-      report: (message) => post({ type: 'trouble', error: { code: 'INTERNAL', message } }),
+      report: (message) => post({ type: 'problem', error: { code: 'INTERNAL', message } }),
     },
     where,
   )

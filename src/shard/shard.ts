@@ -221,7 +221,7 @@ export class Shard {
     this.#isDelayed = this.store.room.isDelayed(this.#clock.monotonicMs())
     if (this.#waiting.retryParked()) this.store.flush()
     this.#lists.step()
-    this.store.passes.goOn(this.#events.resumed)
+    this.store.passes.advance(this.#events.resumed)
     this.#noteFailure()
   }
 

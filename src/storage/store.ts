@@ -809,9 +809,9 @@ export class Store {
 
   /** Retries everything that failed with DISK_FULL as soon as the disk may have space again. */
   #handleDiskChange(): void {
-    const news = Atomics.load(this.#control, ControlWord.diskVersion)
-    if (news === this.#diskVersion) return
-    this.#diskVersion = news
+    const version = Atomics.load(this.#control, ControlWord.diskVersion)
+    if (version === this.#diskVersion) return
+    this.#diskVersion = version
     this.log.retrySpace()
     this.#flusher?.retrySpace()
     this.tables?.retrySpace()

@@ -386,7 +386,7 @@ export class Membership {
     if (isTrue || incarnation < this.#self.incarnation || this.#isLeaving) return
     this.#self.incarnation = incarnation + 1
     this.#options.refuted?.(this.#self.incarnation)
-    if (state !== 'alive') this.#raiseHealthScore(1)
+    if (state !== 'alive') this.#raiseAwareness(1)
     this.#announce(this.#self, this.#self.nodeId)
   }
 
@@ -483,7 +483,7 @@ export class Membership {
   #probeFailed({ target, asked, nacks }: Probe, nowMs: number): void {
     if (this.#members.get(target.nodeId) !== target) return
     // If the helpers did not even report a silent target, the fault may be on this side.
-    this.#raiseHealthScore(asked > 0 ? Math.max(0, asked - nacks) : 1)
+    this.#raiseAwareness(asked > 0 ? Math.max(0, asked - nacks) : 1)
     if (target.state !== 'alive') {
       if (target.state === 'suspect')
         this.#onSuspicion(target, { ...this.#updateOf(target), from: this.#self.nodeId }, nowMs)
@@ -548,7 +548,7 @@ export class Membership {
     this.#probe = undefined
     this.#relays.clear()
     this.#nextProbeMs = nowMs + this.#parameters.probeIntervalMs
-    this.#raiseHealthScore(1)
+    this.#raiseAwareness(1)
   }
 
   // Gossip and push-pull.
@@ -620,8 +620,8 @@ export class Membership {
     first: readonly MemberUpdate[] = [],
   ): void {
     const used = first.reduce((sum, update) => sum + updateBytes(update), headBytesMax)
-    const news = this.#queue.take(this.#parameters.datagramBytesMax - used, this.#reachable)
-    const message = { ...head, sender: this.#self.nodeId, updates: [...first, ...news] } as MembershipMessage
+    const queued = this.#queue.take(this.#parameters.datagramBytesMax - used, this.#reachable)
+    const message = { ...head, sender: this.#self.nodeId, updates: [...first, ...queued] } as MembershipMessage
     this.#options.send(address, encodeMessage(message), kind)
   }
 
@@ -629,7 +629,7 @@ export class Membership {
     return { nodeId, state, incarnation, from: this.#self.nodeId, address }
   }
 
-  #raiseHealthScore(by: number): void {
+  #raiseAwareness(by: number): void {
     this.#awareness = Math.min(this.#parameters.awarenessMax - 1, this.#awareness + by)
   }
 

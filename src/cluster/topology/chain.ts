@@ -400,8 +400,8 @@ export class Chain {
     const members = [...before.members, ...this.#epoch!.topology.members]
     const addresses = new Map(members.map((member) => [member.nodeId, this.#addressOf(member)]))
     addresses.delete(this.#options.nodeId)
-    const news = this.#updateSince(before.epoch)
-    for (const address of addresses.values()) this.#send(address, news)
+    const update = this.#updateSince(before.epoch)
+    for (const address of addresses.values()) this.#send(address, update)
   }
 
   // Voting.

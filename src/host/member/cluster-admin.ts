@@ -129,8 +129,8 @@ export class ClusterAdmin {
       return done(undefined, forcePlanDocument(topology, intent.nodeId, isAlive))
     }
     const own = { ...this.#options.self(), acceptor: node.chain.acceptor }
-    const circumstances = { own, isAlive }
-    const resolve = (before: Topology): MemberChange | Refusal => memberChangeOf(before, intent, circumstances)
+    const context = { own, isAlive }
+    const resolve = (before: Topology): MemberChange | Refusal => memberChangeOf(before, intent, context)
     if (mode === 'preview') {
       const wanted = resolve(topology)
       if (!isRefusal(wanted)) return this.#plan(node, [wanted], done)

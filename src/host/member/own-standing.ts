@@ -247,8 +247,9 @@ export class OwnStanding {
       this.#isChangeUnderWay = false
       this.#nextChangeMs = clock.monotonicMs() + joinRetryMs
       if (outcome.type === 'failed') log(`cannot join the cluster yet: ${outcome.error.message}`)
-      const isNews = outcome.type === 'refused' && !['MEMBER_EXISTS', 'NO_CHANGE'].includes(outcome.refusal.refused)
-      if (!isNews || outcome.refusal.why === this.#refusal) return
+      const isWorthLogging =
+        outcome.type === 'refused' && !['MEMBER_EXISTS', 'NO_CHANGE'].includes(outcome.refusal.refused)
+      if (!isWorthLogging || outcome.refusal.why === this.#refusal) return
       this.#refusal = outcome.refusal.why
       log(this.#refusal)
     })

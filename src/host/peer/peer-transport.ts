@@ -169,7 +169,7 @@ export class PeerTransport implements Network {
         if (!this.#isClosing) options.lost?.(address, hasEnded)
       },
       foundOtherCluster: (address) => options.foundOtherCluster?.(address),
-      warn: (where, trouble, more) => this.#warnings.warn(where, trouble, more),
+      warn: (where, problem, more) => this.#warnings.warn(where, problem, more),
     }
   }
 

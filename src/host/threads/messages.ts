@@ -168,4 +168,4 @@ export type FromThread =
       readonly unnamed: readonly string[]
     }
   /** An error that belongs to no request. */
-  | { readonly type: 'trouble'; readonly error: ErrorMessage }
+  | { readonly type: 'problem'; readonly error: ErrorMessage }

@@ -423,22 +423,22 @@ export class ShardWorkers {
     const thread = threadOfShard(shard.shard)
     this.#unpin(thread)
     shard.memory = this.#options.createMemory(shard.shard)
-    const news: ToThread = { type: 'shardMemory', shard: shard.shard, memory: shard.memory }
+    const replaced: ToThread = { type: 'shardMemory', shard: shard.shard, memory: shard.memory }
     const links: Link[] = []
     for (const other of this.#shards) {
       const [mine, theirs] = connectPair(thread, threadOfShard(other.shard))
       links.push(mine)
       if (other === shard) continue
-      this.#post(other, news)
+      this.#post(other, replaced)
       this.#post(other, { type: 'connect', link: theirs }, [theirs.port!])
     }
     if (this.#frontEnd !== undefined) {
       const [mine, theirs] = connectPair(thread, frontEndThread)
       links.push(mine)
-      this.#frontEnd.post(news, [])
+      this.#frontEnd.post(replaced, [])
       this.#frontEnd.post({ type: 'connect', link: theirs }, [theirs.port!])
     }
-    this.#application?.post(news, [])
+    this.#application?.post(replaced, [])
     this.#startThread(shard, links)
     await this.#awaited.next(shard.shard, 'ready')
   }

@@ -136,8 +136,8 @@ export class CatchUp {
     for (const [nodeId, peer] of this.#peers) {
       const keeps = hasPendingFor(nodeId)
       // A peer that seems down may only be paused. It then reads this message when it resumes.
-      const isNews = peer.wasAlive ? peer.told !== keeps : keeps && peer.told === false
-      if (isNews) this.#tell(nodeId, peer, keeps)
+      const hasChanged = peer.wasAlive ? peer.told !== keeps : keeps && peer.told === false
+      if (hasChanged) this.#tell(nodeId, peer, keeps)
       if (!peer.wasAlive || nowMs < peer.askAtMs) continue
       peer.askAtMs = nowMs + askAgainMs
       send(nodeId, Uint8Array.of(version, ask))

@@ -202,7 +202,7 @@ export class ReplicaExchange {
           if (!sameBytes(own, theirs, at, 8)) differing.push(node * treeArity + 1 + child)
         }
       }
-      if (differing.length === 0) return this.#goOn()
+      if (differing.length === 0) return this.#advance()
       this.isDiffering = true
       this.#follow(differing)
     })
@@ -236,7 +236,7 @@ export class ReplicaExchange {
    * If one side is full, the next exchange would find the same differences again. In that case, an
    * exchange for a move or a refill continues until the other side has everything.
    */
-  #goOn(): void {
+  #advance(): void {
     const next = this.#nodesLeft.pop()
     if (next === undefined) return this.#finish()
     if (this.#isOneFull && (this.#wanted !== undefined || this.generation > 0)) return this.#follow(next)
@@ -317,7 +317,7 @@ export class ReplicaExchange {
       })
     }
     this.#isBeginning = false
-    if (!this.#isEnded && this.#inFlight === 0 && this.#keysLeft.length === 0) this.#goOn()
+    if (!this.#isEnded && this.#inFlight === 0 && this.#keysLeft.length === 0) this.#advance()
   }
 
   /**

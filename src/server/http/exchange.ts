@@ -288,12 +288,12 @@ export class Exchange {
    * has disconnected or the request has timed out. A timeout also drops all later requests of the
    * connection.
    */
-  unlessGivenUp(goOn: () => void): void {
+  unlessGivenUp(proceed: () => void): void {
     this.front.pauses.whenCaughtUp((waitedMs) => {
       if (this.#settled) return
       if (this.gone || this.#connection.socket.readableEnded) return this.abandon()
       const timeoutMs = parseTimeoutMs(/[?&]timeout=([^&]*)/.exec(this.target)?.[1] ?? '')
-      if (waitedMs < (timeoutMs ?? Limits.timeoutMsDefault)) return goOn()
+      if (waitedMs < (timeoutMs ?? Limits.timeoutMsDefault)) return proceed()
       this.#connection.isDismissed = true
       const detail = 'The node was paused past the deadline and did not start the request; send it again'
       this.failWith('TIMEOUT', detail, 'none', undefined, ['Connection', 'close'])

@@ -49,7 +49,7 @@ export class PartitionPasses {
   }
 
   /**
-   * Like `follow`, but queues the pass, so that `goOn` advances it. After an error it is no longer
+   * Like `follow`, but queues the pass, for `advance` to continue. After an error it is no longer
    * followed.
    */
   begin(partition: number, gathered: Gathered, done: Done): PartitionPass {
@@ -93,7 +93,7 @@ export class PartitionPasses {
    * Runs one slice of the passes that callers wait for. Calls `resume` if there is more to do, at
    * once or when the next data has been fetched.
    */
-  goOn(resume: () => void): void {
+  advance(resume: () => void): void {
     let left = sliceRecords
     while (left > 0 && !this.#isReading) {
       const first = this.#wanted[0]

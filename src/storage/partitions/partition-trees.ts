@@ -88,7 +88,7 @@ export class PartitionTrees {
     if (joined === before) return
     this.#stable.set(partition, joined)
     const present = this.#trees.get(partition)
-    if (present?.tree.growStable(joined) === false) this.#startPostponed(partition, present)
+    if (present?.tree.growStable(joined) === false) this.#invalidate(partition, present)
     if (this.#check?.pass.partition === partition && !this.#check.tree.growStable(joined)) this.#endCheck()
   }
 
@@ -106,12 +106,12 @@ export class PartitionTrees {
   drop(partition: number): void {
     if (this.#check?.pass.partition === partition) this.#endCheck()
     const present = this.#trees.get(partition)
-    if (present !== undefined) this.#startPostponed(partition, present)
+    if (present !== undefined) this.#invalidate(partition, present)
     this.#passes.restart(partition)
   }
 
   /** Restarts a tree that is still being built. Drops a complete one until its next use. */
-  #startPostponed(partition: number, { pass }: PartitionTree): void {
+  #invalidate(partition: number, { pass }: PartitionTree): void {
     if (!pass.isThrough) return pass.restart()
     this.#passes.leave(pass)
     this.#trees.delete(partition)

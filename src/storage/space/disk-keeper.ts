@@ -7,7 +7,7 @@
  * The reserve is a file of zeros beside the logs and tables. It holds no data, so a start may find
  * it complete, partial or missing.
  *
- * The shards watch the counter `news`, published as `ControlWord.diskVersion`. It increases when
+ * The shards watch the counter `version`, published as `ControlWord.diskVersion`. It increases when
  * there may be new room: the reserve was released, space was freed, or growth resumed. The shards
  * then retry what failed for lack of room.
  *
@@ -46,9 +46,9 @@ export const diskFullWarning = 'the disk is full: writes that add data are refus
 export const reservePath = 'reserve'
 const sectorBytes = 4096
 /**
- * While the disk is full, `news` increases whenever free space grows by this share of the reserve.
+ * While the disk is full, `version` increases when free space grows by this share of the reserve.
  */
-const newsShare = 1 / 8
+const versionShare = 1 / 8
 
 export class DiskKeeper {
   readonly #options: DiskKeeperOptions
@@ -56,8 +56,8 @@ export class DiskKeeper {
   #isBusy = false
   #isClosed = false
   readonly #whenIdle: (() => void)[] = []
-  #news = 0
-  #newsFreeBytes = 0
+  #version = 0
+  #versionFreeBytes = 0
   #freeBytes = Number.POSITIVE_INFINITY
   #nowMs = 0
   #hasReported = false
@@ -98,8 +98,8 @@ export class DiskKeeper {
   }
 
   /** Increases whenever there may be new room. */
-  get news(): number {
-    return this.#news
+  get version(): number {
+    return this.#version
   }
 
   /** Call when something failed with DISK_FULL. */
@@ -119,9 +119,9 @@ export class DiskKeeper {
       const action = this.#space.look(this.#freeBytes, nowMs)
       if (action === 'give up') this.#giveUp()
       if (action === 'take' && (this.#space.isFull || this.#options.hasData())) this.#take()
-      const risenBytes = this.#freeBytes - this.#newsFreeBytes
-      if (this.#space.isFull && risenBytes >= this.#space.reserveBytes * newsShare) this.#tell()
-      this.#newsFreeBytes = Math.min(this.#newsFreeBytes, this.#freeBytes)
+      const risenBytes = this.#freeBytes - this.#versionFreeBytes
+      if (this.#space.isFull && risenBytes >= this.#space.reserveBytes * versionShare) this.#tell()
+      this.#versionFreeBytes = Math.min(this.#versionFreeBytes, this.#freeBytes)
     }
     if (before !== this.#space.isFull) this.#tell()
     else this.#options.changed(this)
@@ -174,8 +174,8 @@ export class DiskKeeper {
   }
 
   #tell(): void {
-    this.#news++
-    this.#newsFreeBytes = this.#freeBytes
+    this.#version++
+    this.#versionFreeBytes = this.#freeBytes
     this.#options.changed(this)
   }
 
@@ -209,12 +209,12 @@ export class DiskKeeper {
 
 /** Writes the state of the disk into the control block of a shard. */
 export function writeDiskState(control: Int32Array, keeper: DiskKeeper): void {
-  const { isFull, isScarce, news, freeBytes, reserveBytes } = keeper
+  const { isFull, isScarce, version, freeBytes, reserveBytes } = keeper
   Atomics.store(control, ControlWord.diskFreeKiB, kibibytes(freeBytes))
   Atomics.store(control, ControlWord.diskReserveKiB, kibibytes(reserveBytes))
   Atomics.store(control, ControlWord.diskScarce, isScarce ? 1 : 0)
   Atomics.store(control, ControlWord.diskFull, isFull ? 1 : 0)
-  Atomics.store(control, ControlWord.diskVersion, news | 0)
+  Atomics.store(control, ControlWord.diskVersion, version | 0)
 }
 
 /** Returns the size of the reserve: room for the largest flush, plus the same again for a merge. */

@@ -102,7 +102,7 @@ export class MergeSchedule {
   #retryAtMs = 0
   #retryPauseMs: number = retryMs.first
   /** Whether there may be something new to merge. */
-  #isNews = true
+  #mayHaveWork = true
   #isDiskFull = false
   #looksIntoMemory = false
   #isScarce = false
@@ -150,12 +150,12 @@ export class MergeSchedule {
 
   /** Whether merges may still free space on a full disk. Writes that need space wait for them. */
   get isMakingRoom(): boolean {
-    return this.#isDiskFull && (!this.isIdle || (this.#isNews && !this.#failedForSpace))
+    return this.#isDiskFull && (!this.isIdle || (this.#mayHaveWork && !this.#failedForSpace))
   }
 
   /** Notes that the rows, or what is known of their tables, have changed. */
   changed(): void {
-    this.#isNews = true
+    this.#mayHaveWork = true
   }
 
   flushBegan(monotonicMs: number): void {
@@ -178,7 +178,7 @@ export class MergeSchedule {
     if (!this.#failedForSpace) return
     this.#failedForSpace = false
     this.#tooLarge.length = 0
-    this.#isNews = true
+    this.#mayHaveWork = true
     this.#retryAtMs = 0
     this.#retryPauseMs = retryMs.first
   }
@@ -208,10 +208,10 @@ export class MergeSchedule {
     const { deletions } = this.#options
     if (!this.#looksIntoMemory || (isFull && !this.#isDiskFull)) {
       deletions.restart()
-      this.#isNews = true
+      this.#mayHaveWork = true
     }
     if (!deletions.step(monotonicMs, isFull ? countPauseMs.full : countPauseMs.atRest)) return
-    this.#isNews = true
+    this.#mayHaveWork = true
     this.#tooLarge.length = 0
   }
 
@@ -227,8 +227,8 @@ export class MergeSchedule {
     { roomBytes }: DiskRoom,
     removalMs: number = epochMs,
   ): Compaction | undefined {
-    if (!this.#isNews && monotonicMs < this.#nextPickMs) return undefined
-    this.#isNews = false
+    if (!this.#mayHaveWork && monotonicMs < this.#nextPickMs) return undefined
+    this.#mayHaveWork = false
     this.#nextPickMs = monotonicMs + picksEveryMs
     const { rows, facts, walls, debt } = mergeInputs
     const [isDiskFull, isScarce] = [this.#isDiskFull, this.#isScarce]
@@ -252,7 +252,7 @@ export class MergeSchedule {
       const mergeBytes = roomBytes * (isDiskFull && !isFreeing ? tidyRoomShare : 1)
       if (!isScarce || mergeRoomBytes(picked, rows, facts) <= mergeBytes) {
         // Another thread may find another merge.
-        this.#isNews = true
+        this.#mayHaveWork = true
         return picked
       }
       // Count a lack of space only if the disk is full or merging is far behind.
@@ -260,7 +260,7 @@ export class MergeSchedule {
       this.#failedForSpace = true
       this.#tooLarge.push(picked)
     }
-    this.#isNews = this.#tooLarge.length < tooLargeMax
+    this.#mayHaveWork = this.#tooLarge.length < tooLargeMax
     return undefined
   }
 
@@ -334,7 +334,7 @@ export class MergeSchedule {
   failed(merge: Compaction, { code }: SunwiseError, monotonicMs: number): void {
     this.#underWay.delete(merge)
     this.#show()
-    this.#isNews = true
+    this.#mayHaveWork = true
     if (code === 'CLOSED') return
     if (code === 'DISK_FULL' && merge.reason !== 'salvage' && merge.reason !== 'drop') this.#foundNoRoom(merge)
     this.#retryAtMs = monotonicMs + this.#retryPauseMs

@@ -92,15 +92,15 @@ test('DiskKeeper.met() releases the reserve at once and restores it when space i
   disk.capacityBytes = disk.usedBytes + 200 * KiB
   keeper.tick(500)
   assert.equal(keeper.isFull, false)
-  const { news } = keeper
+  const { version } = keeper
   keeper.met(600)
   assert.deepEqual([keeper.isFull, keeper.reserveBytes, disk.usedBytes], [true, 0, 0])
-  assert.ok(keeper.news > news)
+  assert.ok(keeper.version > version)
   keeper.tick(1000)
-  const newsBefore = keeper.news
+  const versionBefore = keeper.version
   for (let nowMs = 1500; nowMs < 5000; nowMs += 500) keeper.tick(nowMs)
   assert.deepEqual([keeper.isFull, keeper.reserveBytes], [false, reserveBytes])
-  assert.ok(keeper.news > newsBefore)
+  assert.ok(keeper.version > versionBefore)
 })
 
 test('DiskKeeper: if the reserve does not fit, no file is left and growth is refused', () => {
@@ -164,7 +164,7 @@ test('writeDiskState() publishes the disk state in the control memory', () => {
   const { diskFull, diskScarce, diskVersion, diskFreeKiB, diskReserveKiB } = ControlWord
   assert.deepEqual([control[diskFull], control[diskReserveKiB]], [0, 64])
   assert.equal(control[diskFreeKiB], Math.floor(keeper.freeBytes / KiB))
-  assert.equal(control[diskVersion], keeper.news)
+  assert.equal(control[diskVersion], keeper.version)
   assert.equal(control[diskScarce], 0)
   disk.capacityBytes = 100 * KiB
   keeper.tick(500)
