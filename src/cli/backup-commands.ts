@@ -146,7 +146,8 @@ export async function verifyCommand(context: CommandContext): Promise<ExitCode> 
     logs === undefined
       ? 'its logs are in use'
       : `${formatCount(logs.reduce((sum, log) => sum + log.records, 0))} records in ${formatCount(logs.length)} logs`
-  note(terminal, `${isWell ? 'no damage' : 'damaged'}: ${inTables}; ${inLogs}; read in ${formatDuration(elapsedMs)}`)
+  const verdict = isWell ? 'no damage' : 'damage found'
+  note(terminal, `${verdict}; checked ${inTables}; ${inLogs}; read in ${formatDuration(elapsedMs)}`)
   return isWell ? 0 : 1
 }
 

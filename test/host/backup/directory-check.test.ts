@@ -16,9 +16,11 @@ import { after, test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { deepCheck } from '../../../src/cli/deep-check.ts'
 import { examine, type Verdict } from '../../../src/cli/doctor-command.ts'
+import { runCommandLine } from '../../../src/cli/program.ts'
 import { createBackup, openSource } from '../../../src/host/backup/backup-source.ts'
 import { checkDirectory, checkTables } from '../../../src/host/backup/directory-check.ts'
 import { open } from '../../../src/index.ts'
+import { FakeTerminal } from '../../cli/fake-terminal.ts'
 
 const MiB = 1024 * 1024
 const root = mkdtempSync(join(tmpdir(), 'sunwise-check-'))
@@ -71,6 +73,11 @@ test('checkDirectory() and doctor report damaged files, and nothing if all is in
   ] as const) {
     assert.match(findings.find((line) => line.startsWith(`tables/${name}: `)) ?? '', what)
   }
+  // The summary counts all tables, so it must not call them damaged.
+  const terminal = new FakeTerminal()
+  const machinery = { startServer: () => assert.fail('No server is started') }
+  assert.equal(await runCommandLine(['verify', '--data-dir', damaged], terminal, machinery), 1)
+  assert.match(terminal.errorText, /^damage found; checked \d+ tables/m)
   // The quick check reads only the ends of the files.
   const verdict = (await deepCheck(damaged)).find(({ check }) => check === 'tables')
   assert.equal(verdict?.state, 'bad')
