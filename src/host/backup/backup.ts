@@ -540,7 +540,9 @@ function restoredPath(path: string, generation: number): string {
  * older values of its keys, or none.
  */
 function unusable(path: string, why: string): SunwiseError {
-  const message = `Cannot back up "${path}": ${why}. Earlier backups are unchanged: restore one or start with --salvage`
+  const advice =
+    'In a cluster, restart the node to repair it. On a single node, restore a backup or start with --salvage'
+  const message = `Cannot back up "${path}": ${why}. Earlier backups are unchanged. ${advice}`
   return new SunwiseError('TABLE_CORRUPT', message)
 }
 

@@ -514,6 +514,8 @@ test('Store.backup() refuses a damaged table, and leaves earlier backups intact 
     await using store = await openStore(data)
     const { message } = await rejectsWith('TABLE_CORRUPT', store.backup(backups))
     assert.ok(message.includes(`${table}": block `), message)
+    // A member of a cluster refuses --salvage.
+    assert.match(message, /In a cluster, restart .* On a single node, .* --salvage/)
     assert.ok(!tablesOf(backups).includes(table), 'The copy has not got the name of a table')
   }
   writeFileSync(path, whole)
