@@ -16,7 +16,7 @@ x-node: &node
   # It was built here, and is published nowhere.
   pull_policy: never
   restart: unless-stopped
-  # More than SUNWISE_DRAIN_TIMEOUT: after the drain the node writes down what it has.
+  # More than SUNWISE_DRAIN_TIMEOUT: after the drain, the node writes to disk.
   stop_grace_period: 40s
   # At least 1.1 x SUNWISE_MEMORY + 220 MB.
   mem_limit: 640m

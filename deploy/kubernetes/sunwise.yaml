@@ -4,11 +4,14 @@
 #   kubectl exec sunwise-0 -- sunwise cluster init     # once, when the three pods run
 #   kubectl rollout status statefulset/sunwise
 #
-# A pod keeps the id of its node, its place in the cluster and its data in its volume: after a restart it is the member it was, whatever its
-# address is by then, since members know each other by the names of the headless service. More replicas join by themselves; before there are
-# to be fewer, let the highest leave (`cluster leave`), wait until its log says that it has handed over all data, and delete its volume afterwards
-# (`kubectl delete pvc data-sunwise-N`): a member that left does not join again. A pod that lost its volume joins as a new member: take the old one
-# out then (`cluster remove`). Commands: `kubectl exec sunwise-0 -- sunwise cluster status`.
+# A pod keeps its identity and its data in its volume. After a restart it is the same member, even
+# with a new address. Run commands in a pod: `kubectl exec sunwise-0 -- sunwise cluster status`.
+#
+# - To add nodes, raise `replicas`. The new pods join by themselves.
+# - To remove a node, run `cluster leave` for the pod with the highest number. Wait until its log
+#   says that it has handed over all data. Then lower `replicas` and delete its volume
+#   (`kubectl delete pvc data-sunwise-N`), because a member that left does not join again.
+# - A pod that lost its volume joins as a new member. Remove the old one with `cluster remove`.
 
 # The names of the pods, for peers. A node that is not ready yet must be found, too: it becomes ready by talking to the others.
 apiVersion: v1
@@ -104,7 +107,7 @@ metadata:
 spec:
   serviceName: sunwise-peers
   replicas: 3
-  # After all have stopped none must wait for another one before it starts. Updates still go one by one.
+  # Starts all pods at once, since no pod gets ready alone. Updates still go one by one.
   podManagementPolicy: Parallel
   minReadySeconds: 30
   selector:
@@ -122,7 +125,7 @@ spec:
       # Nothing here talks to the API of Kubernetes.
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # More than the pause of preStop and SUNWISE_DRAIN_TIMEOUT together: after the drain the node writes down what it has.
+      # Longer than preStop plus SUNWISE_DRAIN_TIMEOUT: after the drain, the node writes to disk.
       terminationGracePeriodSeconds: 60
       securityContext:
         runAsNonRoot: true
@@ -190,7 +193,7 @@ spec:
             - name: peer-udp
               containerPort: 7071
               protocol: UDP
-          # HTTP answers once the logs have been read back: as long as that takes, nobody judges whether it lives.
+          # HTTP answers only after the node has read its logs. This probe allows 15 minutes for that.
           startupProbe:
             httpGet:
               path: /healthz
@@ -214,7 +217,7 @@ spec:
             timeoutSeconds: 2
             failureThreshold: 2
           lifecycle:
-            # Until it has got around that no requests go here any more; a node that drains refuses them.
+            # Waits until the service sends no more requests: a draining node refuses them.
             preStop:
               exec:
                 command:
