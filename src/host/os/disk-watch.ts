@@ -7,6 +7,9 @@ import { ControlWord, type ShardMemory } from '../../storage/shard-memory.ts'
 import { DiskKeeper, writeDiskState } from '../../storage/space/disk-keeper.ts'
 import { HostDisk } from './disk.ts'
 
+/** A shard with less data than this does not need the reserve. */
+const dataKiBMin = 1024
+
 export type DiskWatchOptions = {
   readonly directory: string
   /** Size of the reserve file, which is released on a full disk. */
@@ -73,11 +76,16 @@ export class DiskWatch {
     return new Promise((resolve) => this.#keeper.close(resolve))
   }
 
-  /** Returns whether some shard has filled its first segment or has tables. */
+  /**
+   * Returns whether some shard has outgrown its first segment. A restart also starts a new segment,
+   * so the number of segments alone does not show that.
+   */
   #hasData(): boolean {
     return this.#options.memories().some((memory) => {
       const control = new Int32Array(memory.control)
-      return Atomics.load(control, ControlWord.segmentsUsed) > 1 || Atomics.load(control, ControlWord.tables) > 0
+      const read = (word: number): number => Atomics.load(control, word) >>> 0
+      if (read(ControlWord.segmentsUsed) <= 1 && read(ControlWord.tables) === 0) return false
+      return read(ControlWord.liveKiB) + read(ControlWord.logKiB) + read(ControlWord.tableKiB) >= dataKiBMin
     })
   }
 
