@@ -122,7 +122,7 @@ function repairText(document: Row): string {
     String(partition),
     String(nodeId),
     String(peer),
-    String(state),
+    state === 'marked' ? 'to be compared' : String(state),
   ])
   return `${pairs}${worst.length === 0 ? '' : textTable(['partition', 'node', 'against', 'state'], worst)}`
 }

@@ -153,7 +153,7 @@ test('NodeHost reshards the log when the shard count changes and deletes the old
   const node = await start(directory, { shards: 3, memoryBytes: 256 * MiB }, log)
   assert.equal(node.shards, 3)
   await node.close()
-  assert.ok(log.some((line) => /Redistributed \d+ log records from 1 shards to 3/.test(line)))
+  assert.ok(log.some((line) => /Rewrote the log: \d+ records, shard count 1 before and 3 now/.test(line)))
   assert.deepEqual(readdirSync(join(directory, 'log')), ['2'])
   const row = await rowsOf(directory, (record) => record.log!)
   assert.equal(row.generation, 2)

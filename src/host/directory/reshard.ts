@@ -73,7 +73,7 @@ export async function reshard(options: ReshardOptions): Promise<LogRow> {
       await removeGeneration(disk, generation).catch(() => {})
       throw withAdvice(error, present.shards)
     })
-    log(`Redistributed ${records} log records from ${present.shards} shards to ${shards}`)
+    log(`Rewrote the log: ${records} records, shard count ${present.shards} before and ${shards} now`)
     const retired = salvage ? present.retired : [...present.retired, present.generation]
     row = { ...present, generation, shards, segmentBytes, retired }
     // The new logs number their segments from the start, so no flushed position is valid any more.

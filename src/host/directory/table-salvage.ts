@@ -45,7 +45,9 @@ export async function salvageTables(
         remove.push({ ...row, firstPartition, endPartition })
         const { records } = facts.get(row.tableId)!
         const all =
-          finding.endPartition >= Limits.partitions ? `all of its ${records} records` : `partition ${firstPartition}`
+          finding.endPartition >= Limits.partitions
+            ? `all of its ${records} records`
+            : `its records in partition ${firstPartition}`
         log(`Salvage skipped damage in ${pathOf(row.tableId)}: ${finding.detail}; ${all} of shard ${shard} are lost`)
       }
     }
