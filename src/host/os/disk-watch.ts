@@ -7,12 +7,11 @@ import { ControlWord, type ShardMemory } from '../../storage/shard-memory.ts'
 import { DiskKeeper, writeDiskState } from '../../storage/space/disk-keeper.ts'
 import { HostDisk } from './disk.ts'
 
-/** A shard with less data than this does not need the reserve. */
-const dataKiBMin = 1024
+const dataWords = [ControlWord.liveKiB, ControlWord.tableKiB, ControlWord.logKiB]
 
 export type DiskWatchOptions = {
   readonly directory: string
-  /** Size of the reserve file, which is released on a full disk. */
+  /** Maximum size of the reserve file, which is released on a full disk. */
   readonly reserveBytes: number
   readonly memories: () => readonly ShardMemory[]
   readonly log: (line: string) => void
@@ -33,7 +32,7 @@ export class DiskWatch {
     const keeperOptions = {
       disk: new HostDisk(directory),
       reserveBytes,
-      hasData: () => this.#hasData(),
+      dataBytes: () => this.#dataBytes(),
       changed: (keeper: DiskKeeper) => this.#tell(keeper),
       report: (error: SunwiseError) => log(`Cannot monitor or reserve disk space: ${error.message}`),
     }
@@ -76,17 +75,14 @@ export class DiskWatch {
     return new Promise((resolve) => this.#keeper.close(resolve))
   }
 
-  /**
-   * Returns whether some shard has outgrown its first segment. A restart also starts a new segment,
-   * so the number of segments alone does not show that.
-   */
-  #hasData(): boolean {
-    return this.#options.memories().some((memory) => {
+  /** Returns an upper estimate: the data in memory and in tables, plus the log of this run. */
+  #dataBytes(): number {
+    let kibibytes = 0
+    for (const memory of this.#options.memories()) {
       const control = new Int32Array(memory.control)
-      const read = (word: number): number => Atomics.load(control, word) >>> 0
-      if (read(ControlWord.segmentsUsed) <= 1 && read(ControlWord.tables) === 0) return false
-      return read(ControlWord.liveKiB) + read(ControlWord.logKiB) + read(ControlWord.tableKiB) >= dataKiBMin
-    })
+      for (const word of dataWords) kibibytes += Atomics.load(control, word) >>> 0
+    }
+    return 1024 * kibibytes
   }
 
   #tell(keeper: DiskKeeper): void {

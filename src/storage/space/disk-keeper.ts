@@ -21,13 +21,10 @@ import { DiskSpace } from './disk-space.ts'
 
 export type DiskKeeperOptions = {
   readonly disk: Disk
-  /** Room for one flush and a small merge, see `reserveBytesOf`. Reduced on a small disk. */
+  /** Maximum size of the reserve, see `reserveBytesOf`. Reduced on a small disk. */
   readonly reserveBytes: number
-  /**
-   * Whether the node has more data than the log files of a new node. Until then a reserve has
-   * nothing to protect, and is not created.
-   */
-  readonly hasData: () => boolean
+  /** Returns the size of the node's data. The reserve grows with it. */
+  readonly dataBytes: () => number
   /**
    * Called on every tick and whenever the state changes. The owner publishes the state to the
    * shards with `writeDiskState`.
@@ -72,8 +69,9 @@ export class DiskKeeper {
     const totalBytes = this.#totalBytes()
     const reserveBytes = fitting(options.reserveBytes, totalBytes)
     const heldBytes = disk.listNow('').includes(reservePath) ? sizeOf(disk) : 0
-    if (heldBytes !== 0 && heldBytes !== reserveBytes) disk.removeNow(reservePath)
-    this.#space = new DiskSpace(reserveBytes, slackOf(totalBytes), heldBytes === reserveBytes)
+    const isTooLarge = heldBytes > reserveBytes
+    if (isTooLarge) disk.removeNow(reservePath)
+    this.#space = new DiskSpace(reserveBytes, slackOf(totalBytes), isTooLarge ? 0 : heldBytes)
     this.tick(nowMs)
   }
 
@@ -94,7 +92,7 @@ export class DiskKeeper {
 
   /** Size of the reserve, or 0 if there is none. */
   get reserveBytes(): number {
-    return this.#space.holdsReserve ? this.#space.reserveBytes : 0
+    return this.#space.heldBytes
   }
 
   /** Increases whenever there may be new room. */
@@ -108,7 +106,7 @@ export class DiskKeeper {
     this.tick(nowMs)
   }
 
-  /** Checks the free space, and creates or removes the reserve. Call about twice a second. */
+  /** Checks the free space, and grows or removes the reserve. Call about twice a second. */
   tick(nowMs: number): void {
     this.#nowMs = nowMs
     if (this.#isClosed) return
@@ -116,9 +114,9 @@ export class DiskKeeper {
     // While the reserve is created or removed, the free bytes mean nothing.
     if (!this.#isBusy) {
       this.#freeBytes = this.#freeBytesNow()
-      const action = this.#space.look(this.#freeBytes, nowMs)
+      const action = this.#space.look(this.#freeBytes, nowMs, this.#options.dataBytes())
       if (action === 'give up') this.#giveUp()
-      if (action === 'take' && (this.#space.isFull || this.#options.hasData())) this.#take()
+      if (action === 'take') this.#take()
       const risenBytes = this.#freeBytes - this.#versionFreeBytes
       if (this.#space.isFull && risenBytes >= this.#space.reserveBytes * versionShare) this.#tell()
       this.#versionFreeBytes = Math.min(this.#versionFreeBytes, this.#freeBytes)
@@ -149,7 +147,7 @@ export class DiskKeeper {
   #take(): void {
     const { disk } = this.#options
     this.#isBusy = true
-    disk.create(reservePath, this.#space.reserveBytes, (error, file) => {
+    disk.create(reservePath, this.#space.wantedBytes, (error, file) => {
       if (error === undefined) {
         this.#space.took()
         file!.close()
@@ -162,7 +160,8 @@ export class DiskKeeper {
         this.#space.goWithout()
         this.#report(error)
       }
-      // Part of a reserve would only waste space.
+      // The size of the file is unknown now, and a full disk needs the space.
+      this.#space.gaveUp()
       disk.remove(reservePath, () => this.#end())
     })
   }

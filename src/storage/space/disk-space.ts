@@ -13,11 +13,13 @@
  * `lowBytes` is the size of the reserve plus a slack that grows with the disk. Partitions grow with
  * the disk too, and a merge writes a whole partition before its inputs are removed.
  *
- * Available bytes do not include the reserve: while it is missing, its size is subtracted from the
- * free bytes. The reserve is removed after a DISK_FULL. It is created again when there is room for
- * it and `highBytes` more, so the state does not flap. A disk may report room and still refuse
- * writes, for example because of a quota. In that case the wait before growth resumes gets longer
- * each time.
+ * The reserve grows with the data, up to `reserveBytes`. Available bytes do not include it: the
+ * part that it lacks is subtracted from the free bytes.
+ *
+ * The reserve is removed after a DISK_FULL. It is created again in full when there is room for it
+ * and `highBytes` more, so the state does not flap. A disk may report room and still refuse writes,
+ * for example because of a quota. In that case the wait before growth resumes gets longer each
+ * time.
  *
  * Not here: files and numbers (disk-keeper.ts), what is refused (store-room.ts).
  */
@@ -28,6 +30,8 @@ export type ReserveAction = 'give up' | 'take' | undefined
 
 /** `highBytes` as a multiple of `lowBytes`. */
 const highShare = 1.5
+/** A node with less data has no reserve. */
+const dataBytesMin = 2 ** 20
 const holdMs = { first: 1_000, max: 30_000 } as const
 /** With less than this multiple of `lowBytes` free, a merge that does not fit is not started. */
 const scarceFactor = 8
@@ -40,20 +44,21 @@ export class DiskSpace {
   readonly lowBytes: number
   readonly highBytes: number
   #isFull = false
-  #holdsReserve: boolean
+  #heldBytes: number
+  #wantedBytes = 0
   #isWithoutReserve = false
   #holdUntilMs = Number.NEGATIVE_INFINITY
   #holdMs: number = holdMs.first
   #roomySinceMs = Number.NEGATIVE_INFINITY
   #mustGiveUp = false
 
-  /** `holdsReserve`: the last run left a reserve of this size. */
-  constructor(reserveBytes: number, slackBytes: number, holdsReserve: boolean) {
+  /** `heldBytes`: the size of the reserve that the last run left. */
+  constructor(reserveBytes: number, slackBytes: number, heldBytes: number) {
     assert(reserveBytes > 0, 'The size of the reserve must be positive')
     this.reserveBytes = reserveBytes
     this.lowBytes = reserveBytes + slackBytes
     this.highBytes = Math.ceil(this.lowBytes * highShare)
-    this.#holdsReserve = holdsReserve
+    this.#heldBytes = heldBytes
   }
 
   /** Whether growth is refused. */
@@ -69,9 +74,14 @@ export class DiskSpace {
     return this.#isFull || freeBytes < scarceFactor * this.lowBytes
   }
 
-  /** Whether the reserve exists on the disk. */
-  get holdsReserve(): boolean {
-    return this.#holdsReserve
+  /** Size of the reserve on the disk. */
+  get heldBytes(): number {
+    return this.#heldBytes
+  }
+
+  /** Size that the reserve must have after the action `take`. */
+  get wantedBytes(): number {
+    return this.#wantedBytes
   }
 
   /** Notes a DISK_FULL error. Growth is refused, even if some space remains. */
@@ -82,20 +92,21 @@ export class DiskSpace {
       this.#isFull = true
     }
     this.#holdUntilMs = nowMs + this.#holdMs
-    this.#mustGiveUp = this.#holdsReserve
+    this.#mustGiveUp = this.#heldBytes > 0
   }
 
   /**
    * Updates the state from the free bytes of the file system. Returns what to do about the reserve.
    * The owner reports the result with `gaveUp`, `took`, `tookNot` or `goWithout`.
    */
-  look(freeBytes: number, nowMs: number): ReserveAction {
-    const isMissing = !this.#holdsReserve && !this.#isWithoutReserve
-    const availableBytes = freeBytes - (isMissing ? this.reserveBytes : 0)
+  look(freeBytes: number, nowMs: number, dataBytes = Number.POSITIVE_INFINITY): ReserveAction {
+    const missingBytes = this.#isWithoutReserve ? 0 : this.reserveBytes - this.#heldBytes
+    const availableBytes = freeBytes - missingBytes
     if (availableBytes < this.lowBytes) this.#isFull = true
+    this.#wantedBytes = this.#isFull ? this.reserveBytes : Math.min(this.reserveBytes, roomFor(dataBytes))
     if (this.#mustGiveUp) return 'give up'
     if (availableBytes < this.highBytes || nowMs < this.#holdUntilMs) return undefined
-    if (isMissing) return 'take'
+    if (missingBytes > 0 && this.#heldBytes < this.#wantedBytes) return 'take'
     if (this.#isFull) {
       this.#isFull = false
       this.#roomySinceMs = nowMs
@@ -106,12 +117,12 @@ export class DiskSpace {
   /** The reserve file was removed. */
   gaveUp(): void {
     this.#mustGiveUp = false
-    this.#holdsReserve = false
+    this.#heldBytes = 0
   }
 
-  /** The reserve file is complete and durable. */
+  /** The reserve file has `wantedBytes`, and is durable. */
   took(): void {
-    this.#holdsReserve = true
+    this.#heldBytes = this.#wantedBytes
   }
 
   /** There was no room for the reserve. */
@@ -126,8 +137,12 @@ export class DiskSpace {
    * decide now.
    */
   goWithout(): void {
-    this.#holdsReserve = false
-    this.#mustGiveUp = false
+    this.gaveUp()
     this.#isWithoutReserve = true
   }
+}
+
+/** Returns room to flush and to merge this much data. A power of 2, so that it rarely changes. */
+function roomFor(dataBytes: number): number {
+  return dataBytes < dataBytesMin ? 0 : 2 ** Math.ceil(Math.log2(2 * dataBytes))
 }

@@ -1,15 +1,15 @@
 import assert from 'node:assert/strict'
-import { existsSync, mkdtempSync, rmSync } from 'node:fs'
+import { existsSync, mkdtempSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { open } from '../../../src/index.ts'
 
-test('A reopened store creates the disk reserve only once it has data', { timeout: 60_000 }, async (context) => {
+test('A reopened store has a disk reserve in proportion to its data', { timeout: 60_000 }, async (context) => {
   const dir = mkdtempSync(join(tmpdir(), 'sunwise-reserve-'))
   context.after(() => rmSync(dir, { recursive: true, force: true }))
-  const options = { dir, shards: 1, memoryBytes: 72 * 1024 * 1024 }
+  const options = { dir, shards: 1, memoryBytes: 512 * 1024 * 1024 }
   const reserve = join(dir, 'reserve')
   {
     await using store = await open(options)
@@ -23,4 +23,7 @@ test('A reopened store creates the disk reserve only once it has data', { timeou
 
   for (let key = 0; key < 4; key++) await store.put(`large ${key}`, new Uint8Array(500_000))
   while (!existsSync(reserve)) await sleep(50, undefined, { signal: context.signal })
+  await store.close()
+  const { size } = statSync(reserve)
+  assert.ok(size > 0 && size <= 8 * 1024 * 1024, `${size} bytes`)
 })

@@ -99,7 +99,7 @@ export class DiskFullRig {
       {
         disk: this.disk,
         reserveBytes: this.options.reserveBytes ?? 128 * KiB,
-        hasData: () => true,
+        dataBytes: () => Number.POSITIVE_INFINITY,
         changed: (changed) => {
           for (const { control } of rig.memories) writeDiskState(new Int32Array(control), changed)
         },

@@ -13,14 +13,15 @@ const reserveBytes = 64 * KiB
 
 function keeperOn(
   disk: Disk,
-  hasData: () => boolean = () => true,
+  dataBytes = (): number => Number.POSITIVE_INFINITY,
+  reserveBytesMax = reserveBytes,
 ): { keeper: DiskKeeper; reports: SunwiseError[]; changes: boolean[] } {
   const reports: SunwiseError[] = []
   const changes: boolean[] = []
   const options = {
     disk,
-    reserveBytes,
-    hasData,
+    reserveBytes: reserveBytesMax,
+    dataBytes,
     changed: (changed: DiskKeeper) => changes.push(changed.isFull),
     report: (error: SunwiseError) => reports.push(error),
   }
@@ -37,20 +38,29 @@ test('DiskKeeper: creates a durable reserve at the first start and reuses it at 
   assert.equal(disk.calls.create, creations, 'It is not written a second time')
 })
 
-test('DiskKeeper: an empty node creates the reserve only once it has data', () => {
-  const disk = new SimDisk({ capacityBytes: 8 * MiB })
-  let hasData = false
-  const { keeper } = keeperOn(disk, () => hasData)
-  assert.deepEqual([keeper.isFull, keeper.reserveBytes, disk.calls.create], [false, 0, 0])
-  hasData = true
-  keeper.tick(500)
-  assert.equal(keeper.reserveBytes, reserveBytes)
+test('DiskKeeper: the reserve grows with the data, and a partial one is released on a full disk', () => {
+  const disk = new SimDisk({ capacityBytes: 1024 * MiB })
+  let dataBytes = 0
+  const start = (): DiskKeeper => keeperOn(disk, () => dataBytes, 12 * MiB).keeper
+  const keeper = start()
+  const sizeWith = (bytes: number): number => {
+    dataBytes = bytes
+    keeper.tick(0)
+    assert.deepEqual([keeper.isFull, keeper.reserveBytes], [false, disk.usedBytes])
+    return disk.usedBytes / MiB
+  }
+  assert.deepEqual([0, MiB - 1, MiB, 1.5 * MiB, 2 * MiB, 0].map(sizeWith), [0, 0, 2, 4, 4, 4])
+  assert.equal(start().reserveBytes, 4 * MiB, 'A restart keeps it')
+  keeper.met(0)
+  assert.deepEqual([keeper.isFull, disk.usedBytes], [true, 0])
+  dataBytes = 100 * MiB
+  assert.equal(start().reserveBytes, 12 * MiB)
 })
 
 test('DiskKeeper: an empty node on a full disk accepts growth again when space is free', () => {
   const disk = new SimDisk({ capacityBytes: 8 * MiB })
   disk.createNow('other').writeNow(new Uint8Array(8 * MiB), 0, 8 * MiB, 0)
-  const { keeper } = keeperOn(disk, () => false)
+  const { keeper } = keeperOn(disk, () => 0)
   assert.equal(keeper.isFull, true)
   disk.capacityBytes = 9 * MiB
   keeper.tick(500)

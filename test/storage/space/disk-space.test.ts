@@ -6,16 +6,16 @@ import { fc } from '../../property.ts'
 const reserve = 100
 
 test('DiskSpace: accepts growth while the reserve is being created', () => {
-  const space = new DiskSpace(reserve, 0, false)
+  const space = new DiskSpace(reserve, 0, 0)
   assert.equal(space.look(1000, 0), 'take')
-  assert.deepEqual([space.isFull, space.holdsReserve], [false, false])
+  assert.deepEqual([space.isFull, space.heldBytes], [false, 0])
   space.took()
   assert.equal(space.look(900, 500), undefined)
-  assert.deepEqual([space.isFull, space.holdsReserve], [false, true])
+  assert.deepEqual([space.isFull, space.heldBytes], [false, reserve])
 })
 
 test('DiskSpace: refuses growth below the low water mark until free space reaches the high one', () => {
-  const space = new DiskSpace(reserve, 0, true)
+  const space = new DiskSpace(reserve, 0, reserve)
   const states = [100, 99, 100, 149, 150, 100, 99].map((free, index) => {
     assert.equal(space.look(free, index * 500), undefined, 'The reserve stays: nothing has failed')
     return space.isFull
@@ -24,7 +24,7 @@ test('DiskSpace: refuses growth below the low water mark until free space reache
 })
 
 test('DiskSpace: adds the slack of a large disk to the reserve', () => {
-  const space = new DiskSpace(reserve, 300, true)
+  const space = new DiskSpace(reserve, 300, reserve)
   const states = [400, 399, 599, 600].map((free, index) => {
     space.look(free, index)
     return space.isFull
@@ -33,7 +33,7 @@ test('DiskSpace: adds the slack of a large disk to the reserve', () => {
 })
 
 test('DiskSpace: DISK_FULL releases the reserve and blocks growth until it is restored', () => {
-  const space = new DiskSpace(reserve, 0, true)
+  const space = new DiskSpace(reserve, 0, reserve)
   space.look(500, 0)
   space.met(10)
   assert.equal(space.isFull, true)
@@ -45,11 +45,11 @@ test('DiskSpace: DISK_FULL releases the reserve and blocks growth until it is re
   assert.equal(space.isFull, true)
   space.took()
   assert.equal(space.look(150, 3_500), undefined)
-  assert.deepEqual([space.isFull, space.holdsReserve], [false, true])
+  assert.deepEqual([space.isFull, space.heldBytes], [false, reserve])
 })
 
 test('DiskSpace: retries ever less often if a disk reports free space but refuses writes', () => {
-  const space = new DiskSpace(reserve, 0, true)
+  const space = new DiskSpace(reserve, 0, reserve)
   const waits: number[] = []
   let nowMs = 0
   for (let round = 0; round < 8; round++) {
@@ -74,7 +74,7 @@ test('DiskSpace: retries ever less often if a disk reports free space but refuse
 })
 
 test('DiskSpace: growth stays refused while the reserve cannot be created', () => {
-  const space = new DiskSpace(reserve, 0, false)
+  const space = new DiskSpace(reserve, 0, 0)
   assert.equal(space.look(1000, 0), 'take')
   space.tookNot(0)
   assert.equal(space.isFull, true)
@@ -83,7 +83,7 @@ test('DiskSpace: growth stays refused while the reserve cannot be created', () =
 })
 
 test('DiskSpace: decides by free bytes alone if no reserve is possible', () => {
-  const space = new DiskSpace(reserve, 0, false)
+  const space = new DiskSpace(reserve, 0, 0)
   space.goWithout()
   assert.deepEqual(
     [100, 99, 149, 150].map((free, index) => [space.look(free, index), space.isFull]),
@@ -104,18 +104,18 @@ test('DiskSpace: always refuses growth when space is low, and accepts it once sp
   )
   fc.assert(
     fc.property(fc.array(step, { maxLength: 60 }), fc.boolean(), (steps, holds) => {
-      const space = new DiskSpace(reserve, 0, holds)
+      const space = new DiskSpace(reserve, 0, holds ? reserve : 0)
       let nowMs = 0
       const look = (free: number, fails: boolean): void => {
         const action = space.look(free, nowMs)
         if (free < reserve) assert.equal(space.isFull, true)
         if (action === 'take') {
-          assert.ok(free >= 2.5 * reserve && !space.holdsReserve)
+          assert.ok(free >= 2.5 * reserve && space.heldBytes === 0)
           if (fails) space.tookNot(nowMs)
           else space.took()
         }
         if (action === 'give up') {
-          assert.ok(space.isFull && space.holdsReserve)
+          assert.ok(space.isFull && space.heldBytes === reserve)
           space.gaveUp()
         }
       }
@@ -129,7 +129,7 @@ test('DiskSpace: always refuses growth when space is low, and accepts it once sp
         nowMs += 500
         look(1000, false)
       }
-      assert.deepEqual([space.isFull, space.holdsReserve], [false, true])
+      assert.deepEqual([space.isFull, space.heldBytes], [false, reserve])
     }),
     { verbose: true },
   )
