@@ -151,13 +151,15 @@ test('Regression: damaged data that is still cached is repaired and counted once
   assert.equal(store.partitions.trees.differences, 0)
 })
 
-test('Regression: damaged partitions answer no reads until both other replicas are reachable (slow)', () => {
+/** Damages `share` of each table of a node, and then starts the other two nodes one by one. */
+function damageWhileAlone(share: number): void {
   const { client, sim, first, second, bad } = filled('damage alone')
   first.kill()
   second.kill()
   bad.kill()
-  damage(bad, 2000)
+  damage(bad, 2000, 100, share)
   bad.start()
+  for (const key of keys) said(client, bad, key)
   sim.pass(20_000)
   // The node has noted the damage by now. It refuses all keys of these partitions, even intact
   // ones.
@@ -180,6 +182,14 @@ test('Regression: damaged partitions answer no reads until both other replicas a
   second.start()
   sim.passUntilNoticed()
   passUntilWhole(client, bad)
+}
+
+test('Regression: damaged partitions answer no reads until both other replicas are reachable (slow)', () => {
+  damageWhileAlone(0.6)
+})
+
+test('Regression: tables that cannot be opened stay until both other replicas are reachable (slow)', () => {
+  damageWhileAlone(1)
 })
 
 test('Regression: damaged tables do not prevent a node from leaving, and no data is lost (slow)', () => {
