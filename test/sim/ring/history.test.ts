@@ -247,3 +247,13 @@ test('History: a session must see its own writes, and must not see replaced valu
   assert.equal(deleted.read(40, 50, [], own).ends([]), undefined)
   assert.equal(deleted.read(60, 70, [1], own).ends([]), 'session')
 })
+
+test('History: a value that a read showed may vanish only if its create was withdrawn', () => {
+  const verdictOf = (isWithdrawn: boolean): string | undefined => {
+    const story = new Story()
+    const id = story.put(0, Infinity, { outcome: 'maybe', acks: 0, seen: new Set(), isWithdrawn })
+    return story.read(10, 11, [id]).read(20, 21, []).ends([])
+  }
+  assert.equal(verdictOf(false), 'stale read')
+  assert.equal(verdictOf(true), undefined)
+})

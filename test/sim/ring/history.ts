@@ -59,6 +59,8 @@ export type WriteRecord = {
   outcome: 'acked' | 'none' | 'maybe'
   /** Unless it was acknowledged, this write must not replace writes that begin after this time. */
   abandonedMs: number
+  /** A create that failed after it was applied. Its coordinator deletes the value again. */
+  isWithdrawn?: boolean
   /** When a replica first applied it as a client's write. Undefined: none did. */
   appliedMs: number | undefined
   /** Number of replicas that surely have it when it is acknowledged. */
@@ -249,7 +251,8 @@ class KeyJudge {
         if (!earlier.isRead || earlier.shown === 'present' || earlier.endedMs >= look.beganMs) continue
         if (earlier.acks + look.acks <= space.copies) continue
         for (const id of earlier.shown) {
-          if (settled.has(this.#all[id - 1]!)) continue
+          const write = this.#all[id - 1]!
+          if (settled.has(write) || write.isWithdrawn === true) continue
           throw new HistoryViolation(
             `stale read: ${key} at ${look.beganMs.toFixed(1)} ms without ${id}, which a read had shown at ${earlier.endedMs.toFixed(1)} ms`,
           )

@@ -321,6 +321,7 @@ export class Workload {
       const error = 'error' in result ? result.error : undefined
       if (error?.outcome === 'none') write.outcome = 'none'
       else if (error !== undefined) history.abandon(write, events.nowMs)
+      write.isWithdrawn = error?.code === 'PRECONDITION_FAILED' && error.outcome === 'partial'
       if ('answer' in result && result.op !== 'get') this.#acknowledged(write, result.answer, w ?? bucket.w)
       if (guard !== undefined) this.#noteGuard(write, guard, known, bucket, error?.code)
       if (!isInTime) return
