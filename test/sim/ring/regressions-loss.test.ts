@@ -6,6 +6,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { changeMembers, type MemberChange, type NewMember } from '../../../src/cluster/topology/transitions.ts'
+import { PartitionClock } from '../../../src/versions/partition-clock.ts'
 import { RingClient } from './ring-client.ts'
 import { acceptorOf, idOf, RingSim, type RingSimOptions } from './ring-sim.ts'
 import type { SimNode } from './sim-node.ts'
@@ -297,4 +298,20 @@ test('A node that restarts a thousand times keeps its actor: clocks and contexts
   // Each of the three replicas may have coordinated a write.
   for (const node of [first!, third!]) assert.ok(node.shard.store.clockOf(partition)!.bases().length <= 3)
   assert.ok(client.get(third!, key).context!.length <= 3 * length)
+})
+
+test('Regression: a replica with data gets its clock back if the log had no room for it', () => {
+  const client = ring('clock left out')
+  const { sim } = client
+  const [first, , third] = sim.replicasOf(key)
+  client.put(first!, key, 'value', { w: 'all' })
+  third!.stop()
+  third!.start()
+  // The state after a start if the clock did not fit into the head of the segment.
+  const { store } = third!.shard
+  store.partitions.clocks.replaceClock(partition, new PartitionClock())
+  assert.ok(
+    sim.passUntil(() => !store.clockOf(partition)!.isEmpty, 30_000),
+    'Without its clock, no tombstone of the partition can ever be discarded',
+  )
 })
