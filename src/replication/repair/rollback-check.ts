@@ -134,6 +134,8 @@ export class RollbackCheck {
   readonly #beganMs: number
   #verdict: RollbackVerdict | undefined
   #mark: number
+  /** Only this is sent. After a crash, a higher mark would make intact files look old. */
+  #durableMark: number
   /** The highest mark of each other member. */
   readonly #marks = new Map<string, number>()
   #others: readonly string[] = []
@@ -147,6 +149,7 @@ export class RollbackCheck {
   constructor(options: RollbackCheckOptions) {
     this.#options = options
     this.#mark = options.mark
+    this.#durableMark = options.mark
     if (options.isNew) this.#verdict = 'current'
     this.#calls = options.calls.side()
     this.#beganMs = options.clock.monotonicMs()
@@ -170,9 +173,12 @@ export class RollbackCheck {
 
   /** Raises the mark, and tells the other members once it is durable. */
   raiseMark(done: Done = () => {}): void {
-    this.#options.storeMark(++this.#mark, (error) => {
-      if (error === undefined) for (const other of this.#others) this.#sendMark(other)
-      done(error)
+    const raised = ++this.#mark
+    this.#options.storeMark(raised, (error) => {
+      if (error !== undefined) return done(error)
+      this.#durableMark = Math.max(this.#durableMark, raised)
+      for (const other of this.#others) this.#sendMark(other)
+      done(undefined)
     })
   }
 
@@ -207,7 +213,7 @@ export class RollbackCheck {
 
   #sendMark(to: string): void {
     const known = this.#marks.get(to) ?? 0
-    this.#options.send(to, encodeRollbackMessage({ type: 'mark', mark: this.#mark, known }))
+    this.#options.send(to, encodeRollbackMessage({ type: 'mark', mark: this.#durableMark, known }))
   }
 
   #onMark(from: string, theirs: number, known: number): void {

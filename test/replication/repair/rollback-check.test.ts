@@ -17,7 +17,7 @@ const actor = { low: 7, high: 9 }
 const partition = 3
 
 /** What a node has on its disk: the counter of the actor above, and its mark. */
-type Files = { counter: number; mark: number }
+type Files = { counter: number; mark: number; isDiskStuck?: boolean }
 
 /** Nodes that receive each other's messages at once, except for silent nodes. */
 class Members {
@@ -51,6 +51,7 @@ class Members {
       hints: { hinted: new HintedCounters(), isLoading: false },
       lacksData: () => this.lacking.has(self),
       storeMark: (mark, done) => {
+        if (files.isDiskStuck === true) return
         files.mark = mark
         done(undefined)
       },
@@ -92,6 +93,20 @@ test('RollbackCheck: the files are old if a member knows a later write', () => {
   members.start('a', { counter: 5, mark: 1 })
   members.pass(3000)
   assert.deepEqual(members.verdicts, ['old'])
+})
+
+test('RollbackCheck: a node that is killed while it stores a mark does not take its files for old', () => {
+  const members = new Members('a', 'b')
+  const files = { counter: 5, mark: 1, isDiskStuck: true }
+  members.start('b', { counter: 5, mark: 1 })
+  members.start('a', files)
+  members.pass(200)
+  // A restart makes the other node ask for the mark, which is not stored yet.
+  members.start('b', { counter: 5, mark: 2 })
+  members.pass(200)
+  members.start('a', files)
+  members.pass(200)
+  assert.deepEqual(members.verdicts, ['current', 'current'])
 })
 
 test('RollbackCheck: a node does not wait for silent members, and still learns from them later', () => {
