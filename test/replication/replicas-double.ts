@@ -10,7 +10,7 @@ export function replicasOf(
 ): Replicas {
   return new Replicas({
     self,
-    localShards: { touch: () => {}, ...shards } as ReplicasOptions['localShards'],
+    localShards: shards as ReplicasOptions['localShards'],
     hints: { keep: () => assert.fail('This node is no fallback') },
     calls,
     routing: () => ({ epoch: epoch(), epochsAt: () => ({ epoch: epoch(), fence: epoch() }) }),
