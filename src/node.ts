@@ -25,6 +25,7 @@ import { Coordinator } from './replication/coordinator/coordinator.ts'
 import { Quorums } from './replication/coordinator/quorums.ts'
 import { Exchanges } from './replication/repair/exchanges.ts'
 import { HintStore } from './replication/repair/hint-store.ts'
+import { LocalHints } from './replication/repair/local-hints.ts'
 import { LostPartitions } from './replication/repair/lost-partitions.ts'
 import type { NodeReport } from './replication/repair/node-report.ts'
 import { PartitionKeeper } from './replication/repair/partition-keeper.ts'
@@ -195,7 +196,7 @@ export class Node {
     })
     const common = { ...options, ...repair, ...buckets, self: nodeId, routing, send, replicas }
     const bytesMax = options.hintBytesMax ?? Limits.hintBytesMax
-    this.hints = new HintStore({ ...common, localShards: this.localShards, bytesMax })
+    this.hints = new HintStore({ ...common, localHints: new LocalHints(this.localShards, common.clock), bytesMax })
     this.clockWatch = new ClockWatch({
       clock: options.wallClock ?? clock,
       random,

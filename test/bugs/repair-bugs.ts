@@ -3,6 +3,7 @@ import { Membership } from '../../src/cluster/membership/membership.ts'
 import { Exchanges } from '../../src/replication/repair/exchanges.ts'
 import { HintLoader } from '../../src/replication/repair/hint-loader.ts'
 import { HintStore } from '../../src/replication/repair/hint-store.ts'
+import { LocalHints } from '../../src/replication/repair/local-hints.ts'
 import { RepairBudget } from '../../src/replication/repair/repair-budget.ts'
 import { RepairLedger } from '../../src/replication/repair/repair-ledger.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
@@ -70,9 +71,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'keeps hints only in memory',
     plant: () =>
-      wrap(LocalShards, 'keepHint', (_, _hint, _set, _durability, _timeoutMs, done) =>
-        done(undefined, { isDurable: true }),
-      ),
+      wrap(LocalHints, 'keep', (_, _hint, _set, _durability, _timeoutMs, done) => done(undefined, { isDurable: true })),
     test: fallbacks,
   },
   {

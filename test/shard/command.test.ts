@@ -5,6 +5,7 @@ import { errorNumberOf } from '../../src/base/errors.ts'
 import type { BucketId } from '../../src/base/ids.ts'
 import { KeyHash } from '../../src/base/key-hash.ts'
 import { partitionOfSlot, slotOfKey } from '../../src/cluster/slots.ts'
+import { LocalHints } from '../../src/replication/repair/local-hints.ts'
 import { emptySet } from '../../src/replication/replica/local-shards.ts'
 import {
   CommandFlag,
@@ -326,7 +327,7 @@ test('Command: a list reply contains version sets and the place to continue', ()
 
 test('Command: commands on hints have a fixed encoding', () => {
   const rig = new CoordinatorRig()
-  const { replica } = rig
+  const hints = new LocalHints(rig.replica, rig.clock)
   rig.clock.jumpEpoch(0x0000_0200_0000_1000 - rig.clock.epochMs())
   const about = { target: 'n2', bucketId: bucket.id, key }
   const hash = new KeyHash({ low: 5, high: 6 })
@@ -341,7 +342,7 @@ test('Command: commands on hints have a fixed encoding', () => {
     '0c00 0000', // bytes of the key
   ]
   const set = emptySet
-  replica.keepHint(about, set, 'sync', 1000, ignored)
+  hints.keep(about, set, 'sync', 1000, ignored)
   assertFrame(rig.sent[0]!, [
     ...head('08 00', rig.sent[0]!),
     u32(set.length),
@@ -352,7 +353,7 @@ test('Command: commands on hints have a fixed encoding', () => {
     hintKey,
     set.toHex(),
   ])
-  replica.dropHint(about, 1000, ignored)
+  hints.drop(about, 1000, ignored)
   assertFrame(rig.sent[1]!, [
     ...head('09 00', rig.sent[1]!),
     '00000000',
@@ -362,10 +363,10 @@ test('Command: commands on hints have a fixed encoding', () => {
     '00000000',
     hintKey,
   ])
-  replica.readHint(about, 1000, ignored)
+  hints.read(about, 1000, ignored)
   // Ordered after the earlier changes.
   assertFrame(rig.sent[2]!, [...head('03 01', rig.sent[2]!), '00000000'.repeat(7), hintKey])
-  replica.listHints({ partition: 7, after: Uint8Array.of(1, 2, 3, 4) }, true, 0x1000, 1000, ignored)
+  hints.list({ partition: 7, after: Uint8Array.of(1, 2, 3, 4) }, true, 0x1000, 1000, ignored)
   assertFrame(rig.sent[3]!, [
     '04 07 0700', // with values, behind a key, this partition alone
     u32(rig.sent[3]!.i32[1]!),

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { partitionOfSlot, shardOfPartition, slotOfKey } from '../../src/cluster/slots.ts'
 import { hintBucketId, Limits } from '../../src/config.ts'
-import type { HeldHint, HintPage, HintPlace, ListedHint } from '../../src/replication/replica/local-shards.ts'
+import type { HeldHint, HintPage, HintPlace, ListedHint } from '../../src/replication/repair/local-hints.ts'
 import { decodeHintKey, encodeHintKey, mergeHintValues } from '../../src/shard/hint-record.ts'
 import { reshardLogs } from '../../src/storage/log/log-resharder.ts'
 import { compact } from '../../src/storage/tables/compaction.ts'
@@ -48,21 +48,21 @@ function valuesOf(set: Uint8Array): string[] {
 type Durable = { readonly isDurable: boolean }
 
 function keep(rig: ShardRig, hint = about, set?: Uint8Array, durability: 'sync' | 'os' = 'sync'): boolean {
-  const { error, answer } = rig.wait<Durable>((done) => rig.replica.keepHint(hint, set, durability, 1000, done))
+  const { error, answer } = rig.wait<Durable>((done) => rig.hints.keep(hint, set, durability, 1000, done))
   if (error !== undefined) throw error
   return answer!.isDurable
 }
 
 function drop(rig: ShardRig, hint = about): void {
   const { error } = rig.wait<true>((done) =>
-    rig.replica.dropHint(hint, 1000, (failure) => done(failure, failure ? undefined : true)),
+    rig.hints.drop(hint, 1000, (failure) => done(failure, failure ? undefined : true)),
   )
   if (error !== undefined) throw error
 }
 
 function read(rig: ShardRig, hint = about): HeldHint | undefined {
   const { error, answer } = rig.wait<{ readonly hint: HeldHint | undefined }>((done) =>
-    rig.replica.readHint(hint, 1000, done),
+    rig.hints.read(hint, 1000, done),
   )
   if (error !== undefined) throw error
   return answer!.hint
@@ -74,7 +74,7 @@ function listed(rig: ShardRig): ListedHint[] {
   let place: HintPlace | undefined = { partition: 0, after: undefined }
   while (place !== undefined) {
     const from: HintPlace = place
-    const { error, answer } = rig.wait<HintPage>((done) => rig.replica.listHints(from, false, 200, 1000, done))
+    const { error, answer } = rig.wait<HintPage>((done) => rig.hints.list(from, false, 200, 1000, done))
     if (error !== undefined) throw error
     hints.push(...answer!.hints)
     place = answer!.next
@@ -167,7 +167,7 @@ test('Shard: a hint and the write after it share one log group and one sync', ()
   const rig = rigOf(diskOf('hints group'))
   rig.wait((done) => rig.replica.track([partition], true, 1000, (error) => done(error, error ? undefined : true)))
   const { groups, syncs } = rig.shards[0]!.store.log
-  const hint = send<Durable>((done) => rig.replica.keepHint(about, undefined, 'sync', 1000, done))
+  const hint = send<Durable>((done) => rig.hints.keep(about, undefined, 'sync', 1000, done))
   assert.equal(rig.put(key, bytesOf('value')).error, undefined)
   assert.equal(hint.answer?.isDurable, true)
   assert.equal(rig.shards[0]!.store.log.groups, groups + 1)
@@ -278,7 +278,7 @@ test('Shard: hints are flushed to tables and read from them, and merges remove d
   })
   const count = 600
   for (let index = 0; index < count; index++) {
-    go((done) => rig.replica.keepHint(hintOf(index), setOf(`value ${index}`, 1), 'sync', 1000, done))
+    go((done) => rig.hints.keep(hintOf(index), setOf(`value ${index}`, 1), 'sync', 1000, done))
   }
   const { tables, index: inMemory } = rig.shards[0]!.store
   assert.ok(tables!.flushes > 0)
@@ -288,7 +288,7 @@ test('Shard: hints are flushed to tables and read from them, and merges remove d
     let place: HintPlace | undefined = { partition: 0, after: undefined }
     while (place !== undefined) {
       const from: HintPlace = place
-      const page: HintPage = go((done) => rig.replica.listHints(from, false, 64 * 1024, 1000, done))
+      const page: HintPage = go((done) => rig.hints.list(from, false, 64 * 1024, 1000, done))
       found += page.hints.length
       place = page.next
     }
@@ -297,12 +297,10 @@ test('Shard: hints are flushed to tables and read from them, and merges remove d
   assert.equal(list(), count)
   const fullBytes = tables!.fileBytes
   for (let index = 0; index < count; index++) {
-    go((done) => rig.replica.keepHint(hintOf(index), setOf(`more ${index}`, 2), 'sync', 1000, done))
-    const { hint } = go<{ readonly hint: HeldHint | undefined }>((done) =>
-      rig.replica.readHint(hintOf(index), 1000, done),
-    )
+    go((done) => rig.hints.keep(hintOf(index), setOf(`more ${index}`, 2), 'sync', 1000, done))
+    const { hint } = go<{ readonly hint: HeldHint | undefined }>((done) => rig.hints.read(hintOf(index), 1000, done))
     assert.deepEqual(valuesOf(hint!.set!), [`more ${index}`, `value ${index}`])
-    go((done) => rig.replica.dropHint(hintOf(index), 1000, (error) => done(error, error ? undefined : true)))
+    go((done) => rig.hints.drop(hintOf(index), 1000, (error) => done(error, error ? undefined : true)))
   }
   assert.equal(list(), 0)
   // Other data makes the shard flush and merge.

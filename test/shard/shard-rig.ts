@@ -11,6 +11,7 @@ import type { Durability } from '../../src/config.ts'
 import type { FrameTarget, Shards } from '../../src/env.ts'
 import { zstd } from '../../src/host/os/native-codes.ts'
 import type { Coordinator } from '../../src/replication/coordinator/coordinator.ts'
+import { LocalHints } from '../../src/replication/repair/local-hints.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import type { Bucket, ReadAnswer, WriteAnswer, WriteOptions } from '../../src/replication/requests.ts'
 import { Shard } from '../../src/shard/shard.ts'
@@ -99,6 +100,7 @@ export class ShardRig {
   readonly coordinator: Coordinator
   /** The node thread's access to the shards. The coordinator belongs to the front end. */
   readonly replica: LocalShards
+  readonly hints: LocalHints
   readonly failures: SunwiseError[] = []
   /** Errors that tables reported outside of requests. */
   readonly reports: SunwiseError[] = []
@@ -202,6 +204,7 @@ export class ShardRig {
       readerOf: (shard) => readers[shard]!,
       hashSeed,
     })
+    this.hints = new LocalHints(this.replica, clock)
   }
 
   #tables(shard: number, shards: number): StoreOptions['tables'] {

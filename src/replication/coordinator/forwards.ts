@@ -67,7 +67,7 @@ export class Forwards {
   }
 
   #decode(reply: ForwardReplyMessage, done: Callback<WriteResult>): void {
-    const { set, acks, replicas, sloppy, isDurable, epoch, repaired, fence: place } = reply
+    const { set, acks, replicas, sloppy, isDurable, epoch, repaired, place } = reply
     const decoded = set === undefined ? emptyVersionSet : decodedSet(set, this.#options.actors)
     if (decoded instanceof SunwiseError) {
       return done(new SunwiseError(decoded.code, decoded.message, { outcome: 'unknown' }), undefined)

@@ -9,10 +9,10 @@
 import { partitionOfSlot, slotOfKey } from '../../cluster/slots.ts'
 import { Limits } from '../../config.ts'
 import { encodeHintKey } from '../../shard/hint-record.ts'
-import type { HintPlace, ListedHint, LocalShards } from '../replica/local-shards.ts'
+import type { HintPlace, ListedHint, LocalHints } from './local-hints.ts'
 
 export type HintLoaderOptions = {
-  readonly localShards: Pick<LocalShards, 'listHints'>
+  readonly localHints: Pick<LocalHints, 'list'>
   /** Returns false if there is no room for the hint now. */
   readonly take: (hint: ListedHint) => boolean
 }
@@ -64,7 +64,7 @@ export class HintLoader {
     this.#isAsking = true
     this.#slicesLeft--
     const isAlone = place.partition < this.#aloneUntil
-    this.#options.localShards.listHints(place, isAlone, sliceBytesMax, answerMs, (error, page) => {
+    this.#options.localHints.list(place, isAlone, sliceBytesMax, answerMs, (error, page) => {
       this.#isAsking = false
       if (page === undefined) {
         // After other errors, such as a shard that is still starting, a later tick retries.

@@ -35,7 +35,7 @@ import { type Durability, Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import { type HintKey, mergeHintValues } from '../../shard/hint-record.ts'
 import { nodesOf } from '../quorum.ts'
-import { emptySet, type ListedHint, type LocalShards } from '../replica/local-shards.ts'
+import { emptySet } from '../replica/local-shards.ts'
 import { CallError } from '../replica/peer-calls.ts'
 import type { Call, HintKeeper, MergeRequest } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
@@ -43,17 +43,15 @@ import type { Routing } from '../replica/routing.ts'
 import type { Bucket } from '../requests.ts'
 import { HintLoader } from './hint-loader.ts'
 import { HintedCounters } from './hinted-counters.ts'
+import type { ListedHint, LocalHints } from './local-hints.ts'
 import type { RepairBudget } from './repair-budget.ts'
 import type { RepairLedger } from './repair-ledger.ts'
-
-/** Stores the records of hints in the shards. */
-export type HintShards = Pick<LocalShards, 'keepHint' | 'dropHint' | 'readHint' | 'listHints'>
 
 export type HintStoreOptions = {
   /** Id of this node. */
   readonly self: string
   readonly clock: Clock
-  readonly localShards: HintShards
+  readonly localHints: LocalHints
   readonly routing: () => Routing
   /** Records what targets miss, and marks partitions whose hints were dropped. */
   readonly ledger: Pick<RepairLedger, 'missed' | 'mark'>
@@ -155,7 +153,7 @@ export class HintStore implements HintKeeper {
     this.#options = options
     this.#bytesMax = options.bytesMax ?? Limits.hintBytesMax
     this.#ageMsMax = options.ageMsMax ?? Limits.hintAgeMsMax
-    this.#loader = new HintLoader({ localShards: options.localShards, take: (listed) => this.#takeListed(listed) })
+    this.#loader = new HintLoader({ localHints: options.localHints, take: (listed) => this.#takeListed(listed) })
   }
 
   /** Number of hints in memory. */
@@ -228,7 +226,7 @@ export class HintStore implements HintKeeper {
     }
     const { turn } = hint
     hint.isKeeping = true
-    this.#options.localShards.keepHint(hint, set, durability, answerMs, (error, held) => {
+    this.#options.localHints.keep(hint, set, durability, answerMs, (error, held) => {
       hint.isKeeping = false
       if (held !== undefined) {
         hint.isKept = true
@@ -409,9 +407,9 @@ export class HintStore implements HintKeeper {
     hint: Hint,
     done: (state: { readonly set: Uint8Array; readonly hasOwn: boolean } | undefined) => void,
   ): void {
-    const { localShards, replicas } = this.#options
+    const { localHints, replicas } = this.#options
     const { bucketId, key } = hint
-    localShards.readHint(hint, answerMs, (_, read) => {
+    localHints.read(hint, answerMs, (_, read) => {
       if (read === undefined) return done(undefined)
       replicas.own.read({ partition: partitionOfKey(key), bucketId, key, wantsSet: true }, ownCall, (_error, held) => {
         if (held === undefined) return done(undefined)
@@ -484,7 +482,7 @@ export class HintStore implements HintKeeper {
     const bucket = this.#options.bucketOf(hint.bucketId)
     const durability = bucket?.durability ?? this.#options.durability
     hint.isKeeping = true
-    this.#options.localShards.keepHint(hint, undefined, durability, answerMs, (_, held) => {
+    this.#options.localHints.keep(hint, undefined, durability, answerMs, (_, held) => {
       hint.isKeeping = false
       hint.isKept = held !== undefined
     })
@@ -571,7 +569,7 @@ export class HintStore implements HintKeeper {
   /** Removes a hint's record, then the hint itself unless a new write arrived meanwhile. */
   #drop(hint: Hint, dropped: () => void): void {
     const { turn } = hint
-    this.#options.localShards.dropHint(hint, answerMs, (error) => {
+    this.#options.localHints.drop(hint, answerMs, (error) => {
       const nowMs = this.#options.clock.monotonicMs()
       const isGone = error === undefined && hint.turn === turn
       // The record may be gone despite the error. A new write then stores it again.

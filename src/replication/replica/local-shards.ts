@@ -12,14 +12,13 @@ import { errorCodeOf, outcomeOf, SunwiseError } from '../../base/errors.ts'
 import { type HashSeed, KeyHash } from '../../base/key-hash.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import { firstPartitionOfShard, partitionOfSlot, shardOfPartition, slotOfKey } from '../../cluster/slots.ts'
-import { type Durability, DurabilityNumber, hintBucketId, Limits } from '../../config.ts'
+import { type Durability, DurabilityNumber, Limits } from '../../config.ts'
 import type { Clock, FrameTarget, Shards } from '../../env.ts'
 import {
   CommandFlag,
   CompareVerb,
   FrameKind,
   ListEnd,
-  listCommandBytes,
   recordsReplyBytes,
   setReplyBytes,
   writeCommandBytes,
@@ -28,8 +27,6 @@ import {
   compareCommandSize,
   encodeCompareCommand,
   encodeGetCommand,
-  encodeHintCommand,
-  encodeHintListCommand,
   encodeMergeCommand,
   encodePartitionsCommand,
   encodeReplicaListCommand,
@@ -41,20 +38,9 @@ import {
   spelledBytes,
   writeCommandSize,
 } from '../../shard/command-codec.ts'
-import { decodeHintKey, encodeHintKey, type HintKey } from '../../shard/hint-record.ts'
 import type { ActorId } from '../../storage/log/log-control.ts'
 import { ReadResult } from '../../storage/memory/resident-reader.ts'
-import {
-  type Allocate,
-  contentTypeCodeOf,
-  decodeRecord,
-  recordBytesAt,
-  recordHeaderBytes,
-  recordKeyBytes,
-  simpleTimestamp,
-  simpleValueStart,
-  valuePadding,
-} from '../../storage/record.ts'
+import { type Allocate, contentTypeCodeOf, decodeRecord } from '../../storage/record.ts'
 import type { KeyReader } from '../../storage/shard-reader.ts'
 import type { ContextEntry } from '../../versions/context.ts'
 import { encodeSet } from '../../versions/set-codec.ts'
@@ -121,26 +107,24 @@ export type HeldPage = {
   readonly isDurable: boolean
 }
 
-/** A hint as stored in its record. Without a set it names only a key. */
-export type HeldHint = { readonly set: Uint8Array | undefined }
-
-/** A hint from a list. */
-export type ListedHint = HintKey & {
-  readonly leftAtMs: number
-  /** A view that is valid only during the callback. Empty if the hint names only a key. */
-  readonly set: Uint8Array
-}
-
-/** A page of hints and the position of the next page. Undefined: there are no more hints. */
-export type HintPage = { readonly hints: readonly ListedHint[]; readonly next: HintPlace | undefined }
-
-/** A position in a partition: after a record, or at the start. */
-export type HintPlace = { readonly partition: number; readonly after: Uint8Array | undefined }
-
 /** `hasOthers`: this replica has live values of the key that the merged set did not name. */
 export type Merged = { readonly isDurable: boolean; readonly hasOthers?: boolean }
 
 type Done<Answer> = (error: SunwiseError | undefined, answer: Answer | undefined) => void
+
+/** Decodes a reply that reports no error. Its bytes may change after this returns. */
+type Decode<Answer> = (u8: Uint8Array, i32: Int32Array, start: number) => Answer
+
+/** A command for the shard of a partition. */
+export type ShardCommand<Answer> = {
+  readonly partition: number
+  /** Size of the frame. */
+  readonly bytes: number
+  /** Whether the command changes nothing. Otherwise its outcome is unknown if no reply comes. */
+  readonly isRead: boolean
+  readonly encode: (target: FrameTarget, requestId: number) => void
+  readonly decode: Decode<Answer>
+}
 
 /** Decodes the shard's reply to `writeAlone`. `done` gets the errors that come without a reply. */
 export type SummaryReader = {
@@ -149,23 +133,20 @@ export type SummaryReader = {
   receive(errorNumber: number, u8: Uint8Array, i32: Int32Array, start: number): void
 }
 
-type Pending =
-  | SummaryReader
-  | { readonly kind: 'write'; readonly done: Done<WrittenSet> }
-  | { readonly kind: 'merge'; readonly done: Done<Merged> }
-  | { readonly kind: 'compare'; readonly done: Done<Uint8Array> }
-  | { readonly kind: 'read'; readonly shard: number; readonly done: Done<HeldSet> }
-  | { readonly kind: 'list'; readonly shard: number; readonly done: Done<HeldPage> }
-  | { readonly kind: 'hint'; readonly done: Done<{ readonly hint: HeldHint | undefined }> }
-  | { readonly kind: 'hints'; readonly done: Done<HintPage> }
+/** A command that waits for its reply. */
+type Waiting<Answer> = {
+  readonly kind: 'read' | 'write'
+  decode(u8: Uint8Array, i32: Int32Array, start: number): Answer
+  done(error: SunwiseError | undefined, answer: Answer | undefined): void
+}
+
+type Pending = SummaryReader | Waiting<unknown>
 
 const noClock = new Uint8Array(0)
 /** The encoded set of a key that was never written. */
 export const emptySet = encodeSet(emptyVersionSet, { lowOf: () => 0, highOf: () => 0 })
 
-const emptyBytes = new Uint8Array(0)
 const none: readonly never[] = []
-const hintsPerPage = 256
 
 export class LocalShards {
   readonly #options: LocalShardsOptions
@@ -236,6 +217,23 @@ export class LocalShards {
     return this.#options.shards.isUp(this.#shardOf(slot))
   }
 
+  /** Returns the hash under which the shards store a key. */
+  hashOf(bucketId: number, key: Uint8Array): number {
+    this.#hash.update(bucketId, key, 0, key.length)
+    return this.#hash.low
+  }
+
+  /** Sends a command. Writes and merges do not use this, because it allocates more. */
+  send<Answer>(command: ShardCommand<Answer>, timeoutMs: number, done: Done<Answer>): void {
+    const { shards } = this.#options
+    const shard = shardOfPartition(command.partition, shards.count)
+    const target = this.#begin(shard, command.bytes)
+    if (target instanceof SunwiseError) return done(target, undefined)
+    const kind = command.isRead ? 'read' : 'write'
+    command.encode(target, this.#add({ kind, decode: command.decode, done }, shard, timeoutMs))
+    shards.commit(shard)
+  }
+
   /** Applies a write and returns the resulting version set of the key. */
   write(write: LocalWrite, timeoutMs: number, done: Done<WrittenSet>): void {
     const slot = slotOfKey(write.key, 0, write.key.length)
@@ -244,7 +242,7 @@ export class LocalShards {
     const isJudged = write.ifMatch !== undefined || write.ifNoneMatch
     if (isJudged && this.isResyncing(partition)) return done(this.#refusal(partition), undefined)
     this.touch(partition)
-    this.#sendWrite(write, slot, CommandFlag.replicated, timeoutMs, { kind: 'write', done })
+    this.#sendWrite(write, slot, CommandFlag.replicated, timeoutMs, { kind: 'write', decode: writtenIn, done })
   }
 
   /**
@@ -269,7 +267,6 @@ export class LocalShards {
     if (target instanceof SunwiseError) return request.done(target, undefined)
     const deadlineMs = this.#options.clock.monotonicMs() + timeoutMs
     const requestId = this.#pending.add(request, shard, deadlineMs)
-    this.#hash.update(write.bucketId, key, 0, key.length)
     const flags =
       mode |
       (write.context !== undefined ? CommandFlag.context : 0) |
@@ -284,7 +281,7 @@ export class LocalShards {
       slot,
       requestId,
       write.bucketId,
-      this.#hash.low,
+      this.hashOf(write.bucketId, key),
       write.versionSetBytesMax,
       key,
       context,
@@ -320,11 +317,10 @@ export class LocalShards {
     const shard = this.#shardOf(slot)
     const target = this.#begin(shard, mergeCommandSize(key.length, set.length, clock.length))
     if (target instanceof SunwiseError) return done(target, undefined)
-    const requestId = this.#add({ kind: 'merge', done }, shard, timeoutMs)
-    this.#hash.update(bucketId, key, 0, key.length)
+    const requestId = this.#add({ kind: 'write', decode: mergedIn, done }, shard, timeoutMs)
     const flags = lastWriteWins ? CommandFlag.lastWriteWins : 0
     const level = DurabilityNumber[durability]
-    encodeMergeCommand(target, flags, slot, requestId, bucketId, this.#hash.low, key, level, set, clock)
+    encodeMergeCommand(target, flags, slot, requestId, bucketId, this.hashOf(bucketId, key), key, level, set, clock)
     this.#options.shards.commit(shard)
   }
 
@@ -375,12 +371,18 @@ export class LocalShards {
   readInShard(bucketId: number, key: Uint8Array, isAfterWrites: boolean, timeoutMs: number, done: Done<HeldSet>): void {
     const slot = slotOfKey(key, 0, key.length)
     const shard = this.#shardOf(slot)
-    const target = this.#begin(shard, writeCommandBytes + pad4(key.length))
-    if (target instanceof SunwiseError) return done(target, undefined)
-    const requestId = this.#add({ kind: 'read', shard, done }, shard, timeoutMs)
-    this.#hash.update(bucketId, key, 0, key.length)
-    encodeGetCommand(target, slot, requestId, bucketId, this.#hash.low, key, isAfterWrites)
-    this.#options.shards.commit(shard)
+    const hash = this.hashOf(bucketId, key)
+    this.send(
+      {
+        partition: partitionOfSlot(slot),
+        bytes: writeCommandBytes + pad4(key.length),
+        isRead: true,
+        encode: (target, requestId) => encodeGetCommand(target, slot, requestId, bucketId, hash, key, isAfterWrites),
+        decode: (u8, i32, start) => this.#held(this.#encoded(setIn(u8, i32, start), shard), shard),
+      },
+      timeoutMs,
+      done,
+    )
   }
 
   /**
@@ -396,11 +398,17 @@ export class LocalShards {
     const isOther = (partition: number): boolean =>
       shardOfPartition(partition, count) !== shard || this.isResyncing(partition)
     const asked = { ...request, partitions: upTo(request.partitions, isOther) }
-    const target = this.#begin(shard, replicaListSize(asked))
-    if (target instanceof SunwiseError) return done(target, undefined)
-    const requestId = this.#add({ kind: 'list', shard, done }, shard, timeoutMs)
-    encodeReplicaListCommand(target, requestId, asked)
-    this.#options.shards.commit(shard)
+    this.send(
+      {
+        partition: first,
+        bytes: replicaListSize(asked),
+        isRead: true,
+        encode: (target, requestId) => encodeReplicaListCommand(target, requestId, asked),
+        decode: (u8, i32, start) => this.#heldPage(shard, u8, i32, start),
+      },
+      timeoutMs,
+      done,
+    )
   }
 
   /**
@@ -442,30 +450,37 @@ export class LocalShards {
       failure ??= error
       if (--left === 0) done(failure)
     }
-    for (const [shard, group] of groups.entries()) {
+    for (const group of groups) {
       if (group.length === 0) continue
       left++
-      const target = this.#begin(shard, partitionsCommandSize(group.length))
-      if (target instanceof SunwiseError) {
-        settle(target)
-        continue
-      }
-      const requestId = this.#add({ kind: 'merge', done: (error) => settle(error) }, shard, timeoutMs)
-      encodePartitionsCommand(target, kind, requestId, group, areEmpty, areLost)
-      shards.commit(shard)
+      this.send(
+        {
+          partition: group[0]!,
+          bytes: partitionsCommandSize(group.length),
+          isRead: false,
+          encode: (target, requestId) => encodePartitionsCommand(target, kind, requestId, group, areEmpty, areLost),
+          decode: mergedIn,
+        },
+        timeoutMs,
+        settle,
+      )
     }
     settle(undefined)
   }
 
   /** Asks the shard about a partition. shard/command.ts describes each CompareVerb. */
   compare(verb: number, partition: number, payload: Uint8Array, timeoutMs: number, done: Done<Uint8Array>): void {
-    const { shards } = this.#options
-    const shard = shardOfPartition(partition, shards.count)
-    const target = this.#begin(shard, compareCommandSize(payload.length))
-    if (target instanceof SunwiseError) return done(target, undefined)
-    const requestId = this.#add({ kind: 'compare', done }, shard, timeoutMs)
-    encodeCompareCommand(target, verb, partition, requestId, payload)
-    shards.commit(shard)
+    this.send(
+      {
+        partition,
+        bytes: compareCommandSize(payload.length),
+        isRead: true,
+        encode: (target, requestId) => encodeCompareCommand(target, verb, partition, requestId, payload),
+        decode: bytesIn,
+      },
+      timeoutMs,
+      done,
+    )
   }
 
   /** Returns the highest counter of an actor seen here, by partition. */
@@ -500,101 +515,14 @@ export class LocalShards {
     const request = this.#pending.take(i32[word + 1]! >>> 0)
     if (request === undefined) return false
     const errorNumber = u8[start + 2]! | (u8[start + 3]! << 8)
-    if (request.kind === 'summary') {
-      request.receive(errorNumber, u8, i32, start)
-      return true
-    }
-    if (errorNumber !== 0) {
+    if (request.kind === 'summary') request.receive(errorNumber, u8, i32, start)
+    else if (errorNumber === 0) request.done(undefined, request.decode(u8, i32, start))
+    else {
       const code = errorCodeOf(errorNumber)
-      const outcome = isRead(request) ? 'none' : outcomeOf(u8[start + 1]!)
+      const outcome = request.kind === 'read' ? 'none' : outcomeOf(u8[start + 1]!)
       request.done(new SunwiseError(code, messageOf(code), { outcome }), undefined)
-      return true
     }
-    if (request.kind === 'read') {
-      assert(u8[start] === FrameKind.recordsReply, 'A read must be answered by a records reply')
-      const at = start + recordsReplyBytes
-      const set = i32[word + 2]! > 0 ? decodeRecord(u8, i32, at, briefBytes) : undefined
-      request.done(undefined, this.#held(this.#encoded(set, request.shard), request.shard))
-      return true
-    }
-    if (request.kind === 'list') {
-      request.done(undefined, this.#heldPage(request.shard, u8, i32, start))
-      return true
-    }
-    if (request.kind === 'hint' || request.kind === 'hints') {
-      assert(u8[start] === FrameKind.recordsReply, 'Hints must be answered by a records reply')
-      if (request.kind === 'hints') request.done(undefined, this.#hintPage(u8, i32, start))
-      else
-        request.done(undefined, { hint: i32[word + 2]! > 0 ? hintAt(u8, i32, start + recordsReplyBytes) : undefined })
-      return true
-    }
-    assert(u8[start] === FrameKind.setReply, 'A write for other replicas must be answered by a set reply')
-    const isDurable = u8[start + 8] === 1
-    const at = start + setReplyBytes
-    const bytes = briefCopyOf(u8, at, at + (i32[word + 3]! >>> 0))
-    if (request.kind === 'merge') request.done(undefined, { isDurable, hasOthers: u8[start + 9] === 1 })
-    else if (request.kind === 'compare') request.done(undefined, bytes)
-    else request.done(undefined, { set: bytes, isDurable, place: i32[word + 2]! >>> 16 })
     return true
-  }
-
-  /** Stores a hint with the requested durability. Merges `set` into the set it already has. */
-  keepHint(
-    hint: HintKey,
-    set: Uint8Array | undefined,
-    durability: Durability,
-    timeoutMs: number,
-    done: Done<{ readonly isDurable: boolean }>,
-  ): void {
-    this.#changeHint(hint, set ?? emptyBytes, durability, timeoutMs, done)
-  }
-
-  /** Removes a hint. Does not wait for stable storage. */
-  dropHint(hint: HintKey, timeoutMs: number, done: (error: SunwiseError | undefined) => void): void {
-    this.#changeHint(hint, undefined, 'os', timeoutMs, (error) => done(error))
-  }
-
-  #changeHint(
-    hint: HintKey,
-    value: Uint8Array | undefined,
-    durability: Durability,
-    timeoutMs: number,
-    done: Done<{ readonly isDurable: boolean }>,
-  ): void {
-    const key = encodeHintKey(hint)
-    const slot = slotOfKey(hint.key, 0, hint.key.length)
-    const shard = this.#shardOf(slot)
-    const target = this.#begin(shard, mergeCommandSize(key.length, value?.length ?? 0, 0))
-    if (target instanceof SunwiseError) return done(target, undefined)
-    const requestId = this.#add({ kind: 'merge', done }, shard, timeoutMs)
-    this.#hash.update(hintBucketId, key, 0, key.length)
-    const leftAtMs = Math.floor(this.#options.clock.epochMs())
-    encodeHintCommand(target, slot, requestId, this.#hash.low, key, value, DurabilityNumber[durability], leftAtMs)
-    this.#options.shards.commit(shard)
-  }
-
-  /** Reads a hint, after all earlier changes to it. */
-  readHint(hint: HintKey, timeoutMs: number, done: Done<{ readonly hint: HeldHint | undefined }>): void {
-    const key = encodeHintKey(hint)
-    const slot = slotOfKey(hint.key, 0, hint.key.length)
-    const shard = this.#shardOf(slot)
-    const target = this.#begin(shard, writeCommandBytes + pad4(key.length))
-    if (target instanceof SunwiseError) return done(target, undefined)
-    const requestId = this.#add({ kind: 'hint', done }, shard, timeoutMs)
-    this.#hash.update(hintBucketId, key, 0, key.length)
-    encodeGetCommand(target, slot, requestId, hintBucketId, this.#hash.low, key, true)
-    this.#options.shards.commit(shard)
-  }
-
-  /** Lists one shard's hints, starting at `place`. `isAlone`: lists only that partition. */
-  listHints(place: HintPlace, isAlone: boolean, bytesMax: number, timeoutMs: number, done: Done<HintPage>): void {
-    const { partition, after } = place
-    const shard = shardOfPartition(partition, this.#options.shards.count)
-    const target = this.#begin(shard, listCommandBytes + pad4(after?.length ?? 0))
-    if (target instanceof SunwiseError) return done(target, undefined)
-    const requestId = this.#add({ kind: 'hints', done }, shard, timeoutMs)
-    encodeHintListCommand(target, requestId, partition, isAlone, after, hintsPerPage, bytesMax)
-    this.#options.shards.commit(shard)
   }
 
   #heldPage(shard: number, u8: Uint8Array, i32: Int32Array, start: number): HeldPage {
@@ -610,25 +538,6 @@ export class LocalShards {
     const isDurable = !this.#options.readerOf(shard).mayHoldUnsynced
     const covered = i32[(start >>> 2) + 3]! & 0xffff
     return { entries: u8.slice(at, at + bytes), covered, end, isDurable }
-  }
-
-  #hintPage(u8: Uint8Array, i32: Int32Array, start: number): HintPage {
-    const word = start >>> 2
-    const end = start + recordsReplyBytes + i32[word + 2]!
-    const hints: ListedHint[] = []
-    let last: Uint8Array | undefined
-    for (let at = start + recordsReplyBytes; at < end; at += recordBytesAt(i32, at)) {
-      const keyStart = at + recordHeaderBytes
-      last = u8.slice(keyStart, keyStart + recordKeyBytes(u8, at))
-      const key = decodeHintKey(last)
-      const set = u8.subarray(simpleValueStart(u8, at), at + recordBytesAt(i32, at) - valuePadding(u8[at + 12]!))
-      if (key !== undefined) hints.push({ ...key, leftAtMs: simpleTimestamp(u8, i32, at), set })
-    }
-    const partition = i32[word + 3]! & 0xffff
-    const goesOn = (i32[word + 3]! >>> 16) & 0xff
-    let after = goesOn === ListEnd.afterLastRecord ? last : undefined
-    if (goesOn === ListEnd.afterKey) after = u8.slice(end + 4, end + 4 + i32[end >>> 2]!)
-    return { hints, next: partition >= Limits.partitions ? undefined : { partition, after } }
   }
 
   #shardOf(slot: number): number {
@@ -654,9 +563,9 @@ export class LocalShards {
   /** Returns undefined if only the shard that owns the key can read it. */
   #readResident(partition: number, bucketId: number, key: Uint8Array, allocate: Allocate): VersionSet | undefined {
     const reader = this.readerOf(partition)
-    this.#hash.update(bucketId, key, 0, key.length)
+    const hash = this.hashOf(bucketId, key)
     for (;;) {
-      const bytes = reader.readRecord(partition, this.#hash.low, bucketId, key, 0, key.length, this.#scratch)
+      const bytes = reader.readRecord(partition, hash, bucketId, key, 0, key.length, this.#scratch)
       if (bytes > 0) return decodeRecord(this.#scratchBytes, this.#scratch, 0, allocate)
       if (bytes === ReadResult.absent) return emptyVersionSet
       if (bytes !== ReadResult.tooSmall) return undefined
@@ -706,18 +615,29 @@ export class LocalShards {
 /** A write may take effect once it was sent. A read never does. */
 function outcomeFor(request: Pending): 'unknown' | 'none' {
   BUG: if (plantedBug === 'reports an unanswered local write as not applied') return 'none'
-  return isRead(request) ? 'none' : 'unknown'
+  return request.kind === 'read' ? 'none' : 'unknown'
 }
 
-function isRead({ kind }: Pending): boolean {
-  return kind === 'read' || kind === 'list' || kind === 'compare' || kind === 'hint' || kind === 'hints'
+/** Returns a copy of the bytes in a set reply. */
+function bytesIn(u8: Uint8Array, i32: Int32Array, start: number): Uint8Array {
+  assert(u8[start] === FrameKind.setReply, 'The command must be answered by a set reply')
+  const at = start + setReplyBytes
+  return briefCopyOf(u8, at, at + (i32[(start >>> 2) + 3]! >>> 0))
 }
 
-/** Decodes the hint in the record at `at`. */
-function hintAt(u8: Uint8Array, i32: Int32Array, at: number): HeldHint | undefined {
-  const version = decodeRecord(u8, i32, at).versions[0]
-  if (version === undefined || version.tombstone) return undefined
-  return { set: version.value.length === 0 ? undefined : version.value }
+function writtenIn(u8: Uint8Array, i32: Int32Array, start: number): WrittenSet {
+  return { set: bytesIn(u8, i32, start), isDurable: u8[start + 8] === 1, place: i32[(start >>> 2) + 2]! >>> 16 }
+}
+
+/** Decodes the reply to a change that returns no set. */
+export function mergedIn(u8: Uint8Array, _: Int32Array, start: number): Merged {
+  assert(u8[start] === FrameKind.setReply, 'The command must be answered by a set reply')
+  return { isDurable: u8[start + 8] === 1, hasOthers: u8[start + 9] === 1 }
+}
+
+function setIn(u8: Uint8Array, i32: Int32Array, start: number): VersionSet | undefined {
+  assert(u8[start] === FrameKind.recordsReply, 'A read must be answered by a records reply')
+  return i32[(start >>> 2) + 2]! > 0 ? decodeRecord(u8, i32, start + recordsReplyBytes, briefBytes) : undefined
 }
 
 /** Returns the items before the first for which `isEnd` is true. */

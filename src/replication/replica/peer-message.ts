@@ -5,7 +5,7 @@
  *
  *   0 u8 version   1 u8 type   2 u8 purpose: 0 client, 1 handoff, 2 repair   3 u8 0
  *   4 u32 requestId   8 u32 epoch   12 u32 fence   16 u32 timeoutMs
- *   (purpose, fence and timeoutMs are 0 in answers, except for the fence of type 6)
+ *   (purpose, fence and timeoutMs are 0 in answers, but see type 6)
  *
  * Version 2 has no purpose. The range of `requestId` implies it: below 0x80000000 client, below
  * 0xc0000000 handoff, else repair. Ids stay in these ranges while nodes of that version are
@@ -170,6 +170,8 @@ export type ForwardMessage = Head & {
 }
 export type ForwardReplyMessage = Head & {
   readonly type: 'forwardReply'
+  /** Position of the written version among its siblings in `set`. */
+  readonly place: number
   readonly failure: PeerFailure | undefined
   readonly set: Uint8Array | undefined
   readonly sloppy: boolean
@@ -300,7 +302,16 @@ export function failedReply({ type, requestId }: RequestMessage, epoch: number, 
     case 'read':
       return { ...head, type: 'readReply', life: 0, digest: { low: 0, high: 0 }, set: undefined }
     case 'forward':
-      return { ...head, type: 'forwardReply', set: undefined, sloppy: false, repaired: 0, replicas: 0, acks: [] }
+      return {
+        ...head,
+        type: 'forwardReply',
+        place: 0,
+        set: undefined,
+        sloppy: false,
+        repaired: 0,
+        replicas: 0,
+        acks: [],
+      }
     case 'compare':
       return {
         ...head,
@@ -342,7 +353,7 @@ export function encodeNumbered(
   writer.u8(0)
   writer.u32(requestId)
   writer.u32(message.epoch)
-  writer.u32(message.fence)
+  writer.u32(message.type === 'forwardReply' ? message.place : message.fence)
   writer.u32(message.timeoutMs)
   switch (message.type) {
     case 'write':
@@ -612,9 +623,10 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
       return {
         requestId,
         epoch,
-        fence,
+        fence: 0,
         timeoutMs,
         type: 'forwardReply',
+        place: fence,
         failure,
         set,
         sloppy: (flags & 2) !== 0,

@@ -4,7 +4,7 @@ import { SunwiseError } from '../../../src/base/errors.ts'
 import { partitionOfSlot, slotOfKey } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
 import { HintLoader } from '../../../src/replication/repair/hint-loader.ts'
-import type { HintPage, HintPlace, ListedHint } from '../../../src/replication/replica/local-shards.ts'
+import type { HintPage, HintPlace, ListedHint } from '../../../src/replication/repair/local-hints.ts'
 import { encodeHintKey } from '../../../src/shard/hint-record.ts'
 import { bytesOf } from '../../storage/store-rig.ts'
 
@@ -19,7 +19,7 @@ class Shards {
   refuses = 0
   asked = 0
 
-  listHints(
+  list(
     { partition, after }: HintPlace,
     isAlone: boolean,
     _bytesMax: number,
@@ -50,28 +50,28 @@ class Shards {
 }
 
 test('HintLoader: loads every hint once, a few per tick', () => {
-  const localShards = new Shards()
+  const localHints = new Shards()
   const taken: ListedHint[] = []
-  const loader = new HintLoader({ localShards, take: (hint) => taken.push(hint) > 0 })
+  const loader = new HintLoader({ localHints, take: (hint) => taken.push(hint) > 0 })
   loader.tick(0)
-  assert.equal(localShards.asked, 8, 'So many slices in one tick')
+  assert.equal(localHints.asked, 8, 'So many slices in one tick')
   for (let nowMs = 1; !loader.isDone; nowMs++) loader.tick(nowMs)
   assert.deepEqual(taken, hints)
-  const { asked } = localShards
+  const { asked } = localHints
   loader.tick(1_000_000)
-  assert.equal(localShards.asked, asked)
+  assert.equal(localHints.asked, asked)
 })
 
 test('HintLoader: pauses while the store is full and continues from the same place', () => {
-  const localShards = new Shards()
+  const localHints = new Shards()
   const taken: ListedHint[] = []
   let room = 10
-  const loader = new HintLoader({ localShards, take: (hint) => room-- > 0 && taken.push(hint) > 0 })
+  const loader = new HintLoader({ localHints, take: (hint) => room-- > 0 && taken.push(hint) > 0 })
   for (let nowMs = 0; nowMs < 50; nowMs++) loader.tick(nowMs)
   assert.deepEqual(taken, hints.slice(0, 10))
-  const { asked } = localShards
+  const { asked } = localHints
   loader.tick(50)
-  assert.equal(localShards.asked, asked, 'It does not ask without room')
+  assert.equal(localHints.asked, asked, 'It does not ask without room')
   room = 1000
   loader.roomCame()
   for (let nowMs = 51; nowMs < 100; nowMs++) loader.tick(nowMs)
@@ -80,22 +80,22 @@ test('HintLoader: pauses while the store is full and continues from the same pla
 })
 
 test('HintLoader: retries a refused request after a delay', () => {
-  const localShards = new Shards()
-  localShards.refuses = 2
+  const localHints = new Shards()
+  localHints.refuses = 2
   const taken: ListedHint[] = []
-  const loader = new HintLoader({ localShards, take: (hint) => taken.push(hint) > 0 })
+  const loader = new HintLoader({ localHints, take: (hint) => taken.push(hint) > 0 })
   for (let nowMs = 0; nowMs < 1000; nowMs += 50) loader.tick(nowMs)
-  assert.equal(localShards.asked, 1)
+  assert.equal(localHints.asked, 1)
   for (let nowMs = 1000; nowMs < 5000; nowMs += 50) loader.tick(nowMs)
   assert.deepEqual(taken, hints)
 })
 
 test('HintLoader: skips only the partitions that cannot be read', () => {
-  const localShards = new Shards()
+  const localHints = new Shards()
   const damaged = partitionOf(hints[30]!)
-  localShards.damaged.add(damaged)
+  localHints.damaged.add(damaged)
   const taken: ListedHint[] = []
-  const loader = new HintLoader({ localShards, take: (hint) => taken.push(hint) > 0 })
+  const loader = new HintLoader({ localHints, take: (hint) => taken.push(hint) > 0 })
   for (let nowMs = 0; nowMs < 5_000_000 && !loader.isDone; nowMs += 50) loader.tick(nowMs)
   assert.ok(loader.isDone)
   assert.deepEqual(

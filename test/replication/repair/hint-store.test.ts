@@ -103,7 +103,7 @@ class HintRig {
       self: 'n0',
       clock: this.clock,
       replicas: replicasOf('n0', rig.replica, this.calls, () => this.epoch),
-      localShards: rig.replica,
+      localHints: rig.hints,
       routing: () => ({
         epoch: this.epoch,
         readersOf: () => this.writers,
@@ -188,9 +188,9 @@ class HintRig {
 
   records(): number {
     let count = 0
-    let place: Parameters<typeof this.rig.replica.listHints>[0] | undefined = { partition: 0, after: undefined }
+    let place: Parameters<typeof this.rig.hints.list>[0] | undefined = { partition: 0, after: undefined }
     while (place !== undefined) {
-      this.rig.replica.listHints(place, false, 1 << 20, 1000, (error, page) => {
+      this.rig.hints.list(place, false, 1 << 20, 1000, (error, page) => {
         assert.equal(error, undefined)
         count += page!.hints.length
         place = page!.next
@@ -422,7 +422,7 @@ test('HintStore: keeps hints of a deleted bucket if the shard refuses, without d
   node.rig.settle()
   node.isBucketKnown = false
   node.isBucketRetired = true
-  node.rig.replica.dropHint = (_hint, _timeoutMs, done) =>
+  node.rig.hints.drop = (_hint, _timeoutMs, done) =>
     done(new SunwiseError('SHARD_UNAVAILABLE', 'Refused by the test', { outcome: 'none' }))
   node.alive.add('n1')
   node.pass(3)

@@ -109,6 +109,8 @@ const arbitraryMessage = fc
     fc.record({
       ...head,
       type: fc.constant('forwardReply'),
+      fence: fc.constant(0),
+      place: fc.nat(0xffff),
       failure,
       set: fc.option(bytes, { nil: undefined }),
       sloppy: fc.boolean(),

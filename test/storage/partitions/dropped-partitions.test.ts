@@ -8,7 +8,7 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { hintBucketId } from '../../../src/config.ts'
 import { zstd } from '../../../src/host/os/native-codes.ts'
-import type { HeldHint } from '../../../src/replication/replica/local-shards.ts'
+import type { HeldHint } from '../../../src/replication/repair/local-hints.ts'
 import type { WriteAnswer } from '../../../src/replication/requests.ts'
 import { recordBucket } from '../../../src/storage/record.ts'
 import type { Store } from '../../../src/storage/store.ts'
@@ -136,13 +136,13 @@ class DropRun {
   }
 
   keepHint(index: number): void {
-    const { error } = this.rig.wait((done) => this.rig.replica.keepHint(hintOf(index), undefined, 'sync', 1000, done))
+    const { error } = this.rig.wait((done) => this.rig.hints.keep(hintOf(index), undefined, 'sync', 1000, done))
     assert.equal(error, undefined)
   }
 
   hasHint(index: number): boolean {
     const { answer } = this.rig.wait<{ readonly hint: HeldHint | undefined }>((done) =>
-      this.rig.replica.readHint(hintOf(index), 1000, done),
+      this.rig.hints.read(hintOf(index), 1000, done),
     )
     return answer!.hint !== undefined
   }

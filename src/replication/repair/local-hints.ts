@@ -1,0 +1,156 @@
+/**
+ * Stores, reads and lists the records of hints (shard/hint-record.ts) in the shards of this node.
+ * hint-store.ts decides which hints exist and when they are delivered.
+ */
+import { assert } from '../../base/assert.ts'
+import { pad4 } from '../../base/bytes.ts'
+import type { SunwiseError } from '../../base/errors.ts'
+import { partitionOfSlot, slotOfKey } from '../../cluster/slots.ts'
+import { type Durability, DurabilityNumber, hintBucketId, Limits } from '../../config.ts'
+import type { Clock } from '../../env.ts'
+import { FrameKind, ListEnd, listCommandBytes, recordsReplyBytes, writeCommandBytes } from '../../shard/command.ts'
+import {
+  encodeGetCommand,
+  encodeHintCommand,
+  encodeHintListCommand,
+  mergeCommandSize,
+} from '../../shard/command-codec.ts'
+import { decodeHintKey, encodeHintKey, type HintKey } from '../../shard/hint-record.ts'
+import {
+  decodeRecord,
+  recordBytesAt,
+  recordHeaderBytes,
+  recordKeyBytes,
+  simpleTimestamp,
+  simpleValueStart,
+  valuePadding,
+} from '../../storage/record.ts'
+import { type LocalShards, type Merged, mergedIn, type ShardCommand } from '../replica/local-shards.ts'
+
+/** A hint as stored in its record. Without a set it names only a key. */
+export type HeldHint = { readonly set: Uint8Array | undefined }
+
+/** A hint from a list. */
+export type ListedHint = HintKey & {
+  readonly leftAtMs: number
+  /** A view that is valid only during the callback. Empty if the hint names only a key. */
+  readonly set: Uint8Array
+}
+
+/** A page of hints and the position of the next page. Undefined: there are no more hints. */
+export type HintPage = { readonly hints: readonly ListedHint[]; readonly next: HintPlace | undefined }
+
+/** A position in a partition: after a record, or at the start. */
+export type HintPlace = { readonly partition: number; readonly after: Uint8Array | undefined }
+
+type Done<Answer> = (error: SunwiseError | undefined, answer: Answer | undefined) => void
+
+const noSet = new Uint8Array(0)
+const hintsPerPage = 256
+
+export class LocalHints {
+  readonly #shards: LocalShards
+  readonly #clock: Clock
+
+  constructor(shards: LocalShards, clock: Clock) {
+    this.#shards = shards
+    this.#clock = clock
+  }
+
+  /** Stores a hint with the requested durability. Merges `set` into the set it already has. */
+  keep(
+    hint: HintKey,
+    set: Uint8Array | undefined,
+    durability: Durability,
+    timeoutMs: number,
+    done: Done<Merged>,
+  ): void {
+    this.#shards.send(this.#change(hint, set ?? noSet, durability), timeoutMs, done)
+  }
+
+  /** Removes a hint. Does not wait for stable storage. */
+  drop(hint: HintKey, timeoutMs: number, done: (error: SunwiseError | undefined) => void): void {
+    this.#shards.send(this.#change(hint, undefined, 'os'), timeoutMs, (error) => done(error))
+  }
+
+  /** Reads a hint, after all earlier changes to it. */
+  read(hint: HintKey, timeoutMs: number, done: Done<{ readonly hint: HeldHint | undefined }>): void {
+    const { key, slot, hash } = this.#addressOf(hint)
+    this.#shards.send(
+      {
+        partition: partitionOfSlot(slot),
+        bytes: writeCommandBytes + pad4(key.length),
+        isRead: true,
+        encode: (target, requestId) => encodeGetCommand(target, slot, requestId, hintBucketId, hash, key, true),
+        decode: (u8, i32, start) => ({ hint: hintIn(u8, i32, start) }),
+      },
+      timeoutMs,
+      done,
+    )
+  }
+
+  /** Lists one shard's hints, starting at `place`. `isAlone`: lists only that partition. */
+  list(place: HintPlace, isAlone: boolean, bytesMax: number, timeoutMs: number, done: Done<HintPage>): void {
+    const { partition, after } = place
+    this.#shards.send(
+      {
+        partition,
+        bytes: listCommandBytes + pad4(after?.length ?? 0),
+        isRead: true,
+        encode: (target, requestId) =>
+          encodeHintListCommand(target, requestId, partition, isAlone, after, hintsPerPage, bytesMax),
+        decode: pageIn,
+      },
+      timeoutMs,
+      done,
+    )
+  }
+
+  /** Returns the command that stores `value` in the hint's record, or removes the record. */
+  #change(hint: HintKey, value: Uint8Array | undefined, durability: Durability): ShardCommand<Merged> {
+    const { key, slot, hash } = this.#addressOf(hint)
+    const leftAtMs = Math.floor(this.#clock.epochMs())
+    return {
+      partition: partitionOfSlot(slot),
+      bytes: mergeCommandSize(key.length, value?.length ?? 0, 0),
+      isRead: false,
+      encode: (target, requestId) =>
+        encodeHintCommand(target, slot, requestId, hash, key, value, DurabilityNumber[durability], leftAtMs),
+      decode: mergedIn,
+    }
+  }
+
+  /** The record has a key of its own, but is in the slot of the key that the hint is about. */
+  #addressOf(hint: HintKey): { readonly key: Uint8Array; readonly slot: number; readonly hash: number } {
+    const key = encodeHintKey(hint)
+    return { key, slot: slotOfKey(hint.key, 0, hint.key.length), hash: this.#shards.hashOf(hintBucketId, key) }
+  }
+}
+
+function hintIn(u8: Uint8Array, i32: Int32Array, start: number): HeldHint | undefined {
+  assert(u8[start] === FrameKind.recordsReply, 'Hints must be answered by a records reply')
+  if (i32[(start >>> 2) + 2] === 0) return undefined
+  const version = decodeRecord(u8, i32, start + recordsReplyBytes).versions[0]
+  if (version === undefined || version.tombstone) return undefined
+  return { set: version.value.length === 0 ? undefined : version.value }
+}
+
+function pageIn(u8: Uint8Array, i32: Int32Array, start: number): HintPage {
+  assert(u8[start] === FrameKind.recordsReply, 'Hints must be answered by a records reply')
+  const word = start >>> 2
+  const end = start + recordsReplyBytes + i32[word + 2]!
+  const hints: ListedHint[] = []
+  let last: Uint8Array | undefined
+  for (let at = start + recordsReplyBytes; at < end; at += recordBytesAt(i32, at)) {
+    const keyStart = at + recordHeaderBytes
+    last = u8.slice(keyStart, keyStart + recordKeyBytes(u8, at))
+    const key = decodeHintKey(last)
+    const set = u8.subarray(simpleValueStart(u8, at), at + recordBytesAt(i32, at) - valuePadding(u8[at + 12]!))
+    if (key !== undefined) hints.push({ ...key, leftAtMs: simpleTimestamp(u8, i32, at), set })
+  }
+  const partition = i32[word + 3]! & 0xffff
+  const goesOn = (i32[word + 3]! >>> 16) & 0xff
+  let after = goesOn === ListEnd.afterLastRecord ? last : undefined
+  if (goesOn === ListEnd.afterKey) after = u8.slice(end + 4, end + 4 + i32[end >>> 2]!)
+  return { hints, next: partition >= Limits.partitions ? undefined : { partition, after } }
+}
