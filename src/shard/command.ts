@@ -102,7 +102,8 @@
  *     12 u16 number of partitions covered; with afterKey, the last one only up to that key
  *     16 keys, padded together:
  *        { u16 keyBytes, u32 setBytes, key, set (versions/set-codec.ts) }
- *        The sets have values only with ListFlag.withValues.
+ *        The sets have values only with ListFlag.withValues. Without that flag and with a `now`,
+ *        the set of a key with a single version is left out.
  *
  * The kinds ask and answer never reach a shard. A serving thread and the node thread of a cluster
  * member exchange them (host/threads/request-link.ts).

@@ -11,7 +11,7 @@ import { ByteWriter, pad4 } from '../base/bytes.ts'
 import { errorNumberOf, SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
 import type { FrameTarget } from '../env.ts'
-import { decodeRecord, recordBytesAt, recordHeaderBytes, recordKeyBytes } from '../storage/record.ts'
+import { decodeRecord, RecordFlag, recordBytesAt, recordHeaderBytes, recordKeyBytes } from '../storage/record.ts'
 import type { Store } from '../storage/store.ts'
 import type { FetchedPage } from '../storage/tables/page-reads.ts'
 import { encodeSet } from '../versions/set-codec.ts'
@@ -287,7 +287,7 @@ export class Lists {
     { index, goesOn, stoppedAt, isFull }: ListStop,
   ): void {
     const { partitions, found } = wanted
-    const entries = this.#entriesOf(chosen, wanted.withValues)
+    const entries = this.#entriesOf(chosen, wanted)
     const end = goesOn === ListEnd.afterLastRecord ? keyOf(chosen.at(-1)!) : stoppedAt
     const visits = found.visits + visited
     const covered = found.partitions + index
@@ -314,14 +314,17 @@ export class Lists {
   }
 
   /** Encodes the records for another replica. The result is valid until the next call. */
-  #entriesOf(chosen: readonly ListedRecord[], withValues: boolean): Uint8Array {
+  #entriesOf(chosen: readonly ListedRecord[], { withValues, nowMs }: ListCommand): Uint8Array {
+    const needsOnlyKeys = !withValues && nowMs !== 0
     const entries = this.#entries
     entries.clear(entriesBytesKept)
-    for (const record of chosen) {
-      const keyStart = record.at + recordHeaderBytes
-      const key = record.u8.subarray(keyStart, keyStart + recordKeyBytes(record.u8, record.at))
-      const held = decodeRecord(record.u8, record.i32, record.at, withValues ? briefBytes : withoutValues)
-      const set = encodeSet(held, this.#options.actors)
+    for (const { u8, i32, at } of chosen) {
+      const keyStart = at + recordHeaderBytes
+      const key = u8.subarray(keyStart, keyStart + recordKeyBytes(u8, at))
+      const set =
+        needsOnlyKeys && (u8[at + 12]! & RecordFlag.simple) !== 0
+          ? emptyBytes
+          : encodeSet(decodeRecord(u8, i32, at, withValues ? briefBytes : withoutValues), this.#options.actors)
       entries.u16(key.length)
       entries.u32(set.length)
       entries.raw(key)

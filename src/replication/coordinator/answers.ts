@@ -22,7 +22,7 @@ import {
   winnerFirst,
 } from '../../versions/version-set.ts'
 import { epochShown, type ReplicaBoard, replicasShown } from '../replica/replica-board.ts'
-import type { Bucket, ListPage, ReadAnswer, Receipt, StoredValue, WriteAnswer } from '../requests.ts'
+import type { Bucket, ListedKey, ListPage, ReadAnswer, Receipt, StoredValue, WriteAnswer } from '../requests.ts'
 import type { FoundPage } from './quorum-list.ts'
 import type { Found } from './quorum-read.ts'
 import type { WriteResult } from './quorum-write.ts'
@@ -100,10 +100,12 @@ export class Answers {
   }
 
   ofPage(bucketId: number, { keys, cursor, receipt }: FoundPage, actors: ActorTable): ListPage {
-    const listed = keys
-      .map(({ key, found }) => ({ key, answer: found && this.ofFound(bucketId, key, found, actors) }))
+    const listed: ListedKey[] = []
+    for (const { key, found } of keys) {
+      const answer = found && this.ofFound(bucketId, key, found, actors)
       // A value may have expired while the page was collected.
-      .filter(({ answer }) => answer?.values.length !== 0)
+      if (answer?.values.length !== 0) listed.push({ key, answer })
+    }
     return this.#options.member === undefined ? { keys: listed, cursor } : { keys: listed, cursor, receipt }
   }
 

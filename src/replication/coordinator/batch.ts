@@ -51,17 +51,18 @@ export function runBatch(
   options: BatchOptions,
   done: Callback<readonly BatchResult[]>,
 ): void {
-  new Batch(target, clock, operations, options, done).run()
+  new Batch(target, clock, operations.length, options, done).run(operations)
 }
 
 class Batch {
   readonly #target: BatchTarget
   readonly #clock: Clock
-  readonly #operations: BatchOperation[]
   readonly #options: BatchOptions
   readonly #deadlineMs: number
   readonly #done: Callback<readonly BatchResult[]>
   readonly #results: BatchResult[]
+  /** Copies of the operations that have not started, by index. */
+  readonly #waiting = new Map<number, BatchOperation>()
   /** Maps an operation to the next one on the same key, which waits for it. */
   readonly #followers = new Map<number, number>()
   /** Waiting operations that may start, in the order they became ready. */
@@ -75,22 +76,20 @@ class Batch {
   constructor(
     target: BatchTarget,
     clock: Clock,
-    operations: readonly BatchOperation[],
+    count: number,
     options: BatchOptions,
     done: Callback<readonly BatchResult[]>,
   ) {
     this.#target = target
     this.#clock = clock
-    this.#operations = [...operations]
     this.#options = options
     this.#deadlineMs = clock.monotonicMs() + (options.timeoutMs ?? Limits.timeoutMsDefault)
     this.#done = done
-    this.#results = new Array(operations.length)
-    this.#left = operations.length
+    this.#results = new Array(count)
+    this.#left = count
   }
 
-  run(): void {
-    const operations = this.#operations
+  run(operations: readonly BatchOperation[]): void {
     const { get, getAfterWrites } = this.#target
     const { timeoutMs } = this.#options
     const needsOrder =
@@ -98,12 +97,14 @@ class Batch {
       (getAfterWrites === undefined || operations.some(({ op }) => op === 'get'))
     const latest = new Map<string, number[]>()
     for (let index = 0; index < operations.length; index++) {
-      const before = needsOrder ? this.#unfinishedBefore(latest, index) : undefined
-      if (getAfterWrites !== undefined) this.#start(index, timeoutMs, before === undefined ? get : getAfterWrites)
-      else if (before === undefined && this.#underWay < underWayMax) this.#start(index, timeoutMs)
+      const operation = operations[index]!
+      const before = needsOrder ? this.#unfinishedBefore(latest, operation.key, index) : undefined
+      if (getAfterWrites !== undefined)
+        this.#start(index, operation, timeoutMs, before === undefined ? get : getAfterWrites)
+      else if (before === undefined && this.#underWay < underWayMax) this.#start(index, operation, timeoutMs)
       else {
         // The caller may reuse its bytes once this call returns.
-        operations[index] = copyOfOperation(operations[index]!)
+        this.#waiting.set(index, copyOfOperation(operation))
         if (before === undefined) this.#ready.push(index)
         else this.#followers.set(before, index)
       }
@@ -111,9 +112,9 @@ class Batch {
     this.#startReady()
   }
 
-  /** Returns the latest unfinished operation on the key of `index`. `latest` lists them by key. */
-  #unfinishedBefore(latest: Map<string, number[]>, index: number): number | undefined {
-    const text = keyText(this.#operations[index]!.key)
+  /** Returns the latest unfinished operation on a key. `latest` lists them by key. */
+  #unfinishedBefore(latest: Map<string, number[]>, key: Uint8Array, index: number): number | undefined {
+    const text = keyText(key)
     const earlier = latest.get(text) ?? []
     while (earlier.length > 0 && this.#results[earlier.at(-1)!] !== undefined) earlier.pop()
     earlier.push(index)
@@ -125,19 +126,20 @@ class Batch {
     this.#isStarting = true
     while (this.#ready.length > 0 && this.#underWay < underWayMax) {
       const index = this.#ready.shift()!
+      const operation = this.#waiting.get(index)!
+      this.#waiting.delete(index)
       const leftMs = Math.ceil(this.#deadlineMs - this.#clock.monotonicMs())
-      if (leftMs > 0) this.#start(index, Math.min(leftMs, Limits.timeoutMsMax))
+      if (leftMs > 0) this.#start(index, operation, Math.min(leftMs, Limits.timeoutMsMax))
       else {
         this.#underWay++
-        this.#settle(index, { op: this.#operations[index]!.op, error: notStarted() })
+        this.#settle(index, { op: operation.op, error: notStarted() })
       }
     }
     this.#isStarting = false
     if (this.#left === 0) this.#done(undefined, this.#results)
   }
 
-  #start(index: number, timeoutMs: number | undefined, get = this.#target.get): void {
-    const operation = this.#operations[index]!
+  #start(index: number, operation: BatchOperation, timeoutMs: number | undefined, get = this.#target.get): void {
     const { op, key } = operation
     this.#underWay++
     if (op === 'get') {

@@ -352,6 +352,7 @@ export class QuorumList {
     const { round } = list
     if (list.isEnded || !round.every((read) => isEnough(read))) return
     list.questions.clear()
+    const keysBefore = list.keys.length
     for (const read of round) {
       const isThrough = this.#takePartition(list, read)
       if (list.isEnded) return
@@ -359,7 +360,7 @@ export class QuorumList {
     }
     const isLate = list.softDeadlineMs <= this.#options.clock.monotonicMs()
     if (isFull(list) || isLate || list.dead >= deadKeysMax) return this.#answer(list)
-    list.window = round.length < list.window ? Math.max(firstWindow, 2 * round.length) : Limits.partitions
+    list.window = nextWindow(list, list.keys.length - keysBefore)
     this.#beginRound(list)
   }
 
@@ -375,20 +376,27 @@ export class QuorumList {
     // A sole replica skips dead keys by itself, and stops early if there are many.
     if (read.replicas === 1 && reach !== undefined) list.dead += keysPerAsk
     const nowMs = this.#options.clock.epochMs()
-    for (const [index, { key, sets }] of keys.entries()) {
-      const set = this.#merged(bucket, sets)
-      if (set === undefined) {
-        this.#fail(list, ofPartition(read.partition, unreadable('a replica')))
-        return false
+    const mayLackSets = read.replicas === 1 && !list.withValues
+    for (let index = 0; index < keys.length; index++) {
+      const { key, sets } = keys[index]!
+      let found: Found | undefined
+      // A sole replica leaves out the set of a key that it knows to be live.
+      if (!mayLackSets || sets[0]!.length > 0) {
+        const set = this.#merged(bucket, sets)
+        if (set === undefined) {
+          this.#fail(list, ofPartition(read.partition, unreadable('a replica')))
+          return false
+        }
+        const live = liveVersions(set, nowMs)
+        if (live.length === 0) {
+          list.dead++
+          continue
+        }
+        if (list.withValues) found = { set, receipt }
+        for (const { value } of live) list.bytes += value.length
       }
-      const live = liveVersions(set, nowMs)
-      if (live.length === 0) {
-        list.dead++
-        continue
-      }
-      list.keys.push({ key, found: list.withValues ? { set, receipt } : undefined })
+      list.keys.push({ key, found })
       list.bytes += key.length
-      for (const { value } of live) list.bytes += value.length
       if (!isFull(list) || staysWhole(list, read) || (index === keys.length - 1 && reach === undefined)) continue
       list.partition = read.partition
       list.after = key
@@ -455,6 +463,14 @@ export class QuorumList {
     const message = `Cannot start the list: ${listsMax} lists are already in progress; try again`
     return new SunwiseError('OVERLOADED', message, { outcome: 'none' })
   }
+}
+
+/** Returns the number of partitions for the next round, after a round that added `added` keys. */
+function nextWindow({ round, window, keys, limit }: List, added: number): number {
+  const most = round.length < window ? 2 * round.length : Limits.partitions
+  // Keys are spread evenly, so the last round predicts how many partitions will fill the page.
+  const enough = Math.ceil((1.25 * round.length * (limit - keys.length)) / added)
+  return Math.max(firstWindow, Math.min(most, enough))
 }
 
 /** Returns whether enough replicas answered, counting `more` answers that are still expected. */

@@ -17,6 +17,8 @@ export type ReplicaPage = Pick<HeldPage, 'end' | 'isDurable'> & { readonly entri
 /** A key and its version sets on all replicas that have it. */
 export type MergedKey = { readonly key: Uint8Array; readonly sets: readonly Uint8Array[] }
 
+const noSet = new Uint8Array(0)
+
 /**
  * Merges pages by key, in order, up to the smallest `end`. `reach` is that end, or undefined if no
  * page has one.
@@ -75,7 +77,7 @@ export function readPages(
     const keyBytes = reader.u16()
     const setBytes = reader.u32()
     const key = reader.raw(keyBytes)
-    const set = reader.view(setBytes)
+    const set = setBytes === 0 ? noSet : reader.view(setBytes)
     if (reader.failed || keyBytes === 0 || keyBytes > Limits.keyBytesMax) return undefined
     const partition = partitionOfKey(key)
     while (partitions[index] !== partition) {
