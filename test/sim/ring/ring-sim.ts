@@ -770,20 +770,26 @@ export class RingSim {
       if (!node.isUp) node.start()
     }
     // Let moves, pending operations, retries and hints finish.
-    const movesEndMs = this.events.nowMs + movesMs
-    const isChanging = (): boolean => this.nodes.some((each) => each.isUp && each.node.chain.changesPending > 0)
-    while (isChanging() || !this.isAtRest) {
-      assert.ok(this.events.nowMs < movesEndMs, `The moves under way do not end: ${this.explain()}`)
-      this.pass(quietStepMs)
-    }
+    this.#passUntilMoved()
     // A node that is still paused is soon considered dead, and returns after that. Messages from
     // nodes that died since also arrive.
     this.passUntil(() => !this.network.isClogged && this.nodes.every((node) => !node.isPaused), movesMs)
     this.pass(oldNewsMs)
+    // A paused node begins a change of members only when it wakes.
+    this.#passUntilMoved()
     this.passUntilNoticed()
     this.#passUntilQuiet(20_000)
     for (const node of this.nodes) this.#repairFirst(node)
     if (this.options.faults.includes('damage')) this.#mend()
+  }
+
+  #passUntilMoved(): void {
+    const endMs = this.events.nowMs + movesMs
+    const isChanging = (): boolean => this.nodes.some((each) => each.isUp && each.node.chain.changesPending > 0)
+    while (isChanging() || !this.isAtRest) {
+      assert.ok(this.events.nowMs < endMs, `The moves under way do not end: ${this.explain()}`)
+      this.pass(quietStepMs)
+    }
   }
 
   /**
