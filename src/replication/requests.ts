@@ -192,6 +192,7 @@ export type ListOptions = {
 }
 
 export type ListedKey = {
+  /** May be a view of the whole page. */
   readonly key: Uint8Array
   /** Present if `values` was set. Siblings have the winner first. */
   readonly answer: ReadAnswer | undefined

@@ -252,8 +252,11 @@ export class LocalBucket implements Bucket {
       const { keys, cursor: next } = await this.#ask<ListPage>(options.signal, (bucket, done) => {
         this.#embedded.coordinator.list(bucket, { ...page, timeoutMs: options.timeoutMs }, done)
       })
-      for (const { key, answer } of keys)
-        yield answer === undefined ? new KeyAnswer(key) : new ListedAnswer(key, answer)
+      for (const { key, answer } of keys) {
+        // A copy, so that a key that the application keeps does not keep its whole page in memory.
+        const ownKey = copyOf(key)
+        yield answer === undefined ? new KeyAnswer(ownKey) : new ListedAnswer(ownKey, answer)
+      }
       if (next === undefined) return
       left -= keys.length
       cursor = next
