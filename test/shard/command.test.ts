@@ -307,6 +307,7 @@ test('Command: a list reply contains version sets and the place to continue', ()
       `0000 ${u32(counter)} 00000000 ${u32(value.length)}`, // its version
       bytesOf(value).toHex(),
     ].join('')
+  const bare = (text: string): string => `${u16(text.length)} ${u32(0)} ${bytesOf(text).toHex()}`
   const end = (text: string): string => `${u32(text.length)} ${bytesOf(text).toHex()} a5a5a5`
   const id = (index: number): string => u32(rig.sent[index]!.i32[1]!)
   const head = (index: number, bytes: number, next: number): string =>
@@ -315,7 +316,8 @@ test('Command: a list reply contains version sets and the place to continue', ()
   assert.deepEqual(
     replies.slice(3).map(({ hex }) => hex),
     [
-      `${head(3, 98, more)} ${entry(names[0]!, 1, '')} ${entry(names[1]!, 2, '')} a5a5 ${end(names[1]!)}`,
+      // A sole replica leaves out the sets if only keys are listed.
+      `${head(3, 22, more)} ${bare(names[0]!)} ${bare(names[1]!)} a5a5 ${end(names[1]!)}`,
       head(4, 52, more) + entry(names[0]!, 1, 'val') + end(names[0]!),
       // The first round asks for 64 partitions.
       head(5, 0, 64),
