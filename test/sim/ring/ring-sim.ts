@@ -775,6 +775,8 @@ export class RingSim {
     // nodes that died since also arrive.
     this.passUntil(() => !this.network.isClogged && this.nodes.every((node) => !node.isPaused), movesMs)
     this.pass(oldNewsMs)
+    // A disk error just before the healing may still stop a node.
+    this.passUntil(() => this.nodes.every((node) => node.isUp), movesMs)
     // A paused node begins a change of members only when it wakes.
     this.#passUntilMoved()
     this.passUntilNoticed()
