@@ -90,7 +90,10 @@ function valueMember(value: Uint8Array): string {
 
 /** Returns a key as JSON member: `"key":"text"` or `"key64":"..."` (base64url). */
 export function keyMember(key: Uint8Array): string {
-  return isUtf8(key) ? `"key":${JSON.stringify(bufferOf(key).toString('utf8'))}` : `"key64":"${encodeBase64Url(key)}"`
+  const text = bufferOf(key).toString('utf8')
+  // Invalid bytes are decoded as U+FFFD, so most keys need no further check.
+  const isText = !text.includes('\uFFFD') || isUtf8(key)
+  return isText ? `"key":${JSON.stringify(text)}` : `"key64":"${encodeBase64Url(key)}"`
 }
 
 function metadataMembers(stored: StoredValue): string {

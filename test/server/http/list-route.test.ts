@@ -43,6 +43,12 @@ test('A list passes r to the coordinator and reports acks', async () => {
   assert.equal((harness.coordinator.lastOptions as ListOptions).r, 1)
 })
 
+test('A list shows a key that contains U+FFFD as text', async () => {
+  await using harness = await Harness.start()
+  await harness.call('PUT', '/v1/kv/default/a%EF%BF%BD', { body: 'one' })
+  assert.deepEqual((await harness.json('GET', '/v1/kv/default'))['keys'], [{ key: 'a\uFFFD' }])
+})
+
 test('A list prefix may be percent-encoded or base64url, and values=1 includes values', async () => {
   await using harness = await Harness.start()
   await harness.call('PUT', '/v1/kv/default/%ffa', { body: 'one', headers: { 'Content-Type': 'text/plain' } })
