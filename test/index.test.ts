@@ -742,6 +742,7 @@ test('Store.list() returns every key once across pages, with or without values',
   assert.deepEqual(odd, [...expected.keys()].filter((key) => key.startsWith('odd:')).sort())
   let withoutValues = 0
   for await (const found of bucket.list({ values: false, prefix: bytes('even:1') })) {
+    assert.equal(found.keyBytes.buffer.byteLength, found.keyBytes.length, 'A key must not keep its page in memory')
     assert.ok(!('value' in found))
     withoutValues++
   }

@@ -192,7 +192,7 @@ export type ListOptions = {
 }
 
 export type ListedKey = {
-  /** May be a view of the whole page. */
+  /** Without `answer`, this may be a view of all keys of the page. */
   readonly key: Uint8Array
   /** Present if `values` was set. Siblings have the winner first. */
   readonly answer: ReadAnswer | undefined

@@ -253,9 +253,8 @@ export class LocalBucket implements Bucket {
         this.#embedded.coordinator.list(bucket, { ...page, timeoutMs: options.timeoutMs }, done)
       })
       for (const { key, answer } of keys) {
-        // A copy, so that a key that the application keeps does not keep its whole page in memory.
-        const ownKey = copyOf(key)
-        yield answer === undefined ? new KeyAnswer(ownKey) : new ListedAnswer(ownKey, answer)
+        // Copies the key, so that an application that keeps it does not keep the whole page.
+        yield answer === undefined ? new KeyAnswer(copyOf(key)) : new ListedAnswer(key, answer)
       }
       if (next === undefined) return
       left -= keys.length

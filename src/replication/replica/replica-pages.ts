@@ -69,14 +69,16 @@ export function readPages(
 ): readonly ReplicaPage[] | undefined {
   if (covered < 1 || covered > partitions.length) return undefined
   const told: PageEntry[][] = Array.from({ length: covered }, () => [])
-  // Keys and sets are views of this one copy.
+  // The sets are views of this one copy.
   const reader = new ByteReader(copyOf(bytes))
   let index = 0
   let before = after
   while (reader.remaining > 0) {
     const keyBytes = reader.u16()
     const setBytes = reader.u32()
-    const key = reader.view(keyBytes)
+    // A key that is a view keeps the whole answer in memory. That is harmless only if the answer has
+    // nothing but wanted keys, like that of a sole replica without sets.
+    const key = setBytes === 0 ? reader.view(keyBytes) : reader.raw(keyBytes)
     const set = setBytes === 0 ? noSet : reader.view(setBytes)
     if (reader.failed || keyBytes === 0 || keyBytes > Limits.keyBytesMax) return undefined
     const partition = partitionOfKey(key)

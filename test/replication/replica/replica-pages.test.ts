@@ -149,3 +149,9 @@ test('readPages() never throws on damaged bytes', () => {
     { numRuns: 2000 * scale },
   )
 })
+
+test('readPages() copies a key that has a set, so that the key does not keep the answer in memory', () => {
+  const entries = entryBytes(keyOf(1), new Uint8Array(1000))
+  const { key } = readPages(range, { entries, covered: 1, end: undefined, isDurable: true })![0]!.entries[0]!
+  assert.equal(key.buffer.byteLength, keyOf(1).length)
+})
