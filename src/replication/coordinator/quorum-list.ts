@@ -376,11 +376,11 @@ export class QuorumList {
     // A sole replica skips dead keys by itself, and stops early if there are many.
     if (read.replicas === 1 && reach !== undefined) list.dead += keysPerAsk
     const nowMs = this.#options.clock.epochMs()
-    const mayLackSets = read.replicas === 1 && !list.withValues
+    const mayLackSets = read.replicas === 1 && read.pages.has(this.#options.self) && !list.withValues
     for (let index = 0; index < keys.length; index++) {
       const { key, sets } = keys[index]!
       let found: Found | undefined
-      // A sole replica leaves out the set of a key that it knows to be live.
+      // If this node is the only replica, it leaves out the set of a key that it knows to be live.
       if (!mayLackSets || sets[0]!.length > 0) {
         const set = this.#merged(bucket, sets)
         if (set === undefined) {
@@ -469,6 +469,7 @@ export class QuorumList {
 function nextWindow({ round, window, keys, limit }: List, added: number): number {
   const most = round.length < window ? 2 * round.length : Limits.partitions
   // Keys are spread evenly, so the last round predicts how many partitions will fill the page.
+  // The factor is a margin. If the round added no key, the prediction is infinite.
   const enough = Math.ceil((1.25 * round.length * (limit - keys.length)) / added)
   return Math.max(firstWindow, Math.min(most, enough))
 }

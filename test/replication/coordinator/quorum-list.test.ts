@@ -1,7 +1,66 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { leastReceipt } from '../../../src/replication/coordinator/quorum-list.ts'
+import { ByteWriter } from '../../../src/base/bytes.ts'
+import type { SunwiseError } from '../../../src/base/errors.ts'
+import { partitionOfKey } from '../../../src/cluster/slots.ts'
+import { type FoundPage, leastReceipt, QuorumList } from '../../../src/replication/coordinator/quorum-list.ts'
+import type { Replica } from '../../../src/replication/replica/replica.ts'
+import type { Routing } from '../../../src/replication/replica/routing.ts'
 import type { Receipt } from '../../../src/replication/requests.ts'
+import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
+import { bucketOf } from '../../shard/shard-rig.ts'
+import { SimClock } from '../../sim/sim-clock.ts'
+import { bytesOf } from '../../storage/store-rig.ts'
+
+const keyOfPartition = new Map(
+  Array.from({ length: 20_000 }, (_, index) => bytesOf(`key${index}`)).map((key) => [partitionOfKey(key), key]),
+)
+
+/**
+ * Lists on the node 'self'. `holder` is the only replica, and answers with one key per partition and
+ * no sets. `rounds` has the number of partitions that each round asked for.
+ */
+function listFrom(holder: string, limit: number, keyOf = keyOfPartition) {
+  const rounds: number[] = []
+  const page: Replica['page'] = ({ partitions }, _, done) => {
+    rounds.push(partitions.length)
+    const writer = new ByteWriter()
+    for (const key of partitions.flatMap((partition) => keyOf.get(partition) ?? [])) {
+      writer.u16(key.length)
+      writer.u32(0)
+      writer.raw(key)
+    }
+    done(undefined, { entries: writer.toBytes(), covered: partitions.length, end: undefined, isDurable: true })
+  }
+  const routing: Partial<Routing> = { epoch: 1, readersOf: () => [holder], isAlive: () => true }
+  const result: { error?: SunwiseError | undefined; found?: FoundPage | undefined } = {}
+  new QuorumList({
+    self: 'self',
+    clock: new SimClock(),
+    replicas: { of: () => ({ page }) as Replica },
+    routing: () => routing as Routing,
+    clusterKey: new Uint8Array(16),
+    actors: new ActorRegistry(),
+  }).list(bucketOf(), { limit, values: false, r: 'one' }, (error, found) => Object.assign(result, { error, found }))
+  return { rounds, ...result }
+}
+
+test('QuorumList: accepts keys without sets only from its own replica', () => {
+  assert.equal(listFrom('self', 10).found?.keys.length, 10)
+  assert.equal(listFrom('other', 10).error?.code, 'INTERNAL')
+})
+
+test('QuorumList: a later round reads about as many partitions as will fill the page', () => {
+  const { rounds, found } = listFrom('self', 164)
+  assert.deepEqual(rounds, [64, 125])
+  assert.equal(found?.keys.length, 164)
+})
+
+test('QuorumList: after a round without keys, one more round reads all other partitions', () => {
+  const { rounds, found } = listFrom('self', 10, new Map())
+  assert.deepEqual(rounds, [64, 960])
+  assert.deepEqual([found?.keys, found?.cursor], [[], undefined])
+})
 
 test('leastReceipt(): a page is only as durable as its least durable partition', () => {
   const of = (acks: number, durable: boolean): Receipt => ({ acks, replicas: 3, sloppy: false, durable, epoch: 1 })
