@@ -363,8 +363,9 @@ export class Lists {
     commitReply(thread)
   }
 
+  /** Answers a list of hints with whole records. */
   #replyRecords(
-    { thread, requestId, partitions, withValues }: ListCommand,
+    { thread, requestId, partitions }: ListCommand,
     chosen: readonly ListedRecord[],
     bytes: number,
     { index, goesOn, stoppedAt }: ListStop,
@@ -380,11 +381,9 @@ export class Lists {
     target.i32[word + 3] = (partitions[index] ?? partitions.at(-1)! + 1) | (goesOn << 16)
     word += 4
     for (const record of chosen) {
-      const size = listedBytes(record, withValues)
+      const size = recordBytesAt(record.i32, record.at)
       const from = record.at >>> 2
       target.i32.set(record.i32.subarray(from, from + (size >>> 2)), word)
-      // A record without its value consists of header and key.
-      if (!withValues) target.i32[word] = size
       word += size >>> 2
     }
     if (stoppedAt !== undefined) {
