@@ -395,6 +395,13 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
   )
 })
 
+test('encodePeerMessage() puts the position of a forwarded write at offset 12', () => {
+  const head = { requestId: 1, epoch: 2, fence: 0, timeoutMs: 0, failure: undefined, place: 3, set: undefined }
+  const receipt = { sloppy: false, isDurable: true, repaired: 0, replicas: 1, acks: [] }
+  const bytes = encodePeerMessage({ type: 'forwardReply', ...head, ...receipt })
+  assert.equal(bytes.subarray(0, 20).toHex(), '03060000 01000000 02000000 03000000 00000000'.replaceAll(' ', ''))
+})
+
 test("decodePeerMessage() takes no message about a bucket that is another node's own", () => {
   const head = { requestId: 1, epoch: 1, fence: 1, timeoutMs: 1000, key: bytesOf('key') }
   const isTaken = (bucketId: number): readonly boolean[] => {
