@@ -380,9 +380,12 @@ export class Membership {
     this.#queue.add(update, updateBytes(update))
   }
 
-  /** Refutes what others say about this node, unless it is true. */
-  #onOwnUpdate({ state, incarnation }: MemberUpdate): void {
-    const isTrue = state === this.#self.state && incarnation <= this.#self.incarnation
+  /**
+   * Refutes what others say about this node, unless it is true. They can have its incarnation with
+   * an earlier address, if its disk was restored from a snapshot.
+   */
+  #onOwnUpdate({ state, incarnation, address }: MemberUpdate): void {
+    const isTrue = state === this.#self.state && address === this.#self.address && incarnation <= this.#self.incarnation
     if (isTrue || incarnation < this.#self.incarnation || this.#isLeaving) return
     this.#self.incarnation = incarnation + 1
     this.#options.refuted?.(this.#self.incarnation)
@@ -599,9 +602,9 @@ export class Membership {
   #digest(): string {
     let low = 0
     let high = 0
-    for (const { nodeId, incarnation, state } of this.#members.values()) {
+    for (const { nodeId, incarnation, state, address } of this.#members.values()) {
       let hash = 0x811c9dc5 ^ incarnation
-      for (const text of [nodeId, state]) {
+      for (const text of [nodeId, state, address]) {
         for (let index = 0; index < text.length; index++) hash = Math.imul(hash ^ text.charCodeAt(index), 0x01000193)
       }
       hash = Math.imul(hash ^ (hash >>> 16), 0x85ebca6b)

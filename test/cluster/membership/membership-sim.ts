@@ -12,7 +12,7 @@ type Flight = { readonly atMs: number; readonly from: string; readonly to: strin
 
 export type SimMember = {
   readonly nodeId: string
-  readonly address: string
+  address: string
   membership: Membership
   stalledUntilMs: number
   isUp: boolean
@@ -105,8 +105,11 @@ export class MembershipSim {
     member.inbox.length = 0
   }
 
-  /** Restarts a member with its stored incarnation. */
-  restart(member: SimMember): void {
+  /** Restarts a member with its stored incarnation. Nothing answers at an address that it leaves. */
+  restart(member: SimMember, address = member.address): void {
+    this.#byAddress.delete(member.address)
+    this.#byAddress.set(address, member)
+    member.address = address
     member.isUp = true
     member.incarnation++
     this.#begin(member)

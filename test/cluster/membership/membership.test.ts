@@ -231,6 +231,22 @@ test('Membership: a member that lost its incarnation learns it from others and e
   assert.ok(member.incarnation > 1)
 })
 
+test('Membership: a member that reuses its incarnation at a new address is found there at once', () => {
+  const sim = cluster('restored', 3)
+  const member = sim.members[2]!
+  sim.crash(member)
+  // Its disk was restored from a snapshot of the run before.
+  member.incarnation--
+  sim.restart(member, 'elsewhere:7071')
+  const isFound = (): boolean =>
+    sim.members.every(({ membership }) => membership.addressOf(member.nodeId) === member.address)
+  assert.ok(sim.runUntil(isFound, membershipDefaults.probeTimeoutMs) !== undefined)
+  assert.deepEqual(
+    sim.observations.filter(({ state }) => state !== 'alive'),
+    [],
+  )
+})
+
 test('suspicionMs() decreases with each confirmation, down to a minimum', () => {
   const options = {
     multiplier: membershipDefaults.suspicionMultiplier,
