@@ -113,10 +113,8 @@ test('A member restored from an old disk snapshot loses none of its later writes
   // All keys are in one partition, so that the new writes reuse the counters of the old ones.
   const keysOf = (name: string): string[] => Array.from({ length: 100 }, (_, index) => `{one}${name} ${index}`)
   const write = async (server: ServerProcess, name: string): Promise<void> => {
-    for (const answer of keysOf(name).map((key) => server.ask('PUT', pathOf(key), key))) {
-      const { status, body } = await answer
-      assert.equal(status, 204, body.toString())
-    }
+    const replies = await Promise.all(keysOf(name).map((key) => server.ask('PUT', pathOf(key), key)))
+    for (const { status, body } of replies) assert.equal(status, 204, `${body}\n${server.said}`)
   }
   {
     await using third = await start()

@@ -177,9 +177,17 @@ export class ServerProcess implements AsyncDisposable {
     this.#child.kill(signal)
   }
 
-  /** Sends one request over a kept connection. Rejects if no complete response arrives. */
-  ask(method: string, path: string, body?: Uint8Array | string, headers: OutgoingHttpHeaders = {}): Promise<Reply> {
-    return askAt(this.ready.port, this.#agent, method, path, body, headers)
+  /**
+   * Sends one request over a kept connection. Rejects if no complete response arrives. The error
+   * then includes the server's output, which usually has the reason.
+   */
+  async ask(method: string, path: string, body?: Uint8Array | string, headers?: OutgoingHttpHeaders): Promise<Reply> {
+    try {
+      return await askAt(this.ready.port, this.#agent, method, path, body, headers)
+    } catch (error) {
+      if (error instanceof Error) error.message += ` (${method} ${path}). The server said: ${this.#said.slice(-2000)}`
+      throw error
+    }
   }
 }
 
