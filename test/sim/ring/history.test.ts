@@ -257,3 +257,14 @@ test('History: a value that a read showed may vanish only if its create was with
   assert.equal(verdictOf(false), 'stale read')
   assert.equal(verdictOf(true), undefined)
 })
+
+test('History: a value that a session saw may vanish only if its create was withdrawn', () => {
+  const own = { session: 1, acks: 1 }
+  const verdictOf = (isWithdrawn: boolean): string | undefined => {
+    const story = new Story()
+    const id = story.put(0, Infinity, { outcome: 'maybe', acks: 0, seen: new Set(), isWithdrawn })
+    return story.read(10, 11, [id], own).read(20, 21, [], own).ends([])
+  }
+  assert.equal(verdictOf(false), 'session')
+  assert.equal(verdictOf(true), undefined)
+})

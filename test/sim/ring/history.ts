@@ -251,8 +251,7 @@ class KeyJudge {
         if (!earlier.isRead || earlier.shown === 'present' || earlier.endedMs >= look.beganMs) continue
         if (earlier.acks + look.acks <= space.copies) continue
         for (const id of earlier.shown) {
-          const write = this.#all[id - 1]!
-          if (settled.has(write) || write.isWithdrawn === true) continue
+          if (settled.has(this.#all[id - 1]!)) continue
           throw new HistoryViolation(
             `stale read: ${key} at ${look.beganMs.toFixed(1)} ms without ${id}, which a read had shown at ${earlier.endedMs.toFixed(1)} ms`,
           )
@@ -340,7 +339,8 @@ class KeyJudge {
 
   /**
    * Returns the writes that a look accounts for: those that it shows, deletes, values that may have
-   * expired, and all that these may have covered, directly or indirectly.
+   * expired, and all that these may have covered, directly or indirectly. Withdrawn creates are
+   * accounted for, too, but cover nothing.
    */
   #settledIn(look: Look, shown: readonly number[]): ReadonlySet<WriteRecord> {
     const possible = this.#writes.filter(
@@ -357,6 +357,7 @@ class KeyJudge {
         queue.push(write)
       }
     }
+    for (const write of possible) if (write.isWithdrawn === true) settled.add(write)
     return settled
   }
 
