@@ -110,10 +110,10 @@ export class ByteWriter {
   }
 
   /** Writes the bytes without a length. */
-  raw(bytes: Uint8Array): void {
-    this.#room(bytes.length)
-    copyBytes(bytes, 0, this.#bytes, this.#length, bytes.length)
-    this.#length += bytes.length
+  raw(bytes: Uint8Array, start = 0, length: number = bytes.length - start): void {
+    this.#room(length)
+    copyBytes(bytes, start, this.#bytes, this.#length, length)
+    this.#length += length
   }
 
   /** Writes the length as a u32, then the bytes. */
@@ -193,13 +193,13 @@ export class ByteReader {
   }
 
   u16(): number {
-    if (!this.#skip(2)) return 0
+    if (!this.skip(2)) return 0
     const at = this.#at - 2
     return this.#bytes[at]! | (this.#bytes[at + 1]! << 8)
   }
 
   u32(): number {
-    if (!this.#skip(4)) return 0
+    if (!this.skip(4)) return 0
     const bytes = this.#bytes
     const at = this.#at - 4
     return (bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24)) >>> 0
@@ -214,7 +214,7 @@ export class ByteReader {
   }
 
   raw(bytes: number): Uint8Array {
-    if (!this.#skip(bytes)) return new Uint8Array(0)
+    if (!this.skip(bytes)) return new Uint8Array(0)
     return copyOf(this.#bytes, this.#at - bytes, this.#at)
   }
 
@@ -224,7 +224,7 @@ export class ByteReader {
 
   /** Like `bytes`, but returns a view of the input. */
   view(bytes: number = this.u32()): Uint8Array {
-    if (!this.#skip(bytes)) return new Uint8Array(0)
+    if (!this.skip(bytes)) return new Uint8Array(0)
     return this.#bytes.subarray(this.#at - bytes, this.#at)
   }
 
@@ -233,7 +233,7 @@ export class ByteReader {
    * anything else.
    */
   text(texts: AsciiTexts, bytesMax: number, bytes: number = this.u32()): string | undefined {
-    if (bytes > bytesMax || !this.#skip(bytes)) {
+    if (bytes > bytesMax || !this.skip(bytes)) {
       this.#failed = true
       return undefined
     }
@@ -242,7 +242,8 @@ export class ByteReader {
     return text
   }
 
-  #skip(bytes: number): boolean {
+  /** Returns false and sets `failed` if fewer bytes remain. */
+  skip(bytes: number): boolean {
     if (this.#failed || bytes > this.#end - this.#at) {
       this.#failed = true
       return false

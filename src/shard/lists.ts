@@ -64,8 +64,10 @@ type ListCommand = {
   readonly withValues: boolean
   /** Returns all keys of a partition if they fit in the answer, even if that exceeds `limit`. */
   readonly wholePartitions: boolean
-  /** The answer has version sets instead of records. It includes dead keys if `nowMs` is 0. */
+  /** The answer has version sets instead of records. */
   readonly forReplica: boolean
+  /** The answer will be merged with those of other replicas, so it includes dead keys. */
+  readonly isMerged: boolean
   /** Blocks fetched for the first partition. */
   readonly fetched: FetchedPage | undefined
   /** For another replica: what earlier turns found. */
@@ -124,6 +126,7 @@ export class Lists {
     const forReplica = (flags & ListFlag.forReplica) !== 0
     const partition = u8[start + 2]! | (u8[start + 3]! << 8)
     const count = Math.min(flags & ListFlag.alone ? 1 : partitionsMax, this.#options.endPartition - partition)
+    const nowMs = joinHalves(i32[word + 6]!, i32[word + 7]!)
     this.#unanswered++
     this.#queue.push({
       thread,
@@ -136,10 +139,11 @@ export class Lists {
       bytesMax: i32[word + 4]! >>> 0,
       prefix: u8.slice(start + 32, start + 32 + prefixBytes),
       after: flags & ListFlag.afterKey ? u8.slice(afterStart, afterStart + afterBytes) : undefined,
-      nowMs: joinHalves(i32[word + 6]!, i32[word + 7]!),
+      nowMs,
       withValues: (flags & ListFlag.withValues) !== 0,
       wholePartitions: (flags & ListFlag.whole) !== 0,
       forReplica,
+      isMerged: forReplica && nowMs === 0,
       fetched: undefined,
       found: nothingFound,
     })
@@ -162,7 +166,7 @@ export class Lists {
   /** Answers a list or makes it wait. Returns the number of records checked. */
   #answer(wanted: ListCommand): number {
     const { store, monotonicMs } = this.#options
-    const { partitions, bucketId, limit, prefix, nowMs, forReplica } = wanted
+    const { partitions, bucketId, limit, prefix, nowMs, isMerged } = wanted
     let { after } = wanted
     let index = 0
     const chosen: ListedRecord[] = []
@@ -179,7 +183,7 @@ export class Lists {
         prefix,
         after,
         nowMs,
-        withDead: forReplica && nowMs === 0,
+        withDead: isMerged,
         limit: room + 1,
         visitsMax: Math.max(1, Math.min(mergesMax, visitsMax - visited)),
         bytesMax: wanted.bytesMax,
@@ -291,9 +295,8 @@ export class Lists {
     const end = goesOn === ListEnd.afterLastRecord ? keyOf(chosen.at(-1)!) : stoppedAt
     const visits = found.visits + visited
     const covered = found.partitions + index
-    // Only answers that are merged with those of other replicas (`nowMs` 0) may span several turns.
-    // The others must be snapshots.
-    if (isFull || wanted.nowMs !== 0 || bytes >= wanted.bytesMax || visits >= visitsPerAnswerMax) {
+    // Only merged answers may span several turns. The others must be snapshots.
+    if (isFull || !wanted.isMerged || bytes >= wanted.bytesMax || visits >= visitsPerAnswerMax) {
       this.#unanswered--
       const parts = [...found.entries, entries]
       return this.#replyEntries(wanted, parts, end === undefined ? covered : covered + 1, end)
@@ -314,20 +317,19 @@ export class Lists {
   }
 
   /** Encodes the records for another replica. The result is valid until the next call. */
-  #entriesOf(chosen: readonly ListedRecord[], { withValues, nowMs }: ListCommand): Uint8Array {
-    const needsOnlyKeys = !withValues && nowMs !== 0
+  #entriesOf(chosen: readonly ListedRecord[], { withValues, isMerged }: ListCommand): Uint8Array {
+    const needsOnlyKeys = !withValues && !isMerged
     const entries = this.#entries
     entries.clear(entriesBytesKept)
     for (const { u8, i32, at } of chosen) {
-      const keyStart = at + recordHeaderBytes
-      const key = u8.subarray(keyStart, keyStart + recordKeyBytes(u8, at))
+      const keyBytes = recordKeyBytes(u8, at)
       const set =
         needsOnlyKeys && (u8[at + 12]! & RecordFlag.simple) !== 0
           ? emptyBytes
           : encodeSet(decodeRecord(u8, i32, at, withValues ? briefBytes : withoutValues), this.#options.actors)
-      entries.u16(key.length)
+      entries.u16(keyBytes)
       entries.u32(set.length)
-      entries.raw(key)
+      entries.raw(u8, at + recordHeaderBytes, keyBytes)
       entries.raw(set)
     }
     return entries.written

@@ -99,10 +99,11 @@ export class Answers {
     }
   }
 
-  ofPage(bucketId: number, { keys, cursor, receipt }: FoundPage, actors: ActorTable): ListPage {
+  ofPage(bucketId: number, { keys, found, cursor, receipt }: FoundPage, actors: ActorTable): ListPage {
     const listed: ListedKey[] = []
-    for (const { key, found } of keys) {
-      const answer = found && this.ofFound(bucketId, key, found, actors)
+    for (let index = 0; index < keys.length; index++) {
+      const key = keys[index]!
+      const answer = found.length === 0 ? undefined : this.ofFound(bucketId, key, found[index]!, actors)
       // A value may have expired while the page was collected.
       if (answer?.values.length !== 0) listed.push({ key, answer })
     }

@@ -58,9 +58,12 @@ export type QuorumListOptions = {
   readonly listsMax?: number
 }
 
-/** A live key. `found` is undefined in a list without values. */
-type FoundKey = { readonly key: Uint8Array; readonly found: Found | undefined }
-export type FoundPage = Omit<ListPage, 'keys'> & { readonly keys: readonly FoundKey[] }
+export type FoundPage = Omit<ListPage, 'keys'> & {
+  /** The live keys. */
+  readonly keys: readonly Uint8Array[]
+  /** The versions of each key. Empty in a list without values. */
+  readonly found: readonly Found[]
+}
 
 /** A partition of a round. */
 type PartitionRead = {
@@ -116,7 +119,8 @@ type List = {
   readonly questions: Set<Question>
   /** Nodes that were slow. */
   readonly slow: Set<string>
-  readonly keys: FoundKey[]
+  readonly keys: Uint8Array[]
+  readonly found: Found[]
   bytes: number
   /** Number of dead keys skipped. */
   dead: number
@@ -199,6 +203,7 @@ export class QuorumList {
       questions: new Set(),
       slow: new Set(),
       keys: [],
+      found: [],
       bytes: 0,
       dead: 0,
       receipt: undefined,
@@ -379,7 +384,6 @@ export class QuorumList {
     const mayLackSets = read.replicas === 1 && read.pages.has(this.#options.self) && !list.withValues
     for (let index = 0; index < keys.length; index++) {
       const { key, sets } = keys[index]!
-      let found: Found | undefined
       // If this node is the only replica, it leaves out the set of a key that it knows to be live.
       if (!mayLackSets || sets[0]!.length > 0) {
         const set = this.#merged(bucket, sets)
@@ -392,10 +396,10 @@ export class QuorumList {
           list.dead++
           continue
         }
-        if (list.withValues) found = { set, receipt }
+        if (list.withValues) list.found.push({ set, receipt })
         for (const { value } of live) list.bytes += value.length
       }
-      list.keys.push({ key, found })
+      list.keys.push(key)
       list.bytes += key.length
       if (!isFull(list) || staysWhole(list, read) || (index === keys.length - 1 && reach === undefined)) continue
       list.partition = read.partition
@@ -426,11 +430,11 @@ export class QuorumList {
   // Ending a page.
 
   #answer(list: List): void {
-    const { keys, partition, after, bucket, receipt } = list
+    const { keys, found, partition, after, bucket, receipt } = list
     const isThrough = partition >= list.endPartition
     const cursor = isThrough ? undefined : this.#cursors.encode(bucket.id, { partition, after })
     this.#end(list)
-    list.done(undefined, { keys, cursor, receipt })
+    list.done(undefined, { keys, found, cursor, receipt })
   }
 
   #expire(list: List): void {

@@ -30,7 +30,7 @@ import type { PartitionState, Topology } from '../../cluster/topology/topology.t
 import { type Durability, Limits } from '../../config.ts'
 import type { Catalog, Clock } from '../../env.ts'
 import type { Call } from '../replica/replica.ts'
-import { type ReplicaPage, readPages } from '../replica/replica-pages.ts'
+import { entriesOf, type ReplicaPage, readPages } from '../replica/replica-pages.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 import type { Bucket } from '../requests.ts'
@@ -273,7 +273,9 @@ export class Transfers {
   }
 
   /** Merges a page. The position advances once all of its keys are stored here. */
-  #merge(transfer: Transfer, bucket: Bucket, { entries, end }: ReplicaPage): void {
+  #merge(transfer: Transfer, bucket: Bucket, page: ReplicaPage): void {
+    const entries = entriesOf(page)
+    const { end } = page
     const { own } = this.#options.replicas
     const { partition } = transfer
     const lastWriteWins = bucket.conflict === 'lww'

@@ -4,20 +4,25 @@
  * them.
  */
 import { ByteReader, compareBytes, copyOf, equalBytes } from '../../base/bytes.ts'
-import { partitionOfKey } from '../../cluster/slots.ts'
+import { partitionOfSlot, slotOfKey } from '../../cluster/slots.ts'
 import { Limits } from '../../config.ts'
 import type { HeldPage } from './local-shards.ts'
 
 /** A key and its version set on one replica. */
 export type PageEntry = { readonly key: Uint8Array; readonly set: Uint8Array }
 
-/** The next keys of a partition on one replica. */
-export type ReplicaPage = Pick<HeldPage, 'end' | 'isDurable'> & { readonly entries: readonly PageEntry[] }
+/**
+ * The next keys of a partition on one replica. They are checked, but stay encoded until they are
+ * used. An object for each waiting key would survive garbage collections, and make them slow.
+ */
+export type ReplicaPage = Pick<HeldPage, 'entries' | 'end' | 'isDurable'>
 
 /** A key and its version sets on all replicas that have it. */
 export type MergedKey = { readonly key: Uint8Array; readonly sets: readonly Uint8Array[] }
 
-const noSet = new Uint8Array(0)
+const noBytes = new Uint8Array(0)
+/** The lengths of key and set, before each entry. */
+const entryHeadBytes = 6
 
 /**
  * Merges pages by key, in order, up to the smallest `end`. `reach` is that end, or undefined if no
@@ -29,18 +34,19 @@ export function mergePages(pages: readonly ReplicaPage[]): {
 } {
   let reach: Uint8Array | undefined
   for (const { end } of pages) if (end !== undefined && (reach === undefined || compare(end, reach) < 0)) reach = end
-  if (pages.length === 1) return { keys: pages[0]!.entries.map(({ key, set }) => ({ key, sets: [set] })), reach }
+  const decoded = pages.map(entriesOf)
+  if (pages.length === 1) return { keys: decoded[0]!.map(({ key, set }) => ({ key, sets: [set] })), reach }
   const places = pages.map(() => 0)
   const keys: MergedKey[] = []
   for (;;) {
     let least: Uint8Array | undefined
-    for (const [index, { entries }] of pages.entries()) {
+    for (const [index, entries] of decoded.entries()) {
       const key = entries[places[index]!]?.key
       if (key !== undefined && (least === undefined || compare(key, least) < 0)) least = key
     }
     if (least === undefined || (reach !== undefined && compare(least, reach) > 0)) return { keys, reach }
     const sets: Uint8Array[] = []
-    for (const [index, { entries }] of pages.entries()) {
+    for (const [index, entries] of decoded.entries()) {
       const entry = entries[places[index]!]
       if (entry === undefined || compare(entry.key, least) !== 0) continue
       sets.push(entry.set)
@@ -65,41 +71,61 @@ export type PageRange = {
  */
 export function readPages(
   { partitions, prefix, after }: PageRange,
-  { entries: bytes, covered, end, isDurable }: HeldPage,
+  { entries, covered, end, isDurable }: HeldPage,
 ): readonly ReplicaPage[] | undefined {
   if (covered < 1 || covered > partitions.length) return undefined
-  const told: PageEntry[][] = Array.from({ length: covered }, () => [])
-  // The sets are views of this one copy.
-  const reader = new ByteReader(copyOf(bytes))
-  let index = 0
-  let before = after
+  // The pages are views of this one copy.
+  const bytes = copyOf(entries)
+  const reader = new ByteReader(bytes)
+  const starts = [0]
+  // The key before the current one in its partition is `before[beforeStart..beforeEnd)`.
+  let before = after ?? noBytes
+  let beforeStart = 0
+  let beforeEnd = before.length
+  for (let at = 0; at < bytes.length; at = bytes.length - reader.remaining) {
+    const keyBytes = reader.u16()
+    const start = at + entryHeadBytes
+    reader.skip(keyBytes + reader.u32())
+    if (reader.failed || keyBytes === 0 || keyBytes > Limits.keyBytesMax) return undefined
+    const partition = partitionOfSlot(slotOfKey(bytes, start, start + keyBytes))
+    while (partitions[starts.length - 1] !== partition) {
+      if (starts.push(at) > covered) return undefined
+      beforeEnd = beforeStart
+    }
+    if (compareBytes(bytes, start, start + keyBytes, before, beforeStart, beforeEnd) <= 0) return undefined
+    if (keyBytes < prefix.length || !equalBytes(bytes, start, prefix, 0, prefix.length)) return undefined
+    before = bytes
+    beforeStart = start
+    beforeEnd = start + keyBytes
+  }
+  if (end !== undefined) {
+    // An end before the last key, or one without progress, would make the list loop forever.
+    const isBeforeLastKey = compareBytes(end, 0, end.length, before, beforeStart, beforeEnd) < 0
+    if (starts.length === covered && isBeforeLastKey) return undefined
+    if (covered === 1 && after !== undefined && compare(end, after) <= 0) return undefined
+  }
+  // A copy, so that the end does not keep the whole message in memory.
+  const lastEnd = end === undefined ? undefined : copyOf(end)
+  return partitions.slice(0, covered).map((_, index) => ({
+    entries: bytes.subarray(starts[index] ?? bytes.length, starts[index + 1]),
+    end: index === covered - 1 ? lastEnd : undefined,
+    isDurable,
+  }))
+}
+
+/** Decodes the entries of a page from `readPages`. The sets are views of the page. */
+export function entriesOf({ entries }: ReplicaPage): readonly PageEntry[] {
+  const reader = new ByteReader(entries)
+  const decoded: PageEntry[] = []
   while (reader.remaining > 0) {
     const keyBytes = reader.u16()
     const setBytes = reader.u32()
     // A key that is a view keeps the whole answer in memory. That is harmless only if the answer has
     // nothing but wanted keys, like that of a sole replica without sets.
-    const key = setBytes === 0 ? reader.view(keyBytes) : reader.raw(keyBytes)
-    const set = setBytes === 0 ? noSet : reader.view(setBytes)
-    if (reader.failed || keyBytes === 0 || keyBytes > Limits.keyBytesMax) return undefined
-    const partition = partitionOfKey(key)
-    while (partitions[index] !== partition) {
-      if (++index === covered) return undefined
-      before = undefined
-    }
-    if (before !== undefined && compare(key, before) <= 0) return undefined
-    if (keyBytes < prefix.length || !equalBytes(key, 0, prefix, 0, prefix.length)) return undefined
-    told[index]!.push({ key, set })
-    before = key
+    if (setBytes === 0) decoded.push({ key: reader.view(keyBytes), set: noBytes })
+    else decoded.push({ key: reader.raw(keyBytes), set: reader.view(setBytes) })
   }
-  if (end !== undefined) {
-    // An end before the last key, or one without progress, would make the list loop forever.
-    const last = told.at(-1)!.at(-1)?.key
-    if (last !== undefined && compare(end, last) < 0) return undefined
-    if (covered === 1 && after !== undefined && compare(end, after) <= 0) return undefined
-  }
-  // A copy, so that the end does not keep the whole message in memory.
-  const lastEnd = end === undefined ? undefined : copyOf(end)
-  return told.map((entries, place) => ({ entries, end: place === covered - 1 ? lastEnd : undefined, isDurable }))
+  return decoded
 }
 
 function compare(a: Uint8Array, b: Uint8Array): number {

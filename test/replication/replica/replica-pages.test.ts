@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import {
+  entriesOf,
   mergePages,
   type PageRange,
   type ReplicaPage,
@@ -32,8 +33,8 @@ function entryBytes(key: string, set: Uint8Array): Uint8Array {
 
 /** Returns a page of at most `limit` keys, from a replica that has these keys. */
 function pageOf(held: readonly number[], limit: number): ReplicaPage {
-  const entries = held.slice(0, limit).map((number) => ({ key: bytesOf(keyOf(number)), set: Uint8Array.of(number) }))
-  return { entries, end: held.length > limit ? entries.at(-1)!.key : undefined, isDurable: true }
+  const entries = Buffer.concat(held.slice(0, limit).map((number) => entryBytes(keyOf(number), Uint8Array.of(number))))
+  return { entries, end: held.length > limit ? bytesOf(keyOf(held[limit - 1]!)) : undefined, isDurable: true }
 }
 
 const heldKeys = fc
@@ -82,7 +83,8 @@ test('readPages() decodes the fixed encoding of pages between replicas', () => {
     { key: bytesOf('{t}a'), set: Uint8Array.of(0xaa, 0xbb) },
     { key: bytesOf('{t}b'), set: none },
   ]
-  assert.deepEqual(pages, [{ entries: told, end: bytesOf('{t}c'), isDurable: false }])
+  assert.deepEqual(pages, [{ entries, end: bytesOf('{t}c'), isDurable: false }])
+  assert.deepEqual(entriesOf(pages![0]!), told)
 })
 
 test('readPages() returns one page per covered partition, and only the last can have an end', () => {
@@ -93,7 +95,7 @@ test('readPages() returns one page per covered partition, and only the last can 
   const held = { entries, covered: 3, end: bytesOf(`${third}s`), isDurable: true }
   const pages = readPages(asked, held)
   const shown = pages?.map((page) => [
-    page.entries.map(({ key }) => Buffer.from(key).toString()),
+    entriesOf(page).map(({ key }) => Buffer.from(key).toString()),
     page.end && Buffer.from(page.end).toString(),
   ])
   assert.deepEqual(shown, [
@@ -139,7 +141,7 @@ test('readPages() never throws on damaged bytes', () => {
         const bytes = Buffer.concat([...held.map((number) => entryBytes(keyOf(number), Uint8Array.of(number))), tail])
         for (const [position, flip] of flips) if (bytes.length > 0) bytes[position % bytes.length]! ^= flip
         const pages = readPages(range, { entries: bytes, covered: 1, end: undefined, isDurable: true })
-        const told = pages?.[0]?.entries.map(({ key }) => Buffer.from(key).toString('latin1')) ?? []
+        const told = pages?.flatMap(entriesOf).map(({ key }) => Buffer.from(key).toString('latin1')) ?? []
         assert.deepEqual(
           told,
           [...new Set(told)].sort((a, b) => (a < b ? -1 : 1)),
@@ -150,8 +152,8 @@ test('readPages() never throws on damaged bytes', () => {
   )
 })
 
-test('readPages() copies a key that has a set, so that the key does not keep the answer in memory', () => {
+test('entriesOf() copies a key that has a set, so that the key does not keep the answer in memory', () => {
   const entries = entryBytes(keyOf(1), new Uint8Array(1000))
-  const { key } = readPages(range, { entries, covered: 1, end: undefined, isDurable: true })![0]!.entries[0]!
+  const { key } = entriesOf({ entries, end: undefined, isDurable: true })[0]!
   assert.equal(key.buffer.byteLength, keyOf(1).length)
 })
