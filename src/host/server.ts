@@ -3,6 +3,7 @@
  * is a cluster member with one shard. The caller's thread, normally the main thread, becomes the
  * node thread.
  */
+import { setFlagsFromString } from 'node:v8'
 import type { Compression, Durability } from '../config.ts'
 import { probeBind } from '../server/http/address.ts'
 import { HttpCounters } from '../server/http/counters.ts'
@@ -94,6 +95,9 @@ export type RunningServer = {
 
 /** Starts a server. Rejects with a coded error, and then nothing stays running. */
 export async function startServer(options: ServerOptions): Promise<RunningServer> {
+  // After one burst of requests, V8 would allocate their objects in the old generation for good,
+  // where they keep other garbage alive. The embedded library leaves its process's flags alone.
+  setFlagsFromString('--no-allocation-site-pretenuring')
   const { host } = options.http
   // Binds the port exclusively first. With SO_REUSEPORT alone, a second process could share the
   // port and silently receive half of the requests.
