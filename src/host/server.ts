@@ -95,8 +95,8 @@ export type RunningServer = {
 
 /** Starts a server. Rejects with a coded error, and then nothing stays running. */
 export async function startServer(options: ServerOptions): Promise<RunningServer> {
-  // After one burst of requests, V8 would allocate their objects in the old generation for good,
-  // where they keep other garbage alive. The embedded library leaves its process's flags alone.
+  // After one burst, V8 would allocate all later request objects in the old generation, where they
+  // keep garbage alive. The embedded library does not set this, because it does not own its process.
   setFlagsFromString('--no-allocation-site-pretenuring')
   const { host } = options.http
   // Binds the port exclusively first. With SO_REUSEPORT alone, a second process could share the

@@ -221,7 +221,7 @@ export function encodeHintCommand(
   key: Uint8Array,
   value: Uint8Array | undefined,
   durability: number,
-  leftAtMs: number,
+  storedAtMs: number,
 ): void {
   const word = start >>> 2
   i32.fill(0, word, word + writeCommandBytes / 4)
@@ -232,8 +232,8 @@ export function encodeHintCommand(
   i32[word + 5] = key.length
   i32[word + 6] = value?.length ?? 0
   i32[word + 7] = durability << 16
-  i32[word + 10] = leftAtMs
-  i32[word + 11] = highHalf(leftAtMs)
+  i32[word + 10] = storedAtMs
+  i32[word + 11] = highHalf(storedAtMs)
   copyBytes(key, 0, u8, start + writeCommandBytes, key.length)
   if (value !== undefined) copyBytes(value, 0, u8, start + writeCommandBytes + pad4(key.length), value.length)
 }

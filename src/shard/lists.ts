@@ -70,11 +70,11 @@ type ListCommand = {
   readonly isMerged: boolean
   /** Blocks fetched for the first partition. */
   readonly fetched: FetchedPage | undefined
-  /** For another replica: what earlier turns found. */
+  /** What earlier turns found. */
   readonly found: Found
 }
 
-/** Results of earlier turns for another replica. */
+/** Results of earlier turns. Only merged lists span turns. */
 type Found = { readonly partitions: number; readonly entries: readonly Uint8Array[]; readonly visits: number }
 
 /** Where an answer, or a turn's part of it, ends. */
@@ -83,8 +83,8 @@ type ListStop = {
   readonly index: number
   readonly goesOn: number
   readonly stoppedAt: Uint8Array | undefined
-  /** The answer is full. */
-  readonly isFull: boolean
+  /** The answer must be sent now, not continued in a later turn. */
+  readonly isFinal: boolean
 }
 
 const nothingFound: Found = { partitions: 0, entries: [], visits: 0 }
@@ -101,7 +101,7 @@ export class Lists {
   readonly #toFetch: ListCommand[] = []
   #fetches = 0
   #unanswered = 0
-  /** Buffer for entries to another replica until they are copied into the reply. */
+  /** Buffer for encoded entries until they are copied into the reply. */
   readonly #entries = new ByteWriter()
 
   constructor(options: ListsOptions) {
@@ -121,7 +121,7 @@ export class Lists {
     const word = start >>> 2
     const prefixBytes = i32[word + 5]! & 0xffff
     const afterBytes = i32[word + 5]! >>> 16
-    const afterStart = start + 32 + pad4(prefixBytes)
+    const afterStart = start + listCommandBytes + pad4(prefixBytes)
     const flags = u8[start + 1]!
     const forReplica = (flags & ListFlag.forReplica) !== 0
     const partition = u8[start + 2]! | (u8[start + 3]! << 8)
@@ -137,7 +137,7 @@ export class Lists {
       bucketId: i32[word + 2]! >>> 0,
       limit: i32[word + 3]! >>> 0,
       bytesMax: i32[word + 4]! >>> 0,
-      prefix: u8.slice(start + 32, start + 32 + prefixBytes),
+      prefix: u8.slice(start + listCommandBytes, start + listCommandBytes + prefixBytes),
       after: flags & ListFlag.afterKey ? u8.slice(afterStart, afterStart + afterBytes) : undefined,
       nowMs,
       withValues: (flags & ListFlag.withValues) !== 0,
@@ -230,26 +230,24 @@ export class Lists {
         bytes += size
       }
       if (chosen.length - before < page.records.length) {
-        // Continue after the last key from this partition. If there is none, continue where this
-        // answer started.
-        const isBehind = chosen.length > before || after !== undefined
-        const goesOn = isBehind ? ListEnd.afterLastRecord : ListEnd.atPartition
-        return this.#reply(wanted, chosen, bytes, visited, { index, goesOn, stoppedAt: undefined, isFull: true })
+        // Continue after the last key taken from this partition, or at its start if none fit.
+        const goesOn = chosen.length > before ? ListEnd.afterLastRecord : ListEnd.atPartition
+        return this.#reply(wanted, chosen, bytes, visited, { index, goesOn, stoppedAt: undefined, isFinal: true })
       }
       const { stoppedAt } = page
       if (stoppedAt !== undefined) {
-        const isFull = chosen.length >= limit
-        return this.#reply(wanted, chosen, bytes, visited, { index, goesOn: ListEnd.afterKey, stoppedAt, isFull })
+        const isFinal = chosen.length >= limit
+        return this.#reply(wanted, chosen, bytes, visited, { index, goesOn: ListEnd.afterKey, stoppedAt, isFinal })
       }
       after = undefined
       index++
     }
-    const isFull = index === partitions.length || chosen.length >= limit
+    const isFinal = index === partitions.length || chosen.length >= limit
     return this.#reply(wanted, chosen, bytes, visited, {
       index,
       goesOn: ListEnd.atPartition,
       stoppedAt: undefined,
-      isFull,
+      isFinal,
     })
   }
 
@@ -282,13 +280,13 @@ export class Lists {
     return visited
   }
 
-  /** Answers another replica, or continues in a later turn if the answer has space left. */
+  /** Answers with version sets, or continues in a later turn if the answer has space left. */
   #replyToReplica(
     wanted: ListCommand,
     chosen: readonly ListedRecord[],
     bytes: number,
     visited: number,
-    { index, goesOn, stoppedAt, isFull }: ListStop,
+    { index, goesOn, stoppedAt, isFinal }: ListStop,
   ): void {
     const { partitions, found } = wanted
     const entries = this.#entriesOf(chosen, wanted)
@@ -296,7 +294,7 @@ export class Lists {
     const visits = found.visits + visited
     const covered = found.partitions + index
     // Only merged answers may span several turns. The others must be snapshots.
-    if (isFull || !wanted.isMerged || bytes >= wanted.bytesMax || visits >= visitsPerAnswerMax) {
+    if (isFinal || !wanted.isMerged || bytes >= wanted.bytesMax || visits >= visitsPerAnswerMax) {
       this.#unanswered--
       const parts = [...found.entries, entries]
       return this.#replyEntries(wanted, parts, end === undefined ? covered : covered + 1, end)
@@ -316,7 +314,7 @@ export class Lists {
     })
   }
 
-  /** Encodes the records for another replica. The result is valid until the next call. */
+  /** Encodes the records as keys with version sets. The result is valid until the next call. */
   #entriesOf(chosen: readonly ListedRecord[], { withValues, isMerged }: ListCommand): Uint8Array {
     const needsOnlyKeys = !withValues && !isMerged
     const entries = this.#entries
@@ -402,10 +400,10 @@ function hasFound({ found }: ListCommand): boolean {
 
 function stopAtStart({ after }: ListCommand): ListStop {
   const goesOn = after === undefined ? ListEnd.atPartition : ListEnd.afterKey
-  return { index: 0, goesOn, stoppedAt: after, isFull: true }
+  return { index: 0, goesOn, stoppedAt: after, isFinal: true }
 }
 
-/** Returns the partitions of a command from another replica. */
+/** Returns the partitions that a command names. */
 function listedPartitions(i32: Int32Array, word: number): readonly number[] {
   const lengths = i32[word + 5]!
   const first = word + (listCommandBytes + pad4(lengths & 0xffff) + pad4(lengths >>> 16)) / 4
@@ -423,7 +421,8 @@ function sizeOf({ records }: KeyPage, { withValues }: ListCommand): number {
 }
 
 /**
- * Returns the size of a record in the answer. Without its value, it is only the header and the key.
+ * Returns the bytes that a record counts against `bytesMax`. That is exact for whole records, and
+ * an estimate for keys with version sets.
  */
 function listedBytes({ u8, i32, at }: ListedRecord, withValues: boolean): number {
   return withValues ? recordBytesAt(i32, at) : recordHeaderBytes + pad4(recordKeyBytes(u8, at))

@@ -381,12 +381,12 @@ export class Membership {
   }
 
   /**
-   * Refutes what others say about this node, unless it is true. They can have its incarnation with
-   * an earlier address, if its disk was restored from a snapshot.
+   * Refutes a wrong update about this node by raising its incarnation. After a restore from a disk
+   * snapshot, other members may hold the same incarnation with an old address.
    */
   #onOwnUpdate({ state, incarnation, address }: MemberUpdate): void {
-    const isTrue = state === this.#self.state && address === this.#self.address && incarnation <= this.#self.incarnation
-    if (isTrue || incarnation < this.#self.incarnation || this.#isLeaving) return
+    if (this.#isLeaving || incarnation < this.#self.incarnation) return
+    if (incarnation === this.#self.incarnation && state === this.#self.state && address === this.#self.address) return
     this.#self.incarnation = incarnation + 1
     this.#options.refuted?.(this.#self.incarnation)
     if (state !== 'alive') this.#raiseAwareness(1)

@@ -21,9 +21,11 @@
  * list, even after moves and restarts. A replica that disagrees on who holds a partition is asked
  * again, under the topology of that time. If a partition cannot be read, the page fails.
  *
- * Memory: the answers of a round take at most `roundBytesMax` together, plus one key per node. A
- * page ends at `Limits.listReplyBytesMax`. Has no thread of its own: the caller starts lists with a
- * callback, and drives them with `tick`.
+ * Memory: requests that are sent together share `askBytesMax`, plus one key per node. Hedges and
+ * retries get that much again. A page ends at `Limits.listReplyBytesMax`, and this node may answer
+ * with a whole page if it is the only replica.
+ *
+ * Has no thread of its own: the caller starts lists with a callback, and drives them with `tick`.
  */
 import { copyOf, equalBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -122,7 +124,7 @@ type List = {
   readonly keys: Uint8Array[]
   readonly found: Found[]
   bytes: number
-  /** Number of dead keys skipped. */
+  /** Estimated number of dead keys skipped. */
   dead: number
   receipt: Receipt | undefined
   isEnded: boolean
@@ -136,8 +138,8 @@ type List = {
 const firstWindow = 64
 /** Maximum keys in an answer that is merged with others. Merging them takes about a millisecond. */
 const keysPerAsk = 256
-/** Maximum size of all answers of a round together. */
-const roundBytesMax = 1024 * 1024
+/** Maximum size of the answers to requests that are sent together. */
+const askBytesMax = 1024 * 1024
 /**
  * Maximum number of dead keys that a page skips. Then it ends, possibly without a key, and its
  * cursor continues the list.
@@ -166,7 +168,7 @@ export class QuorumList {
     const { limit, timeoutMs = Limits.timeoutMsDefault } = options
     const prefix = copyOf(options.prefix ?? noBytes)
     const level = options.r ?? bucket.r
-    const problem = this.#isFull()
+    const problem = this.#overloadError()
     if (problem !== undefined) return done(problem, undefined)
     let partition = 0
     let after: Uint8Array | undefined
@@ -268,7 +270,7 @@ export class QuorumList {
       }
     }
     const { round } = list
-    const bytesMax = Math.max(1, Math.floor(roundBytesMax / byNode.size))
+    const bytesMax = Math.max(1, Math.floor(askBytesMax / byNode.size))
     // A node that fails immediately may end the round.
     for (const [node, asked] of byNode) if (list.round === round) this.#askNode(list, node, asked, bytesMax)
   }
@@ -339,8 +341,8 @@ export class QuorumList {
       list.againAtMs = this.#options.clock.monotonicMs() + retryDelayMs
       return
     }
-    const isTold = failure.code !== 'QUORUM_NOT_MET'
-    this.#fail(list, isTold ? ofPartition(read.partition, failure) : notMet(read, read.pages.size))
+    const isNotMet = failure.code === 'QUORUM_NOT_MET'
+    this.#fail(list, isNotMet ? notMet(read, read.pages.size) : ofPartition(read.partition, failure))
   }
 
   #hedge(list: List, nowMs: number): void {
@@ -359,12 +361,12 @@ export class QuorumList {
     list.questions.clear()
     const keysBefore = list.keys.length
     for (const read of round) {
-      const isThrough = this.#takePartition(list, read)
+      const isPartitionDone = this.#takePartition(list, read)
       if (list.isEnded) return
-      if (!isThrough || isFull(list)) break
+      if (!isPartitionDone || isPageFull(list)) break
     }
     const isLate = list.softDeadlineMs <= this.#options.clock.monotonicMs()
-    if (isFull(list) || isLate || list.dead >= deadKeysMax) return this.#answer(list)
+    if (isPageFull(list) || isLate || list.dead >= deadKeysMax) return this.#answer(list)
     list.window = nextWindow(list, list.keys.length - keysBefore)
     this.#beginRound(list)
   }
@@ -378,7 +380,8 @@ export class QuorumList {
     const receipt = receiptOf(read)
     list.receipt = list.receipt === undefined ? receipt : leastReceipt(list.receipt, receipt)
     const { keys, reach } = mergePages([...read.pages.values()])
-    // A sole replica skips dead keys by itself, and stops early if there are many.
+    // A sole replica on this node skips dead keys without reporting them, and stops early if there
+    // are many. So an early end counts as many dead keys.
     if (read.replicas === 1 && reach !== undefined) list.dead += keysPerAsk
     const nowMs = this.#options.clock.epochMs()
     const mayLackSets = read.replicas === 1 && read.pages.has(this.#options.self) && !list.withValues
@@ -401,7 +404,7 @@ export class QuorumList {
       }
       list.keys.push(key)
       list.bytes += key.length
-      if (!isFull(list) || staysWhole(list, read) || (index === keys.length - 1 && reach === undefined)) continue
+      if (!isPageFull(list) || staysWhole(list, read) || (index === keys.length - 1 && reach === undefined)) continue
       list.partition = read.partition
       list.after = key
       BUG: if (plantedBug === 'skips the rest of a partition after a page') list.partition++
@@ -431,8 +434,8 @@ export class QuorumList {
 
   #answer(list: List): void {
     const { keys, found, partition, after, bucket, receipt } = list
-    const isThrough = partition >= list.endPartition
-    const cursor = isThrough ? undefined : this.#cursors.encode(bucket.id, { partition, after })
+    const isListDone = partition >= list.endPartition
+    const cursor = isListDone ? undefined : this.#cursors.encode(bucket.id, { partition, after })
     this.#end(list)
     list.done(undefined, { keys, found, cursor, receipt })
   }
@@ -461,7 +464,7 @@ export class QuorumList {
     list.questions.clear()
   }
 
-  #isFull(): SunwiseError | undefined {
+  #overloadError(): SunwiseError | undefined {
     const { listsMax = Limits.listsPendingMax } = this.#options
     if (this.#lists.size < listsMax) return undefined
     const message = `Cannot start the list: ${listsMax} lists are already in progress; try again`
@@ -498,7 +501,7 @@ function endBefore(list: List, partition: number | undefined): void {
 }
 
 /** Returns whether the page has reached its limit of keys or bytes. */
-function isFull({ keys, limit, bytes }: List): boolean {
+function isPageFull({ keys, limit, bytes }: List): boolean {
   return keys.length >= limit || bytes >= Limits.listReplyBytesMax
 }
 
@@ -517,14 +520,13 @@ export function leastReceipt(a: Receipt, b: Receipt): Receipt {
 }
 
 function notMet({ partition, needed, replicas }: PartitionRead, acks: number): SunwiseError {
-  const answer = acks === 1 ? 'answers' : 'answer'
-  const message = `Cannot list partition ${partition}: of its ${replicas} replicas ${acks} ${answer}, and ${needed} are needed`
+  const message = `Cannot list partition ${partition}: ${acks} of ${replicas} replicas available, ${needed} required`
   return new SunwiseError('QUORUM_NOT_MET', message, { outcome: 'none', extra: { needed, acks, replicas, partition } })
 }
 
 function ofPartition(partition: number, { code, message }: SunwiseError): SunwiseError {
-  const told = `Cannot list partition ${partition}: ${message}`
-  return new SunwiseError(code, told, { outcome: 'none', extra: { partition } })
+  const fullMessage = `Cannot list partition ${partition}: ${message}`
+  return new SunwiseError(code, fullMessage, { outcome: 'none', extra: { partition } })
 }
 
 function unreadable(node: string): SunwiseError {

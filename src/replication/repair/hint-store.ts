@@ -489,7 +489,7 @@ export class HintStore implements HintKeeper {
   }
 
   /** Adds a hint of an earlier run. Returns false if there is no room for it now. */
-  #takeListed({ target, bucketId, key, leftAtMs, set }: ListedHint): boolean {
+  #takeListed({ target, bucketId, key, storedAtMs, set }: ListedHint): boolean {
     const setBytes = set.length
     if (setBytes > 0) this.hinted.note(partitionOfKey(key), set)
     const present = this.#find({ target, bucketId, key })
@@ -499,7 +499,7 @@ export class HintStore implements HintKeeper {
       present.setBytes = Math.max(present.setBytes, setBytes)
       return true
     }
-    const ageMs = Math.max(0, this.#options.clock.epochMs() - leftAtMs)
+    const ageMs = Math.max(0, this.#options.clock.epochMs() - storedAtMs)
     const hint = this.#put(undefined, { target, bucketId, key }, setBytes, ageMs)
     if (hint !== undefined) hint.isKept = true
     return hint !== undefined

@@ -32,7 +32,7 @@ export type HeldHint = { readonly set: Uint8Array | undefined }
 
 /** A hint from a list. */
 export type ListedHint = HintKey & {
-  readonly leftAtMs: number
+  readonly storedAtMs: number
   /** A view that is valid only during the callback. Empty if the hint names only a key. */
   readonly set: Uint8Array
 }
@@ -106,16 +106,16 @@ export class LocalHints {
     )
   }
 
-  /** Returns the command that stores `value` in the hint's record, or removes the record. */
+  /** Returns the command that merges `value` into the hint's record. Undefined removes the record. */
   #change(hint: HintKey, value: Uint8Array | undefined, durability: Durability): ShardCommand<Merged> {
     const { key, slot, hash } = this.#addressOf(hint)
-    const leftAtMs = Math.floor(this.#clock.epochMs())
+    const storedAtMs = Math.floor(this.#clock.epochMs())
     return {
       partition: partitionOfSlot(slot),
       bytes: mergeCommandSize(key.length, value?.length ?? 0, 0),
       isRead: false,
       encode: (target, requestId) =>
-        encodeHintCommand(target, slot, requestId, hash, key, value, DurabilityNumber[durability], leftAtMs),
+        encodeHintCommand(target, slot, requestId, hash, key, value, DurabilityNumber[durability], storedAtMs),
       decode: mergedIn,
     }
   }
@@ -146,7 +146,7 @@ function pageIn(u8: Uint8Array, i32: Int32Array, start: number): HintPage {
     last = u8.slice(keyStart, keyStart + recordKeyBytes(u8, at))
     const key = decodeHintKey(last)
     const set = u8.subarray(simpleValueStart(u8, at), at + recordBytesAt(i32, at) - valuePadding(u8[at + 12]!))
-    if (key !== undefined) hints.push({ ...key, leftAtMs: simpleTimestamp(u8, i32, at), set })
+    if (key !== undefined) hints.push({ ...key, storedAtMs: simpleTimestamp(u8, i32, at), set })
   }
   const partition = i32[word + 3]! & 0xffff
   const goesOn = (i32[word + 3]! >>> 16) & 0xff

@@ -71,43 +71,42 @@ export type PageRange = {
  */
 export function readPages(
   { partitions, prefix, after }: PageRange,
-  { entries, covered, end, isDurable }: HeldPage,
+  { entries: bytes, covered, end, isDurable }: HeldPage,
 ): readonly ReplicaPage[] | undefined {
   if (covered < 1 || covered > partitions.length) return undefined
-  // The pages are views of this one copy.
-  const bytes = copyOf(entries)
   const reader = new ByteReader(bytes)
-  const starts = [0]
-  // The key before the current one in its partition is `before[beforeStart..beforeEnd)`.
-  let before = after ?? noBytes
-  let beforeStart = 0
-  let beforeEnd = before.length
+  const pageStarts = [0]
+  // The previous key of the partition is `previous[previousStart..previousEnd)`.
+  let previous = after ?? noBytes
+  let previousStart = 0
+  let previousEnd = previous.length
   for (let at = 0; at < bytes.length; at = bytes.length - reader.remaining) {
     const keyBytes = reader.u16()
     const start = at + entryHeadBytes
     reader.skip(keyBytes + reader.u32())
     if (reader.failed || keyBytes === 0 || keyBytes > Limits.keyBytesMax) return undefined
     const partition = partitionOfSlot(slotOfKey(bytes, start, start + keyBytes))
-    while (partitions[starts.length - 1] !== partition) {
-      if (starts.push(at) > covered) return undefined
-      beforeEnd = beforeStart
+    while (partitions[pageStarts.length - 1] !== partition) {
+      if (pageStarts.push(at) > covered) return undefined
+      // A new partition has no previous key.
+      previousEnd = previousStart
     }
-    if (compareBytes(bytes, start, start + keyBytes, before, beforeStart, beforeEnd) <= 0) return undefined
+    if (compareBytes(bytes, start, start + keyBytes, previous, previousStart, previousEnd) <= 0) return undefined
     if (keyBytes < prefix.length || !equalBytes(bytes, start, prefix, 0, prefix.length)) return undefined
-    before = bytes
-    beforeStart = start
-    beforeEnd = start + keyBytes
+    previous = bytes
+    previousStart = start
+    previousEnd = start + keyBytes
   }
   if (end !== undefined) {
     // An end before the last key, or one without progress, would make the list loop forever.
-    const isBeforeLastKey = compareBytes(end, 0, end.length, before, beforeStart, beforeEnd) < 0
-    if (starts.length === covered && isBeforeLastKey) return undefined
+    const isBeforeLastKey = compareBytes(end, 0, end.length, previous, previousStart, previousEnd) < 0
+    if (pageStarts.length === covered && isBeforeLastKey) return undefined
     if (covered === 1 && after !== undefined && compare(end, after) <= 0) return undefined
   }
-  // A copy, so that the end does not keep the whole message in memory.
+  // Copies, so that a page does not keep the whole message in memory.
   const lastEnd = end === undefined ? undefined : copyOf(end)
   return partitions.slice(0, covered).map((_, index) => ({
-    entries: bytes.subarray(starts[index] ?? bytes.length, starts[index + 1]),
+    entries: copyOf(bytes, pageStarts[index] ?? bytes.length, pageStarts[index + 1]),
     end: index === covered - 1 ? lastEnd : undefined,
     isDurable,
   }))
@@ -120,8 +119,8 @@ export function entriesOf({ entries }: ReplicaPage): readonly PageEntry[] {
   while (reader.remaining > 0) {
     const keyBytes = reader.u16()
     const setBytes = reader.u32()
-    // A key that is a view keeps the whole answer in memory. That is harmless only if the answer has
-    // nothing but wanted keys, like that of a sole replica without sets.
+    // Copy the key, so that it does not keep the sets in memory. A page without sets is mostly
+    // keys, so there a view is enough.
     if (setBytes === 0) decoded.push({ key: reader.view(keyBytes), set: noBytes })
     else decoded.push({ key: reader.raw(keyBytes), set: reader.view(setBytes) })
   }

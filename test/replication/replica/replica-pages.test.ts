@@ -157,3 +157,12 @@ test('entriesOf() copies a key that has a set, so that the key does not keep the
   const { key } = entriesOf({ entries, end: undefined, isDurable: true })[0]!
   assert.equal(key.buffer.byteLength, keyOf(1).length)
 })
+
+test('A key without a set keeps only the keys of its own partition in memory', () => {
+  const [first, second] = ['{a}', '{b}'].sort((a, b) => partitionOfKey(bytesOf(a)) - partitionOfKey(bytesOf(b)))
+  const partitions = [first!, second!].map((tag) => partitionOfKey(bytesOf(tag)))
+  const wanted = entryBytes(first!, none)
+  const entries = Buffer.concat([wanted, entryBytes(second!.padEnd(500, 'x'), none)])
+  const pages = readPages({ ...range, partitions }, { entries, covered: 2, end: undefined, isDurable: true })
+  assert.equal(entriesOf(pages![0]!)[0]!.key.buffer.byteLength, wanted.length)
+})

@@ -776,7 +776,10 @@ export class RingSim {
     this.passUntil(() => !this.network.isClogged && this.nodes.every((node) => !node.isPaused), movesMs)
     this.pass(oldNewsMs)
     // A disk error just before the healing may still stop a node.
-    this.passUntil(() => this.nodes.every((node) => node.isUp), movesMs)
+    assert.ok(
+      this.passUntil(() => this.nodes.every((node) => node.isUp), movesMs),
+      'A node does not restart',
+    )
     // A paused node begins a change of members only when it wakes.
     this.#passUntilMoved()
     this.passUntilNoticed()
