@@ -226,6 +226,14 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
+    name: 'takes a lost segment for a retired one',
+    hasSwitch: true,
+    test: {
+      file: 'test/storage/log/log-recovery.test.ts',
+      name: 'Log recovery: a power cut with several unsynced segments in new files leaves a prefix',
+    },
+  },
+  {
     name: 'misses that a torn segment reused a file',
     hasSwitch: true,
     test: {

@@ -397,7 +397,7 @@ class Recovery {
       if (previousSequence < Math.max(1, newest.head!.oldestSequence)) return 0
       const previous = headed.find(({ sequence }) => sequence === previousSequence)
       if (previous === undefined) {
-        return previousBytes === 0 || this.#wasRetired(previousSequence, newest.sequence) ? 0 : previousSequence
+        return previousBytes === 0 || this.#wasRetired(previousSequence, newest) ? 0 : previousSequence
       }
       chain.unshift(previous)
       first = previous
@@ -434,7 +434,7 @@ class Recovery {
       const before = chain[index - 1]
       if (previousSequence < Math.max(1, oldestSequence) || before?.sequence === previousSequence) continue
       if (before?.sequence !== undefined && before.sequence > previousSequence) continue
-      if (this.#wasRetired(previousSequence, last!.sequence)) continue
+      if (this.#wasRetired(previousSequence, last!)) continue
       const path = `${this.#options.directory} (segment ${previousSequence})`
       this.#damages.push({ path, from: 0, to: loaded.head!.previousBytes })
     }
@@ -463,18 +463,26 @@ class Recovery {
   }
 
   /**
-   * Whether a missing segment was retired. Either its mark still exists, or a newer segment with a
-   * torn first group began in its file. Only durably retired segments are ever overwritten.
+   * Whether a missing segment was retired. Either its mark still exists, or a newer segment began in
+   * its file. Only durably retired segments are ever overwritten.
    */
-  #wasRetired(sequence: number, newestSequence: number): boolean {
+  #wasRetired(sequence: number, newest: LoadedFile): boolean {
+    const headed = this.#files.filter(({ head }) => head !== undefined)
+    // Segments are retired in order. If an older one is still live, this one was lost.
+    let oldestSequence = newest.head?.oldestSequence ?? 0
+    BUG: if (plantedBug === 'takes a lost segment for a retired one') oldestSequence = sequence
+    if (headed.some((loaded) => loaded.sequence >= oldestSequence && loaded.sequence < sequence)) return false
     if (this.#isRetired(sequence)) return true
     const headless = this.#files.filter(({ head }) => head === undefined)
     // If a mark is newer than the newest segment, an earlier recovery wrote it over a segment that
     // it dropped.
     const isTaken = (loaded: LoadedFile): boolean =>
-      loaded.retired > newestSequence || (loaded.claimed > newestSequence && !this.#isFirstGroupOf(loaded, sequence))
+      loaded.retired > newest.sequence || (loaded.claimed > newest.sequence && !this.#isFirstGroupOf(loaded, sequence))
     const own = headless.find(({ sequenceSeen }) => sequenceSeen === sequence)
-    return own === undefined ? headless.some(isTaken) : isTaken(own)
+    if (own !== undefined) return isTaken(own)
+    // The newer segment may also be intact, and dropped because the one before it was lost.
+    const hasDropped = headed.some((loaded) => loaded.sequence > newest.sequence)
+    return headless.some(isTaken) || (hasDropped && this.#synced.sequence > sequence)
   }
 
   /**

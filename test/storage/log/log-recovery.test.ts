@@ -390,6 +390,45 @@ test('Log recovery: old groups in a recycled file are ignored', () => {
   }
 })
 
+for (const { files, recycled } of [
+  { files: 'new', recycled: 0 },
+  { files: 'reused', recycled: 12 },
+]) {
+  test(`Log recovery: a power cut with several unsynced segments in ${files} files leaves a prefix`, () => {
+    const disk = new SimDisk()
+    disk.makeDirectoryNow(logDirectory)
+    const rig = new StoreRig(disk, { segments: 12, budgetBytes: 10 * 8192, preallocate: true }).open()
+    const { log, recycler } = rig.store
+    let turn = 0
+    const write = (sync: boolean): void => {
+      turn++
+      assert.equal(typeof rig.put(`{one}${turn % 4}`, bytesOf(`${turn} ${'x'.repeat(700)}`), { sync }), 'number')
+      rig.store.flush()
+    }
+    while (recycler.segments < recycled) {
+      write(true)
+      rig.store.step(turn * 1000, 0)
+    }
+    for (let left = 4; left > 0; left--) write(true)
+    // Retire all full segments. The head of the active one still names them.
+    while (recycled > 0 && log.oldest !== undefined) log.retireOldest(assert.ifError)
+    const synced = turn
+    while (log.unsyncedSegments < 5) write(false)
+
+    const image = disk.snapshot()
+    for (let seed = 0; seed < 1000 * scale; seed++) {
+      disk.restore(image)
+      disk.crash(new SeededRandom(seed))
+      const reading = readLog(disk)
+      assert.equal(reading.error?.message, undefined, `seed ${seed}`)
+      const turns = valuesOf(reading).map((value) => Number.parseInt(value.split('=')[1]!, 10))
+      const later = turns.filter((each) => each >= synced)
+      const wanted = Array.from({ length: Math.max(1, later.length) }, (_, index) => synced + index)
+      assert.deepEqual(later, wanted, `seed ${seed}`)
+    }
+  })
+}
+
 test('Log recovery: a torn first group is ignored if all older segments were retired', () => {
   const { disk, groups } = sampleLog('each')
   const paths = new Map(groups.map(({ sequence, path }) => [sequence, path]))
