@@ -480,9 +480,9 @@ class Recovery {
       loaded.retired > newest.sequence || (loaded.claimed > newest.sequence && !this.#isFirstGroupOf(loaded, sequence))
     const own = headless.find(({ sequenceSeen }) => sequenceSeen === sequence)
     if (own !== undefined) return isTaken(own)
-    // The newer segment may also be intact, and dropped because the one before it was lost.
-    const hasDropped = headed.some((loaded) => loaded.sequence > newest.sequence)
-    return headless.some(isTaken) || (hasDropped && this.#synced.sequence > sequence)
+    // The newer segment may also be intact, and dropped because the one before it was lost. Its head
+    // then says that this one is retired.
+    return headless.some(isTaken) || headed.some(({ head }) => head!.oldestSequence > sequence)
   }
 
   /**

@@ -429,6 +429,22 @@ for (const { files, recycled } of [
   })
 }
 
+test('Log recovery: a dropped segment does not hide that the oldest synced file is missing', () => {
+  const disk = new SimDisk()
+  disk.makeDirectoryNow(logDirectory)
+  const rig = new StoreRig(disk, { segments: 12 }).open()
+  const { log } = rig.store
+  for (let turn = 0; log.segmentsUsed < 5; turn++) {
+    rig.put(`{one}${turn}`, new Uint8Array(700), { sync: log.segmentsUsed < 3 })
+    rig.store.flush()
+  }
+  const paths = new Map(groupsOf(disk).map(({ sequence, path }) => [sequence, path]))
+  disk.remove(paths.get(4)!, assert.ifError)
+  assert.equal(readLog(disk).error, undefined, 'Segment 4 was not synced')
+  disk.remove(paths.get(1)!, assert.ifError)
+  assertCorrupt(readLog(disk), `${logDirectory} (segment 1)`, 0, 'without the oldest file')
+})
+
 test('Log recovery: a torn first group is ignored if all older segments were retired', () => {
   const { disk, groups } = sampleLog('each')
   const paths = new Map(groups.map(({ sequence, path }) => [sequence, path]))
