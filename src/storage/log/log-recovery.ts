@@ -211,7 +211,11 @@ class Recovery {
    * may hold data that is not on disk. A later sync would succeed without writing it.
    */
   settle(done: (error: SunwiseError | undefined) => void): void {
-    const files = [...this.#dropped, ...this.#kept]
+    // Only the second mark proves that the first was synced. The file must not be reused before that.
+    const marked = this.#files.filter(
+      (loaded) => loaded.retired >= 0 && loaded.retiredBefore !== loaded.retired && !this.#dropped.includes(loaded),
+    )
+    const files = [...this.#dropped, ...this.#kept, ...marked]
     let left = files.length
     let failed: SunwiseError | undefined
     const finish = (error: SunwiseError | undefined): void => {
@@ -233,7 +237,7 @@ class Recovery {
         failed ??= error as SunwiseError
       }
     }
-    for (const loaded of this.#kept) {
+    for (const loaded of [...this.#kept, ...marked]) {
       try {
         this.#writeAgain(loaded)
       } catch (error) {
@@ -245,12 +249,14 @@ class Recovery {
 
   #writeAgain(loaded: LoadedFile): void {
     const { sequence, bytes } = this.#synced
-    const from = loaded.sequence > sequence ? 0 : loaded.sequence === sequence ? bytes : loaded.logBytes
-    if (from >= loaded.logBytes) return
+    const isMarked = loaded.retired >= 0
+    const end = isMarked ? retirementMarkBytes : loaded.logBytes
+    const from = isMarked || loaded.sequence > sequence ? 0 : loaded.sequence === sequence ? bytes : end
+    if (from >= end) return
     const { arena } = this.#options
     const start = arena.startOfSegment(loaded.segment)
     const u8 = arena.u8[arena.slabOfSegment(loaded.segment)]!
-    loaded.file.writeNow(u8, start + from, start + loaded.logBytes, from)
+    loaded.file.writeNow(u8, start + from, start + end, from)
   }
 
   close(): void {

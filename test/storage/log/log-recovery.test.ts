@@ -445,6 +445,16 @@ test('Log recovery: a dropped segment does not hide that the oldest synced file 
   assertCorrupt(readLog(disk), `${logDirectory} (segment 1)`, 0, 'without the oldest file')
 })
 
+test('Log recovery: a retirement mark that was not synced before a kill survives a later power cut', () => {
+  const { disk, groups } = sampleLog('each')
+  const { path, sequence } = groups[0]!
+  const mark = retirementMark(sequence, syncedOf(groups), seal)
+  disk.openNow(path).writeNow(mark, 0, mark.length, 0)
+  disk.kill(new SeededRandom(1))
+  assert.equal(readLog(disk, { readOnly: false }).error, undefined)
+  assert.deepEqual(disk.durableBytesOf(path).subarray(0, mark.length), mark)
+})
+
 test('Log recovery: a torn first group is ignored if all older segments were retired', () => {
   const { disk, groups } = sampleLog('each')
   const paths = new Map(groups.map(({ sequence, path }) => [sequence, path]))
