@@ -192,7 +192,7 @@ export type ListOptions = {
 }
 
 export type ListedKey = {
-  /** Without `answer`, this may be a view of all keys of the page. */
+  /** Without `answer`, this may be a view of all listed keys of its partition. */
   readonly key: Uint8Array
   /** Present if `values` was set. Siblings have the winner first. */
   readonly answer: ReadAnswer | undefined

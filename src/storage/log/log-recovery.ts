@@ -207,8 +207,9 @@ class Recovery {
   /**
    * Marks dropped files, makes the others durable, and closes all.
    *
-   * First rewrites all data that no header records as synced. After a failed sync, the page cache
-   * may hold data that is not on disk. A later sync would succeed without writing it.
+   * First rewrites all data and retirement marks that are not known to be synced. After a failed
+   * sync, the page cache may hold data that is not on disk. A later sync would succeed without
+   * writing it.
    */
   settle(done: (error: SunwiseError | undefined) => void): void {
     // Only the second mark proves that the first was synced. The file must not be reused before that.
