@@ -234,6 +234,30 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
+    name: 'reuses the sequence of a torn segment',
+    hasSwitch: true,
+    test: {
+      file: 'test/storage/log/log-recovery.test.ts',
+      name: 'Log recovery: the sequence of a torn segment is not used again',
+    },
+  },
+  {
+    name: 'lets a later write complete a torn segment',
+    hasSwitch: true,
+    test: {
+      file: 'test/storage/log/log-recovery.test.ts',
+      name: 'Log recovery: a torn first group stays dropped if a later write supplies its missing bytes',
+    },
+  },
+  {
+    name: 'believes in retirement before the first sync',
+    hasSwitch: true,
+    test: {
+      file: 'test/storage/log/log-power-cuts.test.ts',
+      name: 'Log recovery: repeated power cuts leave a prefix with every synced write',
+    },
+  },
+  {
     name: 'misses that a torn segment reused a file',
     hasSwitch: true,
     test: {

@@ -97,6 +97,34 @@ export function isGroup(u8: Uint8Array, i32: Int32Array, start: number, end: num
   return i32[word + 1] === ((seal.crc32(u8, start + 8, start + groupBytes) ^ seal.low) | 0)
 }
 
+/**
+ * Returns the sequences in all group headers among `words`, whether or not their groups are
+ * complete.
+ */
+export function headerSequences(words: Int32Array, seal: LogSeal): Set<number> {
+  const sequences = new Set<number>()
+  for (let word = words.indexOf(groupMagic); word >= 0; word = words.indexOf(groupMagic, word + 1)) {
+    if (words[word + 7] === (seal.high | 0)) sequences.add(words[word + 2]! >>> 0)
+  }
+  return sequences
+}
+
+/**
+ * Clears the length of the torn group at `start`, so that it can never become valid. Its header
+ * still shows which segment began here.
+ */
+export function cancelGroup(i32: Int32Array, start: number): void {
+  i32[(start >>> 2) + 4] = 0
+}
+
+/**
+ * Whether the header or mark at `start`, valid or torn, was written after the log's first sync.
+ * Before that, both have 0 at offset 20.
+ */
+export function followsSync(i32: Int32Array, start: number): boolean {
+  return i32[(start >>> 2) + 5] !== 0
+}
+
 export function groupSequence(i32: Int32Array, start: number): number {
   return i32[(start >>> 2) + 2]! >>> 0
 }

@@ -18,7 +18,9 @@ import { recordBytesAt, recordHeaderBytes } from '../record.ts'
 import { type RetiredSegment, segmentFileName } from './commit-log.ts'
 import { ControlKind, controlKind, decodeSegmentHead, isControl, type SegmentHead } from './log-control.ts'
 import {
+  cancelGroup,
   endsInMark,
+  followsSync,
   groupBytes,
   groupHeaderBytes,
   groupMagic,
@@ -26,6 +28,7 @@ import {
   groupSequence,
   groupSyncedBytes,
   groupSyncedSequence,
+  headerSequences,
   isGroup,
   type LogPosition,
   type LogSeal,
@@ -48,6 +51,7 @@ export type RecoveredLog = {
   readonly segments: readonly { readonly segment: number; readonly sequence: number; readonly bytes: number }[]
   readonly endSequence: number
   readonly endBytes: number
+  /** The highest sequence in any file. New segments get higher ones. */
   readonly sequenceMax: number
   readonly records: number
   readonly bytes: number
@@ -100,7 +104,14 @@ type LoadedFile = {
    * Infinite if the header contains the rest of a mark: a newer segment began here.
    */
   claimed: number
+  /** Whether it starts with a mark or a group that is not valid. */
+  isTorn: boolean
+  /** Whether its first header or a mark was written after the log's first sync. */
+  followsSync: boolean
 }
+
+/** How far the sequence of a torn group can be ahead of all valid ones. A higher one is damage. */
+const tornSequencesMax = 65_536
 
 const isBefore = (a: LogPosition, b: LogPosition): boolean =>
   a.sequence < b.sequence || (a.sequence === b.sequence && a.bytes < b.bytes)
@@ -184,13 +195,11 @@ class Recovery {
       if (!this.#options.salvage) throw this.#corrupt(this.#options.directory, 0)
       this.#damages.push({ path: this.#options.directory, from: 0, to: this.#synced.bytes })
     }
-    let sequenceMax = 0
-    for (const loaded of this.#files) sequenceMax = Math.max(sequenceMax, loaded.sequenceSeen, loaded.sequence)
     return {
       segments: this.#kept.map(({ segment, sequence, logBytes }) => ({ segment, sequence, bytes: logBytes })),
       endSequence: end.sequence,
       endBytes: end.bytes,
-      sequenceMax,
+      sequenceMax: this.#sequenceMax(),
       records: this.#records,
       bytes: this.#bytes,
       droppedBytes: this.#droppedBytes,
@@ -205,19 +214,32 @@ class Recovery {
   }
 
   /**
-   * Marks dropped files, makes the others durable, and closes all.
-   *
-   * First rewrites all data and retirement marks that are not known to be synced. After a failed
-   * sync, the page cache may hold data that is not on disk. A later sync would succeed without
-   * writing it.
+   * Returns the highest sequence that was used, also by segments of which only torn groups remain.
+   * Such a group must not share its sequence with a later segment: a later write to its file may
+   * happen to supply the missing bytes.
+   */
+  #sequenceMax(): number {
+    const { arena, seal } = this.#options
+    const proved = Math.max(0, ...this.#files.flatMap(({ sequence, sequenceSeen }) => [sequence, sequenceSeen]))
+    let highest = proved
+    BUG: if (plantedBug === 'reuses the sequence of a torn segment') return highest
+    for (const loaded of this.#files) {
+      if (this.#kept.includes(loaded)) continue
+      const word = arena.startOfSegment(loaded.segment) >>> 2
+      const words = arena.i32[arena.slabOfSegment(loaded.segment)]!.subarray(word, word + (loaded.bytes >>> 2))
+      for (const sequence of headerSequences(words, seal)) {
+        if (sequence <= proved + tornSequencesMax) highest = Math.max(highest, sequence)
+      }
+    }
+    return highest
+  }
+
+  /**
+   * Makes the result of recovery durable, so that a later power cut cannot change it, and closes
+   * the files.
    */
   settle(done: (error: SunwiseError | undefined) => void): void {
-    // Only the second mark proves that the first was synced. The file must not be reused before that.
-    const marked = this.#files.filter(
-      (loaded) => loaded.retired >= 0 && loaded.retiredBefore !== loaded.retired && !this.#dropped.includes(loaded),
-    )
-    const files = [...this.#dropped, ...this.#kept, ...marked]
-    let left = files.length
+    let left = 1
     let failed: SunwiseError | undefined
     const finish = (error: SunwiseError | undefined): void => {
       failed ??= error
@@ -225,39 +247,50 @@ class Recovery {
       this.close()
       done(failed)
     }
-    if (left === 0) {
-      left = 1
-      return finish(undefined)
+    let files: LoadedFile[] = []
+    try {
+      files = this.#files.filter((loaded) => this.#rewrite(loaded))
+    } catch (error) {
+      failed = error as SunwiseError
     }
-    for (const loaded of this.#dropped) {
-      try {
-        const sequence = Math.max(loaded.sequence, loaded.sequenceSeen)
-        const mark = retirementMark(sequence, { sequence: 0, bytes: 0 }, this.#options.seal)
-        loaded.file.writeNow(mark, 0, retirementMarkBytes, 0)
-      } catch (error) {
-        failed ??= error as SunwiseError
-      }
-    }
-    for (const loaded of [...this.#kept, ...marked]) {
-      try {
-        this.#writeAgain(loaded)
-      } catch (error) {
-        failed ??= error as SunwiseError
-      }
-    }
+    left += files.length
     for (const loaded of files) loaded.file.sync(finish)
+    finish(undefined)
   }
 
-  #writeAgain(loaded: LoadedFile): void {
-    const { sequence, bytes } = this.#synced
-    const isMarked = loaded.retired >= 0
-    const end = isMarked ? retirementMarkBytes : loaded.logBytes
-    const from = isMarked || loaded.sequence > sequence ? 0 : loaded.sequence === sequence ? bytes : end
-    if (from >= end) return
-    const { arena } = this.#options
+  /**
+   * Writes the part of a file that is not known to be on stable storage. Returns whether the file
+   * needs a sync.
+   *
+   * Bytes that are already in the file are written again. After a failed sync, the page cache may
+   * hold data that is not on disk, and a later sync would succeed without writing it.
+   */
+  #rewrite(loaded: LoadedFile): boolean {
+    const { arena, seal } = this.#options
+    const slab = arena.slabOfSegment(loaded.segment)
+    const u8 = arena.u8[slab]!
+    const i32 = arena.i32[slab]!
     const start = arena.startOfSegment(loaded.segment)
-    const u8 = arena.u8[arena.slabOfSegment(loaded.segment)]!
-    loaded.file.writeNow(u8, start + from, start + end, from)
+    let from = 0
+    let to = retirementMarkBytes
+    if (this.#dropped.includes(loaded)) {
+      // Everything before the first live segment was synced, because it was retired.
+      const head = this.#kept[0]?.head
+      const synced = { sequence: head?.previousSequence ?? 0, bytes: head?.previousBytes ?? 0 }
+      u8.set(retirementMark(Math.max(loaded.sequence, loaded.sequenceSeen), synced, seal), start)
+    } else if (this.#kept.includes(loaded)) {
+      const { sequence, bytes } = this.#synced
+      to = loaded.logBytes
+      from = loaded.sequence > sequence ? 0 : loaded.sequence === sequence ? bytes : to
+    } else if (loaded.isTorn) {
+      BUG: if (plantedBug === 'lets a later write complete a torn segment') return false
+      cancelGroup(i32, start)
+    } else if (loaded.retired < 0 || loaded.retiredBefore === loaded.retired) {
+      // The file is unused, or its second mark proves that the first was synced.
+      return false
+    }
+    if (from < to) loaded.file.writeNow(u8, start + from, start + to, from)
+    return true
   }
 
   close(): void {
@@ -302,6 +335,8 @@ class Recovery {
         retired: -1,
         retiredBefore: -1,
         claimed: -1,
+        isTorn: false,
+        followsSync: false,
       }
       this.#files.push(loaded)
       if (bytes < groupHeaderBytes) continue
@@ -309,6 +344,7 @@ class Recovery {
       // retired. Otherwise these bytes are data.
       const hasSecondMark = bytes >= secondMarkOffset + retirementMarkBytes
       loaded.retiredBefore = hasSecondMark ? retiredSequence(u8, i32, start + secondMarkOffset, seal) : -1
+      loaded.followsSync = loaded.retiredBefore >= 0 || followsSync(i32, start)
       const retired = retiredSequence(u8, i32, start, seal)
       if (retired >= 0) {
         this.#note(retiredSynced(i32, start))
@@ -320,12 +356,14 @@ class Recovery {
         // A torn mark. The group header that it overwrote has the same sequence in the same place.
         this.#scan(loaded, 0, -1)
         loaded.retired = groupSequence(i32, start)
+        loaded.isTorn = true
         continue
       }
       if (i32[start >>> 2] === groupMagic) {
         loaded.claimed = endsInMark(i32, start) ? Number.POSITIVE_INFINITY : groupSequence(i32, start)
       }
       this.#readHead(loaded, u8, i32, start)
+      loaded.isTorn = loaded.claimed >= 0 && loaded.head === undefined
     }
   }
 
@@ -474,6 +512,10 @@ class Recovery {
    * its file. Only durably retired segments are ever overwritten.
    */
   #wasRetired(sequence: number, newest: LoadedFile): boolean {
+    // Only synced segments are retired.
+    let wasEverSynced = this.#files.some((loaded) => loaded.followsSync)
+    BUG: if (plantedBug === 'believes in retirement before the first sync') wasEverSynced = true
+    if (!wasEverSynced) return false
     const headed = this.#files.filter(({ head }) => head !== undefined)
     // Segments are retired in order. If an older one is still live, this one was lost.
     let oldestSequence = newest.head?.oldestSequence ?? 0

@@ -455,6 +455,55 @@ test('Log recovery: a retirement mark that was not synced before a kill survives
   assert.deepEqual(disk.durableBytesOf(path).subarray(0, mark.length), mark)
 })
 
+/** Returns a log whose newest segment has one group, and a function that tears or completes it. */
+function logWithNewSegment(): { disk: SimDisk; newest: Group; toggle: () => void } {
+  const disk = new SimDisk()
+  disk.makeDirectoryNow(logDirectory)
+  const rig = new StoreRig(disk, { segments: 12 }).open()
+  for (let turn = 0; rig.store.log.segmentsUsed < 2; turn++) {
+    rig.put(`{one}${turn}`, new Uint8Array(700), { sync: true })
+    rig.store.flush()
+  }
+  const newest = groupsOf(disk).at(-1)!
+  assert.equal(newest.start, 0)
+  return { disk, newest, toggle: () => disk.flipBit(newest.path, newest.end - 1, 0) }
+}
+
+test('Log recovery: the sequence of a torn segment is not used again', () => {
+  const { disk, newest, toggle } = logWithNewSegment()
+  toggle()
+  for (let start = 0; start < 2; start++) {
+    const { endSequence, sequenceMax } = readLog(disk, { readOnly: false }).log!
+    assert.deepEqual([endSequence, sequenceMax], [newest.sequence - 1, newest.sequence])
+  }
+  disk.flipBit(newest.path, 11, 6)
+  assert.equal(readLog(disk).log!.sequenceMax, newest.sequence - 1, 'A sequence far ahead is damage')
+})
+
+test('Log recovery: a torn first group stays dropped if a later write supplies its missing bytes', () => {
+  const { disk, newest, toggle } = logWithNewSegment()
+  toggle()
+  assert.equal(readLog(disk, { readOnly: false }).records.length, newest.firstRecord)
+  disk.crash(new SeededRandom(1))
+  toggle()
+  assert.equal(readLog(disk).records.length, newest.firstRecord)
+})
+
+test('Log recovery: if it cannot write or sync a file, it fails, and the next start succeeds', () => {
+  for (const kind of ['write', 'sync'] as const) {
+    for (const nth of [1, 2]) {
+      const { disk, newest, toggle } = logWithNewSegment()
+      toggle()
+      disk.fail({ kind, error: 'EIO', nth })
+      assert.equal(readLog(disk, { readOnly: false }).error?.code, 'DISK_FAILED', `${kind} ${nth}`)
+      assert.equal(readLog(disk, { readOnly: false }).records.length, newest.firstRecord)
+      disk.crash(new SeededRandom(nth))
+      toggle()
+      assert.equal(readLog(disk).records.length, newest.firstRecord, `${kind} ${nth}`)
+    }
+  }
+})
+
 test('Log recovery: a torn first group is ignored if all older segments were retired', () => {
   const { disk, groups } = sampleLog('each')
   const paths = new Map(groups.map(({ sequence, path }) => [sequence, path]))

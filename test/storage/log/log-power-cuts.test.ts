@@ -1,0 +1,136 @@
+/**
+ * Cuts the power of a log again and again, while several segments are unsynced and while recovery
+ * runs. All values are filled with the same byte, so new writes often equal the bytes that an
+ * earlier cut lost.
+ */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { SimCrash, SimDisk } from '../../sim/sim-disk.ts'
+import { firstSeed, scale } from '../../tier.ts'
+import { bytesOf, decodeLogged, logDirectory, readLog, StoreRig, textOf } from '../store-rig.ts'
+
+/** A log on a simulated disk, and what it must contain. */
+class LogHistory {
+  readonly #seed: number
+  readonly #random: SeededRandom
+  readonly #disk: SimDisk
+  readonly #preallocate: boolean
+  readonly #valueBytes: number
+  /** The writes in segments that are not retired, oldest first. */
+  #writes: { readonly number: number; readonly sequence: number }[] = []
+  /** How many of them were synced. */
+  #synced = 0
+  #number = 0
+
+  constructor(seed: number) {
+    this.#seed = seed
+    this.#random = new SeededRandom(seed)
+    this.#disk = new SimDisk({ random: new SeededRandom(seed) })
+    this.#disk.makeDirectoryNow(logDirectory)
+    this.#preallocate = this.#random.chance(1, 2)
+    this.#valueBytes = this.#random.pick([200, 700, 1500, 3000, 3000])
+  }
+
+  /** Starts a store and writes until several segments are unsynced. */
+  run(): void {
+    const random = this.#random
+    const rig = new StoreRig(this.#disk, { segments: 64, preallocate: this.#preallocate }).open()
+    const { log } = rig.store
+    for (let rounds = random.below(3); rounds > 0; rounds--) {
+      const segments = log.segmentsUsed + random.below(4)
+      do this.#write(rig, true)
+      while (log.segmentsUsed < segments)
+      this.#retire(rig, random.pick([0, 1, 2, 64, 64]))
+    }
+    const unsynced = random.between(1, 7)
+    const retiresLate = random.chance(1, 4)
+    while (log.unsyncedSegments < unsynced) {
+      this.#write(rig, false)
+      if (retiresLate && random.chance(1, 5)) this.#retire(rig, 1)
+    }
+    if (random.chance(1, 2)) this.#write(rig, false)
+  }
+
+  /** Checks `cuts` different power cuts of the same state, and goes on from the last one. */
+  cutPower(cuts: number): void {
+    const image = this.#disk.snapshot()
+    let kept = 0
+    for (let cut = 0; cut < cuts; cut++) {
+      this.#disk.restore(image)
+      kept = this.#cutAndRecover()
+    }
+    this.#writes.length = kept
+    this.#synced = kept
+  }
+
+  #write(rig: StoreRig, sync: boolean): void {
+    const number = ++this.#number
+    const value = bytesOf(`${number} ${'x'.repeat(this.#random.between(this.#valueBytes >> 1, this.#valueBytes))}`)
+    assert.equal(typeof rig.put(`{one}${number}`, value, { sync }), 'number')
+    rig.store.flush()
+    this.#writes.push({ number, sequence: rig.store.log.writtenEnd.sequence })
+    if (sync) this.#synced = this.#writes.length
+  }
+
+  #retire({ store: { log } }: StoreRig, segments: number): void {
+    for (let left = segments; left > 0 && log.oldest !== undefined && log.hasSuccessor; left--) {
+      const { sequence } = log.oldest
+      log.retireOldest(assert.ifError)
+      const live = this.#writes.filter((write) => write.sequence > sequence)
+      this.#synced -= this.#writes.length - live.length
+      this.#writes = live
+    }
+  }
+
+  /** Returns how many writes survive. */
+  #cutAndRecover(): number {
+    const random = this.#random
+    if (random.chance(1, 12)) this.#disk.kill(random)
+    else this.#disk.crash(random)
+    this.#check('salvage', { salvage: true })
+    if (random.chance(1, 2)) this.#interruptRecovery()
+    const kept = this.#check('recovery', { readOnly: false })
+    this.#disk.crash(random)
+    assert.equal(this.#check('a cut after recovery'), kept, `seed ${this.#seed}: a cut changed what was recovered`)
+    return kept
+  }
+
+  #interruptRecovery(): void {
+    this.#disk.crashAtChange(this.#random.between(1, 14))
+    try {
+      readLog(this.#disk, { readOnly: false })
+    } catch (error) {
+      if (!(error instanceof SimCrash)) throw error
+    }
+    if (this.#random.chance(1, 4)) this.#disk.kill(this.#random)
+    else this.#disk.crash(this.#random)
+  }
+
+  /** Checks that the log is a prefix of the writes with all synced ones, and returns its length. */
+  #check(step: string, options: Parameters<typeof readLog>[1] = {}): number {
+    const what = `seed ${this.#seed}, ${step}`
+    const { error, log, records } = readLog(this.#disk, options)
+    assert.equal(error?.message, undefined, `${what}: ${error?.message}`)
+    assert.deepEqual(log!.damages, [], what)
+    const found = records.map((record) => Number.parseInt(textOf(decodeLogged(record).set.versions[0]!.value), 10))
+    const wanted = this.#writes.slice(0, Math.max(this.#synced, found.length)).map(({ number }) => number)
+    assert.deepEqual(found, wanted, `${what}: found ${found}, wanted ${wanted}`)
+    return found.length
+  }
+}
+
+function cutRepeatedly(from: number, seeds: number): void {
+  for (let seed = from; seed < from + seeds; seed++) {
+    const history = new LogHistory(seed)
+    for (let run = 0; run < 6; run++) {
+      history.run()
+      history.cutPower(4)
+    }
+  }
+}
+
+test('Log recovery: repeated power cuts leave a prefix with every synced write', () => cutRepeatedly(0, 25))
+
+test('Log recovery: many repeated power cuts leave a prefix with every synced write (slow)', () =>
+  cutRepeatedly(firstSeed, 300 * scale))
