@@ -74,7 +74,7 @@ export type DiskFile = {
    * DISK_FULL.
    */
   sync(done: Done): void
-  /** Like `sync`, but blocks and throws. Only for threads that serve no requests. */
+  /** Like `sync`, but blocks and throws. Never use it for ordinary requests. */
   syncNow(): void
   /**
    * Closes the file. A second call does nothing. Operations in progress still complete. Does not

@@ -67,7 +67,6 @@ export class Engine {
         actor: { low: 5, high: 6 },
         preallocate: sync,
         syncIntervalMs: 100,
-        salvage: false,
         partitionOfSlot,
         isRetiredBucket: () => false,
       },

@@ -465,7 +465,7 @@ export class NodeHost {
   }
 
   #startThread(shard: ShardWorker, links: readonly Link[]): Worker {
-    const { config, salvage } = this.#options
+    const { config } = this.#options
     const http = this.#options.listensItself === true ? undefined : this.http
     const data: WorkerData = {
       seed: this.#seed(threadOfShard(shard.shard), links),
@@ -481,7 +481,6 @@ export class NodeHost {
         syncIntervalMs: config.syncIntervalMs,
         compression: config.compression,
         scrubBytesPerSecond: config.scrubBytesPerSecond / this.shards,
-        salvage,
         syncedEnd: this.#record.cleanEnds(this.#logRow.generation)?.[shard.shard],
         tables: this.#tablesOf(shard.shard),
         lost: lostPartitions(this.#catalog).filter((each) => shardOfPartition(each, this.shards) === shard.shard),

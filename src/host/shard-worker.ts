@@ -87,7 +87,6 @@ const shard = new Shard(
     actor: own.actor,
     preallocate: seed.durability === 'sync',
     syncIntervalMs: own.syncIntervalMs,
-    salvage: own.salvage,
     syncedEnd: own.syncedEnd,
     partitionOfSlot,
     isRetiredBucket: (bucketId) => isRetired(buckets, bucketId),

@@ -71,7 +71,6 @@ export type StoreOptions = {
   readonly actor: ActorId
   readonly preallocate: boolean
   readonly syncIntervalMs: number
-  readonly salvage: boolean
   /** End of the log at the last clean stop. Undefined after an unclean stop. */
   readonly syncedEnd?: LogPosition | undefined
   readonly partitionOfSlot: (slot: number) => number
@@ -266,7 +265,7 @@ export class Store {
     progress: (records: number) => void,
     done: (error: SunwiseError | undefined, log: RecoveredLog | undefined) => void,
   ): void {
-    const { disk, directory, salvage, syncedEnd } = this.options
+    const { disk, directory, syncedEnd } = this.options
     const { seal } = this
     let records = 0
     let damage: SunwiseError | undefined
@@ -276,7 +275,8 @@ export class Store {
         directory,
         arena: this.arena,
         seal,
-        salvage,
+        // Salvage never continues a damaged log. It copies it before the start (log-resharder.ts).
+        salvage: false,
         syncedEnd,
         readOnly: false,
         alive: () => progress(records),

@@ -250,7 +250,7 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
-    name: 'believes in retirement before the first sync',
+    name: 'opens a second segment before the first is synced',
     hasSwitch: true,
     test: {
       file: 'test/storage/log/log-power-cuts.test.ts',

@@ -2,6 +2,7 @@
 import { ByteReader } from '../../src/base/bytes.ts'
 import { majorityOf } from '../../src/cluster/topology/paxos.ts'
 import { NodeRecord } from '../../src/host/directory/node-record.ts'
+import { Exchanges } from '../../src/replication/repair/exchanges.ts'
 import { LostPartitions } from '../../src/replication/repair/lost-partitions.ts'
 import { PartitionKeeper } from '../../src/replication/repair/partition-keeper.ts'
 import { PartitionReplica } from '../../src/replication/repair/partition-replica.ts'
@@ -187,8 +188,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'does not start the resync of a damaged partition',
     plant() {
-      withOptions(PartitionKeeper, () => ({ repairFirst: () => {} }))
-      withOptions(ReplicaServer, () => ({ repairFirst: () => {} }))
+      wrap(Exchanges, 'repairFirst', () => {})
       wrap(HeldPartitions, 'hasWrites', () => false)
     },
     test: damageTest('damage is repaired although the node restarts during the resync'),

@@ -201,7 +201,6 @@ function openShard(): { readonly shard: Shard; readonly replies: Reply[]; readon
       actor: { low: 0x1111_1111, high: 0x9222_2222 },
       preallocate: true,
       syncIntervalMs: 100,
-      salvage: false,
       partitionOfSlot,
       isRetiredBucket: () => false,
     },

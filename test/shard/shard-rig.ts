@@ -50,7 +50,6 @@ export type ShardRigOptions = {
   readonly indexBytesMax?: number | undefined
   readonly preallocate?: boolean
   readonly durability?: Durability
-  readonly salvage?: boolean
   readonly retiredBuckets?: ReadonlySet<number>
   /** Maximum number of bytes queued for one shard. More are refused, as by a full ring. */
   readonly queueBytesMax?: number
@@ -143,7 +142,6 @@ export class ShardRig {
             actor: options.actor ?? { low: 1, high: 1 },
             preallocate: options.preallocate ?? true,
             syncIntervalMs: 100,
-            salvage: options.salvage ?? false,
             partitionOfSlot,
             isRetiredBucket: (bucketId) => options.retiredBuckets?.has(bucketId) ?? false,
             tables: this.#tables(shard, count),

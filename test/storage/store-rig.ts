@@ -40,7 +40,6 @@ export type StoreRigOptions = {
   readonly budgetBytes?: number
   readonly actor?: ActorId
   readonly preallocate?: boolean
-  readonly salvage?: boolean
   readonly retiredBuckets?: ReadonlySet<number>
 }
 
@@ -76,7 +75,6 @@ export class StoreRig {
         actor: options.actor ?? { low: 1, high: 2 },
         preallocate: options.preallocate ?? false,
         syncIntervalMs: 100,
-        salvage: options.salvage ?? false,
         partitionOfSlot,
         isRetiredBucket: (bucketId) => options.retiredBuckets?.has(bucketId) ?? false,
       },

@@ -55,7 +55,6 @@ export type ShardSeed = {
   readonly compression: Compression
   /** This shard's part of the node's rate. */
   readonly scrubBytesPerSecond: number
-  readonly salvage: boolean
   /** End of the log after a clean stop. Undefined if the last stop was not clean. */
   readonly syncedEnd: LogPosition | undefined
   /** Catalog data about this shard's tables. */

@@ -543,6 +543,7 @@ export class CommitLog {
     const { arena } = this.#options
     if (this.#active !== undefined) {
       this.write()
+      if (this.#syncedSequence === 0 && this.#live.length === 1) this.#syncFirstSegment()
       this.#previousSequence = this.#active.sequence
       this.#previousBytes = this.#groupStart
       this.#active.bytes = this.#groupStart
@@ -561,6 +562,19 @@ export class CommitLog {
     this.#headEnd = groupHeaderBytes + head.length
     this.#groupEnd = this.#headEnd
     return true
+  }
+
+  /**
+   * Syncs the first segment of a new log, in the rare case that it fills before the first sync. If a
+   * power cut lost it but kept the second, recovery could take it for retired.
+   */
+  #syncFirstSegment(): void {
+    BUG: if (plantedBug === 'opens a second segment before the first is synced') return
+    try {
+      this.#active!.file!.syncNow()
+    } catch (error) {
+      throw this.#fail(error)
+    }
   }
 
   #noteWriteError(error: unknown): SunwiseError {

@@ -110,19 +110,11 @@ export function headerSequences(words: Int32Array, seal: LogSeal): Set<number> {
 }
 
 /**
- * Clears the length of the torn group at `start`, so that it can never become valid. Its header
- * still shows which segment began here.
+ * Clears the length of the group at `start`, which is torn or lies under a torn mark. It can then
+ * never become valid, but still shows which segment began here.
  */
 export function cancelGroup(i32: Int32Array, start: number): void {
   i32[(start >>> 2) + 4] = 0
-}
-
-/**
- * Whether the header or mark at `start`, valid or torn, was written after the log's first sync.
- * Before that, both have 0 at offset 20.
- */
-export function followsSync(i32: Int32Array, start: number): boolean {
-  return i32[(start >>> 2) + 5] !== 0
 }
 
 export function groupSequence(i32: Int32Array, start: number): number {

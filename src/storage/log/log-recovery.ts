@@ -20,7 +20,6 @@ import { ControlKind, controlKind, decodeSegmentHead, isControl, type SegmentHea
 import {
   cancelGroup,
   endsInMark,
-  followsSync,
   groupBytes,
   groupHeaderBytes,
   groupMagic,
@@ -51,7 +50,7 @@ export type RecoveredLog = {
   readonly segments: readonly { readonly segment: number; readonly sequence: number; readonly bytes: number }[]
   readonly endSequence: number
   readonly endBytes: number
-  /** The highest sequence in any file. New segments get higher ones. */
+  /** The highest sequence in any complete header or mark. New segments get higher ones. */
   readonly sequenceMax: number
   readonly records: number
   readonly bytes: number
@@ -104,14 +103,12 @@ type LoadedFile = {
    * Infinite if the header contains the rest of a mark: a newer segment began here.
    */
   claimed: number
-  /** Whether it starts with a mark or a group that is not valid. */
+  /** Whether it starts with a torn mark or a torn group. */
   isTorn: boolean
-  /** Whether its first header or a mark was written after the log's first sync. */
-  followsSync: boolean
 }
 
-/** How far the sequence of a torn group can be ahead of all valid ones. A higher one is damage. */
-const tornSequencesMax = 65_536
+/** A torn group whose sequence is further ahead of all valid ones is ignored: its header is damaged. */
+const sequenceLeadMax = 65_536
 
 const isBefore = (a: LogPosition, b: LogPosition): boolean =>
   a.sequence < b.sequence || (a.sequence === b.sequence && a.bytes < b.bytes)
@@ -228,7 +225,7 @@ class Recovery {
       const word = arena.startOfSegment(loaded.segment) >>> 2
       const words = arena.i32[arena.slabOfSegment(loaded.segment)]!.subarray(word, word + (loaded.bytes >>> 2))
       for (const sequence of headerSequences(words, seal)) {
-        if (sequence <= proved + tornSequencesMax) highest = Math.max(highest, sequence)
+        if (sequence <= proved + sequenceLeadMax) highest = Math.max(highest, sequence)
       }
     }
     return highest
@@ -239,55 +236,54 @@ class Recovery {
    * the files.
    */
   settle(done: (error: SunwiseError | undefined) => void): void {
-    let left = 1
-    let failed: SunwiseError | undefined
     const finish = (error: SunwiseError | undefined): void => {
-      failed ??= error
-      if (--left > 0) return
       this.close()
-      done(failed)
+      done(error)
     }
-    let files: LoadedFile[] = []
+    const written: DiskFile[] = []
     try {
-      files = this.#files.filter((loaded) => this.#rewrite(loaded))
+      for (const loaded of this.#files) if (this.#settleFile(loaded)) written.push(loaded.file)
     } catch (error) {
-      failed = error as SunwiseError
+      return finish(error as SunwiseError)
     }
-    left += files.length
-    for (const loaded of files) loaded.file.sync(finish)
-    finish(undefined)
+    let left = written.length
+    let failed: SunwiseError | undefined
+    if (left === 0) return finish(undefined)
+    for (const file of written) {
+      file.sync((error) => {
+        failed ??= error
+        if (--left === 0) finish(failed)
+      })
+    }
   }
 
   /**
-   * Writes the part of a file that is not known to be on stable storage. Returns whether the file
-   * needs a sync.
+   * Marks a dropped file, cancels a torn start, or writes the unsynced part of a file again. Returns
+   * whether the file needs a sync.
    *
-   * Bytes that are already in the file are written again. After a failed sync, the page cache may
-   * hold data that is not on disk, and a later sync would succeed without writing it.
+   * A sync alone is not enough. After a failed sync, the page cache may hold data that is not on
+   * disk, and a later sync would succeed without writing it.
    */
-  #rewrite(loaded: LoadedFile): boolean {
+  #settleFile(loaded: LoadedFile): boolean {
     const { arena, seal } = this.#options
     const slab = arena.slabOfSegment(loaded.segment)
     const u8 = arena.u8[slab]!
-    const i32 = arena.i32[slab]!
     const start = arena.startOfSegment(loaded.segment)
     let from = 0
     let to = retirementMarkBytes
     if (this.#dropped.includes(loaded)) {
-      // Everything before the first live segment was synced, because it was retired.
-      const head = this.#kept[0]?.head
-      const synced = { sequence: head?.previousSequence ?? 0, bytes: head?.previousBytes ?? 0 }
-      u8.set(retirementMark(Math.max(loaded.sequence, loaded.sequenceSeen), synced, seal), start)
+      u8.set(retirementMark(Math.max(loaded.sequence, loaded.sequenceSeen), { sequence: 0, bytes: 0 }, seal), start)
     } else if (this.#kept.includes(loaded)) {
       const { sequence, bytes } = this.#synced
       to = loaded.logBytes
       from = loaded.sequence > sequence ? 0 : loaded.sequence === sequence ? bytes : to
     } else if (loaded.isTorn) {
       BUG: if (plantedBug === 'lets a later write complete a torn segment') return false
-      cancelGroup(i32, start)
-    } else if (loaded.retired < 0 || loaded.retiredBefore === loaded.retired) {
-      // The file is unused, or its second mark proves that the first was synced.
-      return false
+      cancelGroup(arena.i32[slab]!, start)
+    } else {
+      // Only the second mark proves that the first was synced. The file must not be reused before that.
+      const hasUnsyncedMark = loaded.retired >= 0 && loaded.retiredBefore !== loaded.retired
+      if (!hasUnsyncedMark) return false
     }
     if (from < to) loaded.file.writeNow(u8, start + from, start + to, from)
     return true
@@ -336,7 +332,6 @@ class Recovery {
         retiredBefore: -1,
         claimed: -1,
         isTorn: false,
-        followsSync: false,
       }
       this.#files.push(loaded)
       if (bytes < groupHeaderBytes) continue
@@ -344,7 +339,6 @@ class Recovery {
       // retired. Otherwise these bytes are data.
       const hasSecondMark = bytes >= secondMarkOffset + retirementMarkBytes
       loaded.retiredBefore = hasSecondMark ? retiredSequence(u8, i32, start + secondMarkOffset, seal) : -1
-      loaded.followsSync = loaded.retiredBefore >= 0 || followsSync(i32, start)
       const retired = retiredSequence(u8, i32, start, seal)
       if (retired >= 0) {
         this.#note(retiredSynced(i32, start))
@@ -438,11 +432,11 @@ class Recovery {
   #link(newest: LoadedFile, headed: readonly LoadedFile[], chain: LoadedFile[]): number {
     chain.push(newest)
     for (let first = newest; ; ) {
-      const { previousSequence, previousBytes } = first.head!
+      const { previousSequence } = first.head!
       if (previousSequence < Math.max(1, newest.head!.oldestSequence)) return 0
       const previous = headed.find(({ sequence }) => sequence === previousSequence)
       if (previous === undefined) {
-        return previousBytes === 0 || this.#wasRetired(previousSequence, newest) ? 0 : previousSequence
+        return this.#wasRetired(previousSequence, newest) ? 0 : previousSequence
       }
       chain.unshift(previous)
       first = previous
@@ -454,6 +448,9 @@ class Recovery {
    * Segments without a head are included.
    */
   #salvageChain(): LoadedFile[] {
+    // Salvage decides anew about the files that `#chain` has dropped.
+    this.#dropped.length = 0
+    this.#droppedBytes = 0
     const newest = this.#files.reduce(
       (a, b) => (b.head !== undefined && b.sequence > a.sequence ? b : a),
       this.#files[0]!,
@@ -512,10 +509,6 @@ class Recovery {
    * its file. Only durably retired segments are ever overwritten.
    */
   #wasRetired(sequence: number, newest: LoadedFile): boolean {
-    // Only synced segments are retired.
-    let wasEverSynced = this.#files.some((loaded) => loaded.followsSync)
-    BUG: if (plantedBug === 'believes in retirement before the first sync') wasEverSynced = true
-    if (!wasEverSynced) return false
     const headed = this.#files.filter(({ head }) => head !== undefined)
     // Segments are retired in order. If an older one is still live, this one was lost.
     let oldestSequence = newest.head?.oldestSequence ?? 0
@@ -529,8 +522,8 @@ class Recovery {
       loaded.retired > newest.sequence || (loaded.claimed > newest.sequence && !this.#isFirstGroupOf(loaded, sequence))
     const own = headless.find(({ sequenceSeen }) => sequenceSeen === sequence)
     if (own !== undefined) return isTaken(own)
-    // The newer segment may also be intact, and dropped because the one before it was lost. Its head
-    // then says that this one is retired.
+    // The newer segment may also be intact, but dropped because its predecessor was lost. Then its
+    // head says that `sequence` is retired.
     return headless.some(isTaken) || headed.some(({ head }) => head!.oldestSequence > sequence)
   }
 

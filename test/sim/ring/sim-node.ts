@@ -321,7 +321,6 @@ export class SimNode {
         actor: this.#actor,
         preallocate: true,
         syncIntervalMs: this.#options.syncIntervalMs,
-        salvage: false,
         partitionOfSlot,
         isRetiredBucket: (bucketId) => isRetired(this.#buckets, bucketId),
         lost: lostPartitions(this.#catalog),

@@ -1,7 +1,7 @@
 /**
- * Cuts the power of a log again and again, while several segments are unsynced and while recovery
- * runs. All values are filled with the same byte, so new writes often equal the bytes that an
- * earlier cut lost.
+ * Cuts the power of a log again and again: while several segments are unsynced, while one is
+ * retired, and while recovery runs. All values are filled with the same byte, so new writes often
+ * equal the bytes that an earlier cut lost.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -9,6 +9,8 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { SimCrash, SimDisk } from '../../sim/sim-disk.ts'
 import { firstSeed, scale } from '../../tier.ts'
 import { bytesOf, decodeLogged, logDirectory, readLog, StoreRig, textOf } from '../store-rig.ts'
+
+type Write = { readonly number: number; readonly sequence: number }
 
 /** A log on a simulated disk, and what it must contain. */
 class LogHistory {
@@ -18,9 +20,11 @@ class LogHistory {
   readonly #preallocate: boolean
   readonly #valueBytes: number
   /** The writes in segments that are not retired, oldest first. */
-  #writes: { readonly number: number; readonly sequence: number }[] = []
+  #writes: Write[] = []
   /** How many of them were synced. */
   #synced = 0
+  /** The segment whose retirement was interrupted, or 0. Its writes may be there or not. */
+  #retiring = 0
   #number = 0
 
   constructor(seed: number) {
@@ -39,9 +43,11 @@ class LogHistory {
     const { log } = rig.store
     for (let rounds = random.below(3); rounds > 0; rounds--) {
       const segments = log.segmentsUsed + random.below(4)
-      do this.#write(rig, true)
-      while (log.segmentsUsed < segments)
-      this.#retire(rig, random.pick([0, 1, 2, 64, 64]))
+      const syncsEach = random.chance(1, 2)
+      while (log.segmentsUsed < segments) this.#write(rig, syncsEach)
+      this.#write(rig, true)
+      if (log.hasSuccessor && random.chance(1, 5)) return this.#interruptRetirement(rig)
+      this.#retire(rig, random.pick([0, 1, 2, log.segmentsUsed, log.segmentsUsed]))
     }
     const unsynced = random.between(1, 7)
     const retiresLate = random.chance(1, 4)
@@ -55,13 +61,14 @@ class LogHistory {
   /** Checks `cuts` different power cuts of the same state, and goes on from the last one. */
   cutPower(cuts: number): void {
     const image = this.#disk.snapshot()
-    let kept = 0
+    let kept: readonly Write[] = []
     for (let cut = 0; cut < cuts; cut++) {
       this.#disk.restore(image)
       kept = this.#cutAndRecover()
     }
-    this.#writes.length = kept
-    this.#synced = kept
+    this.#writes = [...kept]
+    this.#synced = kept.length
+    this.#retiring = 0
   }
 
   #write(rig: StoreRig, sync: boolean): void {
@@ -83,40 +90,58 @@ class LogHistory {
     }
   }
 
-  /** Returns how many writes survive. */
-  #cutAndRecover(): number {
+  #interruptRetirement({ store: { log } }: StoreRig): void {
+    this.#retiring = log.oldest!.sequence
+    // A retirement writes and syncs two marks.
+    this.#disk.crashAtChange(this.#random.between(1, 4))
+    untilCrash(() => log.retireOldest(() => {}))
+  }
+
+  /** Returns the writes that survive. */
+  #cutAndRecover(): readonly Write[] {
     const random = this.#random
     if (random.chance(1, 12)) this.#disk.kill(random)
     else this.#disk.crash(random)
-    this.#check('salvage', { salvage: true })
+    this.#recover('salvage', { salvage: true })
     if (random.chance(1, 2)) this.#interruptRecovery()
-    const kept = this.#check('recovery', { readOnly: false })
+    const kept = this.#recover('recovery', { readOnly: false })
     this.#disk.crash(random)
-    assert.equal(this.#check('a cut after recovery'), kept, `seed ${this.#seed}: a cut changed what was recovered`)
+    assert.deepEqual(
+      this.#recover('a cut after recovery'),
+      kept,
+      `seed ${this.#seed}: a cut changed what was recovered`,
+    )
     return kept
   }
 
   #interruptRecovery(): void {
     this.#disk.crashAtChange(this.#random.between(1, 14))
-    try {
-      readLog(this.#disk, { readOnly: false })
-    } catch (error) {
-      if (!(error instanceof SimCrash)) throw error
-    }
+    untilCrash(() => readLog(this.#disk, { readOnly: false }))
     if (this.#random.chance(1, 4)) this.#disk.kill(this.#random)
     else this.#disk.crash(this.#random)
   }
 
-  /** Checks that the log is a prefix of the writes with all synced ones, and returns its length. */
-  #check(step: string, options: Parameters<typeof readLog>[1] = {}): number {
+  /** Recovers the log and returns its writes. They must be a prefix that has all synced ones. */
+  #recover(step: string, options: Parameters<typeof readLog>[1] = {}): readonly Write[] {
     const what = `seed ${this.#seed}, ${step}`
     const { error, log, records } = readLog(this.#disk, options)
     assert.equal(error?.message, undefined, `${what}: ${error?.message}`)
     assert.deepEqual(log!.damages, [], what)
     const found = records.map((record) => Number.parseInt(textOf(decodeLogged(record).set.versions[0]!.value), 10))
-    const wanted = this.#writes.slice(0, Math.max(this.#synced, found.length)).map(({ number }) => number)
+    const isRetired = !log!.segments.some(({ sequence }) => sequence === this.#retiring)
+    const first = isRetired ? this.#writes.filter(({ sequence }) => sequence === this.#retiring).length : 0
+    const writes = this.#writes.slice(first, Math.max(this.#synced, first + found.length))
+    const wanted = writes.map(({ number }) => number)
     assert.deepEqual(found, wanted, `${what}: found ${found}, wanted ${wanted}`)
-    return found.length
+    return writes
+  }
+}
+
+function untilCrash(work: () => void): void {
+  try {
+    work()
+  } catch (error) {
+    if (!(error instanceof SimCrash)) throw error
   }
 }
 

@@ -455,8 +455,11 @@ test('Log recovery: a retirement mark that was not synced before a kill survives
   assert.deepEqual(disk.durableBytesOf(path).subarray(0, mark.length), mark)
 })
 
-/** Returns a log whose newest segment has one group, and a function that tears or completes it. */
-function logWithNewSegment(): { disk: SimDisk; newest: Group; toggle: () => void } {
+/**
+ * Returns a log whose newest segment has only a torn group. `complete` supplies the missing byte, as
+ * a later write to the file might. `intact` is the number of records before that group.
+ */
+function logWithTornSegment(): { disk: SimDisk; torn: Group; intact: number; complete: () => void } {
   const disk = new SimDisk()
   disk.makeDirectoryNow(logDirectory)
   const rig = new StoreRig(disk, { segments: 12 }).open()
@@ -464,44 +467,77 @@ function logWithNewSegment(): { disk: SimDisk; newest: Group; toggle: () => void
     rig.put(`{one}${turn}`, new Uint8Array(700), { sync: true })
     rig.store.flush()
   }
-  const newest = groupsOf(disk).at(-1)!
-  assert.equal(newest.start, 0)
-  return { disk, newest, toggle: () => disk.flipBit(newest.path, newest.end - 1, 0) }
+  const torn = groupsOf(disk).at(-1)!
+  assert.equal(torn.start, 0)
+  const flip = (): void => disk.flipBit(torn.path, torn.end - 1, 0)
+  flip()
+  return { disk, torn, intact: torn.firstRecord, complete: flip }
 }
 
 test('Log recovery: the sequence of a torn segment is not used again', () => {
-  const { disk, newest, toggle } = logWithNewSegment()
-  toggle()
+  const { disk, torn } = logWithTornSegment()
   for (let start = 0; start < 2; start++) {
     const { endSequence, sequenceMax } = readLog(disk, { readOnly: false }).log!
-    assert.deepEqual([endSequence, sequenceMax], [newest.sequence - 1, newest.sequence])
+    assert.deepEqual([endSequence, sequenceMax], [torn.sequence - 1, torn.sequence])
   }
-  disk.flipBit(newest.path, 11, 6)
-  assert.equal(readLog(disk).log!.sequenceMax, newest.sequence - 1, 'A sequence far ahead is damage')
+  // Adds 2 ** 30 to the sequence in the torn header.
+  disk.flipBit(torn.path, 11, 6)
+  assert.equal(readLog(disk).log!.sequenceMax, torn.sequence - 1, 'A sequence far ahead is ignored')
 })
 
 test('Log recovery: a torn first group stays dropped if a later write supplies its missing bytes', () => {
-  const { disk, newest, toggle } = logWithNewSegment()
-  toggle()
-  assert.equal(readLog(disk, { readOnly: false }).records.length, newest.firstRecord)
+  const { disk, intact, complete } = logWithTornSegment()
+  assert.equal(readLog(disk, { readOnly: false }).records.length, intact)
   disk.crash(new SeededRandom(1))
-  toggle()
-  assert.equal(readLog(disk).records.length, newest.firstRecord)
+  complete()
+  assert.equal(readLog(disk).records.length, intact)
 })
 
 test('Log recovery: if it cannot write or sync a file, it fails, and the next start succeeds', () => {
   for (const kind of ['write', 'sync'] as const) {
     for (const nth of [1, 2]) {
-      const { disk, newest, toggle } = logWithNewSegment()
-      toggle()
+      const { disk, intact, complete } = logWithTornSegment()
       disk.fail({ kind, error: 'EIO', nth })
       assert.equal(readLog(disk, { readOnly: false }).error?.code, 'DISK_FAILED', `${kind} ${nth}`)
-      assert.equal(readLog(disk, { readOnly: false }).records.length, newest.firstRecord)
+      assert.equal(readLog(disk, { readOnly: false }).records.length, intact)
       disk.crash(new SeededRandom(nth))
-      toggle()
-      assert.equal(readLog(disk).records.length, newest.firstRecord, `${kind} ${nth}`)
+      complete()
+      assert.equal(readLog(disk).records.length, intact, `${kind} ${nth}`)
     }
   }
+})
+
+test('Commit log: if the first segment cannot be synced when it is full, the log fails', () => {
+  const disk = new SimDisk()
+  disk.makeDirectoryNow(logDirectory)
+  const rig = new StoreRig(disk, { segments: 12 }).open()
+  disk.fail({ kind: 'sync', error: 'EIO' })
+  assert.equal(typeof rig.put('{one}written', new Uint8Array(3000)), 'number')
+  rig.store.flush()
+  assert.equal(typeof rig.put('{one}staged', new Uint8Array(3000)), 'number')
+  assert.equal((rig.put('{one}refused', new Uint8Array(3000)) as SunwiseError).code, 'DISK_FAILED')
+  assert.equal(rig.store.log.failure?.code, 'DISK_FAILED')
+  assert.deepEqual(
+    rig.failures.map(({ error }) => error.outcome),
+    ['unknown'],
+    'The staged record is in the file',
+  )
+})
+
+test('Log recovery: salvage does not mark a segment that it keeps', () => {
+  const disk = new SimDisk()
+  disk.makeDirectoryNow(logDirectory)
+  const rig = new StoreRig(disk, { segments: 12 }).open()
+  const { log } = rig.store
+  for (let turn = 0; log.segmentsUsed < 6; turn++) {
+    rig.put(`{one}${turn}`, new Uint8Array(700), { sync: log.segmentsUsed < 4 })
+    rig.store.flush()
+  }
+  const paths = new Map(groupsOf(disk).map(({ sequence, path }) => [sequence, path]))
+  disk.truncate(paths.get(5)!, 0)
+  disk.flipBit(paths.get(2)!, 40, 0)
+  const salvaged = readLog(disk, { salvage: true, readOnly: false })
+  assert.deepEqual(readLog(disk, { salvage: true }).records, salvaged.records)
 })
 
 test('Log recovery: a torn first group is ignored if all older segments were retired', () => {

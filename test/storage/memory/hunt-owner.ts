@@ -124,7 +124,6 @@ class HuntedStore {
         actor: { low: 1, high: 1 },
         preallocate: false,
         syncIntervalMs: 100,
-        salvage: false,
         partitionOfSlot,
         isRetiredBucket: () => false,
       },

@@ -60,7 +60,6 @@ class SlowStore {
         actor: { low: 1, high: 2 },
         preallocate: true,
         syncIntervalMs: 1e9,
-        salvage: false,
         partitionOfSlot,
         isRetiredBucket: () => false,
         tables: {
