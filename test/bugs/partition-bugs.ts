@@ -2,7 +2,6 @@
 import { ByteReader } from '../../src/base/bytes.ts'
 import { majorityOf } from '../../src/cluster/topology/paxos.ts'
 import { NodeRecord } from '../../src/host/directory/node-record.ts'
-import { Exchanges } from '../../src/replication/repair/exchanges.ts'
 import { LostPartitions } from '../../src/replication/repair/lost-partitions.ts'
 import { PartitionKeeper } from '../../src/replication/repair/partition-keeper.ts'
 import { PartitionReplica } from '../../src/replication/repair/partition-replica.ts'
@@ -186,12 +185,16 @@ export const bugs: readonly Bug[] = [
     test: damageAlone,
   },
   {
-    name: 'does not start the resync of a damaged partition',
+    name: 'does not start the resync of a partition that lost data',
     plant() {
-      wrap(Exchanges, 'repairFirst', () => {})
+      withOptions(PartitionKeeper, () => ({ repairFirst: () => {} }))
+      withOptions(ReplicaServer, () => ({ repairFirst: () => {} }))
       wrap(HeldPartitions, 'hasWrites', () => false)
     },
-    test: damageTest('damage is repaired although the node restarts during the resync'),
+    test: {
+      file: 'test/sim/ring/regressions-loss.test.ts',
+      name: 'Regression: replacing a dead node completes although the new nodes lose their disks',
+    },
   },
   {
     name: 'keeps a table damaged for partitions of other nodes',

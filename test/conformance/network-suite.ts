@@ -16,9 +16,9 @@ export type NetworkUnderTest = {
   readonly nodes: readonly [NodeUnderTest, NodeUnderTest, NodeUnderTest]
   /** Waits until `holds` returns true. Fails if that takes too long. */
   readonly until: (what: string, holds: () => boolean) => Promise<void>
-  /** Stops a node. `repairFirst` starts it again under the same address. */
+  /** Stops a node. `bringUp` starts it again under the same address. */
   readonly takeDown: (node: number) => Promise<void>
-  readonly repairFirst: (node: number) => Promise<void>
+  readonly bringUp: (node: number) => Promise<void>
   /** More bytes than any queue accepts. */
   readonly tooManyBytes: number
 }
@@ -126,7 +126,7 @@ export function networkSuite(name: string, makeNetwork: (t: TestContext) => Prom
   })
 
   test(`${name}: a node that was down is reached again, and nothing comes twice`, async (t) => {
-    const { nodes, until, takeDown, repairFirst } = await makeNetwork(t)
+    const { nodes, until, takeDown, bringUp } = await makeNetwork(t)
     const [a, b, c] = nodes
     let number = 0
     const seen = new Set<number>()
@@ -150,10 +150,10 @@ export function networkSuite(name: string, makeNetwork: (t: TestContext) => Prom
     a.network.send(c.address, messageOf(0, 50), 'stream')
     await until('another node is reached', () => c.take().length > 0)
     takeAll()
-    await repairFirst(1)
+    await bringUp(1)
     await reach('the node is reached again')
     await takeDown(0)
-    await repairFirst(0)
+    await bringUp(0)
     await reach('the node is reached from one that was down')
   })
 

@@ -21,7 +21,7 @@ export type ShardsUnderTest = {
   /** Ends the thread of a shard. */
   readonly takeDown: (shard: number) => void
   /** Starts a new thread for the shard. It does not receive frames sent before. */
-  readonly repairFirst: (shard: number) => void
+  readonly bringUp: (shard: number) => void
   /** More bytes than any queue accepts. */
   readonly tooManyBytes: number
 }
@@ -171,7 +171,7 @@ export function shardsSuite(name: string, makeShards: (t: TestContext) => Shards
   })
 
   on('a shard that is down takes nothing, and its successor nothing that was meant for it', (under) => {
-    const { shards, take, takeDown, repairFirst } = under
+    const { shards, take, takeDown, bringUp } = under
     assert.deepEqual(
       numbers(3).map((shard) => shards.isUp(shard)),
       [true, true, true],
@@ -190,7 +190,7 @@ export function shardsSuite(name: string, makeShards: (t: TestContext) => Shards
     assert.ok(send(shards, 2, other))
     shards.publish()
     assertFrames(take(2), [other])
-    repairFirst(1)
+    bringUp(1)
     assert.equal(shards.isUp(1), true)
     const fresh = frameOf(5, 64)
     assert.ok(send(shards, 1, fresh))
@@ -234,7 +234,7 @@ export function shardsSuite(name: string, makeShards: (t: TestContext) => Shards
     )
     fc.assert(
       fc.property(fc.array(step, { maxLength: 120 }), (steps) => {
-        const { shards, take, takeDown, repairFirst } = makeShards(t)
+        const { shards, take, takeDown, bringUp } = makeShards(t)
         // A shard may see committed frames early, in order. It must see all published frames.
         const queues = numbers(3).map(() => ({ committed: [] as Uint8Array[], visible: [] as Uint8Array[] }))
         for (const [number, { do: what, shard: which, bytes }] of steps.entries()) {
@@ -256,7 +256,7 @@ export function shardsSuite(name: string, makeShards: (t: TestContext) => Shards
             assertFrames(taken, [...queue.visible.splice(0), ...queue.committed.splice(0, early)])
           } else {
             if (shards.isUp(which)) takeDown(which)
-            else repairFirst(which)
+            else bringUp(which)
             queue.committed.length = 0
             queue.visible.length = 0
           }

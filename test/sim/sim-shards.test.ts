@@ -47,7 +47,7 @@ function underTest(): ShardsUnderTest {
       return all
     },
     takeDown: (shard) => links.takeDown(shard),
-    repairFirst: (shard) => links.repairFirst(shard),
+    bringUp: (shard) => links.bringUp(shard),
     tooManyBytes,
   }
 }
@@ -159,6 +159,6 @@ test('SimShards drops and counts replies from and to shards that are down', () =
   assert.equal(links.replies(0).beginReply(2, 16), undefined)
   assert.equal(links.replies(1).beginReply(0, 16), undefined)
   assert.equal(links.droppedReplies, 2)
-  links.repairFirst(1)
+  links.bringUp(1)
   assert.ok(links.replies(1).beginReply(0, 16) !== undefined)
 })

@@ -170,7 +170,7 @@ export class SimShards {
   }
 
   /** Starts a new thread for the shard, with new links. */
-  repairFirst(shard: number): void {
+  bringUp(shard: number): void {
     this.#down.delete(shard)
   }
 

@@ -27,7 +27,7 @@ for (const [way, optionsOf] of ways) {
       nodes: [underTest(0), underTest(1), underTest(2)],
       until,
       takeDown: (node) => rigs[node]!.transport.close(0),
-      repairFirst: async (node) => {
+      bringUp: async (node) => {
         rigs[node] = await openPeer({ nodeId: idOf(node + 1), ...optionsOf(node + 1), port: ports[node]! })
       },
       tooManyBytes: 2 * Limits.peerQueueBytesMax,

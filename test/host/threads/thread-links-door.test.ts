@@ -33,7 +33,7 @@ function underTest(t: TestContext): ShardsUnderTest {
   )
   const taken: Uint8Array[][] = []
   const workers: ThreadLinks[] = []
-  const repairFirst = (shard: number): void => {
+  const bringUp = (shard: number): void => {
     const worker = new ThreadLinks(shardCount, bellOf(), always)
     taken[shard] = []
     worker.handle(
@@ -48,7 +48,7 @@ function underTest(t: TestContext): ShardsUnderTest {
     worker.connect({ peer: 0, outgoing: toFront, incoming: toWorker, port: portOfWorker })
     workers[shard] = worker
   }
-  for (let shard = 0; shard < shardCount; shard++) repairFirst(shard)
+  for (let shard = 0; shard < shardCount; shard++) bringUp(shard)
   return {
     shards: front,
     take: (shard) => {
@@ -73,7 +73,7 @@ function underTest(t: TestContext): ShardsUnderTest {
       return all
     },
     takeDown: (shard) => front.disconnect(threadOfShard(shard)),
-    repairFirst,
+    bringUp,
     tooManyBytes: Limits.ringBytes + Limits.ringOutboxBytesMax + 8 * 1024 * 1024,
   }
 }

@@ -46,7 +46,7 @@ networkSuite('SimNetwork', async () => {
       }
     },
     takeDown: async (node) => void down.add(names[node]!),
-    repairFirst: async (node) => void down.delete(names[node]!),
+    bringUp: async (node) => void down.delete(names[node]!),
     tooManyBytes: 2 * bytesQueuedMax,
   }
 })

@@ -435,7 +435,7 @@ export class SimNode {
           this.#couldNotOpen(failure)
           return
         }
-        links.repairFirst(0)
+        links.bringUp(0)
         this.#planTurn()
       })
     })
