@@ -191,10 +191,7 @@ export const bugs: readonly Bug[] = [
       withOptions(ReplicaServer, () => ({ repairFirst: () => {} }))
       wrap(HeldPartitions, 'hasWrites', () => false)
     },
-    test: {
-      file: 'test/sim/ring/regressions-loss.test.ts',
-      name: 'Regression: replacing a dead node completes although the new nodes lose their disks',
-    },
+    test: lossTest('replacing a dead node completes although the new nodes lose their disks'),
   },
   {
     name: 'keeps a table damaged for partitions of other nodes',
