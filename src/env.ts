@@ -74,7 +74,7 @@ export type DiskFile = {
    * DISK_FULL.
    */
   sync(done: Done): void
-  /** Like `sync`, but blocks and throws. Never use it for ordinary requests. */
+  /** Like `sync`, but blocks and throws. Threads that serve requests must avoid it. */
   syncNow(): void
   /**
    * Closes the file. A second call does nothing. Operations in progress still complete. Does not

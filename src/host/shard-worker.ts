@@ -193,8 +193,8 @@ shard.store.recover(
     if (nextActor !== undefined) shard.store.changeActor(nextActor)
     Atomics.store(control, ControlWord.state, ShardState.up)
     beginService()
-    const { records, bytes, droppedBytes, damages } = log
-    post({ type: 'ready', records, logBytes: bytes, droppedBytes, damages })
+    const { records, bytes, droppedBytes } = log
+    post({ type: 'ready', records, logBytes: bytes, droppedBytes })
   },
 )
 

@@ -275,7 +275,7 @@ export class Store {
         directory,
         arena: this.arena,
         seal,
-        // Salvage never continues a damaged log. It copies it before the start (log-resharder.ts).
+        // Salvage makes a new log before the shard starts (log-resharder.ts).
         salvage: false,
         syncedEnd,
         readOnly: false,

@@ -141,7 +141,6 @@ export type FromThread =
       readonly records: number
       readonly logBytes: number
       readonly droppedBytes: number
-      readonly damages: readonly { readonly path: string; readonly from: number; readonly to: number }[]
     }
   | { readonly type: 'failed'; readonly error: ErrorMessage }
   /** The thread uses this version of the bucket table from now on. */

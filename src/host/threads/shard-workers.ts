@@ -340,9 +340,6 @@ export class ShardWorkers {
         `Shard ${shard.shard}: dropped a torn tail of ${message.droppedBytes} bytes that was never acknowledged as synced`,
       )
     }
-    for (const { path, from, to } of message.damages) {
-      log(`Shard ${shard.shard}: salvage skipped damage in ${path}, bytes ${from} to ${to}`)
-    }
   }
 
   /** Handles a worker that failed, exited or hangs, once per thread. */

@@ -565,8 +565,8 @@ export class CommitLog {
   }
 
   /**
-   * Syncs the first segment of a new log, in the rare case that it fills before the first sync. If a
-   * power cut lost it but kept the second, recovery could take it for retired.
+   * Syncs the first segment of a new log, in the rare case that it fills before the first sync.
+   * Recovery cannot always tell a lost first segment from a retired one.
    */
   #syncFirstSegment(): void {
     BUG: if (plantedBug === 'opens a second segment before the first is synced') return

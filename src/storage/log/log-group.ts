@@ -110,8 +110,8 @@ export function headerSequences(words: Int32Array, seal: LogSeal): Set<number> {
 }
 
 /**
- * Clears the length of the group at `start`, which is torn or lies under a torn mark. It can then
- * never become valid, but still shows which segment began here.
+ * Clears the length of the torn group at `start`. It can then never become valid, but still shows
+ * which segment began here.
  */
 export function cancelGroup(i32: Int32Array, start: number): void {
   i32[(start >>> 2) + 4] = 0

@@ -50,7 +50,7 @@ export type RecoveredLog = {
   readonly segments: readonly { readonly segment: number; readonly sequence: number; readonly bytes: number }[]
   readonly endSequence: number
   readonly endBytes: number
-  /** The highest sequence in any complete header or mark. New segments get higher ones. */
+  /** The highest sequence in any group or mark, torn ones included. New segments get higher ones. */
   readonly sequenceMax: number
   readonly records: number
   readonly bytes: number
@@ -107,7 +107,7 @@ type LoadedFile = {
   isTorn: boolean
 }
 
-/** A torn group whose sequence is further ahead of all valid ones is ignored: its header is damaged. */
+/** A torn group or mark is ignored if its sequence exceeds all valid ones by more than this. */
 const sequenceLeadMax = 65_536
 
 const isBefore = (a: LogPosition, b: LogPosition): boolean =>
@@ -158,6 +158,7 @@ class Recovery {
   readonly #dropped: LoadedFile[] = []
   readonly #kept: LoadedFile[] = []
   #synced: LogPosition = { sequence: 0, bytes: 0 }
+  #sequenceMax = 0
   #records = 0
   #bytes = 0
   #droppedBytes = 0
@@ -192,11 +193,12 @@ class Recovery {
       if (!this.#options.salvage) throw this.#corrupt(this.#options.directory, 0)
       this.#damages.push({ path: this.#options.directory, from: 0, to: this.#synced.bytes })
     }
+    this.#sequenceMax = this.#findSequenceMax()
     return {
       segments: this.#kept.map(({ segment, sequence, logBytes }) => ({ segment, sequence, bytes: logBytes })),
       endSequence: end.sequence,
       endBytes: end.bytes,
-      sequenceMax: this.#sequenceMax(),
+      sequenceMax: this.#sequenceMax,
       records: this.#records,
       bytes: this.#bytes,
       droppedBytes: this.#droppedBytes,
@@ -211,11 +213,11 @@ class Recovery {
   }
 
   /**
-   * Returns the highest sequence that was used, also by segments of which only torn groups remain.
-   * Such a group must not share its sequence with a later segment: a later write to its file may
-   * happen to supply the missing bytes.
+   * Returns the highest sequence that was used, even if only a torn group or mark remains of it. No
+   * new segment may get that sequence: when the old file is reused, a write may happen to complete
+   * the torn group.
    */
-  #sequenceMax(): number {
+  #findSequenceMax(): number {
     const { arena, seal } = this.#options
     const proved = Math.max(0, ...this.#files.flatMap(({ sequence, sequenceSeen }) => [sequence, sequenceSeen]))
     let highest = proved
@@ -224,7 +226,7 @@ class Recovery {
       if (this.#kept.includes(loaded)) continue
       const word = arena.startOfSegment(loaded.segment) >>> 2
       const words = arena.i32[arena.slabOfSegment(loaded.segment)]!.subarray(word, word + (loaded.bytes >>> 2))
-      for (const sequence of headerSequences(words, seal)) {
+      for (const sequence of [loaded.retired, ...headerSequences(words, seal)]) {
         if (sequence <= proved + sequenceLeadMax) highest = Math.max(highest, sequence)
       }
     }
@@ -258,8 +260,8 @@ class Recovery {
   }
 
   /**
-   * Marks a dropped file, cancels a torn start, or writes the unsynced part of a file again. Returns
-   * whether the file needs a sync.
+   * Marks a dropped file, completes a torn mark, cancels a torn first group, or writes the unsynced
+   * part of a file again. Returns whether the file needs a sync.
    *
    * A sync alone is not enough. After a failed sync, the page cache may hold data that is not on
    * disk, and a later sync would succeed without writing it.
@@ -271,12 +273,16 @@ class Recovery {
     const start = arena.startOfSegment(loaded.segment)
     let from = 0
     let to = retirementMarkBytes
+    const mark = (sequence: number): void => u8.set(retirementMark(sequence, { sequence: 0, bytes: 0 }, seal), start)
     if (this.#dropped.includes(loaded)) {
-      u8.set(retirementMark(Math.max(loaded.sequence, loaded.sequenceSeen), { sequence: 0, bytes: 0 }, seal), start)
+      mark(Math.max(loaded.sequence, loaded.sequenceSeen))
     } else if (this.#kept.includes(loaded)) {
       const { sequence, bytes } = this.#synced
       to = loaded.logBytes
       from = loaded.sequence > sequence ? 0 : loaded.sequence === sequence ? bytes : to
+    } else if (loaded.isTorn && loaded.retired >= 0) {
+      // A sequence beyond the highest is damage. The groups after the mark have the right one.
+      mark(loaded.retired <= this.#sequenceMax ? loaded.retired : loaded.sequenceSeen)
     } else if (loaded.isTorn) {
       BUG: if (plantedBug === 'lets a later write complete a torn segment') return false
       cancelGroup(arena.i32[slab]!, start)

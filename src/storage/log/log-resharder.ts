@@ -140,7 +140,7 @@ class LogResharder {
         seal,
         salvage: this.#options.salvage,
         syncedEnd,
-        readOnly: false,
+        readOnly: true,
         alive: () => {},
         visit: (_address, u8, i32, at) => {
           if (failure !== undefined) return

@@ -12,6 +12,7 @@
  * Whether recycling gains memory is measured over a lap, which is one pass over each segment. A
  * single pass says little: one may fill a segment well and the next leave one nearly empty.
  */
+import { assert } from '../../base/assert.ts'
 import { copyWords } from '../../base/bytes.ts'
 import type { SunwiseError } from '../../base/errors.ts'
 import { type HashSeed, KeyHash } from '../../base/key-hash.ts'
@@ -166,11 +167,13 @@ export class Recycler {
     const u8 = arena.u8[slab]!
     const i32 = arena.i32[slab]!
     const start = arena.startOfSegment(segment)
-    let at = start + this.#offset
+    const at = start + this.#offset
     const end = start + this.#end
-    // A salvaged segment may have damaged groups. Skip them, as recovery did.
-    while (at < end && !(isGroup(u8, i32, at, end, seal) && groupSequence(i32, at) === this.#sequence)) at += 4
     if (at >= end) return -1
+    assert(
+      isGroup(u8, i32, at, end, seal) && groupSequence(i32, at) === this.#sequence,
+      'A full segment must consist of its own groups',
+    )
     const bytes = groupBytes(i32, at)
     for (let record = at + groupHeaderBytes; record < at + bytes; record += recordBytesAt(i32, record)) {
       if (isControl(u8, record)) continue

@@ -507,6 +507,34 @@ test('Log recovery: if it cannot write or sync a file, it fails, and the next st
   }
 })
 
+test('Log recovery: the sequence in the torn mark of a dropped segment is not used again', () => {
+  const { disk, torn, complete } = logWithTornSegment()
+  complete()
+  smash(disk, torn.path, 0, retirementMark(torn.sequence, { sequence: 0, bytes: 0 }, seal).subarray(0, 12))
+  for (let start = 0; start < 2; start++) {
+    assert.equal(readLog(disk, { readOnly: false }).log!.sequenceMax, torn.sequence)
+  }
+})
+
+test('Log recovery: a torn mark, and then a torn first group in the same file, lose nothing', () => {
+  const { disk, groups, image, written } = sampleLog('each')
+  const { path, sequence } = groups[0]!
+  const live = written.slice(groups.find((each) => each.sequence > sequence)!.firstRecord)
+  const mark = retirementMark(sequence, syncedOf(groups), seal)
+  const group = new Uint8Array(64)
+  sealGroup(group, new Int32Array(group.buffer), 0, group.length, groups.at(-1)!.sequence + 1, 0, 0, 0, seal)
+  for (const markBytes of [3, 4, 8, 12, 15, 20]) {
+    for (const headerBytes of [3, 4, 8, 9, 12, 16, 24]) {
+      disk.restore(image)
+      smash(disk, path, 0, mark.subarray(0, markBytes))
+      assert.deepEqual(valuesOf(readLog(disk, { readOnly: false })), live)
+      disk.crash(new SeededRandom(1))
+      smash(disk, path, 0, group.subarray(0, headerBytes))
+      assert.deepEqual(valuesOf(readLog(disk)), live, `${markBytes} bytes of the mark, ${headerBytes} of the header`)
+    }
+  }
+})
+
 test('Commit log: if the first segment cannot be synced when it is full, the log fails', () => {
   const disk = new SimDisk()
   disk.makeDirectoryNow(logDirectory)

@@ -324,6 +324,17 @@ test('reshardLogs() refuses a damaged log; with salvage it skips the damage and 
   assert.ok(keys.filter((key) => rig.get(bytesOf(key)).etag !== undefined).length > 20)
 })
 
+test('reshardLogs() does not change the old logs, not even a torn start', () => {
+  const shape = { shards: 1, segmentBytes: 16384 }
+  const { disk } = sample(shape, 9)
+  const paths = disk.paths().filter((path) => path.startsWith('log/'))
+  disk.createNow('log/0/00063.log').writeNow(disk.bytesOf(paths[0]!), 0, 40, 0)
+  const contents = (): Uint8Array[] => [...paths, 'log/0/00063.log'].map((path) => disk.bytesOf(path))
+  const before = contents()
+  assert.equal(deal(disk, shape, shape, true).error, undefined)
+  assert.deepEqual(contents(), before)
+})
+
 test('reshardLogs() fails with BAD_CONFIG if a record does not fit into the new segments', () => {
   const from = { shards: 1, segmentBytes: 65536 }
   const disk = new SimDisk()
