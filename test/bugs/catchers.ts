@@ -18,7 +18,6 @@ export const coldKeys = {
 }
 export const largeLists = (name: string) => ({ file: 'test/shard/list-large.test.ts', name })
 export const beyondMemory = modelTest('data beyond memory, synced, equals the model')
-export const beyondMemoryOfAll = modelTest('data beyond memory, of all durabilities, loses no more than it may')
 export const fullDisk = (name: string) => ({ file: 'test/storage/space/disk-full-recovery.test.ts', name })
 export const tableFaults = (name: string) => ({
   file: 'test/storage/tables/table-faults.test.ts',

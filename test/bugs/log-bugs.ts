@@ -83,7 +83,7 @@ export const bugs: readonly Bug[] = [
     name: 'flushes a segment that is being retired',
     plant: () => wrapGetter(CommitLog, 'full', (full, log) => (log.retiring ? [log.oldest!, ...full] : full)),
     test: {
-      file: 'test/storage/tables/flush-beside-retirement.test.ts',
+      file: 'test/storage/tables/flush-order.test.ts',
       name: 'Store: a flush that starts during a retirement leaves the retiring segment alone',
     },
   },

@@ -19,7 +19,7 @@ import { TableWriter } from '../../src/storage/tables/sstable-writer.ts'
 import { flushedEdit, strayFiles } from '../../src/storage/tables/table-catalog.ts'
 import { Tables } from '../../src/storage/tables/tables.ts'
 import type { Bug } from './bug.ts'
-import { beyondMemory, beyondMemoryOfAll, fullDisk, heldShards, tableFaults } from './catchers.ts'
+import { beyondMemory, fullDisk, heldShards, tableFaults } from './catchers.ts'
 import { during, overriding, stubIf, withOptions, wrap, wrapFunction } from './inject.ts'
 
 export const bugs: readonly Bug[] = [
@@ -118,7 +118,10 @@ export const bugs: readonly Bug[] = [
   {
     name: 'commits a flush before overwrites are synced',
     plant: () => withOptions(Flusher, ({ log }) => ({ log: overriding(log, { hasUnsynced: false }) })),
-    test: beyondMemoryOfAll,
+    test: {
+      file: 'test/storage/tables/flush-order.test.ts',
+      name: 'Store: a flush is committed only after the writes that replaced its records are synced',
+    },
   },
   {
     name: 'commits an unsynced table',

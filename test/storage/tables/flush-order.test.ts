@@ -1,7 +1,4 @@
-/**
- * A flush that starts while the oldest segment is being retired must skip this segment, because the
- * log reuses it before the flush ends.
- */
+/** Tests the order of a flush and the log's syncs and retirements, one disk operation at a time. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { KeyHash } from '../../../src/base/key-hash.ts'
@@ -38,6 +35,8 @@ class SlowStore {
     compact: (input, world) => compact(input, world, { crc32, codec: undefined }),
   })
   readonly store: Store
+  /** For each commit of tables: whether the whole log was on stable storage. */
+  readonly syncedAtCommit: boolean[] = []
   #writes = 0
   #nowMs = 1000
 
@@ -68,7 +67,10 @@ class SlowStore {
           jobs: this.jobs,
           random: this.#random.fork('tables'),
           codec: undefined,
-          commit: (edits, unnamed, done) => commitTables(this.#catalog, 1, 0, edits, unnamed, done),
+          commit: (edits, unnamed, done) => {
+            this.syncedAtCommit.push(!this.store.log.hasUnsynced)
+            commitTables(this.#catalog, 1, 0, edits, unnamed, done)
+          },
           reader: 1,
           pace: undefined,
           compresses: false,
@@ -173,6 +175,7 @@ class SlowStore {
   }
 }
 
+// The log reuses the retiring segment before the flush ends.
 test('Store: a flush that starts during a retirement leaves the retiring segment alone', () => {
   const run = new SlowStore()
   const { store } = run
@@ -203,4 +206,19 @@ test('Store: a flush that starts during a retirement leaves the retiring segment
   run.settle()
   assert.equal(store.tables!.flushes, 1)
   assert.deepEqual(run.lost(), [], 'Acknowledged writes that do not show')
+})
+
+test('Store: a flush is committed only after the writes that replaced its records are synced', () => {
+  const run = new SlowStore()
+  for (let index = 0; run.jobs.waitingCount === 0; index++) {
+    assert.ok(index < 1000, 'A flush begins')
+    run.put(`a${index}`)
+    run.step()
+  }
+  // The table will lack this key. If a power cut lost the new value, the old one would be gone too.
+  run.put('a0')
+  assert.ok(run.store.log.hasUnsynced)
+  run.runJob()
+  run.settle()
+  assert.deepEqual(run.syncedAtCommit, [true])
 })
