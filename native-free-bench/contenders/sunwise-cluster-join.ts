@@ -1,7 +1,8 @@
 /**
- * A fourth node joins three while a client goes on with its work. The value is how many keys it takes over in a second, from the moment that it is
- * started until nothing moves any more; each round has a cluster of its own.
+ * A fourth node joins three while a client keeps working. The value is the number of keys that it
+ * takes over per second, from its start until no data moves. Each round has its own cluster.
  */
+import { setTimeout as delay } from 'node:timers/promises'
 import { Histogram } from '../../src/base/histogram.ts'
 import type { Measurement } from '../case.ts'
 import type { Hosted } from '../isolate.ts'
@@ -18,20 +19,20 @@ export function open(options: ClusterClientOptions): Hosted {
       await client.phase(undisturbed, failedAtMs)
       const beganMs = performance.now()
       const joining = client.addNode()
-      const hasEnded = async (): Promise<boolean> => {
-        const { origin } = await joining
-        return hasSettled(origin, client.nodes.length + 1)
-      }
       let endedMs: number | undefined
       const ended = (async () => {
-        while (!(await hasEnded().catch(() => false))) await new Promise((resolve) => setTimeout(resolve, 20))
+        const { origin } = await joining
+        while (!(await hasSettled(origin, client.nodes.length + 1).catch(() => false))) await delay(20)
+      })().finally(() => {
         endedMs = performance.now()
-      })()
-      while (endedMs === undefined) await client.phase(disturbed, failedAtMs)
-      await ended
+      })
+      const work = async (): Promise<void> => {
+        while (endedMs === undefined) await client.phase(disturbed, failedAtMs)
+      }
+      await Promise.all([ended, work()])
       const taken = await client.keysOf(await joining)
       const counts = { ...disturbance(undisturbed, disturbed), failures: failedAtMs.length, 'keys taken over': taken }
-      return { value: (taken * 1000) / (endedMs - beganMs), operations: taken, counts }
+      return { value: (taken * 1000) / (endedMs! - beganMs), operations: taken, counts }
     } finally {
       await client.close()
     }

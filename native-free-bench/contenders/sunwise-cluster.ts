@@ -1,5 +1,5 @@
 /** A cluster of `sunwise start` processes on this machine. Each key has up to three replicas. */
-import { readFileSync } from 'node:fs'
+import { mkdtempSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { freePort } from '../../src/cli/dev-ports.ts'
@@ -63,7 +63,7 @@ export async function startNode(
     ...process.execArgv,
     program,
     'start',
-    `--data-dir=${join(scratch, `cluster-${process.pid}-${http}`)}`,
+    `--data-dir=${mkdtempSync(join(scratch, 'cluster-'))}`,
     `--http=127.0.0.1:${http}`,
     `--peer=127.0.0.1:${peer}`,
     ...(present[0] === undefined ? [] : [`--join=${present[0].peerAddress}`]),
