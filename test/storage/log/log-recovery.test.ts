@@ -429,16 +429,24 @@ for (const { files, recycled } of [
   })
 }
 
-test('Log recovery: a dropped segment does not hide that the oldest synced file is missing', () => {
+/** Returns a log and its files by sequence. Writes are synced until segment `syncedUntil` begins. */
+function partlySyncedLog({ segments, syncedUntil }: { segments: number; syncedUntil: number }): {
+  disk: SimDisk
+  paths: Map<number, string>
+} {
   const disk = new SimDisk()
   disk.makeDirectoryNow(logDirectory)
   const rig = new StoreRig(disk, { segments: 12 }).open()
   const { log } = rig.store
-  for (let turn = 0; log.segmentsUsed < 5; turn++) {
-    rig.put(`{one}${turn}`, new Uint8Array(700), { sync: log.segmentsUsed < 3 })
+  for (let turn = 0; log.segmentsUsed < segments; turn++) {
+    rig.put(`{one}${turn}`, new Uint8Array(700), { sync: log.segmentsUsed < syncedUntil })
     rig.store.flush()
   }
-  const paths = new Map(groupsOf(disk).map(({ sequence, path }) => [sequence, path]))
+  return { disk, paths: new Map(groupsOf(disk).map(({ sequence, path }) => [sequence, path])) }
+}
+
+test('Log recovery: a dropped segment does not hide that the oldest synced file is missing', () => {
+  const { disk, paths } = partlySyncedLog({ segments: 5, syncedUntil: 3 })
   disk.remove(paths.get(4)!, assert.ifError)
   assert.equal(readLog(disk).error, undefined, 'Segment 4 was not synced')
   disk.remove(paths.get(1)!, assert.ifError)
@@ -516,6 +524,17 @@ test('Log recovery: the sequence in the torn mark of a dropped segment is not us
   }
 })
 
+test('Log recovery: a mark with a damaged sequence is written again with the right one', () => {
+  const { disk, paths } = partlySyncedLog({ segments: 3, syncedUntil: 4 })
+  const path = paths.get(1)!
+  const mark = retirementMark(1, { sequence: 0, bytes: 0 }, seal)
+  for (const at of [0, secondMarkOffset]) smash(disk, path, at, mark)
+  // Adds 2 ** 30 to the sequence of the first mark.
+  disk.flipBit(path, 11, 6)
+  assert.equal(readLog(disk, { readOnly: false }).log!.sequenceMax, 3)
+  assert.deepEqual(disk.durableBytesOf(path).subarray(0, mark.length), mark)
+})
+
 test('Log recovery: a torn mark, and then a torn first group in the same file, lose nothing', () => {
   const { disk, groups, image, written } = sampleLog('each')
   const { path, sequence } = groups[0]!
@@ -553,15 +572,7 @@ test('Commit log: if the first segment cannot be synced when it is full, the log
 })
 
 test('Log recovery: salvage does not mark a segment that it keeps', () => {
-  const disk = new SimDisk()
-  disk.makeDirectoryNow(logDirectory)
-  const rig = new StoreRig(disk, { segments: 12 }).open()
-  const { log } = rig.store
-  for (let turn = 0; log.segmentsUsed < 6; turn++) {
-    rig.put(`{one}${turn}`, new Uint8Array(700), { sync: log.segmentsUsed < 4 })
-    rig.store.flush()
-  }
-  const paths = new Map(groupsOf(disk).map(({ sequence, path }) => [sequence, path]))
+  const { disk, paths } = partlySyncedLog({ segments: 6, syncedUntil: 4 })
   disk.truncate(paths.get(5)!, 0)
   disk.flipBit(paths.get(2)!, 40, 0)
   const salvaged = readLog(disk, { salvage: true, readOnly: false })
