@@ -1,28 +1,32 @@
 /**
- * The client that ships with Sunwise at work with a cluster of this machine: operations are due at a fixed rate, half of them puts, and latency counts
- * from then.
+ * Sunwise's own client, working with a cluster on this machine. Operations are due at a fixed rate,
+ * and half of them are puts. The latency of an operation counts from the time when it was due.
  */
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Histogram } from '../../src/base/histogram.ts'
 import { type Client, connect } from '../../src/client/connect.ts'
+import { partitionOfKey } from '../../src/cluster/slots.ts'
+import type { Totals } from '../counts.ts'
 import { KeySet, keyText } from '../key-set.ts'
 import { NodeProcesses } from './node-processes.ts'
-import { type ClusterNode, startCluster, startNode } from './sunwise-cluster.ts'
+import { type ClusterNode, cpuTotalsOf, startCluster, startNode } from './sunwise-cluster.ts'
 
 export type ClusterClientOptions = {
   readonly scratch: string
   readonly keys: number
-  /** Of each; default: as in all rows. */
+  /** Size of each value. Default: as in all rows. */
   readonly valueBytes?: number
-  /** Operations under way at most: those due beyond wait, and their waiting counts. */
+  /** Default: 1,000. */
+  readonly operationsPerSecond?: number | undefined
+  /** Maximum number of operations in progress. Others wait, which counts as latency. */
   readonly inFlight: number
   readonly phaseMs: number
 }
 
-const operationsPerSecond = 1000
+type Ring = { readonly partitions: readonly { readonly replicas: readonly string[] }[] }
 
 export class ClusterClient {
-  readonly nodes: readonly ClusterNode[]
+  readonly nodes: ClusterNode[]
   readonly #options: ClusterClientOptions
   readonly #processes: NodeProcesses
   readonly #client: Client
@@ -30,7 +34,7 @@ export class ClusterClient {
   #next = 0
 
   private constructor(options: ClusterClientOptions, nodes: readonly ClusterNode[], processes: NodeProcesses) {
-    this.nodes = nodes
+    this.nodes = [...nodes]
     this.#options = options
     this.#processes = processes
     this.#client = connect({ endpoints: nodes.map(({ origin }) => origin) })
@@ -48,9 +52,9 @@ export class ClusterClient {
     }
   }
 
-  /** Operations for one phase; gives how many were done. `failedAtMs` gets the times of the others. */
+  /** Works for one phase. Returns how many operations succeeded, and adds the others to `failedAtMs`. */
   async phase(latency: Histogram, failedAtMs: number[]): Promise<number> {
-    const { inFlight, phaseMs } = this.#options
+    const { inFlight, phaseMs, operationsPerSecond = 1000 } = this.#options
     const beganMs = performance.now()
     let due = 0
     let done = 0
@@ -74,16 +78,27 @@ export class ClusterClient {
     return done
   }
 
-  /** Has one more node join; it is not among `nodes`. */
-  addNode(): Promise<ClusterNode> {
-    return startNode(this.#options.scratch, this.nodes, this.#processes)
+  /** Starts another node, which joins the cluster. */
+  async addNode(): Promise<ClusterNode> {
+    const node = await startNode(this.#options.scratch, this.nodes, this.#processes)
+    this.nodes.push(node)
+    return node
   }
 
-  /** Keys that a node holds a replica of. */
+  /** Returns the number of keys in the partitions that a node holds. */
   async keysOf({ origin }: ClusterNode): Promise<number> {
-    const text = await (await fetch(`${origin}/metrics`)).text()
-    const counts = [...text.matchAll(/^sunwise_shard_keys\{[^}]*\} (\d+)$/gm)].map(([, count]) => Number(count))
-    return counts.reduce((sum, count) => sum + count, 0)
+    const { nodeId } = (await (await fetch(`${origin}/v1/cluster`)).json()) as { readonly nodeId: string }
+    const { partitions } = (await (await fetch(`${origin}/v1/ring`)).json()) as Ring
+    let count = 0
+    for (let index = 0; index < this.#keys.count; index++) {
+      if (partitions[partitionOfKey(Buffer.from(keyText(index)))]!.replicas.includes(nodeId)) count++
+    }
+    return count
+  }
+
+  /** Returns the processor time of all nodes so far. */
+  totals(): Totals {
+    return cpuTotalsOf(this.nodes)
   }
 
   async close(): Promise<void> {
@@ -92,7 +107,7 @@ export class ClusterClient {
   }
 }
 
-/** What the percentiles of a disturbed cluster are, and how they stand to those of the same one undisturbed. */
+/** Returns the 99th percentiles of a cluster with and without a disturbance, and their ratio. */
 export function disturbance(undisturbed: Histogram, disturbed: Histogram): Readonly<Record<string, number>> {
   const p99 = (histogram: Histogram): number => histogram.percentile(99) / 1e6
   return {

@@ -5,6 +5,7 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { Histogram } from '../../src/base/histogram.ts'
 import type { Measurement } from '../case.ts'
+import { perOperation } from '../counts.ts'
 import type { Hosted } from '../isolate.ts'
 import { ClusterClient, type ClusterClientOptions, disturbance } from './cluster-client.ts'
 import { hasSettled } from './sunwise-cluster.ts'
@@ -17,12 +18,13 @@ export function open(options: ClusterClientOptions): Hosted {
       const disturbed = new Histogram()
       const failedAtMs: number[] = []
       await client.phase(undisturbed, failedAtMs)
+      const before = client.totals()
       const beganMs = performance.now()
       const joining = client.addNode()
       let endedMs: number | undefined
       const ended = (async () => {
         const { origin } = await joining
-        while (!(await hasSettled(origin, client.nodes.length + 1).catch(() => false))) await delay(20)
+        while (!(await hasSettled(origin, client.nodes.length).catch(() => false))) await delay(20)
       })().finally(() => {
         endedMs = performance.now()
       })
@@ -30,8 +32,14 @@ export function open(options: ClusterClientOptions): Hosted {
         while (endedMs === undefined) await client.phase(disturbed, failedAtMs)
       }
       await Promise.all([ended, work()])
+      const after = client.totals()
       const taken = await client.keysOf(await joining)
-      const counts = { ...disturbance(undisturbed, disturbed), failures: failedAtMs.length, 'keys taken over': taken }
+      const counts = {
+        ...perOperation(before, after, taken),
+        ...disturbance(undisturbed, disturbed),
+        failures: failedAtMs.length,
+        'keys taken over': taken,
+      }
       return { value: (taken * 1000) / (endedMs! - beganMs), operations: taken, counts }
     } finally {
       await client.close()

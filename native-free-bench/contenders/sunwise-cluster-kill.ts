@@ -1,6 +1,6 @@
 /**
- * A client that goes on with its work while one of three nodes is killed and started again. A round has three phases of one length: undisturbed, with a
- * node killed at its beginning, and with the node started again.
+ * A client keeps working while one of three nodes is killed and restarted. A round has three phases
+ * of equal length: undisturbed, after the kill, and after the restart.
  */
 import { Histogram } from '../../src/base/histogram.ts'
 import type { Measurement } from '../case.ts'
@@ -8,7 +8,7 @@ import type { Hosted } from '../isolate.ts'
 import { ClusterClient, type ClusterClientOptions, disturbance } from './cluster-client.ts'
 import { until } from './node-processes.ts'
 
-/** Failures closer to each other are one burst. */
+/** Failures that are closer together than this belong to one burst. */
 const burstGapMs = 100
 
 export async function open(options: ClusterClientOptions): Promise<Hosted> {
@@ -37,10 +37,10 @@ export async function open(options: ClusterClientOptions): Promise<Hosted> {
       },
     }
   }
-  return { run, close: () => client.close() }
+  return { run, totals: () => client.totals(), close: () => client.close() }
 }
 
-/** From the first to the last failure of the longest burst; 0 where none failed, or each alone. */
+/** Returns the duration of the longest burst of failures. A single failure counts as 0. */
 function longestBurstMs(failedAtMs: readonly number[]): number {
   let longest = 0
   let beganMs = failedAtMs[0] ?? 0

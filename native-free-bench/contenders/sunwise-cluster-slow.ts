@@ -1,6 +1,6 @@
 /**
- * A client at work with three nodes of which one is slow: it stands still for most of the time, and runs in between, as a process does whose machine
- * others keep busy. A round has a phase without that, and one with it.
+ * A client works with three nodes, of which one is paused for most of the time, like a process on
+ * an overloaded machine. A round has one phase without pauses and one with them.
  */
 import { setTimeout as delay } from 'node:timers/promises'
 import { Histogram } from '../../src/base/histogram.ts'
@@ -36,5 +36,5 @@ export async function open(options: ClusterClientOptions): Promise<Hosted> {
     const counts = { ...disturbance(undisturbed, disturbed), failures: failedAtMs.length }
     return { value: (operations * 1000) / (performance.now() - beganMs), operations, counts }
   }
-  return { run, close: () => client.close() }
+  return { run, totals: () => client.totals(), close: () => client.close() }
 }

@@ -36,7 +36,7 @@ export type ClusterNode = {
   /** Stops the process until `resume`. */
   pause(): void
   resume(): void
-  /** Returns the processor time so far in microseconds, or 0 if the system has no /proc. */
+  /** Returns the processor time of all its runs in microseconds, or 0 if the system has no /proc. */
   cpuMicros(): number
 }
 
@@ -73,19 +73,23 @@ export async function startNode(
     '--repair-rate=1tb',
   ]
   let child = processes.start(process.execPath, words)
+  let killedCpuMicros = 0
   const origin = `http://127.0.0.1:${http}`
   await until(async () => (await fetch(`${origin}/readyz`)).ok, 'A node')
   return {
     port: http,
     origin,
     peerAddress: `127.0.0.1:${peer}`,
-    kill: () => child.kill('SIGKILL'),
+    kill: () => {
+      killedCpuMicros += cpuMicrosOf(child.pid!)
+      child.kill('SIGKILL')
+    },
     start: () => {
       child = processes.start(process.execPath, words)
     },
     pause: () => child.kill('SIGSTOP'),
     resume: () => child.kill('SIGCONT'),
-    cpuMicros: () => cpuMicrosOf(child.pid!),
+    cpuMicros: () => killedCpuMicros + cpuMicrosOf(child.pid!),
   }
 }
 
@@ -119,10 +123,12 @@ async function totalsOf(cluster: readonly ClusterNode[]): Promise<Totals> {
       return Number(/^sunwise_peer_messages_sent_total (\d+)$/m.exec(text)?.[1])
     }),
   )
-  return {
-    'nodes cpu us': cluster.reduce((sum, node) => sum + node.cpuMicros(), 0),
-    'peer messages': messages.reduce((sum, count) => sum + count, 0),
-  }
+  return { ...cpuTotalsOf(cluster), 'peer messages': messages.reduce((sum, count) => sum + count, 0) }
+}
+
+/** Returns the processor time of all nodes so far. */
+export function cpuTotalsOf(cluster: readonly ClusterNode[]): Totals {
+  return { 'nodes cpu us': cluster.reduce((sum, node) => sum + node.cpuMicros(), 0) }
 }
 
 function cpuMicrosOf(processId: number): number {

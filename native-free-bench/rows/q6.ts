@@ -3,14 +3,26 @@ import { inChild } from '../isolate.ts'
 import { valueBytes as usualValueBytes } from '../key-set.ts'
 
 const KiB = 1024
-/** Data of the case with large values, and what is written to the disk at once. */
-const largeBytes = { value: 64 * KiB, data: 256 * KiB * KiB, group: KiB * KiB }
+const MiB = KiB * KiB
 
-/** Small keys show what one costs; large values what the wires and disks give. */
-function caseOf(
-  { scratch, connections, mode, roundMs }: Size,
-  { keys, valueBytes, group }: { readonly keys: number; readonly valueBytes: number; readonly group: number },
-): Case {
+type Load = {
+  readonly keys: number
+  readonly valueBytes: number
+  /** Number of records that the floor syncs together. */
+  readonly group: number
+  readonly operationsPerSecond?: number
+}
+
+/** The client is slower with large values. At its usual rate it would overload two cores by itself. */
+const large: Load = {
+  keys: (256 * MiB) / (64 * KiB),
+  valueBytes: 64 * KiB,
+  group: MiB / (64 * KiB),
+  operationsPerSecond: 50,
+}
+
+function caseOf({ scratch, connections, mode, roundMs }: Size, load: Load): Case {
+  const { keys, valueBytes, group, operationsPerSecond } = load
   const floor = `append, ${group} a sync`
   const size = valueBytes === usualValueBytes ? '' : ` of ${valueBytes / KiB} KiB`
   return {
@@ -30,6 +42,7 @@ function caseOf(
           scratch,
           keys,
           valueBytes,
+          operationsPerSecond,
           inFlight: connections,
           phaseMs: mode === 'smoke' ? 300 : 1000,
         }),
@@ -43,15 +56,16 @@ function caseOf(
   }
 }
 
-/** Q6: a fourth node joins three that hold data and serve. Beside it the disk alone: the same records, a group of them synced at a time. */
+/**
+ * Q6: a fourth node joins three that hold data and serve a client. Small values show the cost per
+ * key, large values the cost per byte. The floor appends the same records to a file.
+ */
 export const row: Row = {
   name: 'Q6',
   title: 'a fourth node joins 3 under load and takes its share',
   group: 'cluster',
   cases: (size) => {
     const small = caseOf(size, { keys: size.writtenKeys, valueBytes: usualValueBytes, group: 256 })
-    if (size.mode === 'smoke') return [small]
-    const { value, data, group } = largeBytes
-    return [small, caseOf(size, { keys: data / value, valueBytes: value, group: group / value })]
+    return size.mode === 'smoke' ? [small] : [small, caseOf(size, large)]
   },
 }
