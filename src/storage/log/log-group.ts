@@ -99,22 +99,35 @@ export function isGroup(u8: Uint8Array, i32: Int32Array, start: number, end: num
 
 /**
  * Returns the sequences in all group headers among `words`, whether or not their groups are
- * complete.
+ * complete. It finds them by the secret, because a group that lost only its magic still has a valid
+ * checksum.
  */
 export function headerSequences(words: Int32Array, seal: LogSeal): Set<number> {
   const sequences = new Set<number>()
-  for (let word = words.indexOf(groupMagic); word >= 0; word = words.indexOf(groupMagic, word + 1)) {
-    if (words[word + 7] === (seal.high | 0)) sequences.add(words[word + 2]! >>> 0)
+  const secret = seal.high | 0
+  for (let word = words.indexOf(secret, 7); word >= 0; word = words.indexOf(secret, word + 1)) {
+    sequences.add(groupSequence(words, (word - 7) * 4))
   }
   return sequences
 }
 
 /**
  * Clears the length of the torn group at `start`. It can then never become valid, but still shows
- * which segment began here.
+ * which segment began here. The sequence is repeated in the place of syncedSequence, because the
+ * next header in this file may be torn in the middle of its own sequence.
  */
 export function cancelGroup(i32: Int32Array, start: number): void {
-  i32[(start >>> 2) + 4] = 0
+  const sequence = claimedSequence(i32, start)
+  const word = start >>> 2
+  i32[word + 2] = sequence
+  i32[word + 4] = 0
+  i32[word + 5] = sequence
+}
+
+/** Returns the sequence in a header that may be torn or cancelled. */
+export function claimedSequence(i32: Int32Array, start: number): number {
+  const repeated = groupBytes(i32, start) === 0 ? groupSyncedSequence(i32, start) : 0
+  return Math.max(groupSequence(i32, start), repeated)
 }
 
 export function groupSequence(i32: Int32Array, start: number): number {

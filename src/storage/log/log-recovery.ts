@@ -19,6 +19,7 @@ import { type RetiredSegment, segmentFileName } from './commit-log.ts'
 import { ControlKind, controlKind, decodeSegmentHead, isControl, type SegmentHead } from './log-control.ts'
 import {
   cancelGroup,
+  claimedSequence,
   endsInMark,
   groupBytes,
   groupHeaderBytes,
@@ -226,7 +227,7 @@ class Recovery {
       if (this.#kept.includes(loaded)) continue
       const word = arena.startOfSegment(loaded.segment) >>> 2
       const words = arena.i32[arena.slabOfSegment(loaded.segment)]!.subarray(word, word + (loaded.bytes >>> 2))
-      for (const sequence of [loaded.retired, ...headerSequences(words, seal)]) {
+      for (const sequence of [loaded.retired, loaded.claimed, ...headerSequences(words, seal)]) {
         if (sequence <= proved + sequenceLeadMax) highest = Math.max(highest, sequence)
       }
     }
@@ -360,7 +361,7 @@ class Recovery {
         continue
       }
       if (i32[start >>> 2] === groupMagic) {
-        loaded.claimed = endsInMark(i32, start) ? Number.POSITIVE_INFINITY : groupSequence(i32, start)
+        loaded.claimed = endsInMark(i32, start) ? Number.POSITIVE_INFINITY : claimedSequence(i32, start)
       }
       this.#readHead(loaded, u8, i32, start)
       loaded.isTorn = loaded.claimed >= 0 && loaded.head === undefined

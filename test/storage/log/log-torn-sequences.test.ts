@@ -1,0 +1,104 @@
+/** Power cuts that hide or garble the sequence of a torn segment. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { segmentFileName } from '../../../src/storage/log/commit-log.ts'
+import { SimDisk, sectorBytes } from '../../sim/sim-disk.ts'
+import { bytesOf, logDirectory, readLog, StoreRig } from '../store-rig.ts'
+
+const pathOf = (segment: number): string => `${logDirectory}/${segmentFileName(segment)}`
+
+/** Writes one group. */
+function write(rig: StoreRig, key: string, value: string, sync = false): void {
+  assert.equal(typeof rig.put(key, bytesOf(value), { sync }), 'number')
+  rig.store.flush()
+}
+
+/**
+ * Runs `work`, which must not sync, and cuts the power. Of all that it wrote, only the bytes from
+ * `from` to `to` of the active file survive. Returns the path of that file.
+ */
+function cutPower(disk: SimDisk, rig: StoreRig, work: () => void, from: number, to?: number): string {
+  const image = disk.snapshot()
+  const { syncs } = rig.store.log
+  work()
+  assert.equal(rig.store.log.syncs, syncs, 'Setup: nothing was synced')
+  const path = pathOf(rig.store.log.activeSegment)
+  const bytes = disk.bytesOf(path)
+  disk.restore(image)
+  disk.crash(new SeededRandom(1))
+  const file = disk.openNow(path)
+  file.writeNow(bytes, from, to ?? bytes.length, from)
+  file.syncNow()
+  file.close()
+  return path
+}
+
+test('Log recovery: a dropped group that lost only its magic does not come back', () => {
+  const disk = new SimDisk()
+  disk.makeDirectoryNow(logDirectory)
+  const base = new StoreRig(disk).open()
+  write(base, '{one}key', 'base', true)
+  base.close()
+
+  // Finds a value with which the next segment's first group ends 4 bytes before a sector does.
+  const image = disk.snapshot()
+  let length = 0
+  let boundary = 0
+  do {
+    length += 4
+    assert.ok(length <= 2 * sectorBytes, 'Setup: there is such a value')
+    const probe = new StoreRig(disk).open()
+    write(probe, '{one}key', 'a'.repeat(length))
+    boundary = probe.store.log.writtenEnd.bytes + 4
+    disk.restore(image)
+  } while (boundary % sectorBytes !== 0)
+
+  const first = new StoreRig(disk).open()
+  const lost = (): void => {
+    write(first, '{one}key', 'a'.repeat(length))
+    write(first, '{one}key', 'dropped')
+  }
+  const path = cutPower(disk, first, lost, boundary)
+
+  const second = new StoreRig(disk).open()
+  assert.equal(second.value('{one}key'), 'base', 'Setup: both writes were dropped')
+  const synced = 's'.repeat(length)
+  write(second, '{one}key', synced, true)
+  assert.equal(second.store.log.writtenEnd.bytes, boundary - 4, 'Setup: the same layout')
+  const reused = cutPower(disk, second, () => write(second, '{one}other', 'unsynced'), 0, boundary)
+  assert.equal(reused, path, 'Setup: the same file')
+
+  assert.equal(new StoreRig(disk).open().value('{one}key'), synced)
+})
+
+test('Log recovery: a header torn within its sequence, over a cancelled one, is not damage', () => {
+  const disk = new SimDisk()
+  disk.makeDirectoryNow(logDirectory)
+  const value = 'x'.repeat(3000)
+  const base = new StoreRig(disk).open()
+  const { log } = base.store
+  let retiredPath = ''
+  while (log.writtenEnd.sequence < 254) {
+    write(base, '{one}key', value, true)
+    while (log.oldest !== undefined && log.hasSuccessor) {
+      retiredPath = pathOf(log.oldest.segment)
+      log.retireOldest(assert.ifError)
+    }
+  }
+  base.close()
+
+  // Segment 255 overwrites both marks of segment 253. Segment 256 gets 9 bytes of its header there.
+  for (const { sequence, keptBytes } of [
+    { sequence: 255, keptBytes: 2 * sectorBytes },
+    { sequence: 256, keptBytes: 9 },
+  ]) {
+    const rig = new StoreRig(disk).open()
+    const path = cutPower(disk, rig, () => write(rig, '{one}key', 'y'.repeat(3000)), 0, keptBytes)
+    assert.equal(rig.store.log.writtenEnd.sequence, sequence, 'Setup: the sequence')
+    assert.equal(path, retiredPath, 'Setup: the file of segment 253 is reused')
+  }
+
+  assert.equal(readLog(disk).error?.message, undefined)
+  assert.equal(new StoreRig(disk).open().value('{one}key'), value)
+})
