@@ -33,6 +33,7 @@ import { createInterface } from 'node:readline'
 import { type TestContext, test } from 'node:test'
 import { SeededRandom } from '../src/base/seeded-random.ts'
 import { type Bug, bugLists, bugsIn, type Catcher } from './bugs/bug.ts'
+import { brokenReaders } from './storage/memory/hunted-reader.ts'
 import { scale, seed } from './tier.ts'
 import { twoAtATime } from './two-at-a-time.ts'
 
@@ -148,6 +149,7 @@ test('Deliberate bugs: each switch has a bug and the reverse, and the build can 
     assert.ok(!/plantedBug|switchOnBug|\bBUG:/.test(rest), `${file}: write BUG: if (plantedBug === 'name') ...`)
   }
   const expected = bugs.filter(({ hasSwitch }) => hasSwitch).map(({ name }) => name)
+  expected.push(...Object.values(brokenReaders).map(({ bug }) => bug))
   assert.deepEqual([...switches].sort(), expected.sort())
 })
 

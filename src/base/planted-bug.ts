@@ -6,7 +6,7 @@
  * them and this file, so the package contains none of it.
  */
 
-/** The name of the bug that is switched on in this thread. Always undefined outside that test. */
+/** The name of the bug that is switched on in this thread. Always undefined outside tests. */
 export let plantedBug: string | undefined
 
 export function switchOnBug(name: string): void {

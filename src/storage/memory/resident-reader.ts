@@ -284,6 +284,7 @@ export class ResidentReader {
     const word = address & slabWordMask
     const segment = (slab << arena.segmentsPerSlabBits) | (word >>> arena.segmentWordBits)
     const generation = Atomics.load(arena.generations, segment)
+    BUG: if (plantedBug === 'does not read the entry again after the generation') address = view[entryWord]!
     if (this.#look(view, entryWord) !== (address | 0)) return ReadResult.contended
     const i32 = arena.i32[slab]!
     const recordBytes = i32[word]! >>> 0
@@ -324,6 +325,9 @@ export class ResidentReader {
    * was current at some moment.
    */
   #isStill(partition: number): boolean {
+    BUG: if (plantedBug === 'does not check the generation after its copy') this.#segment = -1
+    BUG: if (plantedBug === 'does not check the structure version after its probe')
+      this.#structureVersion = this.#partitions[partition * 4]!
     if (this.#weakOrder) {
       if (this.#segment >= 0 && Atomics.add(this.#arena.generations, this.#segment, 0) !== this.#generation)
         return false

@@ -19,6 +19,7 @@ import { Store } from '../../../src/storage/store.ts'
 import { logSecret } from '../seal.ts'
 import { type HuntReport, type HuntRound, hashSeed } from './hunt-reader.ts'
 import { fillValue, type HuntBoard, HuntFlag, isDeletion, keyName, valueBytesMax, valueBytesOf } from './hunt-values.ts'
+import type { ReaderFaults } from './hunted-reader.ts'
 import { workedMs } from './worked-ms.ts'
 
 const bucketId = 3
@@ -249,8 +250,7 @@ class HuntedStore {
 export type HuntOptions = {
   readonly seed: number
   readonly durationMs: number
-  /** Module that exports the `ResidentReader` to test. */
-  readonly readerUrl: string
+  readonly faults: ReaderFaults
 }
 
 /** Sums over all rounds and readers. */
@@ -274,12 +274,12 @@ export type HuntResult = {
  * Hunts until a read is wrong or this thread has used `durationMs` of processor time. There are
  * more threads than cores, so that readers are interrupted during reads.
  */
-export async function hunt({ seed, durationMs, readerUrl }: HuntOptions): Promise<HuntResult> {
+export async function hunt({ seed, durationMs, faults }: HuntOptions): Promise<HuntResult> {
   const random = new SeededRandom(seed)
   const readers = Math.min(8, Math.max(2, availableParallelism()))
   const workers = Array.from(
     { length: readers },
-    () => new Worker(new URL('hunt-reader.ts', import.meta.url), { workerData: { readerUrl } }),
+    () => new Worker(new URL('hunt-reader.ts', import.meta.url), { workerData: faults }),
   )
   const next = <Message>(worker: Worker): Promise<Message> =>
     new Promise((resolve, reject) => {

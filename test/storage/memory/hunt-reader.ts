@@ -1,12 +1,12 @@
 /**
  * A thread that reads random keys from a shard's memory without locks, as fast as it can. It checks
- * each result with hunt-values.ts. The parent names the reader module, so that broken readers can
- * be tested, too.
+ * each result with hunt-values.ts.
  */
 import { parentPort, workerData } from 'node:worker_threads'
 import { KeyHash } from '../../../src/base/key-hash.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfSlot, slotOfKey } from '../../../src/cluster/slots.ts'
+import { ReadResult } from '../../../src/storage/memory/resident-reader.ts'
 import {
   decodeRecord,
   RecordFlag,
@@ -16,6 +16,7 @@ import {
 } from '../../../src/storage/record.ts'
 import type { ShardMemory } from '../../../src/storage/shard-memory.ts'
 import { type HuntBoard, HuntFlag, keyName, lastDeletion, valueBytesMax, versionOfValue } from './hunt-values.ts'
+import { HuntedReader, type ReaderFaults } from './hunted-reader.ts'
 
 /** Sent to a reader at the start of a round. */
 export type HuntRound = {
@@ -43,14 +44,12 @@ export const hashSeed = { low: 77, high: 78 }
 
 if (parentPort !== null) {
   const port = parentPort
-  const { readerUrl } = workerData as { readerUrl: string }
-  const { ResidentReader, ReadResult } = (await import(
-    readerUrl
-  )) as typeof import('../../../src/storage/memory/resident-reader.ts')
+  const faults = workerData as ReaderFaults
 
   const run = ({ round, seed, memory, board, keys, tags, bucketId }: HuntRound): HuntReport => {
     const random = new SeededRandom(seed)
-    const reader = new ResidentReader(memory, process.arch === 'arm64')
+    const hunted = new HuntedReader(memory, faults)
+    const { reader } = hunted
     const staged = new Int32Array(board.staged)
     const published = new Int32Array(board.published)
     const flags = new Int32Array(board.flags)
@@ -155,6 +154,7 @@ if (parentPort !== null) {
         wrong ??= `Key ${key} in round ${round} reads ${problem}; published before: ${before}, seen: ${seen[key]}, staged behind: ${Atomics.load(staged, key)}`
       }
     }
+    if (hits > 0) hunted.assertDelayed()
     return { reads, hits, misses, retries: reader.retries, contended, wrong }
   }
 

@@ -9,8 +9,10 @@ import { isMainThread, parentPort, Worker, workerData } from 'node:worker_thread
 import { KeyHash } from '../../../src/base/key-hash.ts'
 import { Arena, slabWordMask, wordsPerSlabBits } from '../../../src/storage/memory/arena.ts'
 import { chunkBytes, HashIndex } from '../../../src/storage/memory/hash-index.ts'
+import { ReadResult } from '../../../src/storage/memory/resident-reader.ts'
 import { encodeSimple, recordHeaderBytes, recordKeyBytes, simpleRecordBytes } from '../../../src/storage/record.ts'
 import { ControlWord, createShardMemory, type ShardMemory, ShardState } from '../../../src/storage/shard-memory.ts'
+import { HuntedReader, type ReaderFaults } from './hunted-reader.ts'
 import { workedMs } from './worked-ms.ts'
 
 const hashSeed = { low: 21, high: 22 }
@@ -25,7 +27,7 @@ const transients = 3000
 const readers = 3
 const noBytes = new Uint8Array(0)
 
-type Board = { readonly memory: ShardMemory; readonly flags: SharedArrayBuffer; readonly readerUrl: string }
+type Board = { readonly memory: ShardMemory; readonly flags: SharedArrayBuffer; readonly faults: ReaderFaults }
 
 /** Indices into `flags`: the owner has finished, and a reader saw a wrong result. */
 const Flag = { stop: 0, wrong: 1 } as const
@@ -52,10 +54,10 @@ type Entry = { readonly key: Uint8Array; readonly hash: number; readonly address
 const nameOf = (kind: string, index: number): Uint8Array => new TextEncoder().encode(`${kind} ${index}`)
 
 /** Hunts until a read is wrong or this thread has used `durationMs` of processor time. */
-export async function huntShrinks(durationMs: number, readerUrl: string): Promise<ShrinkHunt> {
+export async function huntShrinks(durationMs: number, faults: ReaderFaults): Promise<ShrinkHunt> {
   const owner = new Owner()
   const flags = new SharedArrayBuffer(8)
-  const board: Board = { memory: owner.memory, flags, readerUrl }
+  const board: Board = { memory: owner.memory, flags, faults }
   const words = new Int32Array(flags)
   const workers = Array.from({ length: readers }, () => new Worker(new URL(import.meta.url), { workerData: board }))
   try {
@@ -146,12 +148,10 @@ class Owner {
 
 if (!isMainThread && parentPort !== null && (workerData as Board | null)?.flags !== undefined) {
   const port = parentPort
-  const { memory, flags, readerUrl } = workerData as Board
-  const { ResidentReader, ReadResult } = (await import(
-    readerUrl
-  )) as typeof import('../../../src/storage/memory/resident-reader.ts')
+  const { memory, flags, faults } = workerData as Board
   const words = new Int32Array(flags)
-  const reader = new ResidentReader(memory, process.arch === 'arm64')
+  const hunted = new HuntedReader(memory, faults)
+  const { reader } = hunted
   const hash = new KeyHash(hashSeed)
   const copy = new Int32Array(256)
   const bytes = new Uint8Array(copy.buffer)
@@ -187,6 +187,7 @@ if (!isMainThread && parentPort !== null && (workerData as Board | null)?.flags 
       }
     }
     if (wrong !== undefined) Atomics.store(words, Flag.wrong, 1)
+    if (reads > 0) hunted.assertDelayed()
     return { reads, contended, retries: reader.retries, wrong }
   }
   port.once('message', () => port.postMessage(run()))

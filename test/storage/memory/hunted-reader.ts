@@ -1,0 +1,75 @@
+/** Creates the reader that a hunt tests, with delays at its race windows or with a deliberate bug. */
+import assert from 'node:assert/strict'
+import { switchOnBug } from '../../../src/base/planted-bug.ts'
+import { ResidentReader } from '../../../src/storage/memory/resident-reader.ts'
+import type { ShardMemory } from '../../../src/storage/shard-memory.ts'
+
+/** A delay is a number of spins. 200 spins take about a microsecond. */
+export type ReaderFaults = {
+  /** The name of a `BUG` statement in the reader. */
+  readonly bug?: string
+  /** Delay between finding a chunk in the directory and reading it. */
+  readonly chunkSpins?: number
+  /** Delay before each load of a segment's generation. */
+  readonly generationSpins?: number
+}
+
+export const widenedRaces: ReaderFaults = { chunkSpins: 200, generationSpins: 200 }
+/** A split takes longer than a read, so the reader must wait until the split is over. */
+export const slowerThanSplits: ReaderFaults = { chunkSpins: 10_000 }
+
+export const brokenReaders = {
+  generation: { bug: 'does not check the generation after its copy' },
+  structure: { bug: 'does not check the structure version after its probe', ...slowerThanSplits },
+  entry: { bug: 'does not read the entry again after the generation', ...widenedRaces },
+} as const satisfies Record<string, ReaderFaults>
+
+const { load } = Atomics
+const spinWord = new Int32Array(new SharedArrayBuffer(4))
+
+export class HuntedReader {
+  readonly reader: ResidentReader
+  /** The delays that were asked for and have not happened yet. */
+  readonly #unused = new Set<string>()
+
+  /** Changes `Atomics` and the planted bug for the whole thread. */
+  constructor(memory: ShardMemory, { bug, chunkSpins, generationSpins }: ReaderFaults) {
+    if (bug !== undefined) switchOnBug(bug)
+    if (generationSpins !== undefined) delayLoads(memory.arena.generations, this.#delay('generation', generationSpins))
+    const { index } = memory
+    const chunks = chunkSpins === undefined ? index.chunks : delayViews(index.chunks, this.#delay('chunk', chunkSpins))
+    this.reader = new ResidentReader({ ...memory, index: { ...index, chunks } }, process.arch === 'arm64')
+  }
+
+  /** Fails if the reader never met one of the delays. Call this after it has found keys. */
+  assertDelayed(): void {
+    assert.deepEqual([...this.#unused], [], 'The reader passes the places where it is delayed')
+  }
+
+  #delay(name: string, spins: number): () => void {
+    this.#unused.add(name)
+    return () => {
+      this.#unused.delete(name)
+      for (let spin = spins; spin > 0; spin--) load(spinWord, 0)
+    }
+  }
+}
+
+function delayLoads(buffer: SharedArrayBuffer, delay: () => void): void {
+  Atomics.load = ((view: Int32Array, word: number): number => {
+    if (view.buffer === buffer) delay()
+    return load(view, word)
+  }) as typeof Atomics.load
+}
+
+/** The reader maps the slabs to views. Each access to one of these views is delayed. */
+function delayViews(slabs: readonly SharedArrayBuffer[], delay: () => void): readonly SharedArrayBuffer[] {
+  const map = <View>(viewOf: (slab: SharedArrayBuffer) => View): View[] =>
+    new Proxy(slabs.map(viewOf), {
+      get: (views, index) => {
+        delay()
+        return Reflect.get(views, index)
+      },
+    })
+  return Object.assign([...slabs], { map })
+}
