@@ -52,7 +52,7 @@ export class ClusterClient {
     }
   }
 
-  /** Works for one phase. Returns how many operations succeeded, and adds the others to `failedAtMs`. */
+  /** Works for one phase. Returns how many operations succeeded. Records the time of each failure. */
   async phase(latency: Histogram, failedAtMs: number[]): Promise<number> {
     const { inFlight, phaseMs, operationsPerSecond = 1000 } = this.#options
     const beganMs = performance.now()
@@ -85,7 +85,7 @@ export class ClusterClient {
     return node
   }
 
-  /** Returns the number of keys in the partitions that a node holds. */
+  /** Returns the number of keys that the topology assigns to a node. */
   async keysOf({ origin }: ClusterNode): Promise<number> {
     const { nodeId } = (await (await fetch(`${origin}/v1/cluster`)).json()) as { readonly nodeId: string }
     const { partitions } = (await (await fetch(`${origin}/v1/ring`)).json()) as Ring

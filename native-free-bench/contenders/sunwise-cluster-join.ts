@@ -1,6 +1,7 @@
 /**
  * A fourth node joins three while a client keeps working. The value is the number of keys that it
- * takes over per second, from its start until no data moves. Each round has its own cluster.
+ * takes over per second, from its start until no data moves. Each round has its own cluster. The
+ * nodes' processor time includes their work for the client during the join.
  */
 import { setTimeout as delay } from 'node:timers/promises'
 import { Histogram } from '../../src/base/histogram.ts'
@@ -22,17 +23,18 @@ export function open(options: ClusterClientOptions): Hosted {
       const beganMs = performance.now()
       const joining = client.addNode()
       let endedMs: number | undefined
+      let after = before
       const ended = (async () => {
         const { origin } = await joining
         while (!(await hasSettled(origin, client.nodes.length).catch(() => false))) await delay(20)
       })().finally(() => {
         endedMs = performance.now()
+        after = client.totals()
       })
       const work = async (): Promise<void> => {
         while (endedMs === undefined) await client.phase(disturbed, failedAtMs)
       }
       await Promise.all([ended, work()])
-      const after = client.totals()
       const taken = await client.keysOf(await joining)
       const counts = {
         ...perOperation(before, after, taken),

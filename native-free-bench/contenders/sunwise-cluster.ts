@@ -36,7 +36,7 @@ export type ClusterNode = {
   /** Stops the process until `resume`. */
   pause(): void
   resume(): void
-  /** Returns the processor time of all its runs in microseconds, or 0 if the system has no /proc. */
+  /** Returns the processor time in microseconds, including before restarts. 0 without /proc. */
   cpuMicros(): number
 }
 

@@ -13,7 +13,7 @@ type Load = {
   readonly operationsPerSecond?: number
 }
 
-/** The client is slower with large values. At its usual rate it would overload two cores by itself. */
+/** The client sends fewer operations with large values. Its usual rate would overload two cores. */
 const large: Load = {
   keys: (256 * MiB) / (64 * KiB),
   valueBytes: 64 * KiB,
@@ -25,8 +25,9 @@ function caseOf({ scratch, connections, mode, roundMs }: Size, load: Load): Case
   const { keys, valueBytes, group, operationsPerSecond } = load
   const floor = `append, ${group} a sync`
   const size = valueBytes === usualValueBytes ? '' : ` of ${valueBytes / KiB} KiB`
+  const rate = operationsPerSecond === undefined ? '' : ` at ${operationsPerSecond} op/s`
   return {
-    label: `${countText(keys)} keys${size}, ${connections} in flight, no bound on --repair-rate`,
+    label: `${countText(keys)} keys${size}, ${connections} in flight${rate}, no bound on --repair-rate`,
     unit: 'keys/s',
     higherIsBetter: true,
     isFreshEachRound: true,
