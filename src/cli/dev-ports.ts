@@ -4,18 +4,15 @@
  *   <data directory>/dev.json    { "version": 1, "peerPorts": [40117, 40121, null] }
  *
  * The ports are those of n1, n2 and so on. null is an unknown port. If the port of a node is taken,
- * the node gets a new one, and the others update its address. This needs a majority of them at
- * their known addresses, so only one node may move at a time. A file that is unreadable or has
- * another version counts as empty.
+ * the node gets a new one, and the others update its address. Most nodes must be reachable for
+ * that, so only one port may change at a time. A file that is unreadable or has another version
+ * counts as empty.
  */
 import { existsSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 
-/**
- * Enough to lose two nodes and watch data move. Each node needs memory and threads of the same
- * machine.
- */
+/** Maximum number of nodes. They all share the memory and processors of this machine. */
 export const devNodesMax = 9
 
 /** All nodes run on this machine. */

@@ -36,12 +36,12 @@ export type ListsOptions = {
 
 /** Maximum records checked per turn. Remaining lists wait for the next turn. */
 const visitsMax = 6000
-/** Records checked in a partition while memory and tables are merged, which is slower. */
+/** Maximum records checked per partition if tables are read too, which is slower. */
 const mergesMax = 2000
 const partitionsMax = 256
 /** Cost of visiting an empty partition, in records. */
 const visitsPerPartition = 20
-/** Records checked over several turns before a replica gets its answer. */
+/** Maximum records checked for one answer, over all turns. */
 const visitsPerAnswerMax = 50_000
 /** Lists that fetch blocks at the same time. Each may hold a few hundred KiB. */
 const fetchesMax = 16
@@ -74,7 +74,7 @@ type ListCommand = {
   readonly found: Found
 }
 
-/** Results of earlier turns. Only merged lists span turns. */
+/** Results of earlier turns. Only lists with `isMerged` span turns. */
 type Found = { readonly partitions: number; readonly entries: readonly Uint8Array[]; readonly visits: number }
 
 /** Where an answer, or a turn's part of it, ends. */
@@ -93,13 +93,13 @@ export class Lists {
   readonly #options: ListsOptions
   readonly #lister: KeyLister
   readonly #orders: KeyOrders
-  /**
-   * The next four fields: lists that wait for a turn, lists that wait to fetch blocks, and the
-   * counts of running fetches and unanswered lists.
-   */
+  /** Lists that wait for a turn. */
   readonly #queue: ListCommand[] = []
+  /** Lists that wait to fetch blocks. */
   readonly #toFetch: ListCommand[] = []
+  /** Number of running fetches. */
   #fetches = 0
+  /** Number of lists that have no answer yet. */
   #unanswered = 0
   /** Buffer for encoded entries until they are copied into the reply. */
   readonly #entries = new ByteWriter()
@@ -293,7 +293,7 @@ export class Lists {
     const end = goesOn === ListEnd.afterLastRecord ? keyOf(chosen.at(-1)!) : stoppedAt
     const visits = found.visits + visited
     const covered = found.partitions + index
-    // Only merged answers may span several turns. The others must be snapshots.
+    // An answer must be a snapshot, unless it will be merged with those of other replicas.
     if (isFinal || !wanted.isMerged || bytes >= wanted.bytesMax || visits >= visitsPerAnswerMax) {
       this.#unanswered--
       const parts = [...found.entries, entries]

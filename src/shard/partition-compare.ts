@@ -162,8 +162,8 @@ export class PartitionCompare {
       if (typeof stable === 'string') throw malformed(stable)
       this.#store.partitions.trees.joinStable(partition, stable)
     }
-    // Attest nothing that is not on stable storage. If it were lost, other replicas would already
-    // have forgotten its deletes. A replica that lost data cannot attest anything either.
+    // Attest only synced writes, because other replicas then discard the tombstones among them. A
+    // replica that lost data cannot attest anything.
     const mayAttest = this.#store.isDurable && this.#store.partitions.fenceOf(partition) === 0
     const attested = mayAttest ? clock.encode(this.#actors) : nothing
     const stable = encodeStable(this.#store.partitions.trees.stableOf(partition), this.#actors)

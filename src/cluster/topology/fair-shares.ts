@@ -49,7 +49,7 @@ export function zoneSpreadOf(members: readonly PlacementMember[], copies: number
 }
 
 /**
- * Returns the load of the fullest of `members` equal nodes, relative to its fair share. No
+ * Returns the fullest node's load divided by its fair share, if all nodes have the same weight. No
  * placement can do better, because a replica cannot be split.
  */
 export function leastUnevenness(members: number, copies: number, partitions: number = Limits.partitions): number {

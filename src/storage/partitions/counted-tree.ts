@@ -1,5 +1,5 @@
 /**
- * The hash tree of a partition, built from its records. Each record adds its summand
+ * The hash tree of a partition, built from its records. Each record adds its hash
  * (record-summand.ts) to a leaf. Records that any replica may have forgotten are left out
  * (forgettable.ts). Records that become forgettable later are removed from the tree
  * (leaving-list.ts).

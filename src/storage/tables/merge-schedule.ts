@@ -3,11 +3,12 @@
  * class decides whether one may start now. It tracks the running and the postponed merges, and
  * limits their size when disk space is low. It has no thread.
  *
- *   postponed    until
- *   all merges   the pause after a failure ends, and suspect tables are checked
- *   too large    the disk may have space again: even the smallest merge of the range did not fit
- *   over limit   the inputs change or a day passes: the output would exceed the maximum table size
- *   resting      ten minutes pass: a rewrite of the table removed almost nothing
+ * After a failure, all merges pause, and they wait until suspect tables are checked. Single merges
+ * are postponed for three reasons:
+ *
+ *   too large    Even the smallest merge of the range does not fit on the disk. It waits for space.
+ *   over limit   The output would exceed the maximum table size. It waits a day, or for new inputs.
+ *   resting      A rewrite of the table removed almost nothing. The next one waits ten minutes.
  *
  * A merge keeps tombstones that an absent replica still needs. Once all replicas have all writes
  * from before that merge, the table is rewritten without the tombstones.
@@ -72,11 +73,11 @@ const countPauseMs = { full: 1_000, atRest: 20_000 } as const
 /** Pause after a failed job. It doubles with each further failure. */
 const retryMs = { first: 1_000, max: 60_000 } as const
 const picksEveryMs = 5_000
-/** Lower limits for dead data on a full disk, where writes wait for space. */
+/** On a full disk, writes wait for space. So merges start at smaller shares of dead data. */
 const fullDisk = { deadShareMax: 0.05, idleDeadShareMax: 0.02, rewriteShare: 0.02 } as const
 /** Share of the free disk space that one merge may write. */
 const sliceRoomShare = 1 / 4
-/** Share of the free space on a full disk for merges that free none. */
+/** On a full disk, a merge that frees little may use this share of the free space. */
 const tidyRoomShare = 1 / 4
 const debtMuch = 0.5
 const picksPerStep = 8
@@ -120,7 +121,7 @@ export class MergeSchedule {
   #overLimit: { readonly merge: Compaction; readonly againAtMs: number }[] = []
   /** Tables whose rewrite removed almost nothing, and when they may be rewritten again. */
   readonly #resting = new Map<string, number>()
-  /** Wall-clock time at which this run wrote each table. Infinite if the rewrite did not help. */
+  /** Wall-clock time at which this process wrote each table. Infinite if the rewrite did not help. */
   readonly #writtenMs = new Map<string, number>()
   /** All other tables were written before this time. */
   #beganMs = Number.POSITIVE_INFINITY
@@ -359,7 +360,7 @@ export class MergeSchedule {
   }
 }
 
-/** Whether every partition of a row still has the row's table. */
+/** Whether all partitions in the row's range still use its table. */
 function isPresent({ tableId, firstPartition, endPartition }: TableRow, rows: TableRows): boolean {
   for (let partition = firstPartition; partition < endPartition; partition++) {
     if (!rows.rowsOf(partition).some((row) => row.tableId === tableId)) return false
