@@ -65,6 +65,20 @@ function checkEnding(ending: Ending, what: string): void {
   assert.notEqual(failure, 'INTERNAL', `${what}: ${ending.said}`)
 }
 
+/**
+ * Reads all keys back. The fault may come only now, and end a shard or the process. If that was the
+ * only problem, waits for the shard and reads again.
+ */
+async function readBackAroundFault(server: ServerProcess, witness: Witness): Promise<string[]> {
+  const wrong = await readBack(server, witness).catch(() => undefined)
+  if (wrong !== undefined) {
+    const metRestart = wrong.length > 0 && wrong.every((problem) => problem.includes('"SHARD_UNAVAILABLE"'))
+    if (!metRestart) return wrong
+  }
+  await server.untilServing()
+  return server.isGone ? [] : await readBack(server, witness)
+}
+
 async function lifeWithFault(scenario: Scenario, nth: number, code: string): Promise<string> {
   const what = `${scenario.name}, call ${nth} failing with ${code} (seed ${seed})`
   const data = join(root, 'data')
@@ -77,11 +91,7 @@ async function lifeWithFault(scenario: Scenario, nth: number, code: string): Pro
     await work(server, witness)
     if (!server.isGone) await server.untilServing()
     if (!server.isGone) {
-      // The fault can still end a shard or the process at this point.
-      const wrong = await readBack(server, witness).catch(async () => {
-        await server.untilServing()
-        return server.isGone ? [] : await readBack(server, witness)
-      })
+      const wrong = await readBackAroundFault(server, witness)
       assert.deepEqual(wrong, [], `${what}, still running: ${server.said}`)
     }
     server.signal('SIGTERM')
