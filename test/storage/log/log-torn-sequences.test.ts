@@ -100,5 +100,8 @@ test('Log recovery: a header torn within its sequence, over a cancelled one, is 
   }
 
   assert.equal(readLog(disk).error?.message, undefined)
-  assert.equal(new StoreRig(disk).open().value('{one}key'), value)
+  const last = new StoreRig(disk).open()
+  assert.equal(last.value('{one}key'), value)
+  write(last, '{one}key', 'next')
+  assert.ok(last.store.log.writtenEnd.sequence > 255, 'The sequence of the cancelled segment is not used again')
 })
