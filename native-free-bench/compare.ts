@@ -1,7 +1,8 @@
 /**
  * Compares this checkout with another one, in interleaved rounds of the same rows.
  *
- *     npm run bench:compare -- OTHER_CHECKOUT [ROW ...] [--rounds 15] [--starts 3] [--case TEXT]
+ *     node native-free-bench/compare.ts OTHER_CHECKOUT [ROW ...] [--rounds 15] [--starts 3]
+ *       [--case TEXT]
  *
  * Prints the median ratio of this checkout to the other, for the row's result and for the processor
  * time per operation. Run `npm ci` in the other checkout first.

@@ -1,6 +1,7 @@
 /**
  * What the small parts of the hot paths cost alone, in one thread, with everything in cache: for finding out where the time of a
- * row goes. `npm run bench:micro [pattern]`. These figures are not gated and stand in no table.
+ * row goes. `node native-free-bench/micro.ts [pattern]`. These figures are not gated and stand in
+ * no table.
  */
 import { Bench } from 'tinybench'
 import { crc16 } from '../src/base/crc16.ts'

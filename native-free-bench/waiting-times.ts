@@ -1,7 +1,7 @@
 /**
  * Measures how long a new user waits for the first correct answer, and how fast a new cluster is.
  *
- *     npm run bench:waiting [-- NAME ... --rounds N]
+ *     node native-free-bench/waiting-times.ts [NAME ... --rounds N]
  *
  * Every round runs the built package in new processes, on an empty data directory.
  */
@@ -123,6 +123,7 @@ const { values, positionals } = parseArgs({
   allowPositionals: true,
   options: { rounds: { type: 'string', default: '7' } },
 })
+execFileSync(process.execPath, [join(root, 'deploy', 'build.ts')], { stdio: 'inherit' })
 // Not in the system's temporary directory: that may be memory, where syncs cost nothing.
 const results = join(import.meta.dirname, 'results', 'latest')
 mkdirSync(results, { recursive: true })

@@ -33,7 +33,7 @@ function bytesOfWrite(number: number, bytes: number): Buffer {
 }
 
 test('A store larger than its memory agrees with a map and LMDB after random operations (slow)', {
-  timeout: 120_000 * Math.max(1, scale),
+  timeout: 120_000 * scale,
 }, async (t) => {
   t.diagnostic(`SUNWISE_TEST_SEED=${seed}`)
   const random = new SeededRandom(seed)

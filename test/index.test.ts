@@ -1124,7 +1124,7 @@ class Modelled {
 }
 
 test('Store behaves like a map of version sets across restarts with any number of shards (slow)', {
-  timeout: 600_000 * Math.max(1, scale),
+  timeout: 600_000 * scale,
 }, async () => {
   const dir = newDirectory()
   let opened = await openAt(dir)

@@ -4,7 +4,7 @@
  *     npm run t -- src/storage/store.ts
  *
  * A test is near if few imports lead from it to the file. For files of `src/storage/`, only tests
- * of `test/storage/` run, if there are any. Tests with names that end in `(slow)` do not run.
+ * of `test/storage/` run, if there are any. Slow tests do not run.
  */
 import { spawnSync } from 'node:child_process'
 import { existsSync, globSync, readFileSync } from 'node:fs'
@@ -16,7 +16,7 @@ const testsMax = 6
 
 /** Maps each file to the files that import it, or that start it as a thread or process. */
 function usersOfFiles(): ReadonlyMap<string, readonly string[]> {
-  const uses = globSync('{src,test,scripts,native-free-bench}/**/*.ts', { cwd: root }).flatMap((user) => {
+  const uses = globSync('{src,test,docs,native-free-bench}/**/*.ts', { cwd: root }).flatMap((user) => {
     const text = readFileSync(join(root, user), 'utf8')
     const used = new Set([...text.matchAll(/'(\.\.?\/[^'\n]+\.ts)'/g)].map(([, path]) => path!))
     return [...used].map((path) => ({ user, file: normalize(join(dirname(user), path)) }))
@@ -60,8 +60,7 @@ function main(given: readonly string[]): number {
     return 1
   }
   console.log(`The ${chosen.length} nearest of ${tests.length} test files:\n  ${chosen.join('\n  ')}`)
-  const command = ['run', '-s', 'test:files', '--', '--test-skip-pattern=\\(slow\\)$', ...chosen]
-  const { status } = spawnSync('npm', command, { cwd: root, stdio: 'inherit' })
+  const { status } = spawnSync(process.execPath, ['test/suite.ts', 'fast', ...chosen], { cwd: root, stdio: 'inherit' })
   return status ?? 1
 }
 

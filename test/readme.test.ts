@@ -265,6 +265,8 @@ test('The configuration files of docs/configuration.md are valid', () => {
 test('Every command, script, flag, variable and metric that the pages name exists', async () => {
   for (const [, script] of text.matchAll(/npm run (?:-s )?([a-z][a-z:]*)/g))
     assert.ok(manifest.scripts[script!], `There is no script ${script}`)
+  for (const [, file] of text.matchAll(/\bnode ((?:test|docs|deploy|native-free-bench)\/[\w/.-]+\.ts)/g))
+    assert.ok(existsSync(join(root, file!)), `There is no file ${file}`)
   const commands = await commandNames()
   const shell = ['sh', 'console'].flatMap((language) => blocksOf(text, language)).join('\n')
   const called = [...shell.matchAll(/^(?:\$ )?sunwise ([a-z]+)/gm)].map((match) => match[1]!)
@@ -291,7 +293,12 @@ test('Every command, script, flag, variable and metric that the pages name exist
     const isKnown = flags.has(flag) || foreign.includes(flag) || new RegExp(`\\b${flag.slice(2)}: \\{`).test(options)
     assert.ok(isKnown, `There is no flag ${flag}`)
   }
-  const variables = [...Object.values(SettingTable).map(({ env }) => env), CONFIG_VARIABLE, 'SUNWISE_TEST_SEED']
+  const variables = [
+    ...Object.values(SettingTable).map(({ env }) => env),
+    CONFIG_VARIABLE,
+    'SUNWISE_TEST_SEED',
+    'SUNWISE_TEST_SCALE',
+  ]
   for (const [variable] of text.matchAll(/SUNWISE_[A-Z_]+/g)) assert.ok(variables.includes(variable), variable)
   const sources = ['host/metrics.ts', 'host/member/member-board.ts', 'server/http/counters.ts'].map((name) =>
     readFileSync(join(root, 'src', name), 'utf8'),

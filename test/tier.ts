@@ -1,19 +1,18 @@
 /**
- * Size and seed of the random tests.
+ * The two tiers of tests, and the size and seed of the random ones.
  *
  * By default, every run draws the same cases, so that a commit always has the same result. Longer
- * runs draw more and different cases: SUNWISE_TEST_SCALE multiplies their number, and
- * SUNWISE_TEST_SEED sets the seed (`new` for a random one).
+ * runs by hand draw more and different cases: SUNWISE_TEST_SCALE multiplies their number, and
+ * SUNWISE_TEST_SEED sets the seed. Neither may decide whether a test runs.
  */
-import { randomInt } from 'node:crypto'
+
+/** A test or suite with such a title is slow. All other tests are part of `npm test`. */
+export const slowTitle = / \(slow\)$/
 
 export const scale = Number(process.env['SUNWISE_TEST_SCALE'] ?? 1)
 
-const asked = process.env['SUNWISE_TEST_SEED'] ?? '1'
-export const seed = asked === 'new' ? randomInt(2 ** 31) : Number(asked)
+export const seed = Number(process.env['SUNWISE_TEST_SEED'] ?? 1)
 
-/**
- * First seed of the simulations. Runs with different SUNWISE_TEST_SEED use different ranges.
- * SUNWISE_TEST_FIRST_SEED overrides it.
- */
-export const firstSeed = Number(process.env['SUNWISE_TEST_FIRST_SEED'] ?? seed * 1_000_000)
+// With NaN or 0, most loops would end before their first case, and pass.
+if (!(scale >= 1) || !Number.isSafeInteger(seed))
+  throw new Error('SUNWISE_TEST_SCALE must be at least 1, and SUNWISE_TEST_SEED must be an integer')

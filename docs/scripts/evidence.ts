@@ -28,29 +28,29 @@ const kinds: readonly Kind[] = [
   },
   {
     run: 'ring-sweep',
-    what: 'Simulated clusters under faults (`npm run sim:sweep`)',
+    what: 'Simulated clusters under faults (`node test/sim/sweep.ts`)',
     text: (runs) => `${sum(runs, 'seeds')} seeds, ${sum(runs, 'ops')} operations, ${faultsOf(runs)} faults`,
   },
   {
     run: 'table-sweep',
-    what: 'A simulated node crashes at every disk call (`npm run test:sweep`)',
+    what: 'A simulated node crashes at every disk call (`node test/storage/tables/table-sweep.ts`)',
     text: (runs) => `${sum(runs, 'crashes')} crashes`,
   },
   {
     run: 'torture',
-    what: 'Nodes are killed, paused, cut off, wiped and replaced under load (`npm run torture`)',
+    what: 'Nodes are killed, paused, cut off, wiped and replaced under load (`node test/torture/torture.ts`)',
     text: (runs) =>
       `${sum(runs, 'rounds')} rounds, ${faultsOf(runs)} faults, ${sum(runs, 'acked')} acknowledged writes`,
   },
   {
     run: 'soak',
-    what: 'Ten times as much data as memory, with kills and restarts (`npm run soak`)',
+    what: 'Ten times as much data as memory, with kills and restarts (`node test/soak/soak.ts`)',
     text: (runs) =>
       `${sum(runs, 'lives')} starts, ${sum(runs, 'kills')} kills, ${sum(runs, 'acknowledgedWrites')} acknowledged writes`,
   },
   {
     run: 'large',
-    what: 'A large store is loaded, backed up, restored and compared (`npm run soak:large`)',
+    what: 'A large store is loaded, backed up, restored and compared (`node test/soak/large.ts`)',
     text: (runs) => {
       const last = latest(runs)
       return `latest run: ${thousands(last['records'])} records with ${mebibytes(last['memoryBytes'])} of memory, ${thousands(last['loadPerSecond'])} puts/s, ${thousands(last['readsPerSecond'])} gets/s, restart in ${thousands(last['restartMs'])} ms`

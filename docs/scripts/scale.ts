@@ -18,7 +18,7 @@ export type ScaleEvidence = {
   readonly placement: readonly PlacementFigures[]
 }
 
-/** The file docs/evidence/repair.json, which `npm run sim:repair` writes. */
+/** The file docs/evidence/repair.json, which `node test/sim/ring/repair-cost.ts` writes. */
 export type RepairEvidence = {
   readonly at: string
   readonly commit: string

@@ -1,4 +1,4 @@
-/** The form of a deliberate bug. ../deliberate-bugs.test.ts explains how to add and run one. */
+/** The form of a deliberate bug. ../deliberate-bugs.test.ts explains how to add one. */
 import { globSync } from 'node:fs'
 
 /** A test, by file and name. */

@@ -4,7 +4,7 @@
  * down, which must not bring them back. Finally every record is read through every node, from one
  * replica each. The demo prints "every record verified: N", or exits with code 1.
  *
- *     npm run demo:cluster -- [--records N]
+ *     node test/demo/cluster-demo.ts [--records N]
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'

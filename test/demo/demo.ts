@@ -4,7 +4,7 @@
  * directory. Every acknowledged write must be there, and nothing else may have changed. The demo
  * prints "every record verified: N", or exits with code 1.
  *
- *     npm run demo -- [--records N]
+ *     node test/demo/demo.ts [--records N]
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'

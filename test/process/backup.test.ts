@@ -60,7 +60,7 @@ async function run(...words: readonly string[]): Promise<Ended> {
 }
 
 test('sunwise backup: killing the backup process or the server under load damages no backup (slow)', {
-  timeout: 300_000 * Math.max(1, scale),
+  timeout: 300_000 * scale,
 }, async (context) => {
   const root = mkdtempSync(join(tmpdir(), 'sunwise-backup-process-'))
   const [data, backups] = [join(root, 'data'), join(root, 'backups')]

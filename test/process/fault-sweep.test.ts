@@ -129,7 +129,7 @@ async function prepared(): Promise<{ readonly from: string; readonly witness: Wi
 }
 
 test('One failed file system call loses no acknowledged write and never ends the server silently (slow)', {
-  timeout: 240_000 * Math.max(1, scale),
+  timeout: 240_000 * scale,
 }, async (context) => {
   const random = new SeededRandom(seed)
   const { from, witness } = await prepared()

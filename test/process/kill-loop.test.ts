@@ -47,7 +47,7 @@ function appendToLedger(facts: object): void {
 }
 
 test(`Server: ${kills} kills under load lose nothing acknowledged and revive nothing deleted (slow)`, {
-  timeout: 400_000 * Math.max(1, scale),
+  timeout: 400_000 * scale,
 }, async (context) => {
   const directory = mkdtempSync(join(tmpdir(), 'sunwise-kill-'))
   const witness = new Witness()
@@ -101,7 +101,7 @@ test(`Server: ${kills} kills under load lose nothing acknowledged and revive not
 })
 
 test(`Server: ${kills} kills while data goes to tables, and tables are merged, lose nothing and revive nothing (slow)`, {
-  timeout: 400_000 * Math.max(1, scale),
+  timeout: 400_000 * scale,
 }, async (context) => {
   const directory = mkdtempSync(join(tmpdir(), 'sunwise-tables-'))
   const witness = new Witness()

@@ -1,7 +1,7 @@
 /**
  * Tests a cluster of real processes: one is killed, one paused and one cut off while clients write
  * through all of them. Also tests the checker of such runs, which must find every violation. Longer
- * runs with more faults: `npm run torture`.
+ * runs with more faults: `node test/torture/torture.ts`.
  */
 import assert from 'node:assert/strict'
 import { after, test } from 'node:test'

@@ -2,7 +2,7 @@
  * Measures membership and placement at several sizes, in simulation. Seeds are fixed, so the same
  * sources give the same figures.
  *
- * `npm run sim:scale` writes docs/evidence/scale.json and the chart docs/evidence/scale.svg.
+ * `node test/sim/scale.ts` writes docs/evidence/scale.json and the chart docs/evidence/scale.svg.
  * `node docs/scripts/readme.ts --tables` then updates docs/simulator.md.
  */
 import { writeFileSync } from 'node:fs'

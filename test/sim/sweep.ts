@@ -1,7 +1,7 @@
 /**
  * Runs many seeds of the simulated ring on all cores:
  *
- *   npm run sim:sweep -- [--seeds 10000] [--ops 2000] [--first 0] [--threads 2] [--minutes N]
+ *   node test/sim/sweep.ts [--seeds 10000] [--ops 2000] [--first 0] [--threads 2] [--minutes N]
  *
  * With `--minutes`, no seed starts after that time, and the summary says how many were run. Prints
  * each seed with a violation and the command to run it alone. The last line is JSON, which is also
@@ -13,6 +13,7 @@ import { appendFileSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
+import { setFlagsFromString } from 'node:v8'
 import { isMainThread, parentPort, Worker, workerData } from 'node:worker_threads'
 import { sourceUnderTest } from '../source-under-test.ts'
 import { profileOf } from './ring/profile.ts'
@@ -98,6 +99,8 @@ async function sweep(
       worker.on('error', (error) => reject(new Error(`A thread ended in the seeds ${given}`, { cause: error })))
       give()
     })
+  // Simulations make much short-lived garbage. These sizes apply to the threads that start now.
+  setFlagsFromString('--min-semi-space-size=32 --max-semi-space-size=64')
   await Promise.all(Array.from({ length: threads }, runThread))
   const seconds = (performance.now() - beganMs) / 1000
   const facts = {

@@ -1,7 +1,7 @@
 /**
  * Tests one store with far more records than fit into memory:
  *
- *   npm run soak:large -- [--records N] [--memory MIB] [--seed S]
+ *   node test/soak/large.ts [--records N] [--memory MIB] [--seed S]
  *
  *   load      Writes records of 16 + 100 bytes in batches.
  *   settle    Waits until all merges are done.
@@ -439,7 +439,7 @@ function planOf(): Plan | undefined {
 
 const plan = planOf()
 if (plan === undefined) {
-  process.stderr.write('Usage: npm run soak:large -- [--records N, in thousands] [--memory MIB] [--seed S]\n')
+  process.stderr.write('Usage: node test/soak/large.ts [--records N, in thousands] [--memory MIB] [--seed S]\n')
   process.exit(2)
 }
 // Read before the run, since the working tree may change during it.

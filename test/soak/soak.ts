@@ -1,5 +1,5 @@
 /**
- * Soak test: `npm run soak -- --minutes N [--seed S] [--shards N] [--times N]`
+ * Soak test: `node test/soak/soak.ts --minutes N [--seed S] [--shards N] [--times N]`
  *
  * Runs a server with far more data than memory under mixed load. The server is stopped, killed and
  * restarted with other numbers of shards. At the end, all data is read back by get and by list.
@@ -405,7 +405,9 @@ function planOf(): Plan | undefined {
 
 const plan = planOf()
 if (plan === undefined) {
-  process.stderr.write('Usage: npm run soak -- [--minutes N] [--seed S] [--shards N at most] [--times N the memory]\n')
+  process.stderr.write(
+    'Usage: node test/soak/soak.ts [--minutes N] [--seed S] [--shards N at most] [--times N the memory]\n',
+  )
   process.exit(2)
 }
 // Read before the run, because files may change meanwhile.

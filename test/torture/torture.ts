@@ -1,6 +1,6 @@
 /**
- * `npm run torture -- --minutes N [--nodes 3|5] [--seed S] [--faults a,b]` tests a cluster of real
- * processes under faults and load (torture-run.ts).
+ * `node test/torture/torture.ts --minutes N [--nodes 3|5] [--seed S] [--faults a,b]` tests a
+ * cluster of real processes under faults and load (torture-run.ts).
  *
  * The seed determines the faults and the workload, but not their exact timing, so a seed does not
  * reproduce a run exactly. A summary is appended to docs/evidence/runs.jsonl.
@@ -52,7 +52,7 @@ function planOf(): Plan | undefined {
 
 const plan = planOf()
 if (plan === undefined) {
-  const usage = 'Usage: npm run torture -- [--minutes N] [--nodes 3 to 9] [--seed S] [--faults a,b]'
+  const usage = 'Usage: node test/torture/torture.ts [--minutes N] [--nodes 3 to 9] [--seed S] [--faults a,b]'
   process.stderr.write(`${usage}\nFaults: ${tortureFaults.join(', ')}\n`)
   process.exit(2)
 }

@@ -1,6 +1,6 @@
 /**
  * Compares the balance and data movement of placement with two simpler schemes, for many cluster
- * sizes. `npm run sim:scale` records the results (test/sim/scale.ts).
+ * sizes. `node test/sim/scale.ts` records the results.
  */
 import { KeyHash } from '../../../src/base/key-hash.ts'
 import { slotOfKey } from '../../../src/cluster/slots.ts'

@@ -85,7 +85,7 @@ test('fairShares(): shares follow the weights as far as zones and distinct nodes
   assert.deepEqual(zoneSpreadOf(membersOf(5, false, 2), 3), { copies: 3, full: 1 })
 })
 
-const nodeCounts = scale < 1 ? [4, 5, 12, 48] : [4, 5, 8, 12, 24, 48, 100, 300]
+const nodeCounts = [4, 5, 8, 12, 24, 48, 100, 300]
 
 test('place(): replicas are distinct, spread over zones, and independent of member order', () => {
   const property = fc.property(clusterOf, ({ members, copies }) => {

@@ -12,7 +12,7 @@ import { scale } from '../../tier.ts'
 import type { Role, Traffic } from './ring-peer.ts'
 import { CheckingConsumer, consume, Draw, defaultTraffic, messageBytesMax, Peer, pause, produce } from './ring-peer.ts'
 
-const deadline = { timeout: 60_000 * Math.max(1, scale) }
+const deadline = { timeout: 60_000 * scale }
 const MiB = 1 << 20
 
 const runs: readonly { readonly name: string; readonly capacityBytes: number; readonly traffic: Partial<Traffic> }[] = [

@@ -9,7 +9,6 @@ import type { TopologyChange } from '../../../src/cluster/topology/proposals.ts'
 import { changeMembers, deleteBucket, putBucket } from '../../../src/cluster/topology/transitions.ts'
 import { emptySet } from '../../../src/replication/replica/local-shards.ts'
 import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
-import { scale } from '../../tier.ts'
 import { askForChange, RingClient } from './ring-client.ts'
 import { idOf, RingSim, type RingSimOptions } from './ring-sim.ts'
 import { Channel, tap } from './ring-tap.ts'
@@ -150,7 +149,7 @@ test('Buckets: deleting a bucket removes all its data, and a new one of the same
 
 test('Buckets: a bucket with fewer replicas loses no keys when a node leaves', () => {
   const scattered = Array.from({ length: 200 }, (_, index) => `{${index}}key`)
-  for (const n of scale < 1 ? [2] : [1, 2]) {
+  for (const n of [1, 2]) {
     // No exchanges during this test.
     const quiet = { nodes: 5, exchangeRestMs: 1e9 }
     const { client, sim } = ring(`fewer ${n}`, { ...quiet, keys: scattered })

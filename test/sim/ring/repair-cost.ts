@@ -2,7 +2,7 @@
  * Measures the network traffic of repair. Two replicas hold 10,000 keys in 16 partitions, and some
  * keys differ. The result is the number of bytes sent until the replicas are equal.
  *
- * `npm run sim:repair` writes docs/evidence/repair.json.
+ * `node test/sim/ring/repair-cost.ts` writes docs/evidence/repair.json.
  * `node docs/scripts/readme.ts --tables` then updates docs/simulator.md.
  */
 import assert from 'node:assert/strict'

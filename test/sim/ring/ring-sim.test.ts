@@ -3,14 +3,13 @@ import { test } from 'node:test'
 import { decodePeerMessage, encodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { decodeSet } from '../../../src/versions/set-codec.ts'
-import { firstSeed, scale } from '../../tier.ts'
+import { seed as firstSeed, scale } from '../../tier.ts'
 import { clientsOf, profileOf } from './profile.ts'
 import { faultKinds, losingKinds, RingSim, type RingSimOptions } from './ring-sim.ts'
 import { Channel, tap } from './ring-tap.ts'
 import type { SimNode } from './sim-node.ts'
 
-/** Operations per seed. The everyday run uses half as many. */
-const sweepOperations = scale < 1 ? 100 : 200
+const sweepOperations = 200
 
 function run(options: Partial<RingSimOptions> & { readonly seed: string }): RingSim {
   const sim = new RingSim({
@@ -63,12 +62,9 @@ test('RingSim: all faults together cause no lost writes, resurrected deletes or 
   assert.ok(acked > 60 * 40 * scale, `${acked} writes were acknowledged`)
 })
 
-for (const hundred of [1, 2, 3]) {
-  test(`RingSim: seeds of the sweep break no promise (hundred ${hundred} of 3)`, () => {
-    const seeds = 100 * Math.max(1, scale)
-    sweep(firstSeed + (hundred - 1) * seeds, seeds)
-  })
-}
+test('RingSim: seeds of the sweep break no promise', () => sweep(firstSeed, 100 * scale))
+
+test('RingSim: further seeds of the sweep break no promise (slow)', () => sweep(firstSeed + 100 * scale, 200 * scale))
 
 test('RingSim: sloppy quorums lose no acknowledged writes (slow)', () => {
   for (let seed = 0; seed < 20 * scale; seed++) run({ seed: `sloppy ${seed}`, nodes: 4 + (seed % 4), sloppy: true })

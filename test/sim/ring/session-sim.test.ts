@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { SunwiseError } from '../../../src/base/errors.ts'
-import { firstSeed, scale } from '../../tier.ts'
+import { seed as firstSeed, scale } from '../../tier.ts'
 import { clientsOf } from './profile.ts'
 import { RingClient } from './ring-client.ts'
 import { changeKinds, faultKinds, RingSim, type RingSimOptions } from './ring-sim.ts'

@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { firstSeed, scale } from '../../tier.ts'
+import { seed as firstSeed, scale } from '../../tier.ts'
 import { profileOf } from './profile.ts'
 import { changeKinds, faultKinds, losingKinds, RingSim, type RingSimOptions } from './ring-sim.ts'
 

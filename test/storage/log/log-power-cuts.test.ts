@@ -7,7 +7,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { SimCrash, SimDisk } from '../../sim/sim-disk.ts'
-import { firstSeed, scale } from '../../tier.ts'
+import { seed as firstSeed, scale } from '../../tier.ts'
 import { bytesOf, decodeLogged, logDirectory, readLog, StoreRig, textOf } from '../store-rig.ts'
 
 type Write = { readonly number: number; readonly sequence: number }

@@ -106,7 +106,7 @@ test('FrameCache keeps pieces that are read often and evicts those read once', (
 })
 
 test('FrameCache never returns torn or wrong pieces to concurrent threads', {
-  timeout: 60_000 * Math.max(1, scale),
+  timeout: 60_000 * scale,
 }, async (t) => {
   const memory = createFrameCacheMemory(16 * frameBytes, frameBytes)
   const own = new FrameCache(memory)
@@ -126,7 +126,7 @@ test('FrameCache never returns torn or wrong pieces to concurrent threads', {
     own.grow()
   }
   // A busy machine starts threads slowly. Wait until each of them has done some work.
-  const untilMs = performance.now() + 30_000 * Math.max(1, scale)
+  const untilMs = performance.now() + 30_000 * scale
   while ([1, 2, 3].some((seed) => Atomics.load(words, seed) <= 1000) && performance.now() < untilMs)
     await new Promise((resolve) => setTimeout(resolve, 50))
   Atomics.store(words, 0, 1)

@@ -31,7 +31,7 @@ const disks = [
   [2, 4096, 128],
   [2, 6144, 192],
 ] as const
-for (const [shards, capacityKiB, reserveKiB] of disks.slice(0, scale > 1 ? 3 : 2)) {
+for (const [shards, capacityKiB, reserveKiB] of disks) {
   const disk = `${capacityKiB} KiB with a reserve of ${reserveKiB}`
   test(`${shards} shards fill a disk of ${disk}: growth is refused, deletes go on, merges make room, writes are taken again (slow)`, () => {
     const rig = new DiskFullRig({

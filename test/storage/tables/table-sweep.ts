@@ -1,7 +1,7 @@
 /**
- * `npm run test:sweep [-- --threads N]` runs the workload of table-run.ts once for each possible
- * crash: at every disk call and every catalog commit, by power cut and by process crash.
- * table-faults.test.ts tries a sample of these.
+ * `node test/storage/tables/table-sweep.ts [--threads N]` runs the workload of table-run.ts once
+ * for each possible crash: at every disk call and every catalog commit, by power cut and by process
+ * crash. table-faults.test.ts tries a sample of these.
  *
  * Prints each crash that lost data, then a summary as one line of JSON, which is also appended to
  * docs/evidence/runs.jsonl. Exit codes: 0 if nothing was lost, 1 if something was, 2 for invalid
@@ -99,6 +99,6 @@ function threadsOf(): number | undefined {
 
 if (isMainThread) {
   const threads = threadsOf()
-  if (threads === undefined) process.stderr.write('Usage: npm run test:sweep [-- --threads N]\n')
+  if (threads === undefined) process.stderr.write('Usage: node test/storage/tables/table-sweep.ts [--threads N]\n')
   process.exitCode = threads === undefined ? 2 : await sweep(threads)
 } else work()

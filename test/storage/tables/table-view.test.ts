@@ -174,7 +174,7 @@ test('TableView: reuses the memory of closed tables and throws STORE_FULL when i
 })
 
 test('TableFinder on other threads finds every key while tables are replaced', {
-  timeout: 60_000 * Math.max(1, scale),
+  timeout: 60_000 * scale,
 }, async (t) => {
   const memory = createTableMemory(1024 * 1024, 256 * 1024)
   const view = makeView(memory)
@@ -195,7 +195,7 @@ test('TableFinder on other threads finds every key while tables are replaced', {
   const isThrough = (): boolean => {
     const passedMs = performance.now() - beganMs
     const isBusy = [1, 2].every((reader) => Atomics.load(words, reader) > 200)
-    return passedMs > (isBusy ? 1500 * scale : 30_000 * Math.max(1, scale))
+    return passedMs > (isBusy ? 1500 * scale : 30_000 * scale)
   }
   let changes = 0
   let closed = 0

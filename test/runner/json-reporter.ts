@@ -1,0 +1,31 @@
+/**
+ * A reporter of `node --test` that writes all results as one JSON array. It writes nothing if the
+ * process ends before its last test.
+ */
+import type { TestEvent } from 'node:test/reporters'
+
+export type TestResult = {
+  readonly file: string
+  readonly name: string
+  readonly outcome: 'pass' | 'fail' | 'skipped'
+  /** Why the test was skipped. */
+  readonly reason?: string
+  /** 0 for a subtest, whose time is part of its parent's. */
+  readonly durationMs: number
+}
+
+export default async function* jsonReporter(events: AsyncIterable<TestEvent>): AsyncGenerator<string> {
+  const results: TestResult[] = []
+  for await (const { type, data } of events) {
+    if (type !== 'test:pass' && type !== 'test:fail') continue
+    const { file = '', name, nesting, details } = data
+    // Node also reports suites, and processes without tests. They count only if they fail.
+    if (type === 'test:pass' && (details.type === 'suite' || name === file)) continue
+    const result = { file, name, durationMs: nesting === 0 ? details.duration_ms : 0 }
+    const skip = data.skip ?? data.todo
+    if (type === 'test:fail') results.push({ ...result, outcome: 'fail' })
+    else if (skip === undefined || skip === false) results.push({ ...result, outcome: 'pass' })
+    else results.push({ ...result, outcome: 'skipped', reason: skip === true ? name : skip })
+  }
+  yield JSON.stringify(results)
+}

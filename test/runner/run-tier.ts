@@ -1,0 +1,121 @@
+/**
+ * Runs one of the two tiers with `node --test`, in two processes at a time.
+ *
+ * Only the title decides the tier of a test, and both tiers load every file. The rest of this file
+ * decides which files share a process, never which tests run.
+ */
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { constants, getPriority, setPriority, tmpdir } from 'node:os'
+import { join, relative, resolve } from 'node:path'
+import { finished } from 'node:stream/promises'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { scale, slowTitle } from '../tier.ts'
+import { twoAtATime } from '../two-at-a-time.ts'
+import type { TestResult } from './json-reporter.ts'
+
+export type TierOptions = {
+  readonly root: string
+  readonly tier: 'fast' | 'slow'
+  /** Paths relative to `root`. */
+  readonly files: readonly string[]
+  readonly print: (text: string) => void
+}
+
+export type TierResult = {
+  /** The last result of each test. */
+  readonly tests: readonly TestResult[]
+  /** The tests that failed and then passed. */
+  readonly flaky: readonly TestResult[]
+  readonly durationMs: number
+}
+
+/** These files start real processes, which a busy machine can delay. Their slow tests may repeat. */
+const realProcesses = /^test\/(process\/|demo\/|package\.|readme\.)/
+
+/** These files have no deadlines in real time, so they yield the processor to the others. */
+const simulated = /^test\/(base|cluster|fuzz|replication|scenarios|shard|sim|storage|versions)\//
+
+/** Measures the heap of its process, so it cannot share one. */
+const measuresHeap = 'test/server/http/young-requests.test.ts'
+
+/** Ends a process that hangs. A test's own time limit cannot stop a loop that never yields. */
+const processLimitMs = 900_000 * scale
+
+/** Returns the files of each process, largest first, so that both lanes end close together. */
+function batchesOf({ root, tier, files }: TierOptions): readonly (readonly string[])[] {
+  const texts = new Map(files.map((file) => [file, readFileSync(join(root, file), 'utf8')]))
+  const batchOf = (file: string): string => {
+    if (tier === 'slow') return texts.get(file)!.includes('(slow)') ? file : 'others'
+    // V8 needs some seconds to reach full speed, so the files of a folder share a process.
+    return file === measuresHeap ? file : file.split('/').slice(0, -1).slice(0, 2).join('/')
+  }
+  const sizeOf = (batch: readonly string[]): number => batch.reduce((sum, file) => sum + texts.get(file)!.length, 0)
+  return [...Map.groupBy(files, batchOf).values()].sort((a, b) => sizeOf(b) - sizeOf(a))
+}
+
+/** Runs the files in one process, and prints its output when it has ended. */
+async function runBatch({ root, tier, print }: TierOptions, files: readonly string[]): Promise<readonly TestResult[]> {
+  const scratch = mkdtempSync(join(tmpdir(), 'sunwise-suite-'))
+  const report = join(scratch, 'report.json')
+  const flags = [
+    '--test',
+    '--test-isolation=none',
+    `--test-timeout=${processLimitMs / 2}`,
+    `--test-${tier === 'slow' ? 'name' : 'skip'}-pattern=${slowTitle.source}`,
+    ...['--test-reporter=spec', '--test-reporter-destination=stdout'],
+    ...[`--test-reporter=${import.meta.resolve('./json-reporter.ts')}`, `--test-reporter-destination=${report}`],
+  ]
+  const guard = join(import.meta.dirname, 'nesting-guard.ts')
+  const { NODE_TEST_CONTEXT: _, ...inherited } = process.env
+  const child = spawn(process.execPath, [...flags, guard, ...files], {
+    cwd: root,
+    stdio: ['ignore', 'pipe', 'pipe'],
+    timeout: processLimitMs,
+    killSignal: 'SIGKILL',
+    env: {
+      // Makes malloc get large buffers from the system, already zeroed. Reused memory must be
+      // zeroed first.
+      MALLOC_MMAP_THRESHOLD_: String(2 ** 20),
+      NODE_COMPILE_CACHE: join(import.meta.dirname, '../../node_modules/.cache/compile'),
+      ...inherited,
+    },
+  })
+  if (files.every((file) => simulated.test(file)))
+    setPriority(child.pid!, Math.max(getPriority(), constants.priority.PRIORITY_BELOW_NORMAL))
+  let output = ''
+  const streams = [child.stdout, child.stderr]
+  for (const stream of streams) stream.setEncoding('utf8').on('data', (text) => (output += text))
+  const [code, signal] = await once(child, 'exit')
+  // A process that a test left behind can keep the pipes open.
+  await Promise.race([Promise.all(streams.map((stream) => finished(stream))), sleep(5000, undefined, { ref: false })])
+  for (const stream of streams) stream.destroy()
+  const label = files.length === 1 ? files[0]! : `${files[0]} and ${files.length - 1} more`
+  print(`\n▶ ${label}\n${output}`)
+
+  const json = existsSync(report) ? readFileSync(report, 'utf8') : ''
+  rmSync(scratch, { recursive: true })
+  const reported: readonly TestResult[] = json === '' ? [] : JSON.parse(json)
+  const tests = reported.map((test) => ({ ...test, file: relative(root, resolve(root, test.file)) }))
+  if (json !== '' && (code === 0 || tests.some(isFailed))) return tests
+  const name = `the process ended with ${signal ?? `code ${code}`} ${json === '' ? 'before' : 'after'} its last test`
+  return [...tests, { file: label, name, outcome: 'fail', durationMs: 0 }]
+}
+
+export const isFailed = ({ outcome }: TestResult): boolean => outcome === 'fail'
+
+export async function runTier(options: TierOptions): Promise<TierResult> {
+  const startMs = performance.now()
+  const tests: TestResult[] = []
+  const flaky: TestResult[] = []
+  await twoAtATime(batchesOf(options), async (files) => {
+    const first = await runBatch(options, files)
+    const mayRepeat = options.tier === 'slow' && files.every((file) => realProcesses.test(file))
+    // The whole file repeats, because its tests may build on each other.
+    const last = mayRepeat && first.some(isFailed) ? await runBatch(options, files) : first
+    if (!last.some(isFailed)) flaky.push(...first.filter(isFailed))
+    tests.push(...last)
+  })
+  return { tests, flaky, durationMs: performance.now() - startMs }
+}
