@@ -8,6 +8,8 @@ import { ValueAnswer } from './answers.ts'
 import type { Value } from './store.ts'
 
 const jsonType = 'application/json'
+const depthMax = 1000
+const pathCharactersMax = 200
 
 const encoder = new TextEncoder()
 
@@ -34,25 +36,66 @@ export function encodeValue(value: Value): Uint8Array {
 }
 
 function jsonOf(value: Value): string {
-  const refuse = (type: string, cause?: unknown): never => {
-    throw new SunwiseError(
-      'BAD_REQUEST',
-      `The value is ${type}; expected bytes, a string, or a JSON-serializable value`,
-      {
-        cause,
-      },
-    )
-  }
-  if (typeof value === 'number' && !Number.isFinite(value)) return refuse(String(value))
-  if (typeof value === 'object' && value !== null && !('toJSON' in value)) {
-    // JSON.stringify would turn a Map, or a promise without `await`, into {}.
-    const tag = Object.prototype.toString.call(value).slice(8, -1)
-    if (tag !== 'Object' && tag !== 'Array') return refuse(`of type ${tag}`)
-  }
   try {
-    return JSON.stringify(value) ?? refuse(typeof value)
-  } catch (error) {
-    if (error instanceof SunwiseError) throw error
-    return refuse(`not JSON-serializable (${(error as Error).message})`, error)
+    const loss = lossIn(value, '', 0)
+    if (loss === undefined) return JSON.stringify(value)
+    const path = loss.path.length > pathCharactersMax ? `${loss.path.slice(0, pathCharactersMax)}...` : loss.path
+    const message =
+      path === ''
+        ? `The value is ${loss.what}; expected bytes, a string, or a JSON-serializable value`
+        : `Cannot store the value as JSON: value${path} is ${loss.what}; convert it to an array, an object or a string`
+    throw new SunwiseError('BAD_REQUEST', message)
+  } catch (cause) {
+    if (cause instanceof SunwiseError) throw cause
+    throw new SunwiseError('BAD_REQUEST', `Cannot store the value as JSON: ${String(cause)}`, { cause })
   }
 }
+
+/** A part of a value that JSON cannot represent. `path` is like `.users[3].tags`. */
+type Loss = { readonly what: string; path: string }
+
+const lossOf = (what: string): Loss => ({ what, path: '' })
+
+/**
+ * Finds the first part that JSON.stringify would drop or change. A replacer could do the same, but
+ * makes JSON.stringify several times slower.
+ */
+function lossIn(value: unknown, key: string | number, depth: number): Loss | undefined {
+  if (typeof value === 'string' || typeof value === 'boolean' || value === null) return undefined
+  if (typeof value === 'number') return Number.isFinite(value) ? undefined : lossOf(String(value))
+  if (value === undefined) return lossOf('undefined')
+  if (depth > depthMax) return lossOf(`circular, or nested more than ${depthMax} levels deep`)
+  const { toJSON } = value as { readonly toJSON?: unknown }
+  // The `toJSON` of a Buffer returns an object that no reader turns back into bytes.
+  if (typeof toJSON !== 'function' || ArrayBuffer.isView(value)) return lossInParts(value, depth)
+  const replacement: unknown = toJSON.call(value, String(key))
+  if (replacement === null && tagOf(value) === 'Date') return lossOf('an invalid Date')
+  const isObject = typeof replacement === 'object' && replacement !== null
+  return isObject ? lossInParts(replacement, depth) : lossIn(replacement, key, depth + 1)
+}
+
+function lossInParts(value: object, depth: number): Loss | undefined {
+  if (typeof value !== 'object') return lossOf(`a ${typeof value}`)
+  if (Array.isArray(value)) {
+    for (let index = 0; index < value.length; index++) {
+      const loss = lossIn(value[index], index, depth + 1)
+      if (loss === undefined) continue
+      loss.path = `[${index}]${loss.path}`
+      return loss
+    }
+    return undefined
+  }
+  if (value.constructor !== Object && tagOf(value) !== 'Object') return lossOf(`of type ${tagOf(value)}`)
+  for (const name in value) {
+    const part = (value as Record<string, unknown>)[name]
+    // A reader gets undefined for a property that JSON leaves out, so nothing is lost.
+    const loss = part === undefined ? undefined : lossIn(part, name, depth + 1)
+    if (loss === undefined || !Object.hasOwn(value, name)) continue
+    loss.path = `${/^[A-Za-z_$][\w$]*$/.test(name) ? `.${name}` : `[${JSON.stringify(name)}]`}${loss.path}`
+    return loss
+  }
+  return undefined
+}
+
+/** Returns the name of a built-in type. Unlike `instanceof`, it works across realms. */
+const tagOf = (value: object): string => Object.prototype.toString.call(value).slice(8, -1)

@@ -34,8 +34,10 @@ export type Key = string | BytesLike
  * - anything else that has a JSON form (objects, arrays, numbers, booleans, null): its JSON, with
  *   the content type `application/json`
  *
- * Values that JSON cannot represent are refused with BAD_REQUEST: undefined, functions, NaN, and
- * objects such as Map, Set and Promise.
+ * Values that JSON cannot represent are refused with BAD_REQUEST, at any depth: undefined,
+ * functions, NaN, nested bytes, and objects such as Map, Set and Promise. There are two exceptions.
+ * A property that is undefined is left out. An object with `toJSON`, such as a Date, is stored as
+ * the result of that method.
  */
 export type Value = string | BytesLike | number | boolean | object | null
 
@@ -230,7 +232,8 @@ export interface Bucket {
   /**
    * Reads a key, calls `merge` with its values (none, one, or siblings), and writes the result if
    * the key has not changed in the meantime. Otherwise it starts again, until its time limit.
-   * Returns the resulting entry, or undefined if the key has no value.
+   * Returns the resulting entry, or undefined if the key has no value. The key keeps its expiry and
+   * its content type, unless `options` has `ttlMs` or `contentType`.
    *
    * Concurrent updates through different nodes can both succeed and leave siblings, which the next
    * update merges. `merge` can run several times, and should not depend on the order of the values.

@@ -7,7 +7,17 @@ import { ownBytesOfKey } from '../base/given-bytes.ts'
 import { EntryAnswer, entryOf, type Found, textOfContext, ValueAnswer } from './answers.ts'
 import { contentTypeOf, encodeValue } from './given-value.ts'
 import { checkTimeout } from './option-checks.ts'
-import type { CallOptions, DeleteOptions, Entry, Key, Merge, PutOptions, UpdateOptions, Written } from './store.ts'
+import type {
+  CallOptions,
+  DeleteOptions,
+  Entry,
+  Key,
+  Merge,
+  PutOptions,
+  UpdateOptions,
+  Value,
+  Written,
+} from './store.ts'
 
 /** The pause after a conflict is at most `2 ** pauseDoublingsMax` times the attempt's duration. */
 const pauseDoublingsMax = 5
@@ -16,11 +26,18 @@ const pauseDoublingsMax = 5
  * them.
  */
 const turnMsMax = 1_000
+const defaultType = 'application/octet-stream'
 
 /** Serializes an update with others of the same key. */
 type Turn = Disposable & {
   readonly duringMerge: <Result>(merge: () => Promise<Result>) => Promise<Result>
 }
+
+/**
+ * An update keeps an expiry as a point in time. A remaining time to live would grow with each
+ * update, by the latency and by the difference between the clocks of client and server.
+ */
+export type UpdatePutOptions = PutOptions & { readonly expiresAtMs?: number }
 
 /** The bucket operations that an update needs. */
 export type UpdatedBucket = {
@@ -28,7 +45,7 @@ export type UpdatedBucket = {
   /** Reads a key. Also returns the context of a deleted key. */
   find(key: Key, options: CallOptions): Promise<Found>
   /** Writes a value. Retries only if the previous attempt certainly changed nothing. */
-  put(key: Key, value: Uint8Array, options: PutOptions): Promise<Written>
+  put(key: Key, value: Uint8Array, options: UpdatePutOptions): Promise<Written>
   delete(key: Key, options: DeleteOptions): Promise<Written>
 }
 
@@ -82,12 +99,13 @@ export class Updates {
           return undefined
         }
         const value = encodeValue(merged)
-        const contentType = write.contentType ?? contentTypeOf(merged)
+        const contentType = write.contentType ?? contentTypeAfter(values, merged)
         const condition = isAbsent ? ({ ifNoneMatch: '*' } as const) : { ifMatch: found.etag! }
-        const type = contentType === undefined ? {} : { contentType }
-        const written = await bucket.put(ownKey, value, { ...call(), ...write, ...type, context, ...condition })
+        const expiry = write.ttlMs === undefined ? expiryAfter(values) : {}
+        const kept = { ...expiry, contentType }
+        const written = await bucket.put(ownKey, value, { ...call(), ...write, ...kept, context, ...condition })
         const { etag, expiresAtMs, receipt } = written
-        const left = [{ value, contentType: contentType ?? 'application/octet-stream', expiresAtMs }]
+        const left = [{ value, contentType, expiresAtMs }]
         return new EntryAnswer(ownKey, { values: left, etag, context: written.context, receipt })
       } catch (error) {
         const isConflict =
@@ -136,10 +154,19 @@ export class Updates {
   }
 }
 
-/**
- * Checks a timeout. Untyped callers may pass a string, which compares like a number but
- * concatenates instead of adding.
- */
+/** Returns the content type of the winner, unless it has none or `merged` is a stored value. */
+function contentTypeAfter([winner]: readonly ValueAnswer[], merged: Value): string {
+  const isKept = winner !== undefined && winner.contentType !== defaultType && !(merged instanceof ValueAnswer)
+  return isKept ? winner.contentType : (contentTypeOf(merged) ?? defaultType)
+}
+
+/** Returns the latest expiry of the values, so that a merge shortens the life of no sibling. */
+function expiryAfter(values: readonly ValueAnswer[]): Pick<UpdatePutOptions, 'ttlMs' | 'expiresAtMs'> {
+  if (values.length === 0) return {}
+  const expiresAtMs = Math.max(...values.map((value) => value.expiresAtMs ?? Number.POSITIVE_INFINITY))
+  return expiresAtMs === Number.POSITIVE_INFINITY ? { ttlMs: Number.POSITIVE_INFINITY } : { expiresAtMs }
+}
+
 function isPromise<Result>(work: Result | Promise<Result>): work is Promise<Result> {
   return typeof work === 'object' && work !== null && 'then' in work && typeof work.then === 'function'
 }

@@ -55,7 +55,7 @@ import type {
   ValueOptions,
   Written,
 } from '../api/store.ts'
-import { Updates } from '../api/updates.ts'
+import { type UpdatePutOptions, Updates } from '../api/updates.ts'
 import { parseDurationMs } from '../base/duration.ts'
 import { type Outcome, SunwiseError } from '../base/errors.ts'
 import { bytesOfKey, ownBytesOfKey } from '../base/given-bytes.ts'
@@ -293,7 +293,7 @@ class ClientBucket implements Bucket {
       const bucket = {
         name: this.name,
         find: (own: Key, call: CallOptions) => http.get(bytesOfKey(own), call),
-        put: async (own: Key, value: Uint8Array, wanted: PutOptions) =>
+        put: async (own: Key, value: Uint8Array, wanted: UpdatePutOptions) =>
           new WrittenAnswer(await http.put(bytesOfKey(own), value, withTags(wanted))),
         delete: async (own: Key, wanted: DeleteOptions) =>
           new WrittenAnswer(await http.delete(bytesOfKey(own), withTags(wanted))),

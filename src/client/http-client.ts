@@ -106,6 +106,8 @@ export type WriteCallOptions = CallOptions & {
 export type PutOptions = WriteCallOptions & {
   /** Milliseconds. Infinity means no expiry, even if the bucket has a time to live. */
   readonly ttlMs?: number
+  /** When the value expires, in milliseconds since 1970. An alternative to `ttlMs`. */
+  readonly expiresAtMs?: number
   readonly contentType?: string
 }
 
@@ -275,6 +277,7 @@ export class HttpClient {
           w,
           durability,
           ttl: ttlOf(ttl),
+          expiresAtMs: options.expiresAtMs,
           timeout,
           sloppy: choiceOf(options.sloppy),
           receipt: 1,

@@ -23,7 +23,7 @@ export function checkWrite(
     checkKey(key) ??
     checkCall(options.w, bucket, 'w', options.timeoutMs) ??
     checkContentType(options.contentType ?? '') ??
-    checkTtl(options.ttlMs) ??
+    checkTtl(options) ??
     checkIfMatch(options.ifMatch)
   )
 }
@@ -92,7 +92,10 @@ function checkContentType(contentType: string): SunwiseError | undefined {
 }
 
 /** Checks a time to live. */
-function checkTtl(ttlMs: number | undefined): SunwiseError | undefined {
+function checkTtl({ ttlMs, expiresAtMs }: WriteOptions): SunwiseError | undefined {
+  if (ttlMs !== undefined && expiresAtMs !== undefined) {
+    return new SunwiseError('BAD_TTL', 'Cannot use both ttl and expiresAtMs; give one of them')
+  }
   if (ttlMs === undefined || ttlMs === Infinity || isDuration(ttlMs, Limits.ttlMsMax)) return undefined
   return new SunwiseError(
     'BAD_TTL',

@@ -85,6 +85,8 @@ export type WriteOptions = {
    * even if the bucket has a default.
    */
   readonly ttlMs?: number | undefined
+  /** When the value expires, in ms since 1970. An alternative to `ttlMs`. */
+  readonly expiresAtMs?: number | undefined
   /** Stored and returned with the value. Undefined: application/octet-stream. */
   readonly contentType?: string | undefined
   readonly durability?: Durability | undefined

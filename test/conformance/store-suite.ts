@@ -176,6 +176,26 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
     assert.equal(again!.expiresAtMs, (await store.get('team'))!.expiresAtMs)
   })
 
+  storeTest('update() keeps the expiry and the content type unless they are given', async (store) => {
+    const keys = store.bucket((await store.putBucket('kept', { ttlMs: 60_000 })).name)
+    const after = async (options = {}): Promise<unknown[]> => {
+      await keys.update('key', () => ({ n: 2 }), options)
+      const { expiresAtMs, contentType } = (await keys.get('key'))!
+      return [expiresAtMs, contentType]
+    }
+    const { expiresAtMs } = await keys.put('key', '{}', { ttlMs: 3_600_000, contentType: 'application/ld+json' })
+    assert.deepEqual(await after(), [expiresAtMs, 'application/ld+json'])
+    assert.deepEqual(await after({ contentType: 'text/plain' }), [expiresAtMs, 'text/plain'])
+    assert.deepEqual(await after({ ttlMs: Number.POSITIVE_INFINITY }), [undefined, 'text/plain'])
+    assert.deepEqual(await after(), [undefined, 'text/plain'])
+    // Of siblings, the latest expiry counts. A value without a content type gets that of JSON.
+    const { context } = await keys.put('key', 'first')
+    const latest = await keys.put('key', 'long', { context, ttlMs: 7_200_000 })
+    await keys.put('key', 'short', { context })
+    assert.deepEqual(await after(), [latest.expiresAtMs, 'application/json'])
+    await store.deleteBucket('kept')
+  })
+
   storeTest('concurrent updates lose nothing', async (store) => {
     const count = 20
     const add = (): Promise<unknown> => store.update('count', ([value]) => (value?.json<number>() ?? 0) + 1)

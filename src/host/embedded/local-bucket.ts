@@ -31,7 +31,7 @@ import type {
   Value,
   Written,
 } from '../../api/store.ts'
-import type { Updates } from '../../api/updates.ts'
+import type { UpdatePutOptions, Updates } from '../../api/updates.ts'
 import { copyOf } from '../../base/bytes.ts'
 import { type Outcome, SunwiseError } from '../../base/errors.ts'
 import { type BytesLike, bytesOfBuffer, bytesOfKey, malformedText, ownBytesOfKey } from '../../base/given-bytes.ts'
@@ -101,13 +101,7 @@ export class LocalBucket implements Bucket {
 
   put(key: Key, value: Value, options: PutOptions = noOptions): Promise<Written> {
     if (options.signal !== undefined || this.#session !== undefined) {
-      return this.#write(options, () => {
-        const wanted = putOptionsOf(key, value, options)
-        // A session may delay the call, so copy the caller's bytes.
-        const [ownKey, ownValue] = [ownBytesOfKey(key), copyOf(encodeValue(value))]
-        return (bucket, call, done) =>
-          this.#embedded.coordinator.put(bucket, ownKey, ownValue, { ...wanted, ...call }, done)
-      })
+      return this.#write(options, () => this.#putting(key, value, putOptionsOf(key, value, options)))
     }
     // This is the path of most writes, so it uses as few closures as possible.
     return new Promise((resolve, reject) => {
@@ -136,7 +130,10 @@ export class LocalBucket implements Bucket {
     const bucket = {
       name: this.name,
       find: (own: Key, call: CallOptions) => this.#find(own, call),
-      put: (own: Key, value: Uint8Array, wanted: PutOptions) => this.put(own, value, wanted),
+      put: (own: Key, value: Uint8Array, given: UpdatePutOptions) =>
+        this.#write(given, () =>
+          this.#putting(own, value, { ...writeOptionsOf(own, given), expiresAtMs: given.expiresAtMs }),
+        ),
       delete: (own: Key, wanted: DeleteOptions) => this.delete(own, wanted),
     }
     return await this.#updates.run(bucket, key, merge, options, Limits.timeoutMsDefault)
@@ -303,6 +300,13 @@ export class LocalBucket implements Bucket {
       ({ session }) => session,
     )
     return { ...answer, key: own }
+  }
+
+  #putting(key: Key, value: Value, wanted: WriteOptions): StartCall<WriteAnswer> {
+    // A session may delay the call, so copy the caller's bytes.
+    const [ownKey, ownValue] = [ownBytesOfKey(key), copyOf(encodeValue(value))]
+    return (bucket, call, done) =>
+      this.#embedded.coordinator.put(bucket, ownKey, ownValue, { ...wanted, ...call }, done)
   }
 
   async #write(options: CallOptions, prepare: () => StartCall<WriteAnswer>): Promise<Written> {

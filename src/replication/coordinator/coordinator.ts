@@ -159,7 +159,7 @@ export class Coordinator implements DataRequests {
       ifMatch: parseETags(options.ifMatch),
       ifNoneMatch: options.ifNoneMatch === '*',
       contentType: options.contentType ?? '',
-      expiresAtMs: expiryOf(op, options.ttlMs, bucket, clock),
+      expiresAtMs: expiryOf(op, options, bucket, clock),
       notBeforeMs: notBefore(options.context, bucket),
       durability: options.durability ?? bucket.durability ?? durability,
     }

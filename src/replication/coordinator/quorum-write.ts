@@ -35,7 +35,7 @@ import { acksNeeded, decodedSet, isTransient, nodesOf, quorumNotMet, retryDelayM
 import type { ForwardMessage } from '../replica/peer-message.ts'
 import { clientCall, type HintKeeper, type MergeReply } from '../replica/replica.ts'
 import type { Routing } from '../replica/routing.ts'
-import type { Bucket, Callback, QuorumLevel, Receipt, ReceiptNode } from '../requests.ts'
+import type { Bucket, Callback, QuorumLevel, Receipt, ReceiptNode, WriteOptions } from '../requests.ts'
 import { FallbackVersions, type FallbackWrite } from './fallback-versions.ts'
 import { NodeMap } from './node-map.ts'
 import type { PendingRoom } from './pending-room.ts'
@@ -201,7 +201,7 @@ export class QuorumWrites {
     if (problem !== undefined) return done(problem, undefined)
     const context = this.#options.contextOf(bucket, key, request.context)
     if (context instanceof SunwiseError) return done(context, undefined)
-    const expiresAtMs = expiryOf(request.operation, request.ttlMs, bucket, clock)
+    const expiresAtMs = expiryOf(request.operation, request, bucket, clock)
     if ((expiresAtMs !== 0 || bucket.conflict === 'lww') && isClockSkewed()) return done(clockUnsure(), undefined)
     const asked = {
       bucket,
@@ -612,11 +612,12 @@ export function notBefore(context: Uint8Array | undefined, { conflict }: Bucket)
 /** Returns when a value that is written now expires, in ms since 1970. 0: never. */
 export function expiryOf(
   operation: 'put' | 'delete',
-  ownTtlMs: number | undefined,
+  own: Pick<WriteOptions, 'ttlMs' | 'expiresAtMs'>,
   bucket: Bucket,
   clock: Clock,
 ): number {
-  const ttlMs = ownTtlMs ?? bucket.ttlMs ?? Number.POSITIVE_INFINITY
+  if (operation === 'put' && own.expiresAtMs !== undefined) return own.expiresAtMs
+  const ttlMs = own.ttlMs ?? bucket.ttlMs ?? Number.POSITIVE_INFINITY
   return operation === 'put' && ttlMs !== Number.POSITIVE_INFINITY ? clock.epochMs() + Math.ceil(ttlMs) : 0
 }
 

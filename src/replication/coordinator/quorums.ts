@@ -253,6 +253,7 @@ export class Quorums {
       ifMatch: parseETags(options.ifMatch),
       ifNoneMatch: options.ifNoneMatch === '*',
       ttlMs: options.ttlMs,
+      expiresAtMs: options.expiresAtMs,
       durability: options.durability,
       sloppy: options.sloppy,
       level: options.w,

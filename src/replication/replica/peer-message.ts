@@ -27,11 +27,12 @@
  *   20 failure | u32 life | u8 flags: 1 the set, 2 durable, 4 dots | u32 digestLow
  *      | u32 digestHigh | (1) set | (4) u16 bits (seen-dots.ts)
  * 5 forward   coordinate this write
- *   20 u32 bucketId   24 u8 operation: 1 put, 2 delete
+ *   20 u32 bucketId   24 u8 operation: 1 put, 2 delete; plus 4 if expiresAtMs follows
  *   25 u8 flags: 1 context, 2 ifMatch any, 4 ifMatch, 8 ifNoneMatch, 16 ttl, 32 durability,
  *      64 sloppy, 128 not sloppy
  *   26 u8 level   27 u8 durability   28 key | value | content type | (1) context
  *      | (4) u8 count, count x { u32 low, u32 high } | (16) u64 ttlMs, 0: none
+ *      | u64 expiresAtMs
  * 6 forwardReply
  *   12 u32 position of the written version among its siblings in the set (set-codec.ts: placeOfDot)
  *      0: it has no siblings, or an older node did not send the position
@@ -164,6 +165,8 @@ export type ForwardMessage = Head & {
   readonly ifNoneMatch: boolean
   /** Undefined: the bucket's. Infinity: the value does not expire. */
   readonly ttlMs: number | undefined
+  /** When the value expires, in ms since 1970. Takes precedence over `ttlMs`. */
+  readonly expiresAtMs?: number | undefined
   readonly durability: Durability | undefined
   readonly sloppy: boolean | undefined
   readonly level: QuorumLevel | undefined
@@ -271,6 +274,8 @@ const ForwardFlag = {
   sloppy: 64,
   strict: 128,
 } as const
+/** Added to the operation of a forward, because all bits of the flags are in use. */
+const expiryBit = 4
 const nameBytesMax = 256
 /** Sent instead of the credit: see `hasOthers`. */
 const othersMark = 0xffff
@@ -670,9 +675,9 @@ function readDots(reader: ByteReader): readonly ContextEntry[] | undefined {
 }
 
 function writeForward(writer: ByteWriter, message: Omit<ForwardMessage, 'requestId'>): void {
-  const { operation, context, ifMatch, ifNoneMatch, ttlMs, durability, sloppy } = message
+  const { operation, context, ifMatch, ifNoneMatch, ttlMs, expiresAtMs, durability, sloppy } = message
   writer.u32(message.bucketId)
-  writer.u8(operations.indexOf(operation) + 1)
+  writer.u8((operations.indexOf(operation) + 1) | (expiresAtMs === undefined ? 0 : expiryBit))
   writer.u8(
     (context === undefined ? 0 : ForwardFlag.context) |
       (ifMatch === '*' ? ForwardFlag.ifMatchAny : 0) |
@@ -698,11 +703,13 @@ function writeForward(writer: ByteWriter, message: Omit<ForwardMessage, 'request
     }
   }
   if (ttlMs !== undefined) writer.u64(ttlMs === Number.POSITIVE_INFINITY ? 0 : Math.ceil(ttlMs))
+  if (expiresAtMs !== undefined) writer.u64(expiresAtMs)
 }
 
 function readForward(reader: ByteReader, head: Head): ForwardMessage | undefined {
   const bucketId = reader.u32()
-  const operation = operations[reader.u8() - 1]
+  const operationCode = reader.u8()
+  const operation = operations[(operationCode & ~expiryBit) - 1]
   const flags = reader.u8()
   const levelCode = reader.u8()
   const durabilityCode = reader.u8()
@@ -741,6 +748,7 @@ function readForward(reader: ByteReader, head: Head): ForwardMessage | undefined
     ifMatch,
     ifNoneMatch: (flags & ForwardFlag.ifNoneMatch) !== 0,
     ttlMs: ttl === 0 ? Number.POSITIVE_INFINITY : ttl,
+    ...((operationCode & expiryBit) === 0 ? {} : { expiresAtMs: reader.u64() }),
     durability,
     sloppy: (flags & ForwardFlag.sloppy) !== 0 ? true : (flags & ForwardFlag.strict) !== 0 ? false : undefined,
     level: levelOfNumber(levelCode),

@@ -77,6 +77,7 @@ function writeOptionsOf(
     ifMatch: fields.ifMatch === undefined ? undefined : strongTagsOf(fields.ifMatch),
     ifNoneMatch,
     ttlMs: query.ttlMs,
+    expiresAtMs: query.expiresAtMs,
     contentType,
     durability: query.durability,
     ownsKey,

@@ -28,6 +28,10 @@ const queryParameters: Readonly<Record<QueryName, { readonly schema: Json; reado
     description:
       'Time to live with its unit (250ms, 30s, 5m, 2h, 7d); none disables expiry, even if the bucket has a default',
   },
+  expiresAtMs: {
+    schema: { type: 'integer' },
+    description: 'When the value expires, in milliseconds since 1970; an alternative to ttl',
+  },
   timeout: {
     schema: duration,
     description: `Time limit with its unit; the default is ${formatDurationMs(Limits.timeoutMsDefault)}`,

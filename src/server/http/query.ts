@@ -20,6 +20,7 @@ export type QueryName =
   | 'r'
   | 'w'
   | 'ttl'
+  | 'expiresAtMs'
   | 'timeout'
   | 'siblings'
   | 'key64'
@@ -38,6 +39,7 @@ export type Query = {
   w: QuorumLevel | undefined
   /** Infinity for `ttl=none`: the value never expires, even if the bucket has a default. */
   ttlMs: number | undefined
+  expiresAtMs: number | undefined
   timeoutMs: number | undefined
   siblings: 'winner' | 'all' | undefined
   key64: boolean
@@ -55,6 +57,7 @@ function emptyQuery(): Query {
     r: undefined,
     w: undefined,
     ttlMs: undefined,
+    expiresAtMs: undefined,
     timeoutMs: undefined,
     siblings: undefined,
     key64: false,
@@ -145,6 +148,11 @@ function assign(query: Query, name: QueryName, text: string): void {
       break
     case 'ttl':
       query.ttlMs = parseTtlMs(text)
+      break
+    case 'expiresAtMs':
+      // Fewer digits would be seconds, and the value would expire at once.
+      if (!/^[1-9]\d{11,12}$/.test(text)) refuse('BAD_TTL', name, text, 'milliseconds since 1970')
+      query.expiresAtMs = Number(text)
       break
     case 'timeout':
       query.timeoutMs = durationMsOf('BAD_TIMEOUT', name, text, Limits.timeoutMsMax, parseTimeoutMs(text))

@@ -156,7 +156,7 @@ export const putKeyRoute = {
   path: '/v1/kv/{bucket}/{key}',
   tag: 'keys',
   summary: 'Writes the body as the value',
-  query: ['w', 'sloppy', 'ttl', 'timeout', 'durability', 'key64', 'receipt'],
+  query: ['w', 'sloppy', 'ttl', 'expiresAtMs', 'timeout', 'durability', 'key64', 'receipt'],
   fields: ['Sunwise-Context', 'Sunwise-Session', 'If-Match', 'If-None-Match', 'Content-Type', 'Prefer'],
   body: { required: false, content: { '*/*': 'Bytes' } },
   answers: {

@@ -420,6 +420,14 @@ test("decodePeerMessage() takes no message about a bucket that is another node's
   assert.deepEqual(isTaken(0xffff_ffff), [false, false, false])
 })
 
+test('A forwarded put carries its time of expiry', () => {
+  const head = { ...standing, type: 'forward', requestId: 1, timeoutMs: 1, bucketId: 1, operation: 'put' } as const
+  const value = { key: Uint8Array.of(1), value: Uint8Array.of(2), contentType: '', expiresAtMs: 1_790_000_000_000 }
+  const nothing = { context: undefined, ifMatch: undefined, ifNoneMatch: false, ttlMs: undefined }
+  const forward = { ...head, ...value, ...nothing, durability: undefined, sloppy: undefined, level: undefined }
+  assert.deepEqual(decodePeerMessage(encodePeerMessage(forward)), forward)
+})
+
 test('decodePeerMessage() refuses a forwarded request with level 0', () => {
   const forward = {
     ...standing,
