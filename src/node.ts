@@ -38,7 +38,13 @@ import { type PartitionRepairStatus, WorkReporter } from './replication/repair/w
 import { HintCredit } from './replication/replica/hint-credit.ts'
 import { LocalShards } from './replication/replica/local-shards.ts'
 import { PeerCalls } from './replication/replica/peer-calls.ts'
-import { decodePeerMessage, encodePeerMessage, isRequest, refusalOf } from './replication/replica/peer-message.ts'
+import {
+  decodePeerMessage,
+  encodePeerMessage,
+  failedReply,
+  isRequest,
+  refusalOf,
+} from './replication/replica/peer-message.ts'
 import { admissionMessage, Channel, type Peer, PeerNetwork, type Respond } from './replication/replica/peer-network.ts'
 import { RepeatedRequests } from './replication/replica/repeated-requests.ts'
 import type { ReplicaBoard } from './replication/replica/replica-board.ts'
@@ -106,6 +112,8 @@ export type NodeOptions = {
   readonly board: ReplicaBoard
   /** Allocates memory for values and contexts of answers. Default: a new array for each. */
   readonly allocate?: Allocate
+  /** Whether this node is about to learn of changes that it missed. Default: false. */
+  readonly isCatchingUp?: () => boolean
   /** Called when this node has switched to another epoch. */
   readonly adopted?: (topology: Topology) => void
   /** Called each time another node shows a different topology for the same epoch. */
@@ -476,7 +484,11 @@ export class Node {
     this.#peers.remember(from)
     // A sender with a newer epoch has the topology that this node lacks.
     if (message.epoch > this.#routing.epoch) this.chain.noteEpoch(message.epoch, from.address)
-    if (isRequest(message)) this.#server.receive(from.nodeId, message, ageMs)
+    // The settings of the bucket may have changed. The sender tries again.
+    if (message.type === 'forward' && message.epoch > this.#routing.epoch && this.#options.isCatchingUp?.() === true) {
+      const refusal = failedReply(message, this.#routing.epoch, { code: 'NOT_READY', outcome: 'none' })
+      this.#peers.send(from.nodeId, Channel.data, encodePeerMessage(refusal))
+    } else if (isRequest(message)) this.#server.receive(from.nodeId, message, ageMs)
     else this.calls.receive(from.nodeId, message)
   }
 

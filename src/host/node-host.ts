@@ -130,6 +130,8 @@ export class NodeHost {
   #holdKeeper: HoldKeeper | undefined
   #isFatal = false
   #mayLackWrites = false
+  /** Version of the bucket table that the application of a member uses. Undefined: there is none. */
+  #applicationBuckets: number | undefined
   #supervisor: NodeJS.Timeout | undefined
 
   private constructor(
@@ -271,8 +273,19 @@ export class NodeHost {
     readonly transfer: readonly BellPort[]
   } {
     assert(this.#member !== undefined, 'The node must be a member')
+    this.#applicationBuckets = this.#bucketBroadcast.version
     const application = this.#workers.attachApplication(mailbox)
     return { seed: this.#seed(applicationThread, [application]), transfer: [application.port!] }
+  }
+
+  /** Notes that the application uses this version of the bucket table. */
+  applicationTookBuckets(version: number): void {
+    if (this.#applicationBuckets !== undefined) this.#applicationBuckets = version
+  }
+
+  /** Whether the application of a member, if there is one, uses the latest bucket table. */
+  get hasApplicationBuckets(): boolean {
+    return (this.#applicationBuckets ?? this.#bucketBroadcast.version) === this.#bucketBroadcast.version
   }
 
   /** Creates, changes or deletes a bucket for another thread. */

@@ -49,6 +49,7 @@ export async function startThreadHttp(
 ): Promise<{ readonly server: HttpServer; readonly address: ListenAddress }> {
   const counters = http.counters.map((buffer) => new HttpCounters(buffer))
   const board = memberBoard && new MemberBoard(memberBoard)
+  if (board !== undefined) runtime.buckets.isCurrent = () => runtime.clock.monotonicMs() < board.currentUntilMs
   const unready = (): string[] => {
     const down = runtime.readers.flatMap((reader, shard) => (reader.isUp ? [] : [`shard ${shard} is recovering`]))
     const standing = board?.standing ?? 'member'

@@ -267,6 +267,8 @@ export type Coordinate = <Request extends DataRequest>(
 export type BucketAdmin = {
   /** Looks the bucket up in memory, without I/O. */
   find(name: string): Bucket | undefined
+  /** Returns the error for a name that `find` does not know. */
+  missing(name: string): SunwiseError
   all(): readonly Bucket[]
   /** Creates the bucket or changes its properties. `n` and `conflict` are immutable: CONFLICT. */
   put(

@@ -13,14 +13,19 @@ export class PeersDouble {
   readonly #byAddress = new Map<string, { readonly nodeId: string; readonly received: Received }>()
   /** Addresses that can neither send nor receive. */
   readonly cut = new Set<string>()
+  /** Returns the extra delay of a message. */
+  delayMsOf: (to: string, bytes: Uint8Array) => number = () => 0
 
   #carry(from: Peer, to: string, bytes: Uint8Array, answer: Respond | undefined): true {
     const copy = bytes.slice()
     const sentMs = performance.now()
-    setImmediate(() => {
+    const deliver = (): void => {
       if (this.cut.has(from.address) || this.cut.has(to)) return
       this.#byAddress.get(to)?.received(from, copy, performance.now() - sentMs, answer)
-    })
+    }
+    const delayMs = this.delayMsOf(to, copy)
+    if (delayMs > 0) setTimeout(deliver, delayMs)
+    else setImmediate(deliver)
     return true
   }
 

@@ -70,6 +70,10 @@ port.on('message', (message: ToNode) => {
     )
     return
   }
+  if (message.type === 'bucketsTaken') {
+    void starting.then(({ node }) => node.applicationTookBuckets(message.version))
+    return
+  }
   const { id, request } = message
   starting
     .then(({ node }) => node.admin(request))

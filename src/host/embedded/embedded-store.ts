@@ -148,6 +148,7 @@ export class EmbeddedStore {
       const memberBoard = new MemberBoard(member.board)
       this.#board = memberBoard
       clock.follow(() => memberBoard.clockCorrectionMs)
+      buckets.isCurrent = () => clock.monotonicMs() < memberBoard.currentUntilMs
     }
     this.coordinator = coordinator
     this.#loop = new TurnLoop(links, bell, () => (links.drain(() => true, turnMsMax) > 0 ? 'worked' : 'idle'))
@@ -299,6 +300,7 @@ export class EmbeddedStore {
         return
       default:
         if (this.runtime.receive(message)) this.#loop.schedule()
+        if (message.type === 'buckets') this.#post({ type: 'bucketsTaken', version: message.version })
     }
   }
 

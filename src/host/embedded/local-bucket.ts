@@ -285,8 +285,7 @@ export class LocalBucket implements Bucket {
     this.#found = bucket
     this.#foundVersion = buckets.version
     if (!isBucketName(this.name)) throw new SunwiseError('BAD_BUCKET', `"${this.name}" is not a valid bucket name`)
-    if (bucket === undefined)
-      throw new SunwiseError('BUCKET_NOT_FOUND', `There is no bucket "${this.name}"; create it first`)
+    if (bucket === undefined) throw buckets.missing(this.name)
     return bucket
   }
 

@@ -23,14 +23,19 @@ import { Admission, type ClusterIdentity } from '../../cluster/membership/admiss
 import type { BucketChange } from '../../cluster/topology/buckets.ts'
 import { unevennessWarning } from '../../cluster/topology/fair-shares.ts'
 import { MoveWatch } from '../../cluster/topology/moves.ts'
-import type { ChangeDone } from '../../cluster/topology/proposals.ts'
 import { copiesOf, type Refusal, type Topology } from '../../cluster/topology/topology.ts'
 import { decodeTopology } from '../../cluster/topology/topology-bytes.ts'
 import { changeBuckets, create, foundedWith, type NewMember } from '../../cluster/topology/transitions.ts'
 import type { Config } from '../../config.ts'
 import type { Network } from '../../env.ts'
 import { Node, type NodeOptions } from '../../node.ts'
-import { admissionMessage, admissionOf, type Peer, type Respond } from '../../replication/replica/peer-network.ts'
+import {
+  admissionMessage,
+  admissionOf,
+  Channel,
+  type Peer,
+  type Respond,
+} from '../../replication/replica/peer-network.ts'
 import type { HttpServer } from '../../server/http/server.ts'
 import { ControlWord } from '../../storage/shard-memory.ts'
 import type { NodeHost } from '../node-host.ts'
@@ -45,6 +50,7 @@ import { ThreadRuntime } from '../threads/thread-runtime.ts'
 import { TurnLoop, turnMsMax } from '../threads/turn-loop.ts'
 import { ClusterAdmin } from './cluster-admin.ts'
 import { isAtRest } from './cluster-report.ts'
+import { EpochGate } from './epoch-gate.ts'
 import { clockWarning, MemberBoard, type PeerTraffic, type Standing } from './member-board.ts'
 import { waitsForCluster } from './no-cluster.ts'
 import { OwnStanding, type WantedPlace } from './own-standing.ts'
@@ -142,6 +148,11 @@ export class ClusterMember {
   #buckets: Topology['buckets'] | undefined
   /** Resolves when the catalog has `#buckets` and all threads use them. */
   #bucketsAdopted: Promise<void> = Promise.resolve()
+  /** The latest epoch whose buckets the workers use, and the latest that all threads use. */
+  #workersEpoch = 0
+  #appliedEpoch = 0
+  /** Set once the node has a topology. */
+  #gate: EpochGate | undefined
   #isClosed = false
   #isStopAnnounced = false
   #isMoving = false
@@ -334,13 +345,15 @@ export class ClusterMember {
       if (this.#hasOthers) await delay(hearMs)
     }
     const endMs = performance.now() + answerMs
-    while ((this.#node?.quorums.pendingCount ?? 0) > 0 && performance.now() < endMs) await delay(1)
+    const pending = (): number => (this.#node?.quorums.pendingCount ?? 0) + (this.#gate?.heldCount ?? 0)
+    while (pending() > 0 && performance.now() < endMs) await delay(1)
     this.#isClosed = true
     this.#standing.close()
     clearTimeout(this.#timer)
     this.#loop.stop()
     this.#options.host.replicaBoard.hide()
     this.#node = undefined
+    this.#gate = undefined
     this.#admission = undefined
     await this.#peers?.close()
     // Bucket changes must end before the caller closes the catalog.
@@ -489,6 +502,7 @@ export class ClusterMember {
       storage: () => storageOf(host),
       board: host.replicaBoard,
       allocate: Buffer.allocUnsafe,
+      isCatchingUp: () => this.#gateOf()?.isCatchingUp === true,
       adopted: (topology) => this.#adopt(topology),
       forked: (epoch, nodeId) => this.#noteFork(epoch, nodeId),
     })
@@ -524,9 +538,31 @@ export class ClusterMember {
       this.#bucketsAdopted = this.#options.host.buckets.adopt(topology)
       this.#bucketsAdopted.catch((error: unknown) => this.#fail(error))
     }
+    const noteAdopted = (): void => {
+      this.#workersEpoch = topology.epoch
+    }
+    this.#bucketsAdopted.then(noteAdopted, () => {})
     const warning = unevennessWarning(topology.members.length, copiesOf(topology))
     if (warning !== undefined && warning !== this.#unevenness) this.#options.log(warning)
     this.#unevenness = warning
+  }
+
+  /** Returns undefined while the node has no topology. */
+  #gateOf(): EpochGate | undefined {
+    const node = this.#node
+    if (this.#gate !== undefined || node?.topology === undefined) return this.#gate
+    const { host } = this.#options
+    this.#gate = new EpochGate({
+      nodeId: host.identity.nodeId,
+      node,
+      clock: this.#runtime.clock,
+      appliedEpoch: () => {
+        if (host.hasApplicationBuckets) this.#appliedEpoch = this.#workersEpoch
+        return this.#appliedEpoch
+      },
+      send: (address, bytes) => this.#peers?.send(address, bytes, 'stream'),
+    })
+    return this.#gate
   }
 
   /** Returns this node's entry for the topology. */
@@ -550,9 +586,12 @@ export class ClusterMember {
     this.#runtime.links.drain(() => true, turnMsMax)
     this.#admission?.tick(nowMs)
     this.#node?.tick()
+    this.#gateOf()?.tick(nowMs)
+    this.#board.currentUntilMs = this.#gate?.sync.currentUntilMs ?? 0
     // Both are undefined until `#begin`. Before that, `start` reads certificates and checks that no
     // process with this node's id runs at its old address.
-    if ((this.#admission ?? this.#node) !== undefined) this.#standing.tick(this.#node, nowMs)
+    if ((this.#admission ?? this.#node) !== undefined && this.#gate?.isCatchingUp !== true)
+      this.#standing.tick(this.#node, nowMs)
     if (nowMs >= this.#nextBoardMs && this.#node?.topology !== undefined) {
       this.#nextBoardMs = nowMs + boardMs
       this.#board.update(this.#node, this.#peers!.traffic())
@@ -565,6 +604,8 @@ export class ClusterMember {
   // Incoming messages.
 
   #receivePeer(from: Peer, bytes: Uint8Array, ageMs: number, answer: Respond | undefined): void {
+    if (bytes[0] === Channel.epochs)
+      return this.#gateOf()?.sync.receive(from.nodeId, bytes.subarray(1), this.#runtime.clock.monotonicMs())
     const admission = admissionOf(bytes)
     const reply =
       admission === undefined ? undefined : this.#admission?.receive(from, admission, this.#runtime.clock.monotonicMs())
@@ -609,22 +650,18 @@ export class ClusterMember {
     if (node?.topology === undefined) return done(new SunwiseError('NOT_READY', this.#whyNotReady()), undefined)
     if (request.op === 'question') return this.#admin.question(node, request.question, done)
     if (request.op === 'change') return this.#admin.change(node, request.change, done)
-    // The sender's copy of the bucket may be older or newer than the topology.
-    const bucket = node.bucket(request.bucketId)
-    if (bucket === undefined) done(new SunwiseError('BUCKET_NOT_FOUND', 'The bucket was deleted'), undefined)
-    else node.coordinator.coordinate(bucket, request, done)
+    this.#gateOf()!.run(request, done)
   }
 
-  /** Proposes a change of buckets. Resolves when all threads of this node use the result. */
+  /** Proposes a change of buckets. Resolves when every reachable member uses the result. */
   async #decideBuckets(change: BucketChange): Promise<Refusal | undefined> {
-    const node = this.#node
-    if (node === undefined) throw new SunwiseError('NOT_READY', this.#whyNotReady())
-    const { promise, resolve } = Promise.withResolvers<Parameters<ChangeDone>[0]>()
-    node.change((before) => changeBuckets(before, change), resolve)
-    this.#loop.schedule()
-    const outcome = await promise
+    const gate = this.#gateOf()
+    if (gate === undefined) throw new SunwiseError('NOT_READY', this.#whyNotReady())
+    const { outcome, unconfirmed } = await gate.change((before) => changeBuckets(before, change))
     if (outcome.type === 'failed') throw outcome.error
     await this.#bucketsAdopted
+    if (outcome.type === 'decided' && unconfirmed.length > 0)
+      this.#options.log(`these members apply a change of buckets once they respond again: ${unconfirmed.join(', ')}`)
     return outcome.type === 'refused' ? outcome.refusal : undefined
   }
 }

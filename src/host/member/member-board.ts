@@ -3,8 +3,9 @@
  * and the cluster metrics for `/metrics`. Only the node thread writes. Readers never wait for it.
  * While it is busy, they get slightly stale values.
  *
- * The array holds 64-bit floats: the membership state (`Standing`), the clock correction, then the
- * gauges in the order of their table. On 64-bit machines a number is never half written.
+ * The array holds 64-bit floats: the membership state (`Standing`), the clock correction,
+ * `currentUntilMs`, then the gauges in the order of their table. On 64-bit machines a number is
+ * never half written.
  */
 import { type MemberState, memberStates } from '../../cluster/membership/messages.ts'
 import { movesLeft } from '../../cluster/topology/moves.ts'
@@ -232,7 +233,7 @@ const gauges: readonly Gauge[] = [
   },
 ]
 
-const firstGauge = 2
+const firstGauge = 3
 
 /**
  * Returns the warning about this machine's clock. `offsetMs`: how far the other nodes' clocks are
@@ -277,6 +278,15 @@ export class MemberBoard {
 
   set clockCorrectionMs(correctionMs: number) {
     this.#values[1] = correctionMs
+  }
+
+  /** See `EpochSync.currentUntilMs`. All threads of a process share the monotonic clock. */
+  get currentUntilMs(): number {
+    return this.#values[2]!
+  }
+
+  set currentUntilMs(untilMs: number) {
+    this.#values[2] = untilMs
   }
 
   /** Milliseconds by which the other nodes' clocks are ahead of this node's. */

@@ -10,6 +10,8 @@ import { errorOf } from './thread-errors.ts'
 export class BucketTable implements BucketAdmin {
   /** Incremented at each change. Code that caches a bucket must then look it up again. */
   version = 0
+  /** Returns false if the node may have missed changes in its cluster. A member replaces it. */
+  isCurrent: () => boolean = () => true
   #byName: Map<string, Bucket>
   #byId: Map<number, Bucket>
   readonly #post: (message: FromThread) => void
@@ -25,6 +27,12 @@ export class BucketTable implements BucketAdmin {
 
   find(name: string): Bucket | undefined {
     return this.#byName.get(name)
+  }
+
+  missing(name: string): SunwiseError {
+    if (this.isCurrent()) return new SunwiseError('BUCKET_NOT_FOUND', `There is no bucket "${name}"; create it first`)
+    const message = `This node knows no bucket "${name}", but may have missed changes in its cluster; try again, or use another node`
+    return new SunwiseError('NOT_READY', message)
   }
 
   all(): readonly Bucket[] {

@@ -12,6 +12,7 @@
  *   7 reports      replication/repair/node-report.ts
  *   8 catchUp      replication/coordinator/catch-up.ts
  *   9 rollback     replication/repair/rollback-check.ts
+ *  10 epochs       cluster/topology/epoch-sync.ts
  */
 import { briefBytes } from '../../base/byte-pool.ts'
 import type { Network } from '../../env.ts'
@@ -41,6 +42,7 @@ export const Channel = {
   reports: 7,
   catchUp: 8,
   rollback: 9,
+  epochs: 10,
 } as const
 /** The first protocol version whose nodes accept contexts with a dot (versions/context.ts). */
 const dotsVersion = 2
@@ -115,7 +117,8 @@ export class PeerNetwork {
   }
 }
 
-function framed(channel: number, bytes: Uint8Array): Uint8Array {
+/** Adds the channel byte to a message. */
+export function framed(channel: number, bytes: Uint8Array): Uint8Array {
   const message = briefBytes(1 + bytes.length)
   message[0] = channel
   message.set(bytes, 1)

@@ -44,7 +44,7 @@ export function findBucket(front: Front, segment: string): Bucket {
   const name = bucketNameOf(segment)
   const decoded = name === segment ? undefined : front.buckets.find(name)
   if (decoded !== undefined) return decoded
-  throw new SunwiseError('BUCKET_NOT_FOUND', `There is no bucket "${name}"; create it first`)
+  throw front.buckets.missing(name)
 }
 
 function readOptionsOf({ r, timeoutMs }: Readonly<Query>, session: string | undefined): ReadOptions {

@@ -37,7 +37,8 @@ async function haveAll(stores: readonly LocalStore[]): Promise<boolean> {
 test('open() with `join` makes applications members: each serves all keys, and what one has written all have (slow)', async () => {
   await using first = await openAt('first', { peer: '127.0.0.1:0' })
   await first.put('before', 'there')
-  await using second = await openAt('second', { join: [first.peerAddress!] })
+  const log: string[] = []
+  await using second = await openAt('second', { join: [first.peerAddress!], log: (line) => log.push(line) })
   assert.equal(text((await second.get('before'))?.value), 'there')
   await until('Both have a replica of every key', () => haveAll([first, second]))
 
@@ -55,6 +56,16 @@ test('open() with `join` makes applications members: each serves all keys, and w
     assert.deepEqual(listed.sort(), [...keys].sort())
   }
   assert.equal(second.getSync('nothing'), undefined)
+
+  // The other application acts on a change of buckets as soon as it has returned.
+  for (let round = 0; round < 5; round++) {
+    await second.putBucket('changing', { ttlMs: 60_000 })
+    assert.equal(first.bucket('changing').getSync('key'), undefined)
+    assert.notEqual((await first.bucket('changing').put('key', 'value')).expiresAtMs, undefined)
+    await second.deleteBucket('changing')
+    assert.throws(() => first.bucket('changing').getSync('key'))
+  }
+  assert.ok(!log.some((line) => line.includes('once they respond again')), log.join('\n'))
 
   // With one replica per key, its owner reads synchronously. The other member has to ask.
   await second.putBucket('single', { n: 1, r: 1, w: 1 })

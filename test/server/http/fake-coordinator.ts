@@ -210,6 +210,10 @@ export class FakeBuckets implements BucketAdmin {
     return [...this.#buckets.values()]
   }
 
+  missing(name: string): SunwiseError {
+    return new SunwiseError('BUCKET_NOT_FOUND', `There is no bucket "${name}"; create it first`)
+  }
+
   put(name: string, properties: BucketProperties, done: Parameters<BucketAdmin['put']>[2]): void {
     const present = this.#buckets.get(name)
     if (present === undefined) {

@@ -1,0 +1,187 @@
+/**
+ * Makes a change of the topology take effect on every member before its caller gets a response.
+ * The chain only decides an epoch and sends it. A member has *applied* it when all its threads use
+ * it.
+ *
+ *   waiting      the node that made a change asks all members for their applied epoch, until each
+ *                has the change or is down, at most for `waitMs`. It names the other members
+ *   catching up  a member that the change did not wait for was stopped, paused or cut off. It
+ *                notices each of these itself, and asks all members for their epoch. It has caught
+ *                up when a majority of the voters has responded and it has applied the latest
+ *                epoch. It aborts after `catchUpMs`, because a node that is cut off must still serve
+ *
+ * Questions are repeated on each tick, so the member that responds keeps no state for them.
+ *
+ * Messages are little-endian, version 1:
+ *
+ *   u8 version   u8 1: ask, 2: tell   u32 round of the asking node   u32 latest epoch of the sender
+ *   u32 applied epoch of the sender
+ *
+ * The object has no thread, clock or socket of its own: `receive` and `tick` drive it.
+ */
+import { ByteReader, ByteWriter } from '../../base/bytes.ts'
+import type { Topology } from './topology.ts'
+
+/** Longest time that a change waits for a member that does not respond. */
+export const waitMs = 2000
+export const catchUpMs = 1000
+/** A longer gap between two ticks is a pause. It is shorter than `waitMs`, so none is missed. */
+export const pauseMs = 1000
+
+export type EpochSyncOptions = {
+  readonly nodeId: string
+  readonly topology: () => Pick<Topology, 'epoch' | 'members' | 'voters'>
+  /** Returns the latest epoch that all threads of this node use. */
+  readonly appliedEpoch: () => number
+  /** Returns whether a member responds to the failure detector. */
+  readonly isAlive: (nodeId: string) => boolean
+  readonly isSuspect: (nodeId: string) => boolean
+  readonly send: (nodeId: string, bytes: Uint8Array) => void
+  /** Called with the epoch of each message, so that the chain can fetch a later one. */
+  readonly noteEpoch: (epoch: number, nodeId: string) => void
+}
+
+type Message = {
+  readonly type: 'ask' | 'tell'
+  readonly round: number
+  readonly epoch: number
+  readonly applied: number
+}
+
+type Wait = { readonly epoch: number; readonly untilMs: number; readonly done: (others: readonly string[]) => void }
+
+export class EpochSync {
+  readonly #options: EpochSyncOptions
+  /** The latest message of each member. */
+  readonly #heard = new Map<string, { readonly applied: number; readonly atMs: number }>()
+  /** One for each change in progress. Their callers limit the number. */
+  #waits: readonly Wait[] = []
+  #round = 0
+  /** Set while this node catches up. `epochs` has the responses of this round. */
+  #catchUp: { readonly untilMs: number; readonly epochs: Map<string, number> } | undefined
+  #tickMs = Number.NEGATIVE_INFINITY
+  #reachedVoters = false
+
+  constructor(options: EpochSyncOptions) {
+    this.#options = options
+  }
+
+  /** Whether this node may have missed a change and is about to learn it. Requests should wait. */
+  isCatchingUp(nowMs: number): boolean {
+    return this.#catchUp !== undefined || this.#wasAway(nowMs)
+  }
+
+  /** Until when this node can rule out that it missed a change. In the past if it cannot. */
+  get currentUntilMs(): number {
+    return this.#catchUp === undefined && this.#reachedVoters ? this.#tickMs + pauseMs : 0
+  }
+
+  /** Waits until all members apply an epoch. `done` receives those that did not confirm it. */
+  waitForMembers(epoch: number, nowMs: number, done: Wait['done']): void {
+    this.#waits = [...this.#waits, { epoch, untilMs: nowMs + waitMs, done }]
+    for (const nodeId of this.#lacking(epoch)) this.#send(nodeId, 'ask', this.#round)
+    this.#settle(nowMs)
+  }
+
+  /** Called every 20 to 100 ms. */
+  tick(nowMs: number): void {
+    if (this.#wasAway(nowMs)) {
+      this.#round++
+      this.#catchUp = { untilMs: nowMs + catchUpMs, epochs: new Map() }
+    }
+    this.#tickMs = nowMs
+    this.#reachedVoters = this.#isMajority(this.#options.isAlive)
+    this.#settle(nowMs)
+    const catchUp = this.#catchUp
+    if (catchUp === undefined && this.#waits.length === 0) return
+    const lacking = new Set(this.#lacking(Math.max(0, ...this.#waits.map(({ epoch }) => epoch))))
+    const { members } = this.#options.topology()
+    for (const { nodeId } of members) {
+      if (lacking.has(nodeId) || catchUp?.epochs.has(nodeId) === false) this.#send(nodeId, 'ask', this.#round)
+    }
+  }
+
+  /** Takes a message from another node, and ignores malformed ones. */
+  receive(from: string, bytes: Uint8Array, nowMs: number): void {
+    const message = decode(bytes)
+    const { members } = this.#options.topology()
+    if (message === undefined || !members.some(({ nodeId }) => nodeId === from)) return
+    for (const known of this.#heard.keys()) {
+      if (this.#heard.size > members.length && !members.some(({ nodeId }) => nodeId === known))
+        this.#heard.delete(known)
+    }
+    this.#heard.set(from, { applied: message.applied, atMs: nowMs })
+    this.#options.noteEpoch(message.epoch, from)
+    if (message.type === 'ask') this.#send(from, 'tell', message.round)
+    else if (message.round === this.#round) this.#catchUp?.epochs.set(from, message.epoch)
+    this.#settle(nowMs)
+  }
+
+  /** Whether this node has just started, was paused, or reaches the voters again. */
+  #wasAway(nowMs: number): boolean {
+    return nowMs - this.#tickMs > pauseMs || (!this.#reachedVoters && this.#isMajority(this.#options.isAlive))
+  }
+
+  /** Whether this node and those that pass a test are a majority of the voters. */
+  #isMajority(passes: (nodeId: string) => boolean): boolean {
+    const { voters } = this.#options.topology()
+    let count = 0
+    for (const voter of voters) if (voter === this.#options.nodeId || passes(voter)) count++
+    return 2 * count > voters.length
+  }
+
+  /** Returns the members that are not known to apply an epoch, which may include this node. */
+  #lacking(epoch: number): readonly string[] {
+    const { nodeId: self, topology, appliedEpoch } = this.#options
+    const appliedAt = (nodeId: string): number =>
+      nodeId === self ? appliedEpoch() : (this.#heard.get(nodeId)?.applied ?? 0)
+    return topology().members.flatMap(({ nodeId }) => (appliedAt(nodeId) < epoch ? [nodeId] : []))
+  }
+
+  /** Ends the catch-up and the waits that are complete or overdue. */
+  #settle(nowMs: number): void {
+    const { nodeId: self, appliedEpoch, isAlive, isSuspect } = this.#options
+    if (this.#catchUp !== undefined) {
+      const { epochs, untilMs } = this.#catchUp
+      const isDone = this.#isMajority((voter) => epochs.has(voter)) && appliedEpoch() >= Math.max(...epochs.values())
+      if (isDone || nowMs >= untilMs) this.#catchUp = undefined
+    }
+    // A member that has just returned asks for the epoch before the failure detector knows of it.
+    const mayServe = (nodeId: string): boolean =>
+      nodeId === self ||
+      isAlive(nodeId) ||
+      isSuspect(nodeId) ||
+      nowMs - (this.#heard.get(nodeId)?.atMs ?? Number.NEGATIVE_INFINITY) < waitMs
+    for (const wait of this.#waits) {
+      const lacking = this.#lacking(wait.epoch)
+      if (nowMs < wait.untilMs && lacking.some(mayServe)) continue
+      this.#waits = this.#waits.filter((other) => other !== wait)
+      wait.done(lacking)
+    }
+  }
+
+  #send(to: string, type: Message['type'], round: number): void {
+    const { nodeId, topology, appliedEpoch, send } = this.#options
+    if (to !== nodeId) send(to, encode({ type, round, epoch: topology().epoch, applied: appliedEpoch() }))
+  }
+}
+
+const version = 1
+/** The index is the number on the wire. */
+const types = [undefined, 'ask', 'tell'] as const
+
+function encode({ type, round, epoch, applied }: Message): Uint8Array {
+  const writer = new ByteWriter(14)
+  writer.u8(version)
+  writer.u8(types.indexOf(type))
+  for (const number of [round, epoch, applied]) writer.u32(number)
+  return writer.toBytes()
+}
+
+function decode(bytes: Uint8Array): Message | undefined {
+  const reader = new ByteReader(bytes)
+  if (reader.u8() !== version) return undefined
+  const type = types[reader.u8()]
+  const numbers = { round: reader.u32(), epoch: reader.u32(), applied: reader.u32() }
+  return type === undefined || reader.failed || reader.remaining > 0 ? undefined : { type, ...numbers }
+}

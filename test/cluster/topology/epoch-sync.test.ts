@@ -1,0 +1,119 @@
+/** Changes that wait for all members, and members that catch up with changes that they missed. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { catchUpMs, EpochSync, pauseMs, waitMs } from '../../../src/cluster/topology/epoch-sync.ts'
+import type { TopologyMember } from '../../../src/cluster/topology/topology.ts'
+
+const names = ['a', 'b', 'c']
+const members = names.map((nodeId) => ({ nodeId }) as TopologyMember)
+const tickMs = 25
+
+/** Three members. The test sets their epochs, and who is cut off or known to be down. */
+function cluster() {
+  const state = { nowMs: 0, cut: new Set<string>(), down: new Set<string>(), paused: new Set<string>() }
+  const queue: (() => void)[] = []
+  const nodes = names.map((nodeId) => {
+    const own = { epoch: 1, applied: 1, noted: 0 }
+    const sync: EpochSync = new EpochSync({
+      nodeId,
+      topology: () => ({ epoch: own.epoch, members, voters: names }),
+      appliedEpoch: () => own.applied,
+      isAlive: (other) => !state.down.has(other) && !state.down.has(nodeId),
+      isSuspect: () => false,
+      send: (to, bytes) => {
+        if (state.cut.has(to) || state.cut.has(nodeId) || state.paused.has(to)) return
+        queue.push(() => nodes[names.indexOf(to)]!.sync.receive(nodeId, bytes, state.nowMs))
+      },
+      noteEpoch: (epoch) => {
+        own.noted = Math.max(own.noted, epoch)
+      },
+    })
+    return Object.assign(own, { nodeId, sync })
+  })
+  const pass = (ms: number): void => {
+    for (let left = ms; left > 0; left -= tickMs) {
+      state.nowMs += tickMs
+      for (const { nodeId, sync } of nodes) if (!state.paused.has(nodeId)) sync.tick(state.nowMs)
+      while (queue.length > 0) queue.shift()!()
+    }
+  }
+  const [a, b, c] = [nodes[0]!, nodes[1]!, nodes[2]!]
+  /** Makes a change at `a` that `b` applies. */
+  const change = (): { others?: readonly string[] } => {
+    const result: { others?: readonly string[] } = {}
+    a.epoch = a.applied = b.epoch = b.applied = a.epoch + 1
+    a.sync.waitForMembers(a.epoch, state.nowMs, (others) => Object.assign(result, { others }))
+    return result
+  }
+  return { state, a, c, pass, change }
+}
+
+test('EpochSync: a change waits until every member has applied it, not only received it', () => {
+  const { c, pass, change } = cluster()
+  pass(100)
+  const result = change()
+  c.epoch = 2
+  pass(500)
+  assert.deepEqual(result, {})
+  c.applied = 2
+  pass(tickMs)
+  assert.deepEqual(result, { others: [] })
+})
+
+test('EpochSync: a change waits briefly for a silent member, not for a dead one, and names both', () => {
+  const { state, pass, change } = cluster()
+  pass(100)
+  state.cut.add('c')
+  const silent = change()
+  pass(waitMs - tickMs)
+  assert.deepEqual(silent, {})
+  pass(tickMs)
+  assert.deepEqual(silent, { others: ['c'] })
+  state.down.add('c')
+  const dead = change()
+  pass(tickMs)
+  assert.deepEqual(dead, { others: ['c'] })
+})
+
+test('EpochSync: a member catches up after a start, a pause and a cut', () => {
+  const { state, a, c, pass, change } = cluster()
+  const catchesUp = (): void => {
+    assert.ok(c.sync.isCatchingUp(state.nowMs), 'It notices before its next tick')
+    pass(100)
+    assert.ok(c.sync.isCatchingUp(state.nowMs) && c.sync.currentUntilMs < state.nowMs)
+    assert.equal(c.noted, a.epoch)
+    c.epoch = c.applied = a.epoch
+    pass(tickMs)
+    assert.ok(!c.sync.isCatchingUp(state.nowMs) && c.sync.currentUntilMs > state.nowMs)
+  }
+  change()
+  catchesUp()
+
+  state.paused.add('c')
+  change()
+  pass(pauseMs + tickMs)
+  assert.ok(c.sync.currentUntilMs < state.nowMs)
+  state.paused.clear()
+  catchesUp()
+
+  state.cut.add('c')
+  state.down.add('c')
+  change()
+  pass(waitMs)
+  assert.ok(!c.sync.isCatchingUp(state.nowMs) && c.sync.currentUntilMs < state.nowMs, 'It serves, but is unsure')
+  state.cut.clear()
+  state.down.clear()
+  catchesUp()
+})
+
+test('EpochSync: a member that gets no response stops catching up, and ignores malformed bytes', () => {
+  const { state, c, pass } = cluster()
+  state.cut.add('c')
+  pass(catchUpMs)
+  for (const bytes of [[], [1, 2], [2, ...Array(13).fill(2)], [1, ...Array(13).fill(3)], [1, ...Array(14).fill(2)]])
+    c.sync.receive('a', Uint8Array.from(bytes), state.nowMs)
+  assert.equal(c.noted, 0)
+  assert.ok(c.sync.isCatchingUp(state.nowMs))
+  pass(tickMs)
+  assert.ok(!c.sync.isCatchingUp(state.nowMs))
+})

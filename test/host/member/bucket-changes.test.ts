@@ -1,0 +1,74 @@
+/** Changes of buckets in a cluster, as clients of the other members see them. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Channel } from '../../../src/replication/replica/peer-network.ts'
+import { problemOf } from '../../process/server-process.ts'
+import { until } from '../../wait.ts'
+import { MemberRig } from './member-rig.ts'
+
+const names = ['a', 'b', 'c']
+
+test('Every member acts on a change of buckets once it has returned (slow)', async (context) => {
+  await using rig = new MemberRig()
+  // With two shards, the workers serve HTTP.
+  const twoShards = { shards: 2, memoryBytes: 192 * 2 ** 20 }
+  await rig.found(names, { c: twoShards })
+  await until('all vote', async () => (await rig.read<{ voters: [] }>('a', '/v1/cluster')).voters.length > 2)
+  rig.peers.delayMsOf = (to, bytes) => (to === 'c:1' && bytes[0] === Channel.chain ? 150 : 0)
+  const change = async (method: string, bucket: string, properties?: object): Promise<void> => {
+    const reply = await rig.ask('a', method, `/v1/buckets/${bucket}`, properties && JSON.stringify(properties))
+    assert.ok(reply.status < 300, reply.body.toString())
+  }
+  let keys = 0
+  /** Writes through `c`, and returns how many of the values expire. Each member coordinates some. */
+  const expiring = async (bucket: string): Promise<number> => {
+    const paths = Array.from({ length: 12 }, () => `/v1/kv/${bucket}/key${keys++}`)
+    const put = (path: string): Promise<void> =>
+      until('the write is accepted', async () => {
+        const reply = await rig.ask('c', 'PUT', path, 'value')
+        assert.ok(reply.status === 204 || reply.status === 503, reply.body.toString())
+        return reply.status === 204
+      })
+    await Promise.all(paths.map(put))
+    const replies = await Promise.all(paths.map((path) => rig.ask('a', 'GET', path)))
+    return replies.filter(({ headers }) => headers['sunwise-expires'] !== undefined).length
+  }
+
+  await context.test('a slow member', async () => {
+    await change('PUT', 'one')
+    assert.equal(await expiring('one'), 0)
+    await change('PUT', 'one', { ttl: '1h' })
+    assert.equal(await expiring('one'), 12)
+    await change('DELETE', 'one')
+    assert.notEqual((await rig.ask('c', 'GET', '/v1/buckets/one')).status, 200)
+    await change('PUT', 'one')
+    assert.equal(problemOf(await rig.ask('c', 'GET', '/v1/kv/one/key0?r=one')).code, 'NOT_FOUND')
+  })
+
+  await context.test('a second caller, whose change is already made', async () => {
+    const first = change('PUT', 'two')
+    await until('it is decided', async () => (await rig.ask('a', 'GET', '/v1/buckets/two')).status === 200)
+    await change('PUT', 'two')
+    assert.equal((await rig.ask('c', 'GET', '/v1/buckets/two')).status, 200)
+    await first
+  })
+
+  await context.test('a member that is cut off', async () => {
+    rig.peers.cut.add('c:1')
+    await change('PUT', 'three')
+    await change('PUT', 'one', { ttl: '1h' })
+    assert.ok(rig.log.some((line) => line.endsWith(`once they respond again: ${rig.server('c').nodeId}`)))
+    const codeAtC = async (): Promise<string> => problemOf(await rig.ask('c', 'GET', '/v1/kv/three/key')).code
+    await until('it notices the cut', async () => (await codeAtC()) === 'NOT_READY')
+    rig.peers.cut.clear()
+    assert.equal(await expiring('one'), 12)
+  })
+
+  await context.test('a member that restarts', async () => {
+    await rig.stop('c')
+    await change('PUT', 'one', { ttl: null })
+    await change('PUT', 'four')
+    await rig.start('c', names, twoShards)
+    assert.deepEqual(await Promise.all([expiring('one'), expiring('four')]), [0, 0])
+  })
+})
