@@ -87,14 +87,17 @@ export const Limits = {
    * Repair is exempt.
    */
   siblingsMax: 100,
-  /** A context token longer than this is 400 BAD_CONTEXT. */
-  contextBytesMax: 6 * KiB,
   /**
-   * A longer session token is 400 BAD_SESSION. This size fits about 125 keys. Reads of other keys
-   * that the session used ask more replicas (versions/session-token.ts). A few tokens fit in the
-   * header of a request.
+   * A context token longer than this is 400 BAD_CONTEXT. This size fits 64 actors. With a session
+   * token and a receipt, the headers of a response stay within the 4 KiB that nginx reads by default.
    */
-  sessionBytesMax: 2 * KiB,
+  contextBytesMax: 928,
+  /**
+   * A longer session token is 400 BAD_SESSION. This size fits about 60 keys. Reads of other keys
+   * that the session used ask more replicas (versions/session-token.ts). `sessionTokensMax` tokens
+   * fit in the 8 KiB that proxies allow for a line of a request.
+   */
+  sessionBytesMax: KiB,
   /**
    * Session tokens per request, for clients that had several requests in flight. More are 400
    * BAD_SESSION.
@@ -509,3 +512,10 @@ export function versionSetBytesMax(valueBytesMax: number, replicas = 1): number 
   const alone = Math.max(4 * valueBytesMax, 4 * MiB)
   return Math.min(alone, Math.floor((1.5 * alone - recordOverheadBytes) / replicas))
 }
+
+/**
+ * The largest JSON of one key, as a line of an export or with the rest of a page. Its merged
+ * versions can have 1.5 times `versionSetBytesMax`, and JSON at most doubles a value
+ * (base/json-text.ts).
+ */
+export const keyJsonBytesMax = 3 * versionSetBytesMax(Limits.valueBytesMax) + 64 * MiB

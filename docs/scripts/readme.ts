@@ -183,7 +183,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   siblingsWarn: 'Siblings of a key at which each write counts in `sunwise_shard_sibling_warnings_total`',
   siblingsMax: 'Siblings of a key. A write that would add one more: `TOO_MANY_SIBLINGS`',
   contextBytesMax: 'Length of a context. Above it: `BAD_CONTEXT`',
-  sessionBytesMax: 'Length of a session token, enough for about 125 keys. Above it: `BAD_SESSION`',
+  sessionBytesMax: 'Length of a session token, enough for about 60 keys. Above it: `BAD_SESSION`',
   sessionTokensMax: 'Session tokens in one request. Above it: `BAD_SESSION`',
   ttlMsMax: 'Time to live. Above it: `BAD_TTL`',
   expiryGraceMs: 'Time after which an expired value becomes a deletion. It is invisible at once',
@@ -191,7 +191,8 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   bucketNameBytesMax: 'Length of a bucket name. Above it: `BAD_BUCKET`',
   batchOperationsMax: 'Operations in one batch. Above it: `REQUEST_TOO_LARGE`',
   batchBytesMax: 'Size of the body of a batch. Above it: `REQUEST_TOO_LARGE`',
-  responseBytesMax: 'Size of all values in the answer to a batch. Operations beyond it: `RESPONSE_LIMIT` each',
+  responseBytesMax:
+    'Size of all values in the answer to a batch. Reads beyond it, except the first: `RESPONSE_LIMIT` each',
   listLimitDefault: 'Keys per page of a list, unless `limit` says otherwise',
   listLimitMax: 'Highest `limit` of a list. Above it: `BAD_REQUEST`',
   listWholeKeysMax: 'Keys per partition that a streamed list of a single node shows as of one moment',
@@ -438,7 +439,7 @@ export function sessionSteps(page: string): Step[] {
 }
 
 /** Header fields that are the same for every answer, left out of the recording; the document says so. */
-const commonFields = /^(Date|Connection|Keep-Alive|Sunwise-Request-Id): .*\n/gm
+const commonFields = /^(Date|Connection|Keep-Alive|Cache-Control|Sunwise-Request-Id): .*\n/gm
 
 const started = /^sunwise \S+ ready nodes=\d+ http=(\S+) .*\bpid=(\d+)$/m
 

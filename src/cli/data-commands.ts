@@ -7,7 +7,7 @@ import { open } from 'node:fs/promises'
 import type { Readable } from 'node:stream'
 import { SunwiseError } from '../base/errors.ts'
 import type { ClientReceipt, ClientValue } from '../client/http-answer.ts'
-import { textOfBytes } from '../client/key-bytes.ts'
+import { keyMember, textOfBytes, valueMember } from '../client/key-bytes.ts'
 import { type Durability, Limits } from '../config.ts'
 import type { QuorumLevel } from '../replication/requests.ts'
 import {
@@ -39,16 +39,8 @@ function keyOf(context: CommandContext, argument: string): string | Uint8Array {
   return key
 }
 
-/** Returns `bytes` as a JSON member `name`, or `name64` if they are not UTF-8. */
-function member(name: string, bytes: Uint8Array, encoding: 'base64' | 'base64url'): Record<string, string> {
-  const text = textOfBytes(bytes)
-  return text === undefined ? { [`${name}64`]: Buffer.from(bytes).toString(encoding) } : { [name]: text }
-}
-
-const keyMember = (key: string | Uint8Array): Record<string, string> => member('key', Buffer.from(key), 'base64url')
-
 const valueMembers = (stored: ClientValue): Record<string, unknown> => ({
-  ...member('value', stored.value, 'base64'),
+  ...valueMember(stored.value),
   contentType: stored.contentType,
   expiresAtMs: stored.expiresAtMs,
 })
@@ -135,7 +127,7 @@ function preconditions(context: CommandContext): { context?: string; ifMatch?: s
   const ifMatch = textOption(context, 'ifMatch')
   return {
     ...(causal === undefined ? {} : { context: causal }),
-    ...(ifMatch === undefined ? {} : { ifMatch: ifMatch === '*' ? '*' : [ifMatch.replace(/^"(.*)"$/, '$1')] }),
+    ...(ifMatch === undefined ? {} : { ifMatch: ifMatch === '*' ? '*' : [ifMatch] }),
     ...(context.options['ifNoneMatch'] === true ? { ifNoneMatch: '*' as const } : {}),
   }
 }

@@ -17,7 +17,7 @@
 import { durationExpected, parseDurationMs } from '../base/duration.ts'
 import { suggestionFor } from '../base/suggestion.ts'
 import type { ClientEntry } from '../client/http-answer.ts'
-import { textOfBytes } from '../client/key-bytes.ts'
+import { keyMember, textOfBytes, valueMember } from '../client/key-bytes.ts'
 import { Limits } from '../config.ts'
 
 /** A value to store under a key. */
@@ -203,16 +203,10 @@ export function parseImportRecord(bytes: Uint8Array, keyField: string | undefine
  */
 export function exportLine(key: Uint8Array, entry: ClientEntry): string {
   const [winner, ...others] = entry.values
-  const encoded = (value: Uint8Array): Record<string, string> => {
-    const text = textOfBytes(value)
-    return text === undefined ? { value64: Buffer.from(value).toString('base64') } : { value: text }
-  }
   const row = (stored: ClientEntry['values'][number] | undefined): Record<string, unknown> =>
     stored === undefined
       ? {}
-      : { ...encoded(stored.value), contentType: stored.contentType, expiresAtMs: stored.expiresAtMs }
-  const keyText = textOfBytes(key)
-  const name = keyText === undefined ? { key64: Buffer.from(key).toString('base64url') } : { key: keyText }
+      : { ...valueMember(stored.value), contentType: stored.contentType, expiresAtMs: stored.expiresAtMs }
   const siblings = others.length === 0 ? {} : { siblings: others.map(row) }
-  return `${JSON.stringify({ ...name, ...row(winner), ...siblings })}\n`
+  return `${JSON.stringify({ ...keyMember(key), ...row(winner), ...siblings })}\n`
 }

@@ -8,11 +8,7 @@
  * array elements ends the import, because the rest cannot be interpreted.
  */
 
-/**
- * Longest record in bytes. A value of the maximum size fits in base64, and also as text unless most
- * of it is escaped.
- */
-export const RECORD_BYTES_MAX = 32 * 1024 * 1024
+import { keyJsonBytesMax } from '../config.ts'
 
 /** A record or an error. `ordinal` counts non-empty lines or elements from 1. */
 export type Piece = {
@@ -70,7 +66,7 @@ export class ImportSplitter {
   #isEscaped = false
   #pieces: Piece[] = []
 
-  constructor(recordBytesMax: number = RECORD_BYTES_MAX) {
+  constructor(recordBytesMax: number = keyJsonBytesMax) {
     this.#recordBytesMax = recordBytesMax
   }
 

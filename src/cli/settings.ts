@@ -6,9 +6,11 @@
  * Precedence: flag, environment, file, default. An unknown name in any source is an error with a
  * suggestion, because a misspelled `SUNWISE_DURABILTY` must not silently mean the default.
  */
+
 import { durationExpected, parseDurationMs } from '../base/duration.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { suggestionFor } from '../base/suggestion.ts'
+import { bucketNameRule, isBucketName } from '../cluster/topology/buckets.ts'
 import { isMemberName } from '../cluster/topology/topology.ts'
 import type { Compression, Durability } from '../config.ts'
 import { ConfigDefaults, Limits } from '../config.ts'
@@ -365,9 +367,9 @@ export const SettingTable: { readonly [Name in SettingName]: Setting<SettingValu
     argument: '<name>',
     env: 'SUNWISE_BUCKET',
     help: 'bucket to use',
-    expected: `1 to ${Limits.bucketNameBytesMax} letters, digits, dots, dashes or underscores`,
+    expected: bucketNameRule,
     fallback: 'default',
-    parse: (text) => (/^[A-Za-z0-9._-]+$/.test(text) && text.length <= Limits.bucketNameBytesMax ? text : undefined),
+    parse: (text) => (isBucketName(text) ? text : undefined),
   },
   timeout: {
     flag: '--timeout',

@@ -6,12 +6,13 @@
 import type { Agent, ClientRequest, IncomingMessage, OutgoingHttpHeaders, request } from 'node:http'
 import { BriefMap } from '../base/brief-map.ts'
 import { type ErrorCode, type Outcome, SunwiseError } from '../base/errors.ts'
+import { keyJsonBytesMax } from '../config.ts'
 import { LatencyEstimate } from '../replication/coordinator/latency-estimate.ts'
 import { Circuit } from './circuit.ts'
 import type { Reply } from './http-answer.ts'
 
 /** Largest response that is read into memory. A larger one fails with RESPONSE_LIMIT. */
-export const RESPONSE_BYTES_MAX = 64 * 1024 * 1024
+const RESPONSE_BYTES_MAX = keyJsonBytesMax
 
 /** The limits of a request. */
 export type CallOptions = {

@@ -6,6 +6,7 @@
 import type { IncomingHttpHeaders } from 'node:http'
 import { plainBytes } from '../base/bytes.ts'
 import { type ErrorCode, ErrorTable, type Outcome, SunwiseError } from '../base/errors.ts'
+import { plainETag } from '../base/etag.ts'
 import type { Receipt } from '../replication/requests.ts'
 import { textOfBytes } from './key-bytes.ts'
 
@@ -66,7 +67,7 @@ export function bytesIn(json: Json, name: string): Uint8Array | undefined {
   return text === undefined ? undefined : encoder.encode(text)
 }
 
-const withoutQuotes = (etag: string | undefined): string | undefined => etag?.replace(/^"(.*)"$/, '$1')
+const etagOf = (text: string | undefined): string | undefined => (text === undefined ? undefined : plainETag(text))
 
 function expiryOf(json: Json): number | undefined {
   const expiresAtMs = json['expiresAtMs']
@@ -99,7 +100,7 @@ export function entryIn(json: Json, siblingsDefault?: number): ClientEntry {
     expiresAtMs: expiryOf(json) ?? values[0]?.expiresAtMs,
     values,
     siblings: typeof json['siblings'] === 'number' ? json['siblings'] : (siblingsDefault ?? values.length),
-    etag: withoutQuotes(stringIn(json, 'etag')),
+    etag: etagOf(stringIn(json, 'etag')),
     context: stringIn(json, 'context'),
   }
 }
@@ -200,7 +201,7 @@ export function receiptOf(reply: Reply, siblingsDefault: number): ClientReceipt 
     receipt: receiptInField(headerOf(reply, 'sunwise-receipt')) ?? unknownReceipt,
     expiresAtMs: numberIn(headerOf(reply, 'sunwise-expires')),
     siblings: numberIn(headerOf(reply, 'sunwise-siblings')) ?? siblingsDefault,
-    etag: withoutQuotes(headerOf(reply, 'etag')),
+    etag: etagOf(headerOf(reply, 'etag')),
     context: headerOf(reply, 'sunwise-context'),
   }
 }

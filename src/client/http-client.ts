@@ -15,8 +15,11 @@ import type { OutgoingHttpHeaders } from 'node:http'
 import type { SessionCarrier } from '../api/session-carrier.ts'
 import { plainBytes } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
+import { plainETag } from '../base/etag.ts'
 import { bytesOfKey as bytesOfAnyKey } from '../base/given-bytes.ts'
+import { quote } from '../base/suggestion.ts'
 import { wholeMs } from '../base/whole-ms.ts'
+import { bucketNameRule, isBucketName } from '../cluster/topology/buckets.ts'
 import { type Durability, Limits } from '../config.ts'
 import type { QuorumLevel, Receipt } from '../replication/requests.ts'
 import type { ClusterChangeName } from '../server/http/cluster-change.ts'
@@ -38,8 +41,8 @@ import {
   stringIn,
   valuesIn,
 } from './http-answer.ts'
-import { type Call, type CallOptions, HttpSender, RESPONSE_BYTES_MAX } from './http-sender.ts'
-import { bytesOfKey, percentEncode, textOfBytes, textOrBase64 } from './key-bytes.ts'
+import { type Call, type CallOptions, HttpSender } from './http-sender.ts'
+import { bytesOfKey, keyMember, keySegment, valueMember } from './key-bytes.ts'
 
 /** Default maximum of connections. */
 const CONNECTIONS_MAX = 64
@@ -47,6 +50,8 @@ const CONNECTIONS_MAX = 64
 const ATTEMPTS_MAX = 5
 /** Default maximum of requests in progress. */
 const PENDING_MAX = 16_384
+/** Pages with fewer bytes of values grow, and pages with more shrink. */
+const PAGE_BYTES = { least: 2 * 1024 * 1024, most: 16 * 1024 * 1024 } as const
 
 export type HttpClientOptions = {
   /** Origin of a server, such as `http://127.0.0.1:7070`, or of several servers of one cluster. */
@@ -157,7 +162,8 @@ function writeHeaders(options: WriteCallOptions): OutgoingHttpHeaders {
   if (options.context !== undefined) headers['sunwise-context'] = options.context
   if (options.ifNoneMatch !== undefined) headers['if-none-match'] = '*'
   if (options.ifMatch !== undefined) {
-    headers['if-match'] = options.ifMatch === '*' ? '*' : options.ifMatch.map((etag) => `"${etag}"`).join(', ')
+    headers['if-match'] =
+      options.ifMatch === '*' ? '*' : options.ifMatch.map((etag) => `"${plainETag(String(etag))}"`).join(', ')
   }
   return headers
 }
@@ -173,7 +179,19 @@ const isList = (value: unknown): value is readonly (string | URL)[] => Array.isA
 const ttlOf = (ttlMs: number | undefined) => (ttlMs === Number.POSITIVE_INFINITY ? 'none' : durationOf(ttlMs))
 const choiceOf = (choice: boolean | undefined): 0 | 1 | undefined => (choice === undefined ? undefined : choice ? 1 : 0)
 
-function queryOf(parameters: Readonly<Record<string, string | number | undefined>>): string {
+/**
+ * Returns a bucket name as a segment of a path. The server cannot do this check, because a proxy may
+ * turn `a/../b` into the name of another bucket.
+ * @throws SunwiseError `BAD_BUCKET`
+ */
+function bucketSegment(name: string): string {
+  if (typeof name === 'string' && isBucketName(name)) return name
+  throw new SunwiseError('BAD_BUCKET', `The bucket name ${quote(String(name))} is not ${bucketNameRule}`)
+}
+
+type QueryValues = Readonly<Record<string, string | number | undefined>>
+
+function queryOf(parameters: QueryValues): string {
   const parts = Object.entries(parameters)
     .filter(([, value]) => value !== undefined)
     .map(([name, value]) => `${name}=${encodeURIComponent(String(value))}`)
@@ -200,7 +218,7 @@ export class HttpClient {
     within?: { readonly sender: HttpSender; readonly session: SessionCarrier | undefined },
   ) {
     this.#options = options
-    this.#bucket = encodeURIComponent(options.bucket ?? 'default')
+    this.#bucket = options.bucket ?? 'default'
     this.#timeoutMs = options.timeoutMs ?? Limits.timeoutMsDefault
     this.#session = within?.session
     if (within !== undefined) {
@@ -243,7 +261,7 @@ export class HttpClient {
     const timeout = durationOf(options.timeoutMs ?? this.#timeoutMs)
     const reply = await this.#call({
       method: 'GET',
-      path: this.#keyPath(key) + queryOf({ siblings: options.siblings, r: options.r, timeout, receipt: 1 }),
+      path: this.#keyTarget('kv', key, { siblings: options.siblings, r: options.r, timeout, receipt: 1 }),
       isRead: true,
       key: bytesOfKey(key),
       latencyClass: 'get',
@@ -271,17 +289,15 @@ export class HttpClient {
     const timeout = durationOf(options.timeoutMs ?? this.#timeoutMs)
     const reply = await this.#call({
       method: 'PUT',
-      path:
-        this.#keyPath(key) +
-        queryOf({
-          w,
-          durability,
-          ttl: ttlOf(ttl),
-          expiresAtMs: options.expiresAtMs,
-          timeout,
-          sloppy: choiceOf(options.sloppy),
-          receipt: 1,
-        }),
+      path: this.#keyTarget('kv', key, {
+        w,
+        durability,
+        ttl: ttlOf(ttl),
+        expiresAtMs: options.expiresAtMs,
+        timeout,
+        sloppy: choiceOf(options.sloppy),
+        receipt: 1,
+      }),
       headers: { ...writeHeaders(options), 'content-type': options.contentType ?? 'application/octet-stream' },
       body: value,
       isRead: false,
@@ -299,7 +315,7 @@ export class HttpClient {
     const timeout = durationOf(options.timeoutMs ?? this.#timeoutMs)
     const reply = await this.#call({
       method: 'DELETE',
-      path: this.#keyPath(key) + queryOf({ w, durability, timeout, sloppy: choiceOf(options.sloppy), receipt: 1 }),
+      path: this.#keyTarget('kv', key, { w, durability, timeout, sloppy: choiceOf(options.sloppy), receipt: 1 }),
       headers: writeHeaders(options),
       isRead: false,
       isRepeatable: options.isRepeatable,
@@ -322,8 +338,8 @@ export class HttpClient {
     const isRead = operations.every((operation) => operation.op === 'get')
     const rows = operations.map((operation) => ({
       op: operation.op,
-      ...textOrBase64('key', bytesOfAnyKey(operation.key), 'base64url'),
-      ...(operation.op === 'put' ? textOrBase64('value', operation.value, 'base64') : {}),
+      ...keyMember(bytesOfAnyKey(operation.key)),
+      ...(operation.op === 'put' ? valueMember(operation.value) : {}),
       ...(operation.op === 'put' ? { ttl: ttlOf(operation.ttlMs), contentType: operation.contentType } : {}),
       ...(operation.op === 'get'
         ? {}
@@ -341,7 +357,7 @@ export class HttpClient {
     })
     const reply = await this.#call({
       method: 'POST',
-      path: `/v1/batch/${this.#bucket}${query}`,
+      path: `/v1/batch/${bucketSegment(this.#bucket)}${query}`,
       headers: { 'content-type': 'application/json', accept: 'application/json' },
       body: Buffer.from(JSON.stringify(rows)),
       isRead,
@@ -376,17 +392,16 @@ export class HttpClient {
   /** Returns one page of keys, in the server's order. */
   async listPage(options: ListCallOptions & { readonly cursor?: string | undefined } = {}): Promise<ClientPage> {
     const prefix = options.prefix === undefined ? undefined : Buffer.from(bytesOfAnyKey(options.prefix))
-    const text = prefix === undefined ? undefined : textOfBytes(prefix)
     const query = queryOf({
-      prefix: prefix?.length === 0 ? undefined : text,
-      prefix64: prefix === undefined || text !== undefined ? undefined : prefix.toString('base64url'),
+      // With percent-encoding, the longest prefix and its cursor would exceed a proxy's 8 KiB.
+      prefix64: prefix?.toString('base64url') || undefined,
       r: options.r,
       limit: options.limit,
       values: options.values === true ? 1 : undefined,
       cursor: options.cursor,
       timeout: durationOf(options.timeoutMs ?? this.#timeoutMs),
     })
-    const path = `/v1/kv/${this.#bucket}${query}`
+    const path = `/v1/kv/${bucketSegment(this.#bucket)}${query}`
     const headers = { accept: 'application/json' }
     const reply = await this.#sender.call({ method: 'GET', path, headers, isRead: true, accepted: [200], options })
     const content = parseJson(reply.body)
@@ -429,14 +444,14 @@ export class HttpClient {
       remaining -= page.keys.length
       cursor = page.cursor
       if (cursor === undefined) return
-      if (bytes < RESPONSE_BYTES_MAX / 32) pageLimit = Math.min(pageLimitMax, pageLimit * 2)
-      else if (bytes > RESPONSE_BYTES_MAX / 4) pageLimit = Math.max(1, pageLimit >> 1)
+      if (bytes < PAGE_BYTES.least) pageLimit = Math.min(pageLimitMax, pageLimit * 2)
+      else if (bytes > PAGE_BYTES.most) pageLimit = Math.max(1, pageLimit >> 1)
     }
   }
 
   /** Returns the server's description of all buckets, or of the bucket `name`. */
   async buckets(name?: string, options: CallOptions = {}): Promise<unknown> {
-    const path = name === undefined ? '/v1/buckets' : `/v1/buckets/${encodeURIComponent(name)}`
+    const path = name === undefined ? '/v1/buckets' : `/v1/buckets/${bucketSegment(name)}`
     return parseJson((await this.#sender.call({ method: 'GET', path, isRead: true, accepted: [200], options })).body)
   }
 
@@ -451,7 +466,7 @@ export class HttpClient {
   ): Promise<{ readonly isNew: boolean; readonly bucket: unknown }> {
     const reply = await this.#sender.call({
       method: 'PUT',
-      path: `/v1/buckets/${encodeURIComponent(name)}`,
+      path: `/v1/buckets/${bucketSegment(name)}`,
       headers: { 'content-type': 'application/json' },
       body: Buffer.from(JSON.stringify(properties)),
       isRead: false,
@@ -463,7 +478,7 @@ export class HttpClient {
 
   /** Deletes the bucket `name` with all its keys. */
   async deleteBucket(name: string, options: CallOptions = {}): Promise<void> {
-    const path = `/v1/buckets/${encodeURIComponent(name)}`
+    const path = `/v1/buckets/${bucketSegment(name)}`
     await this.#sender.call({ method: 'DELETE', path, isRead: false, accepted: [200, 204], options })
   }
 
@@ -475,7 +490,7 @@ export class HttpClient {
 
   /** Returns where a key is stored, which nodes its requests need, and what each replica has. */
   async explain(key: string | Uint8Array, options: CallOptions = {}): Promise<unknown> {
-    const path = this.#keyPath(key).replace('/v1/kv/', '/v1/explain/')
+    const path = this.#keyTarget('explain', key, {})
     return parseJson((await this.#sender.call({ method: 'GET', path, isRead: true, accepted: [200], options })).body)
   }
 
@@ -546,7 +561,9 @@ export class HttpClient {
     if (epoch > 0) this.#sender.noteEpoch(epoch)
   }
 
-  #keyPath(key: string | Uint8Array): string {
-    return `/v1/kv/${this.#bucket}/${percentEncode(bytesOfKey(key))}`
+  /** Returns the path and query of a request about one key. */
+  #keyTarget(route: 'kv' | 'explain', key: string | Uint8Array, parameters: QueryValues): string {
+    const { segment, key64 } = keySegment(bytesOfKey(key))
+    return `/v1/${route}/${bucketSegment(this.#bucket)}/${segment}${queryOf({ key64, ...parameters })}`
   }
 }

@@ -22,11 +22,11 @@ import { checkSignal } from '../base/option-names.ts'
 import { plantedBug } from '../base/planted-bug.ts'
 import { wholeMs } from '../base/whole-ms.ts'
 import { Limits } from '../config.ts'
-import { type Call, type CallOptions, Endpoint, type LatencyClass, RESPONSE_BYTES_MAX } from './endpoint.ts'
+import { type Call, type CallOptions, Endpoint, type LatencyClass } from './endpoint.ts'
 import { errorOfReply, headerOf, numberIn, parseJson, type Reply } from './http-answer.ts'
 import { identityIn, type Ring, replicasOf, ringIn } from './ring-routes.ts'
 
-export { type Call, type CallOptions, RESPONSE_BYTES_MAX }
+export type { Call, CallOptions }
 
 /** Bounds of the random pause before a retry. It doubles each time. */
 const RETRY_PAUSE_MS = { first: 50, max: 2_000 } as const

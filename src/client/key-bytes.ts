@@ -1,14 +1,13 @@
 /**
- * Converts keys and values between bytes and text. Paths use percent-encoding. JSON has them as
- * text if they are UTF-8, and otherwise in base64. All conversions are lossless.
+ * Converts keys and values between bytes and text. Paths and JSON have them as text where that is
+ * safe, and otherwise in base64. All conversions are lossless.
  */
 import { SunwiseError } from '../base/errors.ts'
 import { type BytesLike, bytesOfKey as bytesOfAnyKey } from '../base/given-bytes.ts'
+import { isPlainText } from '../base/json-text.ts'
 import { Limits } from '../config.ts'
 
 const strictDecoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
-const unreserved = new Set(Buffer.from('ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-._~/'))
-const hexOf = Array.from({ length: 256 }, (_, byte) => `%${byte.toString(16).toUpperCase().padStart(2, '0')}`)
 
 /**
  * Decodes `bytes` if they are UTF-8, else returns undefined. `Buffer.from(text)` restores `bytes`.
@@ -33,19 +32,27 @@ export function bytesOfKey(key: string | BytesLike): Uint8Array {
   return bytes
 }
 
-/** Encodes `bytes` for a URL path. Keeps only unreserved characters and `/`. */
-export function percentEncode(bytes: Uint8Array): string {
-  let text = ''
-  for (const byte of bytes) text += unreserved.has(byte) ? String.fromCharCode(byte) : hexOf[byte]
-  return text
+/**
+ * Returns a key as the last segment of a path, and the parameter `key64` that goes with it. Proxies
+ * decode escapes, resolve dots, merge slashes and match file extensions, so percent-encoding does
+ * not protect a key. Keys that none of this can affect stay readable in logs.
+ */
+export function keySegment(key: Uint8Array): { readonly segment: string; readonly key64: 1 | undefined } {
+  const bytes = Buffer.from(key)
+  const text = bytes.toString('latin1')
+  return /^[A-Za-z0-9_:-]+$/.test(text)
+    ? { segment: text, key64: undefined }
+    : { segment: bytes.toString('base64url'), key64: 1 }
 }
 
-/** Returns `{name}` as text if the bytes are UTF-8, else `{name64}` in base64. */
-export function textOrBase64(
-  name: string,
-  bytes: Uint8Array,
-  encoding: 'base64' | 'base64url',
-): Record<string, string> {
-  const text = textOfBytes(bytes)
-  return text === undefined ? { [`${name}64`]: Buffer.from(bytes).toString(encoding) } : { [name]: text }
+/** Returns `{key}` if the key is UTF-8, else `{key64}` in base64url. */
+export function keyMember(key: string | Uint8Array): Record<string, string> {
+  const text = typeof key === 'string' ? key : textOfBytes(key)
+  return text === undefined ? { key64: Buffer.from(key).toString('base64url') } : { key: text }
+}
+
+/** Returns `{value}` if the value is plain text in UTF-8, else `{value64}` in base64. */
+export function valueMember(value: Uint8Array): Record<string, string> {
+  const text = textOfBytes(value)
+  return text !== undefined && isPlainText(text) ? { value: text } : { value64: Buffer.from(value).toString('base64') }
 }

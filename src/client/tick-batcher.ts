@@ -14,7 +14,7 @@ import type { ClientEntry } from './http-answer.ts'
 import type { ClientBatchOperation, HttpClient } from './http-client.ts'
 import { bytesOfKey } from './key-bytes.ts'
 
-/** Maximum size of the keys and values in a batch. Their JSON is at most six times as large. */
+/** Maximum size of the keys and values in a batch. In JSON, keys can be six times as large. */
 const BATCH_BYTES_MAX = Limits.batchBytesMax / 8
 
 type Gathered = {

@@ -11,7 +11,7 @@ type Gauge = {
 
 const perShard: readonly Gauge[] = [
   {
-    name: 'sunwise_shard_counter_updates_total',
+    name: 'sunwise_shard_metric_updates_total',
     help: 'Times the shard published its metrics; ten per second when idle',
     type: 'counter',
     word: ControlWord.published,

@@ -1,5 +1,6 @@
 /** Validates requests before any work is done. No I/O. */
 import { type ErrorCode, ErrorTable, SunwiseError } from '../base/errors.ts'
+import { plainETag } from '../base/etag.ts'
 import { Limits } from '../config.ts'
 import type { Digest } from '../versions/version-set.ts'
 import { checkLevel } from './quorum.ts'
@@ -81,13 +82,13 @@ function checkListPrefix(prefix: Uint8Array): SunwiseError | undefined {
  * Allows visible ASCII and spaces, as in an HTTP header, so that the type can be sent back in one.
  */
 function checkContentType(contentType: string): SunwiseError | undefined {
-  let isPlain = contentType.length <= Limits.contentTypeBytesMax
+  let isPlain = contentType.length <= Limits.contentTypeBytesMax && contentType.trim() === contentType
   for (let index = 0; index < contentType.length && isPlain; index++) {
     const code = contentType.charCodeAt(index)
     isPlain = code >= 0x20 && code < 0x7f
   }
   if (isPlain) return undefined
-  const message = `Cannot store the content type "${contentType.slice(0, 64)}": it must be visible ASCII of at most ${Limits.contentTypeBytesMax} bytes`
+  const message = `Cannot store the content type "${contentType.slice(0, 64)}": it must be visible ASCII of at most ${Limits.contentTypeBytesMax} bytes, without spaces at its ends`
   return new SunwiseError('BAD_REQUEST', message)
 }
 
@@ -114,6 +115,7 @@ function checkIfMatch(ifMatch: readonly ETag[] | '*' | undefined): SunwiseError 
 export function parseETags(ifMatch: readonly ETag[] | '*' | undefined): readonly Digest[] | '*' | undefined {
   if (ifMatch === undefined || ifMatch === '*') return ifMatch
   return ifMatch
+    .map(plainETag)
     .filter((etag) => /^[0-9a-f]{16}$/.test(etag))
     .map((etag) => ({ high: Number.parseInt(etag.slice(0, 8), 16), low: Number.parseInt(etag.slice(8), 16) }))
 }
@@ -129,7 +131,8 @@ export function messageOf(code: ErrorCode): string {
   return ErrorTable[code].title
 }
 
-/** The error for a cursor that was modified or belongs to another bucket. */
+/** The error for a cursor that was modified or belongs to another list. */
 export function badCursor(): SunwiseError {
-  return new SunwiseError('BAD_CURSOR', 'Cannot read the cursor: pass the unchanged cursor from a list of this bucket')
+  const advice = 'send it unchanged, with the same bucket and the same prefix, values and r as for the first page'
+  return new SunwiseError('BAD_CURSOR', `The cursor does not belong to this list: ${advice}`)
 }

@@ -31,14 +31,14 @@
  * The token is not encrypted: it holds only write counts and a time. It does not expire.
  */
 import type { SipHash } from '../base/siphash.ts'
-import type { ActorTable, Vector, VectorEntry } from './version-set.ts'
+import type { ActorTable, Vector, VectorEntry, VersionSet } from './version-set.ts'
 
 export const contextFormatVersion = 1
 const versionWithTime = 2
 const versionWithDot = 3
 
 /** A longer token is refused unread. Equals `Limits.contextBytesMax`, which a test checks. */
-export const contextTokenBytesMax = 6 * 1024
+export const contextTokenBytesMax = 928
 
 const headerBytes = 5
 const timeBytes = 6
@@ -51,8 +51,8 @@ const macBytes = 8
  */
 const macDomain = 0x31585443
 
-/** Maximum number of actors in a token without a dot: 437. */
-export const contextEntriesMax = Math.floor((contextTokenBytesMax - headerBytes - timeBytes - macBytes) / entryBytes)
+/** Maximum number of actors in the vector of a token, with or without a dot: 64. */
+export const contextEntriesMax = Math.floor((contextTokenBytesMax - headerBytes - entryBytes - macBytes) / entryBytes)
 
 /**
  * One actor of a context: the halves of its 64-bit id, and the counter up to which its writes were
@@ -76,6 +76,25 @@ export type ContextFault = 'length' | 'version' | 'form' | 'partition' | 'code'
 /** Returns the size of a token with `entryCount` actors in its vector, by format version. */
 export function contextBytes(entryCount: number, version = contextFormatVersion): number {
   return headerBytes + extraBytes(version) + entryCount * entryBytes + macBytes
+}
+
+/**
+ * Returns the part of a set's vector that fits into a token. A vector gains an entry for each actor
+ * that ever wrote the key, so it has no bound.
+ *
+ * A context that covers less never loses a write. The actors of the versions come first, so that a
+ * write still replaces what its client saw. The other entries cover versions that were already
+ * replaced, and matter only to a replica that still has one. That replica keeps it as a sibling
+ * until it is repaired. The latest actors are preferred, which have the highest indices.
+ */
+export function contextVectorOf({ vector, versions }: VersionSet): Vector {
+  if (vector.length <= contextEntriesMax) return vector
+  const kept = new Set<number>()
+  const values = versions.filter(({ tombstone }) => !tombstone)
+  for (const { actor } of [...values, ...versions, ...vector.toReversed()]) {
+    if (kept.size < contextEntriesMax) kept.add(actor)
+  }
+  return vector.filter(({ actor }) => kept.has(actor))
 }
 
 /** Bytes between the header and the vector. */

@@ -26,7 +26,7 @@
  * a node that died. For a single key its last dots are enough. Version sets travel whole, so a
  * replica that has a write has, or had, everything that its writer saw.
  *
- * **When the token is full** (`sessionTokenBytesMax`, about 125 keys), the least recently used keys
+ * **When the token is full** (`sessionTokenBytesMax`, about 60 keys), the least recently used keys
  * are dropped. Those on a majority of their replicas go first. From then on, a key that the token
  * does not name is read from a majority of its replicas. It is read from all of them if a dropped
  * key may have been on fewer. So the guarantee holds at a higher cost, and never ends silently.
@@ -47,7 +47,7 @@ export const sessionFormatVersion = 1
  * Longer tokens are never issued, and are refused without being parsed. Equals
  * `Limits.sessionBytesMax`, which a test checks.
  */
-export const sessionTokenBytesMax = 2 * 1024
+export const sessionTokenBytesMax = 1024
 
 const headBytes = 8
 const actorBytes = 8

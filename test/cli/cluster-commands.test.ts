@@ -73,8 +73,7 @@ const documents: Documents = {
       replicas: partition === 2 ? ['bb'] : ['aa', 'bb'],
     })),
   },
-  'GET /v1/explain/default/a%2Fb': explained,
-  'GET /v1/explain/default/a/b': explained,
+  'GET /v1/explain/default/YS9i': explained,
   'GET /v1/cluster/plan': plan,
   'GET /v1/tasks': {
     epoch: 7,

@@ -64,7 +64,7 @@ test('exportLine() writes a fixed format', () => {
   )
   assert.equal(
     exportLine(Uint8Array.of(255, 239), { ...entry, values: [value([0])] }),
-    '{"key64":"_-8","value":"\\u0000","contentType":"a/b"}\n',
+    '{"key64":"_-8","value64":"AA==","contentType":"a/b"}\n',
   )
 })
 

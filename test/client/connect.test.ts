@@ -455,7 +455,7 @@ test('Client sends a key to its replica, and reloads the ring when the epoch cha
     const partitions = Array.from({ length: 1024 }, (_, partition) => [ids[(partition + turn) % 3]!])
     for (const [index, server] of servers.entries()) server.cluster = { nodeId: ids[index]!, epoch, partitions }
   }
-  const keys = Array.from({ length: 60 }, (_, index) => `key ${index}`)
+  const keys = Array.from({ length: 60 }, (_, index) => `key-${index}`)
   const whenAt = (epoch: number): Promise<void> =>
     until(`the client has the ring of epoch ${epoch}`, async () => {
       if (client.ringEpoch !== epoch) await client.get('k')

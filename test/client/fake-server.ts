@@ -124,7 +124,9 @@ export class FakeServer {
     if (bucket === undefined) return FakeServer.problem(response, 'BUCKET_NOT_FOUND')
     if (route === 'batch') return this.#answerBatch(request, response, bucket)
     if (route === 'kv' && rest.length === 0) return this.#answerList(request, response, bucket)
-    if (route === 'kv') return this.#answerKey(request, response, bucket, binaryOf(rest.join('/')))
+    const segment = rest.join('/')
+    const key = request.query.has('key64') ? Buffer.from(segment, 'base64url').toString('latin1') : binaryOf(segment)
+    if (route === 'kv') return this.#answerKey(request, response, bucket, key)
     return FakeServer.problem(response, 'ROUTE_NOT_FOUND')
   }
 

@@ -64,8 +64,14 @@ test('HttpClient sends context, preconditions, TTL and deadline in the documente
   await using client = new HttpClient({ endpoint: server.origin, bucket: 'default' })
   const { etag } = await client.put('a/b', bytes('1'), { context: 'c1', ttlMs: 1500, w: 'all', timeoutMs: 9000 })
   const sent = server.requests.at(-1)!
-  assert.equal(sent.path, '/v1/kv/default/a/b')
-  assert.deepEqual(Object.fromEntries(sent.query), { w: 'all', ttl: '1500ms', timeout: '9000ms', receipt: '1' })
+  assert.equal(sent.path, '/v1/kv/default/YS9i')
+  assert.deepEqual(Object.fromEntries(sent.query), {
+    key64: '1',
+    w: 'all',
+    ttl: '1500ms',
+    timeout: '9000ms',
+    receipt: '1',
+  })
   assert.equal(sent.headers['sunwise-context'], 'c1')
   await client.put('a/b', bytes('2'), { ifMatch: [etag!] })
   assert.equal(server.requests.at(-1)!.headers['if-match'], `"${etag}"`)
@@ -361,4 +367,30 @@ test('HttpClient resets the connection of a timed-out write, so that it cannot a
   } finally {
     server.close()
   }
+})
+
+test('HttpClient sends no key or bucket name that a proxy could rewrite', async () => {
+  await using server = await FakeServer.start()
+  await using client = new HttpClient({ endpoint: server.origin })
+  for (const key of ['user:42', '..', 'a.', 'a//b', 'a%2Fb', 'a\\b', 'a;b', 'a+b', 'a b', '\u00fc']) {
+    await client.put(key, bytes(key))
+    const { path, query } = server.requests.at(-1)!
+    const segment = /^\/v1\/kv\/default\/([\w:-]+)$/.exec(path)![1]!
+    assert.equal(query.has('key64') ? Buffer.from(segment, 'base64url').toString() : segment, key)
+  }
+  const sent = server.requests.length
+  for (const name of ['', '.', '..', 'a.', 'a/../default']) {
+    const view = client.view(name)
+    for (const call of [
+      () => view.get('k'),
+      () => view.explain('k'),
+      () => view.listPage(),
+      () => view.batch([{ op: 'get', key: 'k' }]),
+      () => client.buckets(name),
+      () => client.putBucket(name, {}),
+      () => client.deleteBucket(name),
+    ])
+      await rejectsWith(call(), 'BAD_BUCKET', 'none')
+  }
+  assert.equal(server.requests.length, sent)
 })

@@ -98,17 +98,18 @@ fuzz('a session token is accepted only as it was given out', () => {
 
 fuzz('a cursor is accepted only as it was given out', () => {
   const codec = new CursorCodec(siphash)
+  const scopeOf = (bucketId: number) => ({ bucketId, prefix: bytesOf('a'), values: false, r: undefined })
   const inputs = [
-    codec.encode(3, { partition: 0, after: undefined }),
-    codec.encode(3, { partition: 1023, after: bytesOf('a') }),
-    codec.encode(3, { partition: 7, after: bytesOf('a key of some length, with / and %') }),
+    codec.encode(scopeOf(3), { partition: 0, after: undefined }),
+    codec.encode(scopeOf(3), { partition: 1023, after: bytesOf('a') }),
+    codec.encode(scopeOf(3), { partition: 7, after: bytesOf('a key of some length, with / and %') }),
   ]
-  const ofOtherBucket = codec.encode(4, { partition: 1, after: undefined })
+  const ofOtherBucket = codec.encode(scopeOf(4), { partition: 1, after: undefined })
   return {
     inputs: [...inputs, ofOtherBucket],
     look: (input) => {
       const isGenuine = isAmong(input, inputs)
-      assert.equal(codec.decode(3, input) !== undefined, isGenuine)
+      assert.equal(codec.decode(scopeOf(3), input) !== undefined, isGenuine)
       return isGenuine
     },
   }

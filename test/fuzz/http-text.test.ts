@@ -18,7 +18,6 @@ import {
   parseContext,
   parseEntityTags,
   RequestFields,
-  strongTagsOf,
 } from '../../src/server/http/request-fields.ts'
 import { bucketNameOf, decodedTooLong, decodePercent, KeyDecoder } from '../../src/server/http/target.ts'
 import { fuzz, latin1Of, textOf } from './fuzzing.ts'
@@ -86,7 +85,7 @@ fuzz('keys and bucket names in a path are decoded or refused with their code', (
       }
       const name = parsed(['BAD_BUCKET'], () => bucketNameOf(text))
       if (name !== undefined) assert.match(name, /^[A-Za-z0-9._-]{1,128}$/)
-      assert.equal(isBucketName(text), /^[A-Za-z0-9._-]{1,128}$/.test(text))
+      assert.equal(isBucketName(text), /^[A-Za-z0-9._-]{1,128}$/.test(text) && !text.endsWith('.'))
       return key !== undefined
     },
   }
@@ -167,11 +166,7 @@ fuzz('entity tags, contexts and content types are read as they stand, or refused
     const tags = parsed(['BAD_REQUEST'], () => parseEntityTags('If-Match', text))
     if (tags !== undefined && tags !== '*') {
       assert.ok(tags.length > 0)
-      for (const { tag, weak } of tags) assert.ok(text.includes(`${weak ? 'W/' : ''}"${tag}"`) && !tag.includes('"'))
-      assert.deepEqual(
-        strongTagsOf(text),
-        tags.filter(({ weak }) => !weak).map(({ tag }) => tag),
-      )
+      for (const tag of tags) assert.ok(text.includes(tag) && !tag.includes('"'))
     }
     const context = parsed(['BAD_CONTEXT'], () => parseContext(text))
     if (context !== undefined) assert.equal(Buffer.from(context).toString('base64url'), text)

@@ -9,10 +9,19 @@ import {
   contextEntriesMax,
   contextTimeOf,
   contextTokenBytesMax,
+  contextVectorOf,
   decodeContext,
   encodeContext,
 } from '../../src/versions/context.ts'
-import { type ActorTable, counterMax, type Vector, type VectorEntry } from '../../src/versions/version-set.ts'
+import {
+  type ActorTable,
+  counterMax,
+  sync,
+  update,
+  type Vector,
+  type VectorEntry,
+  type VersionSet,
+} from '../../src/versions/version-set.ts'
 import { fc } from '../property.ts'
 
 const siphash = new SipHash(Uint8Array.from({ length: 16 }, (_, index) => index))
@@ -143,15 +152,29 @@ test('encodeContext() writes nothing if the token does not fit or has too many a
   assert.ok(short.every((byte) => byte === 0))
   const roomy = new Uint8Array(10_000)
   const many = Array.from({ length: contextEntriesMax + 1 }, (_, index) => ({ actor: index, counter: 1 }))
-  assert.equal(encodeContext(siphash, roomy, 0, partition, bucketId, key, 0, key.length, many, actors), 0)
+  assert.equal(
+    encodeContext(
+      siphash,
+      roomy,
+      0,
+      partition,
+      bucketId,
+      key,
+      0,
+      key.length,
+      [...many, { actor: 999, counter: 1 }],
+      actors,
+    ),
+    0,
+  )
   assert.ok(roomy.every((byte) => byte === 0))
   const dot = { actor: 0, counter: 2 }
   const asked = [partition, bucketId, key, 0, key.length] as const
-  assert.equal(encodeContext(siphash, roomy, 0, ...asked, many.slice(1), actors, 0, dot), 0)
-  assert.ok(encoded(many.slice(2), dot).length <= contextTokenBytesMax)
-  const largest = encoded(many.slice(1))
+  assert.equal(encodeContext(siphash, roomy, 0, ...asked, many, actors, 0, dot), 0)
+  assert.ok(encoded(many.slice(1), dot).length <= contextTokenBytesMax)
+  const largest = encoded(many.slice(1), dot)
   assert.ok(largest.length <= contextTokenBytesMax && largest.length > contextTokenBytesMax - 14)
-  assert.equal(decodedAs(largest).length, contextEntriesMax)
+  assert.equal(decodedAs(largest).length, contextEntriesMax + 1)
 })
 
 test('decodeContext() refuses the token of another key, bucket, partition or cluster', () => {
@@ -187,7 +210,7 @@ test('decodeContext() rejects truncated, extended and bit-flipped tokens', () =>
 
 test('decodeContext() rejects oversized tokens and random bytes', () => {
   assert.equal(contextTokenBytesMax, Limits.contextBytesMax)
-  const long = new Uint8Array(contextBytes(contextEntriesMax + 1))
+  const long = new Uint8Array(contextBytes(contextEntriesMax + 2))
   long[0] = 1
   assert.ok(long.length > contextTokenBytesMax)
   assert.equal(decodedAs(long), 'length')
@@ -245,4 +268,29 @@ test('A context of a last-write-wins bucket carries the latest timestamp and det
     }
   }
   assert.equal(contextTimeOf(encoded(vector)), 0)
+})
+
+const versionOf = (actor: number, counter = 1) => {
+  return { actor, counter, tombstone: false, expiresAtMs: 0, timestamp: 0, contentType: '', value: key }
+}
+const dotsOf = ({ versions }: VersionSet): string[] => versions.map(({ actor, counter }) => `${actor}:${counter}`)
+
+test('The context of a key with a long history is bounded, and replaces exactly what was read', () => {
+  const stale = update({ versions: [], vector: [] }, undefined, versionOf(1))
+  let read = stale
+  for (let actor = 2; actor < 500; actor++) read = update(read, undefined, versionOf(actor))
+  read = update(read, [], versionOf(0))
+  const context = contextVectorOf(read)
+  assert.ok(encoded(context).length <= contextTokenBytesMax)
+  const unseen = update(read, [], versionOf(499, 2))
+  assert.deepEqual(dotsOf(update(unseen, context, versionOf(500))), ['499:2', '500:1'])
+  // A replica that missed the whole history ends with the same versions after a repair.
+  assert.deepEqual(dotsOf(sync(update(stale, context, versionOf(500)), unseen)), ['499:2', '500:1'])
+})
+
+test('Siblings of more actors than a context holds are merged in two rounds', () => {
+  let set: VersionSet = { versions: [], vector: [] }
+  for (let actor = 0; actor < Limits.siblingsMax; actor++) set = update(set, [], versionOf(actor))
+  for (const counter of [1, 2]) set = update(set, contextVectorOf(set), versionOf(500, counter))
+  assert.deepEqual(dotsOf(set), ['500:2'])
 })

@@ -159,13 +159,13 @@ test('A key with more siblings than a session token can hold is read from all re
   assert.deepEqual([dots.length, level], [dotsPerKeyMax, 'all'])
 })
 
-test('A session token holds at least 120 keys', () => {
+test('A session token holds at least 60 keys', () => {
   let session = newSession(1)
   for (let key = 0; key < 300; key++) {
     session = afterRead(session, { low: key, high: 0 }, writtenBy([key % 3, 1000 + key]), actors, true)
   }
   const { keys, dropped } = decoded(encodeSession(siphash, session))
-  assert.ok(keys.length >= 120, `${keys.length} keys`)
+  assert.ok(keys.length >= 60, `${keys.length} keys`)
   assert.equal(keys[0]!.hash.low, 299, 'The latest are kept')
   assert.equal(dropped, 'onMajority')
 })

@@ -96,9 +96,11 @@ export function withProperties<Bucket extends object>(bucket: Bucket, properties
   return { ...bucket, ...Object.fromEntries(asked.map(([name, value]) => [name, value ?? undefined])) }
 }
 
-/** Returns whether a bucket may have this name. */
+export const bucketNameRule = `1 to ${Limits.bucketNameBytesMax} of A-Z a-z 0-9 . _ -, without a dot at the end`
+
+/** A name is a segment of a URL path. Proxies resolve `.` and `..`, and some remove a last dot. */
 export function isBucketName(name: string): boolean {
-  return name.length <= Limits.bucketNameBytesMax && /^[A-Za-z0-9._-]+$/.test(name)
+  return name.length <= Limits.bucketNameBytesMax && /^[A-Za-z0-9._-]*[A-Za-z0-9_-]$/.test(name)
 }
 
 /**
@@ -110,7 +112,7 @@ export function bucketProblem(
 ): string | undefined {
   const { name, n, r, w, sloppy, conflict, durability, ttlMs, valueBytesMax } = bucket
   if (!isBucketName(name)) {
-    return `name "${name.slice(0, 200)}": use 1 to ${Limits.bucketNameBytesMax} of A-Z a-z 0-9 . _ -`
+    return `name "${name.slice(0, 200)}": use ${bucketNameRule}`
   }
   if (!isWhole(n, 1, Limits.replicasMax)) return `n=${n}: it must be 1 to ${Limits.replicasMax}`
   if (!isLevel(r, n)) return `r=${r}: it must be one, quorum, all, or 1 to n`

@@ -1,4 +1,5 @@
 /** Builds the answers for clients from version sets: live values, ETag, context and receipt. */
+import { assert } from '../../base/assert.ts'
 import { copyBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { SipHash } from '../../base/siphash.ts'
@@ -7,7 +8,7 @@ import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { Allocate } from '../../storage/record.ts'
 import type { KeyReader } from '../../storage/shard-reader.ts'
-import { type ContextEntry, decodeContext, encodeContext } from '../../versions/context.ts'
+import { type ContextEntry, contextVectorOf, decodeContext, encodeContext } from '../../versions/context.ts'
 import { dotAtPlace } from '../../versions/set-codec.ts'
 import {
   type ActorTable,
@@ -157,20 +158,16 @@ export class Answers {
     return receipt
   }
 
-  /** Returns undefined if a context cannot hold all actors. The next write then has no context. */
-  contextOf(
-    bucketId: number,
-    key: Uint8Array,
-    partition: number,
-    set: ShownSet,
-    actors: ActorTable,
-  ): Uint8Array | undefined {
+  /** Returns the context for the next write of a client that was shown `set`. */
+  contextOf(bucketId: number, key: Uint8Array, partition: number, set: ShownSet, actors: ActorTable): Uint8Array {
     const into = this.#contextScratch
-    const { vector, dot } = set
+    const vector = contextVectorOf(set)
+    const { dot } = set
     const { length } = key
     const latestMs = latestOf(set)
     const bytes = encodeContext(this.#mac, into, 0, partition, bucketId, key, 0, length, vector, actors, latestMs, dot)
-    return bytes === 0 ? undefined : this.copyOf(into, bytes)
+    assert(bytes > 0, 'A bounded vector must fit into a context')
+    return this.copyOf(into, bytes)
   }
 
   /** Decodes the context of an earlier answer. */

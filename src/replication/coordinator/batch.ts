@@ -162,8 +162,12 @@ class Batch {
   }
 
   #read(answer: ReadAnswer): BatchResult {
+    // The siblings of one key can exceed the limit, and must still be readable.
+    const isFirst = this.#valueBytes === 0
     for (const { value } of answer.values) this.#valueBytes += value.length
-    return this.#valueBytes > Limits.responseBytesMax ? { op: 'get', error: responseLimit() } : { op: 'get', answer }
+    return !isFirst && this.#valueBytes > Limits.responseBytesMax
+      ? { op: 'get', error: responseLimit() }
+      : { op: 'get', answer }
   }
 
   #settle(index: number, result: BatchResult): void {

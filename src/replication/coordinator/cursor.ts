@@ -2,18 +2,34 @@
  * The cursor of a list: an opaque position where the next page starts. Only this cluster can create
  * one.
  *
- *     0 u8 version (1)   1 u8 flags (1: after `key`, 0: start of the partition)   2 u16 partition
- *     4 u32 bucketId     8 key bytes ...     last 8: SipHash of all previous bytes, cluster's key
+ *     0 u8 version (2)   1 u8 flags (1: after `key`, 0: start of the partition)   2 u16 partition
+ *     4 key bytes ...    last 8: mac
  *
- * The prefix is not part of the cursor. A request with another prefix continues from the same
- * position.
+ *     mac = SipHash under the cluster's key of
+ *           { u32 'CUR2', u32 bucket id, u32 values, u32 r, u32 prefix length, prefix, previous bytes }
+ *
+ * The mac ties a cursor to its list. With another prefix, a loop that deletes what it lists would
+ * delete other keys. Only the page size and the timeout may differ between pages.
  */
 import { copyOf } from '../../base/bytes.ts'
 import type { SipHash } from '../../base/siphash.ts'
+import type { QuorumLevel } from '../requests.ts'
 
-const version = 1
-const headBytes = 8
+const version = 2
+const headBytes = 4
 const macBytes = 8
+const macDomain = 0x32525543
+/** Numbers for the levels that have a name. No count of replicas is this high. */
+const levelNumbers = { one: 0x100, quorum: 0x101, all: 0x102 } as const
+
+/** The parameters that all pages of a list share. */
+export type CursorScope = {
+  readonly bucketId: number
+  readonly prefix: Uint8Array
+  readonly values: boolean
+  /** As the client gave it. The default of the bucket may change during a list. */
+  readonly r: QuorumLevel | undefined
+}
 
 export type CursorPosition = {
   readonly partition: number
@@ -28,37 +44,39 @@ export class CursorCodec {
     this.#mac = mac
   }
 
-  encode(bucketId: number, position: CursorPosition): Uint8Array {
+  encode(scope: CursorScope, position: CursorPosition): Uint8Array {
     const key = position.after ?? new Uint8Array(0)
     const bytes = new Uint8Array(headBytes + key.length + macBytes)
     const view = new DataView(bytes.buffer)
     view.setUint8(0, version)
     view.setUint8(1, position.after === undefined ? 0 : 1)
     view.setUint16(2, position.partition, true)
-    view.setUint32(4, bucketId, true)
     bytes.set(key, headBytes)
     const end = bytes.length - macBytes
-    this.#sign(bytes, end)
+    this.#sign(scope, bytes, end)
     view.setUint32(end, this.#mac.low, true)
     view.setUint32(end + 4, this.#mac.high, true)
     return bytes
   }
 
-  /** Returns undefined unless `encode` made the bytes for this bucket. */
-  decode(bucketId: number, bytes: Uint8Array): CursorPosition | undefined {
+  /** Returns undefined unless `encode` made the bytes for this scope. */
+  decode(scope: CursorScope, bytes: Uint8Array): CursorPosition | undefined {
     const end = bytes.length - macBytes
     if (end < headBytes) return undefined
     const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
-    this.#sign(bytes, end)
+    this.#sign(scope, bytes, end)
     if (view.getUint32(end, true) !== this.#mac.low || view.getUint32(end + 4, true) !== this.#mac.high)
       return undefined
-    if (view.getUint8(0) !== version || view.getUint32(4, true) !== bucketId) return undefined
+    if (view.getUint8(0) !== version) return undefined
     const partition = view.getUint16(2, true)
     return { partition, after: view.getUint8(1) === 1 ? copyOf(bytes, headBytes, end) : undefined }
   }
 
-  #sign(bytes: Uint8Array, end: number): void {
+  #sign({ bucketId, prefix, values, r = 0 }: CursorScope, bytes: Uint8Array, end: number): void {
     this.#mac.start()
+    const level = typeof r === 'number' ? r : levelNumbers[r]
+    for (const word of [macDomain, bucketId, values ? 1 : 0, level, prefix.length]) this.#mac.updateU32(word)
+    this.#mac.update(prefix, 0, prefix.length)
     this.#mac.update(bytes, 0, end)
     this.#mac.finish()
   }

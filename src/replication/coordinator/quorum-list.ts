@@ -44,7 +44,7 @@ import { mergePages, type PageRange, type ReplicaPage, readPages } from '../repl
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 import type { Bucket, Callback, ListOptions, ListPage, QuorumLevel, Receipt, ReceiptNode } from '../requests.ts'
-import { CursorCodec } from './cursor.ts'
+import { CursorCodec, type CursorScope } from './cursor.ts'
 import { LatencyEstimate } from './latency-estimate.ts'
 import type { Found } from './quorum-read.ts'
 
@@ -92,6 +92,7 @@ type Question = {
 /** A page that is being built. */
 type List = {
   readonly bucket: Bucket
+  readonly scope: CursorScope
   readonly prefix: Uint8Array
   readonly limit: number
   readonly withValues: boolean
@@ -170,10 +171,11 @@ export class QuorumList {
     const level = options.r ?? bucket.r
     const problem = this.#overloadError()
     if (problem !== undefined) return done(problem, undefined)
+    const scope = { bucketId: bucket.id, prefix, values: options.values, r: options.r }
     let partition = 0
     let after: Uint8Array | undefined
     if (options.cursor !== undefined) {
-      const position = this.#cursors.decode(bucket.id, options.cursor)
+      const position = this.#cursors.decode(scope, options.cursor)
       if (position === undefined) return done(badCursor(), undefined)
       partition = position.partition
       after = position.after
@@ -188,6 +190,7 @@ export class QuorumList {
     const nowMs = this.#options.clock.monotonicMs()
     const list: List = {
       bucket,
+      scope,
       prefix,
       limit,
       withValues: options.values,
@@ -433,9 +436,9 @@ export class QuorumList {
   // Ending a page.
 
   #answer(list: List): void {
-    const { keys, found, partition, after, bucket, receipt } = list
+    const { keys, found, partition, after, scope, receipt } = list
     const isListDone = partition >= list.endPartition
-    const cursor = isListDone ? undefined : this.#cursors.encode(bucket.id, { partition, after })
+    const cursor = isListDone ? undefined : this.#cursors.encode(scope, { partition, after })
     this.#end(list)
     list.done(undefined, { keys, found, cursor, receipt })
   }

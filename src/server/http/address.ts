@@ -9,6 +9,7 @@
  */
 import { createServer, isIP, isIPv4, isIPv6 } from 'node:net'
 import { SunwiseError } from '../../base/errors.ts'
+import { quote } from '../../base/suggestion.ts'
 
 /** Removes brackets and zone from an address and converts it to lower case, for comparison. */
 function normalAddress(host: string): string {
@@ -98,6 +99,15 @@ export class HostList {
     this.#latest = host
     return true
   }
+}
+
+/** Returns the error for a Host field that `HostList` does not allow. */
+export function badHost(host: string | undefined): SunwiseError {
+  if (host === undefined) return new SunwiseError('BAD_HOST', 'The request has no Host header, which HTTP/1.1 requires')
+  const name = hostNameOf(host)
+  if (!name) return new SunwiseError('BAD_HOST', `The Host header ${quote(host)} is not a name or an address`)
+  const advice = 'If a client or a proxy should use this name, add it to --allowed-hosts of every node'
+  return new SunwiseError('BAD_HOST', `The Host header has the unknown name '${name.slice(0, 253)}'. ${advice}`)
 }
 
 /** Returns the name in a Host field without its port, or undefined if the field is malformed. */

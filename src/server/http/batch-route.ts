@@ -5,7 +5,7 @@
  * well-formed operation with a bad field fails alone.
  *
  * The values in one answer are limited to `Limits.responseBytesMax` bytes. Further reads get
- * RESPONSE_LIMIT, and the client can repeat them.
+ * RESPONSE_LIMIT, and the client can repeat them. The first key is returned whatever its size.
  */
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
@@ -53,7 +53,7 @@ class ResultWriter {
       return `{"status":404${receipt}${readMembers(answer)},"problem":${problemText('NOT_FOUND', 'There is no value under this key')}}`
     }
     const bytes = valueBytesOf(answer)
-    if (this.#valueBytes + bytes > Limits.responseBytesMax) {
+    if (this.#valueBytes > 0 && this.#valueBytes + bytes > Limits.responseBytesMax) {
       const detail = `The response reached its limit of ${Limits.responseBytesMax} bytes; request this key again`
       return `{"status":413,"problem":${problemText('RESPONSE_LIMIT', detail)}}`
     }

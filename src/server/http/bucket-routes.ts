@@ -140,7 +140,8 @@ export function answerBucketPut(front: Front, exchange: Exchange, segment: strin
       try {
         if (answer === undefined) exchange.crash(error)
         else {
-          const headers = answer.created ? ['Location', `/v1/buckets/${name}`] : []
+          // A relative reference stays valid if a proxy serves the API below a path.
+          const headers = answer.created ? ['Location', `./${name}`] : []
           exchange.answerJson(answer.created ? 201 : 200, headers, JSON.stringify(bucketJson(answer.bucket)))
         }
       } catch (thrown) {

@@ -320,7 +320,8 @@ export class Exchange {
     assert(!this.#begun || this.#settled, 'A request must be answered once')
     if (this.#settled) return false
     this.#begun = true
-    headers.push('Sunwise-Request-Id', this.requestId)
+    // Without Cache-Control, a cache may keep a 200, 300 or 404 for a time of its own choice.
+    headers.push('Sunwise-Request-Id', this.requestId, 'Cache-Control', 'no-cache')
     // If other pipelined requests are unanswered, the last of them closes the connection. Otherwise
     // their answers would be lost.
     if (this.front.draining && this.#connection.unanswered === 1) headers.push('Connection', 'close')

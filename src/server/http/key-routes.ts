@@ -13,7 +13,7 @@ import type { Front } from './front.ts'
 import { freeBuffer } from './gathered-bytes.ts'
 import { parseQuery, type Query } from './query.ts'
 import { checkBodyEncoding, collectBody } from './request-body.ts'
-import { checkContentType, parseContext, parseEntityTags, parseSession, strongTagsOf } from './request-fields.ts'
+import { checkContentType, parseContext, parseEntityTags, parseSession } from './request-fields.ts'
 import { deleteKeyRoute, getKeyRoute, putKeyRoute } from './route-table.ts'
 import {
   octetStream,
@@ -74,7 +74,7 @@ function writeOptionsOf(
     sloppy: query.sloppy,
     timeoutMs: query.timeoutMs,
     context: fields.context === undefined ? undefined : parseContext(fields.context),
-    ifMatch: fields.ifMatch === undefined ? undefined : strongTagsOf(fields.ifMatch),
+    ifMatch: fields.ifMatch === undefined ? undefined : parseEntityTags('If-Match', fields.ifMatch),
     ifNoneMatch,
     ttlMs: query.ttlMs,
     expiresAtMs: query.expiresAtMs,
@@ -222,12 +222,12 @@ function writeHeaders(answer: WriteAnswer, isWhole: boolean): string[] {
 function conditionOf(exchange: Exchange, answer: ReadAnswer): 'answer' | 'unmodified' | 'failed' {
   const { ifMatch, ifNoneMatch } = exchange.fields
   if (ifMatch !== undefined) {
-    const tags = strongTagsOf(ifMatch)
+    const tags = parseEntityTags('If-Match', ifMatch)
     if (tags !== '*' && (answer.etag === undefined || !tags.includes(answer.etag))) return 'failed'
   }
   if (ifNoneMatch !== undefined) {
     const tags = parseEntityTags('If-None-Match', ifNoneMatch)
-    if (tags === '*' || tags.some((entry) => entry.tag === answer.etag)) return 'unmodified'
+    if (tags === '*' || tags.some((tag) => tag === answer.etag)) return 'unmodified'
   }
   return 'answer'
 }

@@ -13,7 +13,6 @@ import { parseQuery } from './query.ts'
  * Warnings do not change the status.
  */
 export function answerHealth(exchange: Exchange, reasons: readonly string[], warnings: readonly string[] = []): void {
-  parseQuery(exchange.target, exchange.target.indexOf('?'), [])
   const ok = reasons.length === 0
   exchange.answerJson(
     ok ? 200 : 503,
@@ -24,7 +23,6 @@ export function answerHealth(exchange: Exchange, reasons: readonly string[], war
 
 /** Answers with all metrics as text. */
 export function answerMetrics(exchange: Exchange, metrics: string): void {
-  parseQuery(exchange.target, exchange.target.indexOf('?'), [])
   exchange.answer(200, ['Content-Type', 'text/plain; version=0.0.4; charset=utf-8'], Buffer.from(metrics))
 }
 

@@ -52,7 +52,7 @@ const queryParameters: Readonly<Record<QueryName, { readonly schema: Json; reado
   },
   key64: {
     schema: { const: '1' },
-    description: 'The key in the path is base64url. Use it for binary keys, and for the keys "." and ".."',
+    description: 'The key in the path is base64url. Use it for keys that a client or a proxy may rewrite',
   },
   durability: {
     schema: { enum: ['sync', 'interval', 'os'] },
@@ -65,7 +65,7 @@ const queryParameters: Readonly<Record<QueryName, { readonly schema: Json; reado
     schema: { type: 'integer', minimum: 1, maximum: Limits.listLimitMax },
     description: `Maximum number of keys; the default is ${Limits.listLimitDefault} for a page, and unlimited for a stream`,
   },
-  cursor: { schema: base64url, description: 'Cursor returned with the previous page' },
+  cursor: { schema: base64url, description: 'Cursor of the previous page. Repeat prefix, values and r with it' },
   values: { schema: { const: '1' }, description: 'Also returns values, etags and contexts' },
 }
 
@@ -96,7 +96,7 @@ const responseFields: Readonly<Record<ResponseFieldName | 'Sunwise-Request-Id', 
     'With receipt=1: JSON with acks, replicas, sloppy, durable, epoch and siblings. ' +
     'Also lists the nodes if there are several replicas',
   'Preference-Applied': 'The preference that was honoured',
-  Location: 'Path of the new bucket',
+  Location: 'The new bucket, relative to the URL of the request',
   'Sunwise-Request-Id': 'Id of the request in logs and problems',
 }
 
@@ -414,6 +414,8 @@ export function openApiDocument(version: string): Json {
   }
   return {
     openapi: '3.1.0',
+    // Relative to this document, because a proxy may serve the API below a path.
+    servers: [{ url: '.' }],
     info: {
       title: 'Sunwise',
       version,

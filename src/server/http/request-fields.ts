@@ -4,10 +4,14 @@
  * if only one is allowed, and repeated lists are joined as RFC 9110 section 5.3 requires.
  */
 import { SunwiseError } from '../../base/errors.ts'
+import { plainETag } from '../../base/etag.ts'
 import { quote } from '../../base/suggestion.ts'
 import { Limits } from '../../config.ts'
 import type { ETag, SessionTokens } from '../../replication/requests.ts'
 import { decodeBase64Url } from './base64.ts'
+
+const sunwiseName = /^(?:x-)?sunwise[-_]/i
+const conditionName = /^if(?:-|$)/i
 
 /** The header fields of one request. Missing ones are undefined. */
 export class RequestFields {
@@ -27,6 +31,10 @@ export class RequestFields {
   session: string | undefined = undefined
   /** Name of a field that was repeated but must not be. */
   repeated: string | undefined = undefined
+  /** Name of a field that is meant for Sunwise, but is not one of the above. */
+  unknownName: string | undefined = undefined
+  /** Name of a conditional field other than `If-Match` and `If-None-Match`. */
+  otherCondition: string | undefined = undefined
 
   /** `raw` is Node's `rawHeaders`, in which names and values alternate. */
   constructor(raw: readonly string[]) {
@@ -44,12 +52,15 @@ export class RequestFields {
         case 15:
         case 16:
         case 17:
-          this.#take(name.toLowerCase(), raw[index + 1]!)
+          if (this.#take(name.toLowerCase(), raw[index + 1]!)) continue
       }
+      if (sunwiseName.test(name)) this.unknownName = name
+      else if (conditionName.test(name)) this.otherCondition = name
     }
   }
 
-  #take(name: string, value: string): void {
+  /** Returns false if the server does not use the field. */
+  #take(name: string, value: string): boolean {
     switch (name) {
       case 'host':
         if (this.host !== undefined) this.repeated = name
@@ -98,7 +109,10 @@ export class RequestFields {
       case 'sunwise-session':
         this.session = this.session === undefined ? value : `${this.session}, ${value}`
         break
+      default:
+        return false
     }
+    return true
   }
 }
 
@@ -167,41 +181,32 @@ export function parseSession(text: string): SessionTokens {
   })
 }
 
-/** One entry of an `If-Match` or `If-None-Match` list. */
-export type EntityTag = { readonly tag: ETag; readonly weak: boolean }
-
 /**
  * Parses the entity tags of `If-Match` or `If-None-Match` (RFC 9110 section 8.8.3), or `*`.
+ * Unlike in the RFC, a weak tag also matches in `If-Match`: see `plainETag`.
  * @throws SunwiseError `BAD_REQUEST`
  */
-export function parseEntityTags(field: string, text: string): readonly EntityTag[] | '*' {
+export function parseEntityTags(field: string, text: string): readonly ETag[] | '*' {
   if (text.trim() === '*') return '*'
   const refuse = (): never => {
     throw new SunwiseError('BAD_REQUEST', `${field} ${quote(text)} is neither * nor a list of quoted entity tags`)
   }
-  const tags: EntityTag[] = []
+  const tags: ETag[] = []
   let at = 0
   const skip = (): void => {
     while (text[at] === ' ' || text[at] === '\t') at++
   }
   for (;;) {
     skip()
-    const weak = text.startsWith('W/', at)
-    if (weak) at += 2
+    if (text.startsWith('W/', at)) at += 2
     if (text[at] !== '"') return refuse()
     const close = text.indexOf('"', at + 1)
     if (close === -1) return refuse()
-    tags.push({ tag: text.slice(at + 1, close), weak })
+    tags.push(plainETag(text.slice(at + 1, close)))
     at = close + 1
     skip()
     if (at === text.length) return tags
     if (text[at] !== ',') return refuse()
     at++
   }
-}
-
-/** Returns the strong tags of an `If-Match`. Weak tags never match there, so they are left out. */
-export function strongTagsOf(text: string): readonly ETag[] | '*' {
-  const tags = parseEntityTags('If-Match', text)
-  return tags === '*' ? tags : tags.filter((entry) => !entry.weak).map((entry) => entry.tag)
 }

@@ -418,6 +418,19 @@ export const routes = [
 /** The ids of all operations. */
 export type OperationId = (typeof routes)[number]['operationId']
 
+/**
+ * The paths of health checks and scrapes. Balancers send them without a Host or with their own name,
+ * and some add parameters against caches. These routes show no data, so all of that is accepted.
+ * A check without a configured path asks for `/` or `*`, and haproxy asks with OPTIONS.
+ */
+export const probes: ReadonlyMap<string, OperationId> = new Map([
+  ['/healthz', 'getLiveness'],
+  ['/readyz', 'getReadiness'],
+  ['/', 'getReadiness'],
+  ['*', 'getReadiness'],
+  ['/metrics', 'getMetrics'],
+])
+
 /** Returns whether a raw path matches the path of a route. */
 function matches(path: string, routePath: string): boolean {
   const wanted = routePath.split('/')
@@ -434,5 +447,5 @@ export function allowedMethods(path: string): string | undefined {
   const methods = routes.filter((route) => matches(path, route.path)).map((route) => route.method)
   if (methods.length === 0) return undefined
   const all = methods.includes('GET') && !methods.includes('HEAD') ? ['GET', 'HEAD', ...methods.slice(1)] : methods
-  return all.join(', ')
+  return (probes.has(path) ? [...all, 'OPTIONS'] : all).join(', ')
 }

@@ -11,6 +11,7 @@ import { assert } from '../../base/assert.ts'
 import { type ErrorCode, ErrorTable } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { Exchange } from './exchange.ts'
+import { checkWriteFields } from './field-checks.ts'
 import { keyPathStart } from './key-routes.ts'
 import { allowedMethods, type OperationId, routes } from './route-table.ts'
 
@@ -102,7 +103,8 @@ export async function createRouter(handlers: Handlers): Promise<Router> {
   fastify.addContentTypeParser('*', (_request, _payload, done) => done(null))
   fastify.setErrorHandler(failWith)
   fastify.setNotFoundHandler((request, reply) => failWithoutRoute(exchangeOf(request, reply)))
-  for (const { method, path, operationId } of routes) {
+  for (const route of routes) {
+    const { method, path, operationId } = route
     if (path.startsWith(keyPathStart) && path.endsWith('{key}')) continue
     const handler = handlers[operationId]
     fastify.route({
@@ -111,6 +113,7 @@ export async function createRouter(handlers: Handlers): Promise<Router> {
       handler: (request, reply) => {
         const exchange = exchangeOf(request, reply)
         try {
+          if (!exchange.safe) checkWriteFields(exchange.fields, route)
           handler(exchange)
         } catch (thrown) {
           exchange.crash(thrown)

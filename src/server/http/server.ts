@@ -3,7 +3,8 @@
  * through a router. All handlers share the code that parses requests and sends answers, so that
  * errors have the same form everywhere.
  *
- *     request -> admit: checks target, Host and Origin
+ *     health check, metrics                      -> answered for any Host
+ *     request -> admit: checks target, Host, Origin and unknown headers
  *                  |-- /v1/kv/{bucket}/{key...}  -> KeyRoutes
  *                  `-- router                    -> batch, list, buckets, cluster, node, 404, 405
  *     not HTTP, too slow, too large              -> clientError -> problem, connection closed
@@ -16,12 +17,13 @@ import { Server as NetServer, type Socket } from 'node:net'
 import { assert } from '../../base/assert.ts'
 import { type ErrorCode, ErrorTable, SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
-import { bindErrorOf, checkBindAddress, HostList } from './address.ts'
+import { badHost, bindErrorOf, checkBindAddress, HostList } from './address.ts'
 import { answerBatch } from './batch-route.ts'
 import { answerBucket, answerBucketDelete, answerBucketPut, answerBuckets } from './bucket-routes.ts'
 import { answerAbout, answerClusterChange, answerExplain, answerRepair } from './cluster-routes.ts'
 import { attachConnection, Connection, connectionOf } from './connection.ts'
 import { Exchange } from './exchange.ts'
+import { checkUnknownFields } from './field-checks.ts'
 import { Front, type FrontOptions, type HealthSource } from './front.ts'
 import { KeyRoutes, keyPathStart } from './key-routes.ts'
 import { answerList } from './list-route.ts'
@@ -34,6 +36,7 @@ import {
   versionDocument,
 } from './node-routes.ts'
 import { problemOf, problemType } from './problem.ts'
+import { type OperationId, probes } from './route-table.ts'
 import type { Handlers, Router } from './router.ts'
 
 // An import of node:http would also load Node's `fetch`.
@@ -104,6 +107,12 @@ export type ListenAddress = {
   readonly reusePort: boolean
 }
 
+/** Returns the operation of a health check or scrape. */
+function probeOf({ safe, method, target }: Exchange): OperationId | undefined {
+  if (target.startsWith('/v1/') || !(safe || method === 'OPTIONS')) return undefined
+  return probes.get(segmentAfter(target, ''))
+}
+
 /** Returns the code and detail for an error of Node's parser. */
 function clientFaultOf(error: NodeJS.ErrnoException & { rawPacket?: Buffer }): { code: ErrorCode; detail: string } {
   switch (error.code) {
@@ -144,6 +153,7 @@ export class HttpServer {
   readonly #hosts: HostList
   readonly #keys: KeyRoutes
   readonly #server: Server
+  #knownHandlers: Handlers | undefined
   #router: Promise<Router> | undefined
   /** Earliest time of the next log line about refused connections. */
   #nextRefusalLogMs = 0
@@ -360,6 +370,8 @@ export class HttpServer {
 
   #begin(exchange: Exchange): void {
     try {
+      const probe = probeOf(exchange)
+      if (probe !== undefined) return this.#handlers[probe](exchange)
       this.#admit(exchange)
       const { target } = exchange
       if (target.startsWith(keyPathStart)) {
@@ -387,7 +399,7 @@ export class HttpServer {
   }
 
   #loadRouter(): Promise<Router> {
-    this.#router ??= import('./router.ts').then(({ createRouter }) => createRouter(this.#handlers()))
+    this.#router ??= import('./router.ts').then(({ createRouter }) => createRouter(this.#handlers))
     return this.#router
   }
 
@@ -409,30 +421,33 @@ export class HttpServer {
     if (fields.repeated !== undefined) {
       throw new SunwiseError('BAD_REQUEST', `The header field ${fields.repeated} is given twice`)
     }
-    if (!this.#hosts.allows(fields.host)) {
-      throw new SunwiseError(
-        'BAD_HOST',
-        'The Host header is missing or not a name of this node; add it to the allowed hosts',
-      )
-    }
+    // HTTP/1.0 does not require the field. Browsers always send it, so this allows no DNS rebinding.
+    const needsHost = fields.host !== undefined || exchange.request.httpVersionMinor !== 0
+    if (needsHost && !this.#hosts.allows(fields.host)) throw badHost(fields.host)
     const { method } = exchange
     if (fields.origin !== undefined && method !== 'GET' && method !== 'HEAD') {
       const { origin, host } = fields
-      if (origin !== `http://${host}` && origin !== `https://${host}`) {
+      if (host === undefined || (origin !== `http://${host}` && origin !== `https://${host}`)) {
         throw new SunwiseError('ORIGIN_REFUSED', 'Cross-origin requests may not change data')
       }
     }
     if (fields.expect !== undefined && fields.expect.toLowerCase() !== '100-continue') {
       throw new SunwiseError('BAD_REQUEST', 'The Expect header supports only 100-continue')
     }
+    checkUnknownFields(fields, exchange.safe)
   }
 
-  #handlers(): Handlers {
+  get #handlers(): Handlers {
+    this.#knownHandlers ??= this.#createHandlers()
+    return this.#knownHandlers
+  }
+
+  #createHandlers(): Handlers {
     const front = this.#front
     const { health, metrics, version, nodeId } = this.#options
     const versionText = versionDocument(version, nodeId)
     const limitsText = limitsDocument(front)
-    const openApi = openApiText(version)
+    let openApi: string | undefined
     const key = (exchange: Exchange): void => {
       // Requests for single keys bypass the router.
       exchange.failWith('ROUTE_NOT_FOUND', 'There is no such route')
@@ -476,7 +491,10 @@ export class HttpServer {
       getMetrics: (exchange) => answerMetrics(exchange, metrics()),
       getVersion: (exchange) => answerDocument(exchange, versionText),
       getLimits: (exchange) => answerDocument(exchange, limitsText),
-      getOpenApi: (exchange) => answerDocument(exchange, openApi),
+      getOpenApi: (exchange) => {
+        openApi ??= openApiText(version)
+        answerDocument(exchange, openApi)
+      },
     }
   }
 
@@ -524,6 +542,7 @@ export class HttpServer {
       `Content-Type: ${problemType}`,
       `Content-Length: ${Buffer.byteLength(body)}`,
       `Sunwise-Request-Id: ${requestId}`,
+      'Cache-Control: no-cache',
       'Connection: close',
     ]
     const send = (): void => {

@@ -1,9 +1,10 @@
 /**
  * How stored values appear in answers: a Content-Type that is safe to send, and the JSON form. In
- * JSON, a value is text (`value`) only if it is valid UTF-8, so that no byte is changed. Otherwise
- * it is base64 (`value64`).
+ * JSON, a value is text (`value`) only if it is valid UTF-8, so that no byte is changed, and has no
+ * control characters that JSON would inflate. Otherwise it is base64 (`value64`).
  */
 import { isUtf8 } from 'node:buffer'
+import { isPlainText } from '../../base/json-text.ts'
 import type { ReadAnswer, Receipt, StoredValue, WriteAnswer } from '../../replication/requests.ts'
 import { bufferOf, encodeBase64, encodeBase64Url } from './base64.ts'
 import { isHeaderText } from './request-fields.ts'
@@ -83,8 +84,9 @@ export function pushVersion(headers: string[], answer: ReadAnswer | WriteAnswer)
 
 /** Returns a value as JSON member: `"value":"text"` or `"value64":"..."`. */
 function valueMember(value: Uint8Array): string {
-  return isUtf8(value)
-    ? `"value":${JSON.stringify(bufferOf(value).toString('utf8'))}`
+  const text = isUtf8(value) ? bufferOf(value).toString('utf8') : undefined
+  return text !== undefined && isPlainText(text)
+    ? `"value":${JSON.stringify(text)}`
     : `"value64":"${encodeBase64(value)}"`
 }
 

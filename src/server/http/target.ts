@@ -2,11 +2,11 @@
  * Decodes keys and bucket names from request targets. A key is the rest of the path after the
  * bucket, percent-decoded from the raw target before any router changes it. A key can contain any
  * byte. `%2F` and `/` are the same byte, and `+` is a plus. `.` and `..` have no special meaning
- * here, but clients resolve them before sending, so such keys must be sent as `key64`.
+ * here, but clients and proxies resolve them and merge slashes. Such keys must be sent as `key64`.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { quote } from '../../base/suggestion.ts'
-import { isBucketName } from '../../cluster/topology/buckets.ts'
+import { bucketNameRule, isBucketName } from '../../cluster/topology/buckets.ts'
 import { Limits } from '../../config.ts'
 import { decodeBase64Url } from './base64.ts'
 
@@ -120,8 +120,5 @@ export function bucketNameOf(segment: string): string {
     name = bytes < 0 ? '' : Buffer.from(scratch.subarray(0, bytes)).toString('latin1')
   }
   if (isBucketName(name)) return name
-  throw new SunwiseError(
-    'BAD_BUCKET',
-    `The bucket name ${quote(segment)} is not 1 to ${Limits.bucketNameBytesMax} of A-Z a-z 0-9 . _ -`,
-  )
+  throw new SunwiseError('BAD_BUCKET', `The bucket name ${quote(segment)} is not ${bucketNameRule}`)
 }

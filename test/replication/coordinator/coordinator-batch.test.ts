@@ -89,3 +89,11 @@ test('Coordinator.batch() answers every read of small values', () => {
   assert.ok(results.every((result) => 'answer' in result))
   assert.equal(copies(), Limits.batchOperationsMax)
 })
+
+test('Coordinator.batch() answers the first read even if it alone exceeds the limit', () => {
+  const results = getMany(coordinatorOver(Limits.responseBytesMax + 1).coordinator, 2)
+  assert.deepEqual(
+    results.map((result) => ('error' in result ? result.error.code : 'answer')),
+    ['answer', 'RESPONSE_LIMIT'],
+  )
+})

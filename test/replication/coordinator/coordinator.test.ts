@@ -528,9 +528,10 @@ test('Coordinator.list(): writes and deletes between pages neither skip nor repe
         if (index % 3 === 0) stays.add(textAt(index))
       }
       const found: string[] = []
+      const values = random.chance(1, 2)
       let cursor: Uint8Array | undefined
       do {
-        const page = pageOf(rig, { limit, values: random.chance(1, 2), cursor })
+        const page = pageOf(rig, { limit, values, cursor })
         found.push(...page.keys.map((listed) => textOf(listed.key)))
         cursor = page.cursor
         for (let left = random.below(10); left > 0; left--) {
@@ -552,6 +553,18 @@ test('Coordinator.list(): writes and deletes between pages neither skip nor repe
     }),
     { numRuns: 40 * scale },
   )
+})
+
+test('Coordinator.list() continues only the list that made the cursor, with any page size', () => {
+  const rig = new ShardRig({ disk: new SimDisk(), clock: new SimClock() }).open()
+  for (let index = 0; index < 10; index++)
+    for (const name of ['tmp', 'user']) rig.put(bytesOf(`${name}:${index}`), value)
+  const first = { prefix: bytesOf('tmp:'), limit: 2, values: false }
+  const { cursor } = pageOf(rig, first)
+  assert.equal(pageOf(rig, { ...first, cursor, limit: 100 }).keys.length, 8)
+  for (const change of [{ prefix: undefined }, { prefix: bytesOf('user:') }, { values: true }, { r: 'all' }] as const) {
+    assert.throws(() => pageOf(rig, { ...first, cursor, ...change }), { code: 'BAD_CURSOR' })
+  }
 })
 
 test('Coordinator.list() refuses modified cursors and cursors of other buckets', () => {

@@ -9,15 +9,16 @@ import { scale } from '../../tier.ts'
 
 const clusterKey = Uint8Array.from({ length: 16 }, (_, index) => index)
 const codec = new CursorCodec(new SipHash(clusterKey))
+const scopeOf = (bucketId: number) => ({ bucketId, prefix: bytesOf('k'), values: false, r: undefined })
 
 test('CursorCodec: cursors have a fixed encoding', () => {
   assert.equal(
-    codec.encode(0x8000_0001, { partition: 0x3ff, after: bytesOf('key') }).toHex(),
-    ['01', '01', 'ff03', '01000080', '6b6579', 'f0662ab691af9055'].join(''),
+    codec.encode(scopeOf(0x8000_0001), { partition: 0x3ff, after: bytesOf('key') }).toHex(),
+    ['02', '01', 'ff03', '6b6579', '3d6e942a39829675'].join(''),
   )
   assert.equal(
-    codec.encode(1, { partition: 2, after: undefined }).toHex(),
-    ['01', '00', '0200', '01000000', '1e2737d300b7ae84'].join(''),
+    codec.encode(scopeOf(1), { partition: 2, after: undefined }).toHex(),
+    ['02', '00', '0200', '405b776ededddbed'].join(''),
   )
 })
 
@@ -28,7 +29,7 @@ test('CursorCodec: decodes the positions that it encoded', () => {
       fc.option(fc.uint8Array({ maxLength: 64 }), { nil: undefined }),
       fc.integer({ min: 0, max: 0xffff_ffff }),
       (partition, after, bucketId) => {
-        const decoded = codec.decode(bucketId, codec.encode(bucketId, { partition, after }))
+        const decoded = codec.decode(scopeOf(bucketId), codec.encode(scopeOf(bucketId), { partition, after }))
         assert.equal(decoded?.partition, partition)
         assert.deepEqual(decoded.after, after)
       },
@@ -36,28 +37,48 @@ test('CursorCodec: decodes the positions that it encoded', () => {
     { numRuns: 100 * scale },
   )
   const longest = new Uint8Array(Limits.keyBytesMax).fill(7)
-  assert.deepEqual(codec.decode(1, codec.encode(1, { partition: 5, after: longest })), { partition: 5, after: longest })
+  assert.deepEqual(codec.decode(scopeOf(1), codec.encode(scopeOf(1), { partition: 5, after: longest })), {
+    partition: 5,
+    after: longest,
+  })
 })
 
 test('CursorCodec refuses modified cursors and cursors of other buckets or clusters', () => {
-  const cursor = codec.encode(1, { partition: 5, after: bytesOf('some key') })
-  assert.equal(codec.decode(2, cursor), undefined)
-  assert.equal(new CursorCodec(new SipHash(new Uint8Array(16))).decode(1, cursor), undefined)
+  const cursor = codec.encode(scopeOf(1), { partition: 5, after: bytesOf('some key') })
+  assert.equal(codec.decode(scopeOf(2), cursor), undefined)
+  assert.equal(new CursorCodec(new SipHash(new Uint8Array(16))).decode(scopeOf(1), cursor), undefined)
   for (let bit = 0; bit < 8 * cursor.length; bit++) {
     const changed = cursor.slice()
     changed[bit >>> 3]! ^= 1 << (bit & 7)
-    assert.equal(codec.decode(1, changed), undefined, `bit ${bit}`)
+    assert.equal(codec.decode(scopeOf(1), changed), undefined, `bit ${bit}`)
   }
   for (let length = 0; length < cursor.length; length++) {
-    assert.equal(codec.decode(1, cursor.subarray(0, length)), undefined, `${length} bytes`)
+    assert.equal(codec.decode(scopeOf(1), cursor.subarray(0, length)), undefined, `${length} bytes`)
   }
-  assert.equal(codec.decode(1, new Uint8Array([...cursor, 0])), undefined)
+  assert.equal(codec.decode(scopeOf(1), new Uint8Array([...cursor, 0])), undefined)
 })
 
 test('CursorCodec reads a view into a larger buffer', () => {
-  const cursor = codec.encode(1, { partition: 5, after: bytesOf('k') })
+  const cursor = codec.encode(scopeOf(1), { partition: 5, after: bytesOf('k') })
   const larger = new Uint8Array(cursor.length + 7)
   larger.set(cursor, 3)
-  const decoded = codec.decode(1, larger.subarray(3, 3 + cursor.length))
+  const decoded = codec.decode(scopeOf(1), larger.subarray(3, 3 + cursor.length))
   assert.deepEqual(decoded, { partition: 5, after: bytesOf('k') })
+})
+
+test('CursorCodec refuses a cursor with another prefix, values or r', () => {
+  const changes = [
+    {},
+    ...['', 'K', 'ke'].map((prefix) => ({ prefix: bytesOf(prefix) })),
+    { values: true },
+    ...([1, 2, 'one', 'quorum', 'all'] as const).map((r) => ({ r })),
+  ]
+  const scopes = changes.map((change) => ({ ...scopeOf(1), ...change }))
+  for (const own of scopes) {
+    const cursor = codec.encode(own, { partition: 5, after: bytesOf('key') })
+    assert.deepEqual(
+      scopes.filter((scope) => codec.decode(scope, cursor) !== undefined),
+      [own],
+    )
+  }
 })

@@ -114,7 +114,7 @@ test('Well-formed requests that the server does not support get a 4xx', async ()
       400,
       'BAD_REQUEST',
     ],
-    ['the star target', `OPTIONS * HTTP/1.1\r\nHost: localhost\r\n${close}`, 400, 'BAD_REQUEST'],
+    ['the star target', `DELETE * HTTP/1.1\r\nHost: localhost\r\n${close}`, 400, 'BAD_REQUEST'],
     ['TRACE', `TRACE /v1/kv/default/k HTTP/1.1\r\nHost: localhost\r\n${close}`, 405, 'METHOD_NOT_ALLOWED'],
     [
       'raw non-ASCII in a key',

@@ -19,7 +19,7 @@ test('Buckets are created, read, changed, listed and deleted', async () => {
     valueBytesMax: 10,
   })
   assert.equal(created.status, 201)
-  assert.equal(created.headers.location, '/v1/buckets/carts')
+  assert.equal(created.headers.location, './carts')
   const bucket = {
     name: 'carts',
     n: 3,

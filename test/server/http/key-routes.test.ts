@@ -224,8 +224,8 @@ test('A failed precondition returns 412 with the current ETag', async () => {
   assert.equal(again['outcome'], 'none')
   assert.equal(`"${again['etag']}"`, created.headers.etag)
   assert.equal(again['context'], undefined, 'its client was shown no value')
-  const weak = { 'If-Match': `W/${created.headers.etag}` }
-  assert.equal((await harness.call('DELETE', path, { headers: weak })).status, 412)
+  const stale = { 'If-Match': 'W/"0000000000000000"' }
+  assert.equal((await harness.call('DELETE', path, { headers: stale })).status, 412)
   const matching = { 'If-Match': `"0000000000000000", ${created.headers.etag}` }
   assert.equal((await harness.call('DELETE', path, { headers: matching })).status, 204)
   const tags = await harness.json('PUT', path, { body: 'w', headers: { 'If-None-Match': '"a"' } })
@@ -477,4 +477,17 @@ test('An answer for a disconnected client is dropped silently', async () => {
   for (const finish of harness.coordinator.held) finish()
   assert.deepEqual(harness.logged, [])
   assert.equal(harness.counters.values[6], 1)
+})
+
+test('An ETag that a compressing proxy marked still names its version, and no other', async () => {
+  await using harness = await Harness.start()
+  const path = '/v1/kv/default/k'
+  for (const form of ['W/"#"', '"#-gzip"', '"#--gzip"', 'W/"#-br"', '"#;gzip"']) {
+    const { etag } = (await harness.call('PUT', path, { body: 'v' })).headers
+    const tag = form.replace('#', etag!.slice(1, -1))
+    assert.equal((await harness.call('GET', path, { headers: { 'If-None-Match': tag } })).status, 304, form)
+    assert.equal((await harness.call('GET', path, { headers: { 'If-Match': tag } })).status, 200, form)
+    const write = () => harness.call('PUT', path, { body: 'w', headers: { 'If-Match': tag } })
+    assert.deepEqual([(await write()).status, (await write()).status], [204, 412], form)
+  }
 })

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ErrorTable } from '../../../src/base/errors.ts'
 import { openApiDocument } from '../../../src/server/http/openapi.ts'
-import { allowedMethods, type Route, routes } from '../../../src/server/http/route-table.ts'
+import { allowedMethods, probes, type Route, routes } from '../../../src/server/http/route-table.ts'
 import { Harness } from './http-harness.ts'
 
 type Operation = {
@@ -26,6 +26,7 @@ test('The server serves exactly the paths and methods of /openapi.json', async (
   for (const [path, operations] of Object.entries(document.paths)) {
     const documented = new Set(Object.keys(operations).map((method) => method.toUpperCase()))
     if (documented.has('GET')) documented.add('HEAD')
+    if (probes.has(path)) documented.add('OPTIONS')
     for (const method of allMethods) {
       const answer = await harness.call(method, concrete(path))
       assert.equal(answer.status !== 405, documented.has(method), `${method} ${path} is ${answer.status}`)
@@ -69,7 +70,7 @@ test('Every schema reference in the OpenAPI document resolves, and no schema is 
 test('Routes refuse unknown query parameters and list the documented ones', async () => {
   await using harness = await Harness.start()
   for (const route of routes as readonly Route[]) {
-    if (route.method === 'HEAD') continue
+    if (route.method === 'HEAD' || probes.has(route.path)) continue
     const answer = await harness.json(route.method, `${concrete(route.path)}?unheardOf=1`)
     assert.equal(answer['code'], 'BAD_REQUEST', `${route.method} ${route.path}`)
     for (const name of route.query) assert.match(String(answer['detail']), new RegExp(`\\b${name}\\b`))

@@ -7,7 +7,6 @@ import {
   mediaTypeOf,
   parseEntityTags,
   RequestFields,
-  strongTagsOf,
 } from '../../../src/server/http/request-fields.ts'
 
 test('Header names are case-insensitive, and repeated lists are joined', () => {
@@ -36,13 +35,8 @@ test('A repeated single-value header is reported', () => {
 })
 
 test('Entity tags may be weak or strong and contain any quoted text', () => {
-  assert.deepEqual(parseEntityTags('If-Match', ' "a" ,W/"b,c", ""'), [
-    { tag: 'a', weak: false },
-    { tag: 'b,c', weak: true },
-    { tag: '', weak: false },
-  ])
+  assert.deepEqual(parseEntityTags('If-Match', ' "a" ,W/"b,c", ""'), ['a', 'b,c', ''])
   assert.equal(parseEntityTags('If-Match', ' * '), '*')
-  assert.deepEqual(strongTagsOf('W/"a", "b"'), ['b'])
   for (const text of ['', 'a', '"a', '"a" b', '"a",', ',"a"', '*, "a"', 'w/"a"']) {
     assert.throws(() => parseEntityTags('If-Match', text), SunwiseError, text)
   }

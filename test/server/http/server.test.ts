@@ -41,7 +41,7 @@ test('Health, readiness, version, limits and metrics are served', async () => {
 
 test('An unknown route is 404, a known route with another method 405', async () => {
   await using harness = await Harness.start()
-  for (const path of ['/', '/v1', '/v1/kv', '/nothing', '/v1/batch', '/healthz/', '/V1/limits']) {
+  for (const path of ['/v1', '/v1/kv', '/nothing', '/v1/batch', '/healthz/', '/V1/limits']) {
     const answer = await harness.json('GET', path)
     assert.equal(answer['httpStatus'], 404, path)
     assert.equal(answer['code'], 'ROUTE_NOT_FOUND', path)
@@ -303,4 +303,50 @@ test('Pipelined requests beyond the queue limit get OVERLOADED, in order', async
   assert.equal(statuses.length, count)
   assert.deepEqual(statuses.slice(-10), [204, ...Array(9).fill(503)])
   assert.equal(problemCodeOf(received), 'OVERLOADED')
+})
+
+test('Health checks and scrapes work as balancers send them, and data still needs a known Host', async () => {
+  await using harness = await Harness.start()
+  const send = (line: string, host?: string) =>
+    harness.raw([`${line}\r\n${host === undefined ? '' : `Host: ${host}\r\n`}Connection: close\r\n\r\n`])
+  for (const isReady of [true, false]) {
+    if (!isReady) harness.ready.push('shard 1 is restarting')
+    for (const target of ['/readyz', '/readyz?t=1', '/', '*', '/healthz', '/metrics']) {
+      const expected = isReady || target === '/healthz' || target === '/metrics' ? 200 : 503
+      for (const method of target === '*' ? ['OPTIONS'] : ['GET', 'HEAD', 'OPTIONS']) {
+        for (const [version, host] of [['1.0'], ['1.1'], ['1.1', 'my_upstream']]) {
+          const line = `${method} ${target} HTTP/${version}`
+          assert.deepEqual(statusesOf(await send(line, host)), [expected], `${line} ${host}`)
+        }
+      }
+    }
+  }
+  for (const target of ['/v1/kv/default/k', '/v1/buckets', '/readyz/../v1/kv/default', '/version']) {
+    for (const version of ['1.0', '1.1']) {
+      const refusal = await send(`GET ${target} HTTP/${version}`, 'my_upstream:80')
+      assert.match(refusal, /"BAD_HOST".*'my_upstream'.*--allowed-hosts/, target)
+    }
+  }
+  assert.deepEqual(statusesOf(await send('GET /v1/buckets HTTP/1.0')), [200])
+  const foreign = await send('DELETE /v1/kv/default/k HTTP/1.0\r\nOrigin: http://undefined')
+  assert.equal(problemCodeOf(foreign), 'ORIGIN_REFUSED')
+})
+
+test('Every response tells caches to ask the server again', async () => {
+  await using harness = await Harness.start()
+  const key = '/v1/kv/default/k'
+  const answers = [
+    await harness.call('GET', key),
+    await harness.call('PUT', key, { body: 'x'.repeat(100_000) }),
+    await harness.call('GET', key),
+    await harness.call('GET', key, { headers: { 'If-None-Match': '*' } }),
+    await harness.call('GET', '/v1/kv/default?values=1', { headers: { Accept: 'application/x-ndjson' } }),
+    await harness.call('GET', '/readyz'),
+    await harness.call('GET', '/nothing'),
+    await harness.call('GET', key, { headers: { Large: 'x'.repeat(Limits.headerBytesMax) } }),
+  ]
+  assert.deepEqual(
+    answers.map(({ status, headers }) => `${status} ${headers['cache-control']}`),
+    [404, 204, 200, 304, 200, 200, 404, 431].map((status) => `${status} no-cache`),
+  )
 })

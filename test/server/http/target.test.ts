@@ -75,8 +75,8 @@ test('KeyDecoder reuses its views and limits keys by bytes, not characters', () 
 })
 
 test('Bucket names are 1 to 128 unreserved characters', () => {
-  for (const name of ['a', 'A-b_c.9', '.', '..', 'x'.repeat(128)]) assert.ok(isBucketName(name), name)
-  for (const name of ['', 'a b', 'a/b', 'a%', '\u00e9', 'x'.repeat(129), 'a~b', 'a:b'])
+  for (const name of ['a', 'A-b_c.9', '.a', 'x'.repeat(128)]) assert.ok(isBucketName(name), name)
+  for (const name of ['', '.', '..', 'a.', 'a b', 'a/b', 'a%', '\u00e9', 'x'.repeat(129), 'a~b', 'a:b'])
     assert.ok(!isBucketName(name), name)
   assert.equal(bucketNameOf('%61b'), 'ab')
   for (const segment of ['%', '%2f', 'a%20', '%61'.repeat(129)]) {

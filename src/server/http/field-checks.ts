@@ -1,0 +1,53 @@
+/**
+ * Refuses header fields that ask for something the server would not do. A write must not be applied
+ * without the condition or the expiry that its client sent.
+ */
+import { SunwiseError } from '../../base/errors.ts'
+import { quote, suggest } from '../../base/suggestion.ts'
+import type { RequestFields } from './request-fields.ts'
+import { deleteKeyRoute, getKeyRoute, putKeyRoute, type Route } from './route-table.ts'
+
+const keyParameters: readonly string[] = [...getKeyRoute.query, ...putKeyRoute.query, ...deleteKeyRoute.query]
+
+/** Names the query parameter or the header that the client probably meant. */
+function adviceFor(name: string): string {
+  const word = name.toLowerCase().replace(/^(x-)?sunwise./, '')
+  if (word.startsWith('expir')) return "; use the query parameter 'ttl' or 'expiresAtMs'"
+  if (keyParameters.includes(word)) return `; use the query parameter '${word}'`
+  return suggest(name, ['Sunwise-Context', 'Sunwise-Session'])
+}
+
+/**
+ * Checks the fields that no route supports. Reads ignore other conditions, because caches add them
+ * and RFC 9110 requires that of a resource without a modification time.
+ * @throws SunwiseError `BAD_REQUEST`
+ */
+export function checkUnknownFields({ unknownName, otherCondition }: RequestFields, isRead: boolean): void {
+  if (unknownName !== undefined) {
+    throw new SunwiseError(
+      'BAD_REQUEST',
+      `The request header ${quote(unknownName)} is not supported${adviceFor(unknownName)}`,
+    )
+  }
+  if (otherCondition !== undefined && !isRead) {
+    const advice = 'to make the write of a key conditional, send its ETag in If-Match'
+    throw new SunwiseError('BAD_REQUEST', `The request header ${quote(otherCondition)} is not supported; ${advice}`)
+  }
+}
+
+/**
+ * Checks that the route of a write reads each condition, context and session of the request.
+ * @throws SunwiseError `BAD_REQUEST`
+ */
+export function checkWriteFields(fields: RequestFields, route: Route): void {
+  for (const [name, value, member] of [
+    ['If-Match', fields.ifMatch, 'ifMatch'],
+    ['If-None-Match', fields.ifNoneMatch, 'ifNoneMatch'],
+    ['Sunwise-Context', fields.context, 'context'],
+    ['Sunwise-Session', fields.session, undefined],
+  ] as const) {
+    if (value === undefined || route.fields.includes(name)) continue
+    const advice = route.operationId === 'batch' ? `set '${member}' in each operation` : 'it applies only to keys'
+    throw new SunwiseError('BAD_REQUEST', `The request header '${name}' is not supported by this route; ${advice}`)
+  }
+}

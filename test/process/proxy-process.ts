@@ -1,0 +1,57 @@
+/** Runs nginx or haproxy on loopback, with all of its files in a directory of the test. */
+import { spawn } from 'node:child_process'
+import { existsSync, mkdtempSync, writeFileSync } from 'node:fs'
+import { delimiter, join } from 'node:path'
+import { freePort } from '../../src/cli/dev-ports.ts'
+import { until, within } from '../wait.ts'
+import { askAt } from './server-process.ts'
+
+export type ProxyProcess = AsyncDisposable & { readonly port: number; readonly origin: string }
+
+/** Returns the path of a program, or undefined if it is not installed. */
+export function programPath(name: string): string | undefined {
+  const folders = [...(process.env['PATH'] ?? '').split(delimiter), '/usr/sbin']
+  return folders.map((folder) => join(folder, name)).find((path) => existsSync(path))
+}
+
+/** Wraps the contents of an `http` block. Without a master process, one signal ends all of nginx. */
+function nginxFile(http: string): string {
+  const temporary = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map((name) => `${name}_temp_path ${name};`)
+  return `daemon off; master_process off; pid pid; error_log stderr; events {}
+    http { access_log off; ${temporary.join(' ')}\n${http}\n}\n`
+}
+
+/** Starts a proxy whose `configuration` listens on port 8080. It gets a free port instead. */
+export async function startProxy(
+  name: 'nginx' | 'haproxy',
+  root: string,
+  configuration: string,
+): Promise<ProxyProcess> {
+  const directory = mkdtempSync(join(root, name))
+  const port = (await freePort())!
+  const text = configuration.replace(/(listen|bind) :?8080/, `$1 127.0.0.1:${port}`)
+  const file = join(directory, 'proxy.conf')
+  writeFileSync(file, name === 'nginx' ? nginxFile(text) : `global\n maxconn 256\n${text}\n`)
+  const words = name === 'nginx' ? ['-p', directory, '-c', file] : ['-db', '-f', file]
+  const child = spawn(programPath(name)!, words, { stdio: ['ignore', 'ignore', 'pipe'] })
+  let said = ''
+  child.stderr.on('data', (part) => {
+    said = (said + part).slice(-10_000)
+  })
+  const closed = new Promise((resolve) => child.on('close', resolve))
+  const stop = async (): Promise<void> => {
+    child.kill('SIGKILL')
+    await within(`${name} ends`, closed)
+  }
+  const listens = async (): Promise<boolean> => {
+    if (child.exitCode !== null) throw new Error(`${name} has ended: ${said}`)
+    return (await askAt(port, false, 'GET', '/healthz').catch(() => undefined)) !== undefined
+  }
+  try {
+    await until(`${name} listens`, listens, { explain: () => said })
+  } catch (error) {
+    await stop()
+    throw error
+  }
+  return { port, origin: `http://127.0.0.1:${port}`, [Symbol.asyncDispose]: stop }
+}

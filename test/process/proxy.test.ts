@@ -1,0 +1,244 @@
+/**
+ * Tests a cluster behind nginx and haproxy: with the configurations of docs/operations/proxy.md, and
+ * with careless ones that rewrite paths, compress and cache.
+ */
+import assert from 'node:assert/strict'
+import { spawnSync } from 'node:child_process'
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { after, before, describe, test } from 'node:test'
+import { runCommandLine } from '../../src/cli/program.ts'
+import { type Client, connect } from '../../src/client/connect.ts'
+import { Limits } from '../../src/config.ts'
+import { FakeTerminal } from '../cli/fake-terminal.ts'
+import { until } from '../wait.ts'
+import { programPath, startProxy } from './proxy-process.ts'
+import { askAt, problemOf, ServerProcess } from './server-process.ts'
+
+const page = readFileSync(join(import.meta.dirname, '..', '..', 'docs', 'operations', 'proxy.md'), 'utf8')
+const MiB = 1024 * 1024
+
+const awkwardKeys = [
+  ...['https://example.org/a', 'user/42/../7/cart', 'user/7/cart', 'user/../../admin/flag', '.', '..', '/', 'a/'],
+  ...['a', 'A', 'YQ', 'a.', 'a/./b', 'a//b', 'a/b', 'a%2Fb', 'a%252Fb', '%', 'a\\b', 'a;b', 'a+b', 'a b', 'a?b#c'],
+  ...['user:42', '\u00fc', 'u\u0308', 'a\0b', 'a\r\nb', '\u00fc'.repeat(Limits.keyBytesMax / 2)],
+]
+
+const skipWithout = (...names: string[]) => {
+  const missing = names.find((name) => programPath(name) === undefined)
+  return { skip: missing !== undefined && `${missing} is not installed` }
+}
+
+const clientOf = (endpoint: string): Client => connect({ endpoints: [endpoint], timeoutMs: 60_000 })
+
+async function sunwise(endpoint: string, ...words: string[]): Promise<string> {
+  const terminal = new FakeTerminal()
+  const machinery = { startServer: () => assert.fail('No server is wanted here') }
+  const code = await runCommandLine([...words, '--endpoint', endpoint, '--timeout', '60s'], terminal, machinery)
+  assert.equal(code, 0, terminal.errorText)
+  return terminal.output
+}
+
+describe('A cluster behind a proxy (slow)', skipWithout('nginx', 'haproxy'), () => {
+  const servers: ServerProcess[] = []
+  let root: string
+  let direct: Client
+
+  before(async () => {
+    root = mkdtempSync(join(tmpdir(), 'sunwise-proxy-'))
+    const flags = ['--shards', '1', '--memory', '1gb', '--value-max', '16mb', '--durability', 'os']
+    flags.push('--allowed-hosts', 'kv.example.org', '--peer', '127.0.0.1:0')
+    for (const name of ['a', 'b', 'c']) {
+      const joins = servers.length === 0 ? [] : ['--join', servers[0]!.ready.peer!]
+      servers.push(await ServerProcess.start(join(root, name), { flags: [...flags, ...joins] }))
+    }
+    await until('every node holds every key', async () => {
+      const written = await servers[0]!.ask('PUT', '/v1/kv/default/first?w=all', '')
+      const { isAtRest } = JSON.parse((await servers[0]!.ask('GET', '/v1/cluster')).body.toString())
+      return written.headers['sunwise-acks'] === '3/3' && isAtRest
+    })
+    for (const server of servers) await server.untilServing()
+    direct = clientOf(servers[0]!.ready.http)
+    await createBucket('admin')
+    await direct.bucket('admin').put('flag', 'untouched')
+  })
+
+  after(async () => {
+    await direct?.close()
+    await Promise.all(servers.map((server) => server.kill()))
+    rmSync(root, { recursive: true, force: true })
+  })
+
+  async function createBucket(name: string): Promise<void> {
+    await direct.putBucket(name)
+    for (const server of servers) {
+      await until(`a node has ${name}`, async () => (await server.ask('GET', `/v1/buckets/${name}`)).status === 200)
+    }
+  }
+
+  /** Returns the configuration that the page shows, with the addresses of this cluster. */
+  function documented(name: 'nginx' | 'haproxy'): string {
+    const [main, location] = [...page.matchAll(new RegExp(`^\`\`\`${name}\\n([^]*?)\\n\`\`\`$`, 'gm'))]
+    const whole = location === undefined ? main![1]! : `${main![1]!.slice(0, -1)}${location[1]}\n}`
+    return whole.replaceAll(/10\.0\.0\.1(\d):7070/g, (_, host) => `127.0.0.1:${servers[host - 1]!.ready.port}`)
+  }
+
+  /** Checks that each key is the same key alone, in a batch, in a list and on the command line. */
+  async function checkKeys(endpoint: string, name: string): Promise<void> {
+    await createBucket(name)
+    await using client = clientOf(endpoint)
+    const bucket = client.bucket(name)
+    for (const key of awkwardKeys) await bucket.put(key, key)
+    const stored = await direct.bucket(name).batch(awkwardKeys.map((key) => ({ op: 'get', key })))
+    assert.deepEqual(
+      stored.map(({ entry }) => entry?.text()),
+      awkwardKeys,
+    )
+    for (const key of awkwardKeys) assert.equal((await bucket.get(key))?.text(), key)
+    for (const prefix of ['a/', 'a+', 'a%', awkwardKeys.at(-1)!]) {
+      const listed = await Array.fromAsync(bucket.list({ prefix }), ({ key }) => key)
+      assert.deepEqual(listed.sort(), awkwardKeys.filter((key) => key.startsWith(prefix)).sort())
+    }
+    const key = 'user/../../admin/flag'
+    assert.equal(await sunwise(endpoint, 'get', key, '--bucket', name), key)
+    const explain = async (at: string) =>
+      JSON.parse(await sunwise(at, 'cluster', 'explain', key, '--bucket', name, '-o', 'json')).partition ??
+      assert.fail()
+    assert.equal(await explain(endpoint), await explain(servers[0]!.ready.http))
+    for (const each of awkwardKeys) await bucket.delete(each)
+    assert.deepEqual(await Array.fromAsync(direct.bucket(name).list()), [])
+    await assert.rejects(client.bucket('a/../admin').put('flag', 'changed'), { code: 'BAD_BUCKET' })
+    await assert.rejects(client.deleteBucket('a/../admin'), { code: 'BAD_BUCKET' })
+    assert.equal((await direct.bucket('admin').get('flag'))?.text(), 'untouched')
+  }
+
+  /** Checks a session with a full token and concurrent calls, whose tokens share one header. */
+  async function checkSession(endpoint: string): Promise<void> {
+    await using client = clientOf(endpoint)
+    const session = client.session()
+    const keys = Array.from({ length: 400 }, (_, index) => `session:${index}`)
+    await Promise.all(keys.map((key) => session.put(key, endpoint)))
+    for (let round = 0; round < 3; round++) {
+      const some = keys.slice(8 * round, 8 * round + 8)
+      await Promise.all(some.map((key) => session.put(key, `${endpoint} again`, { w: 'one' })))
+      assert.ok(session.sessionToken!.length > 3 * Limits.sessionBytesMax, 'The session has several full tokens')
+      const entries = await Promise.all(some.map((key) => session.get(key, { r: 'one' })))
+      assert.deepEqual(new Set(entries.map((entry) => entry?.text())), new Set([`${endpoint} again`]))
+    }
+  }
+
+  for (const name of ['nginx', 'haproxy'] as const) {
+    test(`The documented ${name} passes on keys, sessions and large batches`, async () => {
+      await using proxy = await startProxy(name, root, documented(name))
+      await checkKeys(proxy.origin, name)
+      await checkSession(proxy.origin)
+      await using client = clientOf(proxy.origin)
+      const keys = Array.from({ length: 64 }, (_, index) => `large:${index}`)
+      await Promise.all(keys.map((key) => client.put(key, Buffer.alloc(20_000))))
+      const entries = await Promise.all(keys.map((key) => client.get(key)))
+      assert.ok(entries.every((entry) => entry?.value.length === 20_000))
+      // The paths of other HTTP clients arrive unchanged, too.
+      for (const prefix of name === 'nginx' ? ['', '/kv'] : ['']) {
+        const path = `${prefix}/v1/kv/default/a//b/../c%2Fd%25?w=all`
+        const put = await askAt(proxy.port, false, 'PUT', path, name + prefix, { Host: 'kv.example.org:8080' })
+        assert.equal(put.status, 204, put.body.toString())
+        assert.equal((await direct.get('a//b/../c/d%'))?.text(), name + prefix)
+      }
+      const foreign = await askAt(proxy.port, false, 'GET', '/v1/buckets', undefined, { Host: 'evil.example' })
+      assert.equal(problemOf(foreign).code, 'BAD_HOST')
+    })
+  }
+
+  test('An nginx that rewrites paths, compresses and caches changes no result', async () => {
+    const node = `127.0.0.1:${servers[0]!.ready.port}`
+    await using proxy = await startProxy(
+      'nginx',
+      root,
+      `upstream kv { server ${node}; }
+      proxy_cache_path cache keys_zone=all:1m;
+      server {
+        listen 8080;
+        gzip on; gzip_types application/json;
+        location /kv/ { proxy_pass http://${node}/; proxy_cache all; proxy_cache_valid any 1m; }
+        location / { proxy_pass http://kv; }
+      }`,
+    )
+    await checkKeys(`${proxy.origin}/kv/`, 'careless')
+    await checkSession(`${proxy.origin}/kv`)
+
+    const ask = (method: string, body?: string, headers = {}) =>
+      askAt(proxy.port, false, method, '/kv/v1/kv/default/cached', body, headers)
+    const json = JSON.stringify('x'.repeat(100))
+    assert.equal((await ask('GET')).status, 404)
+    await ask('PUT', json, { 'Content-Type': 'application/json' })
+    const { etag, 'sunwise-context': context } = (await ask('GET', undefined, { 'Accept-Encoding': 'gzip' })).headers
+    assert.match(String(etag), /^W\//)
+    assert.equal((await ask('PUT', 'second', { 'If-Match': etag })).status, 204)
+    assert.equal((await ask('PUT', 'third', { 'If-Match': etag })).status, 412)
+    assert.equal((await ask('GET')).body.toString(), 'second')
+    await ask('PUT', 'sibling', { 'Sunwise-Context': context })
+    assert.equal((await ask('GET')).status, 300)
+    await ask('PUT', 'merged')
+    assert.equal((await ask('GET')).body.toString(), 'merged')
+
+    const bucket = '/kv/v1/buckets/located'
+    const { location } = (await askAt(proxy.port, false, 'PUT', bucket, '')).headers
+    assert.equal(new URL(String(location), proxy.origin + bucket).pathname, bucket)
+    assert.equal((await askAt(proxy.port, false, 'GET', '/readyz')).status, 200)
+    assert.match(problemOf(await askAt(proxy.port, false, 'GET', '/v1/buckets')).detail, /'kv'.*--allowed-hosts/)
+  })
+
+  test('haproxy finds the nodes healthy with each usual form of its check', async () => {
+    const checks = ['', '/readyz', 'GET /readyz', 'HEAD /healthz', 'GET /readyz HTTP/1.1']
+    const node = `127.0.0.1:${servers[0]!.ready.port}`
+    const backends = checks.map((check, at) => `backend b${at}\n option httpchk ${check}\n server node ${node} check`)
+    const head = 'defaults\n mode http\n timeout connect 9s\n timeout client 9s\n timeout server 9s'
+    const stats = 'frontend stats\n bind :8080\n stats enable\n stats uri /stats'
+    await using proxy = await startProxy('haproxy', root, [head, stats, ...backends].join('\n'))
+    let table = ''
+    const allPassed = async (): Promise<boolean> => {
+      table = (await askAt(proxy.port, false, 'GET', '/stats;csv')).body.toString()
+      return table.match(/L7OK,200/g)?.length === checks.length
+    }
+    await until('all checks have passed', allPassed, { explain: () => table })
+  })
+
+  test('The largest values are read, exported and imported, whatever JSON makes of their bytes', async () => {
+    await using proxy = await startProxy('nginx', root, documented('nginx'))
+    await createBucket('source')
+    await createBucket('copy')
+    await using client = clientOf(proxy.origin)
+    const source = client.bucket('source')
+    const zeros = Buffer.alloc(Limits.valueBytesMax)
+    const quotes = Buffer.alloc(9 * MiB, '"')
+    await source.put('zeros', zeros)
+    // Together, these siblings exceed the limit for the values of a batch.
+    const { context } = await source.put('quotes', '')
+    for (let sibling = 0; sibling < 2; sibling++) await source.put('quotes', quotes, { context })
+    const [result] = await source.batch([{ op: 'get', key: 'quotes' }])
+    assert.equal(result!.entry?.values.length, 2, String(result!.error))
+    const file = join(root, 'export.ndjson')
+    await sunwise(proxy.origin, 'export', file, '--bucket', 'source')
+    await sunwise(proxy.origin, 'import', file, '--bucket', 'copy')
+    assert.ok(zeros.equals((await client.bucket('copy').get('zeros'))!.value))
+    assert.ok(quotes.equals((await client.bucket('copy').get('quotes'))!.value))
+  })
+
+  test('promtool finds no fault in the metrics', skipWithout('promtool'), async () => {
+    const input = (await servers[0]!.ask('GET', '/metrics')).body
+    const { status, stdout, stderr } = spawnSync(programPath('promtool')!, ['check', 'metrics'], { input })
+    assert.equal(status, 0, `${stdout}${stderr}`)
+  })
+
+  test('Reads through both documented proxies go on when a node dies', async () => {
+    await using nginx = await startProxy('nginx', root, documented('nginx'))
+    await using haproxy = await startProxy('haproxy', root, documented('haproxy'))
+    await direct.put('survivor', 'here', { w: 'all' })
+    await servers[2]!.kill()
+    for (const { origin } of [haproxy, nginx]) {
+      await using client = clientOf(origin)
+      for (let read = 0; read < 6; read++) assert.equal((await client.get('survivor'))?.text(), 'here')
+    }
+  })
+})
