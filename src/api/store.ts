@@ -44,7 +44,10 @@ export type Value = string | BytesLike | number | boolean | object | null
 export type CallOptions = {
   /** Time limit of the call in milliseconds. Default 5,000. */
   readonly timeoutMs?: number
-  /** Aborts the call, which then rejects with ABORTED. */
+  /**
+   * Aborts the call, which then rejects with ABORTED. A write that has been sent may still be
+   * applied until its time limit ends.
+   */
   readonly signal?: AbortSignal
 }
 

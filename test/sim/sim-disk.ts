@@ -114,6 +114,8 @@ class FileNode {
   readonly kind = 'file'
   live = new Uint8Array(0)
   liveBytes = 0
+  /** Offsets in sectors that cannot be read. */
+  readonly unreadable: number[] = []
   durable = new Uint8Array(0)
   durableBytes = 0
   /** Versions since the last sync, by sector. */
@@ -443,6 +445,11 @@ export class SimDisk implements Disk {
     for (const version of node.pending.get(sector) ?? []) version.bytes[offset % sectorBytes]! ^= mask
     const lost = node.lost.get(sector)
     if (lost !== undefined) lost[offset % sectorBytes]! ^= mask
+  }
+
+  /** Makes every read that includes the sector at `offset` fail with EIO, until the file is removed. */
+  breakSector(path: string, offset: number): void {
+    this.#file('break', path).unreadable.push(offset - (offset % sectorBytes))
   }
 
   /** Truncates a file without a call. The remaining content becomes durable. */
@@ -873,14 +880,14 @@ class SimFile implements DiskFile {
 
   readNow(buffer: Uint8Array, start: number, end: number, at: number): number {
     checkRange(buffer, start, end, at)
-    const { fault, crashes } = this.#begin('read')
+    const { fault, crashes } = this.#beginRead(at, at + end - start)
     this.#disk.finish('read', this.path, fault, crashes)
     return this.#copy(buffer, start, end, at)
   }
 
   read(buffer: Uint8Array, start: number, end: number, at: number, done: ReadDone): void {
     checkRange(buffer, start, end, at)
-    const { fault, crashes } = this.#begin('read')
+    const { fault, crashes } = this.#beginRead(at, at + end - start)
     if (crashes) this.#disk.dieAfter(() => {})
     let count = 0
     this.#disk.submit(
@@ -945,6 +952,12 @@ class SimFile implements DiskFile {
   #begin(kind: DiskCallKind): Verdict {
     assert.ok(!this.#isClosed, `"${this.path}" is closed and must not be used`)
     return this.#disk.begin(kind, this.path, this.#process)
+  }
+
+  #beginRead(from: number, to: number): Verdict {
+    const verdict = this.#begin('read')
+    const isBroken = this.#node.unreadable.some((sector) => sector < to && from < sector + sectorBytes)
+    return isBroken ? { ...verdict, fault: { kind: 'read', error: 'EIO' } } : verdict
   }
 
   #copy(buffer: Uint8Array, start: number, end: number, at: number): number {

@@ -213,7 +213,7 @@ export class PartitionReplica {
   }
 
   /**
-   * Whether tables that could not be opened may be removed. The next start may find them intact, so
+   * Whether tables that cannot be opened or read may be removed. They may become readable again, so
    * they stay while the refill would wait for a dead node anyway.
    */
   get mayDiscard(): boolean {

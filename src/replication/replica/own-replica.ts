@@ -19,7 +19,7 @@ import type {
 import { readWithSeen } from './seen-dots.ts'
 
 export type OwnReplicaOptions = {
-  readonly localShards: Pick<LocalShards, 'write' | 'read' | 'merge' | 'list' | 'compare' | 'isResyncing' | 'touch'>
+  readonly localShards: Pick<LocalShards, 'write' | 'read' | 'merge' | 'list' | 'compare' | 'isResyncing'>
   readonly hints: Pick<HintKeeper, 'keep'>
 }
 
@@ -102,12 +102,7 @@ export class OwnReplica implements Replica {
         attested = bytes
       })
     }
-    ask(CompareVerb[request.of], request.numbers, (answer) => {
-      // After a start, an empty clock suggests that the partition has no data and needs no
-      // exchanges. But the log may have left the clock out (storage/log/partition-clocks.ts).
-      if (request.of === 'children' && answer.some((byte) => byte !== 0)) this.#shards.touch(partition)
-      end(undefined, { answer, clock, attested, isResyncing })
-    })
+    ask(CompareVerb[request.of], request.numbers, (answer) => end(undefined, { answer, clock, attested, isResyncing }))
   }
 }
 

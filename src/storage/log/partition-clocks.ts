@@ -54,6 +54,12 @@ export class PartitionClocks {
     return this.#clocks[partition]
   }
 
+  /** Whether the clock or a counter of a partition shows a write. */
+  hasDots(partition: number): boolean {
+    if (this.#clocks[partition]?.isEmpty === false) return true
+    return this.#counters[partition]! > 0 || (this.#others.get(partition)?.size ?? 0) > 0
+  }
+
   /** Whether any partition has replicas on other nodes. */
   get isAnyTracked(): boolean {
     return this.#trackedCount > 0

@@ -47,7 +47,7 @@ export class HeldPartitions {
   readonly salvageable = new Set<number>()
   /** Each partition's fence number. It tells exchanges from before a loss from those after it. */
   readonly #fences = new Map<number, number>()
-  /** Partitions whose clocks covered writes before a fence emptied them. */
+  /** Partitions that had writes before a fence emptied their clocks. */
   readonly #hadWrites = new Set<number>()
   /** Actions that undo the partition changes in the open log group, in case it is not written. */
   readonly #undo: (() => void)[] = []
@@ -188,9 +188,13 @@ export class HeldPartitions {
     return this.#fences.get(partition) ?? 0
   }
 
-  /** Whether a tracked partition is known to have had any write. */
+  /**
+   * Whether a tracked partition is known to have had any write. An empty clock proves nothing: the
+   * log may have had no room for it (log/partition-clocks.ts).
+   */
   hasWrites(partition: number): boolean {
-    return this.clocks.clockOf(partition)?.isEmpty === false || this.#hadWrites.has(partition)
+    if (this.clocks.hasDots(partition) || this.#hadWrites.has(partition)) return true
+    return this.#store.tables?.reads.hasBlocksOf(partition) === true
   }
 
   /** Fences a tracked partition under a new number, and empties its clock. */
@@ -244,14 +248,19 @@ export class HeldPartitions {
 
   /**
    * Lets a merge remove the damaged blocks of a partition. The catalog must list it as lost. Call
-   * this again until the damage is gone. A table that could not be opened needs `mayDiscard`.
+   * this again until the damage is gone. A table that cannot be opened or read needs `mayDiscard`.
    */
   salvage(partition: number, mayDiscard = false): void {
     if (!this.#damaged.has(partition)) return
     this.noteLost(partition)
-    if (!mayDiscard && this.#store.tables!.hasUnopened(partition)) return
+    if (!mayDiscard && this.#store.tables!.hasUnreadable(partition)) return
     // Wait for a new actor. A write of the old one would replace its lost versions of the key.
     if (!this.clocks.isReset(partition)) this.salvageable.add(partition)
+  }
+
+  /** Withdraws all permissions to salvage, because they may have been given without `mayDiscard`. */
+  noteUnreadable(): void {
+    this.salvageable.clear()
   }
 
   /** Fences again, because the removed blocks may have held writes from after the first fence. */

@@ -17,6 +17,7 @@ import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 import type { ShardMemory } from '../shard-memory.ts'
 import { abandon, type StorageTools } from './flush.ts'
 import { type LateMergeInput, Merge, type MergeCounts, type MergeOptions } from './merge.ts'
+import { SalvageReader } from './salvage-reader.ts'
 import { BucketSource } from './seeked-source.ts'
 import type { TableId } from './sstable.ts'
 import { TableIterator } from './sstable-iterator.ts'
@@ -35,8 +36,11 @@ export type CompactionInput = {
     readonly endPartition: number
     /** Maps the table's actor indices to `actors`. Undefined: they are the same. */
     readonly actorIndices: Uint16Array | undefined
-    /** The shard's open file and meta, if the file may be gone or its meta is damaged. */
-    readonly opened?: { readonly handle: number; readonly meta: Int32Array } | undefined
+    /**
+     * The shard's open file and meta, if the file may be gone, or may have a damaged meta or
+     * unreadable sectors. See salvage-reader.ts for `probePath`.
+     */
+    readonly opened?: { readonly handle: number; readonly meta: Int32Array; readonly probePath: string } | undefined
   }[]
   readonly actors: readonly ActorId[]
   /** Paths and ids for the output tables. The merge writes at most this many. */
@@ -217,7 +221,7 @@ class InputTables {
     if (known !== undefined) return known
     const { disk, memory } = this.#world
     if (opened !== undefined) {
-      return { file: { path, readNow: (...range) => disk.readHandleNow(opened.handle, ...range) }, meta: opened.meta }
+      return { file: new SalvageReader(this.#world, path, opened.handle, opened.probePath), meta: opened.meta }
     }
     const file = disk.openNow(path)
     try {

@@ -140,6 +140,8 @@ export function checkTable({ file, tableId, crc32, codec, pace, memory }: TableC
       iterator.close()
     }
   }
+  // The rest of a damaged partition was skipped. A read error there would stop every salvage.
+  if (findings.length > 0) readThrough(file, pace)
   // The check stopped early, so the rest of the table counts as damaged.
   if (from < endPartition)
     findings.push({ detail: 'the check stopped early because of too much damage', firstPartition: from, endPartition })
@@ -154,6 +156,13 @@ export function checkTable({ file, tableId, crc32, codec, pace, memory }: TableC
     }
   }
   return { records, findings }
+}
+
+/** Reads every byte of a file. @throws DISK_FAILED, and the errors of `pace` */
+function readThrough(file: DiskFile, pace: (bytes: number) => void): void {
+  const portion = new Uint8Array(portionBytes)
+  const size = file.sizeNow()
+  for (let at = 0; at < size; at += portionBytes) pace(file.readNow(portion, 0, portionBytes, at))
 }
 
 /** Returns the damage that an error describes. @throws all errors but TABLE_CORRUPT */

@@ -409,7 +409,12 @@ export class TableFinder {
     this.#room(bytes)
     this.blockReads++
     const startMs = pace === undefined ? 0 : pace.begin()
-    const read = disk.readHandleNow(this.#slots[slot + SlotWord.handle]!, this.#buffer, 0, bytes, offset)
+    let read: number
+    try {
+      read = disk.readHandleNow(this.#slots[slot + SlotWord.handle]!, this.#buffer, 0, bytes, offset)
+    } catch (error) {
+      throw error instanceof SunwiseError ? this.#damaged(slot, error) : error
+    }
     if (pace?.end(startMs, bytes) === true) Atomics.add(this.#control, ViewWord.slowReads, 1)
     const idLow = this.#slots[slot + SlotWord.tableIdLow]!
     if (read !== bytes || !isBlock(this.#buffer, this.#words, 0, bytes, idLow, block, crc32)) {
@@ -418,7 +423,7 @@ export class TableFinder {
     return true
   }
 
-  /** Reports damage to the shard's owner. */
+  /** Reports damage or a read error to the shard's owner, which then checks the table. */
   #damaged(slot: number, error: SunwiseError): SunwiseError {
     Atomics.store(this.#control, ViewWord.damagedTable, this.#slots[slot + SlotWord.tableIdLow]!)
     Atomics.add(this.#control, ViewWord.damagedReads, 1)

@@ -188,12 +188,21 @@ export class TableReads {
 
   /** Whether a table may have records of a partition. */
   hasAnyOf(partition: number): boolean {
+    const { rows, open } = this.#tables
+    const isUnknown = rows()
+      .rowsOf(partition)
+      .some(({ tableId }) => !open.get(tableId)!.isReadable)
+    return isUnknown || this.hasBlocksOf(partition)
+  }
+
+  /** Whether the index of a table lists records of a partition. */
+  hasBlocksOf(partition: number): boolean {
     return this.#tables
       .rows()
       .rowsOf(partition)
       .some(({ tableId }) => {
         const table = this.#tables.open.get(tableId)!
-        if (!table.isReadable) return true
+        if (!table.isReadable) return false
         const meta = this.#tables.view.metaOf(table)
         return firstBlockOf(meta, 0, partition) < firstBlockOf(meta, 0, partition + 1)
       })

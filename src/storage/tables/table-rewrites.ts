@@ -19,6 +19,8 @@ import {
 export type RewrittenPartitions = {
   /** Damaged partitions whose loss is in the catalog, so that their bad blocks may be removed. */
   readonly salvageable: ReadonlySet<number>
+  /** Called when a table turns out to be unreadable. Its salvage needs a new permission. */
+  noteUnreadable(): void
   /** Called in the turn in which readers get the salvaged tables. */
   noteSalvaged(partitions: readonly number[]): void
   readonly dropped: {

@@ -424,10 +424,11 @@ export class Tables {
     const { directory, random, jobs, buckets } = this.#options
     const { actors, partitions, options } = this.#store
     const outputsMax = Math.ceil(compaction.inputBytes / tableBytesWanted) + 2
-    const outputs = Array.from({ length: outputsMax }, () => {
+    const newTable = (): CompactionInput['outputs'][number] => {
       const tableId = { low: random.u32(), high: random.u32() }
       return { tableId, path: this.#pathOf(tableIdText(tableId)) }
-    })
+    }
+    const outputs = Array.from({ length: outputsMax }, newTable)
     const isDrop = compaction.reason === 'drop'
     const isSalvage = compaction.reason === 'salvage'
     const looksIntoMemory = this.#schedule.looksIntoMemory && !isDrop && !isSalvage
@@ -450,7 +451,7 @@ export class Tables {
           endPartition,
           actorIndices: indicesOf(own, actors),
           opened: this.#health.isWholly(text)
-            ? { handle: table.file.handle, meta: this.#view.metaOf(table).slice() }
+            ? { handle: table.file.handle, meta: this.#view.metaOf(table).slice(), probePath: newTable().path }
             : undefined,
         }
       }),
@@ -624,9 +625,9 @@ export class Tables {
     else start()
   }
 
-  /** Whether a table of this partition could not be opened at the start. */
-  hasUnopened(partition: number): boolean {
-    return this.#rows.rowsOf(partition).some(({ tableId }) => !this.#open.get(tableId)!.isReadable)
+  /** Whether a table of this partition could not be opened, or has lasting read errors. */
+  hasUnreadable(partition: number): boolean {
+    return this.#rows.rowsOf(partition).some(({ tableId }) => this.#health.isWholly(tableId))
   }
 
   /** Partitions with known damage in one of their tables. */
@@ -641,6 +642,7 @@ export class Tables {
     this.#schedule.changed()
     this.damageVersion++
     if (damage.length > 0) this.#reportDamage(text, damage)
+    if (this.#health.isWholly(text)) this.#store.partitions.noteUnreadable()
     this.#exclusively((release) => {
       // The table may have been removed or salvaged while another row change was in progress.
       const edits = this.#open.has(text) ? [damageEdit(this.#shard, text, this.#health.damageOf(text))] : []

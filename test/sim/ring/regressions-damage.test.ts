@@ -500,3 +500,69 @@ test('Regression: table files that disappear under a running node are replaced w
   assert.ok(sim.passUntil(() => bad.damageNoted === 0, 120_000))
   assertAllHeld(client)
 })
+
+/** Returns the table and the offset at which a node stores a key's value. */
+function placeOf(node: SimNode, key: string): [path: string, offset: number] {
+  const places = tablesOf(node).map((path): [string, number] => [
+    path,
+    Buffer.from(node.disk.bytesOf(path)).indexOf(contentOf(key)),
+  ])
+  return places.find(([, offset]) => offset >= 0)!
+}
+
+const readErrors: Readonly<Record<string, (node: SimNode) => void>> = {
+  'one sector': (node) => node.disk.breakSector(...placeOf(node, keys[0]!)),
+  'a whole file (slow)': (node) =>
+    node.disk.fail({ kind: 'read', error: 'EIO', path: placeOf(node, keys[0]!)[0], times: Number.POSITIVE_INFINITY }),
+  'a block and the index (slow)': (node) => {
+    const [path, offset] = placeOf(node, keys[0]!)
+    node.disk.breakSector(path, offset)
+    node.disk.breakSector(path, node.disk.bytesOf(path).length - 1)
+  },
+}
+
+for (const [where, breakDisk] of Object.entries(readErrors)) {
+  test(`Regression: a table is replaced after lasting read errors in ${where}`, () => {
+    const { client, sim, bad } = filled('read errors')
+    const [path] = placeOf(bad, keys[0]!)
+    breakDisk(bad)
+    assert.equal(said(client, bad, keys[0]!), 'DISK_FAILED')
+    assert.ok(
+      sim.passUntil(() => !tablesOf(bad).includes(path), 60_000),
+      'The table is removed',
+    )
+    assertAllHeld(client)
+  })
+}
+
+test('Regression: an unreadable block stays while a replica is down, and may come back (slow)', () => {
+  const client = ring('read errors that end')
+  const { sim } = client
+  const [away, ...holders] = sim.nodes
+  away!.kill()
+  sim.passUntilNoticed()
+  for (const key of keys) client.put(holders[0]!, key, contentOf(key))
+  sim.pass(5000)
+  for (const node of holders) {
+    readErrors['a whole file (slow)']!(node)
+    said(client, node, keys[0]!)
+  }
+  sim.pass(60_000)
+  for (const node of holders) assert.ok(node.damageNoted > 0)
+  for (const node of holders) node.disk.heal()
+  away!.start()
+  sim.passUntilNoticed()
+  assertAllHeld(client)
+})
+
+test('Regression: nothing is discarded while the disks of all replicas fail every read (slow)', () => {
+  const { client, sim } = filled('disks away')
+  for (const node of sim.nodes) {
+    node.disk.fail({ kind: 'read', error: 'EIO', times: Number.POSITIVE_INFINITY })
+    for (const key of keys) said(client, node, key)
+  }
+  sim.pass(90_000)
+  for (const node of sim.nodes) assert.ok(node.damageNoted > 0)
+  for (const node of sim.nodes) node.disk.heal()
+  assertAllHeld(client)
+})

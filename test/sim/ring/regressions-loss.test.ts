@@ -315,3 +315,29 @@ test('Regression: a replica with data gets its clock back if the log had no room
     'Without its clock, no tombstone of the partition can ever be discarded',
   )
 })
+
+test('Regression: replicas compare a partition although no log had room for its clock (slow)', () => {
+  // The clocks of this many partitions do not fit into the head of a simulated segment.
+  const keys = Array.from({ length: 300 }, (_, index) => `key${index}`)
+  const client = ring('all clocks left out', { keys })
+  const { sim } = client
+  const [first] = sim.nodes
+  for (const each of keys) client.put(first!, each, 'value', { w: 'all' })
+  // Moves these writes from the logs to tables.
+  for (let count = 0; count < 60; count++) client.put(first!, `{filler}${count}`, 'x'.repeat(2000), { w: 'all' })
+  sim.pass(5000)
+  // After unsynced writes and a kill, each node has a new actor, whose counters restore no clock.
+  client.put(first!, '{filler}last', 'x', { w: 'all', durability: 'os' })
+  for (const node of sim.nodes) node.kill()
+  for (const node of sim.nodes) node.start()
+  const partitions = keys.map((each) => partitionOfKey(Buffer.from(each)))
+  const isLeftOut = (each: number, { shard }: SimNode): boolean => shard.store.clockOf(each)!.isEmpty
+  const leftOut = partitions.filter((each) => sim.nodes.every((node) => isLeftOut(each, node)))
+  assert.ok(leftOut.length > 0, 'Some clocks are left out on every replica')
+  const isCompared = ({ node }: SimNode): boolean => {
+    const equal = node.repairStatus().filter(({ state }) => state === 'equal')
+    return leftOut.every((each) => equal.some((status) => status.partition === each))
+  }
+  for (let tries = 0; tries < 30 && !sim.nodes.every(isCompared); tries++) sim.pass(5000)
+  assert.ok(sim.nodes.every(isCompared), 'Every replica compares them')
+})

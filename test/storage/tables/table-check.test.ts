@@ -133,3 +133,11 @@ function footOf(table: Table): { readonly metaOffset: number; readonly metaBytes
   file.close()
   return foot
 }
+
+test('checkTable() meets a read error behind a damaged block of the same partition', () => {
+  const value = Buffer.alloc(100_000)
+  const table = writeTable(entries.slice(0, 6).map((entry) => ({ ...entry, set: valueSet(value) })))
+  table.disk.flipBit(table.path, 100, 0)
+  table.disk.breakSector(table.path, 450_000)
+  assert.throws(() => check(table), { code: 'DISK_FAILED' })
+})
