@@ -23,6 +23,7 @@ import { EmbeddedStore } from './host/embedded/embedded-store.ts'
 import { LocalBucket, LocalSession } from './host/embedded/local-bucket.ts'
 import { type BackupOptions, type OpenOptions, optionsOfBackup, optionsOfOpen } from './host/embedded/open-options.ts'
 import { configOf } from './host/node-config.ts'
+import { checkPinned, realPathOf } from './host/os/pinned-directory.ts'
 import type { Bucket as BucketRow } from './replication/requests.ts'
 
 export type {
@@ -163,10 +164,14 @@ export class LocalStore extends LocalBucket implements Store {
   async backup(directory: string, options: BackupOptions = {}): Promise<BackupSummary> {
     if (this.#embedded.failure !== undefined) throw this.#embedded.failure
     optionsOfBackup.check(options)
+    // Before the first `await`, during which the caller may change its working directory.
+    const target = realPathOf(directory)
     const { createBackup } = await import('./host/backup/backup-source.ts')
+    const moved = checkPinned(this.#embedded.directory)
+    if (moved !== undefined) throw moved
     return await createBackup({
-      dataDirectory: this.#embedded.directory,
-      directory,
+      dataDirectory: this.#embedded.directory.path,
+      directory: target,
       keep: options.keep ?? backupsKeptDefault,
       onProgress: options.onProgress ?? (() => {}),
       signal: options.signal,

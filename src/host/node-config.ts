@@ -4,6 +4,7 @@ import { SunwiseError } from '../base/errors.ts'
 import { type Compression, type Config, ConfigDefaults, Limits } from '../config.ts'
 import { shardsCarriedBy } from './memory-plan.ts'
 import { machineMemoryBytes } from './os/machine-memory.ts'
+import { realPathOf } from './os/pinned-directory.ts'
 
 /** Returns the number of shards for the setting `0`: one per core, if memory allows. */
 function defaultShards(options: Pick<Config, 'memoryBytes' | 'valueBytesMax'>): number {
@@ -23,6 +24,7 @@ export function configOf(
   const check = (isGood: boolean, what: string): void => {
     if (!isGood) throw new SunwiseError('BAD_CONFIG', `Cannot start: ${what}`)
   }
+  check(typeof options.directory === 'string' && options.directory !== '', 'the data directory must be a path')
   check(Number.isSafeInteger(options.memoryBytes) && options.memoryBytes > 0, 'memory must be a number of bytes')
   const machineBytes = machineMemoryBytes()
   if (options.memoryBytes > machineBytes) {
@@ -56,5 +58,6 @@ export function configOf(
     'the repair rate must be 1 MiB to 1 TiB per second',
   )
   const { segmentBytes = 0 } = options
-  return { ...options, shards, compression, scrubBytesPerSecond, repairBytesPerSecond, segmentBytes }
+  const directory = realPathOf(options.directory)
+  return { ...options, directory, shards, compression, scrubBytesPerSecond, repairBytesPerSecond, segmentBytes }
 }

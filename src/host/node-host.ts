@@ -8,6 +8,7 @@
  * workers, and wait until each has recovered.
  */
 import { randomBytes } from 'node:crypto'
+import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Worker } from 'node:worker_threads'
 import { assert } from '../base/assert.ts'
@@ -23,7 +24,7 @@ import { segmentsOnDisk } from '../storage/log/log-recovery.ts'
 import { ControlWord, createShardMemory, planShard, type ShardMemory } from '../storage/shard-memory.ts'
 import { diskFullWarning, reserveBytesOf } from '../storage/space/disk-keeper.ts'
 import { flushBytesOf } from '../storage/space/flusher.ts'
-import { commitTables, loadTables, notedDamage } from '../storage/tables/table-catalog.ts'
+import { commitTables, loadTables, missingTables, notedDamage } from '../storage/tables/table-catalog.ts'
 import { ViewWord } from '../storage/tables/table-view.ts'
 import { refuseBackups } from './backup/backup-manifest.ts'
 import { HoldKeeper } from './backup/hold-keeper.ts'
@@ -33,22 +34,27 @@ import {
   loadActor,
   loadIdentity,
   makeDirectory,
+  missingLogParts,
   prepareLog,
   prepareTables,
+  refuseLostCatalog,
   refuseMember,
   refuseSalvage,
 } from './directory/data-directory.ts'
 import { acquireDirectoryLock, type DirectoryLock } from './directory/directory-lock.ts'
+import { listedLogFiles, missingLog } from './directory/log-files.ts'
 import { type ActorRow, type Identity, isOwnRow, type LogRow, NodeRecord } from './directory/node-record.ts'
-import { logDirectoryOf, partitionsOf } from './directory/reshard.ts'
+import { logDirectoryOf, partitionsOf, tablesDirectory } from './directory/reshard.ts'
 import { RunActor } from './directory/run-actor.ts'
 import { checkTableMemory } from './directory/table-memory-check.ts'
 import { salvageTables } from './directory/table-salvage.ts'
 import { MemberBoard } from './member/member-board.ts'
 import { mergeThreads, shardBudgetOf, youngHeapMiB } from './memory-plan.ts'
 import { HostCatalog } from './os/catalog.ts'
+import { catalogFileName } from './os/catalog-file.ts'
 import { HostDisk } from './os/disk.ts'
 import { DiskWatch } from './os/disk-watch.ts'
+import { checkPinned, type PinnedDirectory } from './os/pinned-directory.ts'
 import { ShardThreads } from './shard-threads.ts'
 import { BucketBroadcast } from './threads/bucket-broadcast.ts'
 import { JobPace } from './threads/job-pace.ts'
@@ -91,13 +97,11 @@ export type NodeHostOptions = {
 }
 
 const superviseMs = 500
-/** Interval between checks that the lock file still exists. */
-const lockSeenEveryMs = 2000
 
 export class NodeHost {
   readonly #options: NodeHostOptions
   readonly #lock: DirectoryLock
-  #lockSeenMs = 0
+  readonly #disk: HostDisk
   readonly #catalog: HostCatalog
   readonly #record: NodeRecord
   identity: Identity
@@ -148,6 +152,7 @@ export class NodeHost {
   ) {
     this.#options = options
     this.#lock = lock
+    this.#disk = new HostDisk(lock.directory)
     this.#catalog = catalog
     this.#record = record
     this.identity = identity
@@ -156,7 +161,7 @@ export class NodeHost {
     this.#logRow = logRow
     this.#httpCounters = httpCounters
     this.#threads = threads
-    this.#jobs = new JobPool(options.config.directory)
+    this.#jobs = new JobPool(lock.directory)
     this.#diskWatch = this.#makeDiskWatch()
     this.buckets = new BucketRegistry(record, options.config.valueBytesMax, (buckets) =>
       this.#bucketBroadcast.tell(buckets, this.buckets.stored.nextBucketId),
@@ -183,8 +188,11 @@ export class NodeHost {
     let catalog: HostCatalog | undefined
     let node: NodeHost | undefined
     try {
+      const disk = new HostDisk(lock.directory)
+      if (!disk.listNow('').includes('catalog')) refuseLostCatalog(disk, config.directory, true)
       catalog = await HostCatalog.open(join(config.directory, 'catalog'))
       const record = new NodeRecord(catalog)
+      if (record.log === undefined) refuseLostCatalog(disk, config.directory, false)
       if (options.isMember !== true) refuseMember(record, config.directory)
       else if (options.salvage) refuseSalvage(record, config.directory)
       const identity = await loadIdentity(record)
@@ -192,10 +200,10 @@ export class NodeHost {
       const actor = await loadActor(record, config.directory, options.salvage)
       const shortage = checkTableMemory(catalog, record.log?.shards ?? 0, config, options.frontEnd)
       if (shortage !== undefined) options.log(shortage)
-      const logRow = await prepareLog(catalog, record, config, options.salvage, options.log)
-      prepareTables(catalog, config.directory)
+      const logRow = await prepareLog(catalog, record, disk, config, options.salvage, options.log)
+      prepareTables(catalog, disk)
       if (options.salvage) {
-        await salvageTables(catalog, new HostDisk(config.directory), logRow.shards, options.log)
+        await salvageTables(catalog, disk, logRow.shards, options.log)
       }
       const counters = Array.from({ length: logRow.shards }, () => new SharedArrayBuffer(Math.max(8, httpCounterBytes)))
       const isActorKept = before?.low === actor.low && before.high === actor.high
@@ -219,6 +227,10 @@ export class NodeHost {
         ? error
         : new SunwiseError('INTERNAL', `Cannot start the node: ${String(error)}`, { cause: error })
     }
+  }
+
+  get directory(): PinnedDirectory {
+    return this.#lock.directory
   }
 
   get shards(): number {
@@ -374,6 +386,22 @@ export class NodeHost {
     this.identity = identity
   }
 
+  /** Returns the files that were deleted under the running node. */
+  #missingFiles(): string[] {
+    const catalogPath = `catalog/${catalogFileName}`
+    return [
+      ...(existsSync(join(this.directory.path, catalogPath)) ? [] : [catalogPath]),
+      ...missingLogParts(this.#catalog, this.#disk, this.#logRow),
+      ...missingTables(this.#catalog, this.#disk, tablesDirectory).map((name) => `${tablesDirectory}/${name}`),
+    ]
+  }
+
+  /** @throws LOG_CORRUPT if a part of the log was deleted under the running node */
+  #checkLogFiles(): void {
+    const missing = missingLogParts(this.#catalog, this.#disk, this.#logRow)
+    if (missing.length > 0) throw missingLog(this.directory.path, missing)
+  }
+
   #openControl(): Promise<ControlSocket> {
     const node = this
     const keeper = new HoldKeeper({
@@ -383,7 +411,10 @@ export class NodeHost {
       get crashes() {
         return node.crashes
       },
-      holdShards: () => this.#workers.hold(),
+      holdShards: async () => {
+        this.#checkLogFiles()
+        return await this.#workers.hold()
+      },
       // Shards that are down hold nothing, and neither do their restarted workers.
       releaseShards: (what) => this.#workers.tell({ type: 'release', what }),
       describe: () => ({
@@ -395,9 +426,9 @@ export class NodeHost {
       damage: () => notedDamage(this.#catalog),
     })
     this.#holdKeeper = keeper
-    return openControlSocket(this.#options.config.directory, {
+    return openControlSocket(this.directory, {
       hold: () => keeper.hold(),
-      damage: () => keeper.damage(),
+      damage: () => [...this.#missingFiles().map((path) => `${path}: it is missing`), ...keeper.damage()],
       foundCluster: () => this.foundCluster(),
     })
   }
@@ -436,10 +467,8 @@ export class NodeHost {
   }
 
   #createMemory(shard: number): ShardMemory {
-    const { config } = this.#options
-    const disk = new HostDisk(config.directory)
     const { generation, segmentBytes } = this.#logRow
-    const onDisk = segmentsOnDisk(disk, logDirectoryOf(generation, shard), segmentBytes)
+    const onDisk = segmentsOnDisk(this.#disk, logDirectoryOf(generation, shard), segmentBytes)
     const memory = createShardMemory(planShard(this.#budget(), segmentBytes, onDisk))
     this.#diskWatch.show(memory)
     if (this.#actor.isInDoubt) new Int32Array(memory.control)[ControlWord.actorInDoubt] = 1
@@ -449,7 +478,7 @@ export class NodeHost {
   #makeDiskWatch(): DiskWatch {
     const { config, log } = this.#options
     return new DiskWatch({
-      directory: config.directory,
+      directory: this.directory,
       reserveBytes: reserveBytesOf(flushBytesOf(this.#budget(), this.#logRow.segmentBytes), config.memoryBytes),
       memories: () => this.memories,
       log,
@@ -484,8 +513,9 @@ export class NodeHost {
       seed: this.#seed(threadOfShard(shard.shard), links),
       shard: {
         shard: shard.shard,
-        directory: config.directory,
+        directory: this.directory,
         logDirectory: logDirectoryOf(this.#logRow.generation, shard.shard),
+        logFiles: listedLogFiles(this.#catalog),
         logSecret: this.#logRow.secret,
         budgetBytes: this.#budget(),
         memoryBytes: config.memoryBytes,
@@ -577,28 +607,13 @@ export class NodeHost {
   // Supervision.
 
   #supervise(): void {
+    // Without its lock, a second process could open the directory, and the two would destroy it.
+    const moved = checkPinned(this.directory)
+    if (moved !== undefined) return this.#fatal(moved)
     const nowMs = performance.now()
     this.#paceJobs()
     this.#diskWatch.tick()
-    if (nowMs - this.#lockSeenMs >= lockSeenEveryMs) this.#lookAtLock(nowMs)
     this.#workers.look(nowMs)
-  }
-
-  /**
-   * Stops the node if its lock file was removed: a second process could then open the directory,
-   * and the two would destroy it. PostgreSQL checks its postmaster.pid for the same reason.
-   */
-  #lookAtLock(nowMs: number): void {
-    this.#lockSeenMs = nowMs
-    try {
-      if (this.#lock.stands()) return
-    } catch {
-      // A failed check of the directory does not mean that the lock is gone.
-      return
-    }
-    const { directory } = this.#options.config
-    const message = `The lock of the data directory "${directory}" was removed while it was in use, so the node is stopping. Start it again, and do not delete the lock.* files`
-    this.#fatal(new SunwiseError('DIRECTORY_UNUSABLE', message))
   }
 
   /** Sets the rate of background jobs according to how much they delay requests. */
@@ -624,13 +639,14 @@ export class NodeHost {
     if (cause instanceof SunwiseError && cause.code === 'DISK_FAILED') await this.#actor.change()
     // Let the commits of the crashed worker end before its successor reads the catalog.
     await this.#tablesCommitted
+    this.#checkLogFiles()
   }
 
   #fatal(cause: unknown): void {
     if (this.#isFatal || this.#workers.isStopping) return
     this.#isFatal = true
     clearInterval(this.#supervisor)
-    const error = workerFailure(cause)
+    const error = checkPinned(this.directory) ?? workerFailure(cause)
     void this.#terminateAll().finally(() => {
       this.#options.onFatal(error)
       this.#workers.failWaits(error)

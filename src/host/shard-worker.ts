@@ -14,9 +14,9 @@ import { isRetired, type KnownBuckets, retiresMore } from '../storage/known-buck
 import type { ActorId } from '../storage/log/log-control.ts'
 import { ControlWord, ShardState } from '../storage/shard-memory.ts'
 import { TableRows } from '../storage/tables/table-rows.ts'
+import { ShardDisk } from './directory/log-files.ts'
 import { partitionsOf, tablesDirectory } from './directory/reshard.ts'
 import { MemberBoard } from './member/member-board.ts'
-import { HostDisk } from './os/disk.ts'
 import { GroupPace } from './os/group-pace.ts'
 import { nativeCrc32, zstd } from './os/native-codes.ts'
 import { HostRandom } from './os/random.ts'
@@ -74,7 +74,7 @@ let nextActor: ActorId | undefined
 const jobs = new RemoteJobs(post)
 const shard = new Shard(
   {
-    disk: new HostDisk(own.directory),
+    disk: new ShardDisk(own.directory, own.logFiles, (edits, done) => jobs.commit(edits, [], done)),
     directory: own.logDirectory,
     memory,
     budgetBytes: own.budgetBytes,

@@ -18,11 +18,11 @@ import { join } from 'node:path'
 import { crc32 } from 'node:zlib'
 import { SunwiseError } from '../../base/errors.ts'
 
-const manifestFormatVersion = 1
+const manifestFormatVersion = 2
 /** Marker file in a data directory while a backup is restored to it. */
 export const restoringName = 'RESTORING'
 const namePattern = /^manifest-(\d{6,9})\.json$/
-const pathPattern = /^(?:tables\/[0-9a-f]{16}\.sst|logs\/\d{6,9}\/\d{1,5}\/\d{5,9}\.log)$/
+const pathPattern = /^(?:tables\/[0-9a-f]{16}\.sst|logs\/\d{6,9}\/\d{1,5}\/\d{5,9}\.wal)$/
 
 /** A file of a backup: its path in the backup, its length, and the CRC-32 of its content. */
 export type BackupFile = readonly [path: string, bytes: number, crc: number]

@@ -11,12 +11,15 @@ import type { LogPosition } from '../../storage/log/log-group.ts'
 import { listSegments } from '../../storage/log/log-recovery.ts'
 import { loadTables, notedDamage } from '../../storage/tables/table-catalog.ts'
 import { ControlClient } from '../directory/control-socket.ts'
+import { missingLogParts, refuseLostCatalog } from '../directory/data-directory.ts'
 import { checkAccess } from '../directory/directory-access.ts'
 import { acquireDirectoryLock, holderOf } from '../directory/directory-lock.ts'
+import { missingLog } from '../directory/log-files.ts'
 import { directoryFormatVersion, isOwnRow, NodeRecord } from '../directory/node-record.ts'
 import { logDirectoryOf, partitionsOf } from '../directory/reshard.ts'
 import { HostCatalog } from '../os/catalog.ts'
 import { HostDisk } from '../os/disk.ts'
+import { checkPinned, realPathOf } from '../os/pinned-directory.ts'
 import { type BackupProgress, type BackupSource, type BackupSummary, writeBackup } from './backup.ts'
 import { refuseBackups } from './backup-manifest.ts'
 
@@ -36,9 +39,11 @@ export type CreateBackupOptions = {
  * DISK_FULL or DISK_FAILED. Earlier backups are unchanged after an error.
  */
 export async function createBackup(options: CreateBackupOptions): Promise<BackupSummary> {
-  const { dataDirectory, directory, keep, onProgress, signal } = options
+  const { dataDirectory, keep, onProgress, signal } = options
+  const directory = realPathOf(options.directory)
   const held = await openSource(dataDirectory)
   try {
+    if (held.missingLogs.length > 0) throw missingLog(dataDirectory, held.missingLogs)
     return await writeBackup(held.source, directory, { keep, onProgress, signal })
   } finally {
     await held.close()
@@ -52,6 +57,8 @@ export type OpenSource = {
    * running.
    */
   readonly cleanEnds: readonly LogPosition[] | undefined
+  /** Missing files and directories of the log. A running node refuses to hold such a log. */
+  readonly missingLogs: readonly string[]
   /** Known damage, one line each. Empty if a node is running. */
   readonly noted: readonly string[]
   /** Whether no node runs on the directory. */
@@ -60,7 +67,8 @@ export type OpenSource = {
 }
 
 /** Keeps the files of a data directory unchanged until `close`. Rejects as `createBackup` does. */
-export async function openSource(dataDirectory: string): Promise<OpenSource> {
+export async function openSource(path: string): Promise<OpenSource> {
+  const dataDirectory = realPathOf(path)
   const found = statSync(dataDirectory, { throwIfNoEntry: false })
   if (found === undefined) throw noData(dataDirectory, 'it does not exist')
   if (!found.isDirectory()) throw noData(dataDirectory, 'it is not a directory')
@@ -84,7 +92,14 @@ async function openRunning(dataDirectory: string, holder: string): Promise<OpenS
       releaseLogs: () => client.releaseLogs(),
       check: () => client.check(),
     }
-    return { source, isAtRest: false, cleanEnds: undefined, noted: [], close: async () => client.close() }
+    return {
+      source,
+      isAtRest: false,
+      cleanEnds: undefined,
+      missingLogs: [],
+      noted: [],
+      close: async () => client.close(),
+    }
   } catch (error) {
     client.close()
     throw error
@@ -93,7 +108,10 @@ async function openRunning(dataDirectory: string, holder: string): Promise<OpenS
 
 async function openAtRest(dataDirectory: string): Promise<OpenSource> {
   const disk = new HostDisk(dataDirectory)
-  if (!disk.listNow('').includes('catalog')) throw noData(dataDirectory, 'there is no catalog in it')
+  if (!disk.listNow('').includes('catalog')) {
+    refuseLostCatalog(disk, dataDirectory, true)
+    throw noData(dataDirectory, 'there is no catalog in it')
+  }
   const lock = await acquireDirectoryLock(dataDirectory)
   let catalog: HostCatalog | undefined
   try {
@@ -120,13 +138,17 @@ async function openAtRest(dataDirectory: string): Promise<OpenSource> {
       rows: catalog.scan('').filter(([key]) => isOwnRow(key)),
       shards,
       releaseLogs: async () => {},
-      check: async () => {},
+      check: async () => {
+        const moved = checkPinned(lock.directory)
+        if (moved !== undefined) throw moved
+      },
     }
     const opened = catalog
     return {
       source,
       isAtRest: true,
       cleanEnds: record.cleanEnds(log.generation),
+      missingLogs: missingLogParts(opened, disk, log),
       noted: notedDamage(opened),
       close: async () => {
         await opened.close()

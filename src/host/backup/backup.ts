@@ -8,8 +8,8 @@
  * A restored directory gets the catalog rows but no actor. The start creates a new actor, because
  * writes after the backup are lost.
  */
-import { copyFile, open, readdir, realpath, rename, rm, stat, unlink } from 'node:fs/promises'
-import { basename, dirname, join, resolve, sep } from 'node:path'
+import { copyFile, open, readdir, rename, rm, stat, unlink } from 'node:fs/promises'
+import { dirname, join, resolve, sep } from 'node:path'
 import { crc32 } from 'node:zlib'
 import { SunwiseError } from '../../base/errors.ts'
 import { type HeldShard, heldRows } from '../../storage/hold.ts'
@@ -19,11 +19,14 @@ import { tableFileName } from '../../storage/tables/table-catalog.ts'
 import { checkWithin, type TableCheck, type TableCheckInput } from '../../storage/tables/table-check.ts'
 import { newClusterId } from '../directory/data-directory.ts'
 import { acquireDirectoryLock } from '../directory/directory-lock.ts'
+import { relistLogFiles } from '../directory/log-files.ts'
 import { type LogRow, NodeRecord } from '../directory/node-record.ts'
 import { logDirectoryOf, partitionsOf, tablesDirectory } from '../directory/reshard.ts'
 import { HostCatalog } from '../os/catalog.ts'
-import { diskError } from '../os/disk.ts'
+import { diskError, HostDisk } from '../os/disk.ts'
+import { inheritOwner } from '../os/file-owner.ts'
 import { makeDirectories } from '../os/make-directory.ts'
+import { realPathOf } from '../os/pinned-directory.ts'
 import { JobPool } from '../threads/job-pool.ts'
 import {
   type BackupFile,
@@ -148,7 +151,7 @@ class BackupWriter {
       for (const file of manifest.files) known.set(file[0], file)
     }
     await refuseOthers(directory)
-    await refuseInside(directory, this.#source.directory, 'back up to')
+    refuseInside(directory, this.#source.directory, 'back up to')
     makeTarget(join(directory, 'tables'))
     await this.#removeLeftovers(number)
     const tables = new Map(shards.flatMap(({ facts }) => facts.map((each) => [each.tableId, each.fileBytes] as const)))
@@ -264,6 +267,7 @@ class BackupWriter {
     })
     try {
       const target = await open(to, 'w', 0o600)
+      inheritOwner(to)
       try {
         let crc = 0
         for (let at = 0; at < bytes; ) {
@@ -320,9 +324,9 @@ async function refuseOthers(directory: string): Promise<void> {
  * Refuses a destination inside the source directory. The copy would be lost with the source, or
  * mistaken for a part of it.
  */
-async function refuseInside(directory: string, outer: string, action: string): Promise<void> {
-  const whole = await realpath(outer)
-  const inner = await presentPart(resolve(directory))
+function refuseInside(directory: string, outer: string, action: string): void {
+  const whole = realPathOf(outer)
+  const inner = realPathOf(directory)
   if (inner !== whole && !inner.startsWith(whole.endsWith(sep) ? whole : whole + sep)) return
   const message = `Cannot ${action} "${directory}": it is inside "${outer}"; use a directory outside it`
   throw new SunwiseError('DIRECTORY_UNUSABLE', message)
@@ -335,17 +339,6 @@ function makeTarget(directory: string): void {
   } catch (cause) {
     const error = diskError('make', directory, cause)
     throw error.code === 'DISK_FULL' ? error : new SunwiseError('DIRECTORY_UNUSABLE', error.message, { cause })
-  }
-}
-
-/** Resolves symbolic links in the part of a path that exists. */
-async function presentPart(path: string): Promise<string> {
-  try {
-    return await realpath(path)
-  } catch (error) {
-    const parent = dirname(path)
-    if (parent === path) throw error
-    return join(await presentPart(parent), basename(path))
   }
 }
 
@@ -436,11 +429,12 @@ async function checkFile(path: string, bytes: number, crc: number, buffer: Buffe
  * the first damaged file, before anything is changed.
  */
 export async function restoreBackup(
-  directory: string,
+  from: string,
   number: number,
-  dataDirectory: string,
+  to: string,
   onProgress: (progress: BackupProgress) => void,
 ): Promise<BackupManifest> {
+  const [directory, dataDirectory] = [realPathOf(from), realPathOf(to)]
   const manifest = readManifest(directory, number)
   // All files are read twice: first to verify them before anything is changed, then to copy them.
   const readTwice = (isFirst: boolean) => (progress: BackupProgress) => {
@@ -456,7 +450,7 @@ export async function restoreBackup(
   try {
     // Check first: taking the lock creates a file, which must not happen in a foreign directory.
     await refuseData(dataDirectory)
-    await refuseInside(dataDirectory, directory, 'restore to')
+    refuseInside(dataDirectory, directory, 'restore to')
     makeTarget(dataDirectory)
     const lock = await acquireDirectoryLock(dataDirectory)
     try {
@@ -502,6 +496,7 @@ async function fill(
     for (let folder = dirname(to); folder.length > dataDirectory.length; folder = dirname(folder)) folders.add(folder)
     makeDirectories(dirname(to), directoryMode)
     await copyFile(join(directory, path), to)
+    inheritOwner(to)
     const file = await open(to, 'r+')
     await file.sync().finally(() => file.close())
     bytesDone += bytes
@@ -510,9 +505,11 @@ async function fill(
   for (const folder of folders) await syncDirectory(folder)
   const catalog = await HostCatalog.open(join(dataDirectory, 'catalog'))
   try {
-    const edits = manifest.rows.map(
-      ([key, value]) => ({ op: 'put', key, value: Buffer.from(value, 'base64') }) as const,
-    )
+    const logs = Array.from({ length: manifest.shards }, (_, shard) => logDirectoryOf(manifest.generation, shard))
+    const edits = [
+      ...manifest.rows.map(([key, value]) => ({ op: 'put', key, value: Buffer.from(value, 'base64') }) as const),
+      ...relistLogFiles(catalog, new HostDisk(dataDirectory), logs),
+    ]
     await new Promise<void>((resolve, reject) => {
       catalog.commit(edits, (error) => (error === undefined ? resolve() : reject(error)))
     })
@@ -583,6 +580,7 @@ async function writeFully(file: Writable, buffer: Uint8Array, bytes: number, at:
 async function writeWhole(path: string, content: string | Uint8Array): Promise<void> {
   const bytes = typeof content === 'string' ? Buffer.from(content) : content
   const file = await open(path, 'w', 0o600)
+  inheritOwner(path)
   try {
     await writeFully(file, bytes, bytes.length, 0)
     await file.sync()

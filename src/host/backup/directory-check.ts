@@ -37,10 +37,10 @@ export async function checkDirectory(
 ): Promise<DirectoryCheck> {
   const opened = await openSource(dataDirectory)
   try {
-    const { source, isAtRest, cleanEnds } = opened
+    const { source, isAtRest, cleanEnds, missingLogs } = opened
     const inTables = await checkTables(source, onProgress, signal)
     const findings = [...inTables.findings]
-    const logs = isAtRest ? await checkLogsOf(dataDirectory, source.log, cleanEnds) : undefined
+    const logs = isAtRest ? await checkLogsOf(source.directory, source.log, cleanEnds, missingLogs) : undefined
     for (const { shard, error } of logs ?? [])
       if (error !== undefined) findings.push(`log of shard ${shard}: ${error.message}`)
     return { ...inTables, logs, findings }
@@ -96,7 +96,7 @@ export async function checkTables(
 export async function checkTablesQuickly(directory: string): Promise<{ tables: number; findings: readonly string[] }> {
   const opened = await openSource(directory)
   try {
-    const disk = new HostDisk(directory)
+    const disk = new HostDisk(opened.source.directory)
     const tables = factsOf(opened.source.shards)
     const findings = tables.flatMap((facts) => {
       const path = pathOf(facts)

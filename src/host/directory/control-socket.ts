@@ -11,15 +11,17 @@
  * A connection has at most one open request. A hold belongs to its connection and ends with it,
  * even if the client crashes.
  */
-import { rmSync } from 'node:fs'
+import { renameSync, rmSync } from 'node:fs'
 import { createConnection, createServer, type Server, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { HeldShard } from '../../storage/hold.ts'
+import { inheritOwner } from '../os/file-owner.ts'
+import { checkPinned, type PinnedDirectory } from '../os/pinned-directory.ts'
 import type { ErrorMessage } from '../threads/messages.ts'
 import { errorOf } from '../threads/thread-errors.ts'
-import { shortPathOf } from './directory-lock.ts'
+import { newSocketName, shortPathOf } from './directory-lock.ts'
 import type { LogRow } from './node-record.ts'
 
 const protocolVersion = 1
@@ -64,7 +66,8 @@ export type ControlNode = {
 export type ControlSocket = { close(): Promise<void> }
 
 /** Listens in a directory whose lock this process holds. Rejects with DIRECTORY_UNUSABLE. */
-export async function openControlSocket(directory: string, node: ControlNode): Promise<ControlSocket> {
+export async function openControlSocket(pinned: PinnedDirectory, node: ControlNode): Promise<ControlSocket> {
+  const directory = pinned.path
   const path = shortPathOf(directory)
   const server = createServer()
   const open = new Set<Socket>()
@@ -72,13 +75,16 @@ export async function openControlSocket(directory: string, node: ControlNode): P
     if (open.size >= Limits.controlConnectionsMax) return void socket.destroy()
     open.add(socket)
     socket.on('close', () => open.delete(socket))
-    new ControlConnection(socket, node)
+    new ControlConnection(socket, node, pinned)
   })
   try {
-    const name = join(path.directory, socketName)
-    rmSync(name, { force: true })
+    // Closing a server removes the path that it was bound to, even if another store is there now.
+    const name = join(path.directory, newSocketName())
     await listening(server, name)
+    inheritOwner(name)
+    renameSync(name, join(path.directory, socketName))
   } catch (cause) {
+    server.close()
     throw new SunwiseError('DIRECTORY_UNUSABLE', `Cannot listen in "${directory}": ${String(cause)}`, { cause })
   } finally {
     path.dispose()
@@ -88,6 +94,11 @@ export async function openControlSocket(directory: string, node: ControlNode): P
     close: () =>
       new Promise((resolve) => {
         server.close(() => resolve())
+        try {
+          if (checkPinned(pinned) === undefined) rmSync(join(directory, socketName), { force: true })
+        } catch {
+          // The next start replaces the socket.
+        }
         for (const socket of open) socket.destroy()
       }),
   }
@@ -108,13 +119,15 @@ function listening(server: Server, path: string): Promise<void> {
 class ControlConnection {
   readonly #socket: Socket
   readonly #node: ControlNode
+  readonly #pinned: PinnedDirectory
   #request = ''
   #isAsked = false
   #hold: NodeHold | undefined
   #isEnded = false
 
-  constructor(socket: Socket, node: ControlNode) {
+  constructor(socket: Socket, node: ControlNode, pinned: PinnedDirectory) {
     this.#socket = socket
+    this.#pinned = pinned
     this.#node = node
     socket.unref()
     socket.on('error', () => socket.destroy())
@@ -141,6 +154,9 @@ class ControlConnection {
   }
 
   async #answer(request: string): Promise<unknown> {
+    // A backup reads by path. It must not mix the files of two stores.
+    const moved = checkPinned(this.#pinned)
+    if (moved !== undefined) throw moved
     switch (opOf(request)) {
       case 'hold': {
         if (this.#hold !== undefined) throw new SunwiseError('BAD_REQUEST', 'This connection holds the files already')

@@ -9,15 +9,14 @@ import { join } from 'node:path'
 import { SunwiseError } from '../../base/errors.ts'
 import type { Config } from '../../config.ts'
 import { allLostEdit } from '../../replication/repair/lost-partitions.ts'
-import { listSegments } from '../../storage/log/log-recovery.ts'
 import { strayFiles } from '../../storage/tables/table-catalog.ts'
 import { segmentBytesOf } from '../memory-plan.ts'
 import type { HostCatalog } from '../os/catalog.ts'
 import { catalogFileName } from '../os/catalog-file.ts'
-import { HostDisk } from '../os/disk.ts'
+import type { HostDisk } from '../os/disk.ts'
 import { existingParent, makeDirectories } from '../os/make-directory.ts'
 import { accessError, checkAccess } from './directory-access.ts'
-import { missingLog } from './log-check.ts'
+import { missingLog, missingLogFiles } from './log-files.ts'
 import { type ActorRow, directoryFormatVersion, type Identity, type LogRow, type NodeRecord } from './node-record.ts'
 import { logDirectoryOf, reshard, tablesDirectory } from './reshard.ts'
 
@@ -126,20 +125,24 @@ export async function loadActor(record: NodeRecord, directory: string, salvage: 
 export async function prepareLog(
   catalog: HostCatalog,
   record: NodeRecord,
+  disk: HostDisk,
   config: Config,
   salvage: boolean,
   log: (line: string) => void,
 ): Promise<LogRow> {
   const segmentBytes = segmentBytesOf(config)
   const present = record.log
-  const disk = new HostDisk(config.directory)
-  checkLogDirectories(disk, config.directory, present, salvage ? log : undefined)
   if (present === undefined) {
     const row: LogRow = { generation: 1, shards: config.shards, segmentBytes, secret: randomWords(), retired: [] }
     for (let shard = 0; shard < config.shards; shard++) disk.makeDirectoryNow(logDirectoryOf(1, shard))
     await record.putLog(row)
     return row
   }
+  // A start without them would treat their data as never written, and would reuse bucket ids and
+  // counters. Salvage takes a new actor, so it can continue.
+  const missing = missingLogParts(catalog, disk, present)
+  if (missing.length > 0 && !salvage) throw missingLog(config.directory, missing)
+  for (const path of missing) log(`Cannot find the commit log "${path}" in "${config.directory}"; its writes are lost`)
   const isSame = present.shards === config.shards && present.segmentBytes === segmentBytes
   const isTidy = disk.listNow('log').every((name) => Number(name) === present.generation)
   if (isSame && present.retired.length === 0 && isTidy && !salvage) return present
@@ -147,41 +150,35 @@ export async function prepareLog(
 }
 
 /** Creates the directory of tables, and removes files left by interrupted jobs. */
-export function prepareTables(catalog: HostCatalog, directory: string): void {
-  const disk = new HostDisk(directory)
+export function prepareTables(catalog: HostCatalog, disk: HostDisk): void {
   disk.makeDirectoryNow(tablesDirectory)
   for (const name of strayFiles(catalog, disk, tablesDirectory)) disk.removeNow(`${tablesDirectory}/${name}`)
 }
 
+/** Returns the missing directories of shards, or else the missing files of their logs. */
+export function missingLogParts(catalog: HostCatalog, disk: HostDisk, { generation, shards }: LogRow): string[] {
+  const found = new Set(disk.listNow(`log/${generation}`))
+  return Array.from({ length: shards }, (_, shard) => {
+    const directory = logDirectoryOf(generation, shard)
+    return found.has(String(shard)) ? missingLogFiles(catalog, disk, directory) : [directory]
+  }).flat()
+}
+
 /**
- * Checks that no log directory is missing. This program never deletes one, so a missing one means
- * lost data. A start without it would treat that data as never written, and would reuse bucket ids,
- * generations and counters. Salvage takes a new actor, so it can continue without a shard's log.
+ * Refuses a directory with logs or tables whose catalog is missing or new. A start would take the
+ * tables for leftovers and remove them.
  */
-function checkLogDirectories(
-  disk: HostDisk,
-  directory: string,
-  row: LogRow | undefined,
-  salvaged: ((line: string) => void) | undefined,
-): void {
-  if (row !== undefined) {
-    const { generation, shards } = row
-    const found = new Set(disk.listNow(`log/${generation}`))
-    for (let shard = 0; shard < shards; shard++) {
-      if (found.has(String(shard))) continue
-      const path = logDirectoryOf(generation, shard)
-      if (salvaged === undefined) throw missingLog(directory, path, shard)
-      salvaged(`Cannot find the commit log of shard ${shard}, "${path}" in "${directory}"`)
-    }
-    return
-  }
-  for (const generation of disk.listNow('log')) {
-    for (const shard of disk.listNow(`log/${generation}`)) {
-      if (listSegments(disk, `log/${generation}/${shard}`).length === 0) continue
-      const message =
-        `The catalog of "${directory}" is new, but "log/${generation}" already contains commit logs; ` +
-        'restore the catalog, or move the logs away'
-      throw new SunwiseError('CATALOG_CORRUPT', message)
-    }
-  }
+export function refuseLostCatalog(disk: HostDisk, directory: string, isCatalogMissing: boolean): void {
+  const generations = disk.listNow('log').filter((name) => /^\d+$/.test(name))
+  // A first start creates the catalog, then the empty log directories, then the log row.
+  const isUsed = (path: string): boolean =>
+    disk.listNow(path).some((shard) => disk.listNow(`${path}/${shard}`).length > 0)
+  const found =
+    generations.map((name) => `log/${name}`).find((path) => isCatalogMissing || isUsed(path)) ??
+    (disk.listNow(tablesDirectory).some((name) => name.endsWith('.sst')) ? tablesDirectory : undefined)
+  if (found === undefined) return
+  const message =
+    `The catalog of "${directory}" is ${isCatalogMissing ? 'missing' : 'new'}, but "${found}" is from an earlier run; ` +
+    'copy the catalog back, restore a backup, or use an empty directory'
+  throw new SunwiseError('CATALOG_CORRUPT', message)
 }

@@ -29,10 +29,10 @@
  */
 import { randomBytes } from 'node:crypto'
 import {
+  chmodSync,
   closeSync,
   existsSync,
   linkSync,
-  lstatSync,
   mkdtempSync,
   constants as modes,
   openSync,
@@ -44,6 +44,8 @@ import { createConnection, createServer, type Server, type Socket } from 'node:n
 import { tmpdir } from 'node:os'
 import { join, resolve as resolvePath } from 'node:path'
 import { SunwiseError } from '../../base/errors.ts'
+import { inheritOwner } from '../os/file-owner.ts'
+import { type PinnedDirectory, pinDirectory } from '../os/pinned-directory.ts'
 import { accessError } from './directory-access.ts'
 
 const answerMsMax = 2_000
@@ -58,11 +60,8 @@ const newNamePrefix = 'lock.new.'
 const unknownHolder = 'unknown'
 
 export type DirectoryLock = {
-  /**
-   * Returns false if the socket's name was removed or replaced, so that other processes can take
-   * the directory.
-   */
-  stands(): boolean
+  /** The locked directory. If its lock is removed, other processes can take it. */
+  readonly directory: PinnedDirectory
   /** Releases the lock. A second call does nothing. */
   release(): Promise<void>
 }
@@ -80,9 +79,10 @@ export async function acquireDirectoryLock(directory: string): Promise<Directory
   let number: number
   try {
     path = shortPathOf(directory)
-    const newName = `${newNamePrefix}${process.pid}.${randomBytes(4).toString('hex')}`
+    const newName = newSocketName()
     try {
       await listen(server, join(path.directory, newName))
+      shareSocket(join(path.directory, newName))
       number = await takeNumber(directory, path.directory, newName)
       await removeOldNames(directory, path.directory, number)
     } finally {
@@ -97,10 +97,8 @@ export async function acquireDirectoryLock(directory: string): Promise<Directory
   }
   server.unref()
   let released: Promise<void> | undefined
-  const name = resolvePath(directory, `lock.${number}`)
-  const identity = identityOf(name)
   return {
-    stands: () => identity !== '' && identityOf(name) === identity,
+    directory: pinDirectory(resolvePath(directory), `lock.${number}`),
     release: () => {
       released ??= closeServer(server, answered)
       return released
@@ -139,15 +137,22 @@ async function takeNumber(directory: string, path: string, newName: string): Pro
   throw locked(directory, unknownHolder)
 }
 
+/** Returns a unique name for a socket. The next holder of the lock removes it once it is dead. */
+export function newSocketName(): string {
+  return `${newNamePrefix}${process.pid}.${randomBytes(4).toString('hex')}`
+}
+
 /**
- * Identifies the socket behind a name, to detect when another one replaces it. Returns '' if there
- * is none.
+ * Lets the owner of the directory connect to a socket that another user leaves behind. Root does
+ * not use chmod, which would follow a symbolic link that the owner put in the socket's place.
  */
-function identityOf(name: string): string {
-  const stats = lstatSync(name, { throwIfNoEntry: false, bigint: true })
-  if (stats === undefined) return ''
-  // If the system does not know the creation time, it returns the time of the last change instead.
-  return stats.birthtimeNs === stats.ctimeNs ? `${stats.ino}` : `${stats.ino} ${stats.birthtimeNs}`
+function shareSocket(path: string): void {
+  if (process.geteuid?.() === 0) return inheritOwner(path)
+  try {
+    chmodSync(path, 0o666)
+  } catch {
+    // The lock works without it. See `tryLink` for a socket that is gone.
+  }
 }
 
 function locked(directory: string, holder: string): SunwiseError {
@@ -245,7 +250,8 @@ function answerWithProcessId(server: Server): Set<Socket> {
 function listen(server: Server, path: string): Promise<void> {
   return new Promise((resolve, reject) => {
     server.once('error', reject)
-    server.listen(path, () => {
+    // In a worker of node:cluster, the primary would otherwise own the socket.
+    server.listen({ path, exclusive: true }, () => {
       server.off('error', reject)
       resolve()
     })

@@ -3,13 +3,15 @@
  * and changes nothing.
  */
 import { join } from 'node:path'
-import { SunwiseError } from '../../base/errors.ts'
+import type { SunwiseError } from '../../base/errors.ts'
 import type { LogPosition } from '../../storage/log/log-group.ts'
 import { type RecoveredLog, recoverLog, segmentsOnDisk } from '../../storage/log/log-recovery.ts'
 import { Arena, createArenaMemory } from '../../storage/memory/arena.ts'
 import { HostCatalog } from '../os/catalog.ts'
 import { HostDisk } from '../os/disk.ts'
 import { nativeCrc32 } from '../os/native-codes.ts'
+import { missingLogParts } from './data-directory.ts'
+import { missingLog } from './log-files.ts'
 import { type LogRow, NodeRecord } from './node-record.ts'
 import { logDirectoryOf } from './reshard.ts'
 
@@ -29,7 +31,9 @@ export async function checkLogs(directory: string): Promise<readonly LogFinding[
   try {
     const record = new NodeRecord(catalog)
     const { log } = record
-    return log === undefined ? [] : await checkLogsOf(directory, log, record.cleanEnds(log.generation))
+    if (log === undefined) return []
+    const missing = missingLogParts(catalog, new HostDisk(directory), log)
+    return await checkLogsOf(directory, log, record.cleanEnds(log.generation), missing)
   } finally {
     await catalog.close()
   }
@@ -37,27 +41,21 @@ export async function checkLogs(directory: string): Promise<readonly LogFinding[
 
 /**
  * Reads the logs of all shards that the catalog describes. `ends`: positions up to which they were
- * synced at the last clean stop. Undefined if there was none.
+ * synced at the last clean stop. Undefined if there was none. `missing`: see `missingLogParts`.
  */
 export async function checkLogsOf(
   directory: string,
   log: LogRow,
   ends: readonly LogPosition[] | undefined,
+  missing: readonly string[],
 ): Promise<readonly LogFinding[]> {
   const findings: LogFinding[] = []
   for (let shard = 0; shard < log.shards; shard++) {
-    findings.push(await checkLog(directory, log, shard, ends?.[shard]))
+    const own = missing.filter((path) => `${path}/`.startsWith(`${logDirectoryOf(log.generation, shard)}/`))
+    if (own.length === 0) findings.push(await checkLog(directory, log, shard, ends?.[shard]))
+    else findings.push({ shard, records: 0, bytes: 0, droppedBytes: 0, error: missingLog(directory, own) })
   }
   return findings
-}
-
-/** Returns the error for a missing shard log, whose directory is `path`. */
-export function missingLog(directory: string, path: string, shard: number): SunwiseError {
-  const message =
-    `Cannot find the commit log of shard ${shard}, "${path}" in "${directory}". Restore a backup, ` +
-    'or continue without its keys with "sunwise start --salvage". In a cluster, ' +
-    'start a node with an empty directory, --join and --replaces'
-  return new SunwiseError('LOG_CORRUPT', message, { extra: { path } })
 }
 
 function checkLog(
@@ -69,9 +67,6 @@ function checkLog(
   const disk = new HostDisk(root)
   const directory = logDirectoryOf(generation, shard)
   const empty = { shard, records: 0, bytes: 0, droppedBytes: 0 }
-  if (!disk.listNow(`log/${generation}`).includes(String(shard))) {
-    return Promise.resolve({ ...empty, error: missingLog(root, directory, shard) })
-  }
   const segments = segmentsOnDisk(disk, directory, segmentBytes)
   return new Promise((resolve) => {
     recoverLog(

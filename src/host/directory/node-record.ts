@@ -12,6 +12,7 @@
  *                 present while acknowledged writes may not be on stable storage
  *   ends          { generation, ends: [{ sequence, bytes } ...] }
  *                 the end of each shard's log, present from a clean stop to the next start
+ *   file/PATH     a file of the log: log-files.ts
  *   row/, table/, flushed/
  *                 tables: storage/tables/table-rows.ts, storage/tables/table-catalog.ts
  *   buckets/NAME  { id, n, r, w, ... }
@@ -29,7 +30,7 @@ import type { Catalog, CatalogEdit } from '../../env.ts'
 import type { LogPosition, LogSecret } from '../../storage/log/log-group.ts'
 
 /** Format version of the data directory. */
-export const directoryFormatVersion = 2
+export const directoryFormatVersion = 3
 
 export type Identity = {
   readonly format: number

@@ -10,6 +10,7 @@ import { reshardLogs } from '../../storage/log/log-resharder.ts'
 import { reshardTables } from '../../storage/tables/table-catalog.ts'
 import type { PartitionRange } from '../../storage/tables/table-rows.ts'
 import { nativeCrc32 } from '../os/native-codes.ts'
+import { relistLogFiles } from './log-files.ts'
 import type { LogRow, NodeRecord } from './node-record.ts'
 
 /** Returns the directory of a shard's log, relative to the data directory. */
@@ -77,14 +78,14 @@ export async function reshard(options: ReshardOptions): Promise<LogRow> {
     const retired = salvage ? present.retired : [...present.retired, present.generation]
     row = { ...present, generation, shards, segmentBytes, retired }
     // The new logs number their segments from the start, so no flushed position is valid any more.
-    await record.putLog(
-      row,
-      reshardTables(
+    await record.putLog(row, [
+      ...reshardTables(
         catalog,
         present.shards,
         range(shards).map((shard) => partitionsOf(shard, shards)),
       ),
-    )
+      ...relistLogFiles(catalog, disk, newDirectories),
+    ])
     if (salvage) await quarantine(disk, present.generation)
   }
   for (const generation of row.retired) await removeGeneration(disk, generation)

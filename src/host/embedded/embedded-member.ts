@@ -1,4 +1,5 @@
 /** Validates the options with which an application makes its store a member of a cluster. */
+import { resolve } from 'node:path'
 import { SunwiseError } from '../../base/errors.ts'
 import { isMemberName } from '../../cluster/topology/topology.ts'
 import type { CertificateFiles } from '../../config.ts'
@@ -67,8 +68,16 @@ export function memberOf(options: MemberOptions): EmbeddedMember | undefined {
     fail(`weight must be ${weightMin} to ${weightMax}`)
   }
   if (join.length === 0 && (isStaged || replaces !== undefined)) fail('`staged` and `replaces` require `join`')
+  // The files are read again later. Symbolic links stay, because a renewal re-points them.
+  const fileOf = (path: string): string =>
+    typeof path === 'string' ? resolve(path) : fail('`peerCertificates` needs the paths certificate, key and authority')
+  const certificates = peerCertificates && {
+    certificate: fileOf(peerCertificates.certificate),
+    key: fileOf(peerCertificates.key),
+    authority: fileOf(peerCertificates.authority),
+  }
   return {
-    peers: { listen, listed: join, advertise, certificates: peerCertificates, insecure },
+    peers: { listen, listed: join, advertise, certificates, insecure },
     join,
     name,
     zone,

@@ -1,6 +1,7 @@
 /** Messages between an application's thread and the node thread of its embedded store. */
 import type { Config } from '../../config.ts'
 import type { TcpPeersOptions } from '../member/tcp-peers.ts'
+import type { PinnedDirectory } from '../os/pinned-directory.ts'
 import type { AdminRequest, ErrorMessage, ThreadSeed, ToThread } from '../threads/messages.ts'
 
 /** How the store takes part in a cluster. */
@@ -24,6 +25,7 @@ export type EmbeddedData = { readonly config: Config; readonly cluster: Embedded
 /** Initial data for the application's thread. */
 export type Started = {
   readonly seed: ThreadSeed
+  readonly directory: PinnedDirectory
   readonly nodeId: string
   readonly recoveredRecords: number
   /** Undefined unless the store is a cluster member. */

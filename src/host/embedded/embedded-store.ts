@@ -15,6 +15,7 @@ import { ReplicaBoard } from '../../replication/replica/replica-board.ts'
 import type { Callback, DataRequests } from '../../replication/requests.ts'
 import type { ShardReader } from '../../storage/shard-reader.ts'
 import { MemberBoard } from '../member/member-board.ts'
+import type { PinnedDirectory } from '../os/pinned-directory.ts'
 import type { ErrorMessage, FromThread } from '../threads/messages.ts'
 import { ThreadRuntime } from '../threads/thread-runtime.ts'
 import { TurnLoop, turnMsMax } from '../threads/turn-loop.ts'
@@ -46,8 +47,7 @@ export class EmbeddedStore {
   readonly nodeId: string
   /** Address where other nodes reach this one. Undefined if the store runs alone. */
   readonly peerAddress: string | undefined
-  /** The data directory. */
-  readonly directory: string
+  readonly directory: PinnedDirectory
   readonly recoveredRecords: number
   readonly #worker: Worker
   readonly #board: MemberBoard | undefined
@@ -107,7 +107,7 @@ export class EmbeddedStore {
         worker.off('message', waiting)
         worker.off('error', failed)
         worker.off('exit', ended)
-        resolve(new EmbeddedStore(worker, message, config.directory, log))
+        resolve(new EmbeddedStore(worker, message, log))
       }
       worker.on('message', waiting)
       signal?.addEventListener('abort', givenUp)
@@ -115,10 +115,10 @@ export class EmbeddedStore {
     })
   }
 
-  private constructor(worker: Worker, started: Started, directory: string, log: (line: string) => void) {
+  private constructor(worker: Worker, started: Started, log: (line: string) => void) {
     this.#worker = worker
     this.#log = log
-    this.directory = directory
+    this.directory = started.directory
     this.nodeId = started.nodeId
     this.recoveredRecords = started.recoveredRecords
     const { seed } = started

@@ -27,7 +27,7 @@
  * The meaning of the rows is in node-record.ts. One process at a time may use the catalog
  * (directory-lock.ts).
  */
-import { closeSync, existsSync, fsyncSync, mkdirSync, openSync, renameSync, rmSync, statSync } from 'node:fs'
+import { closeSync, existsSync, fstatSync, fsyncSync, mkdirSync, openSync, renameSync, rmSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { dirname, join } from 'node:path'
 import { crc32 } from 'node:zlib'
@@ -39,6 +39,7 @@ import { Limits } from '../../config.ts'
 import type { Catalog, CatalogEdit, Done } from '../../env.ts'
 import { catalogFileName, checkCatalogFile } from './catalog-file.ts'
 import { diskError, zeroFill } from './disk.ts'
+import { inheritOwner } from './file-owner.ts'
 
 const require = createRequire(import.meta.url)
 
@@ -65,13 +66,16 @@ type Pending = { readonly edits: readonly CatalogEdit[]; readonly done: Done }
 export class HostCatalog implements Catalog {
   readonly #directory: string
   readonly #database: RootDatabase<Buffer, string>
+  /** The data file stays open, because its path may lead to another store later. */
+  readonly #descriptor: number
   readonly #queue: Pending[] = []
   #running: Promise<void> | undefined
   #failure: SunwiseError | undefined
   #isClosed = false
 
-  private constructor(directory: string, database: RootDatabase<Buffer, string>) {
+  private constructor(directory: string, descriptor: number, database: RootDatabase<Buffer, string>) {
     this.#directory = directory
+    this.#descriptor = descriptor
     this.#database = database
   }
 
@@ -81,13 +85,17 @@ export class HostCatalog implements Catalog {
    * DISK_FULL if the disk fails.
    */
   static async open(directory: string): Promise<HostCatalog> {
+    let descriptor: number | undefined
+    let catalog: HostCatalog
     try {
       if (!existsSync(directory)) await createCatalog(directory)
       checkCatalogFile(directory)
+      descriptor = openSync(join(directory, catalogFileName), 'r+')
+      catalog = new HostCatalog(directory, descriptor, openEnvironment(directory))
     } catch (error) {
+      if (descriptor !== undefined) closeSync(descriptor)
       throw error instanceof SunwiseError ? error : diskError('open the catalog', directory, error)
     }
-    const catalog = new HostCatalog(directory, openEnvironment(directory))
     try {
       catalog.#checkFormat()
     } catch (error) {
@@ -143,6 +151,7 @@ export class HostCatalog implements Catalog {
     this.#isClosed = true
     await this.#running
     await this.#database.close()
+    closeSync(this.#descriptor)
   }
 
   async #run(): Promise<void> {
@@ -179,10 +188,10 @@ export class HostCatalog implements Catalog {
     }
     const bytes = (lastPageNumber + 1 + pages) * pageSize
     const path = join(this.#directory, catalogFileName)
-    const presentBytes = statSync(path).size
+    const presentBytes = fstatSync(this.#descriptor).size
     if (presentBytes >= bytes + pagesForSmallCommits * pageSize) return
     try {
-      await extendFile(path, bytes + (pagesForSmallCommits + pagesPerExtension) * pageSize)
+      await extendFile(this.#descriptor, bytes + (pagesForSmallCommits + pagesPerExtension) * pageSize)
     } catch (error) {
       const hasFailed = diskError('extend the catalog', path, error).code === 'DISK_FAILED'
       if (hasFailed || pages > pagesOfSmallCommit || presentBytes < bytes) throw error
@@ -258,7 +267,7 @@ function openEnvironment(directory: string): RootDatabase<Buffer, string> {
   // files and would take 40 ms longer.
   const { open }: typeof import('lmdb') = require('lmdb')
   try {
-    return open<Buffer, string>({
+    const database = open<Buffer, string>({
       path: directory,
       encoding: 'binary',
       mapSize: mapBytes,
@@ -266,6 +275,8 @@ function openEnvironment(directory: string): RootDatabase<Buffer, string> {
       noSubdir: false,
       maxReaders: 32,
     })
+    for (const name of [catalogFileName, 'lock.mdb']) inheritOwner(join(directory, name))
+    return database
   } catch (cause) {
     throw new SunwiseError('CATALOG_CORRUPT', `Cannot open the catalog "${directory}": ${messageOf(cause)}`, { cause })
   }
@@ -296,11 +307,13 @@ async function createCatalog(directory: string): Promise<void> {
   const unfinished = `${directory}.new`
   rmSync(unfinished, { recursive: true, force: true })
   mkdirSync(unfinished, { mode: 0o700 })
+  inheritOwner(unfinished)
   // LMDB must create the first two pages itself, because it considers a file of zeros damaged. Room
   // for the first commit is added after that.
   const database = openEnvironment(unfinished)
   try {
-    await extendFile(join(unfinished, catalogFileName), pagesPerExtension * 4096)
+    const descriptor = openSync(join(unfinished, catalogFileName), 'r+')
+    await extendFile(descriptor, pagesPerExtension * 4096).finally(() => closeSync(descriptor))
     await applyEdits(database, [{ op: 'put', key: formatKey, value: seal(formatKey, Buffer.from(formatVersion)) }])
   } finally {
     await database.close()
@@ -320,13 +333,8 @@ function syncDirectory(directory: string): void {
 }
 
 /** Extends a file with synced zeros to at least `bytes`. The file is unchanged after an error. */
-function extendFile(path: string, bytes: number): Promise<void> {
+function extendFile(descriptor: number, bytes: number): Promise<void> {
   return new Promise((resolve, reject) => {
-    const descriptor = openSync(path, 'r+')
-    zeroFill(descriptor, bytes, (error) => {
-      closeSync(descriptor)
-      if (error === undefined) resolve()
-      else reject(error)
-    })
+    zeroFill(descriptor, bytes, (error) => (error === undefined ? resolve() : reject(error)))
   })
 }

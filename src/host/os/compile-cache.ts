@@ -5,8 +5,9 @@
  * default directory is shared by all users. If the directory is read-only, there is no cache.
  */
 import { createRequire } from 'node:module'
-import { join } from 'node:path'
+import { join, resolve } from 'node:path'
 
-export const compileCacheDirectory: string =
+export const compileCacheDirectory: string = resolve(
   process.env['NODE_COMPILE_CACHE'] ||
-  join(createRequire(import.meta.url).resolve('sunwise/package.json'), '../node_modules/.cache/compile')
+    join(createRequire(import.meta.url).resolve('sunwise/package.json'), '../node_modules/.cache/compile'),
+)

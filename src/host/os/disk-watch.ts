@@ -6,11 +6,12 @@ import type { SunwiseError } from '../../base/errors.ts'
 import { ControlWord, type ShardMemory } from '../../storage/shard-memory.ts'
 import { DiskKeeper, writeDiskState } from '../../storage/space/disk-keeper.ts'
 import { HostDisk } from './disk.ts'
+import type { PinnedDirectory } from './pinned-directory.ts'
 
 const dataWords = [ControlWord.liveKiB, ControlWord.tableKiB, ControlWord.logKiB]
 
 export type DiskWatchOptions = {
-  readonly directory: string
+  readonly directory: PinnedDirectory
   /** Maximum size of the reserve file, which is released on a full disk. */
   readonly reserveBytes: number
   readonly memories: () => readonly ShardMemory[]
@@ -90,7 +91,7 @@ export class DiskWatch {
     for (const { control } of memories()) writeDiskState(new Int32Array(control), keeper)
     if (keeper.isFull === this.#wasFull) return
     this.#wasFull = keeper.isFull
-    const free = `${Math.floor(keeper.freeBytes / (1024 * 1024))} MiB are free in "${directory}"`
+    const free = `${Math.floor(keeper.freeBytes / (1024 * 1024))} MiB are free in "${directory.path}"`
     if (keeper.isFull) {
       becameFull()
       log(

@@ -40,7 +40,9 @@ import { dirname, join } from 'node:path'
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import type { Disk, DiskFile, Done, ReadDone } from '../../env.ts'
+import { inheritOwner } from './file-owner.ts'
 import { makeDirectories } from './make-directory.ts'
+import { checkPinned, type PinnedDirectory } from './pinned-directory.ts'
 import { runDelayMs } from './run-delay.ts'
 import { SyncPace } from './sync-pace.ts'
 import { isDescriptorShortage } from './system-shortage.ts'
@@ -96,6 +98,7 @@ export type DiskCounters = {
 
 export class HostDisk implements Disk {
   readonly #root: string
+  readonly #pinned: PinnedDirectory | undefined
   readonly counters: DiskCounters = {
     reads: 0,
     readBytes: 0,
@@ -109,9 +112,10 @@ export class HostDisk implements Disk {
   }
   readonly pace: SyncPace = new SyncPace()
 
-  /** `root` must exist. */
-  constructor(root: string) {
-    this.#root = root
+  /** `root` must exist. If a pinned root is moved or replaced, every use of a path fails. */
+  constructor(root: string | PinnedDirectory) {
+    this.#root = typeof root === 'string' ? root : root.path
+    this.#pinned = typeof root === 'string' ? undefined : root
   }
 
   openNow(path: string): DiskFile {
@@ -128,8 +132,13 @@ export class HostDisk implements Disk {
     done: (error: SunwiseError | undefined, file: DiskFile | undefined) => void,
   ): void {
     assert(Number.isSafeInteger(bytes) && bytes >= 0, 'A new file must have a valid size')
-    open(this.#resolve(path), modes.O_RDWR | modes.O_CREAT, fileMode, (error, descriptor) => {
+    const full = this.#resolve(path)
+    if (this.#refuses('create', path, (error) => done(error, undefined))) return
+    open(full, modes.O_RDWR | modes.O_CREAT, fileMode, (error, descriptor) => {
       if (error !== null) return done(this.failure('create', path, error), undefined)
+      // The directory may have been replaced while the call waited for a thread of the pool.
+      if (this.#refuses('create', path, (moved) => done(moved, undefined))) return closeQuietly(descriptor)
+      inheritOwner(full)
       zeroFill(descriptor, bytes, (cause) => {
         if (cause !== undefined) {
           closeQuietly(descriptor)
@@ -164,6 +173,7 @@ export class HostDisk implements Disk {
   removeNow(path: string): void {
     const full = this.#resolve(path)
     try {
+      this.#checkRoot()
       unlinkSync(full)
     } catch (error) {
       const code = codeOf(error)
@@ -183,6 +193,7 @@ export class HostDisk implements Disk {
 
   syncDirectoryNow(path: string): void {
     try {
+      this.#checkRoot()
       syncDirectoryNow(this.#resolve(path))
     } catch (error) {
       throw final(this.failure('sync directory', path, error))
@@ -190,6 +201,7 @@ export class HostDisk implements Disk {
   }
 
   rename(from: string, to: string, done: Done): void {
+    if (this.#refuses(`rename to "${to}"`, from, done)) return
     rename(this.#resolve(from), this.#resolve(to), (error) => {
       done(error === null ? undefined : this.failure(`rename to "${to}"`, from, error))
     })
@@ -197,6 +209,7 @@ export class HostDisk implements Disk {
 
   remove(path: string, done: Done): void {
     const full = this.#resolve(path)
+    if (this.#refuses('remove', path, done)) return
     unlink(full, (error) => {
       if (error === null || error.code === 'ENOENT') return done(undefined)
       // For a directory, Linux returns EISDIR, POSIX and macOS EPERM.
@@ -208,6 +221,7 @@ export class HostDisk implements Disk {
   }
 
   syncDirectory(path: string, done: Done): void {
+    if (this.#refuses('sync directory', path, done)) return
     open(this.#resolve(path), modes.O_RDONLY | modes.O_DIRECTORY, (error, descriptor) => {
       if (error !== null) return done(this.failure('sync directory', path, error))
       fsync(descriptor, (cause) => {
@@ -219,6 +233,7 @@ export class HostDisk implements Disk {
 
   listNow(path: string): string[] {
     try {
+      this.#checkRoot()
       return readdirSync(this.#resolve(path)).sort()
     } catch (error) {
       if (codeOf(error) === 'ENOENT') return []
@@ -237,6 +252,7 @@ export class HostDisk implements Disk {
 
   makeDirectoryNow(path: string): void {
     try {
+      this.#checkRoot()
       makeDirectories(this.#resolve(path), directoryMode)
       // Each level's entry is in its parent. Sync all of them, because an existing level may never
       // have been synced.
@@ -257,10 +273,31 @@ export class HostDisk implements Disk {
   #openNow(path: string, flags: number): DiskFile {
     const full = this.#resolve(path)
     try {
-      return new HostFile(path, openSync(full, flags, fileMode), this)
+      this.#checkRoot()
+      const descriptor = openSync(full, flags, fileMode)
+      try {
+        this.#checkRoot()
+      } catch (error) {
+        closeQuietly(descriptor)
+        throw error
+      }
+      if ((flags & modes.O_CREAT) !== 0) inheritOwner(full)
+      return new HostFile(path, descriptor, this)
     } catch (error) {
       throw this.failure('open', path, error)
     }
+  }
+
+  #checkRoot(): void {
+    const moved = this.#pinned && checkPinned(this.#pinned)
+    if (moved !== undefined) throw moved
+  }
+
+  /** Returns true, and fails the operation, if the root has moved. */
+  #refuses(action: string, path: string, done: (error: SunwiseError) => void): boolean {
+    const moved = this.#pinned && checkPinned(this.#pinned)
+    if (moved !== undefined) process.nextTick(done, this.failure(action, path, moved))
+    return moved !== undefined
   }
 
   #resolve(path: string): string {

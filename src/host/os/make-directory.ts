@@ -4,6 +4,7 @@
  */
 import { existsSync, mkdirSync, statSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
+import { inheritOwner } from './file-owner.ts'
 
 /** Creates a directory and its missing parents. @throws the system's error */
 export function makeDirectories(path: string, mode: number): void {
@@ -12,6 +13,7 @@ export function makeDirectories(path: string, mode: number): void {
   if (parent !== path) makeDirectories(parent, mode)
   try {
     mkdirSync(path, { mode })
+    inheritOwner(path)
   } catch (error) {
     // Another process may have created it meanwhile.
     if (!isDirectory(path)) throw error

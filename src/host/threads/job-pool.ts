@@ -21,7 +21,7 @@ const closeMs = 2_000
 const threadRestMs = 1_000
 
 export class JobPool implements Jobs {
-  readonly #directory: string
+  readonly #directory: JobTask['directory']
   readonly #control = new SharedArrayBuffer(12)
   #urgent: Promise<Piscina> | undefined
   #background: Promise<Piscina> | undefined
@@ -29,7 +29,7 @@ export class JobPool implements Jobs {
   #isClosed = false
 
   /** `directory` is the root of the jobs' disk. */
-  constructor(directory: string) {
+  constructor(directory: JobTask['directory']) {
     this.#directory = directory
   }
 

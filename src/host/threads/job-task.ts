@@ -1,4 +1,5 @@
 /** Tasks of the job pool, as the node thread and the pool threads exchange them. */
+import type { PinnedDirectory } from '../os/pinned-directory.ts'
 import type { ErrorMessage } from './messages.ts'
 
 /** Words of the memory that the pool shares with its jobs. */
@@ -14,8 +15,8 @@ export const JobControl = {
 export type JobTask = {
   readonly kind: string
   readonly input: unknown
-  /** Absolute path of the data directory. */
-  readonly directory: string
+  /** Root of the job's disk. */
+  readonly directory: string | PinnedDirectory
   readonly control: SharedArrayBuffer
   /** False if writers wait for the job, so that it has no rate limit. */
   readonly isPaced: boolean

@@ -14,6 +14,7 @@ import type { LogPosition, LogSecret } from '../../storage/log/log-group.ts'
 import type { ShardMemory } from '../../storage/shard-memory.ts'
 import type { DamageById } from '../../storage/tables/table-health.ts'
 import type { TableFacts, TableRow } from '../../storage/tables/table-rows.ts'
+import type { PinnedDirectory } from '../os/pinned-directory.ts'
 import type { Link } from './thread-links.ts'
 
 /** An error that crosses a thread boundary. */
@@ -40,10 +41,11 @@ export type ThreadSeed = {
 /** Additional initial data of a shard worker. */
 export type ShardSeed = {
   readonly shard: number
-  /** Absolute path of the data directory. */
-  readonly directory: string
+  readonly directory: PinnedDirectory
   /** This shard's log directory, relative to the data directory. */
   readonly logDirectory: string
+  /** The log files that the catalog lists. */
+  readonly logFiles: readonly string[]
   readonly logSecret: LogSecret
   readonly budgetBytes: number
   /** Memory of the whole node. */

@@ -77,9 +77,9 @@ const zeros = new Uint8Array(16 * 1024)
 /** Maximum extra bytes by which a file grows, so that few syncs have to store a new file size. */
 const fillBytesMax = 512 * 1024
 
-/** Returns the file name of an arena segment. */
+/** Returns the file name of an arena segment. Not `.log`, which tools ignore, rotate or delete. */
 export function segmentFileName(segment: number): string {
-  return `${String(segment).padStart(5, '0')}.log`
+  return `${String(segment).padStart(5, '0')}.wal`
 }
 
 export class CommitLog {

@@ -118,7 +118,7 @@ const isBefore = (a: LogPosition, b: LogPosition): boolean =>
 export function listSegments(disk: Disk, directory: string): number[] {
   return disk
     .listNow(directory)
-    .filter((name) => name.length === 9 && name.endsWith('.log') && /^\d{5}$/.test(name.slice(0, 5)))
+    .filter((name) => name.length === 9 && name.endsWith('.wal') && /^\d{5}$/.test(name.slice(0, 5)))
     .map((name) => Number(name.slice(0, 5)))
 }
 

@@ -159,8 +159,18 @@ export function notedDamage(catalog: Catalog): string[] {
  * them.
  */
 export function strayFiles(catalog: Catalog, disk: Disk, directory: string): string[] {
-  const named = new Set(catalog.scan('table/').map(([key]) => tableFileName(key.slice('table/'.length))))
+  const named = new Set(namedFiles(catalog))
   return disk.listNow(directory).filter((name) => name.endsWith('.sst') && !named.has(name))
+}
+
+/** Returns the table files that the catalog names and the directory lacks. */
+export function missingTables(catalog: Catalog, disk: Disk, directory: string): string[] {
+  const present = new Set(disk.listNow(directory))
+  return namedFiles(catalog).filter((name) => !present.has(name))
+}
+
+function namedFiles(catalog: Catalog): string[] {
+  return catalog.scan('table/').map(([key]) => tableFileName(key.slice('table/'.length)))
 }
 
 function badRow(key: string): SunwiseError {

@@ -147,13 +147,13 @@ test('checkDirectory() reports a damaged log', async () => {
     await using store = await open({ dir: data, shards: 1, memoryBytes: 72 * MiB })
     for (let key = 0; key < 100; key++) await store.put(`key ${key}`, 'x'.repeat(100))
   }
-  const log = join(data, 'log', '1', '0', '00000.log')
+  const log = join(data, 'log', '1', '0', '00000.wal')
   const bytes = readFileSync(log)
   bytes[3000] = bytes[3000]! ^ 1
   writeFileSync(log, bytes)
   const { findings } = await checkDirectory(data, nothing)
   assert.equal(findings.length, 1)
-  assert.match(findings[0]!, /^log of shard 0: .*00000\.log/)
+  assert.match(findings[0]!, /^log of shard 0: .*00000\.wal/)
 })
 
 test('a missing log is reported by checkDirectory() and fails a backup', async () => {
@@ -161,11 +161,11 @@ test('a missing log is reported by checkDirectory() and fails a backup', async (
   await (await open({ dir: data, shards: 1, memoryBytes: 72 * MiB })).close()
   rmSync(join(data, 'log'), { recursive: true })
   const { findings } = await checkDirectory(data, nothing)
-  assert.match(findings.join(), /^log of shard 0: Cannot find the commit log .*\. Restore a backup, or/)
+  assert.match(findings.join(), /^log of shard 0: Cannot find the commit log: .* restore a backup, or/)
   const verdict = (await deepCheck(data)).find(({ check }) => check === 'log of shard 0')
   assert.deepEqual([verdict?.state, verdict?.advice], ['bad', undefined])
   const options = { dataDirectory: data, directory: join(root, 'none'), keep: 1, onProgress: nothing }
-  await assert.rejects(createBackup(options), /log\/1\/0": it is missing/)
+  await assert.rejects(createBackup(options), /"log\/1\/0" in .* is missing/)
 })
 
 test('checkDirectory() explains why a path is not a data directory', async () => {

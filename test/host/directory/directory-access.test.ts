@@ -20,7 +20,7 @@ function rootFor(t: TestContext): string {
 /** Creates a data directory that belongs to the peer's user. */
 function dataDirectory(root: string, name: string): string {
   const directory = join(root, name)
-  for (const path of ['catalog/data.mdb', 'log/1/0/00001.log', 'tables/1.sst', 'reserve', 'lock.1', 'lost+found/x']) {
+  for (const path of ['catalog/data.mdb', 'log/1/0/00001.wal', 'tables/1.sst', 'reserve', 'lock.1', 'lost+found/x']) {
     mkdirSync(join(directory, dirname(path)), { recursive: true })
     writeFileSync(join(directory, path), '')
   }
@@ -56,7 +56,7 @@ function runPeer(
 
 test('makeDirectory() reports the first inaccessible path and how to fix it', { timeout: 90_000 }, (t) => {
   const root = rootFor(t)
-  const paths = ['', 'catalog', 'catalog/data.mdb', 'lock.1', 'log/1', 'log/1/0/00001.log', 'tables/1.sst', 'reserve']
+  const paths = ['', 'catalog', 'catalog/data.mdb', 'lock.1', 'log/1', 'log/1/0/00001.wal', 'tables/1.sst', 'reserve']
   const refused = paths.map((path, index) => join(dataDirectory(root, `data-${index}`), path))
   for (const path of refused) takeAway(path)
   const directories = refused.map((_, index) => join(root, `data-${index}`))

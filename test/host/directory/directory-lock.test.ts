@@ -24,6 +24,7 @@ import {
   holderOf,
   shortPathOf,
 } from '../../../src/host/directory/directory-lock.ts'
+import { isPinned } from '../../../src/host/os/pinned-directory.ts'
 import { scale } from '../../tier.ts'
 import { within } from '../../wait.ts'
 
@@ -86,11 +87,11 @@ test('acquireDirectoryLock() refuses a second lock in one process until the firs
 test('a lock is invalid once its file is gone, even if a new lock replaced it', async (t) => {
   const directory = directoryFor(t)
   const first = await acquireDirectoryLock(directory)
-  assert.equal(first.stands(), true)
+  assert.equal(isPinned(first.directory), true)
   for (const name of readdirSync(directory)) rmSync(join(directory, name))
-  assert.equal(first.stands(), false)
+  assert.equal(isPinned(first.directory), false)
   const second = await acquireDirectoryLock(directory)
-  assert.deepEqual([first.stands(), second.stands()], [false, true])
+  assert.deepEqual([isPinned(first.directory), isPinned(second.directory)], [false, true])
   await Promise.all([first.release(), second.release()])
 })
 

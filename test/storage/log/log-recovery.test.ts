@@ -233,7 +233,7 @@ test('Log recovery: damaged sectors are reported or end the log, and never creat
         disk.restore(sample.image)
         const intact = new Map(disk.paths().map((path) => [path, disk.bytesOf(path)]))
         for (const damage of damages) {
-          const path = `${logDirectory}/0000${damage.file}.log`
+          const path = `${logDirectory}/0000${damage.file}.wal`
           const length = damage.sectors * 512
           const bytes = new Uint8Array(length)
           if (damage.with === 'ones') bytes.fill(0xff)

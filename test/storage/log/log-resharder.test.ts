@@ -328,8 +328,8 @@ test('reshardLogs() does not change the old logs, not even a torn start', () => 
   const shape = { shards: 1, segmentBytes: 16384 }
   const { disk } = sample(shape, 9)
   const paths = disk.paths().filter((path) => path.startsWith('log/'))
-  disk.createNow('log/0/00063.log').writeNow(disk.bytesOf(paths[0]!), 0, 40, 0)
-  const contents = (): Uint8Array[] => [...paths, 'log/0/00063.log'].map((path) => disk.bytesOf(path))
+  disk.createNow('log/0/00063.wal').writeNow(disk.bytesOf(paths[0]!), 0, 40, 0)
+  const contents = (): Uint8Array[] => [...paths, 'log/0/00063.wal'].map((path) => disk.bytesOf(path))
   const before = contents()
   assert.equal(deal(disk, shape, shape, true).error, undefined)
   assert.deepEqual(contents(), before)
