@@ -1,5 +1,5 @@
 /**
- * Loaded before anything else into every thread of a contender (`--import`, which worker threads inherit): shard threads
+ * Loaded before anything else into every thread of a contender (`--import`): shard threads
  * answer on a broadcast channel what they allocated, how much processor time they took and how long they kept their thread.
  * The product knows nothing of it.
  *
@@ -13,6 +13,7 @@ import { createHook } from 'node:async_hooks'
 import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { getHeapStatistics } from 'node:v8'
 import { BroadcastChannel, isMainThread, threadName } from 'node:worker_threads'
+import { preloadInAllThreads } from '../test/all-threads.ts'
 
 export const probeChannel = 'sunwise-bench-probe'
 
@@ -77,6 +78,7 @@ function answerQuestions(watches: boolean): void {
   ;(channel as BroadcastChannel & { unref(): void }).unref()
 }
 
+if (process.execArgv.some((flag) => flag.endsWith(import.meta.url))) preloadInAllThreads(import.meta.url)
 if (!isMainThread && threadName?.startsWith('sunwise-shard') === true) {
   answerQuestions(new URL(import.meta.url).searchParams.has('callbacks'))
 }

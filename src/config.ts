@@ -107,6 +107,8 @@ export const Limits = {
    * Longest time to live: 100 years. A longer one is 400 BAD_TTL, never clamped (CASSANDRA-14092).
    */
   ttlMsMax: 100 * 365 * 86_400_000,
+  /** Time that `open` waits for a cluster to admit the store. Then it rejects with TIMEOUT. */
+  joinTimeoutMsDefault: 60_000,
   /**
    * Time between the expiry of a version and its conversion to a tombstone, so that clock skew
    * cannot revive it.

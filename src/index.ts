@@ -16,12 +16,18 @@ import type { BucketInfo, BucketProperties, Session, Store } from './api/store.t
 import { Updates } from './api/updates.ts'
 import { SunwiseError } from './base/errors.ts'
 import { wholeMs } from './base/whole-ms.ts'
-import { backupsKeptDefault, ConfigDefaults } from './config.ts'
+import { backupsKeptDefault, ConfigDefaults, Limits } from './config.ts'
 import type { BackupSummary } from './host/backup/backup.ts'
 import { memberOf } from './host/embedded/embedded-member.ts'
 import { EmbeddedStore } from './host/embedded/embedded-store.ts'
 import { LocalBucket, LocalSession } from './host/embedded/local-bucket.ts'
-import { type BackupOptions, type OpenOptions, optionsOfBackup, optionsOfOpen } from './host/embedded/open-options.ts'
+import {
+  type BackupOptions,
+  type OpenOptions,
+  optionsOfBackup,
+  optionsOfOpen,
+  timeLimitOf,
+} from './host/embedded/open-options.ts'
 import { configOf } from './host/node-config.ts'
 import { checkPinned, realPathOf } from './host/os/pinned-directory.ts'
 import type { Bucket as BucketRow } from './replication/requests.ts'
@@ -63,7 +69,8 @@ export { LocalBucket, SunwiseError }
  * with LOG_CORRUPT, BAD_CONFIG or ABORTED.
  *
  * With `peer` or `join`, the store is a member of a cluster. The promise then resolves when the
- * member serves requests. To join, it waits until one of the given nodes answers.
+ * member serves requests. To join, it waits until one of the given nodes answers. After
+ * `joinTimeoutMs` it rejects with TIMEOUT, and says what it waited for.
  */
 export async function open(options: OpenOptions): Promise<LocalStore> {
   optionsOfOpen.check(options)
@@ -79,7 +86,12 @@ export async function open(options: OpenOptions): Promise<LocalStore> {
     scrubBytesPerSecond: options.scrubBytesPerSecond,
     repairBytesPerSecond: options.repairBytesPerSecond,
   })
-  return new LocalStore(await EmbeddedStore.open(config, options.log ?? (() => {}), memberOf(options), options.signal))
+  const start = {
+    signal: options.signal,
+    lockTimeoutMs: timeLimitOf('lockTimeoutMs', options.lockTimeoutMs ?? 0),
+    joinTimeoutMs: timeLimitOf('joinTimeoutMs', options.joinTimeoutMs ?? Limits.joinTimeoutMsDefault),
+  }
+  return new LocalStore(await EmbeddedStore.open(config, options.log, memberOf(options), start))
 }
 
 /** A node of the cluster, as seen by this node. */

@@ -16,11 +16,13 @@ const source = (name: string): string => JSON.stringify(join(root, 'src', name))
 const directory = mkdtempSync(join(tmpdir(), 'sunwise-modules-'))
 after(() => rmSync(directory, { recursive: true, force: true }))
 
-/** Runs a program and returns the modules that its threads loaded. Workers inherit the hook. */
+/** Runs a program and returns the modules that its threads loaded. */
 async function modulesOf(...words: readonly string[]): Promise<string[]> {
   const hook = `
     import { writeSync } from 'node:fs'
     import { registerHooks } from 'node:module'
+    import { preloadInAllThreads } from ${JSON.stringify(import.meta.resolve('./all-threads.ts'))}
+    preloadInAllThreads(import.meta.url)
     registerHooks({ load(url, context, next) { writeSync(2, 'loads ' + url + '\\n'); return next(url, context) } })`
   const flags = ['--import', `data:text/javascript,${encodeURIComponent(hook)}`]
   const child = spawn(process.execPath, [...flags, ...words], { stdio: ['ignore', 'ignore', 'pipe'] })

@@ -185,6 +185,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   contextBytesMax: 'Length of a context. Above it: `BAD_CONTEXT`',
   sessionBytesMax: 'Length of a session token, enough for about 60 keys. Above it: `BAD_SESSION`',
   sessionTokensMax: 'Session tokens in one request. Above it: `BAD_SESSION`',
+  joinTimeoutMsDefault: undefined,
   ttlMsMax: 'Time to live. Above it: `BAD_TTL`',
   expiryGraceMs: 'Time after which an expired value becomes a deletion. It is invisible at once',
   bucketsMax: 'Buckets of a cluster. Above it: `TOO_MANY_BUCKETS`',

@@ -38,6 +38,9 @@ export type Verdict = {
 /** Checks the log and the tables of a data directory that no process uses. */
 export type DeepCheck = (directory: string) => Promise<readonly Verdict[]>
 
+const lockIsFree = 'free'
+/** Time limit for the response of the process that has the HTTP address. */
+const PROBE_MS = 2000
 const OPEN_FILES_MIN = 1024
 /** Space for a few log segments and compactions. */
 const FREE_BYTES_MIN = 1024 ** 3
@@ -74,7 +77,11 @@ function checkDirectory(directory: string): Verdict {
 async function checkLock(directory: string): Promise<Verdict> {
   const check = 'lock'
   const holder = existsSync(directory) ? await holderOf(directory) : undefined
-  if (holder === undefined) return { check, state: 'ok', detail: 'free' }
+  if (holder === undefined) return { check, state: 'ok', detail: lockIsFree }
+  const { ControlClient } = await import('../host/directory/control-socket.ts')
+  const client = await ControlClient.connect(directory)
+  client?.close()
+  if (client !== undefined) return { check, state: 'ok', detail: `held by a running node, process ${holder}` }
   return {
     check,
     state: 'warning',
@@ -171,6 +178,26 @@ function checkSpace(directory: string): Verdict {
   return { check, state: 'ok', detail: formatBytes(bytes) }
 }
 
+async function checkAddress(address: Address): Promise<Verdict> {
+  const verdict = await checkPort(address)
+  const nodeId = verdict.state === 'warning' ? await nodeIdAt(address) : undefined
+  if (nodeId === undefined) return verdict
+  return { check: verdict.check, state: 'ok', detail: `${formatAddress(address)} is served by node ${nodeId}` }
+}
+
+/** Returns the id of the Sunwise node that listens at an address, if there is one. */
+async function nodeIdAt({ host, port }: Address): Promise<string | undefined> {
+  const reachable = { '0.0.0.0': '127.0.0.1', '::': '::1' }[host] ?? host
+  try {
+    const url = `http://${formatAddress({ host: reachable, port })}/version`
+    const response = await fetch(url, { headers: { connection: 'close' }, signal: AbortSignal.timeout(PROBE_MS) })
+    const { name, nodeId } = (await response.json()) as { readonly name?: string; readonly nodeId?: string }
+    return name === 'sunwise' ? nodeId : undefined
+  } catch {
+    return undefined
+  }
+}
+
 function checkPort(address: Address): Promise<Verdict> {
   const check = 'http address'
   const detail = formatAddress(address)
@@ -205,7 +232,8 @@ function checkOpenFiles(): Verdict {
   }
 }
 
-function checkMemory(budgetBytes: number, shards: number): Verdict {
+/** A running node already has its memory, so free memory says nothing about it. */
+function checkMemory(budgetBytes: number, shards: number, isRunning: boolean): Verdict {
   const check = 'memory'
   const total = machineMemoryBytes()
   const threads = shards === 0 ? availableParallelism() : shards
@@ -214,7 +242,7 @@ function checkMemory(budgetBytes: number, shards: number): Verdict {
   const needed = residentBytesMax(budgetBytes) + threads * bodies
   const detail = `budget ${formatBytes(budgetBytes)}, up to ${formatBytes(needed)} resident, of ${formatBytes(total)}`
   if (needed > total) return { check, state: 'bad', detail, advice: 'lower --memory' }
-  if (total === totalmem() && needed > freemem() + FREE_BYTES_MIN / 4) {
+  if (!isRunning && total === totalmem() && needed > freemem() + FREE_BYTES_MIN / 4) {
     const advice = `only ${formatBytes(freemem())} are free now; lower --memory if other programs need the rest`
     return { check, state: 'warning', detail, advice }
   }
@@ -250,18 +278,19 @@ export async function examine(
   deepCheck: DeepCheck | undefined,
 ): Promise<readonly Verdict[]> {
   const { dataDir } = settings
+  const lock = await verdictOf('lock', () => checkLock(dataDir))
+  const isFree = lock.detail === lockIsFree
   const verdicts = [
     await verdictOf('node', () => checkNode(process.version)),
     await verdictOf('data directory', () => checkDirectory(dataDir)),
-    await verdictOf('lock', () => checkLock(dataDir)),
+    lock,
     await verdictOf('content', () => checkContent(dataDir)),
     await verdictOf('free space', () => checkSpace(dataDir)),
-    await verdictOf('http address', () => checkPort(settings.http)),
+    await verdictOf('http address', () => checkAddress(settings.http)),
     await verdictOf('open files', () => checkOpenFiles()),
-    await verdictOf('memory', () => checkMemory(settings.memory, settings.shards)),
+    await verdictOf('memory', () => checkMemory(settings.memory, settings.shards, !isFree)),
     await verdictOf('threads', () => checkShards(settings.shards)),
   ]
-  const isFree = verdicts.every(({ check, state }) => check !== 'lock' || state === 'ok')
   const isUsable = verdicts.every(
     ({ check, state }) => !['data directory', 'content'].includes(check) || state !== 'bad',
   )

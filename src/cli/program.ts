@@ -14,7 +14,7 @@ import type { DeepCheck } from './doctor-command.ts'
 import { type ExitCode, exitCodeOf, reportFailure } from './failure.ts'
 import { CONFIG_VARIABLE, type OutputFormat, resolveSettings, type SettingName, SettingTable } from './settings.ts'
 import type { StartServer } from './start-command.ts'
-import type { Terminal } from './terminal.ts'
+import { note, type Terminal } from './terminal.ts'
 
 /** Dependencies of the command line on lower layers. */
 export type Machinery = {
@@ -102,7 +102,9 @@ function readConfig(path: string | undefined): { path: string; content: unknown 
   if (path === undefined || path === '') return undefined
   let text: string
   try {
-    text = readFileSync(path, 'utf8')
+    const bytes = readFileSync(path)
+    // Editors on Windows write a byte order mark, which the decoder removes. PowerShell writes UTF-16.
+    text = new TextDecoder(bytes[0] === 0xff && bytes[1] === 0xfe ? 'utf-16le' : 'utf-8').decode(bytes)
   } catch (cause) {
     throw new SunwiseError('BAD_CONFIG', `Cannot read the configuration file ${path}: ${(cause as Error).message}`, {
       cause,
@@ -128,9 +130,10 @@ function contextOf(
   options: Readonly<Record<string, unknown>>,
   fallbacks: Partial<Record<SettingName, string>>,
 ): CommandContext {
-  const configPath = options['config'] ?? terminal.environment[CONFIG_VARIABLE]
+  const configPath = options['config'] ?? terminal.environment[CONFIG_VARIABLE]?.trimEnd()
   const file = readConfig(typeof configPath === 'string' ? configPath : undefined)
-  const { values } = resolveSettings({ flags: options, environment: terminal.environment, file, fallbacks })
+  const { values, warnings } = resolveSettings({ flags: options, environment: terminal.environment, file, fallbacks })
+  for (const warning of warnings) note(terminal, `warning: ${warning}`)
   return { terminal, settings: values, output: values.output, options }
 }
 

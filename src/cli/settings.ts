@@ -3,8 +3,9 @@
  * configuration file, the parser, the default and the help text. The command line, errors and
  * documentation tests use this table.
  *
- * Precedence: flag, environment, file, default. An unknown name in any source is an error with a
- * suggestion, because a misspelled `SUNWISE_DURABILTY` must not silently mean the default.
+ * Precedence: flag, environment, file, default. An unknown name is an error with a suggestion,
+ * because a misspelled `SUNWISE_DURABILTY` must not silently mean the default. Other programs share
+ * the environment, so a variable that resembles no setting only causes a warning.
  */
 
 import { durationExpected, parseDurationMs } from '../base/duration.ts'
@@ -73,6 +74,8 @@ export type Setting<Value> = {
   /** The default as text, or undefined if there is none. */
   readonly fallback: string | undefined
   readonly parse: (text: string) => Value | undefined
+  /** Whether the text is a comma-separated list. A file may then have an array. */
+  readonly isList?: true
 }
 
 const oneOf =
@@ -90,7 +93,8 @@ const between =
 const parseInteger = (text: string): number | undefined => (/^\d{1,15}$/.test(text) ? Number(text) : undefined)
 
 function parseBoolean(text: string): boolean | undefined {
-  return text === 'true' || text === '1' ? true : text === 'false' || text === '0' ? false : undefined
+  // Tools that are written in Python render booleans as True and False.
+  return /^(true|1)$/i.test(text) ? true : /^(false|0)$/i.test(text) ? false : undefined
 }
 
 function parseWeight(text: string): number | undefined {
@@ -171,6 +175,7 @@ export const SettingTable: { readonly [Name in SettingName]: Setting<SettingValu
     expected: 'comma-separated host:port addresses',
     fallback: '',
     parse: parseAddresses,
+    isList: true,
   },
   name: {
     flag: '--name',
@@ -333,6 +338,7 @@ export const SettingTable: { readonly [Name in SettingName]: Setting<SettingValu
     expected: 'comma-separated host names',
     fallback: '',
     parse: parseHosts,
+    isList: true,
   },
   salvage: {
     flag: '--salvage',
@@ -360,6 +366,7 @@ export const SettingTable: { readonly [Name in SettingName]: Setting<SettingValu
     expected: 'comma-separated URLs such as http://127.0.0.1:7070',
     fallback: 'http://127.0.0.1:7070',
     parse: parseEndpoints,
+    isList: true,
   },
   bucket: {
     flag: '--bucket',
@@ -400,13 +407,15 @@ const settingNames = Object.keys(SettingTable) as SettingName[]
  */
 export const CONFIG_VARIABLE = 'SUNWISE_CONFIG'
 
-/**
- * Matches variables of other programs that begin with our prefix. Container platforms set
- * `<SERVICE>_PORT...` and `<SERVICE>_SERVICE_...` for a service called sunwise. Tests use
- * `SUNWISE_TEST_...`.
- */
-const foreignVariable =
-  /^SUNWISE_(TEST_\w+|(\w+_)?SERVICE_(HOST|PORT)(_\w+)?|(\w+_)?PORT(_\d+_(TCP|UDP)(_(PROTO|PORT|ADDR))?)?)$/
+/** Variables of other programs that begin with our prefix. They are ignored without a warning. */
+const foreignVariables = [
+  // Kubernetes and Docker links set these for a service whose name begins with sunwise.
+  /^SUNWISE_(\w+_)?(SERVICE_(HOST|PORT)(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)\w*|ENV_\w+)=/,
+  /^SUNWISE_(\w+_)?(PORT=(tcp|udp|sctp):\/\/|NAME=\/)/,
+  // Dockerfiles and install scripts describe the package with these.
+  /^SUNWISE_(VERSION|RELEASE|TAG|IMAGE|HOME|USER|GROUP|UID|GID|SHA\d*|CHECKSUM|DOWNLOAD_\w+)=/,
+  /^SUNWISE_TEST_/,
+]
 
 /** The sources of settings. */
 export type SettingSources = {
@@ -428,9 +437,12 @@ export type SettingOrigin = 'flag' | 'environment' | 'file' | 'default'
 export type ResolvedSettings = {
   readonly values: Partial<SettingValues> & Omit<SettingValues, 'dataDir' | 'peer' | 'weight'>
   readonly origins: Readonly<Record<SettingName, SettingOrigin>>
+  readonly warnings: readonly string[]
 }
 
-function textOf(value: unknown): string | undefined {
+function textOf(value: unknown, isList: boolean): string | undefined {
+  if (isList && Array.isArray(value))
+    return value.every((item) => typeof item === 'string') ? value.join(',') : undefined
   if (typeof value === 'string') return value
   return typeof value === 'number' || typeof value === 'boolean' ? String(value) : undefined
 }
@@ -440,13 +452,32 @@ function quoted(value: unknown): string {
   return text.length > 80 ? `${text.slice(0, 77)}...` : text
 }
 
-function checkNames(sources: SettingSources): Readonly<Record<string, unknown>> {
-  const variables: string[] = [CONFIG_VARIABLE, ...settingNames.map((name) => SettingTable[name].env)]
-  for (const variable of Object.keys(sources.environment)) {
-    if (!variable.startsWith('SUNWISE_') || variables.includes(variable) || foreignVariable.test(variable)) continue
-    const suggestion = suggestionFor(variable, variables)
-    throw new SunwiseError('BAD_CONFIG', `Unknown environment variable ${variable}${suggestion}`)
+/** Returns the variables that name a setting, and a warning for each unknown one. */
+function ownVariablesOf(environment: SettingSources['environment']): {
+  readonly variables: Readonly<Record<string, string>>
+  readonly warnings: readonly string[]
+} {
+  const known: string[] = [CONFIG_VARIABLE, ...settingNames.map((name) => SettingTable[name].env)]
+  const variables: Record<string, string> = {}
+  const warnings: string[] = []
+  for (const [name, raw = ''] of Object.entries(environment)) {
+    // A file of variables with Windows line ends leaves a carriage return in each value.
+    const value = raw.replace(/[\r\n]+$/, '')
+    // An empty variable counts as unset, because shells and compose files often cannot unset one.
+    if (!name.startsWith('SUNWISE_') || value === '') continue
+    if (foreignVariables.some((pattern) => pattern.test(`${name}=${value}`))) continue
+    if (known.includes(name)) {
+      variables[name] = value
+      continue
+    }
+    const suggestion = suggestionFor(name, known)
+    if (suggestion !== '') throw new SunwiseError('BAD_CONFIG', `Unknown environment variable ${name}${suggestion}`)
+    warnings.push(`the environment variable ${name} is not a setting, and is ignored`)
   }
+  return { variables, warnings }
+}
+
+function checkKeys(sources: SettingSources): Readonly<Record<string, unknown>> {
   if (sources.file === undefined) return {}
   const { path, content } = sources.file
   if (typeof content !== 'object' || content === null || Array.isArray(content)) {
@@ -466,22 +497,22 @@ function checkNames(sources: SettingSources): Readonly<Record<string, unknown>> 
  *   unknown name and the most similar known one
  */
 export function resolveSettings(sources: SettingSources): ResolvedSettings {
-  const file = checkNames(sources)
+  const { variables, warnings } = ownVariablesOf(sources.environment)
+  const file = checkKeys(sources)
   const values: Record<string, unknown> = {}
   const origins = {} as Record<SettingName, SettingOrigin>
   for (const name of settingNames) {
     const setting = SettingTable[name]
     const candidates: [SettingOrigin, string, unknown][] = [
       ['flag', setting.flag, sources.flags[name]],
-      ['environment', setting.env, sources.environment[setting.env]],
+      ['environment', setting.env, variables[setting.env]],
       ['file', `"${name}" in ${sources.file?.path}`, Object.hasOwn(file, name) ? file[name] : undefined],
       ['default', `default of ${setting.flag}`, sources.fallbacks?.[name] ?? setting.fallback],
     ]
-    // An empty variable counts as unset, because shells and compose files often cannot unset one.
-    const found = candidates.find(([origin, , raw]) => raw !== undefined && !(origin === 'environment' && raw === ''))
+    const found = candidates.find(([, , raw]) => raw !== undefined)
     origins[name] = found?.[0] ?? 'default'
     if (found === undefined) continue
-    const text = textOf(found[2])
+    const text = textOf(found[2], setting.isList === true)
     const value = text === undefined ? undefined : setting.parse(text)
     if (value === undefined) {
       const expected = typeof setting.expected === 'string' ? setting.expected : setting.expected(text ?? '')
@@ -489,5 +520,5 @@ export function resolveSettings(sources: SettingSources): ResolvedSettings {
     }
     values[name] = value
   }
-  return { values: values as ResolvedSettings['values'], origins }
+  return { values: values as ResolvedSettings['values'], origins, warnings }
 }

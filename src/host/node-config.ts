@@ -24,6 +24,7 @@ export function configOf(
   const check = (isGood: boolean, what: string): void => {
     if (!isGood) throw new SunwiseError('BAD_CONFIG', `Cannot start: ${what}`)
   }
+  check(!('Deno' in globalThis), 'the store does not run on Deno. Use Node, or connect to a server with sunwise/client')
   check(typeof options.directory === 'string' && options.directory !== '', 'the data directory must be a path')
   check(Number.isSafeInteger(options.memoryBytes) && options.memoryBytes > 0, 'memory must be a number of bytes')
   const machineBytes = machineMemoryBytes()

@@ -12,6 +12,7 @@ import { restoringName } from '../../src/host/backup/backup-manifest.ts'
 import { acquireDirectoryLock } from '../../src/host/directory/directory-lock.ts'
 import { directoryFormatVersion, NodeRecord } from '../../src/host/directory/node-record.ts'
 import { HostCatalog } from '../../src/host/os/catalog.ts'
+import { ServerProcess } from '../process/server-process.ts'
 import { FakeTerminal } from './fake-terminal.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'sunwise-doctor-'))
@@ -115,7 +116,7 @@ test('doctor reports the findings of the deep check, and its failure', async () 
 })
 
 test('doctor finds an address in use, too little memory and too many threads', async () => {
-  const listener = createServer()
+  const listener = createServer((socket) => socket.resume().end())
   await new Promise<void>((resolve) => listener.listen(0, '127.0.0.1', resolve))
   const { port } = listener.address() as AddressInfo
   const dataDir = await makeDirectory('crowded')
@@ -147,4 +148,24 @@ test('doctor prints a table or JSON, and exits with 1 if it finds a problem', as
   const { ok, verdicts } = JSON.parse(ill.output)
   assert.deepEqual([ill.code, ok], [1, false])
   assert.equal(verdictOf(verdicts, 'data directory').state, 'bad')
+})
+
+test('doctor has no warning about the lock and the address of a running node (slow)', async () => {
+  const dataDir = join(folder, 'running')
+  await using server = await ServerProcess.start(dataDir, { flags: ['--shards', '1', '--memory', '96mb'] })
+  const { port, nodeId, pid } = server.ready
+  const verdicts = await examine({ ...settings, dataDir, http: { host: '127.0.0.1', port } }, undefined)
+  for (const check of ['lock', 'http address', 'memory', 'tables']) assert.equal(verdictOf(verdicts, check).state, 'ok')
+  assert.equal(verdictOf(verdicts, 'lock').detail, `held by a running node, process ${pid}`)
+  assert.equal(verdictOf(verdicts, 'http address').detail, `127.0.0.1:${port} is served by node ${nodeId}`)
+})
+
+test('A configuration file may have a byte order mark and Windows line ends, in UTF-8 or UTF-16', async () => {
+  for (const encoding of ['utf8', 'utf16le'] as const) {
+    const [path, dataDir] = [join(folder, `${encoding}.json`), join(folder, encoding)]
+    writeFileSync(path, `\ufeff{\r\n"dataDir": ${JSON.stringify(dataDir)}, "http": "127.0.0.1:0"\r\n}\r\n`, encoding)
+    const terminal = new FakeTerminal()
+    await runCommandLine(['doctor', '--config', path], terminal, { startServer: () => assert.fail('No server') })
+    assert.ok(terminal.output.includes(`${dataDir} does not exist yet`), encoding)
+  }
 })

@@ -137,7 +137,31 @@ test('Settings: variables that are set by platforms and tests are ignored', () =
     SUNWISE_PORT_7070_TCP_ADDR: '10.0.0.1',
     SUNWISE_PEERS_PORT_7071_TCP_PROTO: 'tcp',
     SUNWISE_TEST_SCALE: '10',
+    SUNWISE_NAME: '/web/sunwise',
+    SUNWISE_1_NAME: '/web/sunwise_1',
+    SUNWISE_ENV_SUNWISE_MEMORY: '2gb',
+    SUNWISE_VERSION: '0.1.0',
+    SUNWISE_HOME: '/opt/sunwise',
     PATH: '/bin',
   }
-  assert.equal(resolve({ environment }).values.bucket, 'default')
+  assert.deepEqual(resolve({ environment }), resolve({}))
+})
+
+test('Settings: a variable that resembles no setting causes a warning', () => {
+  const { warnings } = resolve({ environment: { SUNWISE_PORT: '8080', SUNWISE_BACKUP_BUCKET: 's3://a' } })
+  assert.equal(warnings.length, 2)
+  assert.match(warnings[0]!, /SUNWISE_PORT is not a setting/)
+})
+
+test('Settings: units of Kubernetes, Windows line ends, and arrays for every list are accepted', () => {
+  const environment = { SUNWISE_MEMORY: '1Gi\r', SUNWISE_VALUE_MAX: '2Mi', SUNWISE_SCRUB_RATE: '4Ki' }
+  const { values } = resolve({ environment: { ...environment, SUNWISE_ZONE: '\r', SUNWISE_INSECURE: 'True' } })
+  const found = [values.memory, values.valueMax, values.scrubRate, values.zone, values.insecure]
+  assert.deepEqual(found, [2 ** 30, 2 ** 21, 4096, '', true])
+  for (const name of names) {
+    const [text, value] = samples[name]
+    if (Array.isArray(value))
+      assert.deepEqual(resolve({ file: fileOf({ [name]: text.split(',') }) }).values[name], value)
+  }
+  assert.deepEqual(resolve({ file: fileOf({ join: [] }) }).values.join, [])
 })

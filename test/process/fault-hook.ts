@@ -24,6 +24,7 @@ import fs from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
 import { join } from 'node:path'
 import { getEnvironmentData, isMainThread, setEnvironmentData, workerData } from 'node:worker_threads'
+import { preloadInAllThreads } from '../all-threads.ts'
 
 export type Faults = {
   readonly data: string
@@ -43,6 +44,7 @@ const text = process.env['SUNWISE_TEST_FAULTS']
 if (text !== undefined) install(JSON.parse(text) as Faults)
 
 function install(faults: Faults): void {
+  preloadInAllThreads(import.meta.url)
   const shared = 'sunwise-test-fault-count'
   if (isMainThread) setEnvironmentData(shared, new SharedArrayBuffer(4) as never)
   const count = new Int32Array(getEnvironmentData(shared) as unknown as SharedArrayBuffer)

@@ -4,9 +4,13 @@
  */
 import { protocolVersions } from '../../src/host/peer/frame.ts'
 import type { Versions } from '../../src/host/peer/handshake.ts'
+import { preloadInAllThreads } from '../all-threads.ts'
 
 const text = process.env['SUNWISE_TEST_RELEASE']
-if (text !== undefined) Object.assign(protocolVersions, JSON.parse(text))
+if (text !== undefined) {
+  Object.assign(protocolVersions, JSON.parse(text))
+  preloadInAllThreads(import.meta.url)
+}
 
 /** Adds the settings of such a process to `environment`. It must run from the sources. */
 export function asRelease(environment: Readonly<Record<string, string>>, versions: Versions): Record<string, string> {

@@ -21,6 +21,11 @@ export type MemberOptions = {
    * cluster or stays in its current one.
    */
   readonly join?: readonly string[]
+  /**
+   * Time to wait until a cluster admits the store, in milliseconds. Default 60,000. `open` then
+   * rejects with TIMEOUT. With Infinity it waits for ever.
+   */
+  readonly joinTimeoutMs?: number
   /** Address where other nodes reach this one, if it differs from the one it listens on. */
   readonly advertise?: string
   /** Human-readable name, used by `members()` and commands. Must be unique in the cluster. */

@@ -20,7 +20,11 @@ export type EmbeddedMember = {
 }
 
 /** `cluster` is undefined if the store runs alone. */
-export type EmbeddedData = { readonly config: Config; readonly cluster: EmbeddedMember | undefined }
+export type EmbeddedData = {
+  readonly config: Config
+  readonly cluster: EmbeddedMember | undefined
+  readonly joinTimeoutMs: number
+}
 
 /** Initial data for the application's thread. */
 export type Started = {
@@ -38,6 +42,8 @@ export type FromNode =
   | { readonly type: 'fatal'; readonly error: ErrorMessage }
   | { readonly type: 'stopped'; readonly error: ErrorMessage | undefined }
   | { readonly type: 'log'; readonly line: string }
+  /** Says what a start waits for. The log has the same line. */
+  | { readonly type: 'waiting'; readonly line: string }
   | ToThread
 
 /** `stop` also aborts a start in progress. */

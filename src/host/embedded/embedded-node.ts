@@ -4,6 +4,7 @@
  */
 import { parentPort, workerData } from 'node:worker_threads'
 import { assert } from '../../base/assert.ts'
+import { SunwiseError } from '../../base/errors.ts'
 import type { Config } from '../../config.ts'
 import type { ClusterMember } from '../member/cluster-member.ts'
 import { NodeHost } from '../node-host.ts'
@@ -15,6 +16,10 @@ const port = parentPort
 const post = (message: FromNode): void => port.postMessage(message)
 const log = (line: string): void => post({ type: 'log', line })
 const onFatal = (error: unknown): void => post({ type: 'fatal', error: errorMessageOf(error) })
+
+const lookEveryMs = 100
+const firstNoteMs = 5_000
+const noteEveryMs = 30_000
 
 type Mailbox = Parameters<NodeHost['attachFrontEnd']>[0]
 type Running = { readonly node: NodeHost; readonly member: ClusterMember | undefined }
@@ -58,7 +63,26 @@ function postStarted({ node, member }: Running): void {
   port.postMessage({ type: 'started', ...started }, [...transfer])
 }
 
-const starting = begin(workerData as EmbeddedData)
+/** Resolves when the member serves. Until then it regularly says what it waits for. */
+function whenJoined(member: ClusterMember, limitMs: number): Promise<void> {
+  const beganMs = performance.now()
+  let noteMs = firstNoteMs
+  const { promise: late, reject } = Promise.withResolvers<never>()
+  const timer = setInterval(() => {
+    const waitedMs = performance.now() - beganMs
+    if (waitedMs >= limitMs) {
+      const message = `Cannot open the store within ${limitMs} ms: ${member.waitsFor}. To wait longer, set joinTimeoutMs`
+      reject(new SunwiseError('TIMEOUT', message))
+    } else if (waitedMs >= noteMs) {
+      noteMs = waitedMs + noteEveryMs
+      post({ type: 'waiting', line: member.waitsFor })
+    }
+  }, lookEveryMs)
+  return Promise.race([member.joined, late]).finally(() => clearInterval(timer))
+}
+
+const data = workerData as EmbeddedData
+const starting = begin(data)
 let isStopped = false
 
 port.on('message', (message: ToNode) => {
@@ -86,7 +110,7 @@ port.on('message', (message: ToNode) => {
 try {
   const running = await starting
   try {
-    await running.member?.joined
+    if (running.member !== undefined) await whenJoined(running.member, data.joinTimeoutMs)
     if (!isStopped) postStarted(running)
   } catch (error) {
     if (!isStopped) await end(running)

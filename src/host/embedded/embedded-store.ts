@@ -8,7 +8,7 @@ import { Worker } from 'node:worker_threads'
 import { BytePool } from '../../base/byte-pool.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import type { ClusterRequests } from '../../cluster/admin-requests.ts'
-import type { Config } from '../../config.ts'
+import { type Config, Limits } from '../../config.ts'
 import { LocalReads } from '../../replication/coordinator/local-reads.ts'
 import { MemberReads } from '../../replication/coordinator/member-reads.ts'
 import { ReplicaBoard } from '../../replication/replica/replica-board.ts'
@@ -25,10 +25,20 @@ import type { EmbeddedData, EmbeddedMember, FromNode, Started, ToNode } from './
 const tickMs = 20
 /** Polling interval of a store that leaves its cluster. */
 const leavingMs = 50
+const lockPollMs = 50
 
 const closedError = new SunwiseError('CLOSED', 'The store is closed')
 
-const errorOf = (message: ErrorMessage): SunwiseError => new SunwiseError(message.code, message.message)
+const errorOf = (message: ErrorMessage): SunwiseError =>
+  new SunwiseError(message.code, message.message, message.code === 'TIMEOUT' ? { outcome: 'none' } : {})
+
+type Log = (line: string) => void
+
+type StartOptions = {
+  readonly signal?: AbortSignal | undefined
+  readonly lockTimeoutMs?: number
+  readonly joinTimeoutMs?: number
+}
 
 type SynchronousReads = Pick<LocalReads, 'get' | 'getInto'>
 
@@ -66,13 +76,25 @@ export class EmbeddedStore {
    * Starts the node thread and connects to it. Rejects with a coded error. A cluster member opens
    * only when it can serve. `signal` aborts the start.
    */
-  static open(
+  static async open(
     config: Config,
-    log: (line: string) => void,
+    log: Log | undefined,
     cluster?: EmbeddedMember,
-    signal?: AbortSignal,
+    { signal, lockTimeoutMs = 0, joinTimeoutMs = Limits.joinTimeoutMsDefault }: StartOptions = {},
   ): Promise<EmbeddedStore> {
-    const data: EmbeddedData = { config, cluster }
+    const deadlineMs = performance.now() + lockTimeoutMs
+    for (;;) {
+      try {
+        return await EmbeddedStore.#start({ config, cluster, joinTimeoutMs }, log, signal)
+      } catch (error) {
+        if ((error as SunwiseError).code !== 'DIRECTORY_LOCKED' || performance.now() >= deadlineMs) throw error
+        log?.(`waiting for the lock of "${config.directory}", which is in use`)
+        await untilUnlocked(config.directory, deadlineMs, signal)
+      }
+    }
+  }
+
+  static #start(data: EmbeddedData, log: Log | undefined, signal: AbortSignal | undefined): Promise<EmbeddedStore> {
     const worker = new Worker(moduleUrl('embedded-node', import.meta.url), {
       workerData: data,
       ...workerOptions(),
@@ -86,18 +108,19 @@ export class EmbeddedStore {
       const failed = (error: Error): void => {
         signal?.removeEventListener('abort', givenUp)
         worker.off('exit', ended)
-        void worker.terminate()
-        reject(
+        const coded =
           error instanceof SunwiseError
             ? error
-            : new SunwiseError('INTERNAL', `The node thread failed: ${error.message}`, { cause: error }),
-        )
+            : new SunwiseError('INTERNAL', `The node thread failed: ${error.message}`, { cause: error })
+        // The caller may open the directory again at once, so the thread must have ended.
+        void worker.terminate().finally(() => reject(coded))
       }
       const ended = (code: number): void => failed(new Error(`it exited with code ${code}`))
       worker.once('error', failed)
       worker.once('exit', ended)
       const waiting = (message: FromNode): void => {
-        if (message.type === 'log') return log(message.line)
+        if (message.type === 'log') return log?.(message.line)
+        if (message.type === 'waiting' && log === undefined) return console.error(`sunwise: ${message.line}`)
         if (message.type === 'startFailed') return failed(errorOf(message.error))
         if (message.type === 'stopped') {
           return failed(new SunwiseError('ABORTED', 'The caller aborted the start', { cause: signal?.reason }))
@@ -107,7 +130,7 @@ export class EmbeddedStore {
         worker.off('message', waiting)
         worker.off('error', failed)
         worker.off('exit', ended)
-        resolve(new EmbeddedStore(worker, message, log))
+        resolve(new EmbeddedStore(worker, message, log ?? (() => {})))
       }
       worker.on('message', waiting)
       signal?.addEventListener('abort', givenUp)
@@ -295,6 +318,7 @@ export class EmbeddedStore {
       case 'stopped':
         this.#stopped?.(message.error === undefined ? undefined : errorOf(message.error))
         return
+      case 'waiting':
       case 'started':
       case 'startFailed':
         return
@@ -325,4 +349,13 @@ export class EmbeddedStore {
   #post(message: ToNode): void {
     this.#worker.postMessage(message)
   }
+}
+
+/** Resolves when no process holds the directory, or at the deadline. Rejects with ABORTED. */
+async function untilUnlocked(directory: string, deadlineMs: number, signal: AbortSignal | undefined): Promise<void> {
+  const { holderOf } = await import('../directory/directory-lock.ts')
+  do {
+    if (signal?.aborted) throw new SunwiseError('ABORTED', 'The caller aborted the start', { cause: signal.reason })
+    await new Promise((resolve) => setTimeout(resolve, lockPollMs))
+  } while (performance.now() < deadlineMs && (await holderOf(directory)) !== undefined)
 }

@@ -1,4 +1,5 @@
 /** Options of `open` and `backup`, and the checks of their names. */
+import { SunwiseError } from '../../base/errors.ts'
 import { OptionNames } from '../../base/option-names.ts'
 import type { Compression, Durability } from '../../config.ts'
 import type { BackupProgress } from '../backup/backup.ts'
@@ -35,9 +36,14 @@ export type OpenOptions = MemberOptions & {
   readonly repairBytesPerSecond?: number
   /**
    * Receives log lines about recovery, restarts, and what a cluster member waits for. Default: no
-   * log.
+   * log, but a member that has to wait says so on stderr.
    */
   readonly log?: (line: string) => void
+  /**
+   * Time to wait while another process uses the directory, in milliseconds. Default 0: `open`
+   * rejects at once with DIRECTORY_LOCKED.
+   */
+  readonly lockTimeoutMs?: number
   /** Aborts the start. */
   readonly signal?: AbortSignal
 }
@@ -63,7 +69,9 @@ export const optionsOfOpen = new OptionNames<OpenOptions>(
     scrubBytesPerSecond: true,
     repairBytesPerSecond: true,
     log: true,
+    lockTimeoutMs: true,
     signal: true,
+    joinTimeoutMs: true,
     peer: true,
     join: true,
     advertise: true,
@@ -76,6 +84,7 @@ export const optionsOfOpen = new OptionNames<OpenOptions>(
     insecure: true,
   },
   {
+    timeoutMs: 'joinTimeoutMs',
     dataDir: 'dir',
     directory: 'dir',
     memory: 'memoryBytes',
@@ -87,3 +96,9 @@ export const optionsOfOpen = new OptionNames<OpenOptions>(
   },
   'BAD_CONFIG',
 )
+
+/** Returns a time limit of `open`, which may be Infinity. @throws BAD_CONFIG */
+export function timeLimitOf(name: string, limitMs: number): number {
+  if (typeof limitMs === 'number' && limitMs >= 0) return limitMs
+  throw new SunwiseError('BAD_CONFIG', `The option '${name}' is ${limitMs}; expected a number of milliseconds`)
+}

@@ -268,6 +268,11 @@ export class ClusterMember {
       : 'This node is not yet a member of its cluster'
   }
 
+  /** What the node waits for until `joined` resolves, with advice. */
+  get waitsFor(): string {
+    return this.#standing.waitsFor ?? 'waiting for the other members to answer'
+  }
+
   get topology(): Topology | undefined {
     return this.#node?.topology
   }

@@ -113,6 +113,8 @@ export class OwnStanding {
    */
   #refusal = ''
   #nextNoteMs: number
+  /** What the node last had to wait for, with advice. */
+  waitsFor: string | undefined
   #isClosed = false
 
   constructor(options: OwnStandingOptions) {
@@ -184,8 +186,8 @@ export class OwnStanding {
       return this.#options.fail(new SunwiseError('BAD_CONFIG', message))
     }
     if (isStaged && topology.staged.some((change) => nodesOfChange(change).includes(nodeId))) {
-      if (!this.#isPlanned)
-        log('waiting for approval to join: see "sunwise cluster plan", then "sunwise cluster commit"')
+      this.waitsFor = 'waiting for approval to join: see "sunwise cluster plan", then "sunwise cluster commit"'
+      if (!this.#isPlanned) log(this.waitsFor)
       this.#isPlanned = true
       return
     }
@@ -387,6 +389,7 @@ export class OwnStanding {
 
   /** Logs what the node waits for, at a limited rate. */
   #note(nowMs: number, line: string): void {
+    this.waitsFor = line
     if (nowMs < this.#nextNoteMs) return
     this.#nextNoteMs = nowMs + waitingNoteMs
     this.#options.log(line)

@@ -1,14 +1,42 @@
 /** The module, arguments and environment of a new worker thread. */
 import { compileCacheDirectory } from '../os/compile-cache.ts'
 
+/** Flags of Node that the store's threads need to load their code, to connect, or to be profiled. */
+const inheritedFlag =
+  /^--(experimental-strip-types|preserve-symlinks|no-warnings|disable-warning|dns-result-order|(cpu|heap)-prof.*)$/
+const preloadFlag = /^(-r|--require|--import|--loader|--experimental-loader)$/
+/** With Yarn's Plug'n'Play, these preloads are the only way to find a dependency. */
+const yarnPreload = /\.pnp\.(cjs|loader\.mjs)$/
+
 /**
- * Returns options for a new Worker. By default a worker inherits all of Node's arguments. But Node
- * refuses `--input-type` (as in `node --input-type=module -e "..."`) for a worker, which runs a
- * file. Only Node knows which of the other arguments are allowed, so such a worker gets none.
+ * Returns options for a new Worker. By default a worker inherits all flags of the process and of
+ * NODE_OPTIONS. The application's preloads would then run in each thread of the store, and open
+ * their ports again. Flags of V8 and of the process apply to all threads in any case.
  */
-export function workerOptions(): { readonly execArgv?: string[]; readonly env: Record<string, string> } {
-  const env = { ...process.env, NODE_COMPILE_CACHE: compileCacheDirectory }
-  return process.execArgv.some((argument) => argument.startsWith('--input-type')) ? { execArgv: [], env } : { env }
+export function workerOptions({
+  execArgv,
+  env: { NODE_OPTIONS = '', ...env },
+}: Pick<NodeJS.Process, 'execArgv' | 'env'> = process): {
+  readonly execArgv: string[]
+  readonly env: Record<string, string>
+} {
+  const words = (NODE_OPTIONS.match(/(?:"(?:\\.|[^"\\])*"|[^ "])+/g) ?? []).map((word) =>
+    word.replace(/\\(.)|"/g, '$1'),
+  )
+  return {
+    execArgv: [...inheritedOf(words), ...inheritedOf(execArgv)],
+    env: { ...env, NODE_COMPILE_CACHE: compileCacheDirectory },
+  }
+}
+
+function inheritedOf(words: readonly string[]): string[] {
+  return words.flatMap((word, index) => {
+    const next = words[index + 1]
+    const whole = word.includes('=') || next === undefined || next.startsWith('-') ? word : `${word}=${next}`
+    const [flag] = whole.split('=') as [string]
+    if (preloadFlag.test(flag)) return yarnPreload.test(whole) ? [whole.replace(/^-r=/, '--require=')] : []
+    return inheritedFlag.test(flag) ? [whole] : []
+  })
 }
 
 /** Returns the URL of a sibling module: `.ts` in the repository, `.js` in the built package. */

@@ -83,7 +83,7 @@ test('Each missing or emptied log file is noticed: after a crash, a restore and 
   assert.ok(files.length >= 4, `${files}`)
   for (const name of [...files, 'log/1/1', 'log']) {
     await assertReported(
-      copyOf(crashed, (path) => !path.endsWith(name)),
+      copyOf(crashed, (path) => !path.endsWith(`/${name}`)),
       'LOG_CORRUPT',
     )
   }

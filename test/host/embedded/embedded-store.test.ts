@@ -165,3 +165,23 @@ test('Synchronous reads return values that only a slow disk holds', { timeout: 1
   }
   assert.ok(promises > 0 && mayWait.mock.callCount() > 0, 'Some values are on the disk only')
 })
+
+test('open() waits for the lock until its time limit or its signal (slow)', async () => {
+  const wanted = options()
+  await using first = await open(wanted)
+  await first.put('key', 'value')
+  assert.equal(await codeOf(open({ ...wanted, lockTimeoutMs: 300 })), 'DIRECTORY_LOCKED')
+  const giveUp = new AbortController()
+  const waiting = { ...wanted, lockTimeoutMs: Number.POSITIVE_INFINITY }
+  assert.equal(await codeOf(open({ ...waiting, signal: giveUp.signal, log: () => giveUp.abort() })), 'ABORTED')
+  await using second = await open({ ...waiting, log: () => void first.close() })
+  assert.equal((await second.get('key'))?.text(), 'value')
+})
+
+test('open() refuses Deno, and time limits that are not milliseconds', async (t) => {
+  assert.equal(await codeOf(open({ ...options(), lockTimeoutMs: '5s' as never })), 'BAD_CONFIG')
+  assert.equal(await codeOf(open({ ...options(), joinTimeoutMs: Number.NaN })), 'BAD_CONFIG')
+  Object.assign(globalThis, { Deno: {} })
+  t.after(() => Reflect.deleteProperty(globalThis, 'Deno'))
+  await assert.rejects(open(options()), { code: 'BAD_CONFIG', message: /does not run on Deno/ })
+})

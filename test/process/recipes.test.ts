@@ -1,0 +1,134 @@
+/**
+ * Runs the code of docs/recipes with concurrent calls, on one cluster of three nodes. Each page is
+ * loaded three times, as three applications that use one node each.
+ */
+import assert from 'node:assert/strict'
+import { mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { connect } from '../../src/client/connect.ts'
+import { until } from '../wait.ts'
+import { ServerProcess } from './server-process.ts'
+
+const root = join(import.meta.dirname, '..', '..')
+const recipes = join(root, 'docs', 'recipes')
+
+/** The functions that a page defines. */
+type Application = Readonly<Record<string, (...values: unknown[]) => Promise<unknown>>>
+
+function programOf(name: string): string {
+  const blocks = readFileSync(join(recipes, name), 'utf8').matchAll(/^```ts\n([\s\S]*?)\n```$/gm)
+  return [...blocks].map(([, block]) => block).join('\n')
+}
+
+/** Runs the program of a page with a client of one node. The store stays open. */
+async function load(name: string, endpoint: string, path: string): Promise<Application> {
+  const client = JSON.stringify(join(root, 'src', 'client', 'connect.ts'))
+  const program = programOf(name)
+    .replace(/^import .* from 'sunwise.*$/gm, '')
+    .replace(
+      /^await using store = .*$/m,
+      `export const store = connect({ endpoints: ['${endpoint}'], timeoutMs: 60_000 })`,
+    )
+    .replaceAll(/^async function/gm, 'export async function')
+    .replace("'./old'", JSON.stringify(`${path}.level`))
+  writeFileSync(path, `import { connect } from ${client}\nconst console = { log() {} }\n${program}`)
+  return await import(path)
+}
+
+/** Makes `count` calls at once, spread over the applications. */
+function atOnce<Result>(
+  applications: readonly Application[],
+  count: number,
+  call: (application: Application, index: number) => Promise<Result>,
+): Promise<Result[]> {
+  return Promise.all(
+    Array.from({ length: count }, (_, index) => call(applications[index % applications.length]!, index)),
+  )
+}
+
+const checks: Readonly<Record<string, (applications: readonly Application[]) => Promise<void>>> = {
+  'cache.md': async (applications) => {
+    let loads = 0
+    const cached = (application: Application) =>
+      application['cached']!('hot', 600_000, async () => ({ loads: ++loads > 0 }))
+    for (const value of await atOnce(applications, 150, cached)) assert.deepEqual(value, { loads: true })
+    const first = loads
+    assert.ok(first <= applications.length, `${first} loads`)
+    await atOnce(applications, 150, cached)
+    assert.equal(loads, first)
+  },
+  'cart.md': async (applications) => {
+    await atOnce(applications, 30, (each, index) => each['setCount']!('bob', `item${index}`, 2))
+    await atOnce(applications, 29, (each, index) => each['setCount']!('bob', `item${index}`, index === 0 ? 5 : 0))
+    for (const each of applications) assert.deepEqual(await each['itemsOf']!('bob'), { item0: 5, item29: 2 })
+  },
+  'from-keyv-or-level.md': async (applications) => {
+    const values = ['Ada', '42', 42, '', null, false, { a: ['b'] }]
+    await atOnce(applications, values.length, (each, index) => each['set']!(`keyv${index}`, values[index], 600_000))
+    const read = await atOnce(applications.toReversed(), values.length + 1, (each, index) =>
+      each['get']!(`keyv${index}`),
+    )
+    assert.deepEqual(read, [...values, undefined])
+  },
+  'rate-limiter.md': async (applications) => {
+    const passed = async (among: readonly Application[], count: number, userOf: (index: number) => string) =>
+      (await atOnce(among, count, (each, index) => each['isAllowed']!(userOf(index), 0))).filter(Boolean).length
+    assert.equal(await passed(applications.slice(0, 1), 4, () => 'bob'), 3)
+    assert.equal(await passed(applications, 150, () => 'eve'), 3)
+    assert.equal(await passed(applications, 150, (index) => `user${index}`), 150)
+  },
+  'sessions.md': async (applications) => {
+    const ids = await atOnce(applications, 30, (each, index) => each['logIn']!(`user${index}`))
+    const resumeAll = () => atOnce(applications, 90, (each, index) => each['resume']!(ids[Math.floor(index / 3)]))
+    for (const [index, login] of (await resumeAll()).entries()) {
+      assert.equal((login as { userId: string }).userId, `user${Math.floor(index / 3)}`)
+    }
+    await Promise.all([resumeAll(), atOnce(applications, 30, (each, index) => each['logOut']!(ids[index]))])
+    assert.deepEqual(new Set(await resumeAll()), new Set([undefined]))
+  },
+}
+
+test('Every recipe with code has a check with concurrent calls', () => {
+  assert.deepEqual(
+    readdirSync(recipes).filter((name) => programOf(name) !== ''),
+    Object.keys(checks),
+  )
+})
+
+test('The recipes work with concurrent calls on three nodes (slow)', async (t) => {
+  await using held = new AsyncDisposableStack()
+  const directory = mkdtempSync(join(tmpdir(), 'sunwise-recipes-'))
+  held.defer(() => rmSync(directory, { recursive: true, force: true }))
+  symlinkSync(join(root, 'node_modules'), join(directory, 'node_modules'))
+  const start = async (name: string, ...more: string[]): Promise<ServerProcess> => {
+    const flags = ['--shards', '1', '--memory', '128mb', '--durability', 'os', '--peer', '127.0.0.1:0', ...more]
+    return held.use(await ServerProcess.start(join(directory, name), { flags }))
+  }
+  const first = await start('a')
+  const nodes = [first, ...(await Promise.all(['b', 'c'].map((name) => start(name, '--join', first.ready.peer!))))]
+  await until('every node has all partitions', async () => {
+    const views = await Promise.all(nodes.map((node) => node.ask('GET', '/v1/nodes')))
+    const members = views.flatMap(({ body }) => (JSON.parse(String(body)).nodes ?? []) as { partitions: number }[])
+    return members.length === 9 && members.every(({ partitions }) => partitions === 1024)
+  })
+  for (const [name, check] of Object.entries(checks)) {
+    await t.test(name, async () => {
+      const applications: Application[] = []
+      for (const [index, { ready }] of nodes.entries()) {
+        const application = await load(name, ready.http, join(directory, `${name}.${index}.mts`))
+        held.use(application['store'] as unknown as AsyncDisposable)
+        applications.push(application)
+      }
+      await check(applications)
+    })
+  }
+  await t.test('update() keeps the expiry through every node', async () => {
+    const stores = nodes.map(({ ready }) => held.use(connect({ endpoints: [ready.http], timeoutMs: 60_000 })))
+    const { expiresAtMs } = await stores[0]!.put('count', 0, { ttlMs: 600_000 })
+    await Promise.all(stores.map((store) => store.update('count', ([value]) => value!.json<number>() + 1)))
+    const entry = (await stores[0]!.get('count'))!
+    assert.deepEqual([entry.json(), entry.expiresAtMs], [3, expiresAtMs])
+  })
+})
