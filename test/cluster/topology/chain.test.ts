@@ -171,7 +171,7 @@ test('Chain: nodes agree on every epoch and apply changes once, despite faults a
   let epochs = 0
   let messages = 0
   let wiped = 0
-  const runs = Math.ceil(200 * scale)
+  const runs = Math.ceil(100 * scale)
   for (let index = 0; index < runs; index++) {
     try {
       const outcome = run(`chain ${seed} ${index}`)

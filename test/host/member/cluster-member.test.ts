@@ -719,7 +719,7 @@ test('A member that warms up is not ready, stores nothing, and stops for the fir
   assert.equal((await ask(second, 'GET', '/readyz')).status, 200)
 })
 
-test('A member that warms up stores no hints for a member that is down', async () => {
+test('A member that warms up stores no hints for a member that is down (slow)', async () => {
   await using started = new Started()
   const place = { started, peers: new PeersDouble() }
   const first = await begin(place, 'unhinted-1', [])

@@ -193,7 +193,7 @@ test('HostCatalog.open() reports CATALOG_CORRUPT if the file is missing, truncat
   await assert.rejects(HostCatalog.open(path), { code: 'DISK_FAILED' })
 })
 
-test('checkCatalogFile() fails only with a coded error on randomly damaged files', async (t) => {
+test('checkCatalogFile() fails only with a coded error on randomly damaged files (slow)', async (t) => {
   const path = await filledDirectory(t)
   const file = join(path, 'data.mdb')
   const whole = readFileSync(file)
@@ -222,7 +222,9 @@ test('checkCatalogFile() fails only with a coded error on randomly damaged files
   assert.ok(refused > 20 * scale, `${refused} refused`)
 })
 
-test('checkCatalogFile(): LMDB can read every damaged file that passes the check', { timeout: 300_000 }, async (t) => {
+test('checkCatalogFile(): LMDB can read every damaged file that passes the check (slow)', {
+  timeout: 300_000,
+}, async (t) => {
   const path = await filledDirectory(t)
   const parent = join(path, '..')
   // Runs in a separate process, because LMDB dies of a signal if the check misses damage.

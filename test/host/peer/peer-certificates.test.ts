@@ -141,7 +141,7 @@ test('PeerTransport: a node with the certificate of another node is refused in b
   assert.equal(impostor.heard(), 0)
 })
 
-test('PeerTransport reloads certificates without a restart and loses no messages', async (t) => {
+test('PeerTransport reloads certificates without a restart and loses no messages (slow)', async (t) => {
   const directory = directoryFor(t)
   const clock = new SimClock()
   const [first, second] = [new Authority('first'), new Authority('second')]

@@ -111,7 +111,7 @@ async function alternate(role: Role, rounds: number, part: Partial<Traffic>): Pr
   return (await peer.summary).heard
 }
 
-test('No wake-up is lost in 100,000 rounds of ping-pong where both sides sleep', deadline, async () => {
+test('No wake-up is lost in 100,000 rounds of ping-pong where both sides sleep (slow)', deadline, async () => {
   const rounds = Math.ceil(100_000 * scale)
   const startMs = performance.now()
   const wakes = await alternate('answer', rounds, {})

@@ -59,7 +59,7 @@ test('Sole writes: a thread that has not noticed a new member loses no write', (
   assert.ok(replicated > 0 && acknowledged.length > 0.9 * count, `${acknowledged.length} of ${count}`)
 })
 
-test('Sole writes: a founder that starts from old files replaces the values in its tables', () => {
+test('Sole writes: a founder that starts from old files replaces the values in its tables (slow)', () => {
   const client = new RingClient(new RingSim({ seed: 'old', nodes: 2, members: 1, operations: 0, faults: [] })).start()
   const { sim } = client
   const [founder, other] = [sim.nodes[0]!, sim.nodes[1]!]

@@ -147,7 +147,7 @@ test('Buckets: deleting a bucket removes all its data, and a new one of the same
   }
 })
 
-test('Buckets: a bucket with fewer replicas loses no keys when a node leaves', () => {
+test('Buckets: a bucket with fewer replicas loses no keys when a node leaves (slow)', () => {
   const scattered = Array.from({ length: 200 }, (_, index) => `{${index}}key`)
   for (const n of [1, 2]) {
     // No exchanges during this test.

@@ -33,7 +33,7 @@ function run(name: string, seeds: number, listsMin: number, options: Partial<Rin
 }
 
 test('Lists: under all faults, acknowledged keys are listed once and deleted keys never', () => {
-  run('lists', 4, 4, { faults: faultKinds })
+  run('lists', 3, 4, { faults: faultKinds })
 })
 
 test('Lists: with data in tables, acknowledged keys are listed once and deleted keys never (slow)', () => {

@@ -43,7 +43,7 @@ function look(client: RingClient): number {
   return answers
 }
 
-test('Own reads: during moves, nodes answer locally only for partitions that they fully hold', () => {
+test('Own reads: during moves, nodes answer locally only for partitions that they fully hold (slow)', () => {
   const client = ring('own reads of moves', { nodes: 4, members: 3 })
   const { sim } = client
   for (const key of keys) client.put(sim.nodes[0]!, key, 'value', { w: 'all' })

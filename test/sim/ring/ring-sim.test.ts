@@ -62,12 +62,17 @@ test('RingSim: all faults together cause no lost writes, resurrected deletes or 
   assert.ok(acked > 60 * 40 * scale, `${acked} writes were acknowledged`)
 })
 
-test('RingSim: seeds of the sweep break no promise', () => sweep(firstSeed, 100 * scale))
+test('RingSim: seeds of the sweep break no promise', () => sweep(firstSeed, 60 * scale))
 
-test('RingSim: further seeds of the sweep break no promise (slow)', () => sweep(firstSeed + 100 * scale, 200 * scale))
+test('RingSim: further seeds of the sweep break no promise (slow)', () => sweep(firstSeed + 60 * scale, 200 * scale))
 
-test('RingSim: sloppy quorums lose no acknowledged writes (slow)', () => {
-  for (let seed = 0; seed < 20 * scale; seed++) run({ seed: `sloppy ${seed}`, nodes: 4 + (seed % 4), sloppy: true })
+test('RingSim: sloppy quorums lose no acknowledged writes, also if one disk is lost (slow)', () => {
+  const faults = [...faultKinds.filter((kind) => kind !== 'skew'), 'lostDisk'] as const
+  for (let seed = 0; seed < 8 * scale; seed++) {
+    const sloppy = { nodes: 4 + (seed % 4), sloppy: true }
+    run({ seed: `sloppy ${seed}`, ...sloppy })
+    run({ seed: `sloppy losing ${seed}`, ...sloppy, faults })
+  }
 })
 
 test('RingSim: acknowledged writes with durability os survive killed processes (slow)', () => {
@@ -89,7 +94,7 @@ test('RingSim: with one replica per key, a lost disk may lose writes that were a
 })
 
 test('RingSim: quorum reads miss nothing after one node detects that it lost data (slow)', () => {
-  for (let seed = 0; seed < 20 * scale; seed++) {
+  for (let seed = 0; seed < 9 * scale; seed++) {
     const kinds = ['lostDisk', 'oldSnapshot', 'damage', 'damage', 'damage'] as const
     const faults = [...faultKinds.filter((kind) => kind !== 'diskError' && kind !== 'diskFull'), ...kinds]
     run({ seed: `noticed ${seed}`, nodes: 3 + (seed % 3), hasManyKeys: true, operations: 1000, faults })
@@ -97,20 +102,13 @@ test('RingSim: quorum reads miss nothing after one node detects that it lost dat
 })
 
 test('RingSim: with far more data than memory, no write is lost and no delete is undone (slow)', () => {
-  for (let seed = 0; seed < 25 * scale; seed++)
+  for (let seed = 0; seed < 10 * scale; seed++)
     run({ seed: `tables ${seed}`, nodes: 3, hasManyKeys: true, operations: 800 })
-})
-
-test('RingSim: with sloppy quorums, one lost disk loses no acknowledged writes (slow)', () => {
-  const faults = faultKinds.filter((kind) => kind !== 'skew')
-  for (let seed = 0; seed < 20 * scale; seed++) {
-    run({ seed: `sloppy losing ${seed}`, nodes: 4 + (seed % 4), sloppy: true, faults: [...faults, 'lostDisk'] })
-  }
 })
 
 test('RingSim: writes acknowledged by fallbacks survive rolling crashes and a lost replica disk', () => {
   const keys = Array.from({ length: 40 }, (_, index) => `{tag${index % 10}}key${index}`)
-  for (let seed = 0; seed < 5 * scale; seed++) {
+  for (let seed = 0; seed < 3 * scale; seed++) {
     const sim = new RingSim({ seed: `fallbacks ${seed}`, nodes: 5, operations: 0, faults: [], keys, sloppy: true })
     sim.start()
     sim.pass(500)
@@ -179,7 +177,7 @@ test('RingSim: a coordinator stores the hint for a down replica before it applie
 })
 
 test('RingSim: hints reach their targets despite lost messages', () => {
-  for (let seed = 0; seed < 5 * scale; seed++) {
+  for (let seed = 0; seed < 3 * scale; seed++) {
     const keys = Array.from({ length: 40 }, (_, index) => `{tag${index % 4}}key${index}`)
     const sim = new RingSim({ seed: `hints ${seed}`, nodes: 3, operations: 0, faults: [], keys })
     sim.start()

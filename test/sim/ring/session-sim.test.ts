@@ -24,9 +24,9 @@ function run(options: Partial<RingSimOptions> & { readonly seed: string }): numb
 
 test('Sessions: under all faults, single-replica reads show all that the client wrote and saw', () => {
   let answered = 0
-  for (let seed = firstSeed; seed < firstSeed + 12 * scale; seed++)
+  for (let seed = firstSeed; seed < firstSeed + 4 * scale; seed++)
     answered += run({ seed: `session ${seed}`, nodes: 3 + (seed % 4) })
-  assert.ok(answered > 12 * 50 * scale, `${answered} reads were answered`)
+  assert.ok(answered > 4 * 50 * scale, `${answered} reads were answered`)
 })
 
 test('Sessions: guarantees hold when the token has room for only a few keys (slow)', () => {

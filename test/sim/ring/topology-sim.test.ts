@@ -14,7 +14,7 @@ function start(seed: string, options: Partial<RingSimOptions>): RingSim {
   return new RingSim({ seed, nodes: 3, operations: 0, faults: [], ...options })
 }
 
-test('RingSim: membership changes under all faults lose no writes and undo no deletes (slow)', () => {
+test('RingSim: membership changes under all faults lose no writes and undo no deletes', () => {
   let epochs = 0
   for (let seed = 0; seed < scale; seed++) {
     const sim = new RingSim({

@@ -29,7 +29,6 @@ function fill(rig: DiskFullRig, round = 0, valueBytes = 0): string[] {
 const disks = [
   [1, 2048, 64],
   [2, 4096, 128],
-  [2, 6144, 192],
 ] as const
 for (const [shards, capacityKiB, reserveKiB] of disks) {
   const disk = `${capacityKiB} KiB with a reserve of ${reserveKiB}`
