@@ -243,6 +243,7 @@ test('TTL, quorum, timeout and durability parameters reach the coordinator uncha
     ifMatch: undefined,
     ifNoneMatch: undefined,
     ttlMs: 30_000,
+    expiresAtMs: undefined,
     contentType: undefined,
     durability: 'os',
     ownsKey: true,
