@@ -89,7 +89,7 @@ export const Limits = {
   siblingsMax: 100,
   /**
    * A context token longer than this is 400 BAD_CONTEXT. This size fits 64 actors. With a session
-   * token and a receipt, the headers of a response stay within the 4 KiB that nginx reads by default.
+   * token and a receipt, the headers of a response stay within the 4 KiB that nginx allows.
    */
   contextBytesMax: 928,
   /**

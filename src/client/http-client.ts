@@ -180,8 +180,8 @@ const ttlOf = (ttlMs: number | undefined) => (ttlMs === Number.POSITIVE_INFINITY
 const choiceOf = (choice: boolean | undefined): 0 | 1 | undefined => (choice === undefined ? undefined : choice ? 1 : 0)
 
 /**
- * Returns a bucket name as a segment of a path. The server cannot do this check, because a proxy may
- * turn `a/../b` into the name of another bucket.
+ * Returns a bucket name as a segment of a path. The server cannot do this check, because a proxy
+ * may turn `a/../b` into the name of another bucket.
  * @throws SunwiseError `BAD_BUCKET`
  */
 function bucketSegment(name: string): string {

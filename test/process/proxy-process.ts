@@ -14,7 +14,7 @@ export function programPath(name: string): string | undefined {
   return folders.map((folder) => join(folder, name)).find((path) => existsSync(path))
 }
 
-/** Wraps the contents of an `http` block. Without a master process, one signal ends all of nginx. */
+/** Wraps the contents of an `http` block. Without a master process, one signal ends nginx. */
 function nginxFile(http: string): string {
   const temporary = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map((name) => `${name}_temp_path ${name};`)
   return `daemon off; master_process off; pid pid; error_log stderr; events {}

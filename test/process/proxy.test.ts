@@ -1,6 +1,6 @@
 /**
- * Tests a cluster behind nginx and haproxy: with the configurations of docs/operations/proxy.md, and
- * with careless ones that rewrite paths, compress and cache.
+ * Tests a cluster behind nginx and haproxy: with the configurations of docs/operations/proxy.md,
+ * and with careless ones that rewrite paths, compress and cache.
  */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'

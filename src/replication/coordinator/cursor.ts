@@ -6,7 +6,8 @@
  *     4 key bytes ...    last 8: mac
  *
  *     mac = SipHash under the cluster's key of
- *           { u32 'CUR2', u32 bucket id, u32 values, u32 r, u32 prefix length, prefix, previous bytes }
+ *           { u32 'CUR2', u32 bucket id, u32 values, u32 r, u32 prefix length, prefix,
+ *             the previous bytes }
  *
  * The mac ties a cursor to its list. With another prefix, a loop that deletes what it lists would
  * delete other keys. Only the page size and the timeout may differ between pages.

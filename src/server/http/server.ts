@@ -421,7 +421,7 @@ export class HttpServer {
     if (fields.repeated !== undefined) {
       throw new SunwiseError('BAD_REQUEST', `The header field ${fields.repeated} is given twice`)
     }
-    // HTTP/1.0 does not require the field. Browsers always send it, so this allows no DNS rebinding.
+    // The field is optional in HTTP/1.0. Browsers always send it, so this allows no DNS rebinding.
     const needsHost = fields.host !== undefined || exchange.request.httpVersionMinor !== 0
     if (needsHost && !this.#hosts.allows(fields.host)) throw badHost(fields.host)
     const { method } = exchange

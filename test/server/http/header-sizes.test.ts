@@ -1,4 +1,4 @@
-/** The largest headers fit into the default buffers of nginx, which are the smallest in common use. */
+/** The largest headers fit into the default buffers of nginx. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Limits } from '../../../src/config.ts'
