@@ -1,7 +1,7 @@
 /**
  * Measures a case: opens its contenders, warms each up, then runs them interleaved (ours, peer, floor, ours, ...), so that
- * whatever else the machine does falls on all of them alike. A ratio is taken within each round, between neighbours in
- * time, and the median of those ratios is judged.
+ * whatever else the machine does falls on all of them alike. The ratio is that of the two medians as they are printed, so a
+ * reader can check it. Its spread is that of the ratios within each round.
  *
  * The spread of a list is its interquartile range over its median: one round that a neighbour disturbed does not decide.
  * Above 15 % nothing is judged. A case waits a while for other work on the machine to end, and the report says what was left
@@ -57,7 +57,7 @@ export type Verdict = 'pass' | 'stretch' | 'miss' | 'not judged' | 'not measured
 
 export type GateResult = {
   readonly gate: Gate
-  /** The median ratio or count; undefined where one side was not measured. */
+  /** The ratio or count; undefined where one side was not measured. */
   readonly value: number | undefined
   readonly verdict: Verdict
   /** Why there is no verdict. */
@@ -234,7 +234,9 @@ export function judge(
       const opposite = other.rounds[index] ?? Number.NaN
       return item.higherIsBetter ? round / opposite : opposite / round
     })
-    ;({ median: value, spread } = summarize(ratios))
+    const [own, theirs] = [ours.summary.median, other.summary.median]
+    value = item.higherIsBetter ? printedRatio(own, theirs) : printedRatio(theirs, own)
+    spread = summarize(ratios).spread
     holds = (least) => value >= least
     limit = gate.atLeast
   } else {
@@ -245,7 +247,7 @@ export function judge(
       const other = contenders.find(({ name }) => name === gate.timesOf)
       const base = other?.counts[gate.count]
       if (base === undefined) return without('not measured', `${gate.timesOf}: ${other?.skipped ?? 'no such count'}`)
-      value = count / base
+      value = printedRatio(count, base)
     }
     spread = 0
     holds = (most) => value <= most
@@ -255,6 +257,12 @@ export function judge(
   if (spread > spreadMax) return without('not judged', `spread ${Math.round(spread * 100)} % is above 15 %`, value)
   const verdict = holds(gate.stretch) ? 'stretch' : holds(limit) ? 'pass' : 'miss'
   return { gate, value, verdict, reason: undefined }
+}
+
+/** Divides two quantities as `quantityText` prints them. */
+function printedRatio(dividend: number, divisor: number): number {
+  const printed = (value: number): number => Number(quantityText(value).replaceAll(',', ''))
+  return printed(dividend) / printed(divisor)
 }
 
 /** A quantity with three significant digits and thousands separators. */

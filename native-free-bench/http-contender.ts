@@ -12,6 +12,7 @@ export type HttpPlan = {
   readonly module: string
   readonly options: unknown
   readonly requests: readonly Uint8Array[]
+  readonly grpcMethod?: LoadTarget['grpcMethod']
   readonly replies: LoadTarget['replies']
   readonly connections: number
   readonly roundMs: number
@@ -32,12 +33,13 @@ export function overHttp(plan: HttpPlan): () => Promise<Contender> {
   return async () => {
     const server = await Child.open(plan.module, plan.options, plan.nodeFlags)
     try {
-      const { requests, replies, connections } = plan
+      const { requests, grpcMethod, replies, connections } = plan
       const load = await LoadGenerator.connect({
         ports: [server.fact('port'), ...server.facts(/^port \d$/)],
         connections,
         threads: 1,
         requests,
+        grpcMethod,
         replies,
       })
       return new HttpContender(plan, server, load)
@@ -66,10 +68,13 @@ class HttpContender {
     if (this.#isCold && warmMs > 0) refuseFailures((await this.#load.run({ durationMs: warmMs })).failures)
     this.#isCold = false
     const before = await this.#server.totals()
+    const cpuBefore = process.cpuUsage()
     const result = await this.#load.run({ durationMs: roundMs })
+    const { user, system } = process.cpuUsage(cpuBefore)
     const { 'heap B/op': _, ...counts } = perOperation(before, await this.#server.totals(), result.replies)
     refuseFailures(result.failures)
     this.#peak = Math.max(this.#peak, result.repliesPerSecond)
+    counts['generator cpu us/op'] = (user + system) / result.replies
     counts['p50 ms at 100 %'] = result.latency.percentile(50) / 1e6
     counts['p99 ms at 100 %'] = result.latency.percentile(99) / 1e6
     if (latency) {
@@ -97,7 +102,7 @@ class HttpContender {
 }
 
 function refuseFailures(failures: number): void {
-  if (failures > 0) throw new Error(`${failures} replies were not 2xx`)
+  if (failures > 0) throw new Error(`${failures} requests failed`)
 }
 
 /** One request as it stands on the wire. `body` undefined: none. */

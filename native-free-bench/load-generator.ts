@@ -20,6 +20,11 @@ export type LoadTarget = {
   readonly threads: number
   /** Whole requests as bytes; each connection walks through all of them from a place of its own. */
   readonly requests: readonly Uint8Array[]
+  /**
+   * Sends the requests as gRPC messages to this method. Each port then gets one connection, and
+   * `connections` is the number of calls in flight.
+   */
+  readonly grpcMethod?: string | undefined
   /** `fixed` where every reply has the length of the first one, which is cheaper; else `scanned`. */
   readonly replies: 'fixed' | 'scanned'
 }
@@ -32,7 +37,7 @@ export type LoadRun = {
 
 export type LoadResult = {
   readonly replies: number
-  /** Replies that were not 2xx. */
+  /** Replies that were not 2xx, or gRPC calls that failed. */
   readonly failures: number
   /** Requests that were due in the open loop and could not be sent in twice the time. */
   readonly unsent: number
@@ -51,6 +56,7 @@ export type LoadThreadData = {
   /** Request i is `bytes[offsets[i], offsets[i + 1])`. */
   readonly offsets: Uint32Array
   readonly fixedReplies: boolean
+  readonly grpcMethod: string | undefined
   /** Where the first connection starts among the requests. */
   readonly firstRequest: number
 }
@@ -91,6 +97,7 @@ export class LoadGenerator {
         bytes,
         offsets,
         fixedReplies: target.replies === 'fixed',
+        grpcMethod: target.grpcMethod,
         firstRequest: Math.floor((thread * target.requests.length) / target.threads),
       }
       return new Worker(new URL('load-thread.ts', import.meta.url), { workerData })

@@ -1,10 +1,11 @@
 /**
- * One thread of the load generator: some connections, one request in flight on each. See load-generator.ts for what is
+ * One thread of the load generator: some lanes, one request in flight on each. See load-generator.ts for what is
  * measured; here stands only how. Nothing is allocated per request but what the socket itself allocates.
  */
 import { connect, type Socket } from 'node:net'
 import { parentPort, workerData } from 'node:worker_threads'
 import { Histogram, histogramWords } from '../src/base/histogram.ts'
+import { GrpcConnection } from './grpc-connection.ts'
 import type { LoadRun, LoadThreadData, LoadThreadMessage } from './load-generator.ts'
 import { ReplyCounter } from './reply-counter.ts'
 
@@ -12,11 +13,17 @@ const pauseMs = 0.05
 /** Connections that rested for longer are opened anew: servers close idle ones, Sunwise after 65 s, and contenders run by turns. */
 const idleMsMax = 20_000
 
+/** A socket, and the protocol on it. A lane has one request in flight. */
+type Connection = {
+  readonly socket: Socket
+  readonly counter: { failures: number }
+  send(lane: number, request: Buffer): void
+}
+
 class LoadThread {
   readonly #data: LoadThreadData
   readonly #requests: readonly Buffer[]
-  #sockets: readonly Socket[] = []
-  readonly #counters: ReplyCounter[] = []
+  #connections: readonly Connection[] = []
   readonly #next: Uint32Array
   /** When the request under way on a connection was sent (closed loop) or due (open loop); ms. */
   readonly #since: Float64Array
@@ -47,24 +54,27 @@ class LoadThread {
     this.#next = new Uint32Array(data.connections)
     for (let index = 0; index < data.connections; index++) {
       this.#next[index] = (data.firstRequest + Math.floor((index * count) / data.connections)) % count
-      this.#counters.push(new ReplyCounter(data.fixedReplies))
     }
   }
 
   /** Resolves when every connection stands, and will until a run begins. */
   async connect(): Promise<void> {
-    const isWhole = this.#sockets.length > 0 && this.#sockets.every((socket) => !socket.destroyed)
+    const isWhole = this.#connections.length > 0 && this.#connections.every(({ socket }) => !socket.destroyed)
     if (isWhole && performance.now() - this.#restedSinceMs < idleMsMax) return
-    for (const socket of this.#sockets) socket.destroy()
-    this.#sockets = this.#counters.map((_, index) => this.#open(index))
-    await Promise.all(this.#sockets.map((socket) => new Promise((resolve) => socket.once('connect', resolve))))
+    for (const { socket } of this.#connections) socket.destroy()
+    const { grpcMethod, ports, connections } = this.#data
+    this.#connections =
+      grpcMethod === undefined
+        ? Array.from({ length: connections }, (_, index) => this.#openHttp(index))
+        : ports.map((_, index) => this.#openGrpc(index, grpcMethod))
+    await Promise.all(this.#connections.map(({ socket }) => new Promise((resolve) => socket.once('connect', resolve))))
     this.#restedSinceMs = performance.now()
   }
 
   start({ durationMs, ratePerSecond }: LoadRun): void {
     this.#isRunning = true
     this.#histogram.reset()
-    for (const counter of this.#counters) counter.failures = 0
+    for (const { counter } of this.#connections) counter.failures = 0
     this.#replies = 0
     this.#sent = 0
     this.#intervalMs = ratePerSecond === undefined ? 0 : 1000 / ratePerSecond
@@ -72,23 +82,44 @@ class LoadThread {
     this.#startMs = performance.now()
     this.#endMs = this.#startMs + durationMs
     if (this.#intervalMs === 0) {
-      for (let index = 0; index < this.#sockets.length; index++) this.#send(index, performance.now())
+      for (let index = 0; index < this.#data.connections; index++) this.#send(index, performance.now())
       return
     }
     this.#free.length = 0
-    for (let index = 0; index < this.#sockets.length; index++) this.#free.push(index)
+    for (let index = 0; index < this.#data.connections; index++) this.#free.push(index)
     this.#tick()
   }
 
-  #open(index: number): Socket {
-    const { host, ports } = this.#data
-    const socket = connect({ host, port: ports[index % ports.length]!, noDelay: true })
-    const counter = this.#counters[index]!
+  #openHttp(index: number): Connection {
+    const socket = this.#open(index)
+    const counter = new ReplyCounter(this.#data.fixedReplies)
     socket.on('data', (chunk: Buffer) => {
       const replies = counter.push(chunk)
       if (replies === 1) this.#answered(index)
       else if (replies > 1) throw new Error('More replies than requests on one connection')
     })
+    return { socket, counter, send: (_lane, request) => socket.write(request) }
+  }
+
+  #openGrpc(index: number, method: string): Connection {
+    const socket = this.#open(index)
+    const grpc = new GrpcConnection(
+      method,
+      (bytes) => socket.write(bytes),
+      (lane) => this.#answered(lane),
+    )
+    socket.on('data', (chunk: Buffer) => {
+      // The calls that follow one read leave in one write, as they do in etcd's own client.
+      socket.cork()
+      grpc.receive(chunk)
+      socket.uncork()
+    })
+    return { socket, counter: grpc, send: (lane, request) => grpc.call(lane, request) }
+  }
+
+  #open(index: number): Socket {
+    const { host, ports } = this.#data
+    const socket = connect({ host, port: ports[index % ports.length]!, noDelay: true })
     // An exception ends the thread, and the generator hears of it: a load with fewer connections would be another load.
     socket.on('close', () => {
       if (this.#isRunning) throw new Error('The server closed a connection of the load generator')
@@ -101,7 +132,7 @@ class LoadThread {
     this.#next[index] = request + 1 === this.#requests.length ? 0 : request + 1
     this.#since[index] = sinceMs
     this.#underWay++
-    this.#sockets[index]!.write(this.#requests[request]!)
+    this.#connections[index % this.#connections.length]!.send(index, this.#requests[request]!)
   }
 
   #answered(index: number): void {
@@ -148,7 +179,7 @@ class LoadThread {
       this.#intervalMs === 0 ? 0 : Math.max(1, Math.floor((this.#endMs - this.#startMs) / this.#intervalMs))
     say({
       replies: this.#replies,
-      failures: this.#counters.reduce((total, counter) => total + counter.failures, 0),
+      failures: this.#connections.reduce((total, { counter }) => total + counter.failures, 0),
       unsent: Math.max(0, dueAtFirst - this.#replies),
       elapsedMs: nowMs - this.#startMs,
       histogram: this.#words,

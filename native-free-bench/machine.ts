@@ -21,7 +21,8 @@ export type Machine = {
 }
 
 const root = join(import.meta.dirname, '..')
-const packages = ['lmdb', 'classic-level', 'fastify']
+const packages = ['lmdb', 'classic-level', 'fastify', 'ioredis']
+const programs = ['etcd', 'redis-server']
 
 export function machineNow(): Machine {
   return {
@@ -30,7 +31,10 @@ export function machineNow(): Machine {
     memoryGiB: Math.round(totalmem() / 2 ** 30),
     system: `${platform()} ${release()}`,
     node: process.version,
-    versions: Object.fromEntries(packages.map((name) => [name, packageVersion(name)])),
+    versions: Object.fromEntries([
+      ...packages.map((name) => [name, packageVersion(name)]),
+      ...programs.filter(isOnPath).map((name) => [name, programVersion(name)]),
+    ]),
     commit: commitNow(),
     startedAt: new Date().toISOString(),
     loadBefore: Math.round((loadavg()[0] ?? 0) * 100) / 100,
@@ -56,6 +60,10 @@ function packageVersion(name: string): string {
   } catch {
     return 'not installed'
   }
+}
+
+function programVersion(program: string): string {
+  return /\d+\.\d+\.\d+/.exec(execFileSync(program, ['--version'], { encoding: 'utf8' }))?.[0] ?? 'unknown'
 }
 
 function commitNow(): string {

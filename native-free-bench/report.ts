@@ -1,11 +1,10 @@
 /**
  * What a run leaves behind: `bench.json` (everything), `bench.md` (two tables) and one SVG chart per group of rows. The
- * first table can be pasted into a document between two markers, so that no figure is ever typed by hand:
- *
- *     <!-- bench:begin -->  ...  <!-- bench:end -->
+ * lines of the first table can be published (docs/scripts/benchmarks.ts), so that no figure is ever typed by hand.
  */
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { benchTable, type PublishedRow } from '../docs/scripts/benchmarks.ts'
 import type { Row } from './case.ts'
 import { chartOf } from './chart.ts'
 import { type CaseResult, type ContenderResult, type GateResult, quantityText, type RowResult } from './harness.ts'
@@ -18,8 +17,6 @@ export type Report = {
   readonly rounds: number
   readonly seconds: number
   readonly rows: readonly RowResult[]
-  /** Of rows that were measured anew, later than the others. */
-  readonly anew?: readonly { readonly names: readonly string[]; readonly commit: string; readonly startedAt: string }[]
 }
 
 const groupTitles: Record<Row['group'], string> = {
@@ -28,28 +25,6 @@ const groupTitles: Record<Row['group'], string> = {
   http: 'HTTP',
   cluster: 'Clusters',
   limits: 'Limits',
-}
-
-/** `former` with the rows of `latest` in the place of theirs. Throws where another machine or another Node measured them: ratios would be mixed. */
-export function withRowsOf(former: Report, latest: Report): Report {
-  const placeOf = ({ machine, mode, rounds }: Report): string =>
-    [machine.processor, machine.cores, machine.system, machine.node, mode, rounds].join(', ')
-  if (placeOf(former) !== placeOf(latest)) {
-    throw new Error(`The report is of ${placeOf(former)}, and these rows of ${placeOf(latest)}: measure all rows again`)
-  }
-  const names = latest.rows.map(({ name }) => name)
-  const isOlder = (name: string): boolean => !names.includes(name)
-  const anew = (former.anew ?? []).map((each) => ({ ...each, names: each.names.filter(isOlder) }))
-  const { commit, startedAt } = latest.machine
-  return {
-    ...former,
-    seconds: former.seconds + latest.seconds,
-    rows: [
-      ...former.rows.map((row) => latest.rows.find(({ name }) => name === row.name) ?? row),
-      ...latest.rows.filter(({ name }) => former.rows.every((row) => row.name !== name)),
-    ],
-    anew: [...anew.filter((each) => each.names.length > 0), { names, commit, startedAt }],
-  }
 }
 
 /** Writes the report's files into `directory`, which is made if need be. */
@@ -63,18 +38,8 @@ export function writeReport(report: Report, directory: string): void {
   }
 }
 
-/** What writeReport() left in `directory`. Throws where there is none. */
-export function reportIn(directory: string): Report {
-  return JSON.parse(readFileSync(join(directory, 'bench.json'), 'utf8')) as Report
-}
-
-/** Replaces what stands between the markers of the file at `path` by the table of ratios. Throws if it has no markers. */
-export function pasteReport(report: Report, path: string): void {
-  writeFileSync(path, pasted(readFileSync(path, 'utf8'), ratioTable(report)))
-}
-
 /** `document` with `table` between the markers of `name`. */
-export function pasted(document: string, table: string, name = 'bench'): string {
+export function pasted(document: string, table: string, name: string): string {
   const begin = `<!-- ${name}:begin -->`
   const end = `<!-- ${name}:end -->`
   const from = document.indexOf(begin)
@@ -83,24 +48,23 @@ export function pasted(document: string, table: string, name = 'bench'): string 
   return `${document.slice(0, from + begin.length)}\n${table}\n${document.slice(to)}`
 }
 
-/** One line per gate: what ours did, what it is held against, the ratio, the gate and the verdict. */
+/** Returns one line per gate: the two results, their ratio, the gate and the verdict. */
+export function publishedRows(report: Report): PublishedRow[] {
+  return report.rows.map((row) => ({
+    name: row.name,
+    run: runText(report),
+    lines: [
+      ...(row.failed === undefined ? [] : [[row.title, 'failed', '', '', '', 'not measured']]),
+      ...row.cases.flatMap((item) => {
+        const gates = item.gates.length > 0 ? item.gates.map((gate) => gateCells(item, gate)) : [withoutGate(item)]
+        return [...gates, ...shownCells(item)].map((cells) => [`${row.title}, ${item.label}`, ...cells])
+      }),
+    ],
+  }))
+}
+
 export function ratioTable(report: Report): string {
-  const lines = report.rows.flatMap((row) => [
-    ...(row.failed === undefined ? [] : [tableLine([row.name, row.title, 'failed', '', '', '', 'not measured'])]),
-    ...row.cases.flatMap((item) => {
-      const gates = item.gates.length > 0 ? item.gates.map((gate) => gateCells(item, gate)) : [withoutGate(item)]
-      return [...gates, ...shownCells(item)].map((cells) =>
-        tableLine([row.name, `${row.title}, ${item.label}`, ...cells]),
-      )
-    }),
-  ])
-  return [
-    machineLine(report),
-    '',
-    tableLine(['Row', 'Work', 'Sunwise', 'Against', 'Ratio', 'Gate (stretch)', 'Verdict']),
-    tableLine(['---', '---', '---', '---', '---', '---', '---']),
-    ...lines,
-  ].join('\n')
+  return benchTable(publishedRows(report))
 }
 
 /** One line per contender: median, extremes, spread, counts. */
@@ -129,18 +93,15 @@ function caseText({ label, busyCoresBefore }: CaseResult): string {
   return `${label} (other work on ${busyCoresBefore.toFixed(1)} cores)`
 }
 
-function machineLine({ machine, rounds, mode, anew = [] }: Report): string {
-  const later = anew.map(({ names, commit, startedAt }) => `${names.join(', ')}: ${commitText(commit, startedAt)}`)
+function runText({ machine, rounds, mode }: Report): string {
   const versions = Object.entries(machine.versions).map(([name, version]) => `${name} ${version}`)
   return [
+    `commit ${machine.commit}, ${machine.startedAt.slice(0, 10)}`,
     `${machine.cores} x ${machine.processor}, ${machine.memoryGiB} GiB, ${machine.system}`,
     `Node ${machine.node}, ${versions.join(', ')}`,
-    [commitText(machine.commit, machine.startedAt), ...later].join('; '),
     `${rounds} interleaved rounds${mode === 'default' ? '' : `, mode ${mode}`}.`,
   ].join('; ')
 }
-
-const commitText = (commit: string, startedAt: string): string => `commit ${commit}, ${startedAt.slice(0, 10)}`
 
 const measuredText = (item: CaseResult, contender: ContenderResult | undefined): string =>
   contender?.summary === undefined ? 'not measured' : `${quantityText(contender.summary.median)} ${item.unit}`

@@ -22,6 +22,7 @@ import { row as q3 } from './rows/q3.ts'
 import { row as q4 } from './rows/q4.ts'
 import { row as q5 } from './rows/q5.ts'
 import { row as q6 } from './rows/q6.ts'
+import { row as r1 } from './rows/r1.ts'
 import { row as t1 } from './rows/t1.ts'
 import { row as t2 } from './rows/t2.ts'
 
@@ -41,6 +42,7 @@ export const rows: readonly Row[] = [
   h1,
   h2,
   h3,
+  r1,
   q1,
   q2,
   q3,

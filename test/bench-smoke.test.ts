@@ -3,11 +3,14 @@ import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { createServer } from 'node:http'
+import { createServer as createHttp2Server } from 'node:http2'
 import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { buffer } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
+import { benchSummary, benchTable, type PublishedRow, withMeasured } from '../docs/scripts/benchmarks.ts'
 import { type ContenderPlan, type Role, type Row, type Size, Unavailable } from '../native-free-bench/case.ts'
 import {
   compactionGigabytes,
@@ -16,15 +19,16 @@ import {
   percentileMicros,
 } from '../native-free-bench/contenders/db-bench.ts'
 import { perOperation } from '../native-free-bench/counts.ts'
+import { grpcMessage } from '../native-free-bench/grpc-connection.ts'
 import { type ContenderResult, judge, measureRow, quantityText, summarize } from '../native-free-bench/harness.ts'
 import { renderRequest } from '../native-free-bench/http-contender.ts'
 import { inChild } from '../native-free-bench/isolate.ts'
 import { KeySet, keyText } from '../native-free-bench/key-set.ts'
 import { LoadGenerator } from '../native-free-bench/load-generator.ts'
-import { longestPauseMs, machineNow } from '../native-free-bench/machine.ts'
+import { longestPauseMs } from '../native-free-bench/machine.ts'
 import { profileTable, threadTimes } from '../native-free-bench/profile.ts'
 import { ReplyCounter } from '../native-free-bench/reply-counter.ts'
-import { pasted, type Report, ratioTable, withRowsOf } from '../native-free-bench/report.ts'
+import { pasted, type Report } from '../native-free-bench/report.ts'
 import { rows } from '../native-free-bench/rows.ts'
 import { fc } from './property.ts'
 import { scale } from './tier.ts'
@@ -36,7 +40,7 @@ const main = join(import.meta.dirname, '..', 'native-free-bench', 'main.ts')
  * Rows that cover all ways of measuring except clusters, which settle slowly. Long test tiers run
  * every row.
  */
-const usualRows = ['E1a', 'E3', 'E4', 'E7', 'T1', 'H2', 'L2', 'M1']
+const usualRows = ['E1a', 'E3', 'E4', 'E7', 'T1', 'H2', 'R1', 'L2', 'M1']
 const smokeRows = rows.filter(({ name }) => scale > 1 || usualRows.includes(name))
 
 test('Bench: --smoke measures its rows, with finite positive medians (slow)', { timeout: 600_000 }, async () => {
@@ -128,7 +132,7 @@ const result = (role: Role, name: string, rounds: number[], counts = {}): Conten
   skipped: rounds.length === 0 ? 'not here' : undefined,
 })
 
-test('judge() compares contenders within each round, in the direction of the unit', () => {
+test('judge() divides the printed medians, in the direction of the unit', () => {
   const gate = { against: 'lmdb', atLeast: 2, stretch: 3 }
   // Both contenders are twice as slow in the second round, as on a busy machine. The ratio stays.
   const times = [result('ours', 'sunwise', [100, 200, 100]), result('peer', 'lmdb', [250, 500, 250])]
@@ -141,6 +145,9 @@ test('judge() compares contenders within each round, in the direction of the uni
   assert.equal(judge({ ...gate, stretch: 2.5 }, { higherIsBetter: false }, times).verdict, 'stretch')
   assert.equal(judge({ ...gate, atLeast: 2.6 }, { higherIsBetter: false }, times).verdict, 'miss')
   assert.equal(judge(gate, { higherIsBetter: true }, times).value, 0.4)
+  // The median of the ratios of these rounds is 3.
+  const uneven = [result('ours', 'sunwise', [100, 200.4, 300]), result('peer', 'lmdb', [300, 400, 900])]
+  assert.equal(judge(gate, { higherIsBetter: false }, uneven).value, 2)
 })
 
 test('judge() compares a count of Sunwise with the same count of another contender', () => {
@@ -321,26 +328,23 @@ test('quantityText() keeps three significant digits', () => {
 
 test('pasted() replaces only the text between the markers', () => {
   const document = 'a\n<!-- bench:begin -->\nold\n<!-- bench:end -->\nb\n'
-  assert.equal(pasted(document, 'new'), 'a\n<!-- bench:begin -->\nnew\n<!-- bench:end -->\nb\n')
-  assert.throws(() => pasted('no markers', 'new'), /bench:begin/)
+  assert.equal(pasted(document, 'new', 'bench'), 'a\n<!-- bench:begin -->\nnew\n<!-- bench:end -->\nb\n')
+  assert.throws(() => pasted('no markers', 'new', 'bench'), /bench:begin/)
 })
 
-test('withRowsOf() keeps the commit of replaced rows and refuses rows of another machine', () => {
-  const rowOf = (name: string, title: string): Report['rows'][number] => ({ name, title, group: 'engine', cases: [] })
-  const reportOf = (commit: string, rows: Report['rows'], cores = 2): Report => {
-    const machine = { ...machineNow(), commit, cores, startedAt: '2026-01-02T03:04:05.000Z' }
-    return { format: 1, machine, mode: 'default', rounds: 5, seconds: 10, rows }
-  }
-  const former = reportOf('aaaaaaa', [rowOf('E1', 'old'), rowOf('E2', 'old')])
-  const once = withRowsOf(former, reportOf('bbbbbbb', [rowOf('E2', 'new'), rowOf('E3', 'new')]))
-  assert.deepEqual(
-    once.rows.map(({ name, title }) => `${name} ${title}`),
-    ['E1 old', 'E2 new', 'E3 new'],
-  )
-  assert.match(ratioTable(once), /; commit aaaaaaa, 2026-01-02; E2, E3: commit bbbbbbb, 2026-01-02; /)
-  const twice = withRowsOf(once, reportOf('ccccccc', [rowOf('E2', 'newest')]))
-  assert.match(ratioTable(twice), /; E3: commit bbbbbbb, 2026-01-02; E2: commit ccccccc, 2026-01-02; /)
-  assert.throws(() => withRowsOf(former, reportOf('bbbbbbb', [], 4)), /measure all rows again/)
+test('withMeasured() keeps the other rows, and the table names the run of each', () => {
+  const rowOf = (name: string, run: string): PublishedRow => ({ name, run, lines: [] })
+  const published = [rowOf('E1', 'old'), rowOf('E3', 'old'), rowOf('E4', 'old'), rowOf('removed', 'old')]
+  const merged = withMeasured(published, [rowOf('E2', 'new'), rowOf('E3', 'new')], ['E1', 'E2', 'E3', 'E4', 'E5'])
+  assert.match(benchTable(merged), /^- E1, E4: old\n- E2, E3: new\n\n/)
+})
+
+test('benchSummary() shows the best result of a peer', () => {
+  const lines = ['get,', 'put,'].flatMap((work) => [
+    [work, '10 op/s', 'Redis, slow: 20 op/s', '0.5x'],
+    [work, '10 op/s', 'Redis, fast: 40 op/s', '0.25x'],
+  ])
+  assert.match(benchSummary([{ name: 'R1', run: '', lines }]), /read \| 10 op\/s \| Redis: 40 op\/s \| 0\.25x/)
 })
 
 test('operationsPerSecond() reads the line that db_bench prints', () => {
@@ -465,6 +469,50 @@ test('LoadGenerator counts all replies; open-loop latency starts when a request 
   } finally {
     await load.close()
     server.closeAllConnections()
+    server.close()
+  }
+})
+
+test('LoadGenerator multiplexes gRPC calls on one connection, and counts errors', async () => {
+  // A few hundred of these exceed the flow control windows of both sides.
+  const [good, bad] = [grpcMessage(Buffer.alloc(12_000)), grpcMessage(Buffer.from('bad'))]
+  const seen = { connections: 0, calls: 0, errors: 0 }
+  const headersSeen = new Set<string>()
+  const server = createHttp2Server().on('session', () => seen.connections++)
+  server.on('request', async (request, response) => {
+    const message = await buffer(request)
+    const { method, url, headers } = request
+    headersSeen.add([method, url, headers['content-type'], headers.te].join(' '))
+    seen.calls++
+    if (message.equals(good)) {
+      response.addTrailers({ 'grpc-status': '0' })
+      response.end(message)
+    } else {
+      seen.errors++
+      response.stream.respond({ ':status': 200, 'grpc-status': '3' }, { endStream: true })
+    }
+  })
+  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+  const load = await LoadGenerator.connect({
+    ports: [(server.address() as AddressInfo).port],
+    connections: 16,
+    threads: 1,
+    requests: [good, good, good, bad],
+    grpcMethod: '/test.Service/Call',
+    replies: 'scanned',
+  })
+  try {
+    const counted = { connections: 1, calls: 0, errors: 0 }
+    while (counted.calls < 600) {
+      const { replies, failures } = await load.run({ durationMs: 20 })
+      counted.calls += replies
+      counted.errors += failures
+    }
+    assert.deepEqual(counted, seen)
+    assert.ok(seen.errors > 0 && seen.errors < seen.calls / 2)
+    assert.deepEqual([...headersSeen], ['POST /test.Service/Call application/grpc trailers'])
+  } finally {
+    await load.close()
     server.close()
   }
 })

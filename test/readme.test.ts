@@ -23,6 +23,7 @@ import {
   tableRows,
 } from '../docs/scripts/readme.ts'
 import { readScale, scaleChart } from '../docs/scripts/scale.ts'
+import { quantityText } from '../native-free-bench/harness.ts'
 import { ErrorTable } from '../src/base/errors.ts'
 import { CONFIG_VARIABLE, resolveSettings, SettingTable } from '../src/cli/settings.ts'
 import { Client, connect } from '../src/client/connect.ts'
@@ -354,6 +355,21 @@ test('docs/benchmarks.md has the markers for the generated benchmark tables', ()
   for (const name of ['bench', 'profile-e4', 'profile-q1']) {
     assert.ok(sectionOf(pageOf('docs/benchmarks.md'), name).length > 0)
   }
+})
+
+test('Every ratio of the benchmarks is the quotient of the two figures beside it', () => {
+  const figureOf = (cell: string): number => Number.parseFloat(cell.split(': ').at(-1)!.replaceAll(',', ''))
+  const lines = [
+    ...tableRows(sectionOf(pageOf('README.md'), 'bench-summary')).map((cells) => cells.slice(1)),
+    ...tableRows(sectionOf(pageOf('docs/benchmarks.md'), 'bench')).map((cells) => cells.slice(2)),
+  ].filter(([, , ratio]) => ratio !== '')
+  assert.ok(lines.length > 30)
+  for (const [ours, theirs, ratio, gate] of lines) {
+    const isInverted = !gate?.startsWith('<=') && !ours!.endsWith('/s')
+    const quotient = isInverted ? figureOf(theirs!) / figureOf(ours!) : figureOf(ours!) / figureOf(theirs!)
+    assert.equal(ratio, `${quantityText(quotient)}x`, `${ours} against ${theirs}`)
+  }
+  assert.doesNotMatch(pageOf('docs/benchmarks.md'), /mode smoke/, 'A smoke run measures nothing')
 })
 
 test('Every file and name in ARCHITECTURE.md exists where it is said to be', () => {

@@ -24,6 +24,7 @@ import { CONFIG_VARIABLE, type SettingName, SettingTable } from '../../src/cli/s
 import type { Terminal } from '../../src/cli/terminal.ts'
 import { Limits } from '../../src/config.ts'
 import { type Route, routes } from '../../src/server/http/route-table.ts'
+import { benchSummary, benchTable, readBench } from './benchmarks.ts'
 import { evidenceTable, readEvidence } from './evidence.ts'
 import { readRepair, readScale, repairTable, scaleTables } from './scale.ts'
 
@@ -80,42 +81,6 @@ function table(head: readonly string[], rows: readonly (readonly string[])[]): s
   const line = (cells: readonly string[]): string =>
     `| ${cells.map((cell) => cell.replaceAll('|', '\\|')).join(' | ')} |`
   return [line(head), line(head.map(() => '---')), ...rows.map(line)].join('\n')
-}
-
-// Benchmarks.
-
-/** The rows of the table of benchmarks that the README shows, each with its words there. */
-const summaryRows = [
-  { row: 'E1b', work: '1M keys', against: 'lmdb', name: 'Read a key from memory, in the process' },
-  {
-    row: 'E2',
-    work: ', compacted',
-    against: 'db_bench',
-    name: 'Read a key from tables, in the process',
-    peer: 'RocksDB',
-  },
-  { row: 'E9', work: '', against: 'db_bench', name: 'Write durably, 64 writers, in the process', peer: 'RocksDB' },
-  { row: 'Q1', work: '', against: 'etcd', name: 'Write over HTTP to three nodes', peer: 'etcd' },
-  {
-    row: 'H1',
-    work: '2 workers',
-    against: 'fastify',
-    name: 'Read over HTTP, two threads',
-    peer: 'fastify, fixed reply',
-  },
-] as const
-
-/** Five rows of the table of benchmarks in `page`, in the words of the README. */
-export function benchSummary(page: string): string {
-  const measured = tableRows(sectionOf(page, 'bench'))
-  const rows = summaryRows.map(({ row, work, against, name, ...named }) => {
-    const found = measured.find((cells) => cells[0] === row && cells[1]!.includes(work) && cells[3]!.includes(against))
-    if (found === undefined) throw new Error(`The table of benchmarks has no row ${row} against ${against}`)
-    const [, , ours, theirs, ratio] = found
-    const [peer, figure] = theirs!.split(/: (?=\S+ \S+$)/)
-    return [name, ours!, `${'peer' in named ? named.peer : peer}: ${figure}`, ratio!]
-  })
-  return table(['Work', 'Sunwise', 'Compared with', 'Ratio'], rows)
 }
 
 // Errors.
@@ -623,7 +588,8 @@ export function masked(text: string): string {
 /** The tables by the names of their sections. */
 export async function drawnSections(): Promise<Readonly<Record<string, string>>> {
   return {
-    'bench-summary': benchSummary(pageWith('bench')),
+    bench: benchTable(readBench(root)),
+    'bench-summary': benchSummary(readBench(root)),
     errors: errorTable(),
     limits: limitTable(),
     settings: settingTable(),

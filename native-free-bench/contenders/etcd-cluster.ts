@@ -1,10 +1,13 @@
-/** Three members of etcd as processes of this machine, where it is on the PATH, asked through its HTTP gateway: keys and values as base64 in JSON. */
+/** Three members of etcd as processes of this machine, if it is on the PATH. */
+import { type ClientHttp2Session, connect } from 'node:http2'
 import { join } from 'node:path'
+import { buffer } from 'node:stream/consumers'
 import { freePort } from '../../src/cli/dev-ports.ts'
 import { Unavailable } from '../case.ts'
 import type { Hosted } from '../isolate.ts'
 import { KeySet, keyText } from '../key-set.ts'
 import { isOnPath } from '../machine.ts'
+import { putMessage, putMethod, rangeMessage, rangeMethod } from './etcd-messages.ts'
 import { NodeProcesses, until } from './node-processes.ts'
 
 type Options = { readonly scratch: string; readonly keys: number }
@@ -40,23 +43,34 @@ export async function open({ scratch, keys }: Options): Promise<Hosted> {
     const facts = Object.fromEntries(
       ports.map(({ client }, index) => [index === 0 ? 'port' : `port ${index + 1}`, client]),
     )
-    return { facts, close: () => processes.close() }
+    return { facts, totals: () => processes.totals(), close: () => processes.close() }
   } catch (error) {
     await processes.close()
     throw error
   }
 }
 
+/** Writes all keys, and reads one back with the messages that the rows send. */
 async function load(port: number, set: KeySet): Promise<void> {
-  let next = 0
-  const worker = async (): Promise<void> => {
-    while (next < set.count) {
-      const index = next++
-      const body = JSON.stringify({ key: btoa(keyText(index)), value: set.value(index).toString('base64') })
-      const response = await fetch(`http://127.0.0.1:${port}/v3/kv/put`, { method: 'POST', body })
-      await response.arrayBuffer()
-      if (!response.ok) throw new Error(`etcd did not take a key: ${response.status}`)
+  const session = connect(`http://127.0.0.1:${port}`)
+  try {
+    let next = 0
+    const worker = async (): Promise<void> => {
+      while (next < set.count) await call(session, putMethod, putMessage(keyText(next), set.value(next++)))
     }
+    await Promise.all(Array.from({ length: putsInFlight }, worker))
+    for (const serializable of [false, true]) {
+      const response = await call(session, rangeMethod, rangeMessage(keyText(0), serializable))
+      if (!response.includes(set.value(0))) throw new Error('etcd did not return the value that it was given')
+    }
+  } finally {
+    session.destroy()
   }
-  await Promise.all(Array.from({ length: putsInFlight }, worker))
+}
+
+async function call(session: ClientHttp2Session, method: string, message: Uint8Array): Promise<Buffer> {
+  const headers = { ':method': 'POST', ':path': method, 'content-type': 'application/grpc', te: 'trailers' }
+  const response = await buffer(session.request(headers).end(message))
+  if (response.length === 0) throw new Error(`etcd refused a call of ${method}`)
+  return response
 }

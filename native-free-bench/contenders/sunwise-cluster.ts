@@ -1,12 +1,12 @@
 /** A cluster of `sunwise start` processes on this machine. Each key has up to three replicas. */
-import { mkdtempSync, readFileSync } from 'node:fs'
+import { mkdtempSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { freePort } from '../../src/cli/dev-ports.ts'
 import type { Totals } from '../counts.ts'
 import type { Hosted } from '../isolate.ts'
 import { KeySet } from '../key-set.ts'
-import { NodeProcesses, until } from './node-processes.ts'
+import { cpuMicrosOf, NodeProcesses, until } from './node-processes.ts'
 import { load } from './sunwise-server.ts'
 
 type Options = {
@@ -22,8 +22,6 @@ const nodesDefault = 3
 export const nodeMemoryBytes = 288 * 2 ** 20
 /** Nodes update their cluster metrics four times per second. */
 const countersMs = 300
-/** Resolution of the processor times in /proc. */
-const tickMicros = 10_000
 
 export type ClusterNode = {
   readonly port: number
@@ -129,16 +127,4 @@ async function totalsOf(cluster: readonly ClusterNode[]): Promise<Totals> {
 /** Returns the processor time of all nodes so far. */
 export function cpuTotalsOf(cluster: readonly ClusterNode[]): Totals {
   return { 'nodes cpu us': cluster.reduce((sum, node) => sum + node.cpuMicros(), 0) }
-}
-
-function cpuMicrosOf(processId: number): number {
-  try {
-    // The times are fields 14 and 15. The program's name before them may contain spaces.
-    const fields = readFileSync(`/proc/${processId}/stat`, 'latin1')
-      .replace(/^.*\) /s, '')
-      .split(' ')
-    return (Number(fields[11]) + Number(fields[12])) * tickMicros
-  } catch {
-    return 0
-  }
 }

@@ -1,4 +1,5 @@
 /** The requests of the HTTP rows, rendered once: random keys of the key set, the same for every contender. */
+import { putMessage, rangeMessage } from '../contenders/etcd-messages.ts'
 import { renderRequest } from '../http-contender.ts'
 import { KeySet, keyText, Sequence } from '../key-set.ts'
 
@@ -24,22 +25,15 @@ export function putRequests(keys: number): Uint8Array[] {
   return randomIndices(set).map((index) => renderRequest('PUT', keyPath(index), set.value(index)))
 }
 
-/** The same PUTs for etcd's gateway, which takes keys and values as base64 in JSON. */
+/** The same PUTs as gRPC messages for etcd. */
 export function etcdPuts(keys: number): Uint8Array[] {
   const set = new KeySet(keys)
-  return randomIndices(set).map((index) =>
-    renderJson('/v3/kv/put', { key: btoa(keyText(index)), value: set.value(index).toString('base64') }),
-  )
+  return randomIndices(set).map((index) => putMessage(keyText(index), set.value(index)))
 }
 
-/** The same GETs for etcd's gateway; `serializable`: answered by one member, from what it has. */
+/** The same GETs as gRPC messages for etcd. A `serializable` read asks only one member. */
 export function etcdRanges(keys: number, serializable: boolean): Uint8Array[] {
-  const set = new KeySet(keys)
-  return randomIndices(set).map((index) => renderJson('/v3/kv/range', { key: btoa(keyText(index)), serializable }))
-}
-
-function renderJson(path: string, body: object): Uint8Array {
-  return renderRequest('POST', path, Buffer.from(JSON.stringify(body)), 'application/json')
+  return randomIndices(new KeySet(keys)).map((index) => rangeMessage(keyText(index), serializable))
 }
 
 /** Batches of `size` gets or puts of random keys out of `keys`, as JSON with values in base64. */

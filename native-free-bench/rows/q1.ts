@@ -1,11 +1,17 @@
 import type { ContenderPlan, Row, Size } from '../case.ts'
+import { putMethod } from '../contenders/etcd-messages.ts'
 import { type HttpPlan, overHttp } from '../http-contender.ts'
 import { etcdPuts, putRequests } from './http-requests.ts'
 
-const peer = 'etcd PUT'
+const peer = 'etcd PUT over gRPC'
 
-/** Measured at half of the load that each contender can carry. */
-export const latencyCounts: readonly string[] = ['p50 ms at 50 %', 'p99 ms at 50 %']
+/** Latency at half of each contender's peak, and processor time of servers and load generator. */
+export const clusterCounts: readonly string[] = [
+  'p50 ms at 50 %',
+  'p99 ms at 50 %',
+  'nodes cpu us/op',
+  'generator cpu us/op',
+]
 
 /** Three processes share the cores, so a round must be longer for as many operations. */
 const timesAsLong = 6
@@ -15,15 +21,16 @@ const timesWarm = 50
 /** Returns a contender whose load is spread over its processes. `options` go to its module. */
 export function clusterPlan(
   { scratch, servedKeys: keys, connections, roundMs }: Size,
-  plan: Pick<ContenderPlan, 'role' | 'name'> & Pick<HttpPlan, 'module' | 'requests'> & { readonly options?: object },
+  plan: Pick<ContenderPlan, 'role' | 'name'> &
+    Pick<HttpPlan, 'module' | 'requests' | 'grpcMethod'> & { readonly options?: object },
 ): ContenderPlan {
-  const { role, name, module, requests } = plan
+  const { role, name, module, requests, grpcMethod } = plan
   const options = { scratch, keys, ...plan.options }
   const longer = { roundMs: roundMs * timesAsLong, warmMs: roundMs * timesWarm, latency: true }
   return {
     role,
     name,
-    open: overHttp({ module, options, requests, replies: 'scanned', connections, ...longer }),
+    open: overHttp({ module, options, requests, grpcMethod, replies: 'scanned', connections, ...longer }),
   }
 }
 
@@ -34,11 +41,11 @@ export const row: Row = {
   group: 'cluster',
   cases: (size) => [
     {
-      label: `${size.connections} connections`,
+      label: `${size.connections} in flight`,
       unit: 'op/s',
       higherIsBetter: true,
       gates: [{ against: peer, atLeast: 3, stretch: 5 }],
-      shownCounts: latencyCounts,
+      shownCounts: clusterCounts,
       contenders: [
         clusterPlan(size, {
           role: 'ours',
@@ -51,6 +58,7 @@ export const row: Row = {
           name: peer,
           module: 'contenders/etcd-cluster.ts',
           requests: etcdPuts(size.servedKeys),
+          grpcMethod: putMethod,
         }),
       ],
     },

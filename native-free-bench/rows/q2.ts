@@ -1,9 +1,10 @@
 import type { Row } from '../case.ts'
+import { rangeMethod } from '../contenders/etcd-messages.ts'
 import { etcdRanges, getRequests } from './http-requests.ts'
-import { clusterPlan, latencyCounts } from './q1.ts'
+import { clusterCounts, clusterPlan } from './q1.ts'
 
-const linearizable = 'etcd GET, linearizable'
-const serializable = 'etcd GET, serializable'
+const linearizable = 'etcd GET over gRPC, linearizable'
+const serializable = 'etcd GET over gRPC, serializable'
 
 /**
  * Q2: GET from three nodes, two of three replicas agreeing. That is less than etcd's linearizable GET promises, and more than its serializable one,
@@ -15,14 +16,14 @@ export const row: Row = {
   group: 'cluster',
   cases: (size) => [
     {
-      label: `${size.connections} connections`,
+      label: `${size.connections} in flight`,
       unit: 'op/s',
       higherIsBetter: true,
       gates: [
         { against: linearizable, atLeast: 4, stretch: 5 },
         { against: serializable, atLeast: 3, stretch: 4 },
       ],
-      shownCounts: latencyCounts,
+      shownCounts: clusterCounts,
       contenders: [
         clusterPlan(size, {
           role: 'ours',
@@ -35,12 +36,14 @@ export const row: Row = {
           name: linearizable,
           module: 'contenders/etcd-cluster.ts',
           requests: etcdRanges(size.servedKeys, false),
+          grpcMethod: rangeMethod,
         }),
         clusterPlan(size, {
           role: 'peer',
           name: serializable,
           module: 'contenders/etcd-cluster.ts',
           requests: etcdRanges(size.servedKeys, true),
+          grpcMethod: rangeMethod,
         }),
       ],
     },
