@@ -28,6 +28,7 @@ import { HintStore } from './replication/repair/hint-store.ts'
 import { LocalHints } from './replication/repair/local-hints.ts'
 import { LostPartitions } from './replication/repair/lost-partitions.ts'
 import type { NodeReport } from './replication/repair/node-report.ts'
+import { OversizedKeys } from './replication/repair/oversized-keys.ts'
 import { PartitionKeeper } from './replication/repair/partition-keeper.ts'
 import { RepairBudget } from './replication/repair/repair-budget.ts'
 import { RepairLedger } from './replication/repair/repair-ledger.ts'
@@ -108,6 +109,8 @@ export type NodeOptions = {
   readonly moves?: Partial<MoveParameters>
   /** Returns the size of this node's data and the free space of its disk. Default: both unknown. */
   readonly storage?: () => Pick<NodeReport, 'dataBytes' | 'diskFreeBytes'>
+  /** Returns the problems that this node reports to operators. Default: none. */
+  readonly problems?: () => NodeReport['problems']
   /** Shows all threads of this node which requests need no other node. */
   readonly board: ReplicaBoard
   /** Allocates memory for values and contexts of answers. Default: a new array for each. */
@@ -132,6 +135,7 @@ export class Node {
   readonly exchanges: Exchanges
   readonly transfers: Transfers
   readonly repairs: RepairLedger
+  readonly oversized: OversizedKeys
   readonly repairBudget: RepairBudget
   readonly hintCredit: HintCredit
   readonly membership: Membership
@@ -188,7 +192,8 @@ export class Node {
     this.repairs = new RepairLedger(clock)
     this.repairBudget = new RepairBudget(clock, options.repairBytesPerSecond ?? Limits.repairBytesPerSecondDefault)
     this.hintCredit = new HintCredit(clock)
-    const repair = { ledger: this.repairs, budget: this.repairBudget }
+    this.oversized = new OversizedKeys({ clock, ledger: this.repairs, othersOf: (each) => this.keeper.othersOf(each) })
+    const repair = { ledger: this.repairs, budget: this.repairBudget, oversized: this.oversized }
     this.calls = new PeerCalls({ clock, random, send })
     this.localShards = new LocalShards({
       ...options,

@@ -18,6 +18,12 @@ export function blockedText(document: Row): string {
   return blocked !== undefined ? `waiting: ${blocked['why']}\n` : ''
 }
 
+/** Returns a line for each problem of a node that a document lists. */
+export function problemsText(document: Row): string {
+  const problems = (document['problems'] ?? []) as readonly Row[]
+  return problems.map(({ nodeId, name = nodeId, why }) => `${name} ${why}\n`).join('')
+}
+
 /** Prints a document as JSON with `-o json`, else the result of `text`. */
 export async function show(context: CommandContext, document: unknown, text: () => string): Promise<void> {
   await print(context.terminal.stdout, context.output === 'json' ? `${JSON.stringify(document)}\n` : text())

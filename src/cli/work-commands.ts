@@ -1,7 +1,7 @@
 /** `tasks`, `transfers` and `repair`: show and start long-running work in a cluster. */
 import { SunwiseError } from '../base/errors.ts'
 import { type CommandContext, clientOf } from './command-context.ts'
-import { type Row, rowsOf, show } from './document.ts'
+import { problemsText, type Row, rowsOf, show } from './document.ts'
 import { Progress, type ProgressState } from './progress.ts'
 import { formatCount, formatDuration } from './quantity.ts'
 import { note } from './terminal.ts'
@@ -32,7 +32,7 @@ export async function tasksCommand(context: CommandContext): Promise<void> {
   const document = (await client.cluster('tasks')) as Row
   await show(context, document, () => {
     const tasks = rowsOf(document, 'tasks')
-    return `${tasks.length === 0 ? 'the cluster has nothing to do\n' : tasks.map(taskText).join('')}${silentText(document)}`
+    return `${tasks.length === 0 ? `the cluster has nothing to do\n${problemsText(document)}` : tasks.map(taskText).join('')}${silentText(document)}`
   })
 }
 
@@ -60,7 +60,7 @@ export async function transfersCommand(context: CommandContext): Promise<void> {
 }
 
 const pollMs = 250
-/** A node may be silent for this long before its part counts as not done. */
+/** A node may be silent or refuse data for this long before its part counts as not done. */
 const silentMsMax = 5000
 
 /** Starts a comparison of all replicas, and waits for its end unless `--no-wait` is given. */
@@ -91,6 +91,7 @@ export async function repairCommand(context: CommandContext): Promise<void> {
     const progress = new Progress(terminal, state)
     try {
       let heardAllMs = startedMs
+      let progressed = { done: 0, atMs: startedMs }
       for (;;) {
         const { pairs, done, blocked } = runOf()
         const nowMs = performance.now()
@@ -98,6 +99,9 @@ export async function repairCommand(context: CommandContext): Promise<void> {
         // The totals do not include nodes that did not answer yet.
         const haveAllAnswered = heardAllMs === nowMs || blocked > 0 || nowMs - heardAllMs > silentMsMax
         if (done + blocked >= pairs && haveAllAnswered) break
+        if (done > progressed.done) progressed = { done, atMs: nowMs }
+        // A node that refuses data keeps its pairs from ever becoming equal.
+        if (problemsText(document) !== '' && nowMs - progressed.atMs > silentMsMax) break
         await new Promise((resolve) => setTimeout(resolve, pollMs))
         document = (await client.cluster('repair')) as Row
       }
@@ -106,7 +110,10 @@ export async function repairCommand(context: CommandContext): Promise<void> {
     }
   }
   await show(context, document, () => repairText(document))
-  const { blocked } = runOf()
+  const { pairs, done, blocked } = runOf()
+  const problems = problemsText(document).trimEnd().replaceAll('\n', '; ')
+  if (options['wait'] !== false && problems !== '' && done + blocked < pairs)
+    throw new SunwiseError('NOT_READY', `${pairs - done} pairs of replicas were not repaired: ${problems}`)
   const silent = silentText(document).trimEnd()
   if (options['wait'] === false || (blocked === 0 && silent === '')) return
   note(terminal, silent)

@@ -12,7 +12,7 @@ import {
 import { warmUp } from '../server/http/warm-up.ts'
 import { ControlWord } from '../storage/shard-memory.ts'
 import { diskFullWarning } from '../storage/space/disk-keeper.ts'
-import { clockWarning, MemberBoard, type Standing } from './member/member-board.ts'
+import { clockWarning, MemberBoard, oversizedWarning, type Standing } from './member/member-board.ts'
 import { initCommandOf, waitsForCluster } from './member/no-cluster.ts'
 import { renderProcessMetrics, renderShardMetrics } from './metrics.ts'
 import { DescriptorGuard } from './os/system-shortage.ts'
@@ -59,6 +59,7 @@ export async function startThreadHttp(
   const warnings = (): string[] => [
     ...diskWarnings(controls()),
     ...quorumWarnings(board?.quorumsMissing ?? 0),
+    ...(board?.hasOversizedKeys === true ? [oversizedWarning] : []),
     ...clockWarnings(board?.clockOffsetMs ?? 0),
   ]
   let hasWarmUpTime = http.warmUpMs > 0

@@ -1,5 +1,5 @@
 /** Computes quorums, and the errors of requests that miss them. All functions are pure. */
-import { type Outcome, SunwiseError } from '../base/errors.ts'
+import { type ErrorCode, type Outcome, SunwiseError } from '../base/errors.ts'
 import type { ActorRegistry } from '../versions/actor-registry.ts'
 import { decodeSet } from '../versions/set-codec.ts'
 import type { VersionSet } from '../versions/version-set.ts'
@@ -67,7 +67,38 @@ export function checkQuorum(name: 'r' | 'w', level: QuorumLevel | undefined, { n
  */
 export const retryDelayMs = 50
 
-export function quorumNotMet(needed: number, acks: number, replicas: number, outcome: Outcome): SunwiseError {
+/** Why a replica cannot store data until an operator acts, by error code. */
+const capacityTexts: Readonly<Partial<Record<ErrorCode, string>>> = {
+  DISK_FULL: 'has a full disk',
+  STORE_FULL: 'has used up its --memory',
+  VERSION_SET_TOO_LARGE: 'needs a higher --value-max',
+}
+
+/** Returns whether an error means that a replica works, but has no capacity for the data. */
+export function lacksCapacity(code: ErrorCode): boolean {
+  return capacityTexts[code] !== undefined
+}
+
+/** A replica that refused a write because it `lacksCapacity`. */
+export type ReplicaRefusal = { readonly node: string; readonly code: ErrorCode }
+
+/** Returns the message for a write that missed its quorum because replicas refused it. */
+export function refusalsText(needed: number, replicas: number, refusals: readonly ReplicaRefusal[]): string {
+  const reasons = refusals.map(({ node, code }) => `${node} ${capacityTexts[code]}`).join(', ')
+  return `Cannot write to ${needed} of the key's ${replicas} replicas: ${reasons}. See "sunwise cluster status"`
+}
+
+export function quorumNotMet(
+  needed: number,
+  acks: number,
+  replicas: number,
+  outcome: Outcome,
+  refusals?: readonly ReplicaRefusal[],
+): SunwiseError {
+  if (refusals !== undefined) {
+    const extra = { needed, acks, replicas, refusals }
+    return new SunwiseError('QUORUM_NOT_MET', refusalsText(needed, replicas, refusals), { outcome, extra })
+  }
   const message = `Cannot reach ${needed} of the key's ${replicas} replicas: ${acks} ${acks === 1 ? 'answers' : 'answer'}`
   return new SunwiseError('QUORUM_NOT_MET', message, { outcome, extra: { needed, acks, replicas } })
 }

@@ -1,5 +1,5 @@
 /** Publishes the statistics of a shard in the control words of shard-memory.ts. */
-import { ControlWord } from '../storage/shard-memory.ts'
+import { ControlWord, WriteRefusal } from '../storage/shard-memory.ts'
 import type { Store } from '../storage/store.ts'
 
 /** Counters that the shard itself maintains. */
@@ -31,8 +31,7 @@ export function publishStatistics(control: Int32Array, store: Store, counts: Sha
   control[ControlWord.ownerReads] = counts.ownerReads
   control[ControlWord.logKiB] = Math.floor(store.log.bytesWritten / 1024)
   control[ControlWord.diskFullMet] = store.spaceErrors
-  const refusal = store.room.writeRefusal
-  control[ControlWord.writeRefusal] = refusal === undefined ? 0 : refusal === 'memory' ? 1 : 2
+  control[ControlWord.writeRefusal] = WriteRefusal[store.room.writeRefusal ?? 'none']
   control[ControlWord.treeChecks] = store.partitions.trees.checks
   control[ControlWord.treeDifferences] = store.partitions.trees.differences
   const { tables } = store

@@ -163,3 +163,6 @@ export function createShardMemory(plan: ShardPlan): ShardMemory {
     tables: createTableMemory(indexBytesReserved(plan.budgetBytes), plan.budgetBytes * cacheShareMax),
   }
 }
+
+/** Values of `ControlWord.writeRefusal`. */
+export const WriteRefusal = { none: 0, memory: 1, disk: 2 } as const

@@ -167,11 +167,17 @@ class Stand implements AsyncDisposable {
 test('cluster status, members, ring and explain print the data of the node', async () => {
   await using stand = new Stand()
   const status = await stand.print('cluster', 'status')
-  assert.match(status, /^cluster 00000000000000cc {2}epoch 7 {2}1 of 2 nodes is down {2}nothing to move {2}1 planned/)
+  assert.match(
+    status,
+    /^cluster 00000000000000cc {2}epoch 7 {2}1 of 2 nodes is down {2}nothing to move {2}busy, see tasks {2}1 planned/,
+  )
   assert.match(status, /00000000000000aa {2}127\.0\.0\.1:7071 {2}- +1 +normal {2}up {2,}yes {4}1024/)
   assert.match(await stand.print('cluster', 'members'), /^db2 {3}00000000000000bb .* down {2}no/m)
   assert.match(await stand.print('cluster', 'ring'), /\n2 +stable {2}aa bb +0-1\n1 +stable {2}bb +2\n/)
-  assert.deepEqual(JSON.parse(await stand.print('cluster', 'status', '-o', 'json')), documents['GET /v1/cluster'])
+  assert.deepEqual(JSON.parse(await stand.print('cluster', 'status', '-o', 'json')), {
+    ...(documents['GET /v1/cluster'] as object),
+    isAtRest: false,
+  })
   assert.deepEqual(JSON.parse(await stand.print('cluster', 'explain', 'a/b', '-o', 'json')), explained)
   const lines = (await stand.print('cluster', 'explain', 'a/b')).split('\n')
   assert.deepEqual(lines, [
@@ -184,9 +190,31 @@ test('cluster status, members, ring and explain print the data of the node', asy
   ])
 })
 
-test('cluster status says that the cluster is at rest only while all nodes are up', async () => {
-  await using stand = new Stand({ 'GET /v1/cluster': { epoch: 7, isAtRest: true, members: [member], planned: [] } })
-  assert.match(await stand.print('cluster', 'status'), /epoch 7 {2}at rest\nname /)
+const fullDisk = { nodeId: other.nodeId, name: 'db2', problem: 'diskFull', why: 'has a full disk' }
+
+test('cluster status says that the cluster is at rest only while no node has work or a problem', async () => {
+  const statusWith = async (work: object): Promise<string> => {
+    await using stand = new Stand({
+      'GET /v1/cluster': { epoch: 7, isAtRest: true, members: [member], planned: [] },
+      'GET /v1/tasks': { isAtRest: false, tasks: [], problems: [], ...work },
+    })
+    return await stand.print('cluster', 'status')
+  }
+  assert.match(await statusWith({ isAtRest: true }), /epoch 7 {2}at rest\nname /)
+  assert.match(await statusWith({ problems: [fullDisk] }), /epoch 7 {2}nothing to move\ndb2 has a full disk\nname /)
+  assert.match(await statusWith({ tasks: [{}] }), /epoch 7 {2}nothing to move {2}busy, see tasks\nname /)
+})
+
+test('repair ends and names the node if that node refuses data (slow)', async () => {
+  const stuck = {
+    ...(documents['GET /v1/repair'] as object),
+    run: { pairs: 5, done: 3, blocked: 0 },
+    problems: [fullDisk],
+  }
+  await using stand = new Stand({ 'GET /v1/repair': stuck, 'POST /v1/repair': stuck })
+  const { code, terminal } = await stand.run(['repair'])
+  assert.notEqual(code, 0)
+  assert.match(terminal.errorText, /2 pairs of replicas were not repaired: db2 has a full disk/)
 })
 
 test('cluster commands print what blocks a change and how to unblock it', async () => {

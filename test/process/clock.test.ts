@@ -43,6 +43,13 @@ test('A member whose clock is 3 hours ahead keeps unexpired values and warns abo
       assert.deepEqual([status, body.toString()], [200, 'Ada'], `Read at ${all.indexOf(at)}`)
       assert.deepEqual(await keysAt(at), ['session'])
     }
+    assert.match(await warnings(), /other replicas stamp its writes that expire/)
+    for (let index = 0; index < 12; index++) {
+      assert.equal((await third.ask('PUT', `${path}${index}?ttl=1h`, 'Ada')).status, 204)
+      const expires = (await first.ask('GET', `${path}${index}`)).headers['sunwise-expires']
+      const leftMs = new Date(expires as string).getTime() - Date.now()
+      assert.ok(leftMs > 3_000_000 && leftMs < 3_700_000, `It expires at ${expires}`)
+    }
   } finally {
     rmSync(directory, { recursive: true, force: true })
   }

@@ -29,6 +29,7 @@ import { changeBuckets, create, foundedWith, type NewMember } from '../../cluste
 import type { Config } from '../../config.ts'
 import type { Network } from '../../env.ts'
 import { Node, type NodeOptions } from '../../node.ts'
+import { type NodeProblem, nodeProblems } from '../../replication/repair/node-report.ts'
 import {
   admissionMessage,
   admissionOf,
@@ -37,7 +38,7 @@ import {
   type Respond,
 } from '../../replication/replica/peer-network.ts'
 import type { HttpServer } from '../../server/http/server.ts'
-import { ControlWord } from '../../storage/shard-memory.ts'
+import { ControlWord, WriteRefusal } from '../../storage/shard-memory.ts'
 import type { NodeHost } from '../node-host.ts'
 import { HostClock } from '../os/clock.ts'
 import { HostRandom } from '../os/random.ts'
@@ -50,6 +51,7 @@ import { ThreadRuntime } from '../threads/thread-runtime.ts'
 import { TurnLoop, turnMsMax } from '../threads/turn-loop.ts'
 import { ClusterAdmin } from './cluster-admin.ts'
 import { isAtRest } from './cluster-report.ts'
+import { problemTexts } from './cluster-work.ts'
 import { EpochGate } from './epoch-gate.ts'
 import { clockWarning, MemberBoard, type PeerTraffic, type Standing } from './member-board.ts'
 import { waitsForCluster } from './no-cluster.ts'
@@ -136,6 +138,7 @@ export class ClusterMember {
   /** Last logged warning about uneven load. */
   #unevenness: string | undefined
   #isClockSkewed = false
+  #loggedProblems: readonly NodeProblem[] = []
   /** Latest epoch for which another node had a different topology. */
   #forkedEpoch: number | undefined
   readonly #board: MemberBoard
@@ -505,6 +508,7 @@ export class ClusterMember {
       mayLackWrites: host.mayLackWrites,
       seeds: this.#seeds,
       storage: () => storageOf(host),
+      problems: () => this.#problems(),
       board: host.replicaBoard,
       allocate: Buffer.allocUnsafe,
       isCatchingUp: () => this.#gateOf()?.isCatchingUp === true,
@@ -519,6 +523,31 @@ export class ClusterMember {
     if (clockWatch.isSkewed === this.#isClockSkewed) return
     this.#isClockSkewed = clockWatch.isSkewed
     this.#options.log(this.#isClockSkewed ? clockWarning(clockWatch.offsetMs) : "This machine's clock is in sync again")
+  }
+
+  /** Returns what operators must know about this node. Requires a topology. */
+  #problems(): readonly NodeProblem[] {
+    const { host, name } = this.#options
+    const node = this.#node!
+    const own = this.#standing.ownIn(node.topology!)
+    const isShown = (word: number, value: number): boolean =>
+      host.memories.some(({ control }) => Atomics.load(new Int32Array(control), word) === value)
+    const has: Readonly<Record<NodeProblem, boolean>> = {
+      diskFull: isShown(ControlWord.diskFull, 1) || isShown(ControlWord.writeRefusal, WriteRefusal.disk),
+      memoryFull: isShown(ControlWord.writeRefusal, WriteRefusal.memory),
+      keyTooLarge: node.oversized.countPartitions() > 0,
+      starting: own !== undefined && (own.acceptor === undefined || own.name !== (name ?? own.name)),
+    }
+    return nodeProblems.filter((problem) => has[problem])
+  }
+
+  /** Logs when a setting starts to make this node refuse data. The host logs a full disk. */
+  #logProblems(): void {
+    const problems = this.#problems().filter((problem) => problem === 'memoryFull' || problem === 'keyTooLarge')
+    for (const problem of problems) {
+      if (!this.#loggedProblems.includes(problem)) this.#options.log(`this node ${problemTexts[problem]}`)
+    }
+    this.#loggedProblems = problems
   }
 
   /** Logs a forked topology once per epoch. Nodes report it repeatedly. */
@@ -601,6 +630,7 @@ export class ClusterMember {
       this.#nextBoardMs = nowMs + boardMs
       this.#board.update(this.#node, this.#peers!.traffic())
       this.#noteClock(this.#node)
+      this.#logProblems()
     }
     this.#loop.schedule()
     if (!this.#isClosed) this.#timer = setTimeout(() => this.#tick(), this.#isMoving ? movingTickMs : tickMs)

@@ -6,7 +6,7 @@
 import { durationMsOf } from '../../cluster/topology/move-driver.ts'
 import { type MoveWait, type MoveWatch, stageOfMoves, type WaitReason } from '../../cluster/topology/moves.ts'
 import { memberLabel, type Topology } from '../../cluster/topology/topology.ts'
-import type { NodeReport, Progress, RepairPair, RepairRun } from '../../replication/repair/node-report.ts'
+import type { NodeProblem, NodeReport, Progress, RepairPair, RepairRun } from '../../replication/repair/node-report.ts'
 import { repairStates } from '../../replication/repair/repair-ledger.ts'
 import type { GatheredReports } from '../../replication/repair/reports.ts'
 import { worstOf } from '../../replication/repair/work-report.ts'
@@ -36,6 +36,8 @@ type Task = {
   readonly ratePerSecond: number | null
   readonly etaMs: number | null
   readonly waitsOn: readonly { readonly nodeId: string; readonly why: string }[]
+  /** The nodes that must store the task's data. Default: any member. */
+  readonly receivers?: ReadonlySet<string>
 }
 
 const whys: Readonly<Record<WaitReason, string>> = {
@@ -44,15 +46,52 @@ const whys: Readonly<Record<WaitReason, string>> = {
   data: 'is copying data',
 }
 
-/** Returns the document of `/v1/tasks`: all long-running tasks, and what they wait for. */
+/** Describes each problem after the name of its node. */
+export const problemTexts: Readonly<Record<NodeProblem, string>> = {
+  diskFull: 'has a full disk: free some space',
+  memoryFull: 'has used up its memory: restart it with more --memory',
+  keyTooLarge: 'cannot store a key that other nodes hold: restart it with a --value-max as high as theirs',
+  starting: 'has not yet registered its name or its vote',
+}
+
+type Problem = {
+  readonly nodeId: string
+  readonly name: string | undefined
+  readonly problem: NodeProblem
+  readonly why: string
+}
+
+function problemsOf({ topology, reports }: ClusterWork): readonly Problem[] {
+  return topology.members.flatMap(({ nodeId, name }) =>
+    (reports.get(nodeId)?.problems ?? []).map((problem) => ({ nodeId, name, problem, why: problemTexts[problem] })),
+  )
+}
+
+/** Makes a task wait for those of its receivers that refuse data. It then has no estimated end. */
+function stalled({ receivers, ...task }: Task, problems: readonly Problem[]): Omit<Task, 'receivers'> {
+  const stalls = problems.filter(({ nodeId, problem }) => problem !== 'starting' && (receivers?.has(nodeId) ?? true))
+  if (stalls.length === 0) return task
+  const others = task.waitsOn.filter((wait) => !stalls.some(({ nodeId }) => nodeId === wait.nodeId))
+  const waitsOn = [...stalls.map(({ nodeId, why }) => ({ nodeId, why })), ...others]
+  return { ...task, ratePerSecond: null, etaMs: null, waitsOn }
+}
+
+/**
+ * Returns the document of `/v1/tasks`: all long-running tasks, what they wait for, and the problems
+ * of nodes. `isAtRest`: there are none of these, and all members respond and use the same epoch.
+ */
 export function tasksDocument(work: ClusterWork): Record<string, unknown> {
   const tasks = [movesTask(work), repairTask(work), ...resyncTasks(work), ...hintTasks(work), ...leftOverTasks(work)]
   const nameOf = (nodeId: string): string | undefined =>
     work.topology.members.find((member) => member.nodeId === nodeId)?.name
+  const problems = problemsOf(work)
   const named = tasks
     .filter((task) => task !== undefined)
+    .map((task) => stalled(task, problems))
     .map((task) => ({ ...task, waitsOn: task.waitsOn.map((wait) => ({ ...wait, name: nameOf(wait.nodeId) })) }))
-  return { ...headOf(work), tasks: named }
+  const { members, epoch } = work.topology
+  const isAgreed = members.every(({ nodeId }) => work.reports.get(nodeId)?.epoch === epoch)
+  return { ...headOf(work), isAtRest: isAgreed && named.length + problems.length === 0, tasks: named, problems }
 }
 
 /**
@@ -101,6 +140,7 @@ export function repairDocument(work: ClusterWork): Record<string, unknown> {
     oldestEqualMs: equalMs.length === 0 ? null : Math.min(...equalMs),
     run: runOf(work) ?? null,
     worst: worstOf(worst, worstMax),
+    problems: problemsOf(work).filter(({ problem }) => problem !== 'starting'),
   }
 }
 
@@ -132,6 +172,7 @@ function movesTask({ topology, reports, moves, isAlive, nowMs, epochMs }: Cluste
     etaMs: done === 0 ? null : Math.round(movesEtaMs(done, total - done, nowMs - beganMs)),
     beganMs: Math.round(epochMs - (nowMs - beganMs)),
     waitsOn: waits.map(({ nodeId, reason }) => ({ nodeId, why: whys[reason] })),
+    receivers: new Set(topology.partitions.flatMap(({ old, new: added }) => added.filter((id) => !old.includes(id)))),
   }
 }
 
@@ -206,6 +247,7 @@ function resyncTasks({ reports, isAlive, epochMs, topology }: ClusterWork): read
       about: `${memberLabel(topology.members, nodeId)} lost data and is comparing its partitions with the other replicas`,
       unit: 'partitions',
       waitsOn: silent.map((other) => ({ nodeId: other.nodeId, why: whys.silent })),
+      receivers: new Set([nodeId]),
     }))
 }
 
@@ -220,6 +262,7 @@ function hintTasks({ reports, isAlive, epochMs, topology }: ClusterWork): readon
     about: `${memberLabel(topology.members, nodeId)} is receiving the writes that it missed`,
     unit: 'writes',
     waitsOn: isAlive(nodeId) ? [] : [{ nodeId, why: whys.silent }],
+    receivers: new Set([nodeId]),
   }))
 }
 

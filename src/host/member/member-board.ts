@@ -59,6 +59,13 @@ const clockOffset: Gauge = {
   read: ({ node }) => node.clockWatch.offsetMs / 1000,
 }
 
+const oversized: Gauge = {
+  name: 'sunwise_oversized_partitions',
+  help: 'Partitions with a key that is too large for the --value-max of this node',
+  type: 'gauge',
+  read: ({ node }) => node.oversized.countPartitions(),
+}
+
 const membersByState = memberStates.map(
   (state): Gauge => ({
     name: 'sunwise_cluster_members',
@@ -90,6 +97,7 @@ const gauges: readonly Gauge[] = [
     type: 'gauge',
     read: ({ node }) => node.keeper.leftOver.length,
   },
+  oversized,
   clockOffset,
   {
     name: 'sunwise_exchanges_total',
@@ -235,6 +243,9 @@ const gauges: readonly Gauge[] = [
 
 const firstGauge = 3
 
+export const oversizedWarning =
+  'this node cannot store a key that other nodes hold: restart it with a --value-max as high as theirs'
+
 /**
  * Returns the warning about this machine's clock. `offsetMs`: how far the other nodes' clocks are
  * ahead.
@@ -243,7 +254,7 @@ export function clockWarning(offsetMs: number): string {
   const exact = Math.abs(offsetMs) / 1000
   const seconds = exact < 10 ? exact.toFixed(1) : Math.round(exact)
   const way = offsetMs < 0 ? 'ahead of' : 'behind'
-  return `this machine's clock is ${seconds} s ${way} those of the other nodes: correct it. Until then, this node refuses writes that expire`
+  return `this machine's clock is ${seconds} s ${way} those of the other nodes: correct it. Until then, other replicas stamp its writes that expire or go to an lww bucket. Such a write fails if none of them has a correct clock`
 }
 
 export class MemberBoard {
@@ -297,6 +308,11 @@ export class MemberBoard {
   /** Number of partitions for which the node reaches no majority of the replicas. */
   get quorumsMissing(): number {
     return this.#values[firstGauge + gauges.indexOf(missing)]!
+  }
+
+  /** Whether this node refuses a key of other replicas as too large. */
+  get hasOversizedKeys(): boolean {
+    return this.#values[firstGauge + gauges.indexOf(oversized)]! > 0
   }
 
   /** Whether every member is alive. False before the first update. */

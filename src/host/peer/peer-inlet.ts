@@ -197,7 +197,8 @@ export class PeerInlet {
     if (hello === undefined) return 'content'
     const { nodeId, address, clusterId, isProven, versions, counters } = this.#context
     const self = { nodeId, clusterId: clusterId() }
-    if (hello.nodeId === nodeId && hello.address === address()) counters.selfGreetings++
+    const isSelf = hello.nodeId === nodeId && hello.address === address()
+    if (isSelf) counters.selfGreetings++
     const version = commonVersion(versions, hello.versions)
     if (version === undefined) {
       this.#refuse('version', `${wordsOf(hello.versions)}, not ${wordsOf(versions)}`)
@@ -206,7 +207,7 @@ export class PeerInlet {
     const reason =
       identityMismatch(self, hello) ?? (isProven(this.#socket, hello.nodeId) ? this.#admit(this, hello) : 'certificate')
     if (reason !== undefined) {
-      this.#refuse(reason)
+      this.#refuse(reason, undefined, isSelf)
       return undefined
     }
     this.peer = hello
@@ -217,11 +218,11 @@ export class PeerInlet {
     return undefined
   }
 
-  /** Sends the reason to the peer and closes the connection. */
-  #refuse(reason: HandshakeRefusal, more?: string): void {
+  /** Sends the reason to the peer and closes the connection. `isSelf`: this node dialed itself. */
+  #refuse(reason: HandshakeRefusal, more?: string, isSelf = false): void {
     const { counters, warn, versions } = this.#context
     counters.count('in', reason)
-    warn(this.#remote(), reason, more)
+    if (!isSelf) warn(this.#remote(), reason, more)
     this.#end()
     const frame = encodeFrame(0, FrameType.refused, encodeRefused({ reason, versions }))
     this.#socket.end(frame)

@@ -371,9 +371,11 @@ export class PeerLink {
   #fail(problem: PeerProblem, more?: string): void {
     const { counters } = this.#context
     counters.count('out', problem)
-    this.#context.warn(this.address, problem, more)
+    // A node dials itself if the topology still lists a former member at its address.
+    const isSelf = problem === 'sameNode' && counters.selfGreetings !== this.#selfGreetings
+    if (!isSelf) this.#context.warn(this.address, problem, more)
     if (problem === 'dead' || problem === 'handshakeTimeout') this.#isSilent = true
-    if (problem === 'sameNode') this.#notifyWaiters(counters.selfGreetings === this.#selfGreetings)
+    if (problem === 'sameNode') this.#notifyWaiters(!isSelf)
     this.close()
     if (problem === 'cluster') this.#context.foundOtherCluster(this.address)
   }

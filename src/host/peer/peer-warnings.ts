@@ -43,7 +43,7 @@ const problemTexts: { readonly [Problem in PeerProblem]: string } = {
   memory: 'there is no memory left for its messages',
   clock: 'its messages have future timestamps: the clock of one of the two nodes was paused',
   cluster: 'it belongs to another cluster',
-  sameNode: 'it has the id of this node: a data directory was copied, or this node connected to itself',
+  sameNode: 'it has the id of this node: a data directory was copied',
   certificate: 'its certificate does not match its node id',
   full: 'it has reached its connection limit',
   closing: 'it is stopping',

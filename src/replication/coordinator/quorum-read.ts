@@ -12,6 +12,10 @@
  * set for another reason, such as a full disk, the read is repeated with the other replicas. If it
  * is slow, a second read with the others runs in parallel.
  *
+ * If too few others are left because replicas are full, the newer versions cannot reach a quorum.
+ * If the full replicas are a quorum themselves, they answer alone, so all reads agree. Otherwise
+ * the client gets the merged set without the repair, and a later read may return older data.
+ *
  * A read for a client session names the writes that its answer must include. Each replica reports
  * which of them it has seen (seen-dots.ts). If a write is missing on all replicas asked so far, the
  * others are asked. If they lack it too, the read fails with SESSION_NOT_MET.
@@ -33,7 +37,7 @@ import {
   sync,
   type VersionSet,
 } from '../../versions/version-set.ts'
-import { acksNeeded, decodedSet, isTransientForRead, quorumNotMet, retryDelayMs } from '../quorum.ts'
+import { acksNeeded, decodedSet, isTransientForRead, lacksCapacity, quorumNotMet, retryDelayMs } from '../quorum.ts'
 import { clientCall, type ReadReply } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
@@ -109,6 +113,8 @@ type Read = {
   readonly without: readonly string[]
   /** Replicas whose repair failed in this read. */
   readonly failed: string[]
+  /** Whether this read asks only replicas that are full. */
+  readonly isOfFull: boolean
   done: Callback<Found>
 }
 
@@ -118,6 +124,7 @@ type ReadOptions = {
   readonly isPatient?: boolean
   readonly dots?: readonly ContextEntry[]
   readonly without?: readonly string[]
+  readonly isOfFull?: boolean
 }
 
 export class QuorumReads {
@@ -158,7 +165,7 @@ export class QuorumReads {
     level: QuorumLevel,
     deadlineMs: number,
     done: Callback<Found>,
-    { isPatient = true, dots = noDots, without = [] }: ReadOptions = {},
+    { isPatient = true, dots = noDots, without = [], isOfFull = false }: ReadOptions = {},
   ): void {
     const routing = this.#options.routing()
     const partition = partitionOfKey(key)
@@ -198,6 +205,7 @@ export class QuorumReads {
       repaired: 0,
       without,
       failed: [],
+      isOfFull,
       done,
     }
     this.#add(id, read)
@@ -208,10 +216,10 @@ export class QuorumReads {
   }
 
   /** Repeats a read with the current replicas of the key, after some refused to answer. */
-  #readAgain(id: number, { bucket, key, level, deadlineMs, done, dots, without }: Read): void {
+  #readAgain(id: number, { bucket, key, level, deadlineMs, done, dots, without, isOfFull }: Read): void {
     const read = this.#reads.get(id)!
     this.#remove(id, read)
-    this.read(bucket, key, level, deadlineMs, done, { dots, without })
+    this.read(bucket, key, level, deadlineMs, done, { dots, without, isOfFull })
   }
 
   /**
@@ -434,8 +442,22 @@ export class QuorumReads {
       return this.#answer(id, read, read.merged!)
     if (replies.size - repairing.size >= needed) return this.#answer(id, read, read.merged!)
     if (replies.size >= needed) return
-    if (this.#readWithout(id, read, read.failed)) return
+    if (!read.isOfFull && this.#readWithout(id, read, read.failed)) return
+    if (read.failure !== undefined && lacksCapacity(read.failure.code)) return this.#readFull(id, read)
     this.#end(id, read, quorumNotMet(needed, replies.size, read.replicas, 'none'))
+  }
+
+  /** Ends a read whose merged versions cannot reach a quorum, because replicas are full. */
+  #readFull(id: number, read: Read): void {
+    const { bucket, key, partition, level, deadlineMs, done, dots } = read
+    const full = [...read.without, ...read.failed]
+    const readers = this.#options.routing().readersOf(partition, bucket.n)
+    const without = readers.filter((node) => !full.includes(node))
+    // A session may have seen the newer versions.
+    if (read.isOfFull || dots.length > 0 || !this.#areEnoughLeft(read, without))
+      return this.#answer(id, read, read.merged!)
+    this.#remove(id, read)
+    this.read(bucket, key, level, deadlineMs, done, { isPatient: read.isPatient, without, isOfFull: true })
   }
 
   #answer(id: number, read: Read, set: VersionSet): void {

@@ -31,7 +31,17 @@ import type { Clock, Random } from '../../env.ts'
 import { type ContextEntry, contextTimeOf } from '../../versions/context.ts'
 import { encodeSet } from '../../versions/set-codec.ts'
 import type { VersionSet } from '../../versions/version-set.ts'
-import { acksNeeded, decodedSet, isTransient, nodesOf, quorumNotMet, retryDelayMs, tooLate } from '../quorum.ts'
+import {
+  acksNeeded,
+  decodedSet,
+  isTransient,
+  lacksCapacity,
+  nodesOf,
+  quorumNotMet,
+  type ReplicaRefusal,
+  retryDelayMs,
+  tooLate,
+} from '../quorum.ts'
 import type { ForwardMessage } from '../replica/peer-message.ts'
 import { clientCall, type HintKeeper, type MergeReply } from '../replica/replica.ts'
 import type { Routing } from '../replica/routing.ts'
@@ -126,6 +136,8 @@ type WriteOperation = Omit<AskedWrite, 'groups' | 'epoch' | 'key'> & {
   readonly covered: NodeMap<true>
   /** Fallbacks that refused the write. */
   readonly refusedFallbacks: NodeMap<true>
+  /** Replicas that have no capacity for the write. */
+  refusals: ReplicaRefusal[] | undefined
   /** A node failed and may have applied the write. */
   isInDoubt: boolean
   /**
@@ -332,6 +344,7 @@ export class QuorumWrites {
       missed: new NodeMap(),
       covered: new NodeMap(),
       refusedFallbacks: new NodeMap(),
+      refusals: undefined,
       isInDoubt: false,
       resendAtMs: new NodeMap(),
       hintAtMs: this.#options.clock.monotonicMs() + silentMs,
@@ -413,6 +426,8 @@ export class QuorumWrites {
     if (error !== undefined) {
       if (error.outcome !== 'none') operation.isInDoubt = true
       if (hintFor !== undefined) operation.refusedFallbacks.set(from, true)
+      else if (lacksCapacity(error.code))
+        operation.refusals = [...(operation.refusals ?? []), { node: from, code: error.code }]
       this.#miss(id, operation, hintFor ?? from)
     } else {
       operation.acks.set(from, { node: from, isFallback: hintFor !== undefined, isDurable: reply?.isDurable === true })
@@ -544,7 +559,7 @@ export class QuorumWrites {
     const isNowhere =
       isUntaken && (fallbackWrite === undefined || this.#fallbackVersions.takeBack(bucket.id, key, fallbackWrite))
     const outcome = acks.size > 0 ? 'partial' : isNowhere ? 'none' : 'unknown'
-    done?.(quorumNotMet(needed, acks.size, nodesOf(groups).length, outcome), undefined)
+    done?.(quorumNotMet(needed, acks.size, nodesOf(groups).length, outcome, operation.refusals), undefined)
   }
 
   /**

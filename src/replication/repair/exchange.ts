@@ -6,7 +6,6 @@
  * late answer can still merge versions into a key, which is harmless.
  */
 import { ByteReader, ByteWriter, equalBytes } from '../../base/bytes.ts'
-import type { ErrorCode } from '../../base/errors.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import { type Durability, Limits } from '../../config.ts'
 import { CompareVerb } from '../../shard/command.ts'
@@ -15,11 +14,13 @@ import { isLeaf, leafOfNode, treeArity } from '../../versions/hash-tree.ts'
 import { decodeSet } from '../../versions/set-codec.ts'
 import { type Attested, decodeAttested, encodeStable, stableOf } from '../../versions/stability.ts'
 import { covers } from '../../versions/version-set.ts'
+import { lacksCapacity } from '../quorum.ts'
 import { emptySet, type LocalShards } from '../replica/local-shards.ts'
 import { comparedNodesMax } from '../replica/peer-message.ts'
 import type { Call } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Bucket } from '../requests.ts'
+import type { OversizedKeys } from './oversized-keys.ts'
 import type { RepairBudget } from './repair-budget.ts'
 import type { Begun } from './repair-ledger.ts'
 
@@ -31,6 +32,7 @@ export type ExchangeOptions = {
   /** Reads and updates the clocks of this node's partitions. */
   readonly localShards: Pick<LocalShards, 'compare'>
   readonly budget: Pick<RepairBudget, 'throttle'>
+  readonly oversized?: Pick<OversizedKeys, 'note'>
   readonly bucketOf: (id: number) => Bucket | undefined
   /** Whether a bucket with this id existed and was deleted. */
   readonly isRetiredBucket: (id: number) => boolean
@@ -58,8 +60,6 @@ type ListedKey = { readonly bucketId: number; readonly key: Uint8Array; readonly
 
 /** Timeout for each request of an exchange. */
 export const answerMs = 3000
-/** Errors of a replica that is out of space and accepts only writes that add no data. */
-const noRoom: ReadonlySet<ErrorCode> = new Set<ErrorCode>(['DISK_FULL', 'STORE_FULL'])
 /**
  * Maximum number of keys that all exchanges repair at a time. Each exchange may always repair one,
  * so that none waits for the others.
@@ -342,7 +342,7 @@ export class ReplicaExchange {
           : this.#hasSeen(theirs, set)
         if (isEmptySet(set) || isThereToo) return done(isHere, true)
         peer.merge({ ...merge, set }, this.#call, (error) => {
-          if (error !== undefined && noRoom.has(error.code)) this.#isOneFull = true
+          if (error !== undefined && lacksCapacity(error.code)) this.#isOneFull = true
           done(isHere, error === undefined)
         })
       })
@@ -352,8 +352,9 @@ export class ReplicaExchange {
         this.#call,
         (error) => {
           BUG: if (plantedBug === 'hands nothing over from a full disk' && error) return done(false, false)
-          if (error !== undefined && !noRoom.has(error.code)) return done(false, false)
+          if (error !== undefined && !lacksCapacity(error.code)) return done(false, false)
           if (error !== undefined) this.#isOneFull = true
+          if (error?.code === 'VERSION_SET_TOO_LARGE') this.#options.oversized?.note(this.partition)
           push(set, error === undefined)
         },
         this.#clock,
@@ -382,7 +383,7 @@ export class ReplicaExchange {
     writer.u32(this.generation)
     writer.raw(this.#clock)
     this.#options.localShards.compare(CompareVerb.joinClock, this.partition, writer.toBytes(), answerMs, (error) => {
-      if (error !== undefined && !noRoom.has(error.code) && error.code !== 'OVERLOADED') return this.cut()
+      if (error !== undefined && !lacksCapacity(error.code) && error.code !== 'OVERLOADED') return this.cut()
       this.lacksHere = error !== undefined
       this.#end()
     })

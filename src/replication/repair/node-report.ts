@@ -1,12 +1,13 @@
 /**
  * A node's report on its own work. Members exchange reports, so that any of them can answer for the
- * whole cluster (reports.ts). Little-endian, version 2:
+ * whole cluster (reports.ts). Little-endian, version 3:
  *
  *   ask        u8 version   u8 intent: 1 report, 2 report and compare all held partitions now
  *              u32 question
  *   answer     u8 version   u8 3   u32 question   report
  *
- *   report     u32 epoch   u64 bytes of data   u64 free bytes of the disk, then these parts:
+ *   report     u32 epoch   u64 bytes of data   u64 free bytes of the disk
+ *              u8 problems, a bit for each of `nodeProblems`, then these parts:
  *   left over  partitions that the node no longer holds and still hands over: progress
  *   lost       partitions that lost data and were not compared with all replicas since: progress
  *   waits      what the moves that this node drives wait for:
@@ -85,10 +86,18 @@ export type RepairReport = {
   readonly worst: readonly RepairPair[]
 }
 
+/**
+ * Why a node is not in its normal state. With `starting`, the topology still lacks its name or its
+ * vote. With the others, it refuses data that it should hold.
+ */
+export const nodeProblems = ['diskFull', 'memoryFull', 'keyTooLarge', 'starting'] as const
+export type NodeProblem = (typeof nodeProblems)[number]
+
 export type NodeReport = {
   readonly epoch: number
   readonly dataBytes: number
   readonly diskFreeBytes: number
+  readonly problems: readonly NodeProblem[]
   readonly leftOver: Progress
   readonly lost: Progress
   readonly waits: readonly MoveWait[]
@@ -107,7 +116,7 @@ export type ReportMessage =
 /** Maximum number of entries in each list. The rest is left out. */
 export const reportEntriesMax = 64
 
-const version = 2
+const version = 3
 const Kind = { know: 1, repair: 2, answer: 3 } as const
 
 export function encodeReportMessage(message: ReportMessage): Uint8Array {
@@ -142,6 +151,7 @@ function writeReport(writer: ByteWriter, report: NodeReport): void {
   writer.u32(report.epoch)
   writer.u64(report.dataBytes)
   writer.u64(report.diskFreeBytes)
+  writer.u8(report.problems.reduce((bits, problem) => bits | (1 << nodeProblems.indexOf(problem)), 0))
   writeProgress(writer, report.leftOver)
   writeProgress(writer, report.lost)
   writeList(writer, report.waits, ({ nodeId, reason }) => {
@@ -179,6 +189,7 @@ function readReport(reader: ByteReader): NodeReport | undefined {
   const epoch = reader.u32()
   const dataBytes = reader.u64()
   const diskFreeBytes = reader.u64()
+  const problemBits = reader.u8()
   const leftOver = readProgress(reader)
   const lost = readProgress(reader)
   const waits = readList(reader, () => {
@@ -210,6 +221,7 @@ function readReport(reader: ByteReader): NodeReport | undefined {
     epoch,
     dataBytes,
     diskFreeBytes,
+    problems: nodeProblems.filter((_, index) => (problemBits & (1 << index)) !== 0),
     leftOver,
     lost,
     waits,

@@ -27,6 +27,7 @@ export type WorkReporterOptions = {
   readonly exchanges: Pick<Exchanges, 'comparedWith'>
   readonly moves: MoveDriver
   readonly storage?: () => Pick<NodeReport, 'dataBytes' | 'diskFreeBytes'>
+  readonly problems?: () => NodeReport['problems']
 }
 
 /** Repair state of a partition with one peer. `isUnderWay`: they are being compared. */
@@ -101,6 +102,7 @@ export class WorkReporter {
       epoch: topology.epoch,
       dataBytes,
       diskFreeBytes,
+      problems: this.#options.problems?.() ?? [],
       leftOver: this.#backlog.leftOver,
       lost: this.#backlog.lost,
       // Only the node that drives the moves receives the others' progress.

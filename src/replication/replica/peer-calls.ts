@@ -11,6 +11,7 @@ import { BriefMap } from '../../base/brief-map.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import type { Clock, Random } from '../../env.ts'
 import { messageOf } from '../checks.ts'
+import { refusalsText } from '../quorum.ts'
 import type { Callback } from '../requests.ts'
 import {
   type CompareReplyMessage,
@@ -165,7 +166,12 @@ export class PeerCalls {
     if (failure === undefined) call.done(undefined, reply as never)
     else {
       const credit = reply.type === 'writeReply' ? reply.credit : 0
-      call.done(new CallError('refused', `${messageOf(failure.code)} (${from})`, failure, credit), undefined)
+      const { code, quorum } = failure
+      const message =
+        quorum?.refusals === undefined
+          ? `${messageOf(code)} (${from})`
+          : refusalsText(quorum.needed, quorum.replicas, quorum.refusals)
+      call.done(new CallError('refused', message, failure, credit), undefined)
     }
     return true
   }

@@ -61,8 +61,9 @@
  * be gone.
  *
  * A failure is { u8 codeBytes (0: no failure), code of the error table, u8 outcome, u8 needed (0:
- * not caused by missing replicas), u8 acks, u8 replicas }. Messages carry the code as text, because
- * error numbers may change between releases.
+ * not caused by missing replicas), u8 acks, u8 replicas }. If bit 7 of `replicas` is set, the
+ * replicas without capacity follow: u8 count, each { node, code }. Messages carry codes as text,
+ * because error numbers may change between releases.
  *
  * Key, set, value, context, target, node, prefix, after, end, entries, content type, numbers,
  * clock, stable, attested (versions/stability.ts) and answer are each a u32 length and the bytes.
@@ -78,7 +79,7 @@ import { type Durability, DurabilityNumber, hintBucketId, Limits } from '../../c
 import type { ContextEntry } from '../../versions/context.ts'
 import { dotsPerKeyMax } from '../../versions/session-token.ts'
 import type { Digest } from '../../versions/version-set.ts'
-import { levelNumber, levelOfNumber } from '../quorum.ts'
+import { levelNumber, levelOfNumber, type ReplicaRefusal } from '../quorum.ts'
 import type { QuorumLevel, ReceiptNode } from '../requests.ts'
 
 export const peerMessageVersion = 3
@@ -107,7 +108,14 @@ export type PeerFailure = {
   readonly code: ErrorCode
   readonly outcome: Outcome
   /** Set if too few replicas answered. */
-  readonly quorum?: { readonly needed: number; readonly acks: number; readonly replicas: number } | undefined
+  readonly quorum?:
+    | {
+        readonly needed: number
+        readonly acks: number
+        readonly replicas: number
+        readonly refusals?: readonly ReplicaRefusal[]
+      }
+    | undefined
 }
 
 export type WriteMessage = Head & {
@@ -755,6 +763,8 @@ function readForward(reader: ByteReader, head: Head): ForwardMessage | undefined
   }
 }
 
+const hasRefusalsBit = 0x80
+
 function writeFailure(writer: ByteWriter, failure: PeerFailure | undefined): void {
   const code = failure?.code ?? ''
   writer.u8(code.length)
@@ -764,7 +774,14 @@ function writeFailure(writer: ByteWriter, failure: PeerFailure | undefined): voi
   writer.u8(OutcomeNumber[failure.outcome])
   writer.u8(needed)
   writer.u8(acks)
-  writer.u8(replicas)
+  const refusals = failure.quorum?.refusals
+  writer.u8(replicas | (refusals === undefined ? 0 : hasRefusalsBit))
+  if (refusals === undefined) return
+  writer.u8(refusals.length)
+  for (const refusal of refusals) {
+    writer.text(refusal.node)
+    writer.text(refusal.code)
+  }
 }
 
 /**
@@ -779,7 +796,15 @@ function readFailure(reader: ByteReader): PeerFailure | undefined | null {
   const quorum = { needed: reader.u8(), acks: reader.u8(), replicas: reader.u8() }
   if (code === undefined || outcome > OutcomeNumber.unknown) return null
   const failure = { code: isErrorCode(code) ? code : 'INTERNAL', outcome: outcomeOf(outcome) }
-  return quorum.needed === 0 ? failure : { ...failure, quorum }
+  if (quorum.needed === 0) return failure
+  if ((quorum.replicas & hasRefusalsBit) === 0) return { ...failure, quorum }
+  const refusals: ReplicaRefusal[] = []
+  for (let left = reader.u8(); left > 0; left--) {
+    const [node, refused] = [reader.text(texts, nameBytesMax), reader.text(texts, nameBytesMax)]
+    if (node === undefined || refused === undefined || !isErrorCode(refused)) return null
+    refusals.push({ node, code: refused })
+  }
+  return { ...failure, quorum: { ...quorum, replicas: quorum.replicas & ~hasRefusalsBit, refusals } }
 }
 
 function isErrorCode(code: string): code is ErrorCode {

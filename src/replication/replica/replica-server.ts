@@ -8,7 +8,7 @@ import { partitionOfKey } from '../../cluster/slots.ts'
 import { CompareVerb } from '../../shard/command.ts'
 import { ActorRegistry } from '../../versions/actor-registry.ts'
 import { digest } from '../../versions/version-set.ts'
-import { bucketNotHere, decodedSet, isTransient, wrongEpoch } from '../quorum.ts'
+import { bucketNotHere, decodedSet, isTransient, type ReplicaRefusal, wrongEpoch } from '../quorum.ts'
 import type { Bucket, Callback, Receipt } from '../requests.ts'
 import type { HintCredit } from './hint-credit.ts'
 import { type LocalShards, upTo } from './local-shards.ts'
@@ -43,6 +43,8 @@ export type ReplicaServerOptions = {
   readonly credit: HintCredit
   /** Called if another node needs a partition that lost data here. It is then compared at once. */
   readonly repairFirst: (partition: number) => void
+  /** Learns of partitions with a key that is too large for this node. */
+  readonly oversized?: { note(partition: number): void }
   /** Returns how many times this node dropped a partition in this run. */
   readonly dropsOf: (partition: number) => number
   /**
@@ -88,7 +90,9 @@ export class ReplicaServer {
     const { requestId, bucketId, key, set, lastWriteWins, durability, hintFor } = message
     const isHandoff = call.purpose === 'handoff'
     const ended = isHandoff ? this.#options.credit.begin(from) : undefined
-    const reply = (error: SunwiseError | undefined, merged?: MergeReply): void =>
+    const partition = partitionOfKey(key)
+    const reply = (error: SunwiseError | undefined, merged?: MergeReply): void => {
+      if (error?.code === 'VERSION_SET_TOO_LARGE') this.#options.oversized?.note(partition)
       this.#reply(from, {
         type: 'writeReply',
         requestId,
@@ -101,7 +105,7 @@ export class ReplicaServer {
         credit: ended?.(error === undefined || isTransient(error)) ?? 0,
         hasOthers: !isHandoff && merged?.hasOthers === true,
       })
-    const partition = partitionOfKey(key)
+    }
     const refusal = this.#refusal(message, partition)
     if (refusal !== undefined) return reply(refusal)
     // The key of a late hint may have been deleted long ago. A replica that lost data cannot tell.
@@ -247,7 +251,9 @@ function notCompared(partition: number): SunwiseError {
 
 /** Converts an error for a message to another node. */
 function failureOf({ code, outcome, extra }: SunwiseError): PeerFailure {
-  const { needed, acks, replicas } = extra ?? {}
+  const { needed, acks, replicas, refusals } = extra ?? {}
   const isOfQuorum = typeof needed === 'number' && typeof acks === 'number' && typeof replicas === 'number'
-  return isOfQuorum ? { code, outcome, quorum: { needed, acks, replicas } } : { code, outcome }
+  if (!isOfQuorum) return { code, outcome }
+  const refused = refusals === undefined ? {} : { refusals: refusals as readonly ReplicaRefusal[] }
+  return { code, outcome, quorum: { needed, acks, replicas, ...refused } }
 }

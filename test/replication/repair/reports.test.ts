@@ -28,6 +28,7 @@ class Rig {
         epoch,
         dataBytes: 0,
         diskFreeBytes: 0,
+        problems: [],
         leftOver: nothingLeft,
         lost: nothingLeft,
         waits: [],

@@ -17,6 +17,13 @@ function ring(seed: string): { sim: RingSim; client: RingClient } {
   return { sim, client }
 }
 
+/** Makes a node refuse all data, as with a full disk. */
+function fill({ node: { localShards } }: SimNode): void {
+  const refusal = new SunwiseError('DISK_FULL', 'Refused by the test', { outcome: 'none' })
+  localShards.merge = (...asked) => asked[6](refusal, undefined)
+  localShards.write = (_asked, _timeoutMs, done) => done(refusal, undefined)
+}
+
 /** Reads at every node. Checks the value and the duration. */
 function readEverywhere(sim: RingSim, client: RingClient, value: string, withinMs: number): void {
   for (const at of sim.nodes) {
@@ -31,14 +38,38 @@ test('Coordinator: a read succeeds when a replica with a full disk missed the wr
     const { sim, client } = ring(`full ${place}`)
     client.put(sim.nodes[0]!, 'key', 'before', { w: 'all' })
     const full = sim.replicasOf('key')[place]!
-    const refusal = new SunwiseError('DISK_FULL', 'Refused by the test', { outcome: 'none' })
-    const { localShards } = full.node
-    localShards.merge = (...asked) => asked[6](refusal, undefined)
-    localShards.write = (_asked, _timeoutMs, done) => done(refusal, undefined)
+    fill(full)
     client.put(sim.nodes[0]!, 'key', 'after', { context: client.get(sim.nodes[0]!, 'key').context })
     assert.equal(client.held(full, 'key'), 'before')
     readEverywhere(sim, client, 'after', 300)
   }
+})
+
+test('Coordinator: with two full disks a write names them, and reads go on', () => {
+  const { sim, client } = ring('two full')
+  client.put(sim.nodes[0]!, 'key', 'before', { w: 'all' })
+  const [first, free, third] = sim.replicasOf('key') as [SimNode, SimNode, SimNode]
+  fill(first)
+  fill(third)
+  for (const at of sim.nodes) {
+    let error: SunwiseError | undefined
+    at.act(({ coordinator }) =>
+      coordinator.put(sim.bucket, Buffer.from('key'), Buffer.from('failed'), {}, (failure) => {
+        error = failure
+      }),
+    )
+    assert.ok(sim.passUntil(() => error !== undefined, 10_000))
+    assert.deepEqual([error!.code, error!.outcome], ['QUORUM_NOT_MET', 'partial'])
+    for (const { nodeId } of [first, third])
+      assert.ok(error!.message.includes(`${nodeId} has a full disk`), error!.message)
+  }
+  assert.equal(client.held(free, 'key'), 'failed')
+  readEverywhere(sim, client, 'before', 300)
+  // No quorum can agree any more.
+  assert.deepEqual(client.values(free, 'key', 'all'), ['failed'])
+  third.kill()
+  sim.passUntilNoticed()
+  assert.deepEqual(client.values(first, 'key'), ['failed'])
 })
 
 test('Coordinator: a read does not wait for a replica that sends digests but accepts no repair', () => {

@@ -1,0 +1,54 @@
+/** What operators see of members that are not in their normal state. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { runCommandLine } from '../../../src/cli/program.ts'
+import { FakeTerminal } from '../../cli/fake-terminal.ts'
+import { problemOf } from '../../process/server-process.ts'
+import { until } from '../../wait.ts'
+import { MemberRig } from './member-rig.ts'
+
+const MiB = 1024 * 1024
+
+async function sunwise(rig: MemberRig, name: string, ...words: readonly string[]): Promise<string> {
+  const terminal = new FakeTerminal()
+  const endpoint = `http://127.0.0.1:${rig.server(name).address.port}`
+  const machinery = { startServer: () => assert.fail('No server is started') }
+  assert.equal(await runCommandLine([...words, '--endpoint', endpoint], terminal, machinery), 0, terminal.errorText)
+  return terminal.output
+}
+
+test('A node whose --value-max stops its join is named everywhere, and a restart ends the join (slow)', async () => {
+  await using rig = new MemberRig()
+  const large = { valueBytesMax: 10 * MiB, memoryBytes: 1024 * MiB }
+  const value = 'x'.repeat(9 * MiB)
+  await (await rig.start('a', [], large)).joined
+  assert.equal((await rig.ask('a', 'PUT', '/v1/kv/default/large', value)).status, 204)
+  const { nodeId } = await rig.start('b', ['a'])
+  const named = new RegExp(`${nodeId},? (which )?cannot store a key .* --value-max`)
+  await until('the task names it', async () => named.test(await sunwise(rig, 'a', 'tasks')))
+  assert.doesNotMatch(await sunwise(rig, 'a', 'tasks'), /about .* left/)
+  assert.match(await sunwise(rig, 'a', 'cluster', 'status'), named)
+  await until('it logs it', () => rig.log.some((line) => /^b: .*--value-max/.test(line)))
+  assert.match((await rig.ask('b', 'GET', '/readyz')).body.toString(), /--value-max/)
+  const { detail } = problemOf(await rig.ask('a', 'PUT', '/v1/kv/default/large', value))
+  assert.match(detail, new RegExp(`${nodeId} needs a higher --value-max`))
+
+  await rig.stop('b')
+  await rig.start('b', ['a'], large)
+  await until('the join ends', async () => / at rest\n/.test(await sunwise(rig, 'a', 'cluster', 'status')))
+  assert.equal((await rig.ask('b', 'GET', '/v1/kv/default/large?r=2')).body.length, value.length)
+})
+
+test('cluster status says "at rest" after "cluster init" only when all voters are known (slow)', async () => {
+  await using rig = new MemberRig()
+  const names = ['a', 'b', 'c']
+  await Promise.all(names.map((name) => rig.start(name, names)))
+  assert.equal((await rig.ask('a', 'POST', '/v1/cluster/init')).status, 200)
+  await until('it has a topology', async () => (await rig.ask('a', 'GET', '/v1/cluster')).status === 200)
+  let status = ''
+  await until('it is at rest', async () => {
+    status = await sunwise(rig, 'a', 'cluster', 'status')
+    return status.includes('at rest')
+  })
+  assert.equal(status.match(/ up +yes /g)?.length, 3, status)
+})
