@@ -21,7 +21,7 @@ import type {
 /** Maps option names from HTTP, the command line and other stores to ours, for suggestions. */
 const elsewhere = { deadline: 'timeoutMs', timeout: 'timeoutMs', ttl: 'ttlMs' }
 const call = { timeoutMs: true, signal: true } as const
-const write = { ...call, w: true, sloppy: true, durability: true } as const
+const write = { ...call, r: true, w: true, sloppy: true, durability: true } as const
 const value = { ttlMs: true, contentType: true } as const
 const preconditions = { context: true, ifMatch: true } as const
 const remove = { ...write, ...preconditions } as const
@@ -30,7 +30,7 @@ export const optionsOfGet = new OptionNames<GetOptions>({ ...call, r: true }, el
 export const optionsOfPut = new OptionNames<PutOptions>({ ...remove, ...value, ifNoneMatch: true }, elsewhere)
 export const optionsOfDelete = new OptionNames<DeleteOptions>(remove, elsewhere)
 export const optionsOfUpdate = new OptionNames<UpdateOptions>({ ...write, ...value }, elsewhere)
-export const optionsOfBatch = new OptionNames<BatchOptions>({ ...write, r: true }, elsewhere)
+export const optionsOfBatch = new OptionNames<BatchOptions>(write, elsewhere)
 export const optionsOfList = new OptionNames<ListOptions>(
   { ...call, r: true, prefix: true, limit: true, values: true },
   elsewhere,

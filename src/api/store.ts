@@ -57,6 +57,11 @@ export type GetOptions = CallOptions & {
 }
 
 export type WriteOptions = CallOptions & {
+  /**
+   * Replicas that must answer if the call has to read first, as `update` and preconditions do.
+   * Default: the bucket's setting.
+   */
+  readonly r?: QuorumLevel
   /** Replicas that must have the write. Default: the bucket's setting. */
   readonly w?: QuorumLevel
   /**

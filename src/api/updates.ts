@@ -11,6 +11,7 @@ import type {
   CallOptions,
   DeleteOptions,
   Entry,
+  GetOptions,
   Key,
   Merge,
   PutOptions,
@@ -43,7 +44,7 @@ export type UpdatePutOptions = PutOptions & { readonly expiresAtMs?: number }
 export type UpdatedBucket = {
   readonly name: string
   /** Reads a key. Also returns the context of a deleted key. */
-  find(key: Key, options: CallOptions): Promise<Found>
+  find(key: Key, options: GetOptions): Promise<Found>
   /** Writes a value. Retries only if the previous attempt certainly changed nothing. */
   put(key: Key, value: Uint8Array, options: UpdatePutOptions): Promise<Written>
   delete(key: Key, options: DeleteOptions): Promise<Written>
@@ -82,7 +83,7 @@ export class Updates {
     let conflict: SunwiseError | undefined
     for (let attempt = 1; ; attempt++) {
       const beganMs = performance.now()
-      const found = await bucket.find(ownKey, call())
+      const found = await bucket.find(ownKey, { ...call(), ...(write.r === undefined ? {} : { r: write.r }) })
       const readMs = performance.now() - beganMs
       const values = found.values.map((value) => new ValueAnswer(value))
       const merged = await turn.duringMerge(() => settledBy(deadline, signal, merge(values)))

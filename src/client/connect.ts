@@ -292,7 +292,7 @@ class ClientBucket implements Bucket {
       const http = this.#http
       const bucket = {
         name: this.name,
-        find: (own: Key, call: CallOptions) => http.get(bytesOfKey(own), call),
+        find: (own: Key, call: GetOptions) => http.get(bytesOfKey(own), call),
         put: async (own: Key, value: Uint8Array, wanted: UpdatePutOptions) =>
           new WrittenAnswer(await http.put(bytesOfKey(own), value, withTags(wanted))),
         delete: async (own: Key, wanted: DeleteOptions) =>

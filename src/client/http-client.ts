@@ -92,6 +92,7 @@ export type BatchCallOptions = CallOptions & {
 }
 
 export type WriteCallOptions = CallOptions & {
+  readonly r?: QuorumLevel
   readonly w?: QuorumLevel
   readonly durability?: Durability
   /** The context of an earlier answer. Opaque. */
@@ -285,11 +286,12 @@ export class HttpClient {
   }
 
   async put(key: string | Uint8Array, value: Uint8Array, options: PutOptions = {}): Promise<ClientReceipt> {
-    const { w, durability, ttlMs: ttl } = options
+    const { r, w, durability, ttlMs: ttl } = options
     const timeout = durationOf(options.timeoutMs ?? this.#timeoutMs)
     const reply = await this.#call({
       method: 'PUT',
       path: this.#keyTarget('kv', key, {
+        r,
         w,
         durability,
         ttl: ttlOf(ttl),
@@ -311,11 +313,11 @@ export class HttpClient {
 
   /** Deletes `key`. Succeeds if it does not exist. */
   async delete(key: string | Uint8Array, options: WriteCallOptions = {}): Promise<ClientReceipt> {
-    const { w, durability } = options
+    const { r, w, durability } = options
     const timeout = durationOf(options.timeoutMs ?? this.#timeoutMs)
     const reply = await this.#call({
       method: 'DELETE',
-      path: this.#keyTarget('kv', key, { w, durability, timeout, sloppy: choiceOf(options.sloppy), receipt: 1 }),
+      path: this.#keyTarget('kv', key, { r, w, durability, timeout, sloppy: choiceOf(options.sloppy), receipt: 1 }),
       headers: writeHeaders(options),
       isRead: false,
       isRepeatable: options.isRepeatable,

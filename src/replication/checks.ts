@@ -23,6 +23,7 @@ export function checkWrite(
   return (
     checkKey(key) ??
     checkCall(options.w, bucket, 'w', options.timeoutMs) ??
+    checkLevel(options.r ?? 'one', bucket.n, bucket.n, 'r') ??
     checkContentType(options.contentType ?? '') ??
     checkTtl(options) ??
     checkIfMatch(options.ifMatch)

@@ -61,6 +61,8 @@ export type BatchOptions = {
 }
 
 export type WriteOptions = {
+  /** Replicas that must answer if the write has to read first (prior-reads.ts). */
+  readonly r?: QuorumLevel | undefined
   readonly w?: QuorumLevel | undefined
   /**
    * Whether other nodes may take the write for replicas that are down. Undefined: the bucket's

@@ -129,7 +129,7 @@ export class LocalBucket implements Bucket {
     optionsOfUpdate.check(options)
     const bucket = {
       name: this.name,
-      find: (own: Key, call: CallOptions) => this.#find(own, call),
+      find: (own: Key, call: GetOptions) => this.#find(own, call),
       put: (own: Key, value: Uint8Array, given: UpdatePutOptions) =>
         this.#write(given, () =>
           this.#putting(own, value, { ...writeOptionsOf(own, given), expiresAtMs: given.expiresAtMs }),

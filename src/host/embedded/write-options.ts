@@ -32,6 +32,7 @@ export function writeOptionsOf(key: Key, options: PutOptions): WriteOptions {
   const { context, ifMatch } = options
   return {
     ownsKey,
+    r: options.r,
     w: options.w,
     sloppy: options.sloppy,
     timeoutMs: options.timeoutMs,

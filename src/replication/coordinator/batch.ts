@@ -156,9 +156,16 @@ class Batch {
 
   /** Returns the write's own options, with those of the batch as defaults. */
   #writeOptions(own: WriteOptions, timeoutMs: number | undefined): WriteOptions {
-    const { w, sloppy, durability } = this.#options
-    if (w === undefined && sloppy === undefined && durability === undefined && timeoutMs === undefined) return own
-    return { ...own, w: own.w ?? w, sloppy: own.sloppy ?? sloppy, durability: own.durability ?? durability, timeoutMs }
+    const { r, w, sloppy, durability } = this.#options
+    if ((r ?? w ?? sloppy ?? durability ?? timeoutMs) === undefined) return own
+    return {
+      ...own,
+      r: own.r ?? r,
+      w: own.w ?? w,
+      sloppy: own.sloppy ?? sloppy,
+      durability: own.durability ?? durability,
+      timeoutMs,
+    }
   }
 
   #read(answer: ReadAnswer): BatchResult {

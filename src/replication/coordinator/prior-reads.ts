@@ -8,6 +8,8 @@
  * context with a dot   The write replaces the client's last write (version-set.ts: shownToWriter).
  *                      A quorum is read if this node lacks that write.
  *
+ * If no quorum answers and R is one, one replica is enough for the last two as well.
+ *
  * The result is merged into this node's replica, and the write continues as usual. All other writes
  * need no read.
  */
@@ -49,7 +51,7 @@ export type PriorReadsOptions = {
 
 /** The parts of a write that decide what it depends on. */
 type Dependent = Pick<ForwardMessage, 'operation' | 'key' | 'context' | 'ifMatch' | 'ifNoneMatch'> &
-  Pick<ForwardMessage, 'durability' | 'sloppy'>
+  Pick<ForwardMessage, 'durability' | 'sloppy' | 'r'>
 
 /** The write may continue if `error` is undefined. */
 type Done = (error: SunwiseError | undefined) => void
@@ -81,7 +83,7 @@ export class PriorReads {
       if (request.context === undefined) return read()
       return this.#findDot(bucket, request, deadlineMs, (error, isHere) => (isHere === false ? read() : done(error)))
     }
-    this.#options.reads.read(bucket, request.key, bucket.r, deadlineMs, (error, found) => {
+    this.#options.reads.read(bucket, request.key, request.r ?? bucket.r, deadlineMs, (error, found) => {
       if (found !== undefined) this.#merge(bucket, request, found.set, deadlineMs, done)
       else done(error)
     })
@@ -109,10 +111,12 @@ export class PriorReads {
     const nowMs = clock.monotonicMs()
     // After a data loss, the read must not wait for this replica to be refilled.
     const isLost = replicas.own.isResyncing(partitionOfKey(request.key))
+    const r = request.r ?? bucket.r
     const read: Callback<Found> = (error, found) => {
       if (found !== undefined) this.#merge(bucket, request, found.set, deadlineMs, done)
-      // Any other replica may have the versions.
-      else if (isLost && level !== 1) this.#readReplaced(bucket, request, 1, deadlineMs, done)
+      // After a loss, any other replica may have the versions.
+      else if ((isLost || r === 'one' || r === 1) && level !== 1)
+        this.#readReplaced(bucket, request, 1, deadlineMs, done)
       // The delete would miss versions that this node lacks. With "last write wins" its timestamp
       // still deletes them.
       else if (request.operation === 'delete' && !((request.sloppy ?? bucket.sloppy) && bucket.conflict === 'lww'))

@@ -257,6 +257,7 @@ export class Quorums {
       durability: options.durability,
       sloppy: options.sloppy,
       level: options.w,
+      r: options.r,
     }
     this.#routeWrite(bucket, request, this.#deadline(options.timeoutMs), [], done)
   }

@@ -30,7 +30,8 @@
  *   20 u32 bucketId   24 u8 operation: 1 put, 2 delete; plus 4 if expiresAtMs follows
  *   25 u8 flags: 1 context, 2 ifMatch any, 4 ifMatch, 8 ifNoneMatch, 16 ttl, 32 durability,
  *      64 sloppy, 128 not sloppy
- *   26 u8 level   27 u8 durability   28 key | value | content type | (1) context
+ *   26 u8 levels: w in the low four bits, r in the high ones
+ *   27 u8 durability   28 key | value | content type | (1) context
  *      | (4) u8 count, count x { u32 low, u32 high } | (16) u64 ttlMs, 0: none
  *      | u64 expiresAtMs
  * 6 forwardReply
@@ -178,6 +179,8 @@ export type ForwardMessage = Head & {
   readonly durability: Durability | undefined
   readonly sloppy: boolean | undefined
   readonly level: QuorumLevel | undefined
+  /** Level of the read before the write. Default: the bucket's. */
+  readonly r?: QuorumLevel | undefined
 }
 export type ForwardReplyMessage = Head & {
   readonly type: 'forwardReply'
@@ -696,7 +699,7 @@ function writeForward(writer: ByteWriter, message: Omit<ForwardMessage, 'request
       (sloppy === true ? ForwardFlag.sloppy : 0) |
       (sloppy === false ? ForwardFlag.strict : 0),
   )
-  writer.u8(levelNumber(message.level))
+  writer.u8(levelNumber(message.level) | (levelNumber(message.r) << 4))
   writer.u8(durability === undefined ? 0 : DurabilityNumber[durability])
   writer.bytes(message.key)
   writer.bytes(message.value)
@@ -714,15 +717,20 @@ function writeForward(writer: ByteWriter, message: Omit<ForwardMessage, 'request
   if (expiresAtMs !== undefined) writer.u64(expiresAtMs)
 }
 
+/** 4 would mean a level of 0 replicas. */
+function isLevelCode(code: number): boolean {
+  return code !== 4 && code <= 4 + Limits.replicasMax
+}
+
 function readForward(reader: ByteReader, head: Head): ForwardMessage | undefined {
   const bucketId = reader.u32()
   const operationCode = reader.u8()
   const operation = operations[(operationCode & ~expiryBit) - 1]
   const flags = reader.u8()
-  const levelCode = reader.u8()
+  const levels = reader.u8()
+  const [levelCode, readCode] = [levels & 15, levels >>> 4]
   const durabilityCode = reader.u8()
-  // 4 would mean a level of 0 replicas.
-  if (operation === undefined || levelCode === 4 || levelCode > 4 + Limits.replicasMax) return undefined
+  if (operation === undefined || !isLevelCode(levelCode) || !isLevelCode(readCode)) return undefined
   const durability = (flags & ForwardFlag.durability) !== 0 ? durabilityOf(durabilityCode) : undefined
   if ((flags & ForwardFlag.durability) !== 0 ? durability === undefined : durabilityCode !== 0) return undefined
   const key = reader.view()
@@ -760,6 +768,7 @@ function readForward(reader: ByteReader, head: Head): ForwardMessage | undefined
     durability,
     sloppy: (flags & ForwardFlag.sloppy) !== 0 ? true : (flags & ForwardFlag.strict) !== 0 ? false : undefined,
     level: levelOfNumber(levelCode),
+    ...(readCode === 0 ? {} : { r: levelOfNumber(readCode) }),
   }
 }
 

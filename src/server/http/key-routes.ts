@@ -70,6 +70,7 @@ function writeOptionsOf(
     ifNoneMatch = '*'
   }
   return {
+    r: query.r,
     w: query.w,
     sloppy: query.sloppy,
     timeoutMs: query.timeoutMs,

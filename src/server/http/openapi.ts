@@ -21,7 +21,7 @@ const ttl = { oneOf: [duration, { const: 'none' }] }
 const ref = (name: SchemaName | 'Problem'): Json => ({ $ref: `#/components/schemas/${name}` })
 
 const queryParameters: Readonly<Record<QueryName, { readonly schema: Json; readonly description: string }>> = {
-  r: { schema: quorum, description: 'Replicas that must answer a read' },
+  r: { schema: quorum, description: 'Replicas that must answer a read, also the one that checks a precondition' },
   w: { schema: quorum, description: 'Replicas that must acknowledge a write' },
   ttl: {
     schema: ttl,

@@ -156,7 +156,7 @@ export const putKeyRoute = {
   path: '/v1/kv/{bucket}/{key}',
   tag: 'keys',
   summary: 'Writes the body as the value',
-  query: ['w', 'sloppy', 'ttl', 'expiresAtMs', 'timeout', 'durability', 'key64', 'receipt'],
+  query: ['w', 'r', 'sloppy', 'ttl', 'expiresAtMs', 'timeout', 'durability', 'key64', 'receipt'],
   fields: ['Sunwise-Context', 'Sunwise-Session', 'If-Match', 'If-None-Match', 'Content-Type', 'Prefer'],
   body: { required: false, content: { '*/*': 'Bytes' } },
   answers: {
@@ -176,7 +176,7 @@ export const deleteKeyRoute = {
   path: '/v1/kv/{bucket}/{key}',
   tag: 'keys',
   summary: 'Deletes a key. Deleting an absent key succeeds',
-  query: ['w', 'sloppy', 'timeout', 'durability', 'key64', 'receipt'],
+  query: ['w', 'r', 'sloppy', 'timeout', 'durability', 'key64', 'receipt'],
   fields: ['Sunwise-Context', 'Sunwise-Session', 'If-Match', 'If-None-Match'],
   answers: { 204: { description: 'Deleted, or the key did not exist', fields: versionFields } },
   errors: writeErrors,

@@ -19,10 +19,11 @@ async function sunwise(rig: MemberRig, name: string, ...words: readonly string[]
 
 test('A node whose --value-max stops its join is named everywhere, and a restart ends the join (slow)', async () => {
   await using rig = new MemberRig()
-  const large = { valueBytesMax: 10 * MiB, memoryBytes: 1024 * MiB }
-  const value = 'x'.repeat(9 * MiB)
+  const large = { valueBytesMax: 8 * MiB, memoryBytes: 512 * MiB }
+  const path = '/v1/kv/default/large?timeout=60s'
+  const value = 'x'.repeat(8 * MiB)
   await (await rig.start('a', [], large)).joined
-  assert.equal((await rig.ask('a', 'PUT', '/v1/kv/default/large', value)).status, 204)
+  assert.equal((await rig.ask('a', 'PUT', path, value)).status, 204)
   const { nodeId } = await rig.start('b', ['a'])
   const named = new RegExp(`${nodeId},? (which )?cannot store a key .* --value-max`)
   await until('the task names it', async () => named.test(await sunwise(rig, 'a', 'tasks')))
@@ -30,13 +31,13 @@ test('A node whose --value-max stops its join is named everywhere, and a restart
   assert.match(await sunwise(rig, 'a', 'cluster', 'status'), named)
   await until('it logs it', () => rig.log.some((line) => /^b: .*--value-max/.test(line)))
   assert.match((await rig.ask('b', 'GET', '/readyz')).body.toString(), /--value-max/)
-  const { detail } = problemOf(await rig.ask('a', 'PUT', '/v1/kv/default/large', value))
+  const { detail } = problemOf(await rig.ask('a', 'PUT', path, value))
   assert.match(detail, new RegExp(`${nodeId} needs a higher --value-max`))
 
   await rig.stop('b')
   await rig.start('b', ['a'], large)
   await until('the join ends', async () => / at rest\n/.test(await sunwise(rig, 'a', 'cluster', 'status')))
-  assert.equal((await rig.ask('b', 'GET', '/v1/kv/default/large?r=2')).body.length, value.length)
+  assert.equal((await rig.ask('b', 'GET', `${path}&r=2`)).body.length, value.length)
 })
 
 test('cluster status says "at rest" after "cluster init" only when all voters are known (slow)', async () => {

@@ -183,7 +183,7 @@ test('runBatch() applies the options of the batch unless an operation sets its o
   ]
   const levels = { r: 'all', w: 2, sloppy: true, durability: 'os', timeoutMs: 50 } as const
   runBatch(coordinator, new SimClock(), operations, levels, (error) => assert.equal(error, undefined))
-  const common = { sloppy: true, durability: 'os', timeoutMs: 50 }
+  const common = { r: 'all', sloppy: true, durability: 'os', timeoutMs: 50 }
   assert.deepEqual(seen, [
     { key: 'a', r: 'all', timeoutMs: 50 },
     { key: 'b', w: 'one', contentType: 'text/plain', ...common },

@@ -57,11 +57,12 @@ const messages: readonly ReportMessage[] = [
 
 test('encodeReportMessage() is part of the protocol between nodes: its bytes never change', () => {
   const hex = [
-    '02 01 05000000',
-    '02 02 ffffffff',
-    `02 03 06000000 01000000 ${'00'.repeat(8 + 8 + 16 + 16 + 3 + 16 + 16 + 12 + 1)}`,
+    '03 01 05000000',
+    '03 02 ffffffff',
+    `03 03 06000000 01000000 ${'00'.repeat(8 + 8 + 1 + 16 + 16 + 3 + 16 + 16 + 12 + 1)}`,
     [
-      '02 03 07000000 07000000 0000000000010000 0300000000000000', // epoch, bytes, free bytes
+      '03 03 07000000 07000000 0000000000010000 0300000000000000', // epoch, bytes, free bytes
+      '05', // a full disk, and a key that is too large
       '05000000 0c000000 0200000000000000', // 5 of 12 partitions left over
       '06000000 0e000000 0400000000000000', // 6 of 14 that lost data
       '01 aa00000000000000 02', // it waits for the data of one

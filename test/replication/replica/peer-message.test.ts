@@ -420,12 +420,13 @@ test("decodePeerMessage() takes no message about a bucket that is another node's
   assert.deepEqual(isTaken(0xffff_ffff), [false, false, false])
 })
 
-test('A forwarded put carries its time of expiry', () => {
+test('A forwarded put carries its time of expiry and its read level', () => {
   const head = { ...standing, type: 'forward', requestId: 1, timeoutMs: 1, bucketId: 1, operation: 'put' } as const
   const value = { key: Uint8Array.of(1), value: Uint8Array.of(2), contentType: '', expiresAtMs: 1_790_000_000_000 }
   const nothing = { context: undefined, ifMatch: undefined, ifNoneMatch: false, ttlMs: undefined }
   const forward = { ...head, ...value, ...nothing, durability: undefined, sloppy: undefined, level: undefined }
-  assert.deepEqual(decodePeerMessage(encodePeerMessage(forward)), forward)
+  for (const each of [forward, { ...forward, level: 5, r: 'one' } as const])
+    assert.deepEqual(decodePeerMessage(encodePeerMessage(each)), each)
 })
 
 test('decodePeerMessage() refuses a forwarded request with level 0', () => {

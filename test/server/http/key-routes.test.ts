@@ -234,9 +234,10 @@ test('A failed precondition returns 412 with the current ETag', async () => {
 
 test('TTL, quorum, timeout and durability parameters reach the coordinator unchanged', async () => {
   await using harness = await Harness.start()
-  const written = await harness.call('PUT', '/v1/kv/default/k?w=all&ttl=30s&timeout=250ms&durability=os', { body: 'v' })
+  const written = await harness.call('PUT', '/v1/kv/default/k?r=1&w=all&ttl=30s&timeout=250ms&durability=os', { body: 'v' })
   assert.equal(written.headers['sunwise-expires'], String(harness.coordinator.nowMs + 30_000))
   assert.deepEqual(harness.coordinator.lastOptions, {
+    r: 1,
     w: 'all',
     timeoutMs: 250,
     context: undefined,
@@ -289,7 +290,7 @@ test('Out-of-range parameters are refused with specific codes and write nothing'
     ['durability=maybe', 'BAD_REQUEST'],
     ['key64=yes', 'BAD_REQUEST'],
     ['w=1&w=1', 'BAD_REQUEST'],
-    ['r=1', 'BAD_REQUEST'],
+    ['siblings=1', 'BAD_REQUEST'],
     ['__proto__=1', 'BAD_REQUEST'],
     ['constructor=1', 'BAD_REQUEST'],
     ['w=1&', 'BAD_REQUEST'],
