@@ -16,11 +16,8 @@ export function checkWrite(
   value: Uint8Array,
   options: WriteOptions,
 ): SunwiseError | undefined {
-  if (value.length > bucket.valueBytesMax) {
-    const message = `Cannot store a value of ${value.length} bytes: bucket "${bucket.name}" takes at most ${bucket.valueBytesMax}`
-    return new SunwiseError('VALUE_TOO_LARGE', message, { extra: { limit: bucket.valueBytesMax } })
-  }
   return (
+    checkValue(bucket, value) ??
     checkKey(key) ??
     checkCall(options.w, bucket, 'w', options.timeoutMs) ??
     checkLevel(options.r ?? 'one', bucket.n, bucket.n, 'r') ??
@@ -28,6 +25,12 @@ export function checkWrite(
     checkTtl(options) ??
     checkIfMatch(options.ifMatch)
   )
+}
+
+export function checkValue(bucket: Bucket, value: Uint8Array): SunwiseError | undefined {
+  if (value.length <= bucket.valueBytesMax) return undefined
+  const message = `Cannot store a value of ${value.length} bytes: bucket "${bucket.name}" takes at most ${bucket.valueBytesMax}`
+  return new SunwiseError('VALUE_TOO_LARGE', message, { extra: { limit: bucket.valueBytesMax } })
 }
 
 export function checkList(bucket: Bucket, { r, timeoutMs, limit, prefix }: ListOptions): SunwiseError | undefined {

@@ -25,7 +25,7 @@ import type { Clock, Random } from '../../env.ts'
 import { ActorRegistry } from '../../versions/actor-registry.ts'
 import type { ContextEntry } from '../../versions/context.ts'
 import { encodeSet } from '../../versions/set-codec.ts'
-import { parseETags } from '../checks.ts'
+import { checkValue, parseETags } from '../checks.ts'
 import {
   checkLevel,
   isTransient,
@@ -102,6 +102,7 @@ const replicaErrors: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   'STORE_FULL',
   'SHARD_UNAVAILABLE',
   'CLOCK_UNSURE',
+  'VALUE_TOO_LARGE',
 ])
 
 /**
@@ -394,6 +395,9 @@ export class Quorums {
         written && { set: encodeSet(written.set, this.actors), receipt: written.receipt, place: written.place ?? 0 },
       )
     if (ageMs >= timeoutMs) return answer(tooLate(), undefined)
+    // This node may have a lower --value-max than the sender.
+    const problem = checkValue(bucket, message.value)
+    if (problem !== undefined) return answer(problem, undefined)
     const deadlineMs = this.#options.clock.monotonicMs() + timeoutMs - ageMs
     const writers = nodesOf(this.#options.routing().writersOf(partitionOfKey(key), bucket.n))
     if (!writers.includes(this.#options.self)) return answer(wrongEpoch(), undefined)

@@ -234,7 +234,9 @@ test('A failed precondition returns 412 with the current ETag', async () => {
 
 test('TTL, quorum, timeout and durability parameters reach the coordinator unchanged', async () => {
   await using harness = await Harness.start()
-  const written = await harness.call('PUT', '/v1/kv/default/k?r=1&w=all&ttl=30s&timeout=250ms&durability=os', { body: 'v' })
+  const written = await harness.call('PUT', '/v1/kv/default/k?r=1&w=all&ttl=30s&timeout=250ms&durability=os', {
+    body: 'v',
+  })
   assert.equal(written.headers['sunwise-expires'], String(harness.coordinator.nowMs + 30_000))
   assert.deepEqual(harness.coordinator.lastOptions, {
     r: 1,

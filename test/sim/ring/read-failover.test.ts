@@ -72,6 +72,14 @@ test('Coordinator: with two full disks a write names them, and reads go on', () 
   assert.deepEqual(client.values(first, 'key'), ['failed'])
 })
 
+test('Coordinator: a replica with a lower limit for values lets the next one coordinate a write', () => {
+  const { sim, client } = ring('lower limit')
+  const [low, next] = sim.replicasOf('key') as [SimNode, SimNode]
+  Object.assign(low.node.bucket(sim.bucket.id)!, { valueBytesMax: 1 })
+  low.node.localShards.write = () => assert.fail('It must not apply its own limit for siblings')
+  assert.equal(client.put(next, 'key', 'value').receipt.nodes![0]!.node, next.nodeId)
+})
+
 test('Coordinator: a read does not wait for a replica that sends digests but accepts no repair', () => {
   const { sim, client } = ring('silent')
   client.put(sim.nodes[0]!, 'key', 'before', { w: 'all' })
