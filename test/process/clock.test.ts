@@ -47,7 +47,7 @@ test('A member whose clock is 3 hours ahead keeps unexpired values and warns abo
     for (let index = 0; index < 12; index++) {
       assert.equal((await third.ask('PUT', `${path}${index}?ttl=1h`, 'Ada')).status, 204)
       const expires = (await first.ask('GET', `${path}${index}`)).headers['sunwise-expires']
-      const leftMs = new Date(expires as string).getTime() - Date.now()
+      const leftMs = Number(expires) - Date.now()
       assert.ok(leftMs > 3_000_000 && leftMs < 3_700_000, `It expires at ${expires}`)
     }
   } finally {
