@@ -47,6 +47,7 @@ import {
   encodeTimestamps,
   encodeTrackedClocks,
   isControl,
+  recordBytesMaxOf,
   type TrackedClock,
   trackedClocksBytesMax,
 } from './log-control.ts'
@@ -365,7 +366,7 @@ class SegmentWriter {
    * @throws DISK_FULL, DISK_FAILED, BAD_CONFIG if the record is too large for a segment
    */
   room(bytes: number): number {
-    if (bytes + 4096 > this.u8.length) {
+    if (bytes > recordBytesMaxOf(this.u8.length)) {
       throw new SunwiseError(
         'BAD_CONFIG',
         `Cannot redistribute the log into segments of ${this.u8.length} bytes: one key needs ${bytes} bytes; ` +

@@ -339,12 +339,13 @@ test('reshardLogs() fails with BAD_CONFIG if a record does not fit into the new 
   const from = { shards: 1, segmentBytes: 65536 }
   const disk = new SimDisk()
   const rig = openRig(disk, from, 1)
-  assert.equal(rig.put(bytesOf('large'), new Uint8Array(20_000)).error, undefined)
+  // It is smaller than a new segment, but a shard with such segments would refuse it.
+  assert.equal(rig.put(bytesOf('large'), new Uint8Array(10_000)).error, undefined)
   rig.close()
   const { error } = deal(disk, from, { shards: 1, segmentBytes: 16384 })
   assert.equal(error?.code, 'BAD_CONFIG')
   assert.match(error.message, /--value-max/)
-  assert.equal(openRig(disk, from, 1).get(bytesOf('large')).values[0]!.value.length, 20_000)
+  assert.equal(openRig(disk, from, 1).get(bytesOf('large')).values[0]!.value.length, 10_000)
 })
 
 test('reshardLogs() creates no files for empty logs', () => {
