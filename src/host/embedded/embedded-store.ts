@@ -15,6 +15,7 @@ import { ReplicaBoard } from '../../replication/replica/replica-board.ts'
 import type { Callback, DataRequests } from '../../replication/requests.ts'
 import type { ShardReader } from '../../storage/shard-reader.ts'
 import { MemberBoard } from '../member/member-board.ts'
+import { requestCollection } from '../os/garbage.ts'
 import type { PinnedDirectory } from '../os/pinned-directory.ts'
 import type { ErrorMessage, FromThread } from '../threads/messages.ts'
 import { ThreadRuntime } from '../threads/thread-runtime.ts'
@@ -46,14 +47,18 @@ type SynchronousReads = Pick<LocalReads, 'get' | 'getInto'>
 const pauseWord = new Int32Array(new SharedArrayBuffer(4))
 const pauseMs = 1
 
-export class EmbeddedStore {
+/** Everything that refers to the store's shared memory. */
+type Attached = {
   readonly runtime: ThreadRuntime
-  /** Handles asynchronous requests. */
-  readonly coordinator: DataRequests
-  /** Reads on this thread. They block it while the disk is read. */
   readonly reads: SynchronousReads
-  /** Reads on this thread that fail with NOT_RESIDENT instead of blocking it. */
   readonly promptReads: SynchronousReads
+  readonly loop: TurnLoop
+}
+
+export class EmbeddedStore {
+  /** Undefined after `close`, so that an application that keeps the store does not keep its memory. */
+  #attached: Attached | undefined
+  readonly #memoryBytes: number
   readonly nodeId: string
   /** Address where other nodes reach this one. Undefined if the store runs alone. */
   readonly peerAddress: string | undefined
@@ -61,7 +66,6 @@ export class EmbeddedStore {
   readonly recoveredRecords: number
   readonly #worker: Worker
   readonly #board: MemberBoard | undefined
-  readonly #loop: TurnLoop
   readonly #timer: NodeJS.Timeout
   #isTimerHeld = false
   #isPublishDue = false
@@ -130,7 +134,7 @@ export class EmbeddedStore {
         worker.off('message', waiting)
         worker.off('error', failed)
         worker.off('exit', ended)
-        resolve(new EmbeddedStore(worker, message, log ?? (() => {})))
+        resolve(new EmbeddedStore(worker, message, data.config.memoryBytes, log ?? (() => {})))
       }
       worker.on('message', waiting)
       signal?.addEventListener('abort', givenUp)
@@ -138,8 +142,9 @@ export class EmbeddedStore {
     })
   }
 
-  private constructor(worker: Worker, started: Started, log: (line: string) => void) {
+  private constructor(worker: Worker, started: Started, memoryBytes: number, log: (line: string) => void) {
     this.#worker = worker
+    this.#memoryBytes = memoryBytes
     this.#log = log
     this.directory = started.directory
     this.nodeId = started.nodeId
@@ -147,34 +152,34 @@ export class EmbeddedStore {
     const { seed } = started
     this.peerAddress = started.peerAddress
     const pool = new BytePool()
-    this.runtime = new ThreadRuntime(
+    const runtime = new ThreadRuntime(
       seed,
       (message) => this.#ask(message),
       (bytes) => pool.allocate(bytes),
     )
-    const { links, coordinator, bell, buckets, readers, clock } = this.runtime
+    const { links, bell, buckets, readers, clock } = runtime
     const { shards, hashSeed, member } = seed
     const common = { shards, hashSeed, epochMs: () => clock.epochMs() }
     const readerOf = (shard: number): ShardReader => readers[shard]!
-    this.promptReads = new LocalReads({ ...common, readerOf })
-    this.reads = new LocalReads({
+    let promptReads: SynchronousReads = new LocalReads({ ...common, readerOf })
+    let reads: SynchronousReads = new LocalReads({
       ...common,
-      readerOf: (shard) => this.runtime.blockingReaderOf(shard),
+      readerOf: (shard) => runtime.blockingReaderOf(shard),
       pause: () => Atomics.wait(pauseWord, 0, 0, pauseMs),
     })
     if (member !== undefined) {
       const board = new ReplicaBoard(member.replicas)
       const replicasOf = (bucketId: number): number | undefined => buckets.withId(bucketId)?.n
       const readsOf = (reads: SynchronousReads) => new MemberReads({ reads, board, shards, readerOf, replicasOf })
-      this.promptReads = readsOf(this.promptReads)
-      this.reads = readsOf(this.reads)
+      promptReads = readsOf(promptReads)
+      reads = readsOf(reads)
       const memberBoard = new MemberBoard(member.board)
       this.#board = memberBoard
       clock.follow(() => memberBoard.clockCorrectionMs)
       buckets.isCurrent = () => clock.monotonicMs() < memberBoard.currentUntilMs
     }
-    this.coordinator = coordinator
-    this.#loop = new TurnLoop(links, bell, () => (links.drain(() => true, turnMsMax) > 0 ? 'worked' : 'idle'))
+    const loop = new TurnLoop(links, bell, () => (links.drain(() => true, turnMsMax) > 0 ? 'worked' : 'idle'))
+    this.#attached = { runtime, reads, promptReads, loop }
     links.handle(
       () => {},
       this.runtime.receiveReply,
@@ -184,6 +189,12 @@ export class EmbeddedStore {
     bell.unref()
     this.#timer = setInterval(() => this.#tick(), tickMs)
     this.#timer.unref()
+    this.#watch(worker)
+    loop.schedule()
+  }
+
+  /** Not in the constructor: an error keeps the scope of the function that created it. */
+  #watch(worker: Worker): void {
     worker.on('message', (message: FromNode) => this.#receive(message))
     worker.on('error', (error) =>
       this.#fail(new SunwiseError('INTERNAL', `The node thread failed: ${String(error)}`, { cause: error })),
@@ -192,7 +203,31 @@ export class EmbeddedStore {
     // Adding the first message listener makes the worker hold the event loop again, so unref it
     // afterwards.
     worker.unref()
-    this.#loop.schedule()
+  }
+
+  /** @throws CLOSED after `close` has ended, like `coordinator`, `reads` and `promptReads` */
+  get runtime(): ThreadRuntime {
+    return this.#parts.runtime
+  }
+
+  /** Handles asynchronous requests. */
+  get coordinator(): DataRequests {
+    return this.#parts.runtime.coordinator
+  }
+
+  /** Reads on this thread. They block it while the disk is read. */
+  get reads(): SynchronousReads {
+    return this.#parts.reads
+  }
+
+  /** Reads on this thread that fail with NOT_RESIDENT instead of blocking it. */
+  get promptReads(): SynchronousReads {
+    return this.#parts.promptReads
+  }
+
+  get #parts(): Attached {
+    if (this.#attached === undefined) throw this.#failure
+    return this.#attached
   }
 
   /** The reason why the store can no longer serve. Undefined while it can. */
@@ -257,6 +292,9 @@ export class EmbeddedStore {
     } finally {
       this.#release(closedError)
       await this.#worker.terminate()
+      this.#worker.removeAllListeners()
+      this.#attached = undefined
+      requestCollection(this.#memoryBytes)
     }
   }
 
@@ -270,7 +308,7 @@ export class EmbeddedStore {
   #release(error: SunwiseError): void {
     clearInterval(this.#timer)
     this.runtime.close(error)
-    this.#loop.stop()
+    this.#parts.loop.stop()
     this.runtime.bell[Symbol.dispose]()
   }
 
@@ -291,7 +329,7 @@ export class EmbeddedStore {
     this.#isPublishDue = true
     queueMicrotask(() => {
       this.#isPublishDue = false
-      this.runtime.links.publish()
+      this.#attached?.runtime.links.publish()
     })
   }
 
@@ -323,7 +361,7 @@ export class EmbeddedStore {
       case 'startFailed':
         return
       default:
-        if (this.runtime.receive(message)) this.#loop.schedule()
+        if (this.runtime.receive(message)) this.#parts.loop.schedule()
         if (message.type === 'buckets') this.#post({ type: 'bucketsTaken', version: message.version })
     }
   }

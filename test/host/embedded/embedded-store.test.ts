@@ -11,8 +11,10 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { promisify } from 'node:util'
 import workerThreads, { type Worker } from 'node:worker_threads'
+import type { FromNode } from '../../../src/host/embedded/embedded-messages.ts'
 import type { SunwiseError } from '../../../src/index.ts'
 import { ReadPace } from '../../../src/storage/tables/read-pace.ts'
+import { until } from '../../wait.ts'
 
 const run = promisify(execFile)
 const made: Worker[] = []
@@ -184,4 +186,24 @@ test('open() refuses Deno, and time limits that are not milliseconds', async (t)
   Object.assign(globalThis, { Deno: {} })
   t.after(() => Reflect.deleteProperty(globalThis, 'Deno'))
   await assert.rejects(open(options()), { code: 'BAD_CONFIG', message: /does not run on Deno/ })
+})
+
+test('close() releases the shared memory, even if the application keeps the store (slow)', async () => {
+  const opening = open(options())
+  let memory: WeakRef<SharedArrayBuffer> | undefined
+  made.at(-1)!.on('message', (message: FromNode) => {
+    if (message.type === 'started') memory = new WeakRef(message.seed.memories[0]!.arena.slabs[0]!)
+  })
+  const store = await opening
+  await store.put('key', 'value')
+  let isFreed = false
+  // Polling `deref` would keep the buffer alive.
+  const registry = new FinalizationRegistry(() => {
+    isFreed = true
+  })
+  registry.register(memory!.deref()!, undefined)
+  await store.close()
+  await until('the memory is freed', () => isFreed, { limitMs: 30_000 })
+  assert.equal(await codeOf(store.get('key')), 'CLOSED')
+  registry.unregister(store)
 })
