@@ -288,6 +288,10 @@ test('Every command, script, flag, variable and metric that the pages name exist
     '--wait',
     '--experimental-vm-modules',
     '--experimental-strip-types',
+    '--require',
+    '--import',
+    '--loader',
+    '--inspect',
   ]
   const flags = new Set([...(await commandFlags()).values()].flatMap((own) => [...own]))
   for (const [flag] of text.matchAll(/(?<![\w-])--[a-z][a-z0-9-]+/g)) {
@@ -339,7 +343,7 @@ test('Every documented error code and header exists, and no prose mentions reser
   const prose = text.replace(sectionOf(pageWith('errors'), 'errors'), '')
   const reserved: readonly string[] = codesNotGivenYet()
   for (const [, code] of prose.matchAll(/`([A-Z]+_[A-Z_]+)`/g)) {
-    if (code!.startsWith('SUNWISE_') || code === 'NODE_COMPILE_CACHE') continue
+    if (code!.startsWith('SUNWISE_') || code!.startsWith('NODE_')) continue
     assert.ok(Object.hasOwn(ErrorTable, code!), `There is no code ${code}`)
     assert.ok(!reserved.includes(code!), `${code} is only reserved`)
   }

@@ -86,12 +86,11 @@ export async function reshard(options: ReshardOptions): Promise<LogRow> {
       ),
       ...relistLogFiles(catalog, disk, newDirectories),
     ])
-    if (salvage) await quarantine(disk, present.generation)
   }
   for (const generation of row.retired) await removeGeneration(disk, generation)
   // An interrupted attempt may have left a newer generation that was never committed.
   for (const name of disk.listNow('log')) if (Number(name) > row.generation) await removeGeneration(disk, Number(name))
-  // If salvage was interrupted after its commit, the damaged generation was not moved yet.
+  // Salvage keeps the damaged generation, if anything is left of it.
   for (const name of disk.listNow('log')) if (Number(name) < row.generation) await quarantine(disk, Number(name))
   row = { ...row, retired: [] }
   await record.putLog(row)

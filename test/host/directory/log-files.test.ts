@@ -106,6 +106,7 @@ test('Each missing or emptied log file is noticed: after a crash, a restore and 
   assert.match(await salvage(partial), /Cannot find the commit log "log\/2\/0\/00000\.wal"/)
   await using salvaged = await open({ ...options, dir: partial })
   assert.equal((await salvaged.get('key'))?.text(), 'value')
+  assert.match(await salvage(copyOf(partial, (path) => !path.endsWith('/log'))), /its writes are lost/)
 })
 
 test('A missing catalog is refused, and missing tables are reported (slow)', async () => {
