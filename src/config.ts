@@ -57,6 +57,11 @@ export const Limits = {
    * behind receives the whole topology.
    */
   topologyHistoryMax: 64,
+  /**
+   * Runs that a node remembers. A member that was away for more of its restarts cannot show it a
+   * rollback.
+   */
+  runHistoryMax: 64,
   /** Maximum size of an encoded topology. The largest valid one takes 1.1 MiB. */
   topologyBytesMax: 2 * MiB,
   /** Staged member changes that can wait for an operator to commit them. */

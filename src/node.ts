@@ -11,6 +11,7 @@ import type { HashSeed } from './base/key-hash.ts'
 import { ClockWatch } from './cluster/clock-watch.ts'
 import { decodeAdmission, encodeAdmission } from './cluster/membership/admission.ts'
 import { Membership, type MembershipParameters } from './cluster/membership/membership.ts'
+import { type BarredVoters, barredError, barredVotersOf } from './cluster/topology/barred-voters.ts'
 import { bucketInForce } from './cluster/topology/buckets.ts'
 import { Chain } from './cluster/topology/chain.ts'
 import { CatalogChainStore } from './cluster/topology/chain-store.ts'
@@ -19,7 +20,7 @@ import type { ChangeDone, TopologyChange } from './cluster/topology/proposals.ts
 import { replicasOf } from './cluster/topology/replica-sets.ts'
 import { isRetiredBucket, type Topology } from './cluster/topology/topology.ts'
 import { type Durability, Limits } from './config.ts'
-import type { Catalog, Clock, Done, Network, Random, Shards } from './env.ts'
+import type { Catalog, Clock, Network, Random, Shards } from './env.ts'
 import { CatchUp } from './replication/coordinator/catch-up.ts'
 import { Coordinator } from './replication/coordinator/coordinator.ts'
 import { Quorums } from './replication/coordinator/quorums.ts'
@@ -33,7 +34,7 @@ import { PartitionKeeper } from './replication/repair/partition-keeper.ts'
 import { RepairBudget } from './replication/repair/repair-budget.ts'
 import { RepairLedger } from './replication/repair/repair-ledger.ts'
 import { Reports } from './replication/repair/reports.ts'
-import { RollbackCheck, type RollbackVerdict } from './replication/repair/rollback-check.ts'
+import { RollbackCheck } from './replication/repair/rollback-check.ts'
 import { Transfers } from './replication/repair/transfers.ts'
 import { type PartitionRepairStatus, WorkReporter } from './replication/repair/work-report.ts'
 import { HintCredit } from './replication/replica/hint-credit.ts'
@@ -46,7 +47,14 @@ import {
   isRequest,
   refusalOf,
 } from './replication/replica/peer-message.ts'
-import { admissionMessage, Channel, type Peer, PeerNetwork, type Respond } from './replication/replica/peer-network.ts'
+import {
+  admissionMessage,
+  Channel,
+  dataBodyStart,
+  type Peer,
+  PeerNetwork,
+  type Respond,
+} from './replication/replica/peer-network.ts'
 import { RepeatedRequests } from './replication/replica/repeated-requests.ts'
 import type { ReplicaBoard } from './replication/replica/replica-board.ts'
 import { ReplicaServer } from './replication/replica/replica-server.ts'
@@ -85,14 +93,14 @@ export type NodeOptions = {
   readonly isClusterNew?: boolean
   /** Identifies the data directory. If it has changed, the catalog is a copy, which may be old. */
   readonly place?: string
+  /** Added to the log positions of the shards, if the log was rewritten. Default: 0. */
+  readonly positionOffset?: number
   /** The actor that names the writes of this run, until it is replaced. */
   readonly actor: ActorId
   /** Called if no other member knows a later write of that actor, so that it can be kept. */
   readonly trustActor: () => void
   /** Whether acknowledged writes may be lost, because they were not durable at the last stop. */
   readonly mayLackWrites?: boolean
-  /** Returns the protocol version in use with an address. Undefined: unknown or not connected. */
-  readonly protocolWith?: (address: string) => number | undefined
   /** Addresses where other members may be. */
   readonly seeds: readonly string[]
   /** Pause between two exchanges with other nodes, in milliseconds. */
@@ -119,12 +127,15 @@ export type NodeOptions = {
   readonly isCatchingUp?: () => boolean
   /** Called when this node has switched to another epoch. */
   readonly adopted?: (topology: Topology) => void
+  /** Called when a member shows that the files of this node are from an earlier time. */
+  readonly rolledBack?: () => void
   /** Called each time another node shows a different topology for the same epoch. */
   readonly forked?: (epoch: number, nodeId: string) => void
 }
 
 const incarnationKey = 'incarnation'
-const markKey = 'mark'
+/** Time in which barred voters get their votes back if all members are up. Changes wait for it. */
+const barredWaitMs = 10_000
 
 export class Node {
   readonly localShards: LocalShards
@@ -161,6 +172,8 @@ export class Node {
   #buckets: ReadonlyMap<number, Bucket> = new Map()
   /** Whether the board shows all partitions that this node may answer from. */
   #isAllShown = true
+  /** Since when barred voters block changes. Undefined: they do not. */
+  #barredSinceMs: number | undefined
   /** Number of messages from peers that could not be decoded. */
   malformed = 0
 
@@ -170,7 +183,11 @@ export class Node {
     this.#options = options
     board.clusterKey = options.clusterKey
     const nowMs = clock.monotonicMs()
-    this.#peers = new PeerNetwork({ ...options, announcedAddressOf: (other) => this.membership.addressOf(other) })
+    this.#peers = new PeerNetwork({
+      ...options,
+      progress: () => this.#rollback,
+      announcedAddressOf: (other) => this.membership.addressOf(other),
+    })
     this.membership = new Membership({
       nodeId,
       address: options.address,
@@ -232,8 +249,7 @@ export class Node {
     })
     if (options.mayLackWrites === true) this.#catchUp.markUncertain()
     const isBehind = (partition: number, nodes: readonly string[]): boolean => this.#catchUp.isBehind(partition, nodes)
-    const takesDots = (other: string): boolean => this.#peers.takesDots(other)
-    this.quorums = new Quorums({ ...common, hints: this.hints, isClockSkewed, isBehind, takesDots })
+    this.quorums = new Quorums({ ...common, hints: this.hints, isClockSkewed, isBehind })
     this.coordinator = new Coordinator({
       ...options,
       member: nodeId,
@@ -275,16 +291,22 @@ export class Node {
       self: nodeId,
       actor: options.actor,
       isActorNew: options.mayLackWrites === true,
-      mark: storedNumber(catalog, markKey),
       isNew: catalog.get('topology/topology') === undefined,
+      positionOffset: options.positionOffset ?? 0,
+      catalog,
       clock,
+      random,
       calls: this.calls,
       localShards,
       hints,
+      isUrgent: (other) => this.#peers.members.has(nodeId) && this.membership.isAlive(other),
       lacksData: () => this.#lacksData(),
-      storeMark: (mark, done) => storeNumber(catalog, markKey, mark, done),
       send: (to, bytes) => this.#peers.send(to, Channel.rollback, bytes),
-      concluded: (verdict) => this.#concludeRollback(verdict),
+      concluded: (verdict) => {
+        if (verdict === 'current') options.trustActor()
+        this.#begin()
+      },
+      rolledBack: (stored) => this.#rolledBack(stored),
     })
     const store = new CatalogChainStore(catalog)
     this.chain = new Chain({
@@ -294,8 +316,8 @@ export class Node {
       store: {
         save: (rows, done) => {
           if (rows.vote === undefined) return store.save(rows, done)
-          // The other members must learn the mark before they learn the vote.
-          this.#rollback.raiseMark((error) => (error === undefined ? store.save(rows, done) : done(error)))
+          // The other members must learn the generation before they learn the vote.
+          this.#rollback.advance((error) => (error === undefined ? store.save(rows, done) : done(error)))
         },
       },
       remembersVotes: (voters) => this.#rollback.remembersVotes(voters),
@@ -353,12 +375,15 @@ export class Node {
     )
   }
 
-  #concludeRollback(verdict: RollbackVerdict): void {
-    if (verdict === 'current') this.#options.trustActor()
-    if (verdict !== 'old') return this.#begin()
-    this.chain.forgetVotes()
+  /** Treats all data and all votes as incomplete. Calls `stored` once the catalog says so. */
+  #rolledBack(stored: () => void): void {
+    this.#options.rolledBack?.()
+    this.chain.renewAcceptor()
     // Serve nothing until the loss is in the catalog. Otherwise a restart would forget it.
-    this.#lost.addAll(() => this.#begin())
+    this.#lost.addAll(() => {
+      stored()
+      this.#begin()
+    })
     if (this.#routing === undefined) return
     this.#doubt()
     this.#retrack()
@@ -378,7 +403,22 @@ export class Node {
 
   /** Changes the topology. Calls `done` once. */
   change(apply: TopologyChange, done: ChangeDone): void {
-    this.chain.change(apply, done)
+    const barred = this.barredVoters
+    const nowMs = this.#options.clock.monotonicMs()
+    const mayWait = barred?.down.length === 0 && nowMs < (this.#barredSinceMs ?? nowMs) + barredWaitMs
+    if (barred === undefined || mayWait) this.chain.change(apply, done)
+    else done({ type: 'failed', error: barredError(barred) })
+  }
+
+  /** The barred voters, if they keep the cluster from changing. */
+  get barredVoters(): BarredVoters | undefined {
+    const { topology, barred } = this.chain
+    return topology && barredVotersOf(topology, barred, (nodeId) => this.isAlive(nodeId))
+  }
+
+  /** Starts to store what the next run needs. Call this last before a clean stop. */
+  stop(): void {
+    this.#rollback.peers.save()
   }
 
   /**
@@ -386,11 +426,10 @@ export class Node {
    * the message came on a connection.
    */
   receive(from: Peer, bytes: Uint8Array, ageMs: number, answer?: Respond): void {
+    if (bytes[0] === Channel.data) return this.#receiveData(from, bytes, ageMs)
     const nowMs = this.#options.clock.monotonicMs()
     const body = bytes.subarray(1)
     switch (bytes[0]) {
-      case Channel.data:
-        return this.#receiveData(from, body, ageMs)
       case Channel.membership:
         return this.membership.receive(from.address, body, nowMs)
       case Channel.chain:
@@ -404,6 +443,7 @@ export class Node {
       case Channel.reports:
         return this.#receiveFromMember(from, body, this.reports)
       case Channel.rollback:
+        this.#peers.remember(from)
         return this.#rollback.receive(from.nodeId, body)
       case Channel.admission:
         return this.#welcome(body, answer)
@@ -474,16 +514,19 @@ export class Node {
   }
 
   #receiveData(from: Peer, bytes: Uint8Array, ageMs: number): void {
-    const message = decodePeerMessage(bytes)
+    const message = decodePeerMessage(bytes.subarray(dataBodyStart))
     if (message === undefined) {
       this.malformed++
       return
     }
+    const progress = new ByteReader(bytes, 1, dataBodyStart)
+    this.#rollback.peers.notePosition(from.nodeId, progress.u32(), progress.u64())
     // The sender may have been told that nothing was done, so a later copy must not be applied.
     if (message.type === 'forward' && this.#repeated.isRepeated(from.nodeId, message.requestId)) return
-    if (this.#isChecking) {
+    if (this.#isChecking || !this.#rollback.admits(from.nodeId)) {
       const refusal = refusalOf(message, this.chain.topology!.epoch)
       if (refusal !== undefined) this.#peers.send(from.nodeId, Channel.data, encodePeerMessage(refusal))
+      return
     }
     if (this.#routing === undefined) return
     this.#peers.remember(from)
@@ -519,7 +562,7 @@ export class Node {
     if (routing === undefined || nodeId === undefined) return
     if (bytes[0] === Channel.catchUp) this.#catchUp.lost(nodeId)
     if (bytes[0] !== Channel.data) return
-    const message = decodePeerMessage(bytes.subarray(1))
+    const message = decodePeerMessage(bytes.subarray(dataBodyStart))
     const refusal = message === undefined ? undefined : refusalOf(message, routing.epoch)
     if (refusal !== undefined) this.calls.receive(nodeId, refusal)
   }
@@ -548,6 +591,7 @@ export class Node {
       return
     }
     this.chain.tick(nowMs)
+    this.#barredSinceMs = this.barredVoters && (this.#barredSinceMs ?? nowMs)
     if (this.#routing === undefined) {
       const { founds } = this.#options
       if (founds !== undefined && !this.#isFounding) this.#found(founds)
@@ -621,8 +665,8 @@ function storedNumber(catalog: Catalog, key: string): number {
   return stored === undefined ? 0 : new ByteReader(stored).u32()
 }
 
-function storeNumber(catalog: Catalog, key: string, value: number, done: Done = () => {}): void {
+function storeNumber(catalog: Catalog, key: string, value: number): void {
   const writer = new ByteWriter(4)
   writer.u32(value)
-  catalog.commit([{ op: 'put', key, value: writer.toBytes() }], done)
+  catalog.commit([{ op: 'put', key, value: writer.toBytes() }], () => {})
 }

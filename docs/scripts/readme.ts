@@ -131,6 +131,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   movingPartitionsMax: undefined,
   topologyChangesMax: undefined,
   topologyHistoryMax: undefined,
+  runHistoryMax: undefined,
   topologyBytesMax: undefined,
   stagedChangesMax: undefined,
   topologyChangesPendingMax: undefined,

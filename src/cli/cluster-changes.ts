@@ -1,12 +1,13 @@
 /**
- * `cluster init|add|leave|stay|replace|remove|adjust|plan|commit|clear`: changes the members of a
- * cluster. Each change is previewed first. If it has risks, it needs a confirmation, typed or given
- * by `--yes`. With `--staged`, a change is only added to the plan, for `commit`.
+ * `cluster init|add|leave|stay|replace|remove|adjust|plan|commit|clear|recover`: changes the members
+ * of a cluster. Each change is previewed first. If it has risks, it needs a confirmation, typed or
+ * given by `--yes`. With `--staged`, a change is only added to the plan, for `commit`.
  *
  * A node is given by its name, its id, a prefix of its id, or its address.
  */
 import { SunwiseError } from '../base/errors.ts'
 import type { HttpClient } from '../client/http-client.ts'
+import type { LocalChange } from '../host/directory/control-socket.ts'
 import { type CommandContext, clientOf, textOption } from './command-context.ts'
 import { blockedText, type Row, rowsOf, show } from './document.ts'
 import { formatBytes, formatCount, formatDuration } from './quantity.ts'
@@ -78,26 +79,32 @@ async function change(
 }
 
 /**
- * Founds a cluster at one node. The node is reached by HTTP, or through its data directory if it is
+ * Makes a change at one node. The node is reached by HTTP, or through its data directory if it is
  * embedded in an application.
  */
-export async function clusterInitCommand(context: CommandContext): Promise<void> {
+async function changeAtNode(context: CommandContext, type: LocalChange): Promise<Row> {
   const directory = textOption(context, 'dataDir')
-  const founded = directory === undefined ? await foundAtServer(context) : await foundInDirectory(directory)
+  if (directory !== undefined) {
+    const { changeClusterIn } = await import('../host/directory/control-socket.ts')
+    return (await changeClusterIn(directory, type)) as Row
+  }
+  if (type === 'init' && context.settings.endpoint.length > 1)
+    throw new SunwiseError('BAD_CONFIG', 'Cannot tell which node should found the cluster: give one --endpoint')
+  await using client = clientOf(context)
+  return (await client.changeCluster(type)) as Row
+}
+
+/** Founds a cluster at one node. */
+export async function clusterInitCommand(context: CommandContext): Promise<void> {
+  const founded = await changeAtNode(context, 'init')
   const next = 'the other nodes join it now: see sunwise cluster status'
   await show(context, founded, () => `founded cluster ${founded['clusterId']}; ${next}\n`)
 }
 
-async function foundAtServer(context: CommandContext): Promise<Row> {
-  if (context.settings.endpoint.length > 1)
-    throw new SunwiseError('BAD_CONFIG', 'Cannot tell which node should found the cluster: give one --endpoint')
-  await using client = clientOf(context)
-  return (await client.changeCluster('init')) as Row
-}
-
-async function foundInDirectory(directory: string): Promise<Row> {
-  const { foundClusterIn } = await import('../host/directory/control-socket.ts')
-  return { clusterId: await foundClusterIn(directory) }
+/** Gives barred voters their votes back. */
+export async function clusterRecoverCommand(context: CommandContext): Promise<void> {
+  const changed = await changeAtNode(context, 'recover')
+  await show(context, changed, () => `the barred voters vote again from epoch ${changed['epoch']} on\n`)
 }
 
 /** Adds a waiting node, or the node at the endpoint. */

@@ -40,7 +40,7 @@ export async function clusterStatusCommand(context: CommandContext): Promise<voi
     const ofAll = `${down} of ${members.length} nodes ${down === 1 ? 'is' : 'are'} down`
     const tasks = rowsOf(work, 'tasks').length === 0 ? '' : '  busy, see tasks'
     const still = isAtRest && down === 0 ? 'at rest' : `nothing to move${tasks}`
-    const moving = cluster['isAtRest'] === true ? still : `${movesLeft} partitions to move, stage ${stage}`
+    const moving = movesLeft === 0 ? still : `${movesLeft} partitions to move, stage ${stage}`
     const planned = rowsOf(document, 'planned').length
     const plan = planned === 0 ? '' : `  ${planned} planned, see cluster plan`
     const state = down === 0 ? moving : `${ofAll}  ${moving}`

@@ -15,7 +15,7 @@ import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { SunwiseError } from '../base/errors.ts'
 import { HttpClient } from '../client/http-client.ts'
-import { foundClusterIn } from '../host/directory/control-socket.ts'
+import { changeClusterIn } from '../host/directory/control-socket.ts'
 import { version } from '../host/version.ts'
 import { type CommandContext, integerFrom, parsedOption } from './command-context.ts'
 import { devNodesMax, freePort, peerHost, readPeerPorts, writePeerPorts } from './dev-ports.ts'
@@ -144,7 +144,7 @@ class DevCluster {
     })
     while (!isDone && !this.#isStopping) {
       try {
-        await foundClusterIn(join(this.#directory, nameOf(0)))
+        await changeClusterIn(join(this.#directory, nameOf(0)), 'init')
         return
       } catch {
         await delay(foundRetryMs)

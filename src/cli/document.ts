@@ -12,10 +12,10 @@ export function rowsOf(document: unknown, name: string): readonly Row[] {
   return rows as readonly Row[]
 }
 
-/** Returns a line about what blocks the cluster's moves, or an empty string. */
+/** Returns a line about what blocks the cluster's changes, and one about its moves, if anything does. */
 export function blockedText(document: Row): string {
-  const blocked = document['blocked'] as Row | undefined
-  return blocked !== undefined ? `waiting: ${blocked['why']}\n` : ''
+  const { barred, blocked } = document as Readonly<Record<string, Row | undefined>>
+  return (barred ? `${barred['why']}\n` : '') + (blocked ? `waiting: ${blocked['why']}\n` : '')
 }
 
 /** Returns a line for each problem of a node that a document lists. */

@@ -352,6 +352,14 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     ofChanges('clusterInitCommand'),
     cluster,
   )
+  add(
+    'recover',
+    'give barred voters their votes back while another member is down. Keeps all members',
+    ['endpoint', 'timeout', 'dataDir'],
+    {},
+    ofChanges('clusterRecoverCommand'),
+    cluster,
+  )
   const yes = ['--yes', 'accept the risks without asking'] as const
   const addChange = (name: string, description: string, run: Action): Command =>
     addCluster(name, description, run)

@@ -35,6 +35,8 @@ export type ClusterChange =
   | { readonly type: 'member'; readonly intent: MemberIntent; readonly mode: ChangeMode }
   /** Founds a cluster at this node, which must be waiting for one. */
   | { readonly type: 'init' }
+  /** Gives barred voters their votes back, without the members that are down. */
+  | { readonly type: 'recover' }
   /** Applies the planned changes. `plan` identifies the plan that the operator reviewed. */
   | { readonly type: 'commit'; readonly plan: string | undefined }
   /** Drops all planned changes, or only the change of one node. */

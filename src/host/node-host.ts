@@ -29,7 +29,7 @@ import { ViewWord } from '../storage/tables/table-view.ts'
 import { refuseBackups } from './backup/backup-manifest.ts'
 import { HoldKeeper } from './backup/hold-keeper.ts'
 import { BucketRegistry } from './bucket-registry.ts'
-import { type ControlSocket, openControlSocket } from './directory/control-socket.ts'
+import { type ControlNode, type ControlSocket, openControlSocket } from './directory/control-socket.ts'
 import {
   loadActor,
   loadIdentity,
@@ -327,6 +327,11 @@ export class NodeHost {
     return `${this.#actor.row.inode} ${this.#actor.row.catalogInode}`
   }
 
+  /** See `LogRow.positionOffset`. */
+  get positionOffset(): number {
+    return this.#logRow.positionOffset ?? 0
+  }
+
   /** The actor that names new writes. It can change during a run. */
   get actor(): ActorId {
     return this.#actor.row
@@ -354,9 +359,10 @@ export class NodeHost {
     return this.#record.isJoining
   }
 
-  /** Founds a cluster at this node. The cluster member replaces this function. */
-  foundCluster: () => Promise<string> = async () => {
-    throw new SunwiseError('CONFLICT', 'Cannot found a cluster: this node was started without --peer or --join')
+  /** Changes the cluster for a local command. The cluster member replaces this function. */
+  changeCluster: ControlNode['changeCluster'] = async (type) => {
+    const what = type === 'init' ? 'found a cluster' : 'recover the cluster'
+    throw new SunwiseError('CONFLICT', `Cannot ${what}: this node was started without --peer or --join`)
   }
 
   /** Where the member publishes its state for the workers (member-board.ts). */
@@ -429,7 +435,7 @@ export class NodeHost {
     return openControlSocket(this.directory, {
       hold: () => keeper.hold(),
       damage: () => [...this.#missingFiles().map((path) => `${path}: it is missing`), ...keeper.damage()],
-      foundCluster: () => this.foundCluster(),
+      changeCluster: (type) => this.changeCluster(type),
     })
   }
 

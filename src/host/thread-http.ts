@@ -61,6 +61,7 @@ export async function startThreadHttp(
     ...quorumWarnings(board?.quorumsMissing ?? 0),
     ...(board?.hasOversizedKeys === true ? [oversizedWarning] : []),
     ...clockWarnings(board?.clockOffsetMs ?? 0),
+    ...[board?.barredWarning].filter((warning) => warning !== undefined),
   ]
   let hasWarmUpTime = http.warmUpMs > 0
   const isWarmingUp = (): boolean => hasWarmUpTime && server.awaitsFirstClient

@@ -104,6 +104,12 @@ export const ControlWord = {
   treeDifferences: 106,
   /** Merges of the shard's tables in progress. */
   merges: 107,
+  /**
+   * Log positions (commit-log.ts), each a 64-bit float in two words: where recovery found the end,
+   * and up to where records are on stable storage.
+   */
+  recoveredPosition: 160,
+  syncedPosition: 162,
 } as const
 export const controlWords = 256
 

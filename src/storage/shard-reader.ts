@@ -18,7 +18,14 @@ import { Seek, type TableFinder } from './tables/table-finder.ts'
 /** The part of a reader that is needed to read keys. */
 export type KeyReader = Pick<
   ResidentReader,
-  'isUp' | 'mayHoldUnsynced' | 'actors' | 'neededBytes' | 'readRecord' | 'readValue'
+  | 'isUp'
+  | 'mayHoldUnsynced'
+  | 'recoveredPosition'
+  | 'syncedPosition'
+  | 'actors'
+  | 'neededBytes'
+  | 'readRecord'
+  | 'readValue'
 > & {
   /** See PartitionMarks. */
   isResyncing?(partition: number): boolean
@@ -52,6 +59,14 @@ export class ShardReader implements KeyReader {
 
   get mayHoldUnsynced(): boolean {
     return this.#resident.mayHoldUnsynced
+  }
+
+  get recoveredPosition(): number {
+    return this.#resident.recoveredPosition
+  }
+
+  get syncedPosition(): number {
+    return this.#resident.syncedPosition
   }
 
   isResyncing(partition: number): boolean {

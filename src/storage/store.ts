@@ -100,6 +100,8 @@ export class Store {
   readonly options: StoreOptions
   readonly #events: StoreEvents
   readonly #control: Int32Array
+  /** The control block, for its words that hold floats. */
+  readonly #positions: Float64Array
   readonly #hash: KeyHash
 
   // The data in memory.
@@ -123,6 +125,8 @@ export class Store {
   #written = 0
   /** Records with ordinals below this one must be synced before they are published. */
   #syncThrough = 0
+  /** Records with ordinals below this one are on stable storage. */
+  #synced = 0
   #lastIntervalSyncMs = 0
 
   /** The shard's tables. Undefined if the store is limited to memory. */
@@ -159,6 +163,7 @@ export class Store {
     this.options = options
     this.#events = events
     this.#control = new Int32Array(memory.control)
+    this.#positions = new Float64Array(memory.control)
     this.#hash = new KeyHash(options.hashSeed)
     this.arena = new Arena(memory.arena)
     this.index = new HashIndex(memory.index, this.arena)
@@ -311,6 +316,8 @@ export class Store {
           segmentHead: (previousSequence, previousBytes, oldestSequence) =>
             segmentHead(this, previousSequence, previousBytes, oldestSequence),
         })
+        this.#positions[ControlWord.recoveredPosition / 2] = this.#log.syncedPosition
+        this.#positions[ControlWord.syncedPosition / 2] = this.#log.syncedPosition
         if (this.tables !== undefined) this.#flusher = new Flusher(this, this.tables)
         this.room.begin({ log: this.#log, tables: this.tables, flusher: this.#flusher })
         this.partitions.noteDamage()
@@ -616,6 +623,10 @@ export class Store {
       const failure = error ?? this.log.failure
       if (failure !== undefined) this.failAll(failure)
       else {
+        // Other nodes store this position. Syncs of control records alone leave it unchanged, so
+        // that an idle cluster stores nothing.
+        if (through > this.#synced) this.#positions[ControlWord.syncedPosition / 2] = this.log.syncedPosition
+        this.#synced = through
         this.#publish(through)
         BUG: if (plantedBug === 'publishes writes that came after a sync began') this.#publish(this.#written)
         this.recycler.retireIfDurable(through)

@@ -143,6 +143,18 @@ export const bugs: readonly Bug[] = [
     test: chainTest('a voter that lost its disk votes again only after an epoch names its new id'),
   },
   {
+    name: 'counts a unanimous vote without the members that are not voters',
+    plant: () =>
+      withOptions(Proposals, ({ isQuorum }) => ({
+        isQuorum: (before, acceptors) =>
+          isQuorum(
+            { ...before, members: before.members.filter(({ nodeId }) => before.voters.includes(nodeId)) },
+            acceptors,
+          ),
+      })),
+    test: chainTest('barred voters decide nothing while a member that may know more is down'),
+  },
+  {
     name: 'trusts an old copy of its votes',
     plant: () => withOptions(Chain, () => ({ place: '' })),
     test: chainTest('a voter restored from an earlier copy does not vote under its old id'),

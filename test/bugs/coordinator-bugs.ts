@@ -175,11 +175,6 @@ export const bugs: readonly Bug[] = [
     test: answers('a replica that missed the last write of a client fetches it before the next write'),
   },
   {
-    name: 'issues contexts that the previous release refuses',
-    plant: () => withOptions(QuorumWrites, () => ({ takesDots: () => true })),
-    test: answers('contexts stay valid for a replica that runs the previous release'),
-  },
-  {
     name: 'checks a precondition against one replica',
     plant: () =>
       wrap(

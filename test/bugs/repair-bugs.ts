@@ -4,8 +4,10 @@ import { Exchanges } from '../../src/replication/repair/exchanges.ts'
 import { HintLoader } from '../../src/replication/repair/hint-loader.ts'
 import { HintStore } from '../../src/replication/repair/hint-store.ts'
 import { LocalHints } from '../../src/replication/repair/local-hints.ts'
+import { PeerProgress } from '../../src/replication/repair/peer-progress.ts'
 import { RepairBudget } from '../../src/replication/repair/repair-budget.ts'
 import { RepairLedger } from '../../src/replication/repair/repair-ledger.ts'
+import { RollbackCheck } from '../../src/replication/repair/rollback-check.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import { PeerCalls } from '../../src/replication/replica/peer-calls.ts'
 import { ReplicaServer } from '../../src/replication/replica/replica-server.ts'
@@ -22,7 +24,27 @@ import {
 } from './catchers.ts'
 import { during, overriding, stubIf, withOptions, wrap } from './inject.ts'
 
+const restoredDisks = (name: string) => ({
+  file: 'test/sim/ring/restored-disks.test.ts',
+  name: `Restored disks: ${name}`,
+})
+
 export const bugs: readonly Bug[] = [
+  {
+    name: 'ignores the log positions of other members',
+    plant: () => wrap(PeerProgress, 'notePosition', () => {}),
+    test: restoredDisks('reads miss nothing while one node is rolled back again and again'),
+  },
+  {
+    name: 'does not store what it has seen of other members',
+    plant: () => wrap(PeerProgress, 'tick', () => {}),
+    test: restoredDisks('the other nodes remember a later state across a restart'),
+  },
+  {
+    name: 'accepts data from a member that may know of a rollback',
+    plant: () => wrap(RollbackCheck, 'admits', () => true),
+    test: restoredDisks('after a network split, no data passes before the node has checked its files'),
+  },
   {
     name: 'treats an unknown bucket as deleted in an exchange',
     plant: () => withOptions(Exchanges, () => ({ isRetiredBucket: () => true })),

@@ -61,6 +61,7 @@ const documents: Documents = {
     clusterId: '00000000000000cc',
     epoch: 7,
     isAtRest: true,
+    movesLeft: 0,
     members: [member, other],
     planned: plan.changes,
   },
@@ -195,7 +196,7 @@ const fullDisk = { nodeId: other.nodeId, name: 'db2', problem: 'diskFull', why: 
 test('cluster status says that the cluster is at rest only while no node has work or a problem', async () => {
   const statusWith = async (work: object): Promise<string> => {
     await using stand = new Stand({
-      'GET /v1/cluster': { epoch: 7, isAtRest: true, members: [member], planned: [] },
+      'GET /v1/cluster': { epoch: 7, isAtRest: true, movesLeft: 0, members: [member], planned: [] },
       'GET /v1/tasks': { isAtRest: false, tasks: [], problems: [], ...work },
     })
     return await stand.print('cluster', 'status')

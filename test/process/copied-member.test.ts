@@ -4,19 +4,38 @@
  * like a restored disk snapshot.
  */
 import assert from 'node:assert/strict'
-import { cpSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import {
+  cpSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
-import { after, test } from 'node:test'
+import { after, before, describe, test } from 'node:test'
+import { runCommandLine } from '../../src/cli/program.ts'
+import { FakeTerminal } from '../cli/fake-terminal.ts'
 import { until } from '../wait.ts'
 import { pathOf, ServerProcess } from './server-process.ts'
 
 const root = mkdtempSync(join(tmpdir(), 'sunwise-copied-'))
 after(() => rmSync(root, { recursive: true, force: true }))
 
-function spawn(name: string, seeds: readonly string[], peer = '127.0.0.1:0', durability = 'os'): ServerProcess {
+function spawn(
+  name: string,
+  seeds: readonly string[],
+  peer = '127.0.0.1:0',
+  durability = 'os',
+  shards = 1,
+): ServerProcess {
   const joins = seeds.length === 0 ? [] : ['--join', seeds.join(',')]
-  const flags = ['--durability', durability, '--shards', '1', '--memory', '96mb', '--peer', peer, ...joins]
+  const flags = ['--durability', durability, '--shards', `${shards}`, '--memory', '128mb', '--peer', peer, ...joins]
   return ServerProcess.spawn(join(root, name), { flags })
 }
 
@@ -32,6 +51,7 @@ function copy(from: string, to: string): void {
 
 type Cluster = {
   readonly isAtRest: boolean
+  readonly voters: readonly string[]
   readonly members: readonly { readonly nodeId: string; readonly address: string }[]
 }
 
@@ -102,40 +122,120 @@ function setBack(name: string, snapshot: string): void {
   }
   for (const path of pathsIn(from)) {
     if (statSync(join(from, path)).isFile()) writeFileSync(join(to, path), readFileSync(join(from, path)))
+    else mkdirSync(join(to, path), { recursive: true })
   }
 }
 
-test('A member restored from an old disk snapshot loses none of its later writes (slow)', async () => {
-  await using first = await ready(spawn('base', []))
-  const seeds = [first.ready.peer!]
-  await using second = await ready(spawn('other', seeds))
-  const start = (): Promise<ServerProcess> => ready(spawn('back', seeds, '127.0.0.1:0', 'sync'))
-  // All keys are in one partition, so that the new writes reuse the counters of the old ones.
-  const keysOf = (name: string): string[] => Array.from({ length: 100 }, (_, index) => `{one}${name} ${index}`)
-  const write = async (server: ServerProcess, name: string): Promise<void> => {
-    const replies = await Promise.all(keysOf(name).map((key) => server.ask('PUT', pathOf(key), key)))
-    for (const { status, body } of replies) assert.equal(status, 204, `${body}\n${server.said}`)
+async function command(server: ServerProcess, ...words: string[]): Promise<{ code: number; text: string }> {
+  const terminal = new FakeTerminal()
+  const machinery = { startServer: () => assert.fail('No server is started') }
+  const code = await runCommandLine(
+    [...words, '--endpoint', server.ready.http, '--timeout', '30s'],
+    terminal,
+    machinery,
+  )
+  return { code, text: terminal.output + terminal.errorText }
+}
+
+describe('Three members with restored or moved disks (slow)', () => {
+  const names = ['a', 'b', 'c'] as const
+  type Name = (typeof names)[number]
+  const nodes = {} as Record<Name, ServerProcess>
+  const peers: Partial<Record<Name, string>> = {}
+  const start = async (name: Name, shards = 1): Promise<void> => {
+    nodes[name] = await ready(spawn(name, name === 'a' ? [] : [peers.a!], peers[name], 'sync', shards))
+    peers[name] = nodes[name].ready.peer!
   }
-  {
-    await using third = await start()
-    await until('all hold it', async () => (await third.ask('PUT', `${pathOf('all')}?w=3`, 'kept')).status === 204)
-    await until('nothing moves', async () => (await clusterAt(third)).isAtRest)
-    await third.kill()
+  const put = async (name: Name, key: string, value: string, headers = {}): Promise<string> => {
+    let context = ''
+    await until(`all replicas have "${key}"`, async () => {
+      const reply = await nodes[name].ask('PUT', `${pathOf(key)}?w=3`, value, headers)
+      context = String(reply.headers['sunwise-context'])
+      return reply.status === 204
+    })
+    return context
   }
-  copy('back', 'snapshot')
-  {
-    await using third = await start()
-    await write(third, 'old')
-    await third.kill()
+  /** Returns the first value that a node serves. */
+  const get = async (name: Name, key: string, r: number): Promise<string> => {
+    let value = ''
+    await until(`"${key}" can be read`, async () => {
+      const { status, body } = await nodes[name].ask('GET', `${pathOf(key)}?r=${r}`)
+      value = body.toString()
+      return status < 500
+    })
+    return value
   }
-  setBack('back', 'snapshot')
-  await using third = await start()
-  await write(third, 'new')
-  const read = async (key: string): Promise<void> => {
-    for (const server of [first, second]) {
-      const { status, body } = await server.ask('GET', `${pathOf(key)}?r=2`)
-      assert.deepEqual([status, body.toString()], [200, key])
+  const rolledBack = /its disk was restored from a snapshot/
+
+  before(async () => {
+    for (const name of names) await start(name)
+    await until('nothing moves', async () => {
+      const { isAtRest, voters } = await clusterAt(nodes.c)
+      return isAtRest && voters.length === 3
+    })
+  })
+  after(() => Promise.all(Object.values(nodes).map((node) => node[Symbol.asyncDispose]())))
+
+  test('a restart with another number of shards is not taken for a rollback', async () => {
+    for (const shards of [2, 1]) {
+      await put('a', 'key', `before ${shards} shards`)
+      await nodes.c.kill()
+      await start('c', shards)
+      await put('c', 'key', `with ${shards} shards`)
+      assert.doesNotMatch(nodes.c.said, rolledBack)
     }
-  }
-  await Promise.all([...keysOf('old'), ...keysOf('new')].map(read))
+  })
+
+  test('a replica notices that its disk is older than one write, and reuses no dots', async () => {
+    const context = await put('a', '{one}key', 'old')
+    process.kill(nodes.c.pid, 'SIGSTOP')
+    copy('c', 'snapshot')
+    process.kill(nodes.c.pid, 'SIGCONT')
+    await put('a', '{one}key', 'new', { 'sunwise-context': context })
+    await nodes.c.kill()
+    setBack('c', 'snapshot')
+    await start('c', 2)
+    assert.equal(await get('c', '{one}key', 1), 'new')
+    assert.match(nodes.c.said, rolledBack)
+
+    // All keys are in one partition, so that new writes would reuse the counters of lost ones.
+    const keys = ['lost', 'later'].map((name) => Array.from({ length: 20 }, (_, index) => `{one}${name} ${index}`))
+    for (const batch of keys) {
+      await nodes.c.kill()
+      setBack('c', 'snapshot')
+      await start('c')
+      await Promise.all(batch.map((key) => put('c', key, key)))
+    }
+    for (const key of keys.flat()) assert.equal(await get('a', key, 3), key)
+  })
+
+  test('barred voters are named while a member is down, and "cluster recover" keeps all members', async () => {
+    assert.equal((await command(nodes.a, 'cluster', 'recover')).code, 4)
+    for (const name of names) {
+      await nodes[name].stop()
+      copy(name, 'moved')
+      rmSync(join(root, name), { recursive: true })
+      renameSync(join(root, 'moved'), join(root, name))
+    }
+    await Promise.all([start('a'), start('b')])
+    const [a, b, c] = names.map((name) => nodes[name].ready.nodeId)
+    const advice = `copied or restored: ${a}, ${b}. Start ${c}, or run "sunwise cluster recover"`
+    const warnings = async (): Promise<string> =>
+      String(JSON.parse((await nodes.b.ask('GET', '/readyz')).body.toString()).warnings)
+    await until('/readyz names the barred voters', async () => (await warnings()).includes(advice))
+    for (const words of [
+      ['cluster', 'status'],
+      ['bucket', 'create', 'one'],
+    ]) {
+      const { text } = await command(nodes.b, ...words)
+      assert.ok(text.includes(advice), text)
+    }
+    assert.equal((await command(nodes.b, 'cluster', 'recover')).code, 0)
+    assert.equal((await command(nodes.b, 'bucket', 'create', 'one')).code, 0)
+
+    await start('c')
+    assert.equal((await command(nodes.c, 'bucket', 'create', 'two')).code, 0)
+    assert.equal((await clusterAt(nodes.c)).members.length, 3)
+    assert.equal(await get('b', '{one}key', 3), 'new')
+  })
 })

@@ -5,10 +5,8 @@
  */
 import assert from 'node:assert/strict'
 import { after, test } from 'node:test'
-import { isDeepStrictEqual } from 'node:util'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { connect } from '../../src/client/connect.ts'
-import { protocolVersions } from '../../src/host/peer/frame.ts'
 import { History, type WriteRecord } from '../sim/ring/history.ts'
 import { agreedLook, defaultSpace } from '../torture/torture-clients.ts'
 import { TortureRun } from '../torture/torture-run.ts'
@@ -100,47 +98,19 @@ test('Replicas agree and keep acknowledged writes after a kill, a pause and a pa
   assert.ok(facts.acked >= 130 && facts.reads >= 80, `${facts.acked} writes, ${facts.reads} reads`)
 })
 
-test('A rolling downgrade and upgrade of the peer protocol fails no client request (slow)', async () => {
+test('A rolling restart fails no client request (slow)', async () => {
   const { cluster } = run
-  const { highest } = protocolVersions
-  /**
-   * Returns the protocol versions between a node and each other node, in cluster order. 0 means not
-   * connected.
-   */
-  const spoken = async (node: TorturedNode): Promise<readonly number[]> => {
-    const reply = await node.server!.ask('GET', '/v1/nodes')
-    const { nodes } = JSON.parse(reply.body.toString()) as { nodes: { nodeId: string; protocol?: number }[] }
-    const others = cluster.nodes.filter((other) => other !== node)
-    return others.map(({ nodeId }) => nodes.find((told) => told.nodeId === nodeId)?.protocol ?? 0)
-  }
-  /** Waits until each pair of nodes speaks the highest version that both know. */
-  const allSpeak = async (known: readonly number[]): Promise<void> => {
-    const expected = known.map((own, index) => known.toSpliced(index, 1).map((other) => Math.min(own, other)))
-    let last: unknown
-    const isSo = async (): Promise<boolean> => {
-      last = await Promise.all(cluster.nodes.map(spoken))
-      return isDeepStrictEqual(last, expected)
-    }
-    await until(`the nodes speak ${JSON.stringify(expected)}`, isSo, { explain: () => JSON.stringify(last) })
-  }
   assert.deepEqual(run.violations, [], 'The cluster is as it should be')
   const timeoutMs = 30_000
   await using client = connect({ endpoints: cluster.nodes.map(({ server }) => server!.ready.http), timeoutMs })
   await using load = new ClientLoad(client, timeoutMs, 4)
   await more(50, () => load.done)
-  const known: number[] = cluster.nodes.map(() => highest)
-  await allSpeak(known)
-  for (const release of [highest - 1, highest]) {
-    for (const [index, node] of cluster.nodes.entries()) {
-      await cluster.stop(node)
-      await more(50, () => load.done)
-      node.protocols = { lowest: 1, highest: release }
-      await cluster.start(node)
-      await cluster.untilWhole()
-      await more(50, () => load.done)
-      known[index] = release
-      await allSpeak(known)
-    }
+  for (const node of cluster.nodes) {
+    await cluster.stop(node)
+    await more(50, () => load.done)
+    await cluster.start(node)
+    await cluster.untilWhole()
+    await more(50, () => load.done)
   }
   assert.equal(await load.finish(), 0, load.failed.join('\n'))
   assert.deepEqual(cluster.wrong, [])

@@ -26,6 +26,7 @@ import { runScenario } from '../scenarios/scenario.ts'
 import { profileOf } from './ring/profile.ts'
 import {
   changeKinds,
+  copyKinds,
   type FaultKind,
   faultKinds,
   imageKinds,
@@ -42,6 +43,7 @@ const knownFaults: readonly FaultKind[] = [
   ...faultKinds,
   ...losingKinds,
   ...imageKinds,
+  ...copyKinds,
   ...changeKinds,
   ...moveKinds,
   ...outageKinds,

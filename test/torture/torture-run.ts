@@ -11,7 +11,6 @@
 import { appendFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
-import { protocolVersions } from '../../src/host/peer/frame.ts'
 import { History, HistoryViolation } from '../sim/ring/history.ts'
 import { cutsOf, partitionShapes } from '../sim/ring/partition-shapes.ts'
 import { type ClientFacts, type FinalLook, finalLooks, shortTtlMsMax, TortureClients } from './torture-clients.ts'
@@ -19,7 +18,6 @@ import { TorturedCluster, type TorturedNode, wait } from './tortured-cluster.ts'
 
 /**
  *   kill, restart   SIGKILL or SIGTERM, then a restart after a while
- *   release         SIGTERM, then a restart with the current or an earlier peer protocol
  *   pause           SIGSTOP for some seconds
  *   cut, slow       links between nodes, in one or both directions (partition-shapes.ts)
  *   killAll         SIGKILL for all nodes at once
@@ -34,7 +32,6 @@ import { TorturedCluster, type TorturedNode, wait } from './tortured-cluster.ts'
 export const tortureFaults = [
   'kill',
   'restart',
-  'release',
   'pause',
   'cut',
   'slow',
@@ -278,7 +275,7 @@ export class TortureRun implements AsyncDisposable {
   }
 
   async #takeDown(
-    kind: 'kill' | 'restart' | 'release' | 'pause' | 'wipe' | 'snapshot' | 'skew',
+    kind: 'kill' | 'restart' | 'pause' | 'wipe' | 'snapshot' | 'skew',
     node: TorturedNode,
     downMs: number,
   ): Promise<void> {
@@ -288,9 +285,8 @@ export class TortureRun implements AsyncDisposable {
       await wait(downMs * 2)
       return cluster.resume(node)
     }
-    if (kind === 'restart' || kind === 'release') await cluster.stop(node)
+    if (kind === 'restart') await cluster.stop(node)
     else await cluster.kill(node)
-    if (kind === 'release') node.protocols = { lowest: 1, highest: this.#random.between(1, protocolVersions.highest) }
     if (kind === 'skew') node.clockOffsetMs = Math.round((this.#random.fraction() - 0.5) * skewMsMax)
     if (kind === 'snapshot') this.say(`${node.name} ${cluster.swapSnapshot(node) ? 'has its old disk' : 'is copied'}`)
     const flags = kind === 'wipe' ? ['--replaces', cluster.wipe(node)] : []

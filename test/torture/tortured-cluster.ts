@@ -9,9 +9,7 @@ import { appendFileSync, cpSync, existsSync, mkdirSync, mkdtempSync, renameSync,
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
-import type { Versions } from '../../src/host/peer/handshake.ts'
 import { faultEnvironment } from '../process/faults.ts'
-import { asRelease } from '../process/release-hook.ts'
 import { type Reply, ServerProcess } from '../process/server-process.ts'
 import { until } from '../wait.ts'
 import { PeerLinks } from './peer-links.ts'
@@ -36,10 +34,6 @@ export class TorturedNode {
   /** True while a fault affects the node. */
   isBusy = false
   clockOffsetMs = 0
-  /** Peer protocol versions to use from the next start on. Undefined: those of the program. */
-  protocols: Versions | undefined
-  /** The program to run from the next start on. Undefined: that of the cluster. */
-  program: string | undefined
   lives = 0
   readonly flags: readonly string[]
   readonly root: string
@@ -127,7 +121,7 @@ export class TorturedCluster implements AsyncDisposable {
    */
   async start(node: TorturedNode, flags: readonly string[] = []): Promise<void> {
     const { hasHook } = this.#options
-    const program = node.program ?? this.#options.program
+    const { program } = this.#options
     mkdirSync(node.root, { recursive: true })
     const others = this.nodes.filter((other) => other !== node && other.nodeId !== '')
     const seeds = others.map(({ name }) => this.links.addressOf(name)).join(',')
@@ -144,9 +138,8 @@ export class TorturedCluster implements AsyncDisposable {
         ...(seeds === '' ? [] : ['--join', seeds]),
         ...flags,
       ],
-      // Only the sources let a test change the protocol versions.
-      ...(program === undefined || node.protocols !== undefined ? {} : { program }),
-      env: node.protocols === undefined ? faults : asRelease(faults, node.protocols),
+      ...(program === undefined ? {} : { program }),
+      env: faults,
     })
     const life = ++node.lives
     node.server = server

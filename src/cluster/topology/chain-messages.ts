@@ -1,7 +1,8 @@
 /**
  * Messages about the chain of epochs. Numbers are little-endian.
  *
- *   0 u8 version (1)  1 u8 type  2 u64 cluster, 0 if unknown  10 u64 sender  then by type:
+ *   0 u8 version (2)  1 u8 type  2 u64 cluster, 0 if unknown  10 u64 sender
+ *   18 u64 the sender's acceptor id (chain.ts)  then by type:
  *     have      u32 epoch  u64 digest         what the sender has; 0 and 0 for nothing
  *     whole     value                         a topology
  *     delta     value                         what has changed since an earlier topology
@@ -10,7 +11,6 @@
  *     accept    u32 epoch  ballot  value
  *     accepted  u32 epoch  ballot
  *     refused   u32 epoch  ballot  ballot that was promised
- *     barred    u32 epoch  ballot             the voter may have forgotten its votes (chain.ts)
  *
  *   ballot  u64 counter, below 2^48  u64 proposer
  *   value   u32 length  bytes of topology-bytes.ts
@@ -18,15 +18,15 @@
  * The decoder takes any bytes and never throws. Each message has exactly one encoding.
  */
 import { ByteReader, ByteWriter } from '../../base/bytes.ts'
-import { readId, writeId } from '../../base/hex-id.ts'
+import { noId, readId, writeId } from '../../base/hex-id.ts'
 import { Limits } from '../../config.ts'
 import type { Accepted, Ballot, PaxosReply, PaxosRequest } from './paxos.ts'
 
-export const chainVersion = 1
+export const chainVersion = 2
 
 /** The values of Paxos are encoded topologies. */
 export type ChainRequest = PaxosRequest<Uint8Array>
-export type ChainReply = PaxosReply<Uint8Array> | { readonly type: 'barred'; readonly ballot: Ballot }
+export type ChainReply = PaxosReply<Uint8Array>
 
 export type ChainContent =
   | { readonly type: 'have'; readonly epoch: number; readonly digest: string }
@@ -34,17 +34,22 @@ export type ChainContent =
   | { readonly type: 'request'; readonly epoch: number; readonly request: ChainRequest }
   | { readonly type: 'reply'; readonly epoch: number; readonly reply: ChainReply }
 
-export type ChainMessage = ChainContent & { readonly clusterId: string; readonly sender: string }
+export type ChainMessage = ChainContent & {
+  readonly clusterId: string
+  readonly sender: string
+  readonly acceptor: string
+}
 
-const types = ['have', 'whole', 'delta', 'prepare', 'promised', 'accept', 'accepted', 'refused', 'barred'] as const
+const types = ['have', 'whole', 'delta', 'prepare', 'promised', 'accept', 'accepted', 'refused'] as const
 const counterMax = 2 ** 48 - 1
 
 export function encodeChainMessage(message: ChainMessage): Uint8Array {
-  const writer = new ByteWriter('value' in message ? message.value.length + 32 : 256)
+  const writer = new ByteWriter('value' in message ? message.value.length + 40 : 256)
   writer.u8(chainVersion)
   writer.u8(types.indexOf(typeOf(message)))
   writeId(writer, message.clusterId)
   writeId(writer, message.sender)
+  writeId(writer, message.acceptor)
   switch (message.type) {
     case 'whole':
     case 'delta':
@@ -80,10 +85,11 @@ export function decodeChainMessage(bytes: Uint8Array): ChainMessage | undefined 
   const type = types[reader.u8()]
   const clusterId = readId(reader)
   const sender = readId(reader)
-  if (type === undefined) return undefined
+  const acceptor = readId(reader)
+  if (type === undefined || acceptor === noId) return undefined
   const content = readContent(reader, type)
   if (content === undefined || reader.failed || reader.remaining > 0) return undefined
-  return { ...content, clusterId, sender }
+  return { ...content, clusterId, sender, acceptor }
 }
 
 function readContent(reader: ByteReader, type: (typeof types)[number]): ChainContent | undefined {
@@ -103,7 +109,6 @@ function readContent(reader: ByteReader, type: (typeof types)[number]): ChainCon
       return value === undefined ? undefined : { type: 'request', epoch, request: { type, ballot, value } }
     }
     case 'accepted':
-    case 'barred':
       return { type: 'reply', epoch, reply: { type, ballot } }
     case 'refused': {
       const promised = readBallot(reader)

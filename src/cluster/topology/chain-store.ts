@@ -12,8 +12,8 @@
  * The stored vote may be for an epoch that is already decided. It is then ignored.
  *
  * A node that lost the rows has lost its id, too, and generates a new one. So does a node whose
- * rows were copied from another data directory. If an earlier image of the whole disk was restored,
- * the other members tell the node (../../replication/repair/rollback-check.ts).
+ * rows were copied from another data directory, but it keeps the vote. If an earlier image of the
+ * whole disk was restored, the other members tell the node (replication/repair/rollback-check.ts).
  */
 import { ByteReader, ByteWriter } from '../../base/bytes.ts'
 import { noId, readId, writeId } from '../../base/hex-id.ts'

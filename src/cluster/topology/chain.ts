@@ -17,12 +17,13 @@
  *   forgetting   votes and ballots are binding only while the node remembers them. So a node's
  *                stored votes have a random id, the acceptor id. The topology records it, and the
  *                node's ballots carry it. A node that lost its votes, or runs on a backup or a
- *                copy, generates a new id. It proposes to record that id like any other change, and
- *                counts as a voter that is down until then. The new id has never voted, so it
- *                cannot break a promise. If a majority of the voters is lost this way, the operator
- *                must force an epoch. A sole member has no other voter to ask. It waits some time
- *                for a later epoch to arrive, and then records its id itself
- *   force        an operator can create an epoch without the voters, if they are permanently lost.
+ *                copy, generates a new id. It proposes to record that id like any other change.
+ *                Until then it is *barred*: its votes do not count toward a majority
+ *   unanimity    all members together are a quorum, too, even if they are barred. A member that
+ *                remembers a decision never votes on that epoch again, and a proposer votes on its
+ *                own requests. So a unanimous vote contradicts nothing that any member knows or can
+ *                still learn. This is how a cluster goes on after all its disks were copied
+ *   force        an operator can create an epoch without the voters, if they are lost or barred.
  *                Its number is a million higher, so that no epoch that the voters still decide can
  *                be mistaken for its successor. Where the two chains meet, the forced one wins
  *
@@ -53,6 +54,7 @@ import {
   encodeAcceptor,
 } from './chain-store.ts'
 import { ChainVoter } from './chain-voter.ts'
+import { majorityOf } from './paxos.ts'
 import {
   type ChangeDone,
   failed,
@@ -62,7 +64,7 @@ import {
   Proposals,
   type TopologyChange,
 } from './proposals.ts'
-import { isRefusal, signed, type Topology, type TopologyMember, votersOf } from './topology.ts'
+import { isRefusal, nextOf, signed, type Topology, type TopologyMember, votersOf } from './topology.ts'
 import { applyDelta, decodeTopology, deltaHead, digestOf, encodeDelta, encodeTopology } from './topology-bytes.ts'
 import { nameAcceptor, withAcceptor } from './transitions.ts'
 
@@ -90,10 +92,10 @@ export const chainDefaults: ChainParameters = {
 export const forcedEpochStep = 1_000_000
 
 /**
- * Number of sync intervals that a sole member waits for a later epoch from another node, before it
- * records its own acceptor id.
+ * Number of sync intervals after a start in which unanimity does not count. If the files are old,
+ * nodes that joined later have this time to send their epoch.
  */
-const soleIntervals = 5
+const unanimityIntervals = 3
 
 export type ChainOptions = {
   readonly nodeId: string
@@ -146,9 +148,11 @@ export class Chain {
   #acceptor: string
   #isAcceptorDurable: boolean
   #isNaming = false
-  /** When this node may next propose its acceptor id, and when a sole member may record its own. */
+  /** When this node may next propose its acceptor id. */
   #nextNamingMs: number
-  readonly #soleNamingMs: number
+  readonly #unanimityFromMs: number
+  /** Acceptor ids that other members use, and that the topology did not name at that time. */
+  readonly #unnamed = new Map<string, string>()
   readonly #proposals: Proposals
   #seeds: readonly string[] = []
   #nextSyncMs: number
@@ -162,7 +166,7 @@ export class Chain {
     this.#nowMs = nowMs
     this.#nextSyncMs = nowMs
     this.#nextNamingMs = nowMs
-    this.#soleNamingMs = nowMs + soleIntervals * this.#parameters.syncIntervalMs
+    this.#unanimityFromMs = nowMs + unanimityIntervals * this.#parameters.syncIntervalMs
     const remembered = rememberedAcceptor(options)
     this.#isAcceptorDurable = remembered !== undefined
     this.#acceptor = remembered ?? newChange(options.random)
@@ -174,14 +178,15 @@ export class Chain {
       parameters: this.#parameters,
       counter: stored.ballot === undefined ? 0 : rowOf('ballot', decodeCounter(stored.ballot)),
       present: () => (this.#adopting === 0 ? this.#epoch?.topology : undefined),
-      ask: (epoch, voters, request) => this.#ask(epoch, voters, request),
+      ask: (before, request) => this.#ask(before, request),
+      isQuorum: (before, acceptors) => this.#isQuorum(before, acceptors),
       decided: (value) => this.#decided(value),
     })
     const vote = stored.vote === undefined ? undefined : rowOf('vote', decodeVote(stored.vote))
     if (stored.topology === undefined) return
     const topology = rowOf('topology', decodeTopology(stored.topology))
     this.#epoch = epochOf(topology, stored.topology)
-    this.#voter = new ChainVoter(store, topology.epoch + 1, remembered === undefined ? undefined : vote)
+    this.#voter = new ChainVoter(store, topology.epoch + 1, vote)
   }
 
   /** The latest epoch that this node has, or undefined. */
@@ -197,6 +202,13 @@ export class Chain {
   /** The id under which this node votes and proposes, once the topology names it. */
   get acceptor(): string {
     return this.#acceptor
+  }
+
+  /** The voters that are known to use another acceptor id than the topology names. */
+  get barred(): readonly string[] {
+    const { members = [], voters = [] } = this.#epoch?.topology ?? {}
+    const isBarred = (member: TopologyMember): boolean => this.#acceptorOf(member) !== member.acceptor
+    return members.filter((member) => isBarred(member) && voters.includes(member.nodeId)).map(({ nodeId }) => nodeId)
   }
 
   /** Number of waiting changes, including the one that is being proposed. */
@@ -255,6 +267,22 @@ export class Chain {
       // Joining and leaving members cannot vote, and then there would be no voter.
       member.nodeId === nodeId ? { ...member, state: 'normal' as const, replaces: undefined } : member,
     )
+    this.#force(members, apply, done)
+  }
+
+  /**
+   * Creates an epoch that gives barred voters their votes back, without asking the voters. Any
+   * epoch that only an unreachable member knows is discarded.
+   */
+  recover(done: ChangeDone): void {
+    assert(this.#epoch !== undefined, 'Only a node with a topology knows of barred voters')
+    const members = this.#epoch.topology.members.map((member) => ({ ...member, acceptor: this.#acceptorOf(member) }))
+    // A discarded epoch may have created buckets. Their data must not appear in later ones.
+    this.#force(members, (before) => nextOf(before, { nextBucketId: before.nextBucketId + Limits.bucketsMax }), done)
+  }
+
+  #force(members: readonly TopologyMember[], apply: TopologyChange, done: ChangeDone): void {
+    const { topology } = this.#epoch!
     const epoch = topology.epoch + forcedEpochStep - 1
     const outcome = apply({ ...topology, members, voters: votersOf(members), epoch, changes: [] })
     if (isRefusal(outcome)) return done({ type: 'refused', refusal: outcome })
@@ -286,6 +314,7 @@ export class Chain {
     const { clusterId } = this.#epoch.topology
     const knowsNone = message.type === 'have' && message.clusterId === noId
     if (message.clusterId !== clusterId && !knowsNone) return
+    this.#noteAcceptor(message.sender, message.acceptor)
     switch (message.type) {
       case 'have':
         return this.#compare(from, message.sender, message.epoch, message.digest)
@@ -296,7 +325,7 @@ export class Chain {
       case 'request':
         return this.#onRequest(from, message.epoch, message.request)
       default:
-        this.#proposals.receive(message.sender, message.epoch, message.reply, nowMs)
+        this.#proposals.receive(message.acceptor, message.epoch, message.reply, nowMs)
     }
   }
 
@@ -362,6 +391,7 @@ export class Chain {
       this.#history = [...this.#history, past].slice(-Limits.topologyHistoryMax)
     }
     this.#epoch = epochOf(topology, bytes)
+    for (const [nodeId, acceptor] of this.#unnamed) this.#noteAcceptor(nodeId, acceptor)
     if (this.#voter === undefined) this.#voter = new ChainVoter(this.#options.store, topology.epoch + 1, undefined)
     else this.#voter.moveTo(topology.epoch + 1)
     this.#options.changed?.(topology, before?.topology)
@@ -416,30 +446,31 @@ export class Chain {
 
   #vote(epoch: number, request: ChainRequest, answer: (reply: ChainReply) => void): void {
     const { topology } = this.#epoch!
-    const { nodeId } = this.#options
-    BUG: if (plantedBug === 'lets the new voters decide' && this.#voter!.epoch === epoch)
-      return this.#voter!.ask(request, answer)
-    if (this.#voter!.epoch !== epoch || !topology.voters.includes(nodeId)) return
-    BUG: if (plantedBug === 'votes after losing its votes') return this.#voter!.ask(request, answer)
-    // The epoch does not name this acceptor id. This node may have forgotten votes that it cast
-    // under an earlier id.
-    if (!this.#isNamed(topology)) return answer({ type: 'barred', ballot: request.ballot })
+    if (this.#voter!.epoch !== epoch || this.#adopting !== 0) return
     if (this.#options.remembersVotes?.(topology.voters) === false) return
     if (request.type === 'accept' && !isSuccessor(topology, request.value)) return
     this.#voter!.ask(request, answer)
   }
 
   /**
-   * Discards the stored votes, because this node has cast later ones that were lost. It generates a
-   * new acceptor id, and votes again once an epoch names that id.
+   * Takes a new acceptor id, because this node may have cast later votes than it has stored. It is
+   * barred until an epoch names that id.
    */
-  forgetVotes(): void {
-    if (this.#epoch === undefined) return
-    const { random, store } = this.#options
-    this.#acceptor = newChange(random)
+  renewAcceptor(): void {
+    this.#acceptor = newChange(this.#options.random)
     this.#isAcceptorDurable = false
-    this.#voter = new ChainVoter(store, this.#epoch.topology.epoch + 1, undefined)
     this.#saveAcceptor()
+  }
+
+  #noteAcceptor(nodeId: string, acceptor: string): void {
+    const member = this.#epoch!.topology.members.find((each) => each.nodeId === nodeId)
+    if (member === undefined || member.acceptor === acceptor) this.#unnamed.delete(nodeId)
+    else this.#unnamed.set(nodeId, acceptor)
+  }
+
+  /** Returns the acceptor id that a member uses now, as far as this node knows. */
+  #acceptorOf({ nodeId, acceptor }: TopologyMember): string | undefined {
+    return nodeId === this.#options.nodeId ? this.#acceptor : (this.#unnamed.get(nodeId) ?? acceptor)
   }
 
   #isNamed({ members }: Topology): boolean {
@@ -463,16 +494,9 @@ export class Chain {
     if (!topology.members.some((member) => member.nodeId === nodeId) || this.#isNamed(topology)) return
     this.#nextNamingMs = this.#nowMs + this.#parameters.syncIntervalMs
     if (!this.#isAcceptorDurable) return this.#saveAcceptor()
-    const apply = (before: Topology): ReturnType<TopologyChange> => nameAcceptor(before, nodeId, this.#acceptor)
-    if (topology.members.length === 1) {
-      const outcome = apply(topology)
-      if (this.#nowMs < this.#soleNamingMs || this.#adopting !== 0 || isRefusal(outcome)) return
-      const named = signed(outcome, newChange(this.#options.random))
-      return this.#adopt(named, encodeTopology(named))
-    }
     this.#isNaming = true
     this.#proposals.add(
-      apply,
+      (before) => nameAcceptor(before, nodeId, this.#acceptor),
       () => {
         this.#isNaming = false
       },
@@ -482,15 +506,28 @@ export class Chain {
 
   // Proposing.
 
-  #ask(epoch: number, voters: readonly string[], request: ChainRequest): void {
+  /** Asks the voters. If any of them is barred, asks all members, since unanimity may be needed. */
+  #ask({ epoch: before, members, voters }: Topology, request: ChainRequest): void {
     const { nodeId } = this.#options
-    for (const member of this.#epoch!.topology.members) {
-      if (member.nodeId !== nodeId && voters.includes(member.nodeId))
-        this.#send(this.#addressOf(member), { type: 'request', epoch, request })
+    const epoch = before + 1
+    const asked = this.barred.length > 0 ? members : members.filter((member) => voters.includes(member.nodeId))
+    for (const member of asked) {
+      if (member.nodeId !== nodeId) this.#send(this.#addressOf(member), { type: 'request', epoch, request })
     }
     // This node votes last, because its vote may decide.
-    if (!voters.includes(nodeId)) return
-    this.#vote(epoch, request, (reply) => this.#proposals.receive(nodeId, epoch, reply, this.#nowMs))
+    if (!members.some((member) => member.nodeId === nodeId)) return
+    this.#vote(epoch, request, (reply) => this.#proposals.receive(this.#acceptor, epoch, reply, this.#nowMs))
+  }
+
+  /** A quorum is a majority of the acceptors that the epoch names as voters, or all members. */
+  #isQuorum({ members, voters }: Topology, acceptors: ReadonlySet<string>): boolean {
+    const hasVoted = (acceptor: string | undefined): boolean => acceptor !== undefined && acceptors.has(acceptor)
+    const voting = members.filter(({ nodeId }) => voters.includes(nodeId))
+    const needed = majorityOf(voters.length)
+    BUG: if (plantedBug === 'votes after losing its votes')
+      return voting.filter((member) => hasVoted(this.#acceptorOf(member))).length >= needed
+    if (voting.filter(({ acceptor }) => hasVoted(acceptor)).length >= needed) return true
+    return this.#nowMs >= this.#unanimityFromMs && members.every((member) => hasVoted(this.#acceptorOf(member)))
   }
 
   #decided(value: Uint8Array): void {
@@ -510,7 +547,8 @@ export class Chain {
 
   #send(address: string, content: ChainContent): void {
     const clusterId = this.#epoch?.topology.clusterId ?? noId
-    this.#options.send(address, encodeChainMessage({ ...content, clusterId, sender: this.#options.nodeId }))
+    const { nodeId: sender, send } = this.#options
+    send(address, encodeChainMessage({ ...content, clusterId, sender, acceptor: this.#acceptor }))
   }
 }
 

@@ -7,8 +7,9 @@
  *     prepare(ballot)        ->  promises to refuse lower ballots; returns what it accepted last
  *     accept(ballot, value)  ->  accepts, unless it has promised a higher ballot
  *
- * With a majority of promises, the proposer proposes the returned value with the highest ballot, or
- * its own value if none was returned. With a majority of acceptances the value is decided.
+ * With a quorum of promises, the proposer proposes the returned value with the highest ballot, or
+ * its own value if none was returned. With a quorum of acceptances the value is decided. Any two
+ * quorums must have a voter in common (Howard et al., "Flexible Paxos", 2016).
  *
  * The voter is a pure function of its state. The proposer is an object without a thread: it takes
  * replies and returns what to send. Values are opaque; undefined means none.
@@ -74,9 +75,12 @@ export function majorityOf(nodes: number): number {
   return Math.floor(nodes / 2) + 1
 }
 
+/** Returns whether the replies of these voters complete a phase. */
+export type IsQuorum = (voters: ReadonlySet<string>) => boolean
+
 export class Proposer<Value> {
   readonly #self: string
-  readonly #voters: readonly string[]
+  readonly #isQuorum: IsQuorum
   readonly #own: Value
   /** Highest counter seen. The current ballot uses `#begunCounter`. */
   #counter: number
@@ -90,10 +94,9 @@ export class Proposer<Value> {
    * `own` is proposed unless another value may already be decided. `counter` must be at least that
    * of every ballot this proposer has used before.
    */
-  constructor(self: string, voters: readonly string[], own: Value, counter = 0) {
-    assert(voters.length > 0 && new Set(voters).size === voters.length, 'Voters must be distinct')
+  constructor(self: string, isQuorum: IsQuorum, own: Value, counter = 0) {
     this.#self = self
-    this.#voters = voters
+    this.#isQuorum = isQuorum
     this.#own = own
     this.#counter = counter
   }
@@ -139,25 +142,24 @@ export class Proposer<Value> {
    * or if the value is now decided.
    */
   receive(voter: string, reply: PaxosReply<Value>): boolean {
-    if (!this.#voters.includes(voter) || this.#phase === 'decided') return false
+    if (this.#phase === 'decided') return false
     if (reply.type === 'refused') {
       this.#counter = Math.max(this.#counter, reply.promised.counter)
       if (compareBallots(reply.ballot, this.#ballot()) === 0) this.#phase = 'resting'
       return false
     }
     if (compareBallots(reply.ballot, this.#ballot()) !== 0) return false
-    const majority = majorityOf(this.#voters.length)
     if (reply.type === 'promised') {
       if (this.#phase !== 'preparing') return false
       this.#promises.set(voter, reply.accepted)
-      if (this.#promises.size < majority) return false
+      if (!this.#isQuorum(new Set(this.#promises.keys()))) return false
       this.#value = this.#chosen()
       this.#phase = 'accepting'
       return true
     }
     if (this.#phase !== 'accepting') return false
     this.#acceptances.add(voter)
-    if (this.#acceptances.size < majority) return false
+    if (!this.#isQuorum(this.#acceptances)) return false
     this.#phase = 'decided'
     return true
   }

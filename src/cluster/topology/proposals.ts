@@ -5,8 +5,6 @@
  *   ballot     stored before it is used, because after a restart it must not be reused for another
  *              value
  *   no answer  the request is repeated. After several times a new ballot starts
- *   barred     the voter may have forgotten its votes, and counts as one that does not answer. If
- *              the change times out, the error names the voter
  *   rejected   another proposer used a higher ballot. A new ballot starts after a random pause,
  *              which gets longer each time. So two proposers cannot livelock
  *   decided    if the new epoch names the change, the change is made. If it does not, the change is
@@ -77,9 +75,11 @@ export type ProposalsOptions = {
    * is being stored.
    */
   present(): Topology | undefined
-  /** Sends the request to all of these voters. */
-  ask(epoch: number, voters: readonly string[], request: ChainRequest): void
-  /** Called when a majority has accepted this value as the next epoch. */
+  /** Sends a request about the epoch after `before` to the members that vote on it. */
+  ask(before: Topology, request: ChainRequest): void
+  /** Returns whether the votes of these acceptors decide the epoch after `before`. */
+  isQuorum(before: Topology, acceptors: ReadonlySet<string>): boolean
+  /** Called when a quorum has accepted this value as the next epoch. */
   decided(value: Uint8Array): void
 }
 
@@ -101,8 +101,6 @@ type Proposal = {
   isStoring: boolean
   /** Some voter may have accepted the value. */
   isOut: boolean
-  /** Voters that may not vote. */
-  readonly barred: Set<string>
   nextMs: number
   resends: number
   rejections: number
@@ -157,20 +155,16 @@ export class Proposals {
     }
   }
 
-  /** Takes a voter's reply, and ignores stale ones. */
-  receive(voter: string, epoch: number, reply: ChainReply, nowMs: number): void {
+  /** Takes an acceptor's reply, and ignores stale ones. */
+  receive(acceptor: string, epoch: number, reply: ChainReply, nowMs: number): void {
     this.#nowMs = nowMs
     const proposal = this.#proposal
     if (proposal?.epoch !== epoch || proposal.isStoring) return
-    if (reply.type === 'barred') {
-      proposal.barred.add(voter)
-      return
-    }
     const { proposer } = proposal
     const told = reply.type === 'promised' ? reply.accepted : undefined
     if (told !== undefined && !isSuccessor(proposal.before, told.value)) return
     const wasAsking = proposer.request !== undefined
-    if (proposer.receive(voter, reply)) {
+    if (proposer.receive(acceptor, reply)) {
       proposal.resends = 0
       if (proposer.isDecided) this.#options.decided(proposer.decision!)
       else this.#ask(proposal)
@@ -196,15 +190,15 @@ export class Proposals {
 
   #propose(pending: Pending, before: Topology, value: Uint8Array): void {
     BUG: if (plantedBug === 'lets the new voters decide') before = { ...before, voters: decodeTopology(value)!.voters }
+    const isQuorum = (acceptors: ReadonlySet<string>): boolean => this.#options.isQuorum(before, acceptors)
     this.#proposal = {
       pending,
       before,
       epoch: before.epoch + 1,
       value,
-      proposer: new Proposer(this.#options.acceptor(), before.voters, value, this.#counter),
+      proposer: new Proposer(this.#options.acceptor(), isQuorum, value, this.#counter),
       isStoring: false,
       isOut: false,
-      barred: new Set(),
       nextMs: this.#nowMs,
       resends: 0,
       rejections: 0,
@@ -229,11 +223,11 @@ export class Proposals {
   }
 
   #ask(proposal: Proposal): void {
-    const { epoch, before, proposer, value } = proposal
+    const { before, proposer, value } = proposal
     const { request } = proposer
     if (request === undefined) return
     if (request.type === 'accept' && request.value === value) proposal.isOut = true
-    this.#options.ask(epoch, before.voters, request)
+    this.#options.ask(before, request)
   }
 
   /** Repeats the request, or starts a new ballot. */
@@ -254,11 +248,8 @@ export class Proposals {
     for (const pending of this.#queue.filter(({ deadlineMs }) => this.#nowMs >= deadlineMs)) {
       const proposal = this.#proposal?.pending === pending ? this.#proposal : undefined
       if (proposal !== undefined) this.#drop(proposal)
-      const barred = [...(proposal?.barred ?? [])]
-      const lost =
-        barred.length === 0 ? '' : `; these voters lost their voting record and cannot vote: ${barred.join(', ')}`
-      const why = `The change did not reach a majority of the voters in time${lost}`
-      this.#settle(pending, failed('TIMEOUT', why, proposal?.isOut === true ? 'unknown' : 'none', barred))
+      const why = 'The change did not reach a majority of the voters in time'
+      this.#settle(pending, failed('TIMEOUT', why, proposal?.isOut === true ? 'unknown' : 'none'))
     }
   }
 
@@ -289,12 +280,10 @@ export function isSuccessor({ clusterId, epoch }: Topology, value: Uint8Array): 
   return next?.clusterId === clusterId && next.epoch === epoch + 1
 }
 
-/** `withoutVote`: voters that answer, but may not vote. */
 export function failed(
   code: 'TIMEOUT' | 'OVERLOADED' | 'NOT_READY',
   message: string,
   outcome: 'none' | 'unknown' = 'none',
-  withoutVote: readonly string[] = [],
 ): ChangeOutcome {
-  return { type: 'failed', error: new SunwiseError(code, message, { outcome, extra: { withoutVote } }) }
+  return { type: 'failed', error: new SunwiseError(code, message, { outcome }) }
 }

@@ -4,7 +4,7 @@
  * directory lock owns the name and replaces a socket left by a dead node.
  *
  *   request   one line of JSON, at most 1 KiB:
- *               { "op": "hold" | "releaseLogs" | "check" | "damage" | "init" }
+ *               { "op": "hold" | "releaseLogs" | "check" | "damage" | "init" | "recover" }
  *   answer    one line of JSON:
  *               { "protocol": 1, "result": ... } or { "protocol": 1, "error": { code, message } }
  *
@@ -59,9 +59,12 @@ export type ControlNode = {
   hold(): Promise<NodeHold>
   /** Returns known damage, one line each. */
   damage(): readonly string[]
-  /** Founds a cluster at this node, which must be waiting for one. Returns the cluster id. */
-  foundCluster(): Promise<string>
+  /** Makes a change of the cluster. Returns the same document as its HTTP route. */
+  changeCluster(type: LocalChange): Promise<unknown>
 }
+
+/** The changes of a cluster that also work without HTTP (cluster/admin-requests.ts). */
+export type LocalChange = 'init' | 'recover'
 
 export type ControlSocket = { close(): Promise<void> }
 
@@ -174,11 +177,13 @@ class ControlConnection {
       case 'damage':
         return this.#node.damage()
       case 'init':
-        return this.#node.foundCluster()
+        return this.#node.changeCluster('init')
+      case 'recover':
+        return this.#node.changeCluster('recover')
       default:
         throw new SunwiseError(
           'BAD_REQUEST',
-          'Unknown control request; expected hold, releaseLogs, check, damage or init',
+          'Unknown control request; expected hold, releaseLogs, check, damage, init or recover',
         )
     }
   }
@@ -305,12 +310,9 @@ export class ControlClient {
     return (await this.#ask('damage')) as readonly string[]
   }
 
-  /**
-   * Founds a cluster at the node, which must be waiting for one. Returns the cluster id. Rejects
-   * with the node's error.
-   */
-  async foundCluster(): Promise<string> {
-    return (await this.#ask('init')) as string
+  /** Makes a change of the cluster at the node. Rejects with the node's error. */
+  changeCluster(type: LocalChange): Promise<unknown> {
+    return this.#ask(type)
   }
 
   close(): void {
@@ -357,15 +359,12 @@ export class ControlClient {
   }
 }
 
-/**
- * Founds a cluster at the node that runs on a directory. Returns the cluster id. Rejects with a
- * coded error.
- */
-export async function foundClusterIn(directory: string): Promise<string> {
+/** Makes a change of the cluster at the node that runs on a directory. Rejects with a coded error. */
+export async function changeClusterIn(directory: string, type: LocalChange): Promise<unknown> {
   const node = await ControlClient.connect(directory)
   if (node === undefined) throw new SunwiseError('NOT_READY', `No node is running in "${directory}"`)
   try {
-    return await node.foundCluster()
+    return await node.changeCluster(type)
   } finally {
     node.close()
   }

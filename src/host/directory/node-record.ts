@@ -5,7 +5,7 @@
  *   identity      { format, nodeId, clusterId, clusterKey (base64) }
  *                 written at the first start, and again when the node joins a cluster
  *   log           { generation, shards, segmentBytes, secret: { low, high },
- *                 retired: [generation ...] }
+ *                 retired: [generation ...], positionOffset }
  *   actor         { low, high, device, inode, catalogInode, catalogBornMs }
  *                 the incarnation that names this node's writes
  *   unsynced      { since }
@@ -21,6 +21,8 @@
  *   joining       {}   present once the node was configured to join a cluster
  *   member        {}   present once the node was a member of its cluster
  *   lost          partitions that may lack data: replication/repair/lost-partitions.ts
+ *   runs          this node's latest runs: replication/repair/run-history.ts
+ *   progress      what it has seen of other members: replication/repair/peer-progress.ts
  *   topology/     the topology chain of a member: cluster/topology/chain-store.ts
  */
 import { SunwiseError } from '../../base/errors.ts'
@@ -47,6 +49,11 @@ export type LogRow = {
   readonly secret: LogSecret
   /** Generations that a newer one replaced. Their files may still exist. */
   readonly retired: readonly number[]
+  /**
+   * Added to the sum of the shards' log positions, so that it continues from earlier generations.
+   * Absent in the first generation.
+   */
+  readonly positionOffset?: number
 }
 
 export type ActorRow = {

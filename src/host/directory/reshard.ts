@@ -6,7 +6,7 @@
 import { SunwiseError } from '../../base/errors.ts'
 import { firstPartitionOfShard, partitionOfSlot, shardOfPartition } from '../../cluster/slots.ts'
 import type { Catalog, Disk, Done } from '../../env.ts'
-import { reshardLogs } from '../../storage/log/log-resharder.ts'
+import { type Resharded, reshardLogs } from '../../storage/log/log-resharder.ts'
 import { reshardTables } from '../../storage/tables/table-catalog.ts'
 import type { PartitionRange } from '../../storage/tables/table-rows.ts'
 import { nativeCrc32 } from '../os/native-codes.ts'
@@ -50,7 +50,7 @@ export async function reshard(options: ReshardOptions): Promise<LogRow> {
     await removeGeneration(disk, generation)
     const newDirectories = range(shards).map((shard) => logDirectoryOf(generation, shard))
     for (const directory of newDirectories) disk.makeDirectoryNow(directory)
-    const records = await new Promise<number>((resolve, reject) => {
+    const { records, positionShift } = await new Promise<Resharded>((resolve, reject) => {
       reshardLogs(
         {
           disk,
@@ -66,7 +66,7 @@ export async function reshard(options: ReshardOptions): Promise<LogRow> {
           shardOfSlot: (slot) => shardOfPartition(partitionOfSlot(slot), shards),
           partitionOfSlot,
         },
-        (error, count) => (error === undefined ? resolve(count) : reject(error)),
+        (error, resharded) => (resharded === undefined ? reject(error) : resolve(resharded)),
       )
     }).catch(async (error: unknown) => {
       // The current generation is unchanged. On a full disk, the incomplete new one takes most of
@@ -76,7 +76,8 @@ export async function reshard(options: ReshardOptions): Promise<LogRow> {
     })
     log(`Rewrote the log: ${records} records, shard count ${present.shards} before and ${shards} now`)
     const retired = salvage ? present.retired : [...present.retired, present.generation]
-    row = { ...present, generation, shards, segmentBytes, retired }
+    const positionOffset = (present.positionOffset ?? 0) + positionShift
+    row = { ...present, generation, shards, segmentBytes, retired, positionOffset }
     // The new logs number their segments from the start, so no flushed position is valid any more.
     await record.putLog(row, [
       ...reshardTables(

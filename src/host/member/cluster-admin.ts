@@ -4,8 +4,10 @@
  */
 import { SunwiseError } from '../../base/errors.ts'
 import type { ClusterChange, ClusterQuestion } from '../../cluster/admin-requests.ts'
+import { barredError } from '../../cluster/topology/barred-voters.ts'
 import { commitStaged, stage, unstage } from '../../cluster/topology/change-plan.ts'
 import { answersOrJoins, type MoveWatch } from '../../cluster/topology/moves.ts'
+import { majorityOf } from '../../cluster/topology/paxos.ts'
 import type { ChangeDone, TopologyChange } from '../../cluster/topology/proposals.ts'
 import { errorOfRefusal, isRefusal, type Refusal, type Topology } from '../../cluster/topology/topology.ts'
 import { changeMembers, forceRemove, type MemberChange, type NewMember } from '../../cluster/topology/transitions.ts'
@@ -45,7 +47,7 @@ export class ClusterAdmin {
     const known = { isAlive, protocolWith: this.#options.protocolWith }
     switch (question.about) {
       case 'cluster':
-        return done(undefined, clusterDocument(topology, this.#options.nodeId, known))
+        return done(undefined, clusterDocument(topology, this.#options.nodeId, known, node.barredVoters))
       case 'nodes':
         return done(undefined, nodesDocument(topology, known))
       case 'ring':
@@ -105,6 +107,8 @@ export class ClusterAdmin {
     switch (change.type) {
       case 'member':
         return this.#changeMember(node, topology, change, done, changed)
+      case 'recover':
+        return this.#recover(node, changed)
       case 'commit':
         return node.change((before) => commitStaged(before, change.plan), changed)
       case 'clear':
@@ -143,18 +147,20 @@ export class ClusterAdmin {
     }, changed)
   }
 
-  /** Removes a node by force. Bypasses the voters only if too few of them answer. */
+  /** Removes a node by force. Bypasses the voters only if too few of them can vote. */
   #forceRemove(node: Node, nodeId: string, done: ChangeDone): void {
     const apply: TopologyChange = (before) => forceRemove(before, nodeId)
-    const voters = node.topology!.voters
-    const answering = voters.filter((voter) => voter !== nodeId && node.isAlive(voter)).length
-    if (answering <= voters.length / 2) return node.chain.force(apply, done)
-    node.change(apply, (outcome) => {
-      const withoutVote = outcome.type === 'failed' ? outcome.error.extra?.['withoutVote'] : undefined
-      const barred = Array.isArray(withoutVote) ? withoutVote.filter((voter) => voter !== nodeId).length : 0
-      if (barred > 0 && answering - barred <= voters.length / 2) node.chain.force(apply, done)
-      else done(outcome)
-    })
+    const { voters } = node.topology!
+    const { barred } = node.chain
+    const able = voters.filter((voter) => voter !== nodeId && node.isAlive(voter) && !barred.includes(voter))
+    if (able.length < majorityOf(voters.length)) node.chain.force(apply, done)
+    else node.change(apply, done)
+  }
+
+  #recover({ barredVoters, chain }: Node, done: ChangeDone): void {
+    if (barredVoters?.canRecover === true) return chain.recover(done)
+    const needless = 'Nothing to recover: no barred voter keeps the cluster from changing. See "sunwise cluster status"'
+    done({ type: 'failed', error: barredVoters ? barredError(barredVoters) : new SunwiseError('CONFLICT', needless) })
   }
 }
 

@@ -42,7 +42,6 @@ import { ControlWord, WriteRefusal } from '../../storage/shard-memory.ts'
 import type { NodeHost } from '../node-host.ts'
 import { HostClock } from '../os/clock.ts'
 import { HostRandom } from '../os/random.ts'
-import { namesVersion } from '../peer/frame.ts'
 import type { FromThread, ToThread } from '../threads/messages.ts'
 import { type AskNode, endingOnBugs, requestServer } from '../threads/request-link.ts'
 import { errorMessageOf } from '../threads/thread-errors.ts'
@@ -124,6 +123,10 @@ const moveAskIntervalMs = 50
 const exchangeRestMsDefault = 100
 /** Interval for updating the metrics in shared memory. */
 const boardMs = 250
+
+const rollbackWarning =
+  'another member has seen a later state of this node, so its disk was restored from a snapshot. ' +
+  'It serves each partition again once it has compared it with all other replicas'
 
 export class ClusterMember {
   readonly #options: ClusterMemberOptions
@@ -247,11 +250,6 @@ export class ClusterMember {
       hasTwinAt: (address) => this.#peers!.hasTwinAt(address),
       initCommand: options.initCommand,
       canFound: () => !host.isJoining && this.#reachesSeed,
-      canName: (members) =>
-        members.every(({ nodeId: other, address }) => {
-          const version = other === nodeId ? namesVersion : this.#peers?.protocolWith(address)
-          return version !== undefined && version >= namesVersion
-        }),
       changed: (standing) => {
         this.#board.standing = standing
         this.#joined()
@@ -260,7 +258,11 @@ export class ClusterMember {
       log: options.log,
     })
     host.buckets.decide = (change) => this.#decideBuckets(change)
-    host.foundCluster = async () => (await this.#foundCluster()).clusterId
+    host.changeCluster = (type) =>
+      new Promise((resolve, reject) => {
+        this.#run({ op: 'change', change: { type } }, (error, result) => (error ? reject(error) : resolve(result)))
+        this.#loop.schedule()
+      })
     this.#timer = setTimeout(() => this.#tick(), tickMs)
     this.#loop.schedule()
   }
@@ -360,6 +362,7 @@ export class ClusterMember {
     clearTimeout(this.#timer)
     this.#loop.stop()
     this.#options.host.replicaBoard.hide()
+    this.#node?.stop()
     this.#node = undefined
     this.#gate = undefined
     this.#admission = undefined
@@ -492,7 +495,6 @@ export class ClusterMember {
         datagramBytesMax: this.#peers!.datagramBytesMax,
         send: (address, bytes, kind) => this.#peers?.send(address, bytes, kind) ?? false,
       },
-      protocolWith: (address) => this.#peers?.protocolWith(address),
       shards: links,
       readerOf: (shard) => readers[shard]!,
       hashSeed: host.hashSeed,
@@ -503,6 +505,7 @@ export class ClusterMember {
       founds,
       isClusterNew,
       place: host.place,
+      positionOffset: host.positionOffset,
       actor: { low: host.actor.low, high: host.actor.high },
       trustActor: () => host.trustActor(),
       mayLackWrites: host.mayLackWrites,
@@ -513,6 +516,7 @@ export class ClusterMember {
       allocate: Buffer.allocUnsafe,
       isCatchingUp: () => this.#gateOf()?.isCatchingUp === true,
       adopted: (topology) => this.#adopt(topology),
+      rolledBack: () => this.#options.log(rollbackWarning),
       forked: (epoch, nodeId) => this.#noteFork(epoch, nodeId),
     })
     this.#loop.schedule()
@@ -548,6 +552,13 @@ export class ClusterMember {
       if (!this.#loggedProblems.includes(problem)) this.#options.log(`this node ${problemTexts[problem]}`)
     }
     this.#loggedProblems = problems
+  }
+
+  /** Publishes and logs each change in the warning about barred voters. */
+  #noteBarred({ barredVoters }: Node): void {
+    if (barredVoters?.why === this.#board.barredWarning) return
+    this.#board.barredWarning = barredVoters?.why
+    this.#options.log(barredVoters?.why ?? 'the cluster can be changed again')
   }
 
   /** Logs a forked topology once per epoch. Nodes report it repeatedly. */
@@ -631,6 +642,7 @@ export class ClusterMember {
       this.#board.update(this.#node, this.#peers!.traffic())
       this.#noteClock(this.#node)
       this.#logProblems()
+      this.#noteBarred(this.#node)
     }
     this.#loop.schedule()
     if (!this.#isClosed) this.#timer = setTimeout(() => this.#tick(), this.#isMoving ? movingTickMs : tickMs)

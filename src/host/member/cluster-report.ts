@@ -2,6 +2,7 @@
  * Describes the cluster as plain data for documents, as this node knows it in its current epoch.
  */
 import { partitionOfSlot, slotOfKey } from '../../cluster/slots.ts'
+import type { BarredVoters } from '../../cluster/topology/barred-voters.ts'
 import { type BlockedMoves, blockedMovesOf, movesLeft, stageOfMoves } from '../../cluster/topology/moves.ts'
 import { ackGroups, readSet } from '../../cluster/topology/replica-sets.ts'
 import type { Topology } from '../../cluster/topology/topology.ts'
@@ -23,17 +24,23 @@ export type PeerObservations = {
 }
 
 /** Returns the document of `/v1/cluster`: members, voters and moves. */
-export function clusterDocument(topology: Topology, self: string, known: PeerObservations): Record<string, unknown> {
+export function clusterDocument(
+  topology: Topology,
+  self: string,
+  known: PeerObservations,
+  barred: BarredVoters | undefined,
+): Record<string, unknown> {
   return {
     clusterId: topology.clusterId,
     epoch: topology.epoch,
     nodeId: self,
-    isAtRest: isAtRest(topology),
+    isAtRest: isAtRest(topology) && barred === undefined,
     stage: stageOfMoves(topology),
     movesLeft: movesLeft(topology),
     ...blockedPart(topology, known.isAlive),
     partitions: topology.partitions.length,
     voters: topology.voters,
+    ...(barred === undefined ? {} : { barred: { voters: barred.voters, why: barred.why } }),
     members: nodesOf(topology, known),
     planned: topology.staged.map(changeDocument),
   }

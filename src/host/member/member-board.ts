@@ -5,8 +5,9 @@
  *
  * The array holds 64-bit floats: the membership state (`Standing`), the clock correction,
  * `currentUntilMs`, then the gauges in the order of their table. On 64-bit machines a number is
- * never half written.
+ * never half written. The warning about barred voters follows as text.
  */
+import { SharedText } from '../../base/shared-text.ts'
 import { type MemberState, memberStates } from '../../cluster/membership/messages.ts'
 import { movesLeft } from '../../cluster/topology/moves.ts'
 import { quorumsMissing } from '../../cluster/topology/replica-sets.ts'
@@ -243,6 +244,9 @@ const gauges: readonly Gauge[] = [
 
 const firstGauge = 3
 
+const valueCount = firstGauge + gauges.length
+const warningBytesMax = 2048
+
 export const oversizedWarning =
   'this node cannot store a key that other nodes hold: restart it with a --value-max as high as theirs'
 
@@ -259,19 +263,30 @@ export function clockWarning(offsetMs: number): string {
 
 export class MemberBoard {
   readonly #values: Float64Array
+  readonly #barredWarning: SharedText
 
   /**
    * Allocates the memory of a board. The node has not compared its clock yet, so the correction is
    * NaN.
    */
   static create(): SharedArrayBuffer {
-    const memory = new SharedArrayBuffer(8 * (firstGauge + gauges.length))
+    const memory = new SharedArrayBuffer(8 * valueCount + warningBytesMax)
     new MemberBoard(memory).clockCorrectionMs = Number.NaN
     return memory
   }
 
   constructor(memory: SharedArrayBuffer) {
-    this.#values = new Float64Array(memory)
+    this.#values = new Float64Array(memory, 0, valueCount)
+    this.#barredWarning = new SharedText(memory, 8 * valueCount)
+  }
+
+  /** Says which barred voters keep the cluster from changing. Undefined if none do. */
+  get barredWarning(): string | undefined {
+    return this.#barredWarning.read() || undefined
+  }
+
+  set barredWarning(warning: string | undefined) {
+    this.#barredWarning.write(warning ?? '')
   }
 
   get standing(): Standing {

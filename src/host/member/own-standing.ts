@@ -57,8 +57,6 @@ export type OwnStandingOptions = {
   readonly wasMember: boolean
   /** Records durably that the node was a member. */
   readonly noteMember: () => Promise<void>
-  /** Whether all members support names. Some may still run an older release. */
-  readonly canName: (members: readonly TopologyMember[]) => boolean
   /** Whether another process with this node's id answers at an address. */
   readonly hasTwinAt: (address: string) => Promise<boolean>
   /** The command that founds a cluster at this node. */
@@ -108,8 +106,8 @@ export class OwnStanding {
   #isChangeUnderWay = false
   #nextChangeMs = 0
   /**
-   * Why the other members refused the latest change. The node retries every second, but logs each
-   * reason once.
+   * Why the latest change was refused or failed. The node retries every second, but logs each reason
+   * once.
    */
   #refusal = ''
   #nextNoteMs: number
@@ -203,7 +201,7 @@ export class OwnStanding {
     }
     this.#note(nowMs, `waiting for ${join.join(', ')} to let this node join the cluster`)
     const { name } = wanted
-    const named = name === undefined || isStaged || !this.#options.canName(topology.members) ? {} : { name }
+    const named = name === undefined || isStaged ? {} : { name }
     const change = this.#joining(node, { ...self(), ...named, acceptor: node.chain.acceptor })
     this.#change(node, (before) => (isStaged ? stage(before, change) : changeMembers(before, [change])), nowMs)
   }
@@ -248,12 +246,12 @@ export class OwnStanding {
     node.change(apply, (outcome) => {
       this.#isChangeUnderWay = false
       this.#nextChangeMs = clock.monotonicMs() + joinRetryMs
-      if (outcome.type === 'failed') log(`cannot join the cluster yet: ${outcome.error.message}`)
-      const isWorthLogging =
-        outcome.type === 'refused' && !['MEMBER_EXISTS', 'NO_CHANGE'].includes(outcome.refusal.refused)
-      if (!isWorthLogging || outcome.refusal.why === this.#refusal) return
-      this.#refusal = outcome.refusal.why
-      log(this.#refusal)
+      if (outcome.type === 'decided') return
+      if (outcome.type === 'refused' && ['MEMBER_EXISTS', 'NO_CHANGE'].includes(outcome.refusal.refused)) return
+      const why =
+        outcome.type === 'failed' ? `cannot join the cluster yet: ${outcome.error.message}` : outcome.refusal.why
+      if (why !== this.#refusal) log(why)
+      this.#refusal = why
     })
   }
 
@@ -307,7 +305,7 @@ export class OwnStanding {
     this.#change(node, (before) => changeMembers(before, isKnown(before) ? [change] : []), nowMs)
   }
 
-  /** Sets this node's name in the topology, once all members support names. */
+  /** Sets this node's name in the topology. */
   #takeName(node: Node, name: string, nowMs: number): void {
     const { members } = node.topology!
     const { nodeId } = this.#options.self()
@@ -316,8 +314,7 @@ export class OwnStanding {
       const message = `Cannot use the name "${name}": member ${other.nodeId} at ${other.address} has it. Choose another --name`
       return this.#options.fail(new SunwiseError('BAD_CONFIG', message))
     }
-    if (this.#options.canName(members))
-      this.#change(node, (before) => changeMembers(before, [{ type: 'adjust', nodeId, name }]), nowMs)
+    this.#change(node, (before) => changeMembers(before, [{ type: 'adjust', nodeId, name }]), nowMs)
   }
 
   /**

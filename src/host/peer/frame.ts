@@ -10,14 +10,13 @@
  *   12 u32 length of the payload
  *   16 payload, by type:
  *        hello, welcome, refused   handshake.ts
- *        messages      from version 2 on: u64 time at which the first message was queued, on the
- *                      receiver's clock
+ *        messages      u64 time at which the first message was queued, on the receiver's clock
  *                      any number of entries: u32 length, then the bytes; if bit 31 of the length
  *                      is set, the message continues in the next entry
  *        ping, pong    u32 sequence number
  *        answer        a short message from the dialed node, in reply to one on this connection
- *        clock         from version 2 on: u64 monotonic clock of the dialed node, sent after its
- *                      welcome and after each pong
+ *        clock         u64 monotonic clock of the dialed node, sent after its welcome and after
+ *                      each pong
  *
  * The time in a messages frame tells the receiver how long the messages were in transit, in queues
  * and sockets of both nodes. The clocks of the two nodes need not agree (peer-clock.ts).
@@ -33,14 +32,9 @@ import type { MemoryBudget } from './memory-budget.ts'
 export const frameHeaderBytes = 16
 /**
  * Protocol versions that this program supports. Two nodes use the highest version that both
- * support. Each release supports the latest version of the previous release, so nodes can be
- * upgraded one at a time.
+ * support.
  */
-export const protocolVersions = { lowest: 1, highest: 4 } as const
-/** First version whose messages say when they were queued. */
-export const timedVersion = 2
-/** First version whose nodes can read member names in a topology. */
-export const namesVersion = 3
+export const protocolVersions = { lowest: 5, highest: 5 } as const
 
 export const FrameType = {
   hello: 1,

@@ -14,7 +14,6 @@ import {
   FrameType,
   frameHeaderBytes,
   readTime,
-  timedVersion,
   writeTime,
 } from './frame.ts'
 import {
@@ -169,15 +168,11 @@ export class PeerInlet {
   #takeMessages(frame: Uint8Array, start: number, end: number): FrameFault | undefined {
     const { receive, counters, nowMs } = this.#context
     const from = this.peer!
-    let ageMs = 0
-    let entries = start
-    if (this.#decoder.version >= timedVersion) {
-      entries += 8
-      if (entries > end) return 'content'
-      ageMs = nowMs() + clockBaseMs - readTime(frame, start)
-      // The age of these messages is unknown. The next connection starts with a new reading.
-      if (ageMs < -aheadMsMax) return 'clock'
-    }
+    const entries = start + 8
+    if (entries > end) return 'content'
+    const ageMs = nowMs() + clockBaseMs - readTime(frame, start)
+    // The age of these messages is unknown. The next connection starts with a new reading.
+    if (ageMs < -aheadMsMax) return 'clock'
     return this.#messages.read(frame, entries, end, (message) => {
       counters.messagesReceived++
       receive(from, message, Math.max(0, ageMs), this.#answer)
@@ -186,7 +181,6 @@ export class PeerInlet {
 
   /** Sends this node's clock to the peer, so that its messages can say when they were queued. */
   #sendTime(): void {
-    if (this.#decoder.version < timedVersion) return
     const payload = new Uint8Array(8)
     writeTime(payload, 0, this.#context.nowMs() + clockBaseMs)
     this.#write(encodeFrame(this.#decoder.version, FrameType.clock, payload))

@@ -21,7 +21,7 @@
 import type { Socket } from 'node:net'
 import { plainBytes } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
-import { encodeFrame, FrameDecoder, type FrameFault, FrameType, readTime, timedVersion } from './frame.ts'
+import { encodeFrame, FrameDecoder, type FrameFault, FrameType, readTime } from './frame.ts'
 import {
   commonVersion,
   decodeRefused,
@@ -347,8 +347,8 @@ export class PeerLink {
     if (this.#isOutdated && !this.#queue.isWithinMessage) return this.#leave()
     const { aheadMs } = this.#clock
     // Wait for the first reading of the peer's clock, which follows its welcome.
-    if (aheadMs === undefined && this.#version >= timedVersion) return
-    const frame = this.#queue.take(this.#version, aheadMs ?? 0)
+    if (aheadMs === undefined) return
+    const frame = this.#queue.take(this.#version, aheadMs)
     if (frame === undefined) return
     this.#write(frame, () => {
       this.#queue.written()

@@ -6,7 +6,7 @@
  * at most `gatherMsMax`, so that their age is overestimated only slightly.
  */
 import { assert } from '../../base/assert.ts'
-import { FrameType, frameHeaderBytes, sealFrame, timedVersion, writeTime, writeU32 } from './frame.ts'
+import { FrameType, frameHeaderBytes, sealFrame, writeTime, writeU32 } from './frame.ts'
 import { MemoryBudget } from './memory-budget.ts'
 import { continuationBit, entryHeaderBytes, MessageReader } from './message-reader.ts'
 
@@ -111,8 +111,8 @@ export class SendQueue {
     this.#underWay = frame
     // If no message ends in the frame, more pieces of its message follow.
     this.isWithinMessage = frame.messages === 0
-    if (version >= timedVersion) writeTime(frame.bytes, frameHeaderBytes, Math.max(0, frame.sinceMs + aheadMs))
-    const sealed = frame.bytes.subarray(version >= timedVersion ? 0 : timeBytes, frame.end)
+    writeTime(frame.bytes, frameHeaderBytes, Math.max(0, frame.sinceMs + aheadMs))
+    const sealed = frame.bytes.subarray(0, frame.end)
     sealFrame(sealed, sealed.length, version, FrameType.messages)
     return sealed
   }

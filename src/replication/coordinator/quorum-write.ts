@@ -58,11 +58,6 @@ export type QuorumWritesOptions = PriorReadsOptions & {
   /** Returns why a request of this size is refused, or undefined if it is accepted. */
   readonly refusal: (bytes: number) => SunwiseError | undefined
   /**
-   * Returns whether a node accepts contexts with a dot. Nodes of the previous release refuse them.
-   * Default: all do.
-   */
-  readonly takesDots?: ((node: string) => boolean) | undefined
-  /**
    * Returns whether this node's wall clock is too far from the other nodes' clocks to compare
    * timestamps.
    */
@@ -527,9 +522,7 @@ export class QuorumWrites {
   #answerWrite(operation: WriteOperation): void {
     const { done, set, place } = operation
     operation.done = undefined
-    // Without the position, the client gets a context without a dot, which every node accepts.
-    const isNamed = place !== 0 && nodesOf(operation.groups).every((node) => this.#options.takesDots?.(node) !== false)
-    done?.(undefined, { set, receipt: this.#receiptOf(operation), place: isNamed ? place : 0 })
+    done?.(undefined, { set, receipt: this.#receiptOf(operation), place })
   }
 
   #receiptOf({ acks, groups, epoch }: WriteOperation): Receipt {

@@ -89,8 +89,6 @@ export type QuorumsOptions = {
    * timestamps.
    */
   readonly isClockSkewed: () => boolean
-  /** Returns whether a node accepts contexts with a dot. Default: all do. */
-  readonly takesDots?: (node: string) => boolean
 }
 
 /** Errors that concern a single replica. The next one may be able to take the write. */

@@ -1,39 +1,41 @@
 /**
  * Detects that this node's files were rolled back, for example by restoring a disk snapshot. The
- * files alone cannot show that. A node that continued from them would reuse dots, and the other
- * replicas would drop its new writes as duplicates.
+ * files alone cannot show that. A node that continued from them would serve old values, break the
+ * promises of its votes, and reuse dots.
+ *
+ * So the other members are the witnesses. They have two kinds of evidence:
+ *
+ *   progress   A node announces each start and each vote, and each data message carries its log
+ *              position. The members store the latest that they have seen (peer-progress.ts)
+ *   counters   Their data contains the writes of the node's actor. A member reports these counters
+ *              only while it has all its data and has read all its hints
  *
  * After a start the node asks all other members, before it serves:
  *
- * old       A member knows a later write of this node's actor, or a later mark of this node.
- * current   All members have answered, and none knows more. The node keeps its actor.
- * unknown   Some members do not answer. The node serves, and its next write takes a new actor. It
- *           continues to ask.
+ *   old        A member has seen more than the files contain. This verdict is final
+ *   current    All members have responded, and none has seen more. The node keeps its actor
+ *   unknown    Some members do not respond. The node serves, and its next write takes a new actor.
+ *              It continues to ask, and accepts no data from a member before that has responded
  *
- * A mark is a number that grows with each start and each vote of a node. It is durable before the
- * node sends it. The other members keep it in memory, and return it to a node that asks. A node
- * votes on epochs only after a majority of the voters has sent it its mark.
+ * A member keeps its evidence about an earlier run until the node has checked it:
  *
- * A member reports counters only while it has all its data and has read all its hints. A member
- * of an earlier release does not know the messages. It counts as unresponsive.
- *
- * Messages, little-endian, version 1:
- *
- * ask    u8 version   u8 1   u32 question   u32 actorLow   u32 actorHigh
- * tell   u8 version   u8 2   u32 question   { u16 partition   u64 counter }
- *            the highest counter of that actor in each partition, without counters of 0
- * mark   u8 version   u8 3   u32 mark       u32 known
- *            the sender's mark, and the receiver's mark as the sender knows it
+ *   node                                  member
+ *     announce(run, generation)       ->
+ *                                     <-  seen(an earlier run)
+ *     announce(the same, checked)     ->  replaces its evidence
+ *                                     <-  seen(this run)
  *
  * Has no thread of its own: the caller drives it with `adopt`, `receive` and `tick`.
  */
-import { ByteReader, ByteWriter } from '../../base/bytes.ts'
 import { majorityOf } from '../../cluster/topology/paxos.ts'
-import type { Clock, Done } from '../../env.ts'
+import type { Catalog, Clock, Done, Random } from '../../env.ts'
 import type { ActorId } from '../../storage/log/log-control.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
 import type { PeerCalls, SideCalls } from '../replica/peer-calls.ts'
 import type { HintStore } from './hint-store.ts'
+import { PeerProgress } from './peer-progress.ts'
+import { type Announcement, type Counters, decodeRollbackMessage, encodeRollbackMessage } from './rollback-messages.ts'
+import { type Progress, RunHistory } from './run-history.ts'
 
 export type RollbackVerdict = 'old' | 'current' | 'unknown'
 
@@ -42,188 +44,219 @@ export type RollbackCheckOptions = {
   /** The actor that this run began with. */
   readonly actor: ActorId
   /** This run created the actor. It writes under it at once, so later counters prove nothing. */
-  readonly isActorNew?: boolean
-  /** The mark in the files. */
-  readonly mark: number
+  readonly isActorNew: boolean
   /** The node was never a member with these files, so they cannot be old. */
   readonly isNew: boolean
+  /** Added to the log positions of the shards (host/directory/node-record.ts). */
+  readonly positionOffset: number
+  readonly catalog: Catalog
   readonly clock: Clock
+  readonly random: Random
   readonly calls: Pick<PeerCalls, 'side'>
-  readonly localShards: Pick<LocalShards, 'countersOf'>
+  readonly localShards: Pick<LocalShards, 'countersOf' | 'recoveredPosition' | 'syncedPosition'>
   readonly hints: Pick<HintStore, 'hinted' | 'isLoading'>
+  /** Returns whether this node may exchange data with a member at any moment. */
+  readonly isUrgent: (nodeId: string) => boolean
   /**
    * Returns whether this node lost data that other replicas have not restored yet. Then it cannot
    * say what others have written.
    */
   readonly lacksData: () => boolean
-  readonly storeMark: (mark: number, done: Done) => void
   readonly send: (nodeId: string, bytes: Uint8Array) => void
-  /** Called with each new verdict. Only `unknown` can be followed by another one. */
-  readonly concluded: (verdict: RollbackVerdict) => void
+  /** Called with the verdicts `current` and `unknown`, each at most once. */
+  readonly concluded: (verdict: 'current' | 'unknown') => void
+  /** Called at most once, with the verdict `old`. `stored` must be called once the loss is durable. */
+  readonly rolledBack: (stored: () => void) => void
 }
-
-type Counters = readonly (readonly [partition: number, counter: number])[]
-
-export type RollbackMessage =
-  | { readonly type: 'ask'; readonly question: number; readonly actor: ActorId }
-  | {
-      readonly type: 'tell'
-      readonly question: number
-      readonly counters: Counters
-    }
-  | { readonly type: 'mark'; readonly mark: number; readonly known: number }
-
-const version = 1
-const ask = 1
-const tell = 2
-const mark = 3
 
 /** Time limit for the shards to return their counters. */
 const answerMs = 1000
 /** Time limit for a member's reply. The question is repeated meanwhile. */
 const replyMs = 10_000
-/** Interval between two questions, before and after the node serves. */
+/** Interval between two questions, and the same for those that are not urgent. */
 const askMs = 100
 const askLateMs = 1000
 /** The node serves without the answers of members that are silent for this long. */
 const patienceMs = 1000
 
-export function encodeRollbackMessage(message: RollbackMessage): Uint8Array {
-  const writer = new ByteWriter(16)
-  writer.u8(version)
-  if (message.type === 'mark') {
-    writer.u8(mark)
-    writer.u32(message.mark)
-    writer.u32(message.known)
-    return writer.toBytes()
-  }
-  writer.u8(message.type === 'ask' ? ask : tell)
-  writer.u32(message.question)
-  if (message.type === 'ask') {
-    writer.u32(message.actor.low)
-    writer.u32(message.actor.high)
-    return writer.toBytes()
-  }
-  for (const [partition, counter] of message.counters) {
-    writer.u16(partition)
-    writer.u64(counter)
-  }
-  return writer.toBytes()
-}
-
-/** Decodes a message of `encodeRollbackMessage`. Returns undefined for other bytes. */
-export function decodeRollbackMessage(bytes: Uint8Array): RollbackMessage | undefined {
-  const reader = new ByteReader(bytes)
-  if (reader.u8() !== version) return undefined
-  const type = reader.u8()
-  const first = reader.u32()
-  let message: RollbackMessage
-  if (type === mark) message = { type: 'mark', mark: first, known: reader.u32() }
-  else if (type === ask) message = { type: 'ask', question: first, actor: { low: reader.u32(), high: reader.u32() } }
-  else if (type === tell) {
-    const counters: [number, number][] = []
-    while (!reader.failed && reader.remaining > 0) counters.push([reader.u16(), reader.u64()])
-    message = { type: 'tell', question: first, counters }
-  } else return undefined
-  return reader.failed || reader.remaining > 0 ? undefined : message
-}
-
 export class RollbackCheck {
   readonly #options: RollbackCheckOptions
   readonly #calls: SideCalls<Counters>
+  readonly #history: RunHistory
+  /** What this node has seen of the other members. */
+  readonly peers: PeerProgress
   readonly #beganMs: number
   #verdict: RollbackVerdict | undefined
-  #mark: number
-  /** Only this is sent. After a crash, a higher mark would make intact files look old. */
-  #durableMark: number
-  /** The highest mark of each other member. */
-  readonly #marks = new Map<string, number>()
-  #others: readonly string[] = []
-  /** Members that have reported this node's counters, and those that have reported its mark. */
+  /** The history is complete once the shards have said where their logs ended. */
+  #hasHistory = false
+  #isAdvancing = false
+  #isStoringLoss = false
+  /** The highest generation of this node that a member has seen in another run. */
+  #generationSeen = 0
+  #others: ReadonlySet<string> = new Set()
+  /** Members that have reported this node's counters. */
   readonly #sentCounters = new Set<string>()
-  readonly #sentMark = new Set<string>()
+  /** Members whose evidence was checked, with the generation of this run that each has seen. */
+  readonly #checked = new Map<string, number>()
   /** The highest counters of `actor` in the files, by partition. Undefined until they are read. */
   #own: readonly number[] | undefined
   #askAtMs = 0
+  #askLateAtMs = 0
 
+  /** @throws CATALOG_CORRUPT */
   constructor(options: RollbackCheckOptions) {
     this.#options = options
-    this.#mark = options.mark
-    this.#durableMark = options.mark
+    this.#history = new RunHistory(options.catalog, options.random.u32() || 1)
+    this.peers = new PeerProgress(options.catalog)
     if (options.isNew) this.#verdict = 'current'
     this.#calls = options.calls.side()
     this.#beganMs = options.clock.monotonicMs()
   }
 
+  /** The id of this run, and its log position now. Every data message carries both. */
+  get run(): number {
+    return this.#history.run
+  }
+
+  get position(): number {
+    const { localShards, positionOffset } = this.#options
+    // A shard that restarts counts as 0 meanwhile.
+    return Math.max(0, localShards.syncedPosition + positionOffset)
+  }
+
   /** Sets the other members. Each is asked until it has answered. */
   adopt(others: readonly string[]): void {
-    this.#others = others
-    for (const known of [this.#marks, this.#sentCounters, this.#sentMark])
-      for (const nodeId of known.keys()) if (!others.includes(nodeId)) known.delete(nodeId)
+    const added = others.filter((nodeId) => !this.#others.has(nodeId))
+    this.#others = new Set(others)
+    this.peers.retain(this.#others)
+    for (const known of [this.#checked, this.#sentCounters])
+      for (const nodeId of known.keys()) if (!this.#others.has(nodeId)) known.delete(nodeId)
+    for (const nodeId of added) this.#announce(nodeId)
     this.#judge()
   }
 
-  /** Returns whether this node remembers all its votes. */
-  remembersVotes(voters: readonly string[]): boolean {
-    // After `old`, the node votes under a new acceptor.
-    if (this.#options.isNew || this.#verdict === 'old') return true
-    const told = voters.filter((voter) => voter === this.#options.self || this.#sentMark.has(voter))
-    return told.length >= majorityOf(voters.length)
+  /**
+   * Returns whether data from a node may be accepted. If not, the node is a member that may know of
+   * a rollback, and is asked now.
+   */
+  admits(nodeId: string): boolean {
+    if (!this.#mayBeOld || this.#checked.has(nodeId) || !this.#others.has(nodeId)) return true
+    this.#announce(nodeId)
+    return false
   }
 
-  /** Raises the mark, and tells the other members once it is durable. */
-  raiseMark(done: Done = () => {}): void {
-    const raised = ++this.#mark
-    this.#options.storeMark(raised, (error) => {
-      if (error !== undefined) return done(error)
-      this.#durableMark = Math.max(this.#durableMark, raised)
-      for (const other of this.#others) this.#sendMark(other)
-      done(undefined)
+  /** Returns whether this node remembers all votes of its acceptor id. */
+  remembersVotes(voters: readonly string[]): boolean {
+    if (!this.#hasHistory) return false
+    // After `old`, the node votes under a new acceptor id.
+    if (!this.#mayBeOld) return true
+    const checked = voters.filter((voter) => voter === this.#options.self || this.#checked.has(voter))
+    return checked.length >= majorityOf(voters.length)
+  }
+
+  get #mayBeOld(): boolean {
+    return !this.#options.isNew && this.#verdict !== 'old'
+  }
+
+  /** Stores the next generation, and then announces it to the other members. */
+  advance(done: Done): void {
+    this.#history.advance(this.#generationSeen, (error) => {
+      if (error === undefined) for (const other of this.#others) this.#announce(other)
+      done(error)
     })
   }
 
   /** Handles a message of another node. */
   receive(from: string, bytes: Uint8Array): void {
     const message = decodeRollbackMessage(bytes)
-    if (message === undefined || !this.#others.includes(from)) return
-    if (message.type === 'mark') this.#onMark(from, message.mark, message.known)
-    else if (message.type === 'ask') {
-      this.#sendMark(from)
-      this.#sendCounters(from, message.question, message.actor)
-    } else this.#calls.receive(from, message.question, message.counters)
+    if (message?.type === 'announce') return this.#onAnnouncement(from, message)
+    if (message === undefined || !this.#others.has(from)) return
+    if (message.type === 'ask') this.#sendCounters(from, message.question, message.actor)
+    else if (message.type === 'tell') this.#calls.receive(from, message.question, message.counters)
+    else if (message.run === this.run) this.#check(from, message.progress)
   }
 
   /** Call this every 20 to 100 ms. */
   tick(): void {
     const nowMs = this.#options.clock.monotonicMs()
+    this.peers.tick(nowMs)
+    this.#completeHistory()
     this.#judge()
     if (nowMs < this.#askAtMs) return
-    this.#askAtMs = nowMs + (this.#verdict === undefined ? askMs : askLateMs)
+    this.#askAtMs = nowMs + askMs
+    const asksAll = this.#verdict === undefined || nowMs >= this.#askLateAtMs
+    if (asksAll) this.#askLateAtMs = nowMs + askLateMs
+    this.#advanceIfBehind()
     // Read them at once: a shard that restarts later may have dropped those of a replaced actor.
     this.#withOwn(() => {})
-    const { actor, send } = this.#options
     for (const other of this.#others) {
-      if (this.#sentCounters.has(other)) continue
-      const request = (question: number): void => send(other, encodeRollbackMessage({ type: 'ask', question, actor }))
-      this.#calls.ask(other, replyMs, request, (_error, counters) => {
-        if (counters !== undefined) this.#compare(other, counters)
-      })
+      const isBehind = (this.#checked.get(other) ?? -1) < this.#history.storedGeneration
+      if (isBehind && (asksAll || this.#options.isUrgent(other))) this.#announce(other)
+      if (asksAll && !this.#sentCounters.has(other)) this.#askCounters(other)
     }
   }
 
-  #sendMark(to: string): void {
-    const known = this.#marks.get(to) ?? 0
-    this.#options.send(to, encodeRollbackMessage({ type: 'mark', mark: this.#durableMark, known }))
+  // Progress.
+
+  #completeHistory(): void {
+    if (this.#hasHistory) return
+    const { localShards, positionOffset } = this.#options
+    const position = localShards.recoveredPosition
+    if (position === undefined) return
+    this.#history.endPrevious(position + positionOffset)
+    this.#hasHistory = true
+    this.#advanceIfBehind()
   }
 
-  #onMark(from: string, theirs: number, known: number): void {
-    this.#marks.set(from, Math.max(theirs, this.#marks.get(from) ?? 0))
-    if (known > this.#mark) {
-      this.#mark = known
-      // Others may also know a mark of a node that came back with an empty disk.
-      if (!this.#conclude('old')) this.raiseMark()
+  /** Stores a generation of this run that the members take for later than all they have seen. */
+  #advanceIfBehind(): void {
+    if (!this.#hasHistory || this.#isAdvancing || this.#history.storedGeneration > this.#generationSeen) return
+    this.#isAdvancing = true
+    this.advance(() => {
+      this.#isAdvancing = false
+      this.#judge()
+    })
+  }
+
+  #announce(to: string): void {
+    if (!this.#hasHistory) return
+    const { run, storedGeneration: generation } = this.#history
+    // After a crash, the evidence of a rollback would be needed again.
+    const isChecked = this.#checked.has(to) && !this.#isStoringLoss
+    this.#options.send(to, encodeRollbackMessage({ type: 'announce', run, generation, isChecked }))
+  }
+
+  /** Responds to any node, because a member that this node does not know yet waits for that. */
+  #onAnnouncement(from: string, { run, generation, isChecked }: Announcement): void {
+    if (this.#others.has(from)) {
+      const { run: before } = this.peers.of(from)
+      if (isChecked || before === 0 || before === run) this.peers.noteGeneration(from, run, generation)
+      // The member has restarted, and may have lost what it had seen of this run.
+      if (!isChecked && this.#checked.has(from)) this.#checked.set(from, 0)
     }
-    this.#sentMark.add(from)
+    this.#options.send(from, encodeRollbackMessage({ type: 'seen', run, progress: this.peers.of(from) }))
+  }
+
+  /** Compares what a member has seen of this node with the history. */
+  #check(from: string, seen: Progress): void {
+    const isOfThisRun = seen.run === this.run
+    if (!isOfThisRun) this.#generationSeen = Math.max(this.#generationSeen, seen.generation)
+    if (!this.#history.includes(seen)) this.#concludeOld()
+    const isFirst = !this.#checked.has(from)
+    this.#checked.set(from, isOfThisRun ? seen.generation : 0)
+    this.#advanceIfBehind()
+    if (isFirst && !isOfThisRun) this.#announce(from)
+    this.#judge()
+  }
+
+  // Counters.
+
+  #askCounters(other: string): void {
+    const { actor, send } = this.#options
+    const request = (question: number): void => send(other, encodeRollbackMessage({ type: 'ask', question, actor }))
+    this.#calls.ask(other, replyMs, request, (_error, counters) => {
+      if (counters !== undefined) this.#compare(other, counters)
+    })
   }
 
   #sendCounters(to: string, question: number, actor: ActorId): void {
@@ -244,9 +277,10 @@ export class RollbackCheck {
   #compare(from: string, told: Counters): void {
     this.#withOwn((own) => {
       this.#sentCounters.add(from)
-      const knowsMore = told.some(([partition, counter]) => counter > own[partition]!)
-      if (knowsMore && this.#options.isActorNew !== true) this.#conclude('old')
-      else this.#judge()
+      // After `current`, this run has written under the actor itself.
+      const isEvidence = !this.#options.isActorNew && this.#verdict !== 'current'
+      if (isEvidence && told.some(([partition, counter]) => counter > own[partition]!)) this.#concludeOld()
+      this.#judge()
     })
   }
 
@@ -264,19 +298,26 @@ export class RollbackCheck {
     })
   }
 
+  // The verdict.
+
   #judge(): void {
-    if (this.#others.every((other) => this.#sentCounters.has(other))) this.#conclude('current')
-    else if (this.#verdict === undefined && this.#options.clock.monotonicMs() - this.#beganMs >= patienceMs)
-      this.#conclude('unknown')
+    if (this.#verdict === 'old' || this.#verdict === 'current') return
+    const hasResponded = (other: string): boolean => this.#sentCounters.has(other) && this.#checked.has(other)
+    // Members record what this run acknowledges only after its first generation is stored.
+    const isCurrent = this.#history.storedGeneration > 0 && this.#others.values().every(hasResponded)
+    const isLate = this.#verdict === undefined && this.#options.clock.monotonicMs() - this.#beganMs >= patienceMs
+    if (!isCurrent && !isLate) return
+    this.#verdict = isCurrent ? 'current' : 'unknown'
+    this.#options.concluded(this.#verdict)
   }
 
-  /** Returns false if the final verdict was already known, or if this one is not new. */
-  #conclude(verdict: RollbackVerdict): boolean {
-    const before = this.#verdict
-    if (before === 'old' || before === 'current' || before === verdict) return false
-    this.#verdict = verdict
-    this.#options.concluded(verdict)
-    if (before === undefined || verdict === 'old') this.raiseMark()
-    return true
+  #concludeOld(): void {
+    if (!this.#mayBeOld) return
+    this.#verdict = 'old'
+    this.#isStoringLoss = true
+    this.#options.rolledBack(() => {
+      this.#isStoringLoss = false
+      for (const other of this.#others) this.#announce(other)
+    })
   }
 }

@@ -483,6 +483,22 @@ export class LocalShards {
     )
   }
 
+  /** Sum of the log positions at which the shards' recoveries ended. Undefined while one is down. */
+  get recoveredPosition(): number | undefined {
+    const { shards, readerOf } = this.#options
+    const readers = Array.from({ length: shards.count }, (_, shard) => readerOf(shard))
+    if (!readers.every(({ isUp }) => isUp)) return undefined
+    return readers.reduce((sum, { recoveredPosition }) => sum + recoveredPosition, 0)
+  }
+
+  /** Sum of the log positions up to which the shards' records are on stable storage. */
+  get syncedPosition(): number {
+    const { shards, readerOf } = this.#options
+    let sum = 0
+    for (let shard = 0; shard < shards.count; shard++) sum += readerOf(shard).syncedPosition
+    return sum
+  }
+
   /** Returns the highest counter of an actor seen here, by partition. */
   countersOf({ low, high }: ActorId, timeoutMs: number, done: Done<readonly number[]>): void {
     const { count } = this.#options.shards

@@ -17,10 +17,8 @@ import {
   type CompareReplyMessage,
   encodeNumbered,
   type ForwardReplyMessage,
-  firstRequestIds,
   type ListReplyMessage,
   type PeerFailure,
-  type Purpose,
   type ReadReplyMessage,
   type ReplyMessage,
   type RequestMessage,
@@ -116,7 +114,7 @@ export class PeerCalls {
   ): void {
     const { purpose, throttle } = call
     const { type } = request
-    const requestId = this.#nextId(purpose)
+    const requestId = this.#nextId()
     const bytes = encodeNumbered(request, requestId, purpose === 'client' ? undefined : purpose)
     if (throttle === undefined) this.#send(to, type, requestId, bytes, call, done)
     else throttle.admit(bytes.length, () => this.#send(to, type, requestId, bytes, call, done))
@@ -126,7 +124,7 @@ export class PeerCalls {
   side<Reply>(): SideCalls<Reply> {
     const side: SideCalls<Reply> = {
       ask: (to, timeoutMs, send, done) => {
-        const requestId = this.#nextId('repair')
+        const requestId = this.#nextId()
         const deadlineMs = this.#options.clock.monotonicMs() + timeoutMs
         this.#calls.set(requestId | 0, { to, expects: side, deadlineMs, throttle: undefined, done })
         send(requestId)
@@ -136,9 +134,9 @@ export class PeerCalls {
     return side
   }
 
-  #nextId(purpose: Purpose): number {
+  #nextId(): number {
     this.#lastId = (this.#lastId + 1) & idMask
-    return firstRequestIds[purpose] + this.#lastId
+    return this.#lastId
   }
 
   #send(to: string, type: RequestType, requestId: number, bytes: Uint8Array, call: Call, done: Callback<never>): void {

@@ -7,10 +7,6 @@
  *   4 u32 requestId   8 u32 epoch   12 u32 fence   16 u32 timeoutMs
  *   (purpose, fence and timeoutMs are 0 in answers, but see type 6)
  *
- * Version 2 has no purpose. The range of `requestId` implies it: below 0x80000000 client, below
- * 0xc0000000 handoff, else repair. Ids stay in these ranges while nodes of that version are
- * supported.
- *
  * 1 write     merge this version set, or keep it as a hint for another replica
  *   20 u32 bucketId   24 u8 flags: 1 last write wins, 2 hint   25 u8 durability   26 u16 0
  *   28 key | set | (hint) target
@@ -36,7 +32,7 @@
  *      | u64 expiresAtMs
  * 6 forwardReply
  *   12 u32 position of the written version among its siblings in the set (set-codec.ts: placeOfDot)
- *      0: it has no siblings, or an older node did not send the position
+ *      0: it has no siblings
  *   20 failure | u8 flags: 1 set, 2 sloppy, 4 durable | u16 repaired | u16 replicas
  *      | u8 acks, each { u8 flags: 1 fallback, 2 durable; node } | (1) set
  *
@@ -84,13 +80,9 @@ import { levelNumber, levelOfNumber, type ReplicaRefusal } from '../quorum.ts'
 import type { QuorumLevel, ReceiptNode } from '../requests.ts'
 
 export const peerMessageVersion = 3
-const olderVersion = 2
 
 /** Why a node sends a request: for a client, to hand over a hint, or to repair a replica. */
 export type Purpose = 'client' | 'handoff' | 'repair'
-
-/** The first request id of each purpose. */
-export const firstRequestIds = { client: 0, handoff: 0x8000_0000, repair: 0xc000_0000 } as const
 
 type Head = {
   readonly requestId: number
@@ -470,25 +462,12 @@ export function decodePeerMessage(bytes: Uint8Array): PeerMessage | undefined {
   const purposeNumber = reader.u8()
   const reserved = reader.u8()
   const head: Head = { requestId: reader.u32(), epoch: reader.u32(), fence: reader.u32(), timeoutMs: reader.u32() }
-  const isOlder = version === olderVersion
-  if (reader.failed || reserved !== 0 || purposeNumber >= (isOlder ? 1 : purposes.length)) return undefined
-  if (!isOlder && version !== peerMessageVersion) return undefined
+  if (reader.failed || version !== peerMessageVersion || reserved !== 0 || purposeNumber >= purposes.length)
+    return undefined
   const message = readBody(reader, type, head)
   if (message === undefined || reader.failed || reader.remaining !== 0) return undefined
-  const purpose = isOlder ? purposeOfId(message) : purposes[purposeNumber]
+  const purpose = purposes[purposeNumber]
   return purpose === undefined ? message : { ...message, purpose }
-}
-
-/** Rewrites a message that begins at `at` for a node that reads only version 2. */
-export function toOlderVersion(bytes: Uint8Array, at: number): void {
-  bytes[at] = olderVersion
-  bytes[at + 2] = 0
-}
-
-function purposeOfId({ type, requestId }: PeerMessage): Exclude<Purpose, 'client'> | undefined {
-  if (type !== 'write' && type !== 'read' && type !== 'compare' && type !== 'list') return undefined
-  if (requestId >= firstRequestIds.repair) return 'repair'
-  return requestId >= firstRequestIds.handoff ? 'handoff' : undefined
 }
 
 /**

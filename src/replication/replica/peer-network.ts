@@ -1,5 +1,5 @@
 /**
- * Sends messages to other nodes by their ids. Knows their addresses and protocol versions.
+ * Sends messages to other nodes by their ids. Knows their addresses.
  *
  * A message between nodes is one byte for the channel, then a body in that channel's format:
  *
@@ -13,17 +13,20 @@
  *   8 catchUp      replication/coordinator/catch-up.ts
  *   9 rollback     replication/repair/rollback-check.ts
  *  10 epochs       cluster/topology/epoch-sync.ts
+ *
+ * In a data message, the sender's progress (replication/repair/run-history.ts) precedes the body:
+ *
+ *   0 u8 channel   1 u32 run   5 u64 position   13 body
  */
 import { briefBytes } from '../../base/byte-pool.ts'
 import type { Network } from '../../env.ts'
-import { toOlderVersion } from './peer-message.ts'
 
 export type PeerNetworkOptions = {
   readonly network: Network
+  /** Returns the progress of this node now. */
+  readonly progress: () => { readonly run: number; readonly position: number }
   /** Returns the address that a member announces by gossip. */
   readonly announcedAddressOf: (nodeId: string) => string | undefined
-  /** Returns the protocol version in use with an address. Undefined: unknown or not connected. */
-  readonly protocolWith?: (address: string) => number | undefined
 }
 
 /** The sender of a message, as identified by the transport. */
@@ -44,10 +47,8 @@ export const Channel = {
   rollback: 9,
   epochs: 10,
 } as const
-/** The first protocol version whose nodes accept contexts with a dot (versions/context.ts). */
-const dotsVersion = 2
-/** The first protocol version whose nodes read the purpose of a request (peer-message.ts). */
-const purposeVersion = 4
+/** Offset of the body in a data message. */
+export const dataBodyStart = 13
 /** Maximum number of non-members whose addresses are remembered for answers. */
 const strangersMax = 64
 
@@ -88,13 +89,6 @@ export class PeerNetwork {
     return [...this.#members.keys()].find((nodeId) => this.#addressOf(nodeId) === address)
   }
 
-  /** Returns whether a node accepts contexts with a dot. True while its version is unknown. */
-  takesDots(nodeId: string): boolean {
-    const address = this.#addressOf(nodeId)
-    const version = address === undefined ? undefined : this.#options.protocolWith?.(address)
-    return version === undefined || version >= dotsVersion
-  }
-
   /** Queues a message for a node. Returns false if it cannot be sent now. */
   send(nodeId: string, channel: number, bytes: Uint8Array): boolean {
     const address = this.#addressOf(nodeId)
@@ -103,11 +97,10 @@ export class PeerNetwork {
 
   /** Like `send`, for an address. */
   sendTo(address: string, channel: number, bytes: Uint8Array, kind: Parameters<Network['send']>[2]): boolean {
-    const { network, protocolWith } = this.#options
-    const message = framed(channel, bytes)
-    // All nodes read the older version. Use it until the handshake shows the peer's version.
-    if (channel === Channel.data && (protocolWith?.(address) ?? 0) < purposeVersion) toOlderVersion(message, 1)
-    return network.send(address, message, kind)
+    const { network, progress } = this.#options
+    if (channel !== Channel.data) return network.send(address, framed(channel, bytes), kind)
+    const { run, position } = progress()
+    return network.send(address, dataMessage(run, position, bytes), kind)
   }
 
   #addressOf(nodeId: string): string | undefined {
@@ -123,6 +116,21 @@ export function framed(channel: number, bytes: Uint8Array): Uint8Array {
   message[0] = channel
   message.set(bytes, 1)
   return message
+}
+
+/** Adds the channel byte and the sender's progress to the body of a data message. */
+export function dataMessage(run: number, position: number, body: Uint8Array): Uint8Array {
+  const message = briefBytes(dataBodyStart + body.length)
+  message[0] = Channel.data
+  putU32(message, 1, run)
+  putU32(message, 5, position % 2 ** 32)
+  putU32(message, 9, position / 2 ** 32)
+  message.set(body, dataBodyStart)
+  return message
+}
+
+function putU32(bytes: Uint8Array, at: number, value: number): void {
+  for (let index = 0; index < 4; index++) bytes[at + index] = value >>> (8 * index)
 }
 
 /** Adds the channel byte to an admission message. */

@@ -6,7 +6,7 @@ import { isNodeId } from '../../cluster/topology/topology.ts'
 import { Limits } from '../../config.ts'
 
 /** The last part of the path of each cluster change. */
-export type ClusterChangeName = MemberIntent['type'] | 'init' | 'commit' | 'clear'
+export type ClusterChangeName = MemberIntent['type'] | 'init' | 'recover' | 'commit' | 'clear'
 
 type Fields = {
   readonly nodeId?: string
@@ -46,6 +46,7 @@ export const changeFields: Readonly<
   Record<ClusterChangeName, { readonly required: readonly FieldName[]; readonly optional: readonly FieldName[] }>
 > = {
   init: { required: [], optional: [] },
+  recover: { required: [], optional: [] },
   join: { required: [], optional: ['nodeId', 'mode'] },
   leave: { required: ['nodeId'], optional: ['mode'] },
   stay: { required: ['nodeId'], optional: ['mode'] },
@@ -66,7 +67,8 @@ export function clusterChangeOf(name: ClusterChangeName, content: unknown): Clus
   }
   switch (name) {
     case 'init':
-      return { type: 'init' }
+    case 'recover':
+      return { type: name }
     case 'join':
       return member({ type: 'join', nodeId: nodeId === '' ? undefined : nodeId })
     case 'leave':

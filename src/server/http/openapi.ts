@@ -227,6 +227,7 @@ const schemas: Readonly<Record<SchemaName, Json>> = {
       blocked,
       partitions: integer,
       voters: { type: 'array', items: text },
+      barred: object({ voters: { type: 'array', items: text }, why: text }, ['voters', 'why']),
       members: { type: 'array', items: node },
       planned: objects,
     },

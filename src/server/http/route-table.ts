@@ -378,6 +378,7 @@ export const routes = [
     'remove',
     'Removes a lost node. With `force`, even if it had the only copy of some keys',
   ),
+  changeRoute('recoverCluster', 'recover', 'Gives barred voters their votes back, and keeps all members'),
   changeRoute('commitClusterPlan', 'commit', 'Commits the staged changes'),
   changeRoute('clearClusterPlan', 'clear', 'Drops the staged changes, or those of one node'),
   clusterRoute('getTasks', '/v1/tasks', 'Returns the long-running work of all nodes', 'Tasks'),

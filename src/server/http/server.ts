@@ -475,6 +475,7 @@ export class HttpServer {
       replaceInCluster: (exchange) => answerClusterChange(front, exchange, 'replace'),
       adjustInCluster: (exchange) => answerClusterChange(front, exchange, 'adjust'),
       removeFromCluster: (exchange) => answerClusterChange(front, exchange, 'remove'),
+      recoverCluster: (exchange) => answerClusterChange(front, exchange, 'recover'),
       commitClusterPlan: (exchange) => answerClusterChange(front, exchange, 'commit'),
       clearClusterPlan: (exchange) => answerClusterChange(front, exchange, 'clear'),
       getTasks: (exchange) => answerAbout(front, exchange, 'tasks'),

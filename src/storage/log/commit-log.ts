@@ -216,9 +216,14 @@ export class CommitLog {
     return { sequence: this.#syncedSequence, bytes: this.#syncedBytes }
   }
 
+  /** `syncedEnd` as a `position`. */
+  get syncedPosition(): number {
+    return this.#syncedSequence * this.#options.arena.segmentBytes + this.#syncedBytes
+  }
+
   /** Whether the log is on stable storage up to a `position`. */
   isSynced(position: number): boolean {
-    return this.#syncedSequence * this.#options.arena.segmentBytes + this.#syncedBytes >= position
+    return this.syncedPosition >= position
   }
 
   get syncing(): boolean {

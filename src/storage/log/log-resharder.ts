@@ -84,21 +84,26 @@ export type ReshardOptions = {
   readonly partitionOfSlot: (slot: number) => number
 }
 
+export type Resharded = {
+  readonly records: number
+  /** Sum of the end positions (commit-log.ts) of the old logs, minus that of the new logs. */
+  readonly positionShift: number
+}
+
+type ReshardDone = (error: SunwiseError | undefined, resharded: Resharded | undefined) => void
+
 /**
  * Redistributes all old logs. Calls `done` when every new file and its directory entry are on
  * stable storage.
  */
-export function reshardLogs(
-  options: ReshardOptions,
-  done: (error: SunwiseError | undefined, records: number) => void,
-): void {
+export function reshardLogs(options: ReshardOptions, done: ReshardDone): void {
   const resharder = new LogResharder(options)
   let index = 0
   const next = (): void => {
     const directory = options.oldDirectories[index++]
     if (directory === undefined) return resharder.finish(done)
     resharder.addLog(directory, options.oldEnds?.[index - 1], (error) =>
-      error === undefined ? next() : done(error, 0),
+      error === undefined ? next() : done(error, undefined),
     )
   }
   next()
@@ -118,6 +123,7 @@ class LogResharder {
   /** The old shards may have assigned timestamps up to this one. */
   #timestampsThrough = 0
   #records = 0
+  #oldPosition = 0
 
   constructor(options: ReshardOptions) {
     this.#options = options
@@ -156,12 +162,13 @@ class LogResharder {
       },
       (error, log) => {
         for (const damage of log?.damages ?? []) this.#options.skipped(damage)
+        if (log !== undefined) this.#oldPosition += log.endSequence * oldSegmentBytes + log.endBytes
         done(error ?? failure)
       },
     )
   }
 
-  finish(done: (error: SunwiseError | undefined, records: number) => void): void {
+  finish(done: ReshardDone): void {
     let left = this.#writers.length
     let failed: SunwiseError | undefined
     for (const [shard, writer] of this.#writers.entries()) {
@@ -170,7 +177,10 @@ class LogResharder {
         this.#clocksOf(shard).length > 0 || this.#trackedOf(shard).length > 0 || this.#droppedOf(shard).length > 0
       writer.finish(hasClocks || this.#timestampsThrough > 0, (error) => {
         failed ??= error
-        if (--left === 0) done(failed, this.#records)
+        if (--left > 0) return
+        if (failed !== undefined) return done(failed, undefined)
+        const newPosition = this.#writers.reduce((sum, { position }) => sum + position, 0)
+        done(undefined, { records: this.#records, positionShift: this.#oldPosition - newPosition })
       })
     }
   }
@@ -359,6 +369,11 @@ class SegmentWriter {
     const buffer = new ArrayBuffer(options.newSegmentBytes)
     this.u8 = new Uint8Array(buffer)
     this.i32 = new Int32Array(buffer)
+  }
+
+  /** End of the log, as if every earlier segment were full. */
+  get position(): number {
+    return (this.#segment + 1) * this.u8.length + this.#end
   }
 
   /**

@@ -41,6 +41,7 @@ const triesMax = 8
 /** One thread's view of one shard. It is replaced when the shard's memory is. */
 export class ResidentReader {
   readonly #control: Int32Array
+  readonly #positions: Float64Array
   readonly #partitions: Int32Array
   readonly #directories: Int32Array
   readonly #chunks: readonly Int32Array[]
@@ -66,6 +67,7 @@ export class ResidentReader {
 
   constructor(memory: ShardMemory, weakOrder: boolean) {
     this.#control = new Int32Array(memory.control)
+    this.#positions = new Float64Array(memory.control)
     this.#partitions = new Int32Array(memory.index.partitions)
     this.#directories = new Int32Array(memory.index.directories)
     this.#chunks = memory.index.chunks.map((slab) => new Int32Array(slab))
@@ -86,6 +88,16 @@ export class ResidentReader {
   /** Whether the result of a read may not be on stable storage yet. Ask after the read. */
   get mayHoldUnsynced(): boolean {
     return Atomics.load(this.#control, ControlWord.mayHoldUnsynced) !== 0
+  }
+
+  /** Log position at which the shard's recovery ended. Valid while the shard is up. */
+  get recoveredPosition(): number {
+    return this.#positions[ControlWord.recoveredPosition / 2]!
+  }
+
+  /** Log position up to which records are on stable storage. It is set before they are published. */
+  get syncedPosition(): number {
+    return this.#positions[ControlWord.syncedPosition / 2]!
   }
 
   /** Ids of the actors that records name by index. */

@@ -23,11 +23,11 @@ import {
 import { Limits } from '../../../src/config.ts'
 import { fuzz } from '../../fuzz/fuzzing.ts'
 
-const common = { clusterId: 'c1c2c3c4c5c6c7c8', sender: '00000000000000a0' } as const
+const common = { clusterId: 'c1c2c3c4c5c6c7c8', sender: '00000000000000a0', acceptor: '00000000000000b0' } as const
 const ballot = { counter: 0x0102, proposer: '00000000000000a1' }
 const higher = { counter: 0x0103, proposer: '00000000000000a2' }
 const value = new Uint8Array([7, 8, 9])
-const head = (type: string): string => `01 ${type} c8c7c6c5c4c3c2c1 a000000000000000`
+const head = (type: string): string => `02 ${type} c8c7c6c5c4c3c2c1 a000000000000000 b000000000000000`
 const ballotHex = '0201000000000000 a100000000000000'
 const higherHex = '0301000000000000 a200000000000000'
 
@@ -35,7 +35,7 @@ const examples: readonly (readonly [ChainMessage, string])[] = [
   [{ ...common, type: 'have', epoch: 5, digest: '1122334455667788' }, `${head('00')} 05000000 8877665544332211`],
   [
     { ...common, clusterId: noId, type: 'have', epoch: 0, digest: noId },
-    '01 00 0000000000000000 a000000000000000 00000000 0000000000000000',
+    '02 00 0000000000000000 a000000000000000 b000000000000000 00000000 0000000000000000',
   ],
   [{ ...common, type: 'whole', value }, `${head('01')} 03000000 070809`],
   [{ ...common, type: 'delta', value }, `${head('02')} 03000000 070809`],
@@ -60,7 +60,6 @@ const examples: readonly (readonly [ChainMessage, string])[] = [
     { ...common, type: 'reply', epoch: 5, reply: { type: 'refused', ballot, promised: higher } },
     `${head('07')} 05000000 ${ballotHex} ${higherHex}`,
   ],
-  [{ ...common, type: 'reply', epoch: 5, reply: { type: 'barred', ballot } }, `${head('08')} 05000000 ${ballotHex}`],
 ]
 
 const votes: readonly (readonly [StoredVote, string])[] = [
@@ -97,7 +96,7 @@ test('Chain messages: truncated, extended and oversized messages are refused', (
   const check = (bytes: Uint8Array, decode: (bytes: Uint8Array) => unknown): void => {
     for (let end = 0; end < bytes.length; end++) assert.equal(decode(bytes.subarray(0, end)), undefined)
     assert.equal(decode(new Uint8Array([...bytes, 0])), undefined)
-    assert.equal(decode(bytes.with(0, 2)), undefined, 'Another version')
+    assert.equal(decode(bytes.with(0, 3)), undefined, 'Another version')
   }
   for (const [message] of examples) check(encodeChainMessage(message), decodeChainMessage)
   for (const [vote] of votes) check(encodeVote(vote), decodeVote)

@@ -33,7 +33,12 @@ import { acceptorOf, addressOf, type Change, clusterOf, created, idOf, withAccep
 
 const tickMs = 50
 
-type Save = { readonly rows: ChainRows; readonly done: (error: SunwiseError | undefined) => void }
+/** `acceptor`: the node's acceptor id at the time of the call. */
+type Save = {
+  readonly rows: ChainRows
+  readonly acceptor: string | undefined
+  readonly done: (error: SunwiseError | undefined) => void
+}
 
 export type SimNode = {
   readonly index: number
@@ -148,7 +153,7 @@ export class ChainSim {
     node.life++
     // Some of the pending saves became durable, in call order.
     const kept = this.random.below(node.saves.length + 1)
-    for (const { rows } of node.saves.splice(0).slice(0, kept)) this.#keep(node, rows)
+    for (const save of node.saves.splice(0).slice(0, kept)) this.#keep(node, save)
   }
 
   /** Replaces the disk with an empty one or with an earlier copy. The node can detect both. */
@@ -163,13 +168,6 @@ export class ChainSim {
     const acceptor = durable.acceptor === undefined ? undefined : decodeAcceptor(durable.acceptor)
     const member = this.book.latest.members.find((other) => other.nodeId === nodeId)
     return member !== undefined && member.acceptor === acceptor?.id && acceptor?.place === place
-  }
-
-  /** Whether a majority of the current voters has lost no data. */
-  get canDecide(): boolean {
-    const { voters } = this.book.latest
-    const intact = this.nodes.filter((node) => voters.includes(node.nodeId) && this.#isIntact(node))
-    return intact.length * 2 > voters.length
   }
 
   /**
@@ -243,12 +241,14 @@ export class ChainSim {
   }
 
   /** Forces an epoch, which `node` decides alone. */
-  force(node: SimNode, apply: Change): ChangeOutcome | undefined {
+  force(node: SimNode, apply: Change | 'recover'): ChangeOutcome | undefined {
     let answer: ChangeOutcome | undefined
-    this.book.isForced = true
-    node.chain.force(apply, (outcome) => {
+    const done = (outcome: ChangeOutcome): void => {
       answer = outcome
-    })
+    }
+    this.book.isForced = true
+    if (apply === 'recover') node.chain.recover(done)
+    else node.chain.force(apply, done)
     this.run(50)
     this.book.isForced = false
     return answer
@@ -316,7 +316,7 @@ export class ChainSim {
       this.#ballots.set(`${ballot.proposer} ${ballot.counter}`, life)
       if (message.request.type === 'accept') this.book.proposed(message.epoch, ballot, message.request.value)
     }
-    if (message.type !== 'reply' || message.reply.type === 'refused' || message.reply.type === 'barred') return
+    if (message.type !== 'reply' || message.reply.type === 'refused') return
     const { epoch, reply } = message
     const vote = durable.vote === undefined ? undefined : decodeVote(durable.vote)
     // A vote on a later epoch implies that this epoch is decided and stored.
@@ -335,7 +335,7 @@ export class ChainSim {
 
   #save(node: SimNode, rows: ChainRows, done: Save['done']): void {
     const { life } = node
-    node.saves.push({ rows, done })
+    node.saves.push({ rows, acceptor: rows.vote && node.chain.acceptor, done })
     this.#at(this.random.between(1, 15), () => {
       if (node.life !== life) return
       // Saves complete in call order, whichever save this event belongs to.
@@ -344,20 +344,21 @@ export class ChainSim {
   }
 
   #saved(node: SimNode): void {
-    const { rows, done } = node.saves.shift()!
+    const save = node.saves.shift()!
+    const { done } = save
     const { saveErrorOneIn } = this.faults
     if (saveErrorOneIn > 0 && this.random.chance(1, saveErrorOneIn)) {
-      if (this.random.chance(1, 2)) this.#keep(node, rows)
+      if (this.random.chance(1, 2)) this.#keep(node, save)
       return done(new SunwiseError('DISK_FAILED', 'Cannot save'))
     }
-    this.#keep(node, rows)
+    this.#keep(node, save)
     done(undefined)
   }
 
-  #keep(node: SimNode, rows: ChainRows): void {
+  #keep(node: SimNode, { rows, acceptor }: Save): void {
     node.durable = { ...node.durable, ...rows }
     if (rows.vote === undefined) return
-    this.book.voted(node.nodeId, rows.vote)
+    this.book.voted(node.nodeId, acceptor, rows.vote)
     const has = decodeTopology(node.durable.topology!)!.epoch
     assert.ok(has >= decodeVote(rows.vote)!.epoch - 1, `${node.nodeId} votes on what comes after an epoch it has not`)
   }
@@ -367,8 +368,8 @@ export class ChainSim {
 export class EpochBook {
   readonly epochs = new Map<number, Topology>()
   readonly #digests = new Map<number, string>()
-  /** Nodes that durably accepted a value, by epoch, ballot and digest of the value. */
-  readonly #acceptances = new Map<string, Set<string>>()
+  /** Nodes that durably accepted a value and their acceptor ids, by epoch, ballot and digest. */
+  readonly #acceptances = new Map<string, Map<string, string | undefined>>()
   readonly #proposals = new Map<string, string>()
   readonly #authors = new Map<string, number>()
   latest!: Topology
@@ -380,7 +381,7 @@ export class EpochBook {
   }
 
   /** Records a durable vote. */
-  voted(nodeId: string, row: Uint8Array): void {
+  voted(nodeId: string, acceptor: string | undefined, row: Uint8Array): void {
     const { epoch, state } = decodeVote(row)!
     if (state.accepted === undefined) return
     const { ballot, value } = state.accepted
@@ -388,10 +389,14 @@ export class EpochBook {
     assert.ok(before !== undefined, `${nodeId} votes on ${epoch}, and ${epoch - 1} is not decided`)
     const digest = digestOfBytes(value)
     const key = `${epoch} ${ballot.counter} ${ballot.proposer} ${digest}`
-    const accepted = this.#acceptances.get(key) ?? new Set()
-    this.#acceptances.set(key, accepted.add(nodeId))
-    const votes = before.voters.filter((voter) => accepted.has(voter)).length
-    if (votes * 2 > before.voters.length) this.#decided(decodeTopology(value)!, digest)
+    const accepted = this.#acceptances.get(key) ?? new Map<string, string | undefined>()
+    this.#acceptances.set(key, accepted.set(nodeId, acceptor))
+    const voted = before.members.filter((member) => accepted.has(member.nodeId))
+    const named = voted.filter(
+      (member) => before.voters.includes(member.nodeId) && accepted.get(member.nodeId) === member.acceptor,
+    )
+    if (named.length * 2 > before.voters.length || voted.length === before.members.length)
+      this.#decided(decodeTopology(value)!, digest)
   }
 
   /** Records a proposed value. */
@@ -406,12 +411,8 @@ export class EpochBook {
   /** Checks an epoch that a node adopts. */
   adopted(nodeId: string, topology: Topology): void {
     if (this.isForced && !this.epochs.has(topology.epoch)) this.#note(topology, digestOf(topology))
-    const [sole, other] = this.epochs.get(topology.epoch - 1)?.members ?? []
-    // A sole member needs no agreement on its acceptor id.
-    const isSole = sole?.nodeId === nodeId && other === undefined
-    if (isSole && !this.epochs.has(topology.epoch)) this.#note(topology, digestOf(topology))
     const known = this.#digests.get(topology.epoch)
-    assert.ok(known !== undefined, `${nodeId} goes by epoch ${topology.epoch}, which no majority has decided`)
+    assert.ok(known !== undefined, `${nodeId} goes by epoch ${topology.epoch}, which no quorum has decided`)
     assert.equal(digestOf(topology), known, `${nodeId} goes by another epoch ${topology.epoch} than was decided`)
   }
 

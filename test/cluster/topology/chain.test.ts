@@ -97,6 +97,7 @@ function run(seed: string): { readonly epochs: number; readonly messages: number
   // A separate fork, so that a seed without wipes draws the same numbers as before wipes existed.
   const wipes = sim.random.fork('wipes')
   const wipeOneIn = wipes.pick([0, 5, 15])
+  const moveOneIn = wipes.pick([0, 0, 40])
   let sides = 0
   let wiped = 0
   const images = new Map<SimNode, SimNode['durable']>()
@@ -113,6 +114,15 @@ function run(seed: string): { readonly epochs: number; readonly messages: number
       sim.wipe(node, image !== undefined && wipes.chance(1, 2) ? image : {})
       wiped++
       sim.restartLater(node, wipes.between(1, 500))
+      continue
+    }
+    if (moveOneIn > 0 && wipes.chance(1, moveOneIn)) {
+      // Moves the files of any number of nodes to other disks. No node loses anything.
+      for (const moved of sim.nodes.filter(({ isUp }) => isUp && wipes.chance(3, 4))) {
+        sim.crash(moved)
+        sim.wipe(moved, moved.durable)
+        sim.restartLater(moved, wipes.between(1, 500))
+      }
       continue
     }
     if (wipes.chance(1, 10)) images.set(node, node.durable)
@@ -135,15 +145,12 @@ function run(seed: string): { readonly epochs: number; readonly messages: number
     else sim.change(node, drawnChange(node.chain.topology, random, sim.nodes.length))
   }
   for (const node of sim.nodes) if (!node.isUp) sim.restart(node)
-  if (sim.canDecide) heal(sim)
+  heal(sim)
   sim.checkEnd()
   return { epochs: sim.book.latest.epoch, messages: sim.happenings, wiped }
 }
 
-/**
- * Ends all faults and starts all nodes. Each node then gets a change decided and the whole chain.
- * Exception: the other voters leave before a node that lost its disk has a vote again.
- */
+/** Ends all faults and starts all nodes. Each node then gets a change decided and the whole chain. */
 function heal(sim: ChainSim): void {
   sim.faults = { ...noFaults }
   sim.reaches = () => true
@@ -152,8 +159,7 @@ function heal(sim: ChainSim): void {
   const haveChain = (): boolean => sim.nodes.every(({ chain }) => chain.topology !== undefined)
   assert.ok(sim.runUntil(haveChain, 10 * seconds) !== undefined, 'All have a chain')
   const isQuiet = (): boolean => sim.nodes.every(({ chain }) => chain.changesPending === 0)
-  assert.ok(sim.runUntil(() => isQuiet() || !sim.canDecide, 40 * seconds) !== undefined, 'No change waits')
-  if (!sim.canDecide) return
+  assert.ok(sim.runUntil(isQuiet, 40 * seconds) !== undefined, 'No change waits')
   // The next change completes a change that a majority accepted without any node learning of it.
   const last = sim.nodes.map((node) => sim.mark(node))
   const areDecided = (): boolean => {
@@ -298,7 +304,7 @@ test('Chain: messages of another cluster and malformed messages are ignored', ()
   const other = encodeTopology({ ...sim.book.latest, clusterId: '00000000000000ff', epoch: 1000 })
   const own = encodeTopology({ ...sim.book.latest, epoch: 1000 })
   const tell = (clusterId: string, value: Uint8Array): void => {
-    const message = { clusterId, sender: idOf(1), type: 'whole', value } as const
+    const message = { clusterId, sender: idOf(1), acceptor: idOf(1), type: 'whole', value } as const
     node.chain.receive(addressOf(1), encodeChainMessage(message), sim.nowMs)
   }
   tell('00000000000000ff', other)
@@ -412,46 +418,90 @@ test('Chain: a node that lost its disk does not reuse its ballots', () => {
   sim.checkEnd()
 })
 
-test('Chain: the error of an undecided change names the voters that lost their votes', () => {
-  const sim = new ChainSim('barred', { changeTimeoutMs: 3 * seconds })
-  sim.startAtRest(3)
-  const [first, second, third] = sim.nodes as [SimNode, SimNode, SimNode]
-  for (const node of [second, third]) {
-    sim.wipe(node)
-    sim.restart(node)
+/** Returns whether all nodes have the latest epoch, and it names the acceptor ids of all members. */
+function areAllNamed({ isConverged, book, nodes }: ChainSim): boolean {
+  const used = nodes.map(({ chain }) => chain.acceptor)
+  return isConverged && book.latest.members.every(({ acceptor }) => used.includes(acceptor!))
+}
+
+test('Chain: voters regain their votes after all disks were restored from different times', () => {
+  for (let index = 0; index < Math.ceil(12 * scale); index++) {
+    const name = `restored ${seed} ${index}`
+    const sim = new ChainSim(name)
+    sim.startAtRest(1 + (index % 6))
+    // The snapshots are taken in the middle of changes. One node has a current disk.
+    const images = sim.random.shuffle([...sim.nodes]).map((node, position) => {
+      sim.mark(sim.random.pick(sim.nodes))
+      sim.run(sim.random.below(150))
+      if (position === sim.nodes.length - 1) sim.run(5 * seconds)
+      return [node, node.durable] as const
+    })
+    for (const [node, image] of images) sim.wipe(node, image)
+    sim.faults = { ...noFaults, lossOneIn: 20, doubleOneIn: 10 }
+    for (const node of sim.nodes) sim.restart(node)
+    assert.ok(sim.runUntil(() => areAllNamed(sim), 60 * seconds) !== undefined, name)
+    heal(sim)
+    sim.checkEnd()
   }
-  sim.run(2 * seconds)
-  const name = sim.mark(first)
-  sim.run(5 * seconds)
-  const answer = sim.marks.get(name)
-  assert.ok(answer?.type === 'failed' && answer.error.code === 'TIMEOUT' && answer.error.outcome === 'none')
-  assert.match(answer.error.message, new RegExp(`lost their voting record and cannot vote: .*${second.nodeId}`))
-  // Two of three voters have lost their data. The first still has the chain and forces an epoch.
-  // Then the others vote again.
-  const forced = sim.force(first, (before) => forceRemove(before, third.nodeId))
-  assert.equal(forced?.type, 'decided')
-  const areNamed = (): boolean =>
-    sim.isConverged && sim.book.latest.members.some(({ acceptor }) => acceptor === second.chain.acceptor)
-  assert.ok(sim.runUntil(areNamed, 20 * seconds) !== undefined)
 })
 
-test('Chain: after all voters were restored from copies, a forced epoch lets them vote again', () => {
-  const sim = new ChainSim('all copied', { changeTimeoutMs: 3 * seconds })
-  sim.startAtRest(5)
-  for (const node of sim.nodes) {
-    sim.wipe(node, node.durable)
-    sim.restart(node)
-  }
+/** Returns four members, of which all three voters were restored from before the latest change. */
+function restoredVoters(): { readonly sim: ChainSim; readonly witness: SimNode; readonly name: string } {
+  const sim = new ChainSim('restored voters', { changeTimeoutMs: 3 * seconds })
+  sim.startAtRest(4)
+  const images = sim.nodes.map(({ durable }) => durable)
+  const name = sim.mark(sim.nodes[0]!)
   sim.run(2 * seconds)
-  const first = sim.nodes[0]!
-  const refused = sim.mark(first)
+  const witness = sim.nodes[3]!
+  sim.crash(witness)
+  for (const node of sim.nodes.slice(0, 3)) sim.wipe(node, images[node.index])
+  for (const node of sim.nodes.slice(0, 3)) sim.restart(node)
+  return { sim, witness, name }
+}
+
+test('Chain: barred voters decide nothing while a member that may know more is down', () => {
+  const { sim, witness, name } = restoredVoters()
+  const refused = sim.mark(sim.nodes[0]!)
+  sim.run(20 * seconds)
+  const answer = sim.marks.get(refused)
+  assert.ok(answer?.type === 'failed' && answer.error.outcome === 'none')
+  for (const { chain } of sim.nodes.slice(0, 3)) assert.deepEqual(chain.barred, [0, 1, 2].map(idOf))
+  sim.restart(witness)
+  assert.ok(sim.runUntil(() => areAllNamed(sim), 30 * seconds) !== undefined)
+  assert.ok(sim.book.latest.buckets.some((bucket) => bucket.name === name))
+  for (const { chain } of sim.nodes) assert.deepEqual(chain.barred, [])
+  sim.checkEnd()
+})
+
+test('Chain: recover() gives barred voters their votes back and keeps all members', () => {
+  const { sim, witness } = restoredVoters()
+  const lostId = witness.chain.topology!.buckets.at(-1)!.id
   sim.run(5 * seconds)
-  assert.equal(sim.marks.get(refused)?.type, 'failed')
-  const forced = sim.force(first, (before) => forceRemove(before, sim.nodes[4]!.nodeId))
-  assert.equal(forced?.type, 'decided')
-  const name = sim.mark(sim.nodes[1]!)
-  assert.ok(sim.runUntil(() => sim.marks.get(name)?.type === 'decided', 30 * seconds) !== undefined)
-  assert.ok(sim.runUntil(() => sim.isConverged && sim.book.latest.voters.length === 3, 60 * seconds) !== undefined)
+  assert.equal(sim.force(sim.nodes[1]!, 'recover')?.type, 'decided')
+  const name = sim.mark(sim.nodes[2]!)
+  assert.ok(sim.runUntil(() => sim.marks.get(name)?.type === 'decided', 3 * seconds) !== undefined)
+  sim.restart(witness)
+  assert.ok(sim.runUntil(() => areAllNamed(sim), 10 * seconds) !== undefined)
+  const { members, voters, buckets } = witness.chain.topology!
+  assert.deepEqual([members.length, voters.length], [4, 3])
+  assert.ok(!buckets.some(({ id }) => id === lostId), 'The id of a discarded bucket is not used again')
+})
+
+test('Chain: restored voters wait for a later epoch from a node that they do not know', () => {
+  const sim = new ChainSim('grown')
+  sim.start(2)
+  const [first, second] = sim.nodes as [SimNode, SimNode]
+  const image = first.durable
+  sim.change(first, (before) => changeMembers(before, [joinOf(1)]))
+  sim.run(3 * seconds)
+  sim.wipe(first, image)
+  sim.reaches = () => false
+  sim.restart(first)
+  sim.run(1 * seconds)
+  sim.reaches = () => true
+  assert.ok(sim.runUntil(() => areAllNamed(sim), 30 * seconds) !== undefined)
+  assert.equal(first.chain.digest, second.chain.digest)
+  sim.checkEnd()
 })
 
 test('Chain: a sole member restored from a copy can decide changes without help', () => {

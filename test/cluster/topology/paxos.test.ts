@@ -32,11 +32,12 @@ function run(
 ): { readonly decisions: ReadonlySet<string>; readonly deliveries: number } {
   const random = new SeededRandom(seed)
   const voters = Array.from({ length: random.pick([1, 2, 3, 3, 5]) }, (_, index) => `voter ${index}`)
+  const isMajority = ({ size }: ReadonlySet<string>): boolean => size >= majorityOf(voters.length)
   const states = new Map(voters.map((voter) => [voter, newVoter<string>()]))
   const proposers = new Map(
     Array.from({ length: random.between(1, 3) }, (_, index) => {
       const name = `proposer ${index}`
-      return [name, new Proposer<string>(name, voters, `value of ${name}`)] as const
+      return [name, new Proposer<string>(name, isMajority, `value of ${name}`)] as const
     }),
   )
   const flights: Flight[] = []
@@ -71,7 +72,7 @@ function run(
     if (!proposer.isDecided && random.chance(1, 12)) send(name, proposer.begin())
     // A restarted proposer remembers only its counter, so that it never reuses a ballot.
     if (random.chance(1, 60)) {
-      proposers.set(name, new Proposer<string>(name, voters, `second value of ${name}, ${step}`, proposer.counter))
+      proposers.set(name, new Proposer<string>(name, isMajority, `second value of ${name}, ${step}`, proposer.counter))
     }
     if (flights.length > 0) deliver(true)
   }

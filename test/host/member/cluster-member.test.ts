@@ -687,7 +687,7 @@ test('A member logs once that another node has a different topology of the same 
     lost: () => {},
     foundOtherCluster: () => {},
   })
-  const have = encodeChainMessage({ type: 'have', clusterId, sender, epoch, digest: sender })
+  const have = encodeChainMessage({ type: 'have', clusterId, sender, acceptor: sender, epoch, digest: sender })
   const chainChannel = 3
   for (let times = 0; times < 3; times++) other.send('forked:1', Buffer.of(chainChannel, ...have), 'stream')
   await until('it is told', async () => log.some((line) => line.includes(sender)))

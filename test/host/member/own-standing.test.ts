@@ -35,7 +35,6 @@ function epochsAt(
     noteMember: () => Promise.resolve(),
     initCommand: 'sunwise cluster init',
     canFound: () => true,
-    canName: () => true,
     hasTwinAt: () => Promise.resolve(false),
     changed: () => {},
     fail: (error) => assert.fail(String(error)),
@@ -125,11 +124,11 @@ test('A node does not join under the name of another member unless it replaces t
   assert.throws(() => joining('10.0.0.3:7071', { replaces: 'db3' }, named), /Cannot replace "db3": .* no member/)
 })
 
-test('A member adopts its name once all members support names, and fails if the name is taken', () => {
+test('A member adopts its name, and fails if the name is taken', () => {
   const [first] = founded.members
   const own = { ...first!, nodeId: '000000000000000c', address: '10.0.0.3:7071' }
   const members = [{ ...first!, name: 'db1' }, own]
-  const named = (name: string, canName: boolean): string => {
+  const named = (name: string): string => {
     let outcome = 'nothing'
     const change = (apply: TopologyChange): void => {
       const after = apply({ ...founded, members }) as Topology
@@ -138,15 +137,14 @@ test('A member adopts its name once all members support names, and fails if the 
     const fail = (error: unknown): void => {
       outcome = String(error)
     }
-    const standing = epochsAt(own.address, { name }, [], { canName: () => canName, fail })
+    const standing = epochsAt(own.address, { name }, [], { fail })
     const reports = { gather: () => {} }
     const node = { topology: { ...founded, members }, isAlive: () => true, reports, change }
     standing.tick(node as unknown as Node, 0)
     return outcome
   }
-  assert.equal(named('db2', true), 'is db2')
-  assert.equal(named('db2', false), 'nothing')
-  assert.match(named('db1', true), /Cannot use the name "db1": member 000000000000000b at 10\.0\.0\.2:7071 has it/)
+  assert.equal(named('db2'), 'is db2')
+  assert.match(named('db1'), /Cannot use the name "db1": member 000000000000000b at 10\.0\.0\.2:7071 has it/)
 })
 
 test('A replacement node that loses its disk can itself be replaced', () => {

@@ -102,13 +102,6 @@ test('PeerTransport: message age includes the time in the send queue', async (t)
   assert.ok(fresh.ageMs < 2000, `${fresh.ageMs} ms`)
 })
 
-test('PeerTransport: messages of releases that send no queue time are accepted', async (t) => {
-  const { arrived, send } = await relayed(t, [{ versions: { lowest: 1, highest: 1 } }])
-  send('old release')
-  await until('the message has come', () => arrived.length === 1)
-  assert.deepEqual(arrived, [{ text: 'old release', ageMs: 0 }])
-})
-
 test('PeerTransport: messages of unknown age are dropped after the receiver clock stalled', async (t) => {
   const { to, clocks, arrived, send } = await relayed(t)
   send('before')

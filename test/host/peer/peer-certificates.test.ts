@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { connect as connectSecurely, createServer } from 'node:tls'
 import { type CertificateFiles, Limits } from '../../../src/config.ts'
-import { encodeFrame, FrameType } from '../../../src/host/peer/frame.ts'
+import { encodeFrame, FrameType, protocolVersions } from '../../../src/host/peer/frame.ts'
 import { encodeHello, encodeWelcome } from '../../../src/host/peer/handshake.ts'
 import { isCertificateFor } from '../../../src/host/peer/peer-certificates.ts'
 import type { PeerTransportOptions } from '../../../src/host/peer/peer-transport.ts'
@@ -45,11 +45,13 @@ async function impersonate(
     socket.on('error', () => {})
     socket.once('data', () => {
       socket.on('data', () => heard++)
-      socket.write(encodeFrame(0, FrameType.welcome, encodeWelcome({ version: 1, clusterId, nodeId })))
+      socket.write(
+        encodeFrame(0, FrameType.welcome, encodeWelcome({ version: protocolVersions.highest, clusterId, nodeId })),
+      )
     })
   })
   const address = await listening(t, server)
-  const hello = { versions: { lowest: 1, highest: 1 }, lane: 'bulk', clusterId, nodeId, address } as const
+  const hello = { versions: protocolVersions, lane: 'bulk', clusterId, nodeId, address } as const
   const dial = (port: number): void => {
     const socket = connectSecurely({ ...options, port, checkServerIdentity: () => undefined }, () => {
       socket.write(encodeFrame(0, FrameType.hello, encodeHello(hello)))

@@ -8,7 +8,7 @@ import { test } from 'node:test'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { Limits } from '../../../src/config.ts'
-import { encodeFrame, FrameType } from '../../../src/host/peer/frame.ts'
+import { encodeFrame, FrameType, protocolVersions } from '../../../src/host/peer/frame.ts'
 import { encodeWelcome } from '../../../src/host/peer/handshake.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { until } from '../../wait.ts'
@@ -49,7 +49,13 @@ test('PeerTransport: a peer that stops reading uses bounded memory and is declar
   const server = createServer((socket) => {
     socket.once('data', () => {
       socket.pause()
-      socket.write(encodeFrame(0, FrameType.welcome, encodeWelcome({ version: 1, clusterId, nodeId: idOf(9) })))
+      socket.write(
+        encodeFrame(
+          0,
+          FrameType.welcome,
+          encodeWelcome({ version: protocolVersions.highest, clusterId, nodeId: idOf(9) }),
+        ),
+      )
     })
   })
   const address = await listening(t, server)
@@ -78,7 +84,7 @@ test('PeerTransport: a peer that stalls within a frame is closed after a timeout
   const { socket, closed, came } = await stranger(t, b.transport.port)
   socket.write(helloFrame())
   await until('it is welcome', () => came.length === 1)
-  socket.write(encodeFrame(1, FrameType.messages, new Uint8Array(1000)).subarray(0, 500))
+  socket.write(encodeFrame(protocolVersions.highest, FrameType.messages, new Uint8Array(1000)).subarray(0, 500))
   await until('it has begun', () => b.transport.counters.bytesReceived > 500)
   clock.advance(Limits.peerPingMs + 2 * Limits.peerDeadMs)
   b.transport.tick()
@@ -100,7 +106,13 @@ test('PeerTransport: a lost peer is reported even if a proxy still accepts conne
         socket.end()
         return
       }
-      socket.write(encodeFrame(0, FrameType.welcome, encodeWelcome({ version: 1, clusterId, nodeId: idOf(9) })))
+      socket.write(
+        encodeFrame(
+          0,
+          FrameType.welcome,
+          encodeWelcome({ version: protocolVersions.highest, clusterId, nodeId: idOf(9) }),
+        ),
+      )
       // The peer receives the question and closes without an answer.
       socket.once('data', () => {
         isThere = false

@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { after, type TestContext } from 'node:test'
 import { HostClock } from '../../../src/host/os/clock.ts'
 import { HostRandom } from '../../../src/host/os/random.ts'
-import { encodeFrame, FrameType } from '../../../src/host/peer/frame.ts'
+import { encodeFrame, FrameType, protocolVersions } from '../../../src/host/peer/frame.ts'
 import { encodeHello, type Hello } from '../../../src/host/peer/handshake.ts'
 import { PeerTransport, type PeerTransportOptions } from '../../../src/host/peer/peer-transport.ts'
 import { within } from '../../wait.ts'
@@ -114,7 +114,7 @@ export async function listening(t: TestContext, server: Server): Promise<string>
 
 /** Encodes the first frame that a dialing peer sends. */
 export function helloFrame(change: Partial<Hello> = {}): Uint8Array {
-  const versions = { lowest: 1, highest: 1 }
+  const versions = protocolVersions
   const hello = { versions, lane: 'bulk', clusterId, nodeId: idOf(9), address: '127.0.0.1:9' } as const
   return encodeFrame(0, FrameType.hello, encodeHello({ ...hello, ...change }))
 }

@@ -143,7 +143,10 @@ test('PeerTransport: invalid bytes close their connection and leave others open'
   const tooLong = helloFrame()
   tooLong[14] = 0xff
   const messages = (payload: Uint8Array): Uint8Array =>
-    Buffer.concat([helloFrame(), encodeFrame(1, FrameType.messages, payload)])
+    Buffer.concat([
+      helloFrame(),
+      encodeFrame(protocolVersions.highest, FrameType.messages, Buffer.concat([new Uint8Array(8), payload])),
+    ])
   const cases = [
     ['magic', Buffer.from('GET / HTTP/1.1\r\nHost: x\r\n\r\n')],
     ['checksum', damaged],

@@ -3,21 +3,30 @@ import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Limits } from '../../../src/config.ts'
 import { HintedCounters } from '../../../src/replication/repair/hinted-counters.ts'
+import { RollbackCheck, type RollbackVerdict } from '../../../src/replication/repair/rollback-check.ts'
 import {
   decodeRollbackMessage,
   encodeRollbackMessage,
-  RollbackCheck,
   type RollbackMessage,
-  type RollbackVerdict,
-} from '../../../src/replication/repair/rollback-check.ts'
+} from '../../../src/replication/repair/rollback-messages.ts'
 import { PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
+import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 
 const actor = { low: 7, high: 9 }
 const partition = 3
+const [a, b, c, d] = ['a', 'b', 'c', 'd'].map((digit) => digit.repeat(16)) as [string, string, string, string]
 
-/** What a node has on its disk: the counter of the actor above, and its mark. */
-type Files = { counter: number; mark: number; isDiskStuck?: boolean }
+/** What a node has on its disk: the counter of the actor above, its log position and its catalog. */
+type Files = { counter: number; position: number; readonly catalog: SimCatalog }
+
+const filesWith = (counter: number): Files => ({ counter, position: 100, catalog: new SimCatalog() })
+
+function copyOf(files: Files): Files {
+  const catalog = new SimCatalog()
+  catalog.restore(files.catalog.snapshot())
+  return { ...files, catalog }
+}
 
 /** Nodes that receive each other's messages at once, except for silent nodes. */
 class Members {
@@ -25,7 +34,10 @@ class Members {
   readonly checks = new Map<string, RollbackCheck>()
   readonly silent = new Set<string>()
   readonly lacking = new Set<string>()
+  /** The verdicts of node `a`, in all its runs. */
   readonly verdicts: RollbackVerdict[] = []
+  isLossStored = true
+  readonly #random = new SeededRandom('members')
   readonly #names: readonly string[]
 
   constructor(...names: readonly string[]) {
@@ -33,15 +45,22 @@ class Members {
   }
 
   start(self: string, files: Files, isNew = false, isActorNew = false): RollbackCheck {
+    const note = (verdict: RollbackVerdict): void => {
+      if (self === a) this.verdicts.push(verdict)
+    }
     const check = new RollbackCheck({
       self,
       actor,
-      mark: files.mark,
       isNew,
       isActorNew,
+      positionOffset: 0,
+      catalog: files.catalog,
       clock: this.clock,
-      calls: new PeerCalls({ clock: this.clock, random: new SeededRandom(self), send: () => false }),
+      random: this.#random,
+      calls: new PeerCalls({ clock: this.clock, random: this.#random, send: () => false }),
       localShards: {
+        recoveredPosition: files.position,
+        syncedPosition: files.position,
         countersOf: (_actor, _timeoutMs, done) => {
           const counters = new Array<number>(Limits.partitions).fill(0)
           counters[partition] = files.counter
@@ -49,22 +68,26 @@ class Members {
         },
       },
       hints: { hinted: new HintedCounters(), isLoading: false },
+      isUrgent: () => false,
       lacksData: () => this.lacking.has(self),
-      storeMark: (mark, done) => {
-        if (files.isDiskStuck === true) return
-        files.mark = mark
-        done(undefined)
-      },
       send: (to, bytes) => {
         if (!this.silent.has(self) && !this.silent.has(to)) this.checks.get(to)?.receive(self, bytes)
       },
-      concluded: (verdict) => {
-        if (self === 'a') this.verdicts.push(verdict)
+      concluded: note,
+      rolledBack: (stored) => {
+        note('old')
+        if (this.isLossStored) stored()
       },
     })
     this.checks.set(self, check)
     check.adopt(this.#names.filter((name) => name !== self))
     return check
+  }
+
+  /** Lets node `a` write to its log, and send a data message to `b`. */
+  acknowledge(files: Files): void {
+    files.position++
+    this.checks.get(b)!.peers.notePosition(a, this.checks.get(a)!.run, files.position)
   }
 
   pass(ms: number): void {
@@ -76,37 +99,34 @@ class Members {
 }
 
 test('RollbackCheck: a node keeps its actor once all members have answered and none knows a later write', () => {
-  const members = new Members('a', 'b', 'c')
-  members.start('b', { counter: 5, mark: 1 })
-  members.start('a', { counter: 5, mark: 1 })
+  const members = new Members(a, b, c)
+  members.start(b, filesWith(5))
+  members.start(a, filesWith(5))
   members.pass(500)
   assert.deepEqual(members.verdicts, [])
-  members.start('c', { counter: 4, mark: 1 })
+  members.start(c, filesWith(4))
   members.pass(200)
   assert.deepEqual(members.verdicts, ['current'])
 })
 
 test('RollbackCheck: the files are old if a member knows a later write', () => {
-  const members = new Members('a', 'b', 'c')
-  members.start('b', { counter: 5, mark: 1 })
-  members.start('c', { counter: 6, mark: 1 })
-  members.start('a', { counter: 5, mark: 1 })
+  const members = new Members(a, b, c)
+  members.start(b, filesWith(5))
+  members.start(c, filesWith(6))
+  members.start(a, filesWith(5))
   members.pass(3000)
   assert.deepEqual(members.verdicts, ['old'])
 })
 
-test('RollbackCheck: a node that is killed while it stores a mark does not take its files for old', () => {
-  const members = new Members('a', 'b')
-  const files = { counter: 5, mark: 1, isDiskStuck: true }
-  members.start('b', { counter: 5, mark: 1 })
-  members.start('a', files)
+test('RollbackCheck: a node that is killed while it stores a generation does not take its files for old', () => {
+  const members = new Members(a, b)
+  const files = { ...filesWith(5), catalog: new SimCatalog({ completions: 'queued' }) }
+  members.start(b, filesWith(5))
+  members.start(a, files)
+  members.pass(1500)
+  members.start(a, copyOf(files))
   members.pass(200)
-  // A restart makes the other node ask for the mark, which is not stored yet.
-  members.start('b', { counter: 5, mark: 2 })
-  members.pass(200)
-  members.start('a', files)
-  members.pass(200)
-  assert.deepEqual(members.verdicts, ['current', 'current'])
+  assert.deepEqual(members.verdicts, ['unknown', 'current'])
 })
 
 test('RollbackCheck: a node does not wait for silent members, and still learns from them later', () => {
@@ -114,11 +134,11 @@ test('RollbackCheck: a node does not wait for silent members, and still learns f
     [5, 'current'],
     [6, 'old'],
   ] as const) {
-    const members = new Members('a', 'b', 'c')
-    members.start('b', { counter: 5, mark: 1 })
-    members.start('c', { counter, mark: 1 })
-    members.silent.add('c')
-    members.start('a', { counter: 5, mark: 1 })
+    const members = new Members(a, b, c)
+    members.start(b, filesWith(5))
+    members.start(c, filesWith(counter))
+    members.silent.add(c)
+    members.start(a, filesWith(5))
     members.pass(900)
     assert.deepEqual(members.verdicts, [])
     members.pass(200)
@@ -130,11 +150,11 @@ test('RollbackCheck: a node does not wait for silent members, and still learns f
 })
 
 test('RollbackCheck: a node still knows its own counters after its shards forgot those of the replaced actor', () => {
-  const members = new Members('a', 'b')
-  members.start('b', { counter: 5, mark: 1 })
-  members.silent.add('b')
-  const files = { counter: 5, mark: 1 }
-  members.start('a', files)
+  const members = new Members(a, b)
+  members.start(b, filesWith(5))
+  members.silent.add(b)
+  const files = filesWith(5)
+  members.start(a, files)
   members.pass(2000)
   assert.deepEqual(members.verdicts, ['unknown'])
   files.counter = 0
@@ -144,10 +164,10 @@ test('RollbackCheck: a node still knows its own counters after its shards forgot
 })
 
 test('RollbackCheck: a member that lacks data does not report the writes of other nodes', () => {
-  const members = new Members('a', 'b')
-  members.start('b', { counter: 0, mark: 1 })
-  members.lacking.add('b')
-  members.start('a', { counter: 5, mark: 1 })
+  const members = new Members(a, b)
+  members.start(b, filesWith(0))
+  members.lacking.add(b)
+  members.start(a, filesWith(5))
   members.pass(2000)
   assert.deepEqual(members.verdicts, ['unknown'])
   members.lacking.clear()
@@ -155,59 +175,122 @@ test('RollbackCheck: a member that lacks data does not report the writes of othe
   assert.deepEqual(members.verdicts, ['unknown', 'current'])
 })
 
-test('RollbackCheck: the files are old if a member knows a later mark', () => {
-  const members = new Members('a', 'b', 'c')
-  members.start('b', { counter: 5, mark: 1 })
-  members.start('c', { counter: 5, mark: 1 })
-  const files = { counter: 5, mark: 4 }
-  const check = members.start('a', files)
+/** Returns two running nodes, and a snapshot of the first. */
+function withSnapshot(): { readonly members: Members; readonly files: Files; readonly snapshot: Files } {
+  const members = new Members(a, b)
+  const files = filesWith(5)
+  members.start(b, filesWith(5))
+  members.start(a, files)
   members.pass(200)
-  const snapshot = { ...files }
-  check.raiseMark()
-  assert.equal(files.mark, snapshot.mark + 1)
-  // A member that restarted meanwhile has learned the mark again.
-  members.start('b', { counter: 5, mark: 2 })
-  members.pass(200)
-  members.silent.add('c')
-  members.start('a', snapshot)
-  members.pass(100)
-  assert.deepEqual(members.verdicts, ['current', 'old'])
-  assert.ok(snapshot.mark > files.mark, 'It goes on above what it forgot')
+  members.acknowledge(files)
+  return { members, files, snapshot: copyOf(files) }
+}
+
+const laterStates: Readonly<Record<string, (members: Members, files: Files) => void>> = {
+  'log position': (members, files) => members.acknowledge(files),
+  vote: (members) => members.checks.get(a)!.advance(() => {}),
+  run: (members, files) => members.start(a, files),
+}
+
+for (const [name, goOn] of Object.entries(laterStates)) {
+  test(`RollbackCheck: the files are old if a member has seen a later ${name}, but only once`, () => {
+    const { members, files, snapshot } = withSnapshot()
+    goOn(members, files)
+    members.pass(200)
+    members.verdicts.length = 0
+    for (let start = 0; start < 2; start++) {
+      members.start(a, snapshot)
+      members.pass(200)
+    }
+    assert.deepEqual(members.verdicts, ['old', 'current'])
+  })
+}
+
+test('RollbackCheck: a member keeps its evidence until the node has stored its loss', () => {
+  const { members, files, snapshot } = withSnapshot()
+  members.acknowledge(files)
+  members.isLossStored = false
+  for (let start = 0; start < 2; start++) {
+    members.start(a, snapshot)
+    members.pass(2000)
+  }
+  assert.deepEqual(members.verdicts, ['current', 'old', 'old'])
 })
 
-test('RollbackCheck: a node can rely on its votes once a majority of the voters reported its mark', () => {
-  const members = new Members('a', 'b', 'c')
-  members.silent.add('b').add('c')
-  members.start('b', { counter: 5, mark: 1 })
-  members.start('c', { counter: 5, mark: 1 })
-  const check = members.start('a', { counter: 5, mark: 1 })
+test('RollbackCheck: a run that has left the history proves nothing', () => {
+  const { members, files } = withSnapshot()
+  members.silent.add(b)
+  for (let start = 0; start <= Limits.runHistoryMax; start++) {
+    members.start(a, files)
+    members.pass(50)
+  }
+  members.silent.clear()
+  members.pass(200)
+  assert.deepEqual(members.verdicts, ['current', 'current'])
+})
+
+test('RollbackCheck: a member that joined after the snapshot shows the rollback', () => {
+  const { members, files, snapshot } = withSnapshot()
+  members.acknowledge(files)
+  members.silent.add(b)
+  const check = members.start(a, snapshot)
+  check.adopt([])
+  members.pass(200)
+  members.silent.clear()
+  check.adopt([b])
+  assert.deepEqual(members.verdicts, ['current', 'current', 'old'])
+})
+
+test('RollbackCheck: the rows of the catalog have a fixed encoding, and a malformed one is CATALOG_CORRUPT', () => {
+  const { members, files } = withSnapshot()
+  const runHex = (name: string): string =>
+    Buffer.from(Uint32Array.of(members.checks.get(name)!.run).buffer).toString('hex')
+  const first = runHex(a)
+  members.start(a, files)
+  members.pass(500)
+  const rowHex = (key: string): string => files.catalog.get(key)!.toHex()
+  assert.equal(rowHex('runs'), `01${first}010000006500000000000000${runHex(a)}020000000000000000000000`)
+  assert.equal(rowHex('progress'), `01${b}${runHex(b)}010000000000000000000000`)
+  for (const key of ['runs', 'progress']) {
+    const damaged = copyOf(files)
+    damaged.catalog.commit([{ op: 'put', key, value: files.catalog.get(key)!.subarray(0, -1) }], () => {})
+    assert.throws(() => members.start(a, damaged), { code: 'CATALOG_CORRUPT' })
+  }
+})
+
+test('RollbackCheck: a node can rely on its votes once a majority of the voters has responded', () => {
+  const members = new Members(a, b, c)
+  members.silent.add(b).add(c)
+  members.start(b, filesWith(5))
+  members.start(c, filesWith(5))
+  const check = members.start(a, filesWith(5))
   members.pass(2000)
-  assert.ok(check.remembersVotes(['a']))
-  assert.ok(!check.remembersVotes(['a', 'b', 'c']))
-  members.silent.delete('b')
+  assert.ok(check.remembersVotes([a]))
+  assert.ok(!check.remembersVotes([a, b, c]))
+  members.silent.delete(b)
   members.pass(1100)
-  assert.ok(check.remembersVotes(['a', 'b', 'c']))
-  assert.ok(!check.remembersVotes(['a', 'b', 'c', 'd']))
+  assert.ok(check.remembersVotes([a, b, c]))
+  assert.ok(!check.remembersVotes([a, b, c, d]))
 })
 
-test('RollbackCheck: a node with an empty disk is current and continues above its last mark', () => {
-  const members = new Members('a', 'b')
-  members.start('b', { counter: 5, mark: 1 })
-  members.start('a', { counter: 5, mark: 8 })
+test('RollbackCheck: a node with an empty disk is current, and the members record its new run', () => {
+  const { members } = withSnapshot()
+  const check = members.start(a, filesWith(0), true)
   members.pass(200)
-  const files = { counter: 0, mark: 0 }
-  const check = members.start('a', files, true)
-  assert.ok(check.remembersVotes(['a', 'b']))
-  members.pass(200)
+  assert.ok(check.remembersVotes([a, b]))
   assert.deepEqual(members.verdicts, ['current'])
-  assert.ok(files.mark > 9)
+  assert.equal(members.checks.get(b)!.peers.of(a).run, check.run)
 })
 
 test('RollbackCheck: messages have a fixed encoding, and other bytes are refused', () => {
   const messages: readonly (readonly [RollbackMessage, string])[] = [
-    [{ type: 'ask', question: 1, actor }, '0101010000000700000009000000'],
-    [{ type: 'tell', question: 2, counters: [[3, 4]] }, '01020200000003000400000000000000'],
-    [{ type: 'mark', mark: 5, known: 6 }, '01030500000006000000'],
+    [{ type: 'ask', question: 1, actor }, '0201010000000700000009000000'],
+    [{ type: 'tell', question: 2, counters: [[3, 4]] }, '02020200000003000400000000000000'],
+    [{ type: 'announce', run: 5, generation: 6, isChecked: true }, '0203050000000600000001'],
+    [
+      { type: 'seen', run: 5, progress: { run: 6, generation: 7, position: 8 } },
+      '02040500000006000000070000000800000000000000',
+    ],
   ]
   for (const [message, hex] of messages) {
     const bytes = encodeRollbackMessage(message)
@@ -217,17 +300,17 @@ test('RollbackCheck: messages have a fixed encoding, and other bytes are refused
       if (message.type === 'tell' && length === 6) continue
       assert.equal(decodeRollbackMessage(bytes.subarray(0, length)), undefined)
     }
-    assert.equal(decodeRollbackMessage(Uint8Array.of(2, ...bytes.subarray(1))), undefined)
+    assert.equal(decodeRollbackMessage(Uint8Array.of(1, ...bytes.subarray(1))), undefined)
   }
 })
 
 test('RollbackCheck: writes of a new actor do not make the files look old to a late member', () => {
-  const members = new Members('a', 'b')
-  const files = { counter: 0, mark: 1 }
-  members.start('a', files, false, true)
+  const members = new Members(a, b)
+  const files = filesWith(0)
+  members.start(a, files, false, true)
   members.pass(2000)
   files.counter = 3
-  members.start('b', { counter: 3, mark: 1 })
+  members.start(b, filesWith(3))
   members.pass(2000)
   assert.deepEqual(members.verdicts, ['unknown', 'current'])
 })

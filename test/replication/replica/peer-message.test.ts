@@ -8,7 +8,6 @@ import {
   decodePeerMessage,
   encodePeerMessage,
   type PeerMessage,
-  toOlderVersion,
 } from '../../../src/replication/replica/peer-message.ts'
 import { dotsPerKeyMax } from '../../../src/versions/session-token.ts'
 import { counterMax } from '../../../src/versions/version-set.ts'
@@ -268,24 +267,6 @@ test('decodePeerMessage() decodes unknown error codes as INTERNAL', () => {
   const decoded = decodePeerMessage(encoded)
   assert.ok(decoded?.type === 'writeReply')
   assert.deepEqual(decoded.failure, { code: 'INTERNAL', outcome: 'unknown' })
-})
-
-test('decodePeerMessage() reads version 2, which encodes the purpose in the request id', () => {
-  for (const [requestId, told] of [
-    [1, undefined],
-    [0x8000_0001, 'handoff'],
-    [0xc000_0001, 'repair'],
-  ] as const) {
-    const encoded = encodePeerMessage({ ...readWithoutKey, requestId, key: Uint8Array.of(1), purpose: 'repair' })
-    assert.equal(decodePeerMessage(encoded)?.purpose, 'repair')
-    toOlderVersion(encoded, 0)
-    assert.equal(encoded[0], 2)
-    assert.equal(decodePeerMessage(encoded)?.purpose, told)
-  }
-  const answer = { type: 'writeReply', requestId: 0xc000_0001, ...standing, timeoutMs: 0 } as const
-  const encoded = encodePeerMessage({ ...answer, failure: undefined, isDurable: true, credit: 0 })
-  toOlderVersion(encoded, 0)
-  assert.equal(decodePeerMessage(encoded)?.purpose, undefined)
 })
 
 test('encodePeerMessage() is the protocol between nodes: its bytes never change', () => {

@@ -5,6 +5,7 @@ import type { SunwiseError } from '../../../src/base/errors.ts'
 import { putBucket } from '../../../src/cluster/topology/transitions.ts'
 import { Limits } from '../../../src/config.ts'
 import { decodePeerMessage, encodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
+import { dataBodyStart, dataMessage } from '../../../src/replication/replica/peer-network.ts'
 import type {
   BatchOperation,
   BatchResult,
@@ -101,7 +102,7 @@ test('Coordinator: if the first replica is slow, a read requests the value from 
   const asked: { readonly node: string; readonly wantsSet: boolean }[] = []
   const { deliver } = sim.network
   sim.network.deliver = (from, to, bytes) => {
-    const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(1)) : undefined
+    const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
     if (from === at.name && message?.type === 'read') asked.push({ node: to, wantsSet: message.wantsSet })
     deliver(from, to, bytes)
   }
@@ -134,11 +135,11 @@ test('Coordinator: a write is retried at a replica that refuses it temporarily',
     let refused = 0
     const { deliver } = sim.network
     sim.network.deliver = (from, to, bytes) => {
-      const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(1)) : undefined
+      const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
       const isAnswer = from === second!.name && to === first!.name && message?.type === 'writeReply'
       if (!isAnswer || refused >= 3) return deliver(from, to, bytes)
       refused++
-      deliver(from, to, Uint8Array.of(1, ...encodePeerMessage({ ...message, failure: { code, outcome: 'none' } })))
+      deliver(from, to, dataMessage(0, 0, encodePeerMessage({ ...message, failure: { code, outcome: 'none' } })))
     }
     assert.equal(put(sim, first!, { w: 'all', timeoutMs: 2000 }), undefined)
     assert.equal(refused, 3)
@@ -153,11 +154,11 @@ test('Coordinator: a write that one replica keeps refusing fails at its deadline
   const [first, second] = sim.replicasOf('key')
   const { deliver } = sim.network
   sim.network.deliver = (from, to, bytes) => {
-    const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(1)) : undefined
+    const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
     const isAnswer = from === second!.name && to === first!.name && message?.type === 'writeReply'
     if (!isAnswer) return deliver(from, to, bytes)
     const failure = { code: 'WRONG_EPOCH', outcome: 'none' } as const
-    deliver(from, to, Uint8Array.of(1, ...encodePeerMessage({ ...message, failure })))
+    deliver(from, to, dataMessage(0, 0, encodePeerMessage({ ...message, failure })))
   }
   const error = put(sim, first!, { w: 'all', timeoutMs: 500 })
   assert.equal(error?.code, 'QUORUM_NOT_MET')

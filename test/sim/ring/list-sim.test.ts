@@ -14,6 +14,7 @@ import {
   type ListReplyMessage,
   type PeerMessage,
 } from '../../../src/replication/replica/peer-message.ts'
+import { dataBodyStart, dataMessage } from '../../../src/replication/replica/peer-network.ts'
 import type { ListOptions, ListPage } from '../../../src/replication/requests.ts'
 import { scale } from '../../tier.ts'
 import { RingClient } from './ring-client.ts'
@@ -74,7 +75,7 @@ function divided(seed: string): RingClient {
   // Drops hints, because they would repair the replicas.
   const { deliver } = sim.network
   sim.network.deliver = (from, to, bytes, sentMs) => {
-    const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(1)) : undefined
+    const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
     if (message?.type !== 'write' || message.purpose === undefined) deliver(from, to, bytes, sentMs)
   }
   const options = { timeoutMs: 600_000 }
@@ -219,10 +220,10 @@ test('Lists: an epoch mismatch is retried, and malformed answers of replicas are
   const answers: PeerMessage[] = []
   let change: (message: ListReplyMessage) => ListReplyMessage = (message) => message
   sim.network.deliver = (from, to, bytes) => {
-    const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(1)) : undefined
+    const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
     if (message?.type !== 'listReply') return deliver(from, to, bytes)
     answers.push(message)
-    deliver(from, to, Uint8Array.of(1, ...encodePeerMessage(change(message))))
+    deliver(from, to, dataMessage(0, 0, encodePeerMessage(change(message))))
   }
   const question = {
     type: 'list',
@@ -241,7 +242,7 @@ test('Lists: an epoch mismatch is retried, and malformed answers of replicas are
   const peer = { nodeId: first!.nodeId, address: first!.name }
   const ask = (message: PeerMessage): ListReplyMessage => {
     answers.length = 0
-    second!.receive(peer, Uint8Array.of(1, ...encodePeerMessage(message)))
+    second!.receive(peer, dataMessage(0, 0, encodePeerMessage(message)))
     assert.ok(sim.passUntil(() => answers.length > 0, 5000))
     const [answer] = answers
     assert.ok(answer?.type === 'listReply')

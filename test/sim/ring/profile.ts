@@ -3,7 +3,7 @@
  * behavior. Many seeds disable some of these (swarm testing).
  */
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { type FaultKind, faultKinds, imageKinds, losingKinds, type RingSimOptions, unnoticedKinds } from './ring-sim.ts'
+import { type FaultKind, faultKinds, losingKinds, type RingSimOptions, unnoticedKinds } from './ring-sim.ts'
 import { type Feature, featureKinds } from './workload.ts'
 
 /**
@@ -73,6 +73,10 @@ export function profileOf(seed: string, operations: number): RingSimOptions {
   const hasOldImages = isLosing && !isNoticed && random.chance(1, 2)
   const areSessions = !(isLosing && !isNoticed) && random.chance(1, sessionsOneIn)
   const clients = clientsOf(seed, [...featureKinds, 'ownAnswers'])
+  const disks = new SeededRandom(`disks ${seed}`)
+  const mayReplaceDisks = durability === 'sync' && !hasChanges && !hasMoves && !isLeftToHints
+  const hasRollbacks = mayReplaceDisks && disks.chance(1, 3)
+  const hasNewDisks = mayReplaceDisks && !hasRollbacks && disks.chance(1, 6)
   return {
     seed,
     nodes,
@@ -81,7 +85,9 @@ export function profileOf(seed: string, operations: number): RingSimOptions {
     faults: [
       ...faults,
       ...(isLosing ? losing : []),
-      ...(hasOldImages ? imageKinds : []),
+      ...(hasOldImages ? (['oldImage'] as const) : []),
+      ...(hasRollbacks ? (['rollback', 'rollback'] as const) : []),
+      ...(hasNewDisks ? (['newDisks'] as const) : []),
       ...(hasChanges ? (['members'] as const) : []),
       ...(hasMoves ? (['moves', 'moves'] as const) : []),
     ],

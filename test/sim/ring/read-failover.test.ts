@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
+import { dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
 import { RingClient } from './ring-client.ts'
 import { RingSim } from './ring-sim.ts'
 import type { SimNode } from './sim-node.ts'
@@ -86,7 +87,7 @@ test('Coordinator: a read does not wait for a replica that sends digests but acc
   const [first, silent] = sim.replicasOf('key') as [SimNode, SimNode]
   const { deliver } = sim.network
   sim.network.deliver = (from, to, bytes) => {
-    const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(1)) : undefined
+    const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
     const isDropped = message?.type === 'write' || (message?.type === 'read' && message.wantsSet)
     if (to !== silent.name || !isDropped) deliver(from, to, bytes)
   }
@@ -107,7 +108,7 @@ test('Coordinator: a read waits for a slow repair if the third replica does not 
   const { deliver } = sim.network
   let slowMs = Number.POSITIVE_INFINITY
   sim.network.deliver = (from, to, bytes) => {
-    const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(1)) : undefined
+    const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
     if (to === mute.name && message !== undefined) return
     if (to !== slow.name || message?.type !== 'write') deliver(from, to, bytes)
     else if (slowMs < Number.POSITIVE_INFINITY) sim.events.after(slowMs, () => deliver(from, to, bytes))

@@ -7,6 +7,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Limits } from '../../../src/config.ts'
 import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
+import { dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
 import { RingClient } from './ring-client.ts'
 import { RingSim, type RingSimOptions } from './ring-sim.ts'
 import type { SimNode } from './sim-node.ts'
@@ -366,7 +367,7 @@ function watchHintsTo(client: RingClient, target: SimNode): { first: number; all
   let beganMs = Number.POSITIVE_INFINITY
   const { deliver } = sim.network
   sim.network.deliver = (from, to, bytes) => {
-    const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(1)) : undefined
+    const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
     if (message?.type === 'write' && message.purpose === 'handoff' && to === target.name) {
       beganMs = Math.min(beganMs, sim.events.nowMs)
       underWay.add(`${from} ${message.requestId}`)
@@ -612,7 +613,7 @@ test('Regression: a write that a starting node refused is not applied when a cop
   let copies = 0
   sim.network.deliver = (from, to, bytes, sentMs) => {
     deliver(from, to, bytes, sentMs)
-    if (bytes[0] !== 1 || decodePeerMessage(bytes.subarray(1))?.type !== 'forward') return
+    if (bytes[0] !== 1 || decodePeerMessage(bytes.subarray(dataBodyStart))?.type !== 'forward') return
     copies++
     sim.events.after(500, () => deliver(from, to, bytes, sentMs))
   }

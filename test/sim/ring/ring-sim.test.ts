@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { decodePeerMessage, encodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
+import { dataBodyStart, dataMessage } from '../../../src/replication/replica/peer-network.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { decodeSet } from '../../../src/versions/set-codec.ts'
 import { seed as firstSeed, scale } from '../../tier.ts'
@@ -245,12 +246,13 @@ test('RingSim: an exchange that fails to repair a key does not merge clocks, so 
   const { deliver } = sim.network
   let failed = 0
   sim.network.deliver = (from, to, bytes) => {
-    const message = bytes[0] === 1 && from === writer!.name ? decodePeerMessage(bytes.subarray(1)) : undefined
+    const message =
+      bytes[0] === 1 && from === writer!.name ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
     if (message?.type === 'write') return
     if (message?.type !== 'readReply') return deliver(from, to, bytes)
     failed++
     const failure = { code: 'OVERLOADED', outcome: 'none' } as const
-    deliver(from, to, Uint8Array.of(1, ...encodePeerMessage({ ...message, failure, set: undefined })))
+    deliver(from, to, dataMessage(0, 0, encodePeerMessage({ ...message, failure, set: undefined })))
   }
   sleeper!.start()
   assert.ok(

@@ -69,8 +69,14 @@ export const losingKinds = ['lostWrites', 'lostPages', 'lostDisk', 'oldSnapshot'
  * are compared.
  */
 export const unnoticedKinds = ['lostWrites', 'lostPages', 'bitRot', 'oldImage'] as const
-/** Restores an old image of the whole disk, like a VM snapshot. The node cannot detect it. */
-export const imageKinds = ['oldImage'] as const
+/**
+ * Restores an old image of the whole disk, like a VM snapshot. Only other nodes can show that.
+ * `rollback` keeps within the limit in docs/guarantees.md: the node reaches them when it starts, so
+ * no read may miss anything. `oldImage` strikes at any time.
+ */
+export const imageKinds = ['oldImage', 'rollback'] as const
+/** Not a fault: the data directories of some or all nodes are moved to other disks. */
+export const copyKinds = ['newDisks'] as const
 /** Not a fault: members join and leave, and partitions of the whole ring move. */
 export const changeKinds = ['members'] as const
 /** Moves partitions that clients use to other replicas. Much faster than a change of members. */
@@ -84,6 +90,7 @@ export type FaultKind = (
   | typeof faultKinds
   | typeof losingKinds
   | typeof imageKinds
+  | typeof copyKinds
   | typeof changeKinds
   | typeof moveKinds
   | typeof outageKinds
@@ -198,6 +205,8 @@ export class RingSim {
   /** Faults and load are over. */
   isHealed = false
   #changesAsked = 0
+  /** No fault strikes while a node starts from an old image. */
+  #isRollingBack = false
   /** Wall time at the start, by the clocks that were ever furthest behind and ahead. */
   #earliestMs = Infinity
   #latestMs = -Infinity
@@ -518,7 +527,7 @@ export class RingSim {
     this.events.after(20 + this.random.fraction() * 500, () => {
       if (this.isHealed) return
       this.#checkLimits()
-      this.#strike(this.random.pick(this.options.faults))
+      if (!this.#isRollingBack) this.#strike(this.random.pick(this.options.faults))
       this.#planFault()
     })
   }
@@ -566,6 +575,17 @@ export class RingSim {
       case 'oldSnapshot':
       case 'oldImage':
         this.#snapshot(node, kind === 'oldImage')
+        break
+      case 'rollback':
+        if (!node.isUp) break
+        if (!node.hasSnapshot || random.chance(1, 4)) node.takeSnapshot()
+        else this.#rollBack(node)
+        break
+      case 'newDisks':
+        for (const moved of this.nodes.filter(({ isUp }) => isUp && random.chance(3, 4))) {
+          this.#stop(moved, () => moved.kill())
+          moved.moveDirectory()
+        }
         break
       case 'bitRot':
         this.#rot(node)
@@ -708,6 +728,9 @@ export class RingSim {
   }
 
   #startLater(node: SimNode): void {
+    // The node may have forgotten what it had seen of the victim in its last moments.
+    const victim = this.nodes[this.#victim]!
+    if (node !== victim && this.options.faults.includes('rollback')) victim.discardSnapshot()
     this.events.after(50 + this.random.fraction() * 4000, () => {
       if (!node.isUp) node.start()
     })
@@ -746,6 +769,37 @@ export class RingSim {
     if (!node.isUp) return
     if (!node.hasSnapshot || this.random.chance(1, 3)) node.takeSnapshot()
     else this.#stop(node, () => node.restoreSnapshot(isUnnoticed))
+  }
+
+  /** Kills a node, and starts it from its snapshot once all other nodes can be reached. */
+  #rollBack(node: SimNode): void {
+    const { network, events } = this
+    const when = (isSo: () => boolean, action: () => void): void =>
+      events.after(servesMs, () => {
+        if (this.isHealed) return
+        if (isSo()) action()
+        else when(isSo, action)
+      })
+    this.#isRollingBack = true
+    node.kill()
+    network.mend()
+    network.faults = { ...noFaults }
+    for (const other of this.nodes) other.disk.heal()
+    const isReachable = (other: SimNode): boolean => other === node || (other.isUp && !other.isPaused)
+    when(
+      () => !network.isClogged && this.nodes.every(isReachable),
+      () => {
+        if (node.hasSnapshot) node.restoreSnapshot(true)
+        if (!node.isUp) node.start()
+        this.#readAllSoon(node)
+        when(
+          () => node.isUp && node.node.topology !== undefined,
+          () => {
+            this.#isRollingBack = false
+          },
+        )
+      },
+    )
   }
 
   /**
@@ -947,6 +1001,7 @@ export class RingSim {
     // A list with few keys per page takes long.
     this.#runUntil(() => this.listers.underWay === 0, 120_000)
     this.#passUntilQuiet(15_000)
+    this.#passUntilAllVote()
     this.#checkAgreement()
     for (const node of this.nodes) node.checkTrees()
     for (const { name, node } of this.nodes) {
@@ -957,6 +1012,12 @@ export class RingSim {
       assert.ok(this.passUntil(isResting, 20_000), `${name} has something under way for ever`)
       assert.equal(node.hints.isLoading, false, `${name} has hints left that were not read back`)
     }
+  }
+
+  /** Checks that barred voters regain their votes without an operator. */
+  #passUntilAllVote(): void {
+    const doAllVote = (): boolean => this.isAtRest && this.nodes.every(({ node }) => node.chain.barred.length === 0)
+    assert.ok(this.passUntil(doAllVote, phaseTwoMs), `Voters stay barred: ${this.explain()}`)
   }
 
   /** Checks that all members have the same topology, and nothing left to hand over. */

@@ -1,4 +1,5 @@
 /** Intercepts messages between the nodes of a simulated ring, for tests that drop some of them. */
+import { dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
 import type { RingSim } from './ring-sim.ts'
 
 /** First byte of a message between nodes (src/replication/replica/peer-network.ts). */
@@ -18,7 +19,8 @@ export type Passing = {
 export function tap(sim: RingSim, look: (passing: Passing) => boolean): () => void {
   const { deliver } = sim.network
   sim.network.deliver = (from, to, bytes) => {
-    if (look({ from, to, channel: bytes[0]!, body: bytes.subarray(1) })) deliver(from, to, bytes)
+    const body = bytes.subarray(bytes[0] === Channel.data ? dataBodyStart : 1)
+    if (look({ from, to, channel: bytes[0]!, body })) deliver(from, to, bytes)
   }
   return () => {
     sim.network.deliver = deliver

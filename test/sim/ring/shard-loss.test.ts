@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
+import { dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
 import { RingClient } from './ring-client.ts'
 import { RingSim } from './ring-sim.ts'
 
@@ -40,7 +41,7 @@ test('Ring: writes that a shard lost after comparing them with a peer are repair
   sim.network.deliver = (from, to, bytes) => {
     deliver(from, to, bytes)
     if (!isArmed || from !== b!.name || to !== a!.name || bytes[0] !== 1) return
-    const message = decodePeerMessage(bytes.subarray(1))
+    const message = decodePeerMessage(bytes.subarray(dataBodyStart))
     if (message?.type !== 'compareReply' || message.clock.length === 0) return
     isArmed = false
     b!.restartShard(true)
@@ -107,7 +108,7 @@ test('Ring: a former sole node restored from an old copy resyncs before it serve
   first!.restoreSnapshot()
   second!.pause(60_000)
   first!.start()
-  assert.ok(sim.passUntil(() => first!.node.topology!.partitions[partition]!.stage === 'writeBothReadNew', 60_000))
+  assert.ok(sim.passUntil(() => first!.node.topology?.partitions[partition]?.stage === 'writeBothReadNew', 60_000))
   sim.pass(500)
   assert.ok(first!.node.localShards.isResyncing(partition))
   sim.dispose()

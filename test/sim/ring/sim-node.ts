@@ -12,7 +12,6 @@ import { encodeAcceptor } from '../../../src/cluster/topology/chain-store.ts'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
 import { type Durability, Limits } from '../../../src/config.ts'
 import { zstd } from '../../../src/host/os/native-codes.ts'
-import { protocolVersions } from '../../../src/host/peer/frame.ts'
 import { Node } from '../../../src/node.ts'
 import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
 import { allLostEdit, lostPartitions } from '../../../src/replication/repair/lost-partitions.ts'
@@ -113,6 +112,14 @@ type Run = {
   readonly thread: ShardThread
 }
 
+/** The files of a node, including the rows that a real host keeps in the catalog. */
+type Snapshot = {
+  readonly disk: SimDiskImage
+  readonly catalog: SimCatalogImage
+  readonly actor: ActorId
+  readonly mayMissWrites: boolean
+}
+
 /** State of the shard's thread. A restarted thread has new memory. */
 type ShardThread = {
   memory: ShardMemory
@@ -122,8 +129,6 @@ type ShardThread = {
 }
 
 export class SimNode {
-  /** Nodes with which this node has agreed on the protocol of the previous release. */
-  olderPeers: ReadonlySet<string> = new Set()
   readonly nodeId: string
   readonly name: string
   readonly disk: SimDisk
@@ -148,7 +153,9 @@ export class SimNode {
   #jobs: SimJobs | undefined
   #turnPlanned = false
   #pausedUntilMs = 0
-  #snapshot: { readonly disk: SimDiskImage; readonly catalog: SimCatalogImage } | undefined
+  #snapshot: Snapshot | undefined
+  /** Number of times that the node learned that its files are old. */
+  rollbacksNoticed = 0
   /** Whether bits of the disk were flipped. */
   isRotten = false
   readonly #whilePaused: (() => void)[] = []
@@ -251,7 +258,6 @@ export class SimNode {
       random: this.#random.fork(`node ${this.starts}`),
       catalog: this.#catalog,
       network: { datagramBytesMax: simDatagramBytesMax, send },
-      protocolWith: (address) => (this.olderPeers.has(address) ? 1 : protocolVersions.highest),
       founds: this.#founds,
       place: this.#place,
       actor: this.#actor,
@@ -259,6 +265,7 @@ export class SimNode {
         this.#isActorInDoubt = false
         Atomics.store(new Int32Array(thread.memory.control), ControlWord.actorInDoubt, 0)
       },
+      rolledBack: () => this.rollbacksNoticed++,
       mayLackWrites,
       seeds,
       clusterKey: new Uint8Array(16).fill(7),
@@ -569,6 +576,7 @@ export class SimNode {
 
   /** Stops the process cleanly: the next start knows that no write is missing. */
   stop(): void {
+    this.node.stop()
     this.kill()
     this.#mayMissWrites = false
   }
@@ -586,25 +594,38 @@ export class SimNode {
 
   /** Copies the disk and the catalog. */
   takeSnapshot(): void {
-    this.#snapshot = { disk: this.disk.snapshot(), catalog: this.#catalog.snapshot() }
+    this.#snapshot = {
+      disk: this.disk.snapshot(),
+      catalog: this.#catalog.snapshot(),
+      actor: this.#actor,
+      mayMissWrites: this.#mayMissWrites,
+    }
+  }
+
+  discardSnapshot(): void {
+    this.#snapshot = undefined
   }
 
   /**
-   * Kills the process and restores the snapshot. The node detects the replaced files and gets a new
-   * actor. With `keepsActor`, it does not detect them.
+   * Kills the process and restores the snapshot as a copy of the directory, which the node detects.
+   * With `isInPlace`, the whole disk is restored, and the files look like those of the last run.
    */
-  restoreSnapshot(keepsActor = false): void {
+  restoreSnapshot(isInPlace = false): void {
     assert.ok(this.#snapshot !== undefined, 'There is a copy')
-    this.kill()
+    if (this.isUp) this.kill()
     this.disk.restore(this.#snapshot.disk)
     this.#catalog.restore(this.#snapshot.catalog)
-    if (!keepsActor) {
-      this.#actor = this.#newActor()
-      this.#place = `${this.starts}`
-      this.#catalog.commit([allLostEdit()], () => {})
-    }
-    this.#mayMissWrites = false
+    this.#actor = this.#snapshot.actor
+    this.#mayMissWrites = this.#snapshot.mayMissWrites
     this.isRotten = false
+    if (!isInPlace) this.moveDirectory()
+  }
+
+  /** Copies the files of the stopped node to another disk. The node cannot know they are current. */
+  moveDirectory(): void {
+    this.#actor = this.#newActor()
+    this.#place = `${this.starts}`
+    this.#catalog.commit([allLostEdit()], () => {})
   }
 
   /** Flips some bits of a file. Returns false if all files are empty. */

@@ -55,20 +55,3 @@ test('Answers: a replica that cannot fetch the last write of a client keeps it a
   sim.pass(10_000)
   assert.deepEqual(client.values(first!, 'key', 'all'), ['Ada', 'Bob 1', 'Bob 2'])
 })
-
-test('Answers: contexts stay valid for a replica that runs the previous release', () => {
-  const { sim, client, replicas } = ring('answers of an older release', 5)
-  const older = replicas[2]!
-  for (const node of sim.nodes) if (node !== older) node.olderPeers = new Set([older.name])
-  for (const at of sim.nodes) {
-    // The older node creates its own contexts.
-    if (at === older) continue
-    const base = client.put(at, 'key', 'base', { w: 'all' })
-    client.put(at, 'key', 'Ada', { context: base.context, w: 'all' })
-    const bob = client.put(at, 'key', 'Bob 1', { context: base.context, w: 'all' })
-    assert.equal(bob.context![0], 1, 'the version of the token')
-    // With such a context, the next write cannot replace "Bob 1".
-    client.put(at, 'key', 'Bob 2', { context: bob.context, w: 'all' })
-    assert.deepEqual(client.values(at, 'key'), ['Ada', 'Bob 1', 'Bob 2'])
-  }
-})

@@ -4,6 +4,7 @@
  */
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { decodePeerMessage, PeerMessageType } from '../../../src/replication/replica/peer-message.ts'
+import { dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { decodeSet } from '../../../src/versions/set-codec.ts'
 import { digest, digestText } from '../../../src/versions/version-set.ts'
@@ -31,7 +32,7 @@ export class WriteTimes {
   noteMessage(bytes: Uint8Array): void {
     // Skip other messages without decoding them.
     if (bytes[0] !== Channel.data || bytes[2] !== PeerMessageType.write) return
-    const message = decodePeerMessage(bytes.subarray(1))
+    const message = decodePeerMessage(bytes.subarray(dataBodyStart))
     if (message?.type !== 'write' || !message.lastWriteWins) return
     const set = decodeSet(message.set, 0, message.set.length, this.#actors.indexOf)
     if (typeof set === 'string') return

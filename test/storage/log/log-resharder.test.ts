@@ -95,11 +95,16 @@ function deal(
   to: Shape,
   salvage = false,
   actor?: ActorId,
-): { readonly error: SunwiseError | undefined; readonly records: number; readonly skipped: readonly LogDamage[] } {
+): {
+  readonly error: SunwiseError | undefined
+  readonly records: number
+  readonly positionShift: number
+  readonly skipped: readonly LogDamage[]
+} {
   const newDirectories = Array.from({ length: to.shards }, (_, shard) => `next/${shard}`)
   for (const directory of newDirectories) disk.makeDirectoryNow(directory)
   const skipped: LogDamage[] = []
-  let outcome: { error: SunwiseError | undefined; records: number } | undefined
+  let outcome: { error: SunwiseError | undefined; records: number; positionShift: number } | undefined
   reshardLogs(
     {
       disk,
@@ -114,13 +119,16 @@ function deal(
       shardOfSlot: (slot) => shardOfPartition(partitionOfSlot(slot), to.shards),
       partitionOfSlot,
     },
-    (error, records) => {
-      outcome = { error, records }
+    (error, resharded) => {
+      outcome = { error, records: 0, positionShift: 0, ...resharded }
     },
   )
   assert.ok(outcome !== undefined, 'Dealing has ended')
   return { ...outcome, skipped }
 }
+
+const positionOf = ({ shards }: ShardRig): number =>
+  shards.reduce((sum, { store }) => sum + store.log.syncedPosition, 0)
 
 /** Replaces the old logs with the new ones. In a node, a commit of the catalog does this. */
 function adopt(disk: SimDisk): void {
@@ -163,10 +171,13 @@ test('reshardLogs() preserves all records and counters for any number of shards 
       const before = openRig(disk, first, 3, clock)
       const state = stateOf(before)
       const counters = countersOf(before)
+      const position = positionOf(before)
       before.close()
       let from = first
+      let offset = 0
       for (const to of [second, third, first]) {
-        const { error, records, skipped } = deal(disk, from, to)
+        const { error, records, positionShift, skipped } = deal(disk, from, to)
+        offset += positionShift
         assert.equal(error, undefined)
         assert.ok(records > 0)
         assert.deepEqual(skipped, [])
@@ -176,6 +187,7 @@ test('reshardLogs() preserves all records and counters for any number of shards 
         const after = openRig(disk, to, 3, clock)
         assert.deepEqual(stateOf(after), state, `From ${from.shards} to ${to.shards} shards`)
         assert.deepEqual(countersOf(after), counters, 'No counter goes back')
+        assert.equal(positionOf(after) + offset, position, 'The log position continues')
         after.close()
         from = to
       }
