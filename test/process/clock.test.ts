@@ -5,7 +5,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { until } from '../wait.ts'
-import { ServerProcess } from './server-process.ts'
+import { foundCluster } from './found-cluster.ts'
+import type { ServerProcess } from './server-process.ts'
 
 async function keysAt(server: ServerProcess): Promise<string[]> {
   const keys: string[] = []
@@ -21,16 +22,15 @@ async function keysAt(server: ServerProcess): Promise<string[]> {
 test('A member whose clock is 3 hours ahead keeps unexpired values and warns about its clock (slow)', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'sunwise-clock-'))
   const fast = { NODE_OPTIONS: `--import=${join(import.meta.dirname, 'fast-clock.ts')}` }
-  const member = (name: string, seed?: ServerProcess, env = {}): Promise<ServerProcess> => {
-    const place = seed === undefined ? [] : ['--join', seed.ready.peer!]
-    const flags = ['--shards', '1', '--memory', '96mb', '--peer', '127.0.0.1:0', ...place]
-    return ServerProcess.start(join(directory, name), { flags, env })
-  }
+  const flags = ['--shards', '1', '--memory', '96mb']
   try {
-    await using first = await member('n1')
-    await using second = await member('n2', first)
-    await using third = await member('n3', first, fast)
-    const all = [first, second, third]
+    await using held = new AsyncDisposableStack()
+    const all = await foundCluster(held, [
+      { directory: join(directory, 'n1'), flags },
+      { directory: join(directory, 'n2'), flags },
+      { directory: join(directory, 'n3'), flags, env: fast },
+    ])
+    const [first, , third] = all
     const path = '/v1/kv/default/session'
     const isWritten = async (): Promise<boolean> =>
       (await first.ask('PUT', `${path}?ttl=1h&w=all`, 'Ada')).status === 204

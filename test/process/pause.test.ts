@@ -10,7 +10,8 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import { until } from '../wait.ts'
-import { pathOf, ServerProcess } from './server-process.ts'
+import { type Founder, foundCluster } from './found-cluster.ts'
+import { pathOf, type ServerProcess } from './server-process.ts'
 
 const root = mkdtempSync(join(tmpdir(), 'sunwise-pause-'))
 after(() => rmSync(root, { recursive: true, force: true }))
@@ -18,12 +19,9 @@ after(() => rmSync(root, { recursive: true, force: true }))
 const pauseMs = 2500
 const clientMs = 1000
 
-function start(name: string, shards: number, seeds: readonly string[]): ServerProcess {
-  const joins = seeds.length === 0 ? [] : ['--join', seeds.join(',')]
-  const size = ['--shards', `${shards}`, '--memory', `${96 * shards}mb`]
-  return ServerProcess.spawn(join(root, name), {
-    flags: ['--durability', 'os', '--peer', '127.0.0.1:0', ...size, ...joins],
-  })
+function founder(name: string, shards: number): Founder {
+  const flags = ['--durability', 'os', '--shards', `${shards}`, '--memory', `${96 * shards}mb`]
+  return { directory: join(root, name), flags }
 }
 
 /**
@@ -41,12 +39,8 @@ async function putBriefly(server: ServerProcess, key: string): Promise<boolean> 
 }
 
 test('Writes that clients abandoned on a paused node do not override later writes or deletes (slow)', async () => {
-  await using first = start('a', 1, [])
-  assert.ok(await first.isReady(), first.said)
-  const seeds = [first.ready.peer!]
-  await using second = start('b', 2, seeds)
-  await using third = start('c', 1, seeds)
-  for (const server of [second, third]) assert.ok(await server.isReady(), server.said)
+  await using held = new AsyncDisposableStack()
+  const [first, second, third] = await foundCluster(held, [founder('a', 1), founder('b', 2), founder('c', 1)])
   let said = ''
   await until(
     'all three hold keys',

@@ -13,8 +13,9 @@ import { type Client, connect } from '../../src/client/connect.ts'
 import { Limits } from '../../src/config.ts'
 import { FakeTerminal } from '../cli/fake-terminal.ts'
 import { until } from '../wait.ts'
+import { foundCluster } from './found-cluster.ts'
 import { programPath, startProxy } from './proxy-process.ts'
-import { askAt, problemOf, ServerProcess } from './server-process.ts'
+import { askAt, problemOf, type ServerProcess } from './server-process.ts'
 
 const page = readFileSync(join(import.meta.dirname, '..', '..', 'docs', 'operations', 'proxy.md'), 'utf8')
 const MiB = 1024 * 1024
@@ -41,6 +42,7 @@ async function sunwise(endpoint: string, ...words: string[]): Promise<string> {
 }
 
 describe('A cluster behind a proxy (slow)', skipWithout('nginx', 'haproxy'), () => {
+  const held = new AsyncDisposableStack()
   const servers: ServerProcess[] = []
   let root: string
   let direct: Client
@@ -48,17 +50,9 @@ describe('A cluster behind a proxy (slow)', skipWithout('nginx', 'haproxy'), () 
   before(async () => {
     root = mkdtempSync(join(tmpdir(), 'sunwise-proxy-'))
     const flags = ['--shards', '1', '--memory', '1gb', '--value-max', '16mb', '--durability', 'os']
-    flags.push('--allowed-hosts', 'kv.example.org', '--peer', '127.0.0.1:0')
-    for (const name of ['a', 'b', 'c']) {
-      const joins = servers.length === 0 ? [] : ['--join', servers[0]!.ready.peer!]
-      servers.push(await ServerProcess.start(join(root, name), { flags: [...flags, ...joins] }))
-    }
-    await until('every node holds every key', async () => {
-      const written = await servers[0]!.ask('PUT', '/v1/kv/default/first?w=all', '')
-      const { isAtRest } = JSON.parse((await servers[0]!.ask('GET', '/v1/cluster')).body.toString())
-      return written.headers['sunwise-acks'] === '3/3' && isAtRest
-    })
-    for (const server of servers) await server.untilServing()
+    flags.push('--allowed-hosts', 'kv.example.org')
+    const founders = ['a', 'b', 'c'].map((name) => ({ directory: join(root, name), flags }))
+    servers.push(...(await foundCluster(held, founders)))
     direct = clientOf(servers[0]!.ready.http)
     await createBucket('admin')
     await direct.bucket('admin').put('flag', 'untouched')
@@ -66,7 +60,7 @@ describe('A cluster behind a proxy (slow)', skipWithout('nginx', 'haproxy'), () 
 
   after(async () => {
     await direct?.close()
-    await Promise.all(servers.map((server) => server.kill()))
+    await held.disposeAsync()
     rmSync(root, { recursive: true, force: true })
   })
 

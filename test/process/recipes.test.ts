@@ -8,8 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { connect } from '../../src/client/connect.ts'
-import { until } from '../wait.ts'
-import { ServerProcess } from './server-process.ts'
+import { foundCluster } from './found-cluster.ts'
 
 const root = join(import.meta.dirname, '..', '..')
 const recipes = join(root, 'docs', 'recipes')
@@ -102,17 +101,9 @@ test('The recipes work with concurrent calls on three nodes (slow)', async (t) =
   const directory = mkdtempSync(join(tmpdir(), 'sunwise-recipes-'))
   held.defer(() => rmSync(directory, { recursive: true, force: true }))
   symlinkSync(join(root, 'node_modules'), join(directory, 'node_modules'))
-  const start = async (name: string, ...more: string[]): Promise<ServerProcess> => {
-    const flags = ['--shards', '1', '--memory', '128mb', '--durability', 'os', '--peer', '127.0.0.1:0', ...more]
-    return held.use(await ServerProcess.start(join(directory, name), { flags }))
-  }
-  const first = await start('a')
-  const nodes = [first, ...(await Promise.all(['b', 'c'].map((name) => start(name, '--join', first.ready.peer!))))]
-  await until('every node has all partitions', async () => {
-    const views = await Promise.all(nodes.map((node) => node.ask('GET', '/v1/nodes')))
-    const members = views.flatMap(({ body }) => (JSON.parse(String(body)).nodes ?? []) as { partitions: number }[])
-    return members.length === 9 && members.every(({ partitions }) => partitions === 1024)
-  })
+  const flags = ['--shards', '1', '--memory', '128mb', '--durability', 'os']
+  const founders = ['a', 'b', 'c'].map((name) => ({ directory: join(directory, name), flags }))
+  const nodes = await foundCluster(held, founders)
   for (const [name, check] of Object.entries(checks)) {
     await t.test(name, async () => {
       const applications: Application[] = []

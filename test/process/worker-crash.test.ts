@@ -14,6 +14,7 @@ import { partitionOfSlot, shardOfPartition, slotOfKey } from '../../src/cluster/
 import { createBackup } from '../../src/host/backup/backup-source.ts'
 import { until } from '../wait.ts'
 import { faultEnvironment, giveOrder } from './faults.ts'
+import { foundCluster } from './found-cluster.ts'
 import { noteReply, readBack } from './load.ts'
 import { askAt, pathOf, problemOf, type Reply, ServerProcess } from './server-process.ts'
 import { Witness } from './witness.ts'
@@ -401,15 +402,13 @@ test('A failed sync during a stop is reported, and the server exits with 1 (slow
 test('A cluster member whose only shard crashes keeps its connections and serves r=one reads (slow)', {
   timeout: 240_000,
 }, async () => {
-  const flags = ['--shards', '1', '--memory', '96mb', '--peer', '127.0.0.1:0']
+  const flags = ['--shards', '1', '--memory', '96mb']
   const place = newPlace()
-  await using server = await ServerProcess.start(place.data, { flags, env: faultEnvironment(place) })
-  const seed = String(server.ready.peer)
-  await using other = await ServerProcess.start(newPlace().data, { flags: [...flags, '--join', seed] })
-  await until('both have all', async () => {
-    const cluster = JSON.parse((await server.ask('GET', '/v1/cluster')).body.toString())
-    return cluster.members.length === 2 && cluster.isAtRest
-  })
+  await using held = new AsyncDisposableStack()
+  const [server, other] = await foundCluster(held, [
+    { directory: place.data, flags, env: faultEnvironment(place) },
+    { directory: newPlace().data, flags },
+  ])
   const agent = new Agent({ keepAlive: true, maxSockets: 1 })
   const connections = new Set<Socket>()
   agent.on('free', (socket: Socket) => connections.add(socket))

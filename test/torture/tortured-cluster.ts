@@ -10,6 +10,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import { faultEnvironment } from '../process/faults.ts'
+import { isFounded } from '../process/found-cluster.ts'
 import { type Reply, ServerProcess } from '../process/server-process.ts'
 import { until } from '../wait.ts'
 import { PeerLinks } from './peer-links.ts'
@@ -37,10 +38,12 @@ export class TorturedNode {
   lives = 0
   readonly flags: readonly string[]
   readonly root: string
+  readonly httpPort: number
 
-  constructor(name: string, root: string, flags: readonly string[]) {
+  constructor(name: string, root: string, httpPort: number, flags: readonly string[]) {
     this.name = name
     this.root = root
+    this.httpPort = httpPort
     this.flags = flags
   }
 
@@ -83,20 +86,12 @@ export class TorturedCluster implements AsyncDisposable {
     this.links = new PeerLinks(options.random.fork('ports'))
   }
 
-  /** Starts `count` nodes and waits until they are at rest. `zones`: by node. */
+  /** Founds a cluster of `count` nodes and waits until it is at rest. `zones`: by node. */
   async begin(count: number, zones: readonly string[] = []): Promise<void> {
     for (let index = 0; index < count; index++) await this.add(`n${index + 1}`, zones[index])
-    const [first, ...others] = this.nodes
-    await this.start(first!)
-    const started = others.map((node) => this.start(node, ['--staged']))
-    // Adds all at once, so that data moves once.
-    await this.#until('all others wait to be let in', async () => {
-      const plan = await this.#read(first!, '/v1/cluster/plan')
-      return (plan?.['changes'] as readonly unknown[] | undefined)?.length === others.length
-    })
-    await this.#until('they are let in', async () => {
-      return (await this.ask(first!, 'POST', '/v1/cluster/commit'))?.status === 200
-    })
+    const founders = this.nodes.map(({ name }) => this.links.addressOf(name)).join(',')
+    const started = this.nodes.map((node) => this.start(node, ['--join', founders]))
+    await this.#until('the cluster is founded', () => isFounded(this.nodes[0]!.httpPort))
     await Promise.all(started)
     await this.untilWhole()
   }
@@ -106,7 +101,7 @@ export class TorturedCluster implements AsyncDisposable {
     const http = await this.links.freePort()
     const place = zone === undefined ? [] : ['--zone', zone]
     const flags = [...(await this.links.add(name)), '--http', `127.0.0.1:${http}`, ...place]
-    const node = new TorturedNode(name, join(this.directory, name), flags)
+    const node = new TorturedNode(name, join(this.directory, name), http, flags)
     this.nodes.push(node)
     return node
   }

@@ -86,6 +86,20 @@ async function begin(
 const ask = (server: RunningServer, method: string, path: string, body?: string, headers = {}): Promise<Reply> =>
   askAt(server.address.port, false, method, path, body, headers)
 
+/**
+ * Founds a cluster of these nodes. No partitions move, so this takes far less time than joins do.
+ * `shards`: by node.
+ */
+async function found(place: Place, names: readonly string[], shards: readonly number[] = []): Promise<RunningServer[]> {
+  const seeds = names.map((name) => `${name}:1`)
+  const servers = await Promise.all(
+    names.map((name, index) => begin({ ...place, shards: shards[index] ?? 1 }, name, seeds)),
+  )
+  await until('the cluster is founded', async () => (await ask(servers[0]!, 'POST', '/v1/cluster/init')).status === 200)
+  for (const { joined } of servers) await joined
+  return servers
+}
+
 /** The same network for a node that never receives the welcome to a cluster. */
 function withoutWelcome(peers: PeersDouble): Place['peers'] {
   const isWelcome = (bytes: Uint8Array): boolean =>
@@ -274,17 +288,13 @@ test('A founding node that crashes before it joins never answers 404 for acknowl
 test('A member cut off from the others stays ready and warns that some keys are unavailable (slow)', async () => {
   const peers = new PeersDouble()
   await using started = new Started()
-  const first = await begin({ started, peers }, 'cut off', [])
-  await first.joined
-  await begin({ started, peers }, 'beyond', ['cut off:1']).then((server) => server.joined)
+  const first = (await found({ started, peers }, ['cut off', 'beyond']))[0]!
   const warnings = async (): Promise<readonly string[] | undefined> => {
     const ready = await ask(first, 'GET', '/readyz')
     assert.equal(ready.status, 200)
     return JSON.parse(ready.body.toString()).warnings
   }
-  const isAtRest = async (): Promise<boolean> =>
-    JSON.parse((await ask(first, 'GET', '/v1/cluster')).body.toString()).isAtRest
-  await until('both have replicas of all', async () => (await isAtRest()) && (await warnings()) === undefined)
+  await until('both are connected', async () => (await warnings()) === undefined)
   peers.cut.add('beyond:1')
   await until('it is told', async () => /too few of the other nodes answer/.test((await warnings())?.[0] ?? ''))
   peers.cut.clear()
@@ -325,12 +335,9 @@ test('Each batch result reports its acks and whether fallbacks were used (slow)'
   const peers = new PeersDouble()
   await using started = new Started()
   // With two shards the workers serve HTTP, so results cross threads.
-  const first = await begin({ started, peers, shards: 2 }, 'acks-a', [])
-  await first.joined
-  const others = await Promise.all(['acks-b', 'acks-c'].map((name) => begin({ started, peers }, name, ['acks-a:1'])))
-  for (const { joined } of others) await joined
+  const [first, ...others] = await found({ started, peers }, ['acks-a', 'acks-b', 'acks-c'], [2])
   const json = { 'content-type': 'application/json' }
-  assert.equal((await ask(first, 'PUT', '/v1/buckets/pairs', '{"n":2}', json)).status, 201)
+  assert.equal((await ask(first!, 'PUT', '/v1/buckets/pairs', '{"n":2}', json)).status, 201)
   await until('the bucket is known', async () => (await ask(others[0]!, 'GET', '/v1/buckets/pairs')).status === 200)
   const keys = Array.from({ length: 20 }, (_, index) => `key${index}`)
   type Result = { readonly status: number; readonly acks?: string; readonly sloppy?: true; readonly receipt?: Receipt }
@@ -339,7 +346,7 @@ test('Each batch result reports its acks and whether fallbacks were used (slow)'
     const reply = await ask(server, 'POST', `/v1/batch/pairs?${query}`, JSON.stringify(rows), json)
     return JSON.parse(reply.body.toString())
   }
-  const servers = [first, others[0]!]
+  const servers = [first!, others[0]!]
   for (const server of servers) {
     for (const op of ['put', 'get', 'delete']) {
       await until(`both replicas answer each ${op}`, async () =>
@@ -423,11 +430,7 @@ test('A member told to join another cluster stops and says why (slow)', async ()
 test('A session reads its own writes on every member at r=1, and works on a standalone node (slow)', async () => {
   await using started = new Started()
   const peers = new PeersDouble()
-  const names = ['session-a', 'session-b', 'session-c']
-  const servers: RunningServer[] = []
-  for (const name of names)
-    servers.push(await begin({ started, peers }, name, servers.length === 0 ? [] : [`${names[0]}:1`]))
-  for (const server of servers) await server.joined
+  const servers = await found({ started, peers }, ['session-a', 'session-b', 'session-c'])
   const [first] = servers
   await until('all hold it', async () => (await ask(first!, 'PUT', `${pathOf('all')}?w=3`, 'kept')).status === 204)
   let session = 'new'
@@ -722,15 +725,14 @@ test('A member that warms up is not ready, stores nothing, and stops for the fir
 test('A member that warms up stores no hints for a member that is down (slow)', async () => {
   await using started = new Started()
   const place = { started, peers: new PeersDouble() }
-  const first = await begin(place, 'unhinted-1', [])
-  for (const name of ['unhinted-2', 'unhinted-3']) await begin(place, name, ['unhinted-1:1'])
+  const [first, , third] = await found(place, ['unhinted-1', 'unhinted-2', 'unhinted-3'])
   const metric = async (server: RunningServer, name: string): Promise<number> =>
     Number(new RegExp(`^${name} (\\d+)$`, 'm').exec((await ask(server, 'GET', '/metrics')).body.toString())![1])
-  await until('All three hold every partition', async () => {
-    const { headers } = await ask(first, 'GET', '/v1/kv/default/a?r=all')
-    return headers['sunwise-acks'] === '3/3' && (await metric(first, 'sunwise_cluster_moves_left')) === 0
+  await until('All three answer', async () => {
+    const { headers } = await ask(first!, 'GET', '/v1/kv/default/a?r=all')
+    return headers['sunwise-acks'] === '3/3'
   })
-  await started.servers.pop()!.close()
+  await started.servers.splice(started.servers.indexOf(third!), 1)[0]!.close()
   const fourth = await begin({ ...place, warmUpMs: 1000 }, 'unhinted-4', ['unhinted-1:1'])
   await until('The warm-up ends', async () => (await ask(fourth, 'GET', '/readyz')).status === 200)
   for (const server of started.servers) assert.equal(await metric(server, 'sunwise_hints_kept_total'), 0)
