@@ -37,7 +37,8 @@ test('A member whose clock is 3 hours ahead keeps unexpired values and warns abo
     await until('three replicas take a value', isWritten)
     const warnings = async (): Promise<string> => (await third.ask('GET', '/readyz')).body.toString()
     await until('the third one knows of its clock', async () => /10800 s ahead/.test(await warnings()))
-    await until('it says so in its log', () => /clock is 10800 s ahead/.test(third.said))
+    // The log has only the first measurement. A slow round trip makes it up to 2 s too small.
+    await until('it says so in its log', () => /clock is (1079[89]|10800) s ahead/.test(third.said))
     for (const at of all) {
       const { status, body } = await at.ask('GET', `${path}?r=one`)
       assert.deepEqual([status, body.toString()], [200, 'Ada'], `Read at ${all.indexOf(at)}`)
