@@ -14,7 +14,7 @@
  *
  * If too few others are left because replicas are full, the newer versions cannot reach a quorum.
  * If the full replicas are a quorum themselves, they answer alone, so all reads agree. Otherwise
- * the client gets the merged set without the repair, and a later read may return older data.
+ * the read fails, because a later read could return older data.
  *
  * A read for a client session names the writes that its answer must include. Each replica reports
  * which of them it has seen (seen-dots.ts). If a write is missing on all replicas asked so far, the
@@ -447,17 +447,15 @@ export class QuorumReads {
     this.#end(id, read, quorumNotMet(needed, replies.size, read.replicas, 'none'))
   }
 
-  /** Ends a read whose merged versions cannot reach a quorum, because replicas are full. */
+  /** Repeats a read with only the replicas that are too full for a repair, if they are enough. */
   #readFull(id: number, read: Read): void {
-    const { bucket, key, partition, level, deadlineMs, done, dots } = read
+    const { bucket, key, partition, level, deadlineMs, done, dots, isPatient } = read
     const full = [...read.without, ...read.failed]
     const readers = this.#options.routing().readersOf(partition, bucket.n)
     const without = readers.filter((node) => !full.includes(node))
-    // A session may have seen the newer versions.
-    if (read.isOfFull || dots.length > 0 || !this.#areEnoughLeft(read, without))
-      return this.#answer(id, read, read.merged!)
+    if (read.isOfFull || !this.#areEnoughLeft(read, without)) return this.#end(id, read, tooFullToAgree(read))
     this.#remove(id, read)
-    this.read(bucket, key, level, deadlineMs, done, { isPatient: read.isPatient, without, isOfFull: true })
+    this.read(bucket, key, level, deadlineMs, done, { isPatient, dots, without, isOfFull: true })
   }
 
   #answer(id: number, read: Read, set: VersionSet): void {
@@ -494,6 +492,15 @@ export class QuorumReads {
   #remove(id: number, read: Read): void {
     if (this.#reads.delete(id)) this.#options.room.leave(read.heldBytes)
   }
+}
+
+function tooFullToAgree({ needed, replies, replicas, failed, failure }: Read): SunwiseError {
+  const why = `they differ, and ${failed.join(', ')} cannot store the newer version (${failure!.code})`
+  const message = `Cannot read from ${needed} of the key's ${replicas} replicas: ${why}. Read with a lower r`
+  return new SunwiseError('QUORUM_NOT_MET', message, {
+    outcome: 'none',
+    extra: { needed, acks: replies.size, replicas },
+  })
 }
 
 /** Combines two attempts into one result: the first success, or an error once both have failed. */

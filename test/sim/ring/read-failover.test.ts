@@ -67,10 +67,17 @@ test('Coordinator: with two full disks a write names them, and reads go on', () 
   assert.equal(client.held(free, 'key'), 'failed')
   readEverywhere(sim, client, 'before', 300)
   // No quorum can agree any more.
-  assert.deepEqual(client.values(free, 'key', 'all'), ['failed'])
   third.kill()
   sim.passUntilNoticed()
-  assert.deepEqual(client.values(first, 'key'), ['failed'])
+  let message: string | undefined
+  free.act(({ coordinator }) =>
+    coordinator.get(sim.bucket, Buffer.from('key'), {}, (error) => {
+      message = error?.message ?? 'It succeeded'
+    }),
+  )
+  assert.ok(sim.passUntil(() => message !== undefined, 10_000))
+  assert.ok(message!.includes(`${first.nodeId} cannot store the newer version (DISK_FULL)`), message!)
+  assert.deepEqual(client.values(free, 'key', 'one'), ['failed'])
 })
 
 test('Coordinator: a replica with a lower limit for values lets the next one coordinate a write', () => {
