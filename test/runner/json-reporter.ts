@@ -19,8 +19,8 @@ export default async function* jsonReporter(events: AsyncIterable<TestEvent>): A
   for await (const { type, data } of events) {
     if (type !== 'test:pass' && type !== 'test:fail') continue
     const { file = '', name, nesting, details } = data
-    // Node also reports suites, and processes without tests. They count only if they fail.
-    if (type === 'test:pass' && (details.type === 'suite' || name === file)) continue
+    // Node also reports suites. They count only if they fail.
+    if (type === 'test:pass' && details.type === 'suite') continue
     const result = { file, name, durationMs: nesting === 0 ? details.duration_ms : 0 }
     const skip = data.skip ?? data.todo
     if (type === 'test:fail') results.push({ ...result, outcome: 'fail' })

@@ -13,7 +13,10 @@ async function run(tier: TierOptions['tier'], texts: Readonly<Record<string, str
   try {
     for (const [file, text] of Object.entries(texts)) {
       mkdirSync(dirname(join(root, file)), { recursive: true })
-      writeFileSync(join(root, file), `import fs from 'node:fs'\nimport { suite, test } from 'node:test'\n${text}`)
+      writeFileSync(
+        join(root, file),
+        `import fs from 'node:fs'\nimport { after, before, suite, test } from 'node:test'\n${text}`,
+      )
     }
     const files = Object.keys(texts).filter((file) => file.endsWith('.test.mjs'))
     const result = await runTier({ root, tier, files, print: () => {} })
@@ -34,12 +37,17 @@ test('Runner: each test is in exactly one tier, also in a suite or with a title 
       test('b (slow)', (t) => t.test('c', () => {}))
       suite('d (slow)', () => { test('e', () => {}) })
       suite('f', () => { test('g (slow)', () => {}) })`,
+    'test/hooks/c.test.mjs': `
+      let timer
+      before(() => { timer = setTimeout(() => process.exit(1), 60_000) })
+      after(() => clearTimeout(timer))
+      test('j (slow)', () => {})`,
     'test/helper.mjs': `export const define = () => test('h (slow)', () => {})`,
     'test/other/b.test.mjs': `import { define } from '../helper.mjs'\ndefine()\ntest('i', (t) => t.skip('needs x'))`,
   }
   const [fast, slow] = [await run('fast', project), await run('slow', project)]
   assert.deepEqual(fast.names, ['a', 'i'])
-  assert.deepEqual(slow.names, ['b (slow)', 'c', 'e', 'g (slow)', 'h (slow)'])
+  assert.deepEqual(slow.names, ['b (slow)', 'c', 'e', 'g (slow)', 'h (slow)', 'j (slow)'])
   assert.ok(fast.isPassed && slow.isPassed)
   assert.match(fast.lines.join('\n'), /Skipped 1: needs x\nℹ tests 2\nℹ pass 1\nℹ fail 0\nℹ skipped 1\nℹ flaky 0\n/)
 })

@@ -11,6 +11,7 @@ import { constants, getPriority, setPriority, tmpdir } from 'node:os'
 import { join, relative, resolve } from 'node:path'
 import { finished } from 'node:stream/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { fileURLToPath } from 'node:url'
 import { scale, slowTitle } from '../tier.ts'
 import { twoAtATime } from '../two-at-a-time.ts'
 import type { TestResult } from './json-reporter.ts'
@@ -40,6 +41,8 @@ const simulated = /^test\/(base|cluster|fuzz|replication|scenarios|shard|sim|sto
 /** Measures the heap of its process, so it cannot share one. */
 const measuresHeap = 'test/server/http/young-requests.test.ts'
 
+const prelude = fileURLToPath(new URL('./prelude.ts', import.meta.url))
+
 /** Ends a process that hangs. A test's own time limit cannot stop a loop that never yields. */
 const processLimitMs = 900_000 * scale
 
@@ -67,9 +70,8 @@ async function runBatch({ root, tier, print }: TierOptions, files: readonly stri
     ...['--test-reporter=spec', '--test-reporter-destination=stdout'],
     ...[`--test-reporter=${import.meta.resolve('./json-reporter.ts')}`, `--test-reporter-destination=${report}`],
   ]
-  const guard = join(import.meta.dirname, 'nesting-guard.ts')
   const { NODE_TEST_CONTEXT: _, ...inherited } = process.env
-  const child = spawn(process.execPath, [...flags, guard, ...files], {
+  const child = spawn(process.execPath, [...flags, prelude, ...files], {
     cwd: root,
     stdio: ['ignore', 'pipe', 'pipe'],
     timeout: processLimitMs,
@@ -97,7 +99,9 @@ async function runBatch({ root, tier, print }: TierOptions, files: readonly stri
   const json = existsSync(report) ? readFileSync(report, 'utf8') : ''
   rmSync(scratch, { recursive: true })
   const reported: readonly TestResult[] = json === '' ? [] : JSON.parse(json)
-  const tests = reported.map((test) => ({ ...test, file: relative(root, resolve(root, test.file)) }))
+  const tests = reported
+    .filter((test) => test.file !== prelude || isFailed(test))
+    .map((test) => ({ ...test, file: relative(root, resolve(root, test.file)) }))
   if (json !== '' && (code === 0 || tests.some(isFailed))) return tests
   const name = `the process ended with ${signal ?? `code ${code}`} ${json === '' ? 'before' : 'after'} its last test`
   return [...tests, { file: label, name, outcome: 'fail', durationMs: 0 }]

@@ -1,0 +1,21 @@
+/** The first file of each process of the runner. Its tests are not counted. */
+import assert from 'node:assert/strict'
+import { beforeEach, type TestContext, test } from 'node:test'
+import { slowTitle } from '../tier.ts'
+
+// In a process without any test, Node runs `before` hooks but no `after` hooks. A server that one
+// of them started would keep the process alive.
+for (const title of ['The process runs', 'The process runs (slow)']) test(title, () => {})
+
+// A slow subtest of a fast test would be in neither tier: the fast tier leaves it out, and the slow
+// tier leaves out its parent. So the parent fails.
+beforeEach((context) => {
+  const parent = context as TestContext
+  if (parent.fullName.split(' > ').some((title) => slowTitle.test(title))) return
+  parent.test = new Proxy(parent.test, {
+    apply(start, self, args) {
+      assert.doesNotMatch(String(args[0]), slowTitle, `"${args[0]}" would never run. Mark its parent as slow instead.`)
+      return Reflect.apply(start, self, args)
+    },
+  })
+})
