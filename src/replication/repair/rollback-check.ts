@@ -78,6 +78,8 @@ const askMs = 100
 const askLateMs = 1000
 /** The node serves without the answers of members that are silent for this long. */
 const patienceMs = 1000
+/** A longer gap between two ticks is a stall. */
+const tickMsMax = 200
 
 export class RollbackCheck {
   readonly #options: RollbackCheckOptions
@@ -85,7 +87,9 @@ export class RollbackCheck {
   readonly #history: RunHistory
   /** What this node has seen of the other members. */
   readonly peers: PeerProgress
-  readonly #beganMs: number
+  /** How long members have had to respond, and the time of the last tick. */
+  #waitedMs = 0
+  #tickMs: number
   #verdict: RollbackVerdict | undefined
   /** The history is complete once the shards have said where their logs ended. */
   #hasHistory = false
@@ -110,7 +114,7 @@ export class RollbackCheck {
     this.peers = new PeerProgress(options.catalog)
     if (options.isNew) this.#verdict = 'current'
     this.#calls = options.calls.side()
-    this.#beganMs = options.clock.monotonicMs()
+    this.#tickMs = options.clock.monotonicMs()
   }
 
   /** The id of this run, and its log position now. Every data message carries both. */
@@ -179,6 +183,9 @@ export class RollbackCheck {
   /** Call this every 20 to 100 ms. */
   tick(): void {
     const nowMs = this.#options.clock.monotonicMs()
+    // While this thread stalls, it cannot ask or hear any member.
+    this.#waitedMs += Math.min(nowMs - this.#tickMs, tickMsMax)
+    this.#tickMs = nowMs
     this.peers.tick(nowMs)
     this.#completeHistory()
     this.#judge()
@@ -305,7 +312,7 @@ export class RollbackCheck {
     const hasResponded = (other: string): boolean => this.#sentCounters.has(other) && this.#checked.has(other)
     // Members record what this run acknowledges only after its first generation is stored.
     const isCurrent = this.#history.storedGeneration > 0 && this.#others.values().every(hasResponded)
-    const isLate = this.#verdict === undefined && this.#options.clock.monotonicMs() - this.#beganMs >= patienceMs
+    const isLate = this.#verdict === undefined && this.#waitedMs >= patienceMs
     if (!isCurrent && !isLate) return
     this.#verdict = isCurrent ? 'current' : 'unknown'
     this.#options.concluded(this.#verdict)

@@ -149,6 +149,16 @@ test('RollbackCheck: a node does not wait for silent members, and still learns f
   }
 })
 
+test('RollbackCheck: a node that stalls at its start still waits for the members', () => {
+  const members = new Members(a, b)
+  members.start(a, filesWith(5))
+  members.clock.advance(5000)
+  members.pass(200)
+  members.start(b, filesWith(6))
+  members.pass(200)
+  assert.deepEqual(members.verdicts, ['old'])
+})
+
 test('RollbackCheck: a node still knows its own counters after its shards forgot those of the replaced actor', () => {
   const members = new Members(a, b)
   members.start(b, filesWith(5))
