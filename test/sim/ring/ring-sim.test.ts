@@ -63,9 +63,12 @@ test('RingSim: all faults together cause no lost writes, resurrected deletes or 
   assert.ok(acked > 60 * 40 * scale, `${acked} writes were acknowledged`)
 })
 
-test('RingSim: seeds of the sweep break no promise', () => sweep(firstSeed, 60 * scale))
+test('RingSim: seeds of the sweep break no promise', () => sweep(firstSeed, 40 * scale))
 
-test('RingSim: further seeds of the sweep break no promise (slow)', () => sweep(firstSeed + 60 * scale, 200 * scale))
+for (const part of [0, 1]) {
+  test(`RingSim: further seeds of the sweep break no promise, part ${part + 1} (slow)`, () =>
+    sweep(firstSeed + (40 + 110 * part) * scale, 110 * scale))
+}
 
 test('RingSim: sloppy quorums lose no acknowledged writes, also if one disk is lost (slow)', () => {
   const faults = [...faultKinds.filter((kind) => kind !== 'skew'), 'lostDisk'] as const
