@@ -6,6 +6,7 @@ import { test } from 'node:test'
 import { restoreBackup } from '../../../src/host/backup/backup.ts'
 import { createBackup } from '../../../src/host/backup/backup-source.ts'
 import { checkDirectory } from '../../../src/host/backup/directory-check.ts'
+import { makeDirectories } from '../../../src/host/os/make-directory.ts'
 import { open } from '../../../src/index.ts'
 
 const nobody = 65_534
@@ -38,4 +39,13 @@ test("What root creates in another user's directories belongs to that user (slow
   await restoreBackup(backups, 2, join(home, 'restored'), ignore)
   await (await open({ dir, shards: 2, memoryBytes: 160 * 2 ** 20 })).close()
   assert.deepEqual(ofOthers(), ['data'])
+})
+
+test('A user cannot claim the directories that root creates in a shared place such as /tmp', { skip }, (t) => {
+  const shared = mkdtempSync(join(tmpdir(), 'sunwise-shared-'))
+  t.after(() => rmSync(shared, { recursive: true, force: true }))
+  mkdirSync(join(shared, 'catalog'))
+  chownSync(join(shared, 'catalog'), nobody, nobody)
+  makeDirectories(join(shared, 'backups'), 0o700)
+  assert.equal(lstatSync(join(shared, 'backups')).uid, 0)
 })
