@@ -201,7 +201,11 @@ export class Node {
       expected: () => this.#peers.members,
     })
     const routing = (): TopologyRouting => this.#routing!
-    const send = (to: string, bytes: Uint8Array): boolean => this.#peers.send(to, Channel.data, bytes)
+    const send = (to: string, bytes: Uint8Array): boolean => {
+      // Asks a member that has not answered the rollback check. Otherwise its reply would be dropped.
+      this.#rollback.admits(to)
+      return this.#peers.send(to, Channel.data, bytes)
+    }
     const buckets = {
       bucketOf: (id: number): Bucket | undefined => this.#buckets.get(id),
       isRetiredBucket: (id: number): boolean => !this.#buckets.has(id) && isRetiredBucket(routing().topology, id),
@@ -292,6 +296,7 @@ export class Node {
       actor: options.actor,
       isActorNew: options.mayLackWrites === true,
       isNew: catalog.get('topology/topology') === undefined,
+      foundsAlone: options.founds?.members.length === 1,
       positionOffset: options.positionOffset ?? 0,
       catalog,
       clock,

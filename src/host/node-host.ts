@@ -156,7 +156,8 @@ export class NodeHost {
     this.#catalog = catalog
     this.#record = record
     this.identity = identity
-    const isInDoubt = options.isMember === true && isActorKept && record.isMember
+    // Files without a topology may be a snapshot from before a cluster, which has later writes.
+    const isInDoubt = options.isMember === true && isActorKept
     this.#actor = new RunActor(record, actor, isInDoubt, (message) => this.#workers.broadcast(message))
     this.#logRow = logRow
     this.#httpCounters = httpCounters

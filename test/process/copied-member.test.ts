@@ -26,6 +26,7 @@ import { pathOf, ServerProcess } from './server-process.ts'
 
 const root = mkdtempSync(join(tmpdir(), 'sunwise-copied-'))
 after(() => rmSync(root, { recursive: true, force: true }))
+const rolledBack = /its disk was restored from a snapshot/
 
 function spawn(
   name: string,
@@ -137,6 +138,41 @@ async function command(server: ServerProcess, ...words: string[]): Promise<{ cod
   return { code, text: terminal.output + terminal.errorText }
 }
 
+test('A founder notices a snapshot from the time when it ran alone (slow)', async () => {
+  const flags = ['--shards', '1', '--memory', '128mb']
+  await using alone = await ready(ServerProcess.spawn(join(root, 'founder'), { flags }))
+  assert.equal((await alone.ask('PUT', pathOf('{one}key'), 'old')).status, 204)
+  await alone.stop()
+  copy('founder', 'alone')
+
+  await using founder = await ready(spawn('founder', [], undefined, 'sync'))
+  const { peer } = founder.ready
+  await using joiner = await ready(spawn('joiner', [peer!], undefined, 'sync'))
+  await until('nothing moves', async () => (await clusterAt(joiner)).isAtRest)
+  // A write with a context is coordinated by the node that receives it.
+  const context = String((await founder.ask('GET', pathOf('{one}key'))).headers['sunwise-context'])
+  const put = await founder.ask('PUT', `${pathOf('{one}key')}?w=all`, 'new', { 'sunwise-context': context })
+  assert.equal(put.status, 204)
+  await founder.kill()
+  await joiner.stop()
+  setBack('founder', 'alone')
+
+  // Under its old actor, this write would get the dot of the lost one.
+  await using restored = await ready(spawn('founder', [], peer, 'sync'))
+  assert.equal((await restored.ask('PUT', pathOf('{one}later'), 'later')).status, 204)
+  await using witness = await ready(spawn('joiner', [peer!], joiner.ready.peer, 'sync'))
+  await until('it notices', () => rolledBack.test(restored.said))
+  for (const [key, value] of Object.entries({ '{one}key': 'new', '{one}later': 'later' })) {
+    let body = ''
+    await until(`"${key}" can be read`, async () => {
+      const reply = await witness.ask('GET', `${pathOf(key)}?r=all`)
+      body = reply.body.toString()
+      return reply.status < 500
+    })
+    assert.equal(body, value)
+  }
+})
+
 describe('Three members with restored or moved disks (slow)', () => {
   const names = ['a', 'b', 'c'] as const
   type Name = (typeof names)[number]
@@ -165,7 +201,6 @@ describe('Three members with restored or moved disks (slow)', () => {
     })
     return value
   }
-  const rolledBack = /its disk was restored from a snapshot/
 
   before(async () => {
     for (const name of names) await start(name)

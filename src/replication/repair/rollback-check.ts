@@ -45,8 +45,13 @@ export type RollbackCheckOptions = {
   readonly actor: ActorId
   /** This run created the actor. It writes under it at once, so later counters prove nothing. */
   readonly isActorNew: boolean
-  /** The node was never a member with these files, so they cannot be old. */
+  /** The files have no topology, so the node has nobody to ask before it serves. */
   readonly isNew: boolean
+  /**
+   * The node founds a cluster alone, with the data that it has. Its files can be old although they
+   * have no topology: a snapshot may be from before the first founding. Default: false.
+   */
+  readonly foundsAlone?: boolean
   /** Added to the log positions of the shards (host/directory/node-record.ts). */
   readonly positionOffset: number
   readonly catalog: Catalog
@@ -159,7 +164,8 @@ export class RollbackCheck {
   }
 
   get #mayBeOld(): boolean {
-    return !this.#options.isNew && this.#verdict !== 'old'
+    const { isNew, foundsAlone = false } = this.#options
+    return (!isNew || foundsAlone) && this.#verdict !== 'old'
   }
 
   /** Stores the next generation, and then announces it to the other members. */

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { putBucket } from '../../../src/cluster/topology/transitions.ts'
 import { saveIntervalMs } from '../../../src/replication/repair/peer-progress.ts'
+import { Channel } from '../../../src/replication/replica/peer-network.ts'
 import { scale, seed } from '../../tier.ts'
 import { askForChange, RingClient } from './ring-client.ts'
 import { faultKinds, RingSim, type RingSimOptions } from './ring-sim.ts'
@@ -98,9 +99,8 @@ test('Restored disks: after a network split, no data passes before the node has 
   const [first, , third] = trio
   third.restoreSnapshot(true)
   const { deliver } = sim.network
-  const rollbackChannel = 9
   sim.network.deliver = (from, to, bytes) => {
-    if (bytes[0] !== rollbackChannel) deliver(from, to, bytes)
+    if (bytes[0] !== Channel.rollback) deliver(from, to, bytes)
   }
   third.start()
   sim.passUntilNoticed()
@@ -114,6 +114,29 @@ test('Restored disks: after a network split, no data passes before the node has 
   assert.equal(code, 'SHARD_UNAVAILABLE')
   sim.network.deliver = deliver
   assert.ok(sim.passUntil(() => third.rollbacksNoticed === 1, 300))
+})
+
+test('Restored disks: the check of its files does not delay the first requests of a node after a split', () => {
+  const { client, sim, trio } = ring('first requests')
+  const [first, second] = trio
+  client.put(first, key, 'value', { w: 'all' })
+  first.stop()
+  const { deliver } = sim.network
+  sim.network.deliver = (from, to, bytes) => {
+    if (bytes[0] !== Channel.rollback) deliver(from, to, bytes)
+  }
+  first.start()
+  assert.ok(sim.passUntil(() => first.node.topology !== undefined && first.node.isAlive(second.nodeId), 5000))
+  sim.pass(10)
+  sim.network.deliver = deliver
+  let result: string | undefined
+  first.act(({ coordinator }) =>
+    coordinator.get(sim.bucket, Buffer.from(key), { r: 'all', timeoutMs: 1000 }, (error) => {
+      result = error?.code ?? 'found'
+    }),
+  )
+  sim.pass(1500)
+  assert.equal(result, 'found')
 })
 
 test('Restored disks: the voters regain their votes after every disk was moved', () => {
