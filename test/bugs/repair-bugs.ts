@@ -4,6 +4,7 @@ import { Exchanges } from '../../src/replication/repair/exchanges.ts'
 import { HintLoader } from '../../src/replication/repair/hint-loader.ts'
 import { HintStore } from '../../src/replication/repair/hint-store.ts'
 import { LocalHints } from '../../src/replication/repair/local-hints.ts'
+import { LostPartitions } from '../../src/replication/repair/lost-partitions.ts'
 import { PeerProgress } from '../../src/replication/repair/peer-progress.ts'
 import { RepairBudget } from '../../src/replication/repair/repair-budget.ts'
 import { RepairLedger } from '../../src/replication/repair/repair-ledger.ts'
@@ -33,12 +34,17 @@ export const bugs: readonly Bug[] = [
   {
     name: 'ignores the log positions of other members',
     plant: () => wrap(PeerProgress, 'notePosition', () => {}),
+    test: restoredDisks('a replica notices that it lost one write that it had just acknowledged'),
+  },
+  {
+    name: 'serves from files that it knows to be old',
+    plant: () => wrap(LostPartitions, 'addAll', (_, done) => done()),
     test: restoredDisks('reads miss nothing while one node is rolled back again and again'),
   },
   {
     name: 'does not store what it has seen of other members',
     plant: () => wrap(PeerProgress, 'tick', () => {}),
-    test: restoredDisks('the other nodes remember a later state across a restart'),
+    test: restoredDisks('the other nodes remember a later state across a restart (cutPower)'),
   },
   {
     name: 'accepts data from a member that may know of a rollback',
