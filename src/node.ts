@@ -40,13 +40,7 @@ import { type PartitionRepairStatus, WorkReporter } from './replication/repair/w
 import { HintCredit } from './replication/replica/hint-credit.ts'
 import { LocalShards } from './replication/replica/local-shards.ts'
 import { PeerCalls } from './replication/replica/peer-calls.ts'
-import {
-  decodePeerMessage,
-  encodePeerMessage,
-  failedReply,
-  isRequest,
-  refusalOf,
-} from './replication/replica/peer-message.ts'
+import { decodePeerMessage, encodePeerMessage, isRequest, refusalOf } from './replication/replica/peer-message.ts'
 import {
   admissionMessage,
   Channel,
@@ -528,19 +522,21 @@ export class Node {
     this.#rollback.peers.notePosition(from.nodeId, progress.u32(), progress.u64())
     // The sender may have been told that nothing was done, so a later copy must not be applied.
     if (message.type === 'forward' && this.#repeated.isRepeated(from.nodeId, message.requestId)) return
-    if (this.#isChecking || !this.#rollback.admits(from.nodeId)) {
-      const refusal = refusalOf(message, this.chain.topology!.epoch)
-      if (refusal !== undefined) this.#peers.send(from.nodeId, Channel.data, encodePeerMessage(refusal))
-      return
-    }
-    if (this.#routing === undefined) return
+    const epoch = this.chain.topology?.epoch
+    if (epoch === undefined) return
     this.#peers.remember(from)
     // A sender with a newer epoch has the topology that this node lacks.
-    if (message.epoch > this.#routing.epoch) this.chain.noteEpoch(message.epoch, from.address)
-    // The settings of the bucket may have changed. The sender tries again.
-    if (message.type === 'forward' && message.epoch > this.#routing.epoch && this.#options.isCatchingUp?.() === true) {
-      const refusal = failedReply(message, this.#routing.epoch, { code: 'NOT_READY', outcome: 'none' })
-      this.#peers.send(from.nodeId, Channel.data, encodePeerMessage(refusal))
+    const isAhead = message.epoch > epoch
+    if (isAhead && !this.#isChecking) this.chain.noteEpoch(message.epoch, from.address)
+    // In that topology the sender may be a member that knows of a rollback, and the bucket of a
+    // forwarded write may have other settings.
+    const needsEpoch =
+      isAhead &&
+      (!this.#peers.members.has(from.nodeId) || (message.type === 'forward' && this.#options.isCatchingUp?.() === true))
+    if (this.#isChecking || needsEpoch || !this.#rollback.admits(from.nodeId)) {
+      // The sender tries again.
+      const refusal = refusalOf(message, epoch)
+      if (refusal !== undefined) this.#peers.send(from.nodeId, Channel.data, encodePeerMessage(refusal))
     } else if (isRequest(message)) this.#server.receive(from.nodeId, message, ageMs)
     else this.calls.receive(from.nodeId, message)
   }

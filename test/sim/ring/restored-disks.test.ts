@@ -3,10 +3,12 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { putBucket } from '../../../src/cluster/topology/transitions.ts'
 import { saveIntervalMs } from '../../../src/replication/repair/peer-progress.ts'
+import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { Channel } from '../../../src/replication/replica/peer-network.ts'
 import { scale, seed } from '../../tier.ts'
 import { askForChange, RingClient } from './ring-client.ts'
 import { faultKinds, RingSim, type RingSimOptions } from './ring-sim.ts'
+import { tap } from './ring-tap.ts'
 import type { SimNode } from './sim-node.ts'
 
 const key = 'key'
@@ -137,6 +139,31 @@ test('Restored disks: the check of its files does not delay the first requests o
   )
   sim.pass(1500)
   assert.equal(result, 'found')
+})
+
+test('Restored disks: a member that joined after the snapshot gets no data before the check', () => {
+  const sim = new RingSim({ seed: 'joined later', nodes: 4, members: 3, operations: 0, faults: [], keys: [key] })
+  const client = new RingClient(sim).start()
+  const restored = sim.replicasOf(key)[0]!
+  const joiner = sim.nodes[3]!
+  restored.takeSnapshot()
+  sim.join(joiner.name)
+  assert.ok(sim.passUntil(() => joiner.node.topology?.members.length === 4, 5000))
+  client.put(restored, key, 'new', { w: 'all' })
+  restored.restoreSnapshot(true)
+  // The restored node reaches only the joiner, and does not learn its epoch.
+  const replies = new Set<string | undefined>()
+  tap(sim, ({ from, to, channel, body }) => {
+    if (from !== restored.name && to !== restored.name) return true
+    const message = channel === Channel.data && to === joiner.name ? decodePeerMessage(body) : undefined
+    if (message?.type === 'readReply') replies.add(message.failure?.code)
+    return channel === Channel.membership || (channel === Channel.data && [from, to].includes(joiner.name))
+  })
+  restored.start()
+  assert.ok(sim.passUntil(() => restored.node.topology !== undefined, 2000))
+  joiner.act(({ coordinator }) => coordinator.get(sim.bucket, Buffer.from(key), { r: 'all', timeoutMs: 500 }, () => {}))
+  sim.pass(500)
+  assert.deepEqual([...replies], ['SHARD_UNAVAILABLE'])
 })
 
 test('Restored disks: the voters regain their votes after every disk was moved', () => {
