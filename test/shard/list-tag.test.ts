@@ -57,11 +57,11 @@ test('A list whose prefix contains a whole hash tag returns all matches from one
     rig.shards.map(({ store }) => store.index.entries),
     before,
   )
-  // The cursor of another list still gives only matching keys.
+  // The cursor of another list is refused.
   const first = rig.wait<Page>((done) => rig.coordinator.list(bucketOf(), { limit: 5, values: false }, done)).answer!
   const rest = rig.wait<Page>((done) => {
     rig.coordinator.list(bucketOf(), { prefix: bytesOf('{3}'), limit: 1000, values: false, cursor: first.cursor }, done)
   })
-  assert.ok(rest.answer!.keys.every(({ key }) => textOf(key).startsWith('{3}')))
+  assert.equal(rest.error?.code, 'BAD_CURSOR')
   rig.close()
 })
