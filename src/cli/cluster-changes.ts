@@ -104,7 +104,8 @@ export async function clusterInitCommand(context: CommandContext): Promise<void>
 /** Gives barred voters their votes back. */
 export async function clusterRecoverCommand(context: CommandContext): Promise<void> {
   const changed = await changeAtNode(context, 'recover')
-  await show(context, changed, () => `the barred voters vote again from epoch ${changed['epoch']} on\n`)
+  const next = 'see "cluster status" for nodes that still wait for a member'
+  await show(context, changed, () => `the barred voters vote again from epoch ${changed['epoch']} on; ${next}\n`)
 }
 
 /** Adds a waiting node, or the node at the endpoint. */

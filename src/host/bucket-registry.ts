@@ -57,7 +57,7 @@ export class BucketRegistry {
     // Check only a newly requested limit. A stored limit that is now too large is capped instead.
     const limited = { ...newBucketProperties, name, valueBytesMax: properties.valueBytesMax ?? undefined }
     const problem = bucketProblem(limited, this.#valueBytesMax)
-    if (problem !== undefined) throw new SunwiseError('BAD_BUCKET', `Invalid bucket setting ${problem}`)
+    if (problem !== undefined) throw new SunwiseError('BAD_BUCKET', `Invalid bucket ${problem}`)
     const isNamed = (bucket: { readonly name: string }): boolean => bucket.name === name
     let [created, result] = [false, this.#stored]
     await this.#change((before) => {

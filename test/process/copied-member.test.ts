@@ -267,6 +267,10 @@ describe('Three members with restored or moved disks (slow)', () => {
     }
     assert.equal((await command(nodes.b, 'cluster', 'recover')).code, 0)
     assert.equal((await command(nodes.b, 'bucket', 'create', 'one')).code, 0)
+    const waits = `${b} serves no reads of the partitions that it must still compare with ${c}: start each, or remove`
+    await until('the status names the member that the resync waits for', async () =>
+      (await command(nodes.b, 'cluster', 'status')).text.includes(waits),
+    )
 
     await start('c')
     assert.equal((await command(nodes.c, 'bucket', 'create', 'two')).code, 0)

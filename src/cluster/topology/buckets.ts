@@ -53,7 +53,7 @@ export function withBucket(
   // read.
   const bucket = { ...withProperties(base, properties), id: base.id, name }
   const problem = bucketProblem(bucket)
-  if (problem !== undefined) return refusal('BAD_BUCKET', `Invalid bucket setting ${problem}`)
+  if (problem !== undefined) return refusal('BAD_BUCKET', `Invalid bucket ${problem}`)
   if (present === undefined) {
     return { buckets: [...buckets, bucket], nextBucketId: nextBucketId + 1 }
   }

@@ -41,7 +41,8 @@ export function missingLogFiles(catalog: Catalog, disk: Disk, directory = 'log')
 
 /** Returns the error for missing parts of the commit log of the data directory `root`. */
 export function missingLog(root: string, [path, ...others]: readonly string[]): SunwiseError {
-  const more = others.length === 0 ? '' : `, and so are ${others.length} more files`
+  const more =
+    others.length === 0 ? '' : `, and so ${others.length === 1 ? 'is 1 more file' : `are ${others.length} more files`}`
   const message =
     `Cannot find the commit log: "${path}" in "${root}" is missing or empty${more}. Copy it back, restore a ` +
     'backup, or continue without its writes with "sunwise start --salvage". In a cluster, ' +

@@ -57,7 +57,7 @@ export const problemTexts: Readonly<Record<NodeProblem, string>> = {
 type Problem = {
   readonly nodeId: string
   readonly name: string | undefined
-  readonly problem: NodeProblem
+  readonly problem: NodeProblem | 'resyncWaits'
   readonly why: string
 }
 
@@ -65,6 +65,18 @@ function problemsOf({ topology, reports }: ClusterWork): readonly Problem[] {
   return topology.members.flatMap(({ nodeId, name }) =>
     (reports.get(nodeId)?.problems ?? []).map((problem) => ({ nodeId, name, problem, why: problemTexts[problem] })),
   )
+}
+
+/** Returns the nodes that cannot finish a resync, because it needs every other replica. */
+function waitingResyncs({ topology: { members }, reports, isAlive }: ClusterWork): readonly Problem[] {
+  const down = members.filter(({ nodeId }) => !isAlive(nodeId)).map(({ nodeId }) => memberLabel(members, nodeId))
+  if (down.length === 0) return []
+  const why =
+    `serves no reads of the partitions that it must still compare with ${down.join(', ')}: ` +
+    'start each, or remove a lost node with "sunwise cluster remove NODE --force"'
+  return members
+    .filter(({ nodeId }) => (reports.get(nodeId)?.lost.left ?? 0) > 0)
+    .map(({ nodeId, name }) => ({ nodeId, name, problem: 'resyncWaits', why }))
 }
 
 /** Makes a task wait for those of its receivers that refuse data. It then has no estimated end. */
@@ -91,7 +103,8 @@ export function tasksDocument(work: ClusterWork): Record<string, unknown> {
     .map((task) => ({ ...task, waitsOn: task.waitsOn.map((wait) => ({ ...wait, name: nameOf(wait.nodeId) })) }))
   const { members, epoch } = work.topology
   const isAgreed = members.every(({ nodeId }) => work.reports.get(nodeId)?.epoch === epoch)
-  return { ...headOf(work), isAtRest: isAgreed && named.length + problems.length === 0, tasks: named, problems }
+  const isAtRest = isAgreed && named.length + problems.length === 0
+  return { ...headOf(work), isAtRest, tasks: named, problems: [...problems, ...waitingResyncs(work)] }
 }
 
 /**
@@ -244,7 +257,7 @@ function resyncTasks({ reports, isAlive, epochMs, topology }: ClusterWork): read
     .map(([nodeId, { lost }]) => ({
       ...progressOf([lost], epochMs),
       task: 'resync',
-      about: `${memberLabel(topology.members, nodeId)} lost data and is comparing its partitions with the other replicas`,
+      about: `${memberLabel(topology.members, nodeId)} may lack data and is comparing its partitions with the other replicas`,
       unit: 'partitions',
       waitsOn: silent.map((other) => ({ nodeId: other.nodeId, why: whys.silent })),
       receivers: new Set([nodeId]),

@@ -340,7 +340,7 @@ export class LocalShards {
 
   #refusal(partition: number): SunwiseError {
     this.#options.refused?.(partition)
-    const message = `Partition ${partition} lost data on this node and is being repaired; try again`
+    const message = `Partition ${partition} may lack data on this node and is being repaired; try again`
     return new SunwiseError('RESYNCING', message)
   }
 
