@@ -23,7 +23,7 @@ type Options = {
 const batchOperationsMax = 500
 /** Of values, before they are told in base 64. */
 const batchBytesMax = 4 * 2 ** 20
-const updatesName = 'sunwise_shard_counter_updates_total'
+const updatesName = 'sunwise_shard_metric_updates_total'
 /** At rest shards write their counters down ten times a second. */
 const updateWaitMs = 5000
 const pollMs = 5
