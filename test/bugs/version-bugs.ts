@@ -112,7 +112,7 @@ export const bugs: readonly Bug[] = [
         vector: replicas.map(({ clock }) => clock.bases()).reduce(joinVectors, []),
       })),
     test: regression('gc grace. Deletes hold although a replica was down for weeks'),
-    foundBySeed: 1_000_156,
+    foundBySeed: 1_000_345,
   },
   {
     name: 'forgets expired values by the fastest clock',
