@@ -107,7 +107,7 @@ function instructionsOf(text: string): string[] {
 /** Returns the value of a directive, which must occur once in the unit. */
 function directive(name: string): string {
   const values = instructionsOf(unit).filter((line) => line.startsWith(`${name}=`))
-  assert.equal(values.length, 1, `${name}= stands in the unit once`)
+  assert.equal(values.length, 1, `${name}= appears once in the unit`)
   return values[0]!.slice(name.length + 1)
 }
 
@@ -157,7 +157,7 @@ test('Deploy: the Dockerfile copies existing files, uses the tested Node, and ru
     for (const path of step.split(' ').slice(1, -1)) copied.add(path.replace(/\/$/, ''))
   }
   for (const path of copied) assert.ok(existsSync(join(root, path)), `There is no ${path}`)
-  assert.deepEqual([...copied].sort(), admitted.sort(), 'What is copied is what the build may see')
+  assert.deepEqual([...copied].sort(), admitted.sort(), 'The Dockerfile copies exactly what .dockerignore admits')
   for (const [, script] of dockerfile.matchAll(/^RUN node (\S+)$/gm))
     assert.ok(copied.has(script!), `${script} is copied`)
   assert.ok(steps.includes('RUN npm ci --omit=dev --ignore-scripts'))
@@ -171,7 +171,11 @@ test('Deploy: the Dockerfile copies existing files, uses the tested Node, and ru
   assert.ok(last.includes(`ENTRYPOINT ["node", "${manifest.bin.sunwise}"]`))
   assert.ok(last.includes(`RUN ln -s /app/${manifest.bin.sunwise} /usr/local/bin/sunwise`))
   const { http, insecure } = settingsOf(imageEnvironment)
-  assert.deepEqual([http, insecure], [{ host: '0.0.0.0', port: Number(httpPort) }, true], 'Published ports reach it')
+  assert.deepEqual(
+    [http, insecure],
+    [{ host: '0.0.0.0', port: Number(httpPort) }, true],
+    'The server listens on all interfaces of the container',
+  )
   assert.ok(last.includes(`EXPOSE ${httpPort} ${peerPort}/tcp ${peerPort}/udp`))
   const probe = last.find((step) => step.startsWith('HEALTHCHECK '))!
   const asked = /http:\/\/127\.0\.0\.1:(\d+)(\/\w+)/.exec(probe)!
@@ -290,14 +294,14 @@ function podEnvironment(container: Yaml, pod: string): Record<string, string> {
   }
   for (const variable of list(container, 'env')) {
     const name = word(variable, 'name')
-    assert.ok(!(name in known), `${name} stands once, here or in the image`)
+    assert.ok(!(name in known), `${name} is set once, here or in the image`)
     const field = at(variable, 'valueFrom', 'fieldRef', 'fieldPath')
     if (typeof field === 'string') {
-      assert.ok(field in fields, `${field} can be asked for`)
+      assert.ok(field in fields, `${field} is a field of the downward API`)
       known[name] = fields[field]!
     } else {
       known[name] = word(variable, 'value').replaceAll(/\$\(([A-Z_]+)\)/g, (_, earlier: string) => {
-        assert.ok(earlier in known, `${earlier} stands above ${name}`)
+        assert.ok(earlier in known, `${earlier} is defined before ${name}`)
         return known[earlier]!
       })
     }

@@ -133,7 +133,7 @@ test('A store larger than its memory agrees with a map and LMDB after random ope
       assertSame(value, next.value.value, `list, ${Buffer.from(key)}`)
       assertSame(value, model.get(next.value.key.toString('latin1')), `list and map, ${Buffer.from(key)}`)
     }
-    assert.equal(rows.next().done, true, 'The list is whole')
+    assert.equal(rows.next().done, true, 'The list has every key')
   }
 
   const groups = Math.ceil(200 * scale)

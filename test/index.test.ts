@@ -709,7 +709,10 @@ test('A list returns a consistent snapshot of each partition of up to 1,000 keys
       // Keys are written in order. At any moment the first ones have a round, and the rest the
       // previous one.
       const steps = rounds.filter((value, index) => index > 0 && value !== rounds[index - 1])
-      assert.ok(steps.length <= 1 && rounds[0]! - rounds.at(-1)! <= 1, `A list of several moments: ${rounds.join(' ')}`)
+      assert.ok(
+        steps.length <= 1 && rounds[0]! - rounds.at(-1)! <= 1,
+        `The list mixes several points in time: ${rounds.join(' ')}`,
+      )
     }
   } finally {
     isOver = true

@@ -62,7 +62,7 @@ test('Layers: files do not import each other in circles', () => {
   const done = new Set<string>()
   const visit = (file: string): void => {
     if (done.has(file)) return
-    assert.ok(!visiting.includes(file), `Import circle: ${[...visiting, file].join(' -> ')}`)
+    assert.ok(!visiting.includes(file), `Import cycle: ${[...visiting, file].join(' -> ')}`)
     visiting.push(file)
     for (const target of importsOf(file)) {
       if (target.startsWith('.')) visit(normalize(join(dirname(file), target)))
@@ -86,7 +86,7 @@ test('Layers: the subfolders of a folder do not import each other in circles', (
   }
   assert.ok(uses.get('storage/tables')?.has('storage/log'))
   const visit = (folder: string, path: readonly string[]): void => {
-    assert.ok(!path.includes(folder), `Import circle of folders: ${[...path, folder].join(' -> ')}`)
+    assert.ok(!path.includes(folder), `Import cycle of folders: ${[...path, folder].join(' -> ')}`)
     for (const other of uses.get(folder) ?? []) visit(other, [...path, folder])
   }
   for (const folder of uses.keys()) visit(folder, [])

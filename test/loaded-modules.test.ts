@@ -43,7 +43,7 @@ test('An embedded store loads no HTTP server in any thread', async () => {
   const urls = await modulesOf(program, join(directory, 'data'))
   assert.ok(
     urls.some((url) => url.endsWith('/src/host/shard-worker.ts')),
-    'Workers are watched, too',
+    'Modules of worker threads are recorded, too',
   )
   assert.deepEqual(urls.filter(isOfServer), [])
 })

@@ -9,9 +9,9 @@ test('npm run t: finds the tests that import a file, nearest first', () => {
   const indexOf = (name: string): number => ofStore.indexOf(name)
   assert.ok(
     indexOf('test/storage/partitions/partition-trees.test.ts') < indexOf('test/storage/hold.test.ts'),
-    'It imports it',
+    'A test that imports the file comes first',
   )
-  assert.ok(indexOf('test/storage/hold.test.ts') > 0, 'It imports a helper that imports it')
-  assert.equal(testsOf(['test/index.test.ts'])[0], 'test/index.test.ts', 'A test is its own')
+  assert.ok(indexOf('test/storage/hold.test.ts') > 0, 'A test that imports the file through a helper is found')
+  assert.equal(testsOf(['test/index.test.ts'])[0], 'test/index.test.ts', 'A test file selects itself')
   assert.deepEqual(testsOf(['README.md']), [])
 })

@@ -102,7 +102,7 @@ test('Generated tables match the code', async () => {
     assert.equal(
       sectionOf(pageWith(name), name),
       section,
-      `Section ${name}; node docs/scripts/readme.ts writes it again`,
+      `Section ${name} is out of date: run node docs/scripts/readme.ts --tables`,
     )
   }
 })

@@ -68,7 +68,7 @@ test('SessionCarrier limits concurrent requests; queued ones can time out or be 
   const signal = AbortSignal.abort()
   await rejectsWith(carrier.run({ ...ample, signal }, server.send, tokenOf), 'ABORTED')
   await server.waiting.shift()!.answer()
-  assert.equal(server.waiting.length, Limits.sessionTokensMax, 'The next one has gone')
+  assert.equal(server.waiting.length, Limits.sessionTokensMax, 'The next request was sent')
   while (server.waiting.length > 0) await server.waiting.shift()!.answer()
   await Promise.all(calls)
 })

@@ -81,5 +81,5 @@ function bytesGrownOld(map: { set(key: number, value: unknown): unknown; delete(
 
 test('BriefMap does not promote short-lived values to the old generation', () => {
   const bytes = bytesGrownOld(new BriefMap())
-  assert.ok(bytes < 1_000_000, `${bytes} bytes of 40 million grew old`)
+  assert.ok(bytes < 1_000_000, `${bytes} of 40 million bytes reached the old generation`)
 })

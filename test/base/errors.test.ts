@@ -16,7 +16,7 @@ const codes = Object.keys(ErrorTable) as ErrorCode[]
 test('Errors: docs/errors.md lists exactly the codes of the program', () => {
   const rows = tableRows(sectionOf(pageWith('errors'), 'errors'))
   const documented = new Map(rows.map(([code, ...cells]) => [code!.replaceAll('`', ''), cells]))
-  assert.equal(documented.size, rows.length, 'A code stands twice in the table')
+  assert.equal(documented.size, rows.length, 'A code appears twice in the table')
   for (const code of codes) {
     const cells = documented.get(code)
     assert.ok(cells !== undefined, `${code} is missing in docs/errors.md; node docs/scripts/readme.ts writes it`)
@@ -28,7 +28,11 @@ test('Errors: docs/errors.md lists exactly the codes of the program', () => {
     assert.equal(meaning!.endsWith('(reserved: nothing gives it yet)'), codesNotGivenYet().includes(code), code)
   }
   for (const code of documented.keys()) assert.ok(Object.hasOwn(ErrorTable, code), `${code} is only in docs/errors.md`)
-  assert.equal(sectionOf(pageWith('errors'), 'errors'), errorTable(), 'node docs/scripts/readme.ts writes it again')
+  assert.equal(
+    sectionOf(pageWith('errors'), 'errors'),
+    errorTable(),
+    'Out of date: run node docs/scripts/readme.ts --tables',
+  )
 })
 
 test('Errors: HTTP status, outcome and exit code of every row are consistent', () => {
@@ -78,5 +82,5 @@ test('Error codes and outcomes round-trip as numbers, and unknown numbers have a
   assert.equal(errorCodeOf(codes.length + 1), 'INTERNAL')
   for (const outcome of ['none', 'partial', 'unknown'] as const)
     assert.equal(outcomeOf(OutcomeNumber[outcome]), outcome)
-  assert.equal(outcomeOf(255), 'unknown', 'In doubt nobody is told that nothing was written')
+  assert.equal(outcomeOf(255), 'unknown', 'An unknown outcome number must not be read as "none"')
 })

@@ -165,7 +165,7 @@ test('RingProducer refuses misuse: too many bytes, commit without or beyond a re
   producer.reserve(8)
   assert.throws(() => producer.commit(9), AssertionError)
   producer.publish()
-  assert.throws(() => producer.commit(), AssertionError, 'publish() forgets the reservation')
+  assert.throws(() => producer.commit(), AssertionError, 'publish() cancels the open reservation')
   assert.throws(() => producer.send(new Uint8Array(4), 2, 5), AssertionError)
   assert.throws(() => producer.send(new Uint8Array(4), 3, 2), AssertionError)
 })
@@ -244,7 +244,7 @@ test('RingConsumer.drain() delivers at most framesMax frames, all published befo
     if (messages < 100) sendOne()
   }
   assert.equal(consumer.drain(echo, 3), 3)
-  assert.equal(consumer.drain(echo, 100), 5, 'two old ones and three that the first call caused')
+  assert.equal(consumer.drain(echo, 100), 5, 'two queued messages, and three that the handler added')
   assert.throws(() => consumer.drain(() => consumer.drain(nothing, 1), 1), /own handler/)
 })
 
@@ -312,8 +312,8 @@ test('The outbox is bounded: it refuses a message that does not fit', () => {
   const sizes: number[] = []
   const note: RingHandler = (_u8, _i32, _start, bytes) => sizes.push(bytes)
   assert.ok(producer.send(new Uint8Array(3000), 0, 3000))
-  assert.equal(producer.reserve(8), -1, 'nothing overtakes a queued message')
-  assert.ok(producer.send(new Uint8Array(8), 0, 8), 'a small one may queue behind it')
+  assert.equal(producer.reserve(8), -1, 'a new message must not overtake a queued one')
+  assert.ok(producer.send(new Uint8Array(8), 0, 8), 'a small message fits into the outbox behind the large one')
   assert.equal(producer.send(new Uint8Array(3000), 0, 3000), false)
   assert.ok(producer.outboxBytes <= 4096)
   for (let turn = 0; turn < 20; turn++) {
@@ -391,7 +391,7 @@ test('A ring behaves as a queue for any run of reservations, publications, drain
       }
       const publish = (): void => {
         const mustWake = producer.publish()
-        if (mustWake) assert.ok(isAsleep, 'only a sleeper is woken')
+        if (mustWake) assert.ok(isAsleep, 'only a sleeping consumer is woken')
         if (mustWake) isAsleep = false
       }
       for (const step of steps) {
@@ -469,7 +469,7 @@ test('RingConsumer.drain() detects corruption and delivers no corrupt message', 
     change(new Int32Array(region.buffer, 0, 256), new Int32Array(region.buffer, 1024, 64))
     let messages = 0
     for (let turn = 0; turn < 2; turn++) {
-      assert.throws(() => consumer.drain(() => messages++, 10), AssertionError, 'and it stays corrupt')
+      assert.throws(() => consumer.drain(() => messages++, 10), AssertionError, 'a corrupt ring buffer keeps failing')
     }
     assert.equal(messages, soundMessages)
   }
@@ -576,7 +576,7 @@ test('The consumer misses no wakeup when one side interrupts the other at any at
       points++
       assert.ok(
         !isAsleep || mustWake,
-        `asleep beside a message, at access ${step} (producer inside: ${isProducerInside})`,
+        `the consumer sleeps although a message waits, at access ${step} (producer inside: ${isProducerInside})`,
       )
     }
   }
@@ -640,7 +640,7 @@ test('RingProducer.wantRoom() reports room or a wakeup follows, whenever the con
     )
     if (!didIntrude) break
     points++
-    assert.ok(hasRoom || hasBell, `neither room nor bell, at access ${step}`)
+    assert.ok(hasRoom || hasBell, `the producer got neither space nor a wake-up, at access ${step}`)
   }
   assert.ok(points >= 2, `only ${points} points`)
 })

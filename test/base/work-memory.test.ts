@@ -34,7 +34,7 @@ test('ReusedMemory: end() frees all buffers of a job and keeps no more than the 
   const memory = new ReusedMemory(64 * 1024)
   const buffers = [1024, 4096, 32_768, 65_536].map((bytes) => memory.take(bytes))
   memory.end()
-  assert.equal(memory.freeBytes, 1024 + 4096 + 32_768, 'The largest goes first')
+  assert.equal(memory.freeBytes, 1024 + 4096 + 32_768, 'The largest buffer is released first')
   assert.throws(() => memory.give(buffers[0]!), /released exactly once/)
   assert.equal(memory.take(32_768), buffers[2])
   assert.notEqual(memory.take(65_536), buffers[3])

@@ -148,7 +148,7 @@ class Stand implements AsyncDisposable {
   ): Promise<{ code: number; terminal: FakeTerminal }> {
     if (!this.#server.listening) await new Promise<void>((done) => this.#server.listen(0, '127.0.0.1', done))
     const endpoint = `http://127.0.0.1:${(this.#server.address() as AddressInfo).port}`
-    const machinery = { startServer: () => assert.fail('No server is started') }
+    const machinery = { startServer: () => assert.fail('The command must not start a server') }
     const code = await runCommandLine([...words, '--endpoint', endpoint], terminal, machinery)
     return { code, terminal }
   }
@@ -275,7 +275,10 @@ test('cluster accepts members by name, id, id prefix or address, and stages with
   }
   const ambiguous = new FakeTerminal()
   const two = ['cluster', 'add', '--endpoint', 'http://127.0.0.1:1,http://127.0.0.1:2']
-  assert.equal(await runCommandLine(two, ambiguous, { startServer: () => assert.fail('No server is started') }), 2)
+  assert.equal(
+    await runCommandLine(two, ambiguous, { startServer: () => assert.fail('The command must not start a server') }),
+    2,
+  )
   assert.match(ambiguous.errorText, /which node should join/)
   const { code, terminal } = await stand.run(['cluster', 'remove', nodeId, '--forse'])
   assert.equal(code, 2)

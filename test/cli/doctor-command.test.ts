@@ -101,7 +101,7 @@ test('doctor names the process that holds the directory', async () => {
   }
   const held = verdictOf(await examine({ ...settings, dataDir }, deepCheck), 'lock')
   assert.deepEqual([held.state, held.detail], ['warning', `held by process ${process.pid}`])
-  assert.equal(looked, 0, 'nobody looks into a directory that is in use')
+  assert.equal(looked, 0, 'doctor does not read a directory that is in use')
   await lock.release()
   assert.equal(verdictOf(await examine({ ...settings, dataDir }, deepCheck), 'lock').detail, 'free')
   assert.equal(looked, 1)
@@ -131,7 +131,7 @@ test('doctor finds an address in use, too little memory and too many threads', a
 test('doctor prints a table or JSON, and exits with 1 if it finds a problem', async () => {
   const run = async (dataDir: string, ...words: string[]) => {
     const terminal = new FakeTerminal()
-    const machinery = { startServer: () => assert.fail('no server is wanted here') }
+    const machinery = { startServer: () => assert.fail('The command must not start a server') }
     const code = await runCommandLine(
       ['doctor', '--data-dir', dataDir, '--http', '127.0.0.1:0', '--memory', '64mb', ...words],
       terminal,

@@ -20,7 +20,7 @@ after(() => rmSync(folder, { recursive: true, force: true }))
 // The default data directory is in the working directory, which may hold a cluster of `npm start`.
 process.chdir(folder)
 
-const noServer: Machinery = { startServer: () => assert.fail('no server is wanted here') }
+const noServer: Machinery = { startServer: () => assert.fail('The command must not start a server') }
 
 type Run = { code: ExitCode; output: string; errors: string; terminal: FakeTerminal }
 

@@ -49,7 +49,7 @@ test('bench sizing runs alone, and other benchmarks refuse its options', async (
     [['sizing', '--pairs', '0'], /--pairs is "0"/],
   ] as const) {
     const terminal = new FakeTerminal()
-    const startServer = () => assert.fail('no server is wanted here')
+    const startServer = () => assert.fail('The command must not start a server')
     assert.equal(await runCommandLine(['bench', ...words], terminal, { startServer }), 2, words.join(' '))
     assert.match(terminal.errorText, message)
   }

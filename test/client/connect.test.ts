@@ -187,7 +187,7 @@ test('Client retries a request that surely had no effect on another server', asy
   assert.equal(rig.requests, 3, 'a read is repeated')
   rig.failNext(1000, 'STORE_FULL')
   await rejectsWith(client.put('k', 'w'), 'STORE_FULL', 'none')
-  assert.equal(rig.requests, 1, 'what would fail again is not repeated')
+  assert.equal(rig.requests, 1, 'a permanent failure is not retried')
 })
 
 test('Client never repeats a write whose outcome is unknown', async () => {
@@ -211,7 +211,7 @@ test('Client never repeats a write whose outcome is unknown', async () => {
     return true
   })
   const failures = await Promise.allSettled([client.put('x', 'v'), client.put('y', 'v')])
-  assert.equal(rig.requests, 1, 'nor a batch of them')
+  assert.equal(rig.requests, 1, 'a batch with such writes is not retried')
   for (const failure of failures) assert.equal(failure.status === 'rejected' && failure.reason.outcome, 'unknown')
 })
 
@@ -237,10 +237,10 @@ test('Client retries a write with an etag precondition, and reports a failed ret
   assert.equal(rig.requests, 2)
   loseNext()
   await rejectsWith(client.put('k', 'w', { ifMatch: '*' }), 'NOT_READY', 'unknown')
-  assert.equal(rig.requests, 1, 'any value is no such precondition')
+  assert.equal(rig.requests, 1, 'a write with "If-Match: *" is not retried')
   loseNext()
   await rejectsWith(client.put('k', 'w', { ifNoneMatch: '*' }), 'NOT_READY', 'unknown')
-  assert.equal(rig.requests, 1, 'nor is none: somebody may have deleted what the first one made')
+  assert.equal(rig.requests, 1, 'a create is not retried: another client may have deleted its first attempt')
 })
 
 test('Client avoids a server that is not ready, and returns to it later', async () => {
@@ -254,14 +254,14 @@ test('Client avoids a server that is not ready, and returns to it later', async 
   }
   for (let index = 0; index < 60; index++) await client.put(`k${index}`, 'v')
   assert.equal(gone.values.size, 60)
-  assert.equal(gone.requests.length, 3, 'after three failures it is left alone')
+  assert.equal(gone.requests.length, 3, 'a server gets no requests after three failures')
   gone.isReady = true
   gone.intercept = undefined
   await until('the server is asked again', async () => {
     await client.get('k1')
     return gone.requests.length > 3
   })
-  assert.ok(gone.asides.includes('/readyz'), 'a probe found it well')
+  assert.ok(gone.asides.includes('/readyz'), 'the client probed the server before it used it again')
 })
 
 test('Client leaves a server that closes connections, and returns when it is ready', async () => {
@@ -323,7 +323,7 @@ test('Client sends a slow read to a second server as well', async () => {
   const startedAt = performance.now()
   for (let index = 0; index < 4; index++) assert.equal(text((await client.get('k'))?.value), 'v')
   assert.ok(silent.requests.length > 0)
-  assert.ok(performance.now() - startedAt < 20_000, 'long before a half of the deadline')
+  assert.ok(performance.now() - startedAt < 20_000, 'the call ends well before half of its deadline')
 })
 
 test('A server that stops replying delays few reads, and each only briefly', async () => {
@@ -359,7 +359,7 @@ test('Client limits the number of hedged reads', async () => {
   const reads = Promise.all(Array.from({ length: 60 }, () => client.get('k')))
   await until('ten reads are hedged', () => rig.requests >= 70)
   await new Promise((resolve) => setTimeout(resolve, 200))
-  assert.equal(rig.requests, 70, 'ten were saved up')
+  assert.equal(rig.requests, 70, 'the retry budget held ten retries')
   isOver = true
   for (const answer of waiting) answer()
   await reads
@@ -373,7 +373,7 @@ test('Without hedges, a read still has time for a second server if the first is 
   // The first server is chosen at random. The silent one received the first read, the second or
   // both.
   const asked = rig.servers[0]!.requests.length
-  assert.ok(asked === 1 || asked === 2, `The silent one was asked ${asked} times`)
+  assert.ok(asked === 1 || asked === 2, `The silent server got ${asked} requests`)
 })
 
 test('Client batches the operations of one turn, with separate batches for reads and writes', async () => {
@@ -396,10 +396,10 @@ test('Client batches the operations of one turn, with separate batches for reads
   )
   rig.intercept(undefined)
   await client.get('k1')
-  assert.equal(rig.servers[0]!.requests[0]!.path, '/v1/kv/default/k1', 'one alone goes as it is')
+  assert.equal(rig.servers[0]!.requests[0]!.path, '/v1/kv/default/k1', 'a single call is not sent as a batch')
   rig.intercept(undefined)
   await Promise.all([client.put('a', new Uint8Array(1.5e6)), client.put('b', new Uint8Array(1.5e6))])
-  assert.equal(rig.requests, 2, 'bytes bound a batch, too')
+  assert.equal(rig.requests, 2, 'a batch is also limited in bytes')
 })
 
 test('put() and get() return the same result alone and in a batch', async () => {
@@ -474,7 +474,7 @@ test('Client sends a key to its replica, and reloads the ring when the epoch cha
   await whenAt(7)
   assert.equal(await asked(0), keys.length)
   publish(8, 1)
-  assert.equal(await asked(0), keys.length, 'nothing told of the new one yet')
+  assert.equal(await asked(0), keys.length, 'the client does not know the new topology yet')
   const receipt = { acks: 1, replicas: 1, sloppy: false, durable: true, epoch: 8 }
   rig.intercept((_, response) => {
     response.setHeader('sunwise-receipt', JSON.stringify(receipt))

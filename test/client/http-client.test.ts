@@ -183,7 +183,7 @@ test('HttpClient retries only requests that surely had no effect', async () => {
   assert.equal((await client.get('k')).values.length, 1, 'a read is repeated')
   failFirst(1, 'STORE_FULL')
   await rejectsWith(client.put('k', bytes('y')), 'STORE_FULL', 'none')
-  assert.equal(server.requests.length, 1, 'what is not retryable is not repeated')
+  assert.equal(server.requests.length, 1, 'an error that is not retryable is not retried')
   failFirst(1000, 'OVERLOADED')
   await rejectsWith(client.put('k', bytes('z')), 'OVERLOADED', 'none')
   assert.equal(server.requests.length, 5, 'attempts are bounded')

@@ -84,7 +84,7 @@ test('ClockWatch: a wrong clock is corrected to the others, or to the earlier on
   const three = new Clocks([0, 3 * hourMs, 0], 5)
   const corrections = (clocks: Clocks): number[] =>
     clocks.watches.map(({ correctionMs }) => Math.round(correctionMs / 1000) * 1000 + 0)
-  assert.deepEqual(corrections(three), [Number.NaN, Number.NaN, Number.NaN], 'nobody was heard yet')
+  assert.deepEqual(corrections(three), [Number.NaN, Number.NaN, Number.NaN], 'no peer has reported its time yet')
   three.pass(10_000)
   assert.deepEqual(corrections(three), [0, -3 * hourMs, 0])
   // A node that no longer hears its peers keeps its correction.

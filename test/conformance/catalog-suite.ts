@@ -37,7 +37,7 @@ export function catalogSuite(name: string, makeCatalog: CatalogMaker): void {
     new Promise((resolve, reject) => {
       let calls = 0
       under.catalog.commit(edits, (error: SunwiseError | undefined) => {
-        assert.equal(++calls, 1, 'The callback comes once')
+        assert.equal(++calls, 1, 'The callback runs once')
         if (error === undefined) setImmediate(resolve)
         else reject(error)
       })

@@ -56,7 +56,7 @@ export function diskSuite(name: string, makeDisk: DiskMaker): void {
     new Promise((resolve) => {
       let calls = 0
       start((...result) => {
-        assert.equal(++calls, 1, 'The callback comes once')
+        assert.equal(++calls, 1, 'The callback runs once')
         // Waits a little longer, to detect a second callback.
         setImmediate(() => resolve(result))
       })
@@ -71,7 +71,7 @@ export function diskSuite(name: string, makeDisk: DiskMaker): void {
       under.disk.create(path, bytes, callback),
     )
     if (error !== undefined) {
-      assert.equal(file, undefined, 'There is no file beside an error')
+      assert.equal(file, undefined, 'A failed open returns no file')
       throw error
     }
     return file!

@@ -32,9 +32,9 @@ function messageOf(number: number, length: number): Uint8Array {
 
 /** Returns the number of a message, after checking that its bytes are intact. */
 function numberOf(bytes: Uint8Array): number {
-  assert.ok(bytes.length >= 4, 'It has its number')
+  assert.ok(bytes.length >= 4, 'The message begins with its number')
   const number = new DataView(bytes.buffer, bytes.byteOffset).getUint32(0, true)
-  assert.equal(Buffer.compare(bytes, messageOf(number, bytes.length)), 0, `Message ${number} is as it was sent`)
+  assert.equal(Buffer.compare(bytes, messageOf(number, bytes.length)), 0, `Message ${number} arrives unchanged`)
   return number
 }
 
@@ -72,7 +72,7 @@ export function networkSuite(name: string, makeNetwork: (t: TestContext) => Prom
       for (const [index, node] of [a, b].entries()) {
         for (const { bytes } of node.take()) {
           const number = numberOf(bytes)
-          assert.ok(!seen[index]!.has(number), `Message ${number} comes once`)
+          assert.ok(!seen[index]!.has(number), `Message ${number} arrives once`)
           seen[index]!.add(number)
         }
       }
@@ -133,7 +133,7 @@ export function networkSuite(name: string, makeNetwork: (t: TestContext) => Prom
     const takeAll = (): number => {
       const came = b.take().map(({ bytes }) => numberOf(bytes))
       for (const one of came) {
-        assert.ok(!seen.has(one), `Message ${one} comes once`)
+        assert.ok(!seen.has(one), `Message ${one} arrives once`)
         seen.add(one)
       }
       return came.length

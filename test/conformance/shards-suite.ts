@@ -63,7 +63,7 @@ function assertFrames(actual: readonly Uint8Array[], expected: readonly Uint8Arr
   assert.deepEqual(
     actual.map((frame) => new DataView(frame.buffer, frame.byteOffset).getUint32(4, true)),
     expected.map((frame) => new DataView(frame.buffer, frame.byteOffset).getUint32(4, true)),
-    'The frames come once, in their order',
+    'The frames arrive once and in order',
   )
   for (const [index, frame] of actual.entries()) {
     assert.equal(Buffer.compare(frame, expected[index]!), 0, `The bytes of frame ${index}`)
@@ -146,12 +146,12 @@ export function shardsSuite(name: string, makeShards: (t: TestContext) => Shards
       const frame = frameOf(number, bytes)
       if (!send(shards, 0, frame)) break
       frames.push(frame)
-      assert.ok(frames.length * bytes <= tooManyBytes, 'A queue has an end')
+      assert.ok(frames.length * bytes <= tooManyBytes, 'The queue is bounded')
     }
     assert.equal(shards.isUp(0), true)
     assert.ok(frames.length > 0)
     const other = frameOf(7, 64)
-    assert.ok(send(shards, 1, other), 'Another queue has room')
+    assert.ok(send(shards, 1, other), 'The queue of another shard still accepts frames')
     const taken: Uint8Array[] = []
     for (let turns = 0; taken.length < frames.length; turns++) {
       shards.publish()

@@ -62,7 +62,7 @@ fuzz('a context is accepted only as it was given out', () => {
         assert.ok(!isAmong(input, inputs), `A genuine context is refused: ${decoded}`)
         return false
       }
-      assert.ok(isAmong(input, inputs), 'A context is accepted that was never given out')
+      assert.ok(isAmong(input, inputs), 'A forged context was accepted')
       return true
     },
   }
@@ -90,7 +90,7 @@ fuzz('a session token is accepted only as it was given out', () => {
       const isGenuine = isAmong(input, inputs)
       assert.equal(typeof session !== 'string', isGenuine)
       if (typeof session !== 'string')
-        assert.ok(equal(encodeSession(siphash, session), input), 'It is encoded as it was')
+        assert.ok(equal(encodeSession(siphash, session), input), 'Decoding and encoding again gives the same bytes')
       return isGenuine
     },
   }
@@ -133,11 +133,11 @@ fuzz('a clock of a partition has one form in bytes, and others are refused', () 
       table.length = 0
       const clock = PartitionClock.decode(input, 0, input.length, indexOf)
       if (typeof clock === 'string') {
-        assert.equal(table.length, 0, 'Bytes that are no clock leave no actors')
+        assert.equal(table.length, 0, 'Malformed bytes register no actors')
         return false
       }
       const again = clock.encode({ lowOf: (index) => table[index]!.low, highOf: (index) => table[index]!.high })
-      assert.ok(equal(again, input), 'It is encoded as it was')
+      assert.ok(equal(again, input), 'Decoding and encoding again gives the same bytes')
       return true
     },
   }
@@ -164,7 +164,7 @@ fuzz('a log group is whole as it was sealed, or none', () => {
       const bytes = groupBytes(i32, 0)
       assert.ok(bytes >= groupHeaderBytes && bytes <= input.length && bytes % 4 === 0)
       // Bytes after the group do not matter.
-      assert.ok(isAmong(input.subarray(0, bytes), inputs), 'A group is accepted that nobody sealed')
+      assert.ok(isAmong(input.subarray(0, bytes), inputs), 'A forged group was accepted')
       return true
     },
   }

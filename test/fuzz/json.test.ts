@@ -93,7 +93,7 @@ fuzz('an array in any pieces has the elements that JSON.parse finds, or is refus
     const { elements, error } = elementsOf('array', input, random)
     const whole = parsedValueOf(input)
     if (error === undefined) {
-      assert.ok(whole !== undefined, 'What is accepted is JSON')
+      assert.ok(whole !== undefined, 'Accepted input is valid JSON')
       assert.equal(JSON.stringify(elements), JSON.stringify(whole.value))
       return true
     }

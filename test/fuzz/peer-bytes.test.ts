@@ -88,7 +88,7 @@ function readAll(pieces: readonly Uint8Array[]): string {
   }
   messages.end()
   decoder.end()
-  assert.equal(room.bytes, 0, 'All memory is given back')
+  assert.equal(room.bytes, 0, 'All memory is released')
   return fault === undefined && frames > 0 ? `${frames} frames, ${heard}` : `${fault} after ${frames}, ${heard}`
 }
 

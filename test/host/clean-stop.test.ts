@@ -77,7 +77,11 @@ for (const [index, [what, left, damage]] of damages.entries()) {
     const [finding] = await checkLogs(dir)
     assert.equal(finding!.error?.code, 'LOG_CORRUPT')
     await assert.rejects(open({ ...options, dir }), { code: 'LOG_CORRUPT' })
-    await assert.rejects(open({ ...options, dir, shards: 2 }), { code: 'LOG_CORRUPT' }, 'Dealt to other shards, too')
+    await assert.rejects(
+      open({ ...options, dir, shards: 2 }),
+      { code: 'LOG_CORRUPT' },
+      'Resharding also reports the damaged log',
+    )
     const said: string[] = []
     const salvaging = await startServer({ ...serverOptions, directory: dir, log: (line) => said.push(line) })
     await salvaging.close()

@@ -165,16 +165,16 @@ test('A server on a full disk refuses growing writes with 507, and recovers when
     [found.refusal.status, found.refusal.body.code, found.refusal.body.outcome],
     [507, 'DISK_FULL', 'none'],
   )
-  assert.deepEqual(new Set(found.others), new Set([507]), 'On every shard')
+  assert.deepEqual(new Set(found.others), new Set([507]), 'Every shard refuses growth')
   const warned = { ok: true, reasons: [], warnings: ['the disk is full: writes that add data are refused'] }
   assert.deepEqual(found.ready, { status: 200, body: warned })
   assert.match(found.metrics, /^sunwise_disk_full 1$/m)
   assert.match(found.metrics, /^sunwise_disk_free_bytes \d+$/m)
   assert.match(found.metrics, /^sunwise_shard_write_refusal\{shard="1"\} 2$/m)
-  assert.equal(found.wrong, 0, 'Reads are right')
+  assert.equal(found.wrong, 0, 'Reads return the right values')
   assert.deepEqual(new Set(found.deletes), new Set([204]))
   assert.match(found.otherShards, /no space is left.*start with --shards 2/)
-  assert.deepEqual(found.generations, ['1'], 'What was dealt in vain is gone')
+  assert.deepEqual(found.generations, ['1'], 'The logs of the failed resharding are deleted')
   assert.deepEqual(found.restarted, { ready: warned, put: 507, wrong: 0 })
   assert.ok(found.recoveryMs < 3000, `${found.recoveryMs} ms`)
   assert.equal(found.wrongAtLast, 0)

@@ -42,7 +42,7 @@ test('segmentBytesOf(): a record has room for the versions that all replicas may
     assert.ok(Math.max(...records) + MiB <= Math.min(Limits.ringMessageBytesMax, Limits.peerMessageBytesMax))
     for (let replicas = 1; replicas <= Limits.replicasMax; replicas++) {
       const share = versionSetBytesMax(valueBytesMax, replicas)
-      assert.ok(share >= valueBytesMax + 16 * 1024, 'One value of the largest size is always taken')
+      assert.ok(share >= valueBytesMax + 16 * 1024, 'One value of the maximum size always fits')
       assert.ok(replicas * share + 32 * 1024 <= Math.min(...records), `${replicas} replicas, ${valueBytesMax} bytes`)
     }
   }

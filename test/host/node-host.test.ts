@@ -80,7 +80,7 @@ test('NodeHost keeps its identity and actor across clean stops and clears its un
   const { nodeId } = first.identity
   await first.close()
   const actor = await rowsOf(directory, (record) => {
-    assert.equal(record.isUnsynced, false, 'A clean stop clears the note')
+    assert.equal(record.isUnsynced, false, 'A clean stop clears the flag for unsynced writes')
     return record.actor
   })
   const second = await start(directory)
@@ -211,7 +211,7 @@ for (const shards of [1, 2, 3]) {
     const error = await rejectsWith('LOG_CORRUPT', start(directory, { shards, memoryBytes }))
     assert.match(error.message, /"log\/1\/1"/)
     assert.deepEqual(error.extra, { path: 'log/1/1' })
-    assert.deepEqual(readdirSync(join(directory, 'log')), ['1'], 'Nothing was dealt')
+    assert.deepEqual(readdirSync(join(directory, 'log')), ['1'], 'The logs were not resharded')
   })
 }
 

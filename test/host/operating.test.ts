@@ -75,7 +75,9 @@ const get = async (server: RunningServer, path: string): Promise<Document> => {
 async function run(server: RunningServer, line: string): Promise<{ readonly code: ExitCode; terminal: FakeTerminal }> {
   const terminal = new FakeTerminal()
   const words = [...line.split(' '), '--endpoint', `http://127.0.0.1:${server.address.port}`, '--timeout', '60s']
-  const code = await runCommandLine(words, terminal, { startServer: () => assert.fail('No server is started') })
+  const code = await runCommandLine(words, terminal, {
+    startServer: () => assert.fail('The command must not start a server'),
+  })
   return { code, terminal }
 }
 
@@ -225,7 +227,7 @@ test('Three nodes report tasks, repair on demand, change weights and zones, and 
   assert.match(text, /^sunwise_cluster_moves_left 0$/m)
   assert.match(text, /^sunwise_peer_queue_bytes \d+$/m)
   const families = [...text.matchAll(/^# TYPE (\S+) /gm)].map((match) => match[1])
-  assert.equal(new Set(families).size, families.length, 'Each family stands once')
+  assert.equal(new Set(families).size, families.length, 'Each metric family appears once')
   cluster.peers.cut.clear()
   await until('it has what it missed', async () => (await tasksOf(a)).length === 0)
 })

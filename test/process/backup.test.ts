@@ -108,7 +108,7 @@ test('sunwise backup: killing the backup process or the server under load damage
     tally.restored++
   }
   context.diagnostic(JSON.stringify(tally))
-  assert.ok(tally.cutShort > 0, 'Some attempt was cut short')
+  assert.ok(tally.cutShort > 0, 'At least one backup was interrupted')
   const listed = (await run('backup', 'list', backups, '-o', 'json')).output.trim().split('\n')
   assert.ok(listed.length >= tally.restored && listed.length <= 7)
   rmSync(root, { recursive: true, force: true })

@@ -73,7 +73,7 @@ test('Client and server understand each other (slow)', async () => {
   const sunwise = async (...words: string[]): Promise<string> => {
     const terminal = new FakeTerminal()
     terminal.environment['SUNWISE_ENDPOINT'] = server.ready.http
-    const machinery = { startServer: () => assert.fail('no server is wanted here') }
+    const machinery = { startServer: () => assert.fail('The command must not start a server') }
     const code = await runCommandLine(words, terminal, machinery)
     return `${code} ${terminal.output}${terminal.errorText}`
   }

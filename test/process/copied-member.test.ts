@@ -129,7 +129,7 @@ function setBack(name: string, snapshot: string): void {
 
 async function command(server: ServerProcess, ...words: string[]): Promise<{ code: number; text: string }> {
   const terminal = new FakeTerminal()
-  const machinery = { startServer: () => assert.fail('No server is started') }
+  const machinery = { startServer: () => assert.fail('The command must not start a server') }
   const code = await runCommandLine(
     [...words, '--endpoint', server.ready.http, '--timeout', '30s'],
     terminal,

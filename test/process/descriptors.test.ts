@@ -101,6 +101,6 @@ test('an embedded store without free descriptors refuses writes with OVERLOADED 
     readonly lost: number
   }
   assert.deepEqual(Object.keys(refusedThen), ['OVERLOADED'])
-  assert.ok(regained >= 1000, `${regained} writes were taken afterwards`)
+  assert.ok(regained >= 1000, `${regained} writes succeeded afterwards`)
   assert.equal(lost, 0)
 })

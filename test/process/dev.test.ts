@@ -142,7 +142,7 @@ test('dev --nodes: all nodes stop together and restart with the same data and po
   assert.deepEqual(
     dev.nodes.map(({ pid }) => isRunning(pid)),
     [false, false],
-    'it waits for its nodes',
+    'The supervisor exits after its nodes',
   )
   assert.match(dev.said, /^n1: stopped cleanly/m)
   assert.match(dev.said, /^n2: stopped cleanly/m)

@@ -59,7 +59,7 @@ test('An embedded store survives two shard crashes and fails with WORKERS_FAILED
       await until('writes go on', () => witness.acknowledgedWrites > before + 100)
       await giveOrder(orders, crash % 2, 'throw')
     }
-    assert.equal(await within('the application ends', ended), 0, 'A failed store must not hold the process')
+    assert.equal(await within('the application ends', ended), 0, 'A failed store must not keep the process alive')
   } finally {
     child.kill('SIGKILL')
   }

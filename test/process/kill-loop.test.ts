@@ -94,9 +94,9 @@ test(`Server: ${kills} kills under load lose nothing acknowledged and revive not
   }
   assert.ok(
     witness.acknowledgedWrites >= writesOfLifeMin * kills,
-    `Only ${witness.acknowledgedWrites} writes prove little`,
+    `Only ${witness.acknowledgedWrites} writes were acknowledged`,
   )
-  assert.ok(witness.unknownWrites > 0, 'No kill met a write under way')
+  assert.ok(witness.unknownWrites > 0, 'No kill interrupted a write')
   rmSync(directory, { recursive: true, force: true })
 })
 
@@ -140,6 +140,6 @@ test(`Server: ${kills} kills while data goes to tables, and tables are merged, l
     context.diagnostic(JSON.stringify(facts))
     if (source !== undefined) appendToLedger({ ...source, ...facts })
   }
-  assert.ok(tables.size >= kills / 2, `Only ${tables.size} tables were met`)
+  assert.ok(tables.size >= kills / 2, `Only ${tables.size} tables were created`)
   rmSync(directory, { recursive: true, force: true })
 })

@@ -26,7 +26,7 @@ async function start(t: TestContext, output: 'pipe' | number): Promise<Server> {
     rmSync(directory, { recursive: true, force: true })
   })
   const isServing = async (): Promise<boolean> => {
-    assert.equal(child.exitCode, null, 'The server goes on')
+    assert.equal(child.exitCode, null, 'The server still runs')
     const reply = await fetch(`http://127.0.0.1:${port}/readyz`).catch(() => undefined)
     return reply?.status === 200
   }

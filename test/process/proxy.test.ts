@@ -35,7 +35,7 @@ const clientOf = (endpoint: string): Client => connect({ endpoints: [endpoint], 
 
 async function sunwise(endpoint: string, ...words: string[]): Promise<string> {
   const terminal = new FakeTerminal()
-  const machinery = { startServer: () => assert.fail('No server is wanted here') }
+  const machinery = { startServer: () => assert.fail('The command must not start a server') }
   const code = await runCommandLine([...words, '--endpoint', endpoint, '--timeout', '60s'], terminal, machinery)
   assert.equal(code, 0, terminal.errorText)
   return terminal.output

@@ -90,7 +90,7 @@ test('SIGTERM stops an idle server with keep-alive connections at once (slow)', 
   assert.equal((await server.ask('GET', '/healthz')).status, 200)
   const started = performance.now()
   assert.equal((await server.stop()).code, 0)
-  assert.ok(performance.now() - started < 30_000, 'An idle connection must not hold a stop')
+  assert.ok(performance.now() - started < 30_000, 'An idle connection must not delay a stop')
 })
 
 test('A second server on the same port fails with ADDRESS_IN_USE, and the first keeps serving (slow)', {

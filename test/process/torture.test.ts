@@ -46,14 +46,14 @@ test('The torture checker finds lost writes, revived deletes, false outcomes and
   assert.equal(verdictOf(deleted, ...all(1)), 'resurrection')
   const refused = historyOf([{}, { outcome: 'none', endedMs: Infinity }])
   assert.equal(verdictOf(refused, ...all(1)), 'right')
-  assert.equal(verdictOf(refused, ...all(2)), 'invented', 'A write that was said to have done nothing')
+  assert.equal(verdictOf(refused, ...all(2)), 'invented', 'A write with outcome "none" must not be visible')
   const falselyRefused = historyOf([{}, { kind: 'delete', outcome: 'none', endedMs: Infinity }])
-  assert.equal(verdictOf(falselyRefused, ...all()), 'lost write', 'A delete that was said to have done nothing')
+  assert.equal(verdictOf(falselyRefused, ...all()), 'lost write', 'A delete with outcome "none" must not take effect')
   const siblings = historyOf([{}, { seen: new Set([1]) }, { seen: new Set([1]) }])
   assert.equal(verdictOf(siblings, ...all(2, 3)), 'right')
   assert.equal(verdictOf(siblings, ...all(3)), 'lost write')
   assert.equal(verdictOf(siblings, [2, 3], [3, 2], [3]), 'replicas')
-  assert.equal(verdictOf(siblings, [2, 3], [2, 3]), 'replicas', 'One has lost the key')
+  assert.equal(verdictOf(siblings, [2, 3], [2, 3]), 'replicas', 'One replica lacks the key')
 })
 
 const said: string[] = []
@@ -100,7 +100,7 @@ test('Replicas agree and keep acknowledged writes after a kill, a pause and a pa
 
 test('A rolling restart fails no client request (slow)', async () => {
   const { cluster } = run
-  assert.deepEqual(run.violations, [], 'The cluster is as it should be')
+  assert.deepEqual(run.violations, [], 'The run found no violation')
   const timeoutMs = 30_000
   await using client = connect({ endpoints: cluster.nodes.map(({ server }) => server!.ready.http), timeoutMs })
   await using load = new ClientLoad(client, timeoutMs, 4)

@@ -220,7 +220,7 @@ test('A worker in an endless loop is detected and restarted while the other shar
   })
   const firstOne = await Promise.any(answers)
   assert.equal(firstOne.reply.status, 204)
-  assert.ok(firstOne.ms < 4_500, 'The other shard waits for nobody, nor for the hung one to be found')
+  assert.ok(firstOne.ms < 4_500, 'The healthy shard responds before the hung one is detected')
   // A write to the hung shard ends at its deadline, with outcome unknown.
   const late = await askAt(server.ready.port, firstOne.agent, 'PUT', `${pathOf(hung!)}?timeout=300ms`, 'during')
   assert.equal(late.status, 504)
@@ -252,7 +252,7 @@ test('SIGTERM ends a server with a worker in an endless loop, and nothing acknow
     noteReply(witness, key, 'value', await server.ask('PUT', pathOf(key), 'value'), new Map())
   }
   await giveOrder(place.orders, 1, 'hang')
-  assert.equal((await server.stop()).signal, null, 'A hung worker does not hold a stop for ever')
+  assert.equal((await server.stop()).signal, null, 'A hung worker does not block a stop')
   await using again = await start(place)
   assert.deepEqual(await readBack(again, witness), [])
 })
@@ -375,7 +375,7 @@ test('A write whose fdatasync fails is not acknowledged, and the shard restarts 
   const after = await server.ask('PUT', pathOf(fresh!), 'after')
   assert.equal(after.status, 204)
   witness.acknowledged(fresh!, 'after')
-  assert.notEqual(actorOf(after), actor, 'Writes go on under a new actor')
+  assert.notEqual(actorOf(after), actor, 'Writes continue under a new actor')
   const [ofOther] = keysOf(0, 1)
   assert.equal(actorOf(await server.ask('PUT', pathOf(ofOther!), 'after')), actorOf(after))
   await server.kill()

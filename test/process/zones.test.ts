@@ -44,7 +44,8 @@ test('Zones 50 ms apart: r=one reads stay local, and a lost zone costs no acknow
   assert.equal(await readAll(one, 'quorum', 'first'), 0, 'Two replicas are in two zones')
   // Tolerates short stalls of the machine. Each of the two nodes has half of the keys.
   const most = 0.9 * keys.length
-  for (const node of [one, two]) assert.ok((await readAll(node, 'one', 'first')) > most, `${node.name} asks its zone`)
+  for (const node of [one, two])
+    assert.ok((await readAll(node, 'one', 'first')) > most, `${node.name} reads from its own zone`)
 
   await cluster.kill(lost)
   // Until its loss is noticed, the lost node still gets requests. Their outcome is unknown, so they
@@ -55,7 +56,7 @@ test('Zones 50 ms apart: r=one reads stay local, and a lost zone costs no acknow
   for (const key of keys) await mustPut(two, key, `${key}, second`, 'quorum')
   // Without a session, a read of one replica may miss a recent write, so these reads need a quorum.
   for (const node of [one, two]) await readAll(node, 'quorum', 'second')
-  assert.ok((await readAll(one, 'one', 'second')) > most, 'Reads go on in their zone')
+  assert.ok((await readAll(one, 'one', 'second')) > most, 'Reads stay in their zone')
   await cluster.recover()
   await readAll(lost, 'one', 'second')
   assert.deepEqual(cluster.wrong, [])

@@ -43,12 +43,12 @@ const routing = {
 test('waitsForSuspects() is true if a write fails now but may succeed once suspects answer', () => {
   const waits = (groups: readonly string[][], fallbacks: string[] = []): boolean =>
     waitsForSuspects(groups, 'quorum', fallbacks, routing)
-  assert.equal(waits([['a1', 'a2', 's3']]), false, 'A quorum is there')
+  assert.equal(waits([['a1', 'a2', 's3']]), false, 'A write with a live quorum does not wait')
   assert.equal(waits([['a1', 's2', 'd3']]), true)
   assert.equal(waits([['a1', 'd2', 'd3']]), false, 'There is nothing to wait for')
-  assert.equal(waits([['a1', 's2', 'd3']], ['a4']), false, 'Another one stands in')
+  assert.equal(waits([['a1', 's2', 'd3']], ['a4']), false, 'A fallback completes the quorum')
   assert.equal(waits([['a1', 's2', 'd3']], ['s4']), true)
-  assert.equal(waits([['s1', 'd2', 'd3']]), false, 'One would still be missing')
+  assert.equal(waits([['s1', 'd2', 'd3']]), false, 'Waiting cannot complete the quorum')
   assert.equal(
     waits([
       ['a1', 'a2', 'a3'],

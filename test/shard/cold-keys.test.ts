@@ -52,7 +52,7 @@ class BlockWatch {
     finder.seek = (partition, bucketId, key, keyStart, keyBytes, given = []) => {
       if (given.length > 1) this.several++
       for (const block of given) {
-        assert.ok(Buffer.compare(block.u8, this.#asRead.get(block)!) === 0, 'A block was given up while it was needed')
+        assert.ok(Buffer.compare(block.u8, this.#asRead.get(block)!) === 0, 'A block was released while in use')
       }
       return seek(partition, bucketId, key, keyStart, keyBytes, given)
     }
@@ -181,12 +181,12 @@ test('Shard: commands on a cold key stay in their order, while those on other ke
         run.step()
       }
       for (let round = 0; run.busy.size > 0; round++) {
-        assert.ok(round < 20_000, 'Every batch is answered in the end')
+        assert.ok(round < 20_000, 'Every batch completes eventually')
         run.step()
       }
       run.rig.settle()
       for (let round = 0; !run.rig.shards.every((shard) => shard.isIdle); round++) {
-        assert.ok(round < 20_000, 'The shard comes to rest')
+        assert.ok(round < 20_000, 'The shard becomes idle')
         run.step()
       }
     } catch (error) {
@@ -213,7 +213,7 @@ test('Shard: keeps a table block while a command needs it, then reuses its buffe
     run.step()
   }
   for (let round = 0; run.busy.size > 0; round++) {
-    assert.ok(round < 20_000, 'Every batch is answered in the end')
+    assert.ok(round < 20_000, 'Every batch completes eventually')
     run.step()
   }
   assert.ok(watch.loads > 200 && watch.several > 20, `${watch.loads} blocks, ${watch.several} searches with several`)
@@ -230,7 +230,7 @@ test('Shard: damage found by the slow read of a write starts a check of the tabl
     const value = bytesOf(`${index} ${'v'.repeat(400)}`)
     run.batch(`{${index % 29}}key${index}`, [{ op: 'put', key: bytesOf(`{${index % 29}}key${index}`), value, options }])
     for (let round = 0; run.busy.size > 0; round++) {
-      assert.ok(round < 20_000, 'Every batch is answered in the end')
+      assert.ok(round < 20_000, 'Every batch completes eventually')
       run.step()
     }
   }
@@ -241,7 +241,7 @@ test('Shard: damage found by the slow read of a write starts a check of the tabl
   for (let index = 0; index < 300; index++) write(index, { ifNoneMatch: '*' })
   assert.ok(run.refused > 0 && tables.reads.loads > 0)
   for (let round = 0; tables.damagedTables === 0; round++) {
-    assert.ok(round < 20_000, 'The table is looked through')
+    assert.ok(round < 20_000, 'The check of the table ends')
     run.step()
   }
   assert.equal(tables.damagedTables, 1)

@@ -137,7 +137,7 @@ test('Shard: hints survive a power cut, merge later versions, and can be dropped
     ['n2'],
   )
   keep(rig)
-  assert.deepEqual(read(rig), { set: undefined }, 'A hint that was dropped begins anew')
+  assert.deepEqual(read(rig), { set: undefined }, 'A dropped hint leaves no versions')
   disk.kill(random)
   rig = rigOf(disk)
   assert.deepEqual(
@@ -158,7 +158,7 @@ test('Shard: a hint reports correctly whether it is durable', () => {
   assert.equal(keep(rig, about, undefined, 'sync'), true)
   assert.equal(rig.shards[0]!.store.log.syncs, syncs + 1)
   drop(rig)
-  assert.equal(rig.shards[0]!.store.log.syncs, syncs + 1, 'Nothing is synced for a hint that goes')
+  assert.equal(rig.shards[0]!.store.log.syncs, syncs + 1, 'Dropping a hint needs no sync')
   disk.crash(new SeededRandom('late'))
   assert.ok(listed(rigOf(disk)).length <= 1)
 })

@@ -88,7 +88,7 @@ export class ListRig {
   write(operations: readonly BatchOperation[]): void {
     let left = operations
     for (let rounds = 0; left.length > 0; rounds++) {
-      assert.ok(rounds < 5000, 'Writes find room')
+      assert.ok(rounds < 5000, 'Writes are admitted eventually')
       const some = left.slice(0, 1000)
       const result = send<readonly BatchResult[]>((done) =>
         this.rig.coordinator.batch(bucketOf(), some, { timeoutMs: 600_000 }, done),

@@ -135,7 +135,7 @@ test('Shard: merging an unknown version of its own actor makes the shard take a 
   )
   assert.equal(merge(sim, node, forged), 'NOT_READY')
   assert.notDeepEqual([store.actors.lowOf(store.actor), store.actors.highOf(store.actor)], [low, high])
-  assert.equal(merge(sim, node, forged), 'ok', 'What another incarnation wrote is taken in')
+  assert.equal(merge(sim, node, forged), 'ok', 'Versions of another incarnation are merged')
 })
 
 test('Shard: a merge that cannot be written does not advance the clock, and can be retried', () => {
@@ -147,7 +147,11 @@ test('Shard: a merge that cannot be written does not advance the clock, and can 
   assert.equal(store.clockOf(partition)!.covers(store.actors.indexOf(100, 5), 1), false)
   node.disk.heal()
   sim.pass(2000)
-  assert.equal(merge(sim, node, setOf([[0, 1, 'y']], [{ actor: 0, counter: 1 }])), 'ok', 'and is taken in later')
+  assert.equal(
+    merge(sim, node, setOf([[0, 1, 'y']], [{ actor: 0, counter: 1 }])),
+    'ok',
+    'The same versions are merged later',
+  )
   assert.ok(textOf(sim, node).includes('y'))
 })
 
@@ -178,7 +182,7 @@ test('Shard: the hash tree follows each merge, and a restart rebuilds it identic
   node.kill()
   node.start()
   sim.pass(500)
-  assert.equal(lanesOf(sim, node), second, 'Built anew it is the same')
+  assert.equal(lanesOf(sim, node), second, 'A rebuilt tree has the same hash')
   assert.ok(node.shard.store.partitions.trees.treeOf(partition)!.isWhole())
 })
 
@@ -256,7 +260,7 @@ test('Shard: the hash tree omits stable deletes and values that expired on all c
   merge(sim, node, setOf([[0, 4, '']], [{ actor: 0, counter: 4 }]))
   assert.notEqual(lanesOf(sim, node), empty)
   joinStable(sim, node, { vector: [{ actor: 0, counter: 3 }], expiredBeforeMs: 0 })
-  assert.notEqual(lanesOf(sim, node), empty, 'Not all have it')
+  assert.notEqual(lanesOf(sim, node), empty, 'The tombstone counts until all replicas have it')
   joinStable(sim, node, { vector: [{ actor: 0, counter: 4 }], expiredBeforeMs: 0 })
   assert.equal(lanesOf(sim, node), empty)
   const expiring = {
@@ -270,7 +274,7 @@ test('Shard: the hash tree omits stable deletes and values that expired on all c
   }
   merge(sim, node, encodeSet({ versions: [expiring], vector: [{ actor: 0, counter: 5 }] }, actors))
   joinStable(sim, node, { vector: [{ actor: 0, counter: 5 }], expiredBeforeMs: 60_000 })
-  assert.notEqual(lanesOf(sim, node), empty, 'It is not over on all clocks')
+  assert.notEqual(lanesOf(sim, node), empty, 'The value counts until it has expired on all nodes')
   joinStable(sim, node, { vector: [{ actor: 0, counter: 5 }], expiredBeforeMs: 120_000 })
   assert.equal(lanesOf(sim, node), empty)
 })

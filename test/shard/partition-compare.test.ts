@@ -108,7 +108,7 @@ test('PartitionCompare: a repeated request is answered at once and includes newe
   rig.settle()
   const again = ask(rig, CompareVerb.leafKeys, numbers(0, 300))
   rig.turn()
-  assert.equal(again.calls, 1, 'No pass is needed for it')
+  assert.equal(again.calls, 1, 'The second comparison needs no scan')
   assert.notDeepEqual(keysOf(again.answer!), keysOf(late.answer!))
   assert.deepEqual(keysOf(again.answer!), keysInLeaves(rig, 0, 300))
 })

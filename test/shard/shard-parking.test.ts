@@ -21,7 +21,7 @@ function openRig(): { readonly rig: ShardRig; readonly disk: SimDisk; readonly s
   const rig = new ShardRig({ disk, clock: new SimClock() }).open(() => disk.drain(random))
   const settle = (): void => {
     for (let round = 0; rig.front.pendingCount > 0; round++) {
-      assert.ok(round < 1000, 'Every command is answered in the end')
+      assert.ok(round < 1000, 'Every command completes eventually')
       disk.drain(random)
       rig.turn()
     }
@@ -66,7 +66,7 @@ test('Shard.receive() refuses each waiting command exactly once when the disk is
   )
   settle()
   const refused = results.filter(({ error }) => error !== undefined)
-  assert.ok(refused.length > 0 && refused.length < 60, 'One segment was there, a second was not to be had')
+  assert.ok(refused.length > 0 && refused.length < 60, 'Only the writes that need a second segment are refused')
   for (const { error } of refused) {
     assert.equal(error?.code, 'DISK_FULL')
     assert.equal(error?.outcome, 'none')

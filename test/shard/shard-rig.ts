@@ -345,7 +345,7 @@ export class ShardRig {
   /** Runs turns until no request is pending. Fails if that takes too long. */
   settle(): void {
     for (let round = 0; this.front.pendingCount + this.replica.pendingCount > 0; round++) {
-      assert.ok(round < 2000, 'Every request is answered in the end')
+      assert.ok(round < 2000, 'Every request completes eventually')
       this.turn()
       if (round % 8 === 7) {
         this.options.clock.advance(100)
@@ -358,7 +358,7 @@ export class ShardRig {
   close(): void {
     this.settle()
     for (let round = 0; !this.shards.every((shard) => shard.isIdle); round++) {
-      assert.ok(round < 2000, 'A shard comes to rest')
+      assert.ok(round < 2000, 'The shard becomes idle')
       this.turn()
     }
     for (const shard of this.shards) {
@@ -393,7 +393,7 @@ export class ShardRig {
   ): Result<Answer> {
     const result = send(start)
     this.settle()
-    assert.equal(result.calls, 1, 'The callback comes once')
+    assert.equal(result.calls, 1, 'The callback runs once')
     return result
   }
 }
@@ -405,7 +405,7 @@ export function send<Answer>(
   const result: Result<Answer> = { error: undefined, answer: undefined, calls: 0 }
   start((error, answer) => {
     result.calls++
-    assert.equal(result.calls, 1, 'The callback comes once')
+    assert.equal(result.calls, 1, 'The callback runs once')
     assert.ok((error === undefined) !== (answer === undefined), 'Either an error or an answer')
     result.error = error
     result.answer = answer

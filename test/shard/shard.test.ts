@@ -63,7 +63,7 @@ test('Shard: readers see a synced write only after its sync, and replies keep co
   const late = sendPut(rig, 'late')
   rig.turn()
   assert.equal(late.calls, 0)
-  assert.equal(rig.shards[0]!.store.nextOrdinal, 5, 'It has been taken')
+  assert.equal(rig.shards[0]!.store.nextOrdinal, 5, 'The write was staged')
   while (results[0]!.calls === 0) {
     assert.ok(disk.step(random))
     rig.deliverReplies()
@@ -85,7 +85,7 @@ test('Shard: writes below sync are synced until the catalog has noted that such 
     rig.turn()
     assert.equal(first.answer?.receipt.durable, !unsyncedNoted)
     assert.equal(disk.calls.sync - sync, unsyncedNoted ? 0 : 1)
-    assert.equal(rig.shards[0]!.unsyncedNoted, true, 'It asked for the note')
+    assert.equal(rig.shards[0]!.unsyncedNoted, true, 'The shard asked to record that it has unsynced writes')
     assert.equal(rig.put(key, bytesOf('second'), { durability: 'os' }).answer?.receipt.durable, false)
     assert.equal(rig.put(key, bytesOf('third'), { durability: 'sync' }).answer?.receipt.durable, true)
   }
@@ -126,7 +126,7 @@ test('Shard: If-Match accepts only the current etag of a value that exists', () 
   assert.equal(rig.get(key).etag, second)
   const failed = rig.put(key, bytesOf('three'), { ifMatch: [first] })
   assert.equal(codeOf(failed), 'PRECONDITION_FAILED none')
-  assert.equal(failed.error!.extra?.['etag'], second, 'It says what is there')
+  assert.equal(failed.error!.extra?.['etag'], second, 'The error names the current ETag')
   assert.equal(codeOf(rig.put(key, bytesOf('three'), { ifMatch: [] })), 'PRECONDITION_FAILED none')
   assert.equal(codeOf(rig.put(key, bytesOf('three'), { ifMatch: ['nonsense'] })), 'PRECONDITION_FAILED none')
   const gone = rig.delete(key, { ifMatch: [second] }).answer!.etag!
@@ -174,10 +174,10 @@ test('Shard: a context with unknown writes of its own actor is refused, and requ
   const { rig } = openRig()
   assert.equal(codeOf(rig.put(key, bytesOf('value'), { context })), 'NOT_READY none')
   assert.equal(rig.actorIsStale, 1)
-  assert.equal(codeOf(rig.delete(key, { context })), 'NOT_READY none', 'Also where there is nothing to delete')
+  assert.equal(codeOf(rig.delete(key, { context })), 'NOT_READY none', 'A delete of a missing key is refused, too')
   assert.equal(rig.actorIsStale, 2)
   assert.deepEqual(textsOf(rig.get(key)), [])
-  assert.equal(rig.put(key, bytesOf('value')).error, undefined, 'Others go on')
+  assert.equal(rig.put(key, bytesOf('value')).error, undefined, 'Writes without a context still succeed')
 })
 
 test('Shard: deleting an absent key writes nothing', () => {
@@ -293,5 +293,5 @@ test('Shard: a write whose reply is lost times out with outcome unknown, but is 
   rig.options.clock.advance(1000)
   rig.tick()
   assert.equal(codeOf(lost), 'TIMEOUT unknown')
-  assert.deepEqual(textsOf(rig.get(key)), ['value'], 'It had been applied')
+  assert.deepEqual(textsOf(rig.get(key)), ['value'], 'The write was applied')
 })

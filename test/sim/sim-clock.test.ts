@@ -30,7 +30,7 @@ test('SimClock: jumps and drift of wall time do not affect monotonic time', () =
   clock.jumpEpoch(-5000)
   assert.deepEqual([clock.monotonicMs(), clock.epochMs()], [100, 995_100])
   clock.setRate(2)
-  assert.equal(clock.epochMs(), 995_100, 'A new rate moves nothing by itself')
+  assert.equal(clock.epochMs(), 995_100, 'Changing the rate does not change the time')
   clock.advance(50)
   assert.deepEqual([clock.monotonicMs(), clock.epochMs()], [150, 995_200])
   clock.jumpEpoch(10)

@@ -37,7 +37,7 @@ for (const completions of ['immediate', 'queued'] as const) {
 
 const bytesOf = (text: string): Uint8Array => new TextEncoder().encode(text)
 const textOf = (bytes: Uint8Array): string => new TextDecoder().decode(bytes)
-const fail = (): never => assert.fail('The callback never comes')
+const fail = (): never => assert.fail('The callback must not run')
 
 function write(file: DiskFile, text: string, at = 0): void {
   file.writeNow(bytesOf(text), 0, text.length, at)
@@ -510,13 +510,13 @@ test('capacity: a full disk fails with DISK_FULL, and preallocated files stay wr
     resultOf((done) => disk.create('more', 5 * sectorBytes, (error) => done(error))),
     'DISK_FULL',
   )
-  assert.equal(disk.usedBytes, 4 * sectorBytes, 'What did not fit was given back')
+  assert.equal(disk.usedBytes, 4 * sectorBytes, 'A failed write releases its space')
   const other = disk.createNow('other')
   assert.equal(
     codeOf(() => write(other, 'x'.repeat(4 * sectorBytes + 10))),
     'DISK_FULL',
   )
-  assert.equal(other.sizeNow(), 4 * sectorBytes, 'What fits is written')
+  assert.equal(other.sizeNow(), 4 * sectorBytes, 'A write that fits succeeds')
   write(made!, sectors('y', 'y', 'y', 'y'))
   assert.equal(
     codeOf(() => write(made!, 'z', 4 * sectorBytes)),
@@ -564,7 +564,7 @@ test('flipBit() and truncate() change what readers get and what a power cut leav
       .bytesOf('a')
       .subarray(700, 900)
       .every((byte) => byte === 0),
-    'Nothing of what was cut off comes back',
+    'Truncated bytes do not return',
   )
 })
 
@@ -590,7 +590,7 @@ test('snapshot() and restore() copy the whole state, including the page cache', 
   const first = outcomes()
   assert.deepEqual(outcomes(), first)
   assert.ok(new Set(first).size > 3)
-  assert.throws(() => write(file, 'x'), SimCrash, 'Files that were open before are dead')
+  assert.throws(() => write(file, 'x'), SimCrash, 'Handles from before the crash are invalid')
 })
 
 test('wipe() loses everything', () => {
@@ -684,7 +684,7 @@ test('a correct program loses no durable data when it crashes at any call', () =
         const known = { log: '', manifest: '' }
         assert.throws(() => runProgram(disk, known), SimCrash)
         assert.ok(disk.hasCrashed)
-        assert.throws(() => disk.listNow(''), SimCrash, 'A crashed disk serves nobody')
+        assert.throws(() => disk.listNow(''), SimCrash, 'A crashed disk refuses all calls')
         if (seed % 2 === 0) disk.crash(new SeededRandom(seed))
         else disk.kill(new SeededRandom(seed))
         assert.equal(disk.hasCrashed, false)

@@ -750,7 +750,7 @@ export class SimDisk implements Disk {
   #parent(action: string, path: string, mayMiss = false): { directory: DirectoryNode | undefined; name: string } {
     const names = namesOf(path)
     const name = names.pop()
-    assert.ok(name !== undefined, 'The root is no entry')
+    assert.ok(name !== undefined, 'The root has no directory entry')
     const directory = this.#lookup(action, names.join('/'))
     if (directory === undefined && mayMiss) return { directory, name }
     if (directory?.kind !== 'directory') throw ioError(action, path, directory === undefined ? 'ENOENT' : 'ENOTDIR')

@@ -19,7 +19,7 @@ test('SoakWitness: accepts only the last acknowledged write or a later one of un
   witness.unknown(1, undefined)
   assert.deepEqual([...witness.surelyLive(0)], [])
   assert.equal(witness.judge(1, at(3)), undefined)
-  assert.match(witness.judge(1, at(2))!, /instead of write 3/, 'What was shown stays')
+  assert.match(witness.judge(1, at(2))!, /instead of write 3/, 'A write that was read once must stay visible')
   witness.acknowledged(1, undefined)
   assert.match(witness.judge(1, at(3))!, /instead of write 0/, 'A deleted value that comes back is seen')
 })

@@ -37,7 +37,7 @@ test('Store: a value read as durable after a failed sync and a restart survives 
     const values = (key: string): string[] => last.get(bytesOf(key)).values.map(({ value }) => textOf(value))
     assert.deepEqual(values('early'), ['value'])
     for (let write = 0; write < 5; write++) assert.deepEqual(values(`later ${write}`), ['value'], `later ${write}`)
-    assert.deepEqual(values('key'), seen, 'What was served as durable stays')
+    assert.deepEqual(values('key'), seen, 'Values that were served as durable survive')
   }
 })
 

@@ -135,7 +135,7 @@ export class FaultRun {
       )
       this.#sent.push({ key, write, result })
       this.#settle()
-      assert.equal(write.status, 'acknowledged', `A whole disk takes every write: ${result.error?.message}`)
+      assert.equal(write.status, 'acknowledged', `A healthy disk accepts every write: ${result.error?.message}`)
     }
     this.stop()
   }
@@ -154,7 +154,7 @@ export class FaultRun {
   stop(): void {
     const rig = this.rig
     for (let round = 0; !rig.shards.every((shard) => shard.isIdle) && rig.failures.length === 0; round++) {
-      assert.ok(round < 3000, 'A shard comes to rest')
+      assert.ok(round < 3000, 'The shard becomes idle')
       this.#carry()
     }
     if (rig.failures.length > 0) return this.#restart()
@@ -212,7 +212,7 @@ export class FaultRun {
     this.#failedPath = undefined
     this.#planCrash()
     for (let attempt = 0; ; attempt++) {
-      assert.ok(attempt < 20, 'A node starts in the end')
+      assert.ok(attempt < 20, 'The node starts eventually')
       const { segmentBytes = 8192 } = this.options
       const rig = new ShardRig({
         disk: this.disk,
@@ -325,7 +325,7 @@ export class FaultRun {
 
   #settle(): void {
     for (let round = 0; this.rig.front.pendingCount > 0; round++) {
-      assert.ok(round < 3000, 'Every request is answered in the end')
+      assert.ok(round < 3000, 'Every request completes eventually')
       this.#carry()
       if (round % 8 === 7) this.tick()
     }

@@ -146,7 +146,7 @@ class HoldRun {
       return answer
     })
     for (let round = 0; answers.some(({ held }) => held === undefined); round++) {
-      assert.ok(round < 3000, 'A hold comes to stand')
+      assert.ok(round < 3000, 'The pin is granted')
       this.live(1)
       this.clock.advance(20)
       this.rig.tick()

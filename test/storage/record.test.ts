@@ -192,7 +192,7 @@ test('Record: flags and content type codes do not change, because they are store
   assert.equal(new Set(ContentTypes).size, ContentTypes.length)
   for (const [code, type] of ContentTypes.entries()) if (code !== 1) assert.equal(contentTypeCodeOf(type), code)
   assert.equal(contentTypeCodeOf('text/x-unknown'), 1)
-  assert.equal(contentTypeCodeOf('Text/Plain'), 1, 'Types come back as they were given')
+  assert.equal(contentTypeCodeOf('Text/Plain'), 1, 'A content type keeps its case')
 })
 
 test('Record: an unknown content type code decodes as the default type', () => {

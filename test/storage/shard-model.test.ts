@@ -231,7 +231,7 @@ class ModelRun {
       },
     )
     disk.drain(this.random)
-    assert.ok(outcome !== undefined, 'Dealing has ended')
+    assert.ok(outcome !== undefined, 'Resharding has ended')
     if (outcome.error !== undefined) throw outcome.error
     const ranges = Array.from({ length: shards }, (_, shard) => ({
       firstPartition: firstPartitionOfShard(shard, shards),
@@ -262,7 +262,7 @@ class ModelRun {
 
   settle(): void {
     for (let round = 0; this.rig.front.pendingCount > 0; round++) {
-      assert.ok(round < 3000, 'Every request is answered in the end')
+      assert.ok(round < 3000, 'Every request completes eventually')
       this.turn(true)
       if (round % 8 === 7) this.tick(20)
     }
@@ -434,7 +434,7 @@ class ModelRun {
     const result = send<ReadAnswer>((done) => this.rig.coordinator.get(bucketOf(), name, {}, done))
     assert.ok(result.calls === 1 || this.options.hasTables === true, 'A read of memory is answered at once')
     for (let round = 0; result.calls === 0; round++) {
-      assert.ok(round < 3000, 'Every read is answered in the end')
+      assert.ok(round < 3000, 'Every read completes eventually')
       this.turn(true)
       if (round % 8 === 7) this.tick(20)
     }
@@ -479,7 +479,7 @@ class ModelRun {
   stop(): void {
     this.settle()
     for (let round = 0; !this.rig.shards.every((shard) => shard.isIdle); round++) {
-      assert.ok(round < 3000, 'A shard comes to rest')
+      assert.ok(round < 3000, 'The shard becomes idle')
       this.turn(true)
     }
     for (const shard of this.rig.shards) {

@@ -55,7 +55,7 @@ test('Store.actorIndex() logs an actor again if the group that defined it was dr
     [1, 2],
     [7, 8],
   ])
-  assert.notEqual(next.store.actor, foreign, 'The actor of the next run is another one')
+  assert.notEqual(next.store.actor, foreign, 'The next run has a new actor')
 })
 
 test('Store.changeActor() works with a full log, and the next record uses the new actor', () => {
@@ -79,7 +79,7 @@ test('Store.changeActor() works with a full log, and the next record uses the ne
   const idOf = (key: string): number => next.store.actors.lowOf(next.get(key)!.versions[0]!.actor)
   assert.equal(idOf('old'), 1)
   assert.equal(idOf('new'), 9)
-  assert.equal(next.store.nextCounter(next.partitionOf('new')), 2, 'It goes on where it stopped')
+  assert.equal(next.store.nextCounter(next.partitionOf('new')), 2, 'The counter continues after the restart')
 })
 
 test('LogActors reserves entries for actors of this node when others fill the table', () => {

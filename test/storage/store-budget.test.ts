@@ -50,7 +50,7 @@ function put(rig: ShardRig, key: string, text: string): Refusal {
     if (error === undefined) return undefined
     assert.equal(error.outcome, 'none', error.message)
     if (error.code !== 'OVERLOADED') return { code: error.code, outcome: error.outcome }
-    assert.ok(attempt < 200, 'What is overloaded recovers')
+    assert.ok(attempt < 200, 'An overloaded store recovers')
     tick(rig)
   }
 }
@@ -59,13 +59,13 @@ function put(rig: ShardRig, key: string, text: string): Refusal {
 function fill(rig: ShardRig, bytes: number): Map<string, string> {
   const held = new Map<string, string>()
   for (let index = 0; ; index++) {
-    assert.ok(index < 10_000, 'A budget ends')
+    assert.ok(index < 10_000, 'The memory budget fills up')
     const key = `{one}${index}`
     const text = `${index} ${'v'.repeat(bytes)}`
     const refusal = put(rig, key, text)
     if (refusal !== undefined) {
       assert.deepEqual(refusal, { code: 'STORE_FULL', outcome: 'none' })
-      assert.equal(textAt(rig, key), undefined, 'What was refused is not there')
+      assert.equal(textAt(rig, key), undefined, 'The refused write is not stored')
       return held
     }
     held.set(key, text)
@@ -83,7 +83,7 @@ test('Store: at its memory budget it refuses growth, serves reads and stays with
     const held = fill(rig, bytes)
     const { store } = rig.shards[0]!
     const records = [...held].reduce((sum, [key, text]) => sum + 24 + key.length + text.length, 0)
-    assert.ok(records > budgetBytes * 0.35, `Most of the budget is of use: ${records} of ${budgetBytes} bytes`)
+    assert.ok(records > budgetBytes * 0.35, `Records use too little of the budget: ${records} of ${budgetBytes} bytes`)
     assertHolds(rig, held)
     for (let round = 0; round < 30; round++) {
       assert.equal(put(rig, `{one}new ${round}`, 'v'.repeat(bytes))?.code, 'STORE_FULL')
@@ -205,7 +205,7 @@ test('Store: random writes near the memory budget never block the store or lose 
         const key = `{one}${random.below(120)}`
         if (random.chance(1, refused > 0 ? 3 : 10)) {
           const { error } = rig.delete(bytesOf(key))
-          assert.equal(error, undefined, `A delete always finds room: ${error?.message}`)
+          assert.equal(error, undefined, `A delete is always admitted: ${error?.message}`)
           held.delete(key)
         } else {
           const text = `${write} ${'v'.repeat(random.below(sizeMax))}`

@@ -26,7 +26,7 @@ for (const segmentsThatFit of [6, 9, 14]) {
     const held = new Set<string>()
     let refusal: string | undefined
     for (let index = 0; refusal === undefined; index++) {
-      assert.ok(index < 5000, 'A disk ends')
+      assert.ok(index < 5000, 'The disk fills up')
       const { error } = rig.put(bytesOf(`{one}key ${index}`), bytesOf(value))
       if (error === undefined) held.add(`{one}key ${index}`)
       else if (error.code === 'OVERLOADED') pass(rig)

@@ -84,7 +84,7 @@ for (const [name, mode] of Object.entries(modes)) {
               run.powerCut()
               run.goOn()
             })
-            assert.equal(run.tally.shardsFailed, 0, 'Want of space is not final')
+            assert.equal(run.tally.shardsFailed, 0, 'A full disk does not fail the shard')
             add(sum, run)
           }
         }
@@ -105,7 +105,7 @@ for (const [name, mode] of Object.entries(modes)) {
           run.readAll()
           run.goOn()
         })
-        assert.equal(run.tally.shardsFailed, 0, 'Want of space is not final')
+        assert.equal(run.tally.shardsFailed, 0, 'A full disk does not fail the shard')
         add(sum, run)
       }
     }

@@ -25,7 +25,7 @@ function put(rig: StoreRig, key: string, version: number, sync: boolean, bytes =
   const ordinal = rig.put(key, bytesOf(`${version}:${'x'.repeat(bytes)}`), { sync })
   assert.equal(typeof ordinal, 'number', `Version ${version} of ${key} is staged`)
   rig.store.flush()
-  assert.equal(rig.published, (ordinal as number) + 1, 'It is visible at once')
+  assert.equal(rig.published, (ordinal as number) + 1, 'The record is published at once')
 }
 
 const versionOf = (rig: StoreRig, key: string): number => Number(rig.value(key)?.split(':')[0] ?? -1)
@@ -215,7 +215,7 @@ test('Store: a log opens after a power cut tears the first groups in a reused se
   let cuts = 0
   let unmarked = 0
   for (let taken = 0; taken < 6; ) {
-    assert.ok(version < 2000, 'Retired files are taken anew')
+    assert.ok(version < 2000, 'Retired files are reused')
     if (version % 5 === 0) {
       const { segments } = rig.store.recycler
       rig.store.step(0, 1)

@@ -50,7 +50,7 @@ function testHistories(context: TestContext, kinds: readonly Operation[0][], has
   )
   context.diagnostic(`${commands} commands, ${collected} keys collected`)
   assert.ok(commands >= runs * 40, 'runs are long enough to mean something')
-  if (hasClocks) assert.ok(collected >= runs, 'deleted keys are forgotten while writes go on')
+  if (hasClocks) assert.ok(collected >= runs, 'tombstones are purged while writes continue')
 }
 
 test('Causal histories: version sets show exactly the maximal writes seen, and converge', (context) => {

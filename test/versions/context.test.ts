@@ -187,7 +187,7 @@ test('decodeContext() refuses the token of another key, bucket, partition or clu
   assert.equal(decodedAs(token, { partition: 1022 }), 'partition')
   assert.equal(decodedAs(token, { hash: other }), 'code')
   const swapped = { bucketId: 0x65737508, key: key.subarray(3) }
-  assert.equal(decodedAs(token, swapped), 'code', 'bucket id and key are told apart')
+  assert.equal(decodedAs(token, swapped), 'code', 'the signature separates bucket id and key')
 })
 
 test('decodeContext() rejects truncated, extended and bit-flipped tokens', () => {

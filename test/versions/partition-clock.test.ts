@@ -140,7 +140,7 @@ test('PartitionClock.add() rejects a dot too far above the base until the base c
   const clock = new PartitionClock()
   assert.equal(clock.add(0, dotsAheadMax + 1), false)
   assert.equal(clock.covers(0, dotsAheadMax + 1), false)
-  assert.equal(clock.isEmpty, true, 'a refused dot leaves nothing')
+  assert.equal(clock.isEmpty, true, 'a refused dot is not recorded')
   assert.equal(clock.add(0, dotsAheadMax), true)
   assert.equal(clock.covers(0, dotsAheadMax), true)
   assert.equal(clock.add(0, 1), true)

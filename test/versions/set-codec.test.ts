@@ -83,7 +83,7 @@ test('decodeSet() never throws on damaged bytes and accepts only the canonical f
         return known.get(name)!
       })
       if (typeof found === 'string') {
-        assert.equal(ids.length, 0, 'Bytes that are no set leave no trace')
+        assert.equal(ids.length, 0, 'Malformed bytes register no actors')
         return
       }
       assert.deepEqual(encodeSet(found, { lowOf: (index) => ids[index]![0], highOf: (index) => ids[index]![1] }), bytes)

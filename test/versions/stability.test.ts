@@ -43,7 +43,11 @@ test('stableOf() returns the lowest base per actor and omits actors unknown to a
     { actor: 0, counter: 5 },
     { actor: 1, counter: 2 },
   ])
-  assert.equal(stableOf([first, second], graceMs).expiredBeforeMs, 720_000, 'The slowest clock tells, less the grace')
+  assert.equal(
+    stableOf([first, second], graceMs).expiredBeforeMs,
+    720_000,
+    'The slowest clock decides, minus the grace period',
+  )
   assert.deepEqual(stableOf([], graceMs), nothingStable)
 })
 
@@ -56,7 +60,7 @@ test('joinStable() is commutative and idempotent, and never goes back', () => {
         assert.ok(joined.expiredBeforeMs >= each.expiredBeforeMs)
       }
       assert.deepEqual(joinStable(b, a), joined)
-      assert.equal(joinStable(joined, a), joined, 'the same object where nothing is new')
+      assert.equal(joinStable(joined, a), joined, 'the same object is returned if nothing changes')
     }),
   )
 })

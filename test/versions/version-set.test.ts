@@ -81,7 +81,7 @@ test('joinVectors() is the least vector that descends both', () => {
       const descendsByDefinition = b.every((entry) => covers(a, entry.actor, entry.counter))
       assert.equal(descends(a, b), descendsByDefinition)
       assert.ok(descends(joined, a) && descends(joined, b))
-      if (descendsByDefinition) assert.equal(joined, a, 'nothing is copied where nothing is new')
+      if (descendsByDefinition) assert.equal(joined, a, 'nothing is copied if nothing changes')
     }),
   )
 })
@@ -134,7 +134,7 @@ test('sync() returns its first argument, not a copy, if the second adds nothing'
   assert.equal(sync(now, emptyVersionSet), now)
   assert.notEqual(sync(old, now), old)
   const wider = { versions: now.versions, vector: vectorOf([0, 1], [1, 1], [2, 1]) }
-  assert.deepEqual(sync(now, wider).vector, wider.vector, 'a wider past alone is news')
+  assert.deepEqual(sync(now, wider).vector, wider.vector, 'a larger vector alone is a change')
 })
 
 test('sync() keeps the tombstone if one side has already expired the version', () => {
@@ -172,7 +172,7 @@ test('liveVersions() excludes tombstones and versions that expire at the given m
   assert.equal(isLive(set.versions[2]!, 999), true)
   assert.equal(isLive(set.versions[2]!, 1000), false)
   const simple = update(emptyVersionSet, undefined, versionOf(0, 1))
-  assert.equal(liveVersions(simple, 1e15), simple.versions, 'nothing is copied where all are live')
+  assert.equal(liveVersions(simple, 1e15), simple.versions, 'nothing is copied if all versions are live')
 })
 
 test('hasLiveOthers() returns true only if the write has a live sibling', () => {

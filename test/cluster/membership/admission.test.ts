@@ -166,7 +166,7 @@ test('Admission: a node that has voted joins no other cluster for a while', () =
   waiting.welcome('b', 'other')
   assert.deepEqual(waiting.admitted, ['b'])
   waiting.welcome('c', 'a')
-  assert.deepEqual(waiting.admitted, ['b', 'c'], 'c is late: it may lack what the others have written')
+  assert.deepEqual(waiting.admitted, ['b', 'c'], 'c came late, so it may lack writes of the others')
 })
 
 test('Admission: only one of two concurrent founders succeeds', () => {
@@ -195,7 +195,7 @@ test('Admission: a founder that was paused for too long while it counted votes f
     waiting.down.add('c:1')
     const said: (string | undefined)[] = []
     waiting.nodes.get('a:1')!.claim(0, (error) => said.push(error?.message))
-    assert.deepEqual(said, [], 'It waits for the third node')
+    assert.deepEqual(said, [], 'The founders wait for the third node')
     waiting.tick(countedMs)
     assert.equal(said.length, 1)
     assert.equal(said[0] === undefined, isFounded, said[0])

@@ -33,12 +33,15 @@ for (const count of [2, 3, 5, 30]) {
       const victim = sim.members[1 + sim.random.below(count - 1)]!
       sim.crash(victim)
       const tookMs = sim.runUntil(() => sim.allSee(victim.nodeId, ['dead']), 200 * seconds)
-      assert.ok(tookMs !== undefined, `It is found (seed ${seed})`)
+      assert.ok(tookMs !== undefined, `The failure is detected (seed ${seed})`)
       for (const { nodeId, state } of sim.observations) {
-        if (nodeId !== victim.nodeId) assert.equal(state, 'alive', `Nobody else is suspected (seed ${seed})`)
+        if (nodeId !== victim.nodeId) assert.equal(state, 'alive', `No other member is suspected (seed ${seed})`)
       }
       sim.restart(victim)
-      assert.ok(sim.runUntil(() => sim.hasConverged(), 60 * seconds) !== undefined, `It is back (seed ${seed})`)
+      assert.ok(
+        sim.runUntil(() => sim.hasConverged(), 60 * seconds) !== undefined,
+        `All members see the returned node as alive (seed ${seed})`,
+      )
       if (run === 0) t.diagnostic(`down for all after ${tookMs} ms`)
     }
   })
@@ -64,9 +67,9 @@ test('Membership: a member that stalls repeatedly marks no other member dead, an
     sim.run(10 * seconds)
   }
   const wronged = sim.observations.filter(({ nodeId, state }) => nodeId !== slow.nodeId && state === 'dead')
-  assert.deepEqual(wronged, [], 'Nobody else is taken for dead')
+  assert.deepEqual(wronged, [], 'No healthy member is declared dead')
   const own = sim.observations.filter(({ observer, state }) => observer === slow.nodeId && state === 'dead')
-  assert.deepEqual(own, [], 'It convicts nobody itself')
+  assert.deepEqual(own, [], 'The slow node declares no member dead')
   t.diagnostic(
     `suspected ${new Set(sim.observations.filter(({ state }) => state === 'suspect').map(({ atMs }) => Math.floor(atMs / 10_000))).size} times in 20 stalls`,
   )
@@ -215,7 +218,11 @@ test('Membership: the time of a pause does not count towards the timeout of a su
   first!.stalledUntilMs = sim.nowMs + 60 * seconds
   sim.members[2]!.stalledUntilMs = first!.stalledUntilMs
   sim.run(60.05 * seconds)
-  assert.equal(first!.membership.member(second!.nodeId)!.state, 'suspect', 'The pause counts for nothing')
+  assert.equal(
+    first!.membership.member(second!.nodeId)!.state,
+    'suspect',
+    'A pause of this node does not count against a suspect',
+  )
   sim.run(30 * seconds)
   assert.equal(first!.membership.member(second!.nodeId)!.state, 'dead')
 })

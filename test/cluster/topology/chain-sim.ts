@@ -142,7 +142,7 @@ export class ChainSim {
         this.book.adopted(node.nodeId, topology)
         const isStored =
           node.durable.topology !== undefined && digestOfBytes(node.durable.topology) === digestOf(topology)
-        assert.ok(isStored, `${node.nodeId} goes by epoch ${topology.epoch} before it is stored`)
+        assert.ok(isStored, `${node.nodeId} uses epoch ${topology.epoch} before it is stored`)
       },
       forked: () => this.forks++,
     })
@@ -229,7 +229,7 @@ export class ChainSim {
       (before) => putBucket(before, name, { n: 1 }),
       (outcome) => {
         assert.equal(this.marks.get(name), undefined, `${name} is answered twice`)
-        assert.equal(node.life, life, 'Nobody answers who is gone')
+        assert.equal(node.life, life, 'A node responded after its crash')
         this.marks.set(name, outcome)
       },
     )
@@ -256,7 +256,7 @@ export class ChainSim {
 
   /** Checks that the marks match their outcomes, and that every node is on the decided chain. */
   checkEnd(): void {
-    assert.equal(this.forks, 0, 'Nobody sees another topology of the same epoch')
+    assert.equal(this.forks, 0, 'A node saw two topologies with the same epoch')
     this.book.checkMarks(this.marks)
     for (const { nodeId, chain } of this.nodes) {
       const { topology } = chain
@@ -330,7 +330,7 @@ export class ChainSim {
     if (told === undefined) return
     const stored = vote!.state.accepted?.ballot
     const isAccepted = stored !== undefined && compareBallots(stored, told) >= 0
-    assert.ok(isAccepted, `${nodeId} says what it accepted for ${epoch} before it is stored`)
+    assert.ok(isAccepted, `${nodeId} reports its accepted value for ${epoch} before it is stored`)
   }
 
   #save(node: SimNode, rows: ChainRows, done: Save['done']): void {
@@ -360,7 +360,7 @@ export class ChainSim {
     if (rows.vote === undefined) return
     this.book.voted(node.nodeId, acceptor, rows.vote)
     const has = decodeTopology(node.durable.topology!)!.epoch
-    assert.ok(has >= decodeVote(rows.vote)!.epoch - 1, `${node.nodeId} votes on what comes after an epoch it has not`)
+    assert.ok(has >= decodeVote(rows.vote)!.epoch - 1, `${node.nodeId} votes without having stored the previous epoch`)
   }
 }
 
@@ -404,7 +404,7 @@ export class EpochBook {
     const key = `${epoch} ${counter} ${proposer}`
     const digest = digestOfBytes(value)
     const known = this.#proposals.get(key)
-    assert.ok(known === undefined || known === digest, `Ballot ${key} stands for two values`)
+    assert.ok(known === undefined || known === digest, `Ballot ${key} has two values`)
     this.#proposals.set(key, digest)
   }
 
@@ -412,8 +412,12 @@ export class EpochBook {
   adopted(nodeId: string, topology: Topology): void {
     if (this.isForced && !this.epochs.has(topology.epoch)) this.#note(topology, digestOf(topology))
     const known = this.#digests.get(topology.epoch)
-    assert.ok(known !== undefined, `${nodeId} goes by epoch ${topology.epoch}, which no quorum has decided`)
-    assert.equal(digestOf(topology), known, `${nodeId} goes by another epoch ${topology.epoch} than was decided`)
+    assert.ok(known !== undefined, `${nodeId} uses epoch ${topology.epoch}, which no quorum has decided`)
+    assert.equal(
+      digestOf(topology),
+      known,
+      `${nodeId} uses a topology for epoch ${topology.epoch} that was not decided`,
+    )
   }
 
   #decided(topology: Topology, digest: string): void {

@@ -46,9 +46,9 @@ function growAndShrink(sim: ChainSim): void {
       return isAtRest(sim.book.latest) && ids.join() === members.join()
     }
     const ask = (node: SimNode): void => sim.change(node, (before) => changeMembers(before, [apply]))
-    assert.ok(drive(sim, isThere, ask), `There are ${members.length} members at last`)
+    assert.ok(drive(sim, isThere, ask), `The cluster reaches ${members.length} members`)
   }
-  assert.ok(sim.runUntil(() => sim.isConverged, 30 * seconds) !== undefined, 'All have the end of the chain')
+  assert.ok(sim.runUntil(() => sim.isConverged, 30 * seconds) !== undefined, 'All nodes have the latest topology')
   sim.checkEnd()
 }
 
@@ -157,9 +157,9 @@ function heal(sim: ChainSim): void {
   sim.beforeHappening = () => {}
   for (const node of sim.nodes) if (!node.isUp) sim.restart(node)
   const haveChain = (): boolean => sim.nodes.every(({ chain }) => chain.topology !== undefined)
-  assert.ok(sim.runUntil(haveChain, 10 * seconds) !== undefined, 'All have a chain')
+  assert.ok(sim.runUntil(haveChain, 10 * seconds) !== undefined, 'All nodes have a topology')
   const isQuiet = (): boolean => sim.nodes.every(({ chain }) => chain.changesPending === 0)
-  assert.ok(sim.runUntil(isQuiet, 40 * seconds) !== undefined, 'No change waits')
+  assert.ok(sim.runUntil(isQuiet, 40 * seconds) !== undefined, 'No change is pending')
   // The next change completes a change that a majority accepted without any node learning of it.
   const last = sim.nodes.map((node) => sim.mark(node))
   const areDecided = (): boolean => {
@@ -169,8 +169,8 @@ function heal(sim: ChainSim): void {
     }
     return last.every((name) => sim.marks.get(name)?.type === 'decided')
   }
-  assert.ok(sim.runUntil(areDecided, 10 * seconds) !== undefined, 'Everybody can change the cluster again')
-  assert.ok(sim.runUntil(() => sim.isConverged, 10 * seconds) !== undefined, 'All hear of it')
+  assert.ok(sim.runUntil(areDecided, 10 * seconds) !== undefined, 'Every node can change the cluster again')
+  assert.ok(sim.runUntil(() => sim.isConverged, 10 * seconds) !== undefined, 'All nodes learn the new topology')
 }
 
 test('Chain: nodes agree on every epoch and apply changes once, despite faults and crashes', (t) => {
@@ -243,7 +243,10 @@ test('Chain: a node that cannot learn the fate of its change reports unknown and
   const answer = sim.marks.get(name)
   assert.ok(answer?.type === 'failed' && answer.error.outcome === 'unknown')
   heal(sim)
-  assert.ok(!sim.book.latest.buckets.some((bucket) => bucket.name === name), 'What was forced goes on from before it')
+  assert.ok(
+    !sim.book.latest.buckets.some((bucket) => bucket.name === name),
+    'The forced topology does not contain the discarded change',
+  )
 })
 
 test('Chain: a forced epoch removes a voter and discards what that voter decided alone', () => {
@@ -351,8 +354,8 @@ function forgotten(lose: (sim: ChainSim, voter: SimNode) => void): void {
   const { epoch } = sim.book.latest
   const other = sim.mark(third)
   sim.run(10 * seconds)
-  assert.equal(sim.marks.get(other), undefined, 'Whoever has forgotten helps to decide nothing')
-  assert.equal(second.chain.topology!.epoch, epoch - 1, 'It has heard of the epoch that names it')
+  assert.equal(sim.marks.get(other), undefined, 'A voter that lost its state does not count for a majority')
+  assert.equal(second.chain.topology!.epoch, epoch - 1, 'The node has the epoch before the one that admits it')
   assert.equal(sim.book.latest.epoch, epoch)
   sim.reaches = () => true
   assert.ok(sim.runUntil(() => sim.marks.get(other)?.type === 'decided', 20 * seconds) !== undefined)
@@ -360,7 +363,7 @@ function forgotten(lose: (sim: ChainSim, voter: SimNode) => void): void {
   // The second votes again, also without the first.
   const isNamed = (): boolean =>
     sim.book.latest.members.some(({ acceptor }) => acceptor === second.chain.acceptor) && sim.isConverged
-  assert.ok(sim.runUntil(isNamed, 20 * seconds) !== undefined, 'It has itself named')
+  assert.ok(sim.runUntil(isNamed, 20 * seconds) !== undefined, 'The node regains its vote')
   assert.ok(sim.book.latest.voters.includes(second.nodeId))
   sim.crash(first)
   const without = sim.mark(third)
@@ -536,7 +539,11 @@ test('Chain: a fork of the chain is detected, and both sides adopt the later epo
     (before) => putBucket(before, 'later', {}),
     () => {},
   )
-  assert.notEqual(chains[1]!.digest, chains[0]!.digest, 'What has changed since is of no use to it')
+  assert.notEqual(
+    chains[1]!.digest,
+    chains[0]!.digest,
+    'The node gets the whole topology, since a delta does not apply',
+  )
   chains[1]!.tick(10_000)
   assert.equal(chains[1]!.digest, chains[0]!.digest)
 })

@@ -59,7 +59,7 @@ test('planOf() counts the replicas that will move', () => {
     [idOf(5)],
   )
   assert.equal(planned(before, []).replicasToMove, 0)
-  assert.equal(planned(after, []).replicasToMove, plan.replicasToMove, 'What is planned already')
+  assert.equal(planned(after, []).replicasToMove, plan.replicasToMove, 'Moves that are already planned are counted')
   assert.ok(isRefusal(planOf(before, [leave(6)], isUp)))
 })
 
@@ -69,18 +69,18 @@ test('planOf() reports the risks of a change', () => {
   assert.deepEqual(risksOf(planned(four, [leave(1), leave(3)])), ['TOO_FEW_NODES', 'FEWER_ZONES'])
   assert.deepEqual(risksOf(planned(clusterOf(3), [leave(1)])), ['TOO_FEW_NODES'])
   const joining = stepped(clusterOf(2), (topology) => changeMembers(topology, [joinOf(2)]))
-  assert.deepEqual(risksOf(planned(joining, [leave(2)])), [], 'A join that is taken back')
+  assert.deepEqual(risksOf(planned(joining, [leave(2)])), [], 'Cancelling a join is no risk')
   const isAlive = (nodeId: string): boolean => nodeId !== idOf(2)
   const plan = planned(four, [leave(1)], isAlive)
   assert.deepEqual(risksOf(plan), ['NODE_DOWN', 'MOVES_BLOCKED'])
   assert.match(plan.risks[0]!.why, new RegExp(idOf(2)))
-  assert.deepEqual(risksOf(planned(four, [leave(2)], isAlive)), [], 'Who is down and leaves is no risk')
+  assert.deepEqual(risksOf(planned(four, [leave(2)], isAlive)), [], 'Removing a node that is down is no risk')
   const without = (nodeId: string): boolean => nodeId !== idOf(1) && nodeId !== idOf(2)
   assert.deepEqual(risksOf(planned(four, [leave(2)], without)), ['NODE_DOWN', 'MOVES_BLOCKED'])
   assert.deepEqual(
     risksOf(planned(created(), [joinOf(1)], (nodeId) => nodeId === idOf(0))),
     [],
-    'Nobody has met it yet',
+    'The joining node was never seen alive',
   )
 })
 
@@ -120,7 +120,11 @@ test('Staging: changes of one node are merged, and changes without effect are dr
   const before = clusterOf(3)
   const adjust = (part: object): StageableChange => ({ type: 'adjust', nodeId: idOf(1), ...part })
   const both = staged(before, adjust({ weight: 2 }), leave(2), adjust({ zone: 'b' }))
-  assert.deepEqual(both.staged[0], { type: 'adjust', nodeId: idOf(1), weight: 2, zone: 'b' }, 'The two are one')
+  assert.deepEqual(
+    both.staged[0],
+    { type: 'adjust', nodeId: idOf(1), weight: 2, zone: 'b' },
+    'Two adjustments of one node are combined',
+  )
   const back = staged(both, adjust({ weight: 1, zone: '' }))
   assert.deepEqual(
     back.staged.map(({ type }) => type),

@@ -78,7 +78,7 @@ test('EpochSync: a change waits briefly for a silent member, not for a dead one,
 test('EpochSync: a member catches up after a start, a pause and a cut', () => {
   const { state, a, c, pass, change } = cluster()
   const catchesUp = (): void => {
-    assert.ok(c.sync.isCatchingUp(state.nowMs), 'It notices before its next tick')
+    assert.ok(c.sync.isCatchingUp(state.nowMs), 'The node notices the pause before its next tick')
     pass(100)
     assert.ok(c.sync.isCatchingUp(state.nowMs) && c.sync.currentUntilMs < state.nowMs)
     assert.equal(c.noted, a.epoch)
@@ -100,7 +100,10 @@ test('EpochSync: a member catches up after a start, a pause and a cut', () => {
   state.down.add('c')
   change()
   pass(waitMs)
-  assert.ok(!c.sync.isCatchingUp(state.nowMs) && c.sync.currentUntilMs < state.nowMs, 'It serves, but is unsure')
+  assert.ok(
+    !c.sync.isCatchingUp(state.nowMs) && c.sync.currentUntilMs < state.nowMs,
+    'The node serves, but has not confirmed its epoch',
+  )
   state.cut.clear()
   state.down.clear()
   catchesUp()

@@ -48,7 +48,11 @@ test('waitsOf() lists an unreachable node only if the move needs it', () => {
     (nodeId: string): boolean =>
       !nodes.map(idOf).includes(nodeId)
   assert.deepEqual(waitsOf(streaming, told, without(3)), [{ nodeId: idOf(3), reason: 'silent' }])
-  assert.deepEqual(waitsOf(streaming, told, without(1)), [], 'The others are a majority')
+  assert.deepEqual(
+    waitsOf(streaming, told, without(1)),
+    [],
+    'The move does not wait, since the other replicas are a majority',
+  )
   assert.equal(waitsOf(streaming, told, without(1, 2)).length, 2)
 })
 
@@ -58,7 +62,7 @@ test('blockedMovesOf() lists the down nodes that block moves, and suggests a rem
     (...nodes: number[]) =>
     (nodeId: string): boolean =>
       !nodes.map(idOf).includes(nodeId)
-  assert.equal(blockedMovesOf(leaving, without(1)), undefined, 'The others have all that it had')
+  assert.equal(blockedMovesOf(leaving, without(1)), undefined, 'The other replicas have all data of the leaving node')
   const blocked = blockedMovesOf(leaving, without(1, 2))
   assert.deepEqual(blocked?.nodes, [idOf(1), idOf(2)])
   assert.ok(blocked.partitions > 0 && blocked.partitions <= movesLeft(leaving))
@@ -66,7 +70,7 @@ test('blockedMovesOf() lists the down nodes that block moves, and suggests a rem
     blocked.why,
     new RegExp(`${idOf(1)} and ${idOf(2)} are down.*start them, or .*cluster remove NODE --force`),
   )
-  assert.equal(blockedMovesOf(clusterOf(4), without(1, 2)), undefined, 'Nothing is to move')
+  assert.equal(blockedMovesOf(clusterOf(4), without(1, 2)), undefined, 'A cluster without moves is not blocked')
 })
 
 test('MoveWatch tracks the progress of moves since they were planned', () => {
@@ -120,11 +124,15 @@ test('missingOf() lists an unreachable node only if a moving bucket has no major
   const planned = moving('stable')
   assert.deepEqual(missingOf(planned, [3], without('c')), [])
   assert.deepEqual(missingOf(planned, [3], without('b', 'c')), ['b', 'c'])
-  assert.deepEqual(missingOf(planned, [3], without('d')), ['d'], 'It has to catch up')
+  assert.deepEqual(missingOf(planned, [3], without('d')), ['d'], 'The move needs the new replica')
   assert.deepEqual(missingOf(planned, [1, 2, 3], without('a')), [], 'The first two stay as they are')
   const swapped: PartitionState = { ...planned, new: ['b', 'a', 'c'] }
-  assert.deepEqual(missingOf(swapped, [2, 3], without('a', 'b')), [], 'Another order moves nothing')
+  assert.deepEqual(missingOf(swapped, [2, 3], without('a', 'b')), [], 'Reordering replicas moves no data')
   assert.deepEqual(missingOf(swapped, [1, 3], without('a')), ['a'])
   assert.deepEqual(missingOf({ ...swapped, stage: 'writeBothReadNew' }, [1, 3], without('a')), ['a'])
-  assert.deepEqual(missingOf({ ...swapped, stage: 'cleanUp' }, [1, 3], without('a')), [], 'It is read no more')
+  assert.deepEqual(
+    missingOf({ ...swapped, stage: 'cleanUp' }, [1, 3], without('a')),
+    [],
+    'The old replica is no longer read',
+  )
 })

@@ -80,7 +80,7 @@ function run(
   flights.length = 0
   for (const [name, proposer] of proposers) {
     for (let tries = 0; !proposer.isDecided; tries++) {
-      assert.ok(tries < 4, `${name} comes to a decision (seed ${seed})`)
+      assert.ok(tries < 4, `${name} reaches a decision (seed ${seed})`)
       send(name, proposer.begin())
       while (flights.length > 0) deliver(false)
     }

@@ -93,7 +93,7 @@ test('place(): replicas are distinct, spread over zones, and independent of memb
     const placement = place(own, copies)
     assert.equal(problemOf(own, copies, placement), undefined)
     assert.deepEqual(place([...own].reverse(), copies), placement)
-    assert.deepEqual(place(own, copies, placement), placement, 'Where nothing changes, nothing moves')
+    assert.deepEqual(place(own, copies, placement), placement, 'The same members keep the same placement')
   })
   fc.assert(property, { numRuns: Math.ceil(60 * scale) })
 })

@@ -195,7 +195,7 @@ fuzz('a delta makes the topology that it names, or is refused', () => {
     look: (input) => {
       const after = applyDelta(before, digest, input)
       if (after === undefined) return false
-      assert.ok(digests.has(digestOf(after)), 'A delta is accepted that was never given out')
+      assert.ok(digests.has(digestOf(after)), 'A forged delta was accepted')
       return true
     },
   }

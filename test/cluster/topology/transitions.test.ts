@@ -114,7 +114,7 @@ test('Topology: joins and leaves during a move are planned after it', () => {
     const moving = movingAt(changed(clusterOf(3, 64), joinOf(3)), stage)
     const later = changed(moving, joinOf(4), leaveOf(0))
     assert.ok(later.isPlanDue)
-    assert.deepEqual(later.partitions, moving.partitions, 'What moves goes on as it began')
+    assert.deepEqual(later.partitions, moving.partitions, 'Moves under way are not changed')
     assert.equal(codeOf(finish(later)), 'MOVES_LEFT')
     const end = settled(later)
     assert.ok(isAtRest(end))
@@ -167,7 +167,7 @@ test('Topology: moves can be aborted only before the new replicas are read', () 
     const back = stepped(moving, (topology) => abortMoves(topology, batch))
     assert.equal(stageOfMoves(back), 'stable')
     assert.deepEqual(listsOf(back), listsOf(before))
-    assert.ok(movesLeft(back) > 0, 'What was planned still is')
+    assert.ok(movesLeft(back) > 0, 'Planned moves remain')
     const end = settled(changed(back, leaveOf(3)))
     assert.deepEqual(listsOf(end), listsOf(before))
     assert.deepEqual(idsOf(end), idsOf(before))
@@ -195,20 +195,24 @@ test('Topology: a batch has the requested number of partitions, up to a limit', 
   assert.equal(begun.partitions.filter(({ stage }) => stage !== 'stable').length, Limits.movingPartitionsMax)
   const few = stepped(many, (before) => beginMoves(before, 3))
   assert.equal(few.partitions.filter(({ stage }) => stage !== 'stable').length, 3)
-  assert.equal(few.partitions.filter((each) => !isSettled(each)).length, 2048, 'The others stay planned')
+  assert.equal(few.partitions.filter((each) => !isSettled(each)).length, 2048, 'The other moves remain planned')
 })
 
 test('Topology: the dead half of a two-node cluster is removed only by force', () => {
   const two = clusterOf(2)
   assert.equal(codeOf(changeMembers(two, [leaveOf(1, true)])), 'FORCE_NEEDED')
-  assert.equal(codeOf(changeMembers(two, [leaveOf(1)])), 'accepted', 'Alive, it hands over what it has')
+  assert.equal(
+    codeOf(changeMembers(two, [leaveOf(1)])),
+    'accepted',
+    'A live node may leave, since it hands off its data',
+  )
   for (const node of [0, 1]) {
     const one = stepped(two, (before) => forceRemove(before, idOf(node)))
     assert.ok(isAtRest(one))
     assert.deepEqual(one.voters, [idOf(1 - node)])
     assert.ok(one.partitions.every(({ old, fence }) => old.length === 1 && fence === one.epoch))
   }
-  assert.equal(codeOf(changeMembers(clusterOf(3), [leaveOf(1, true)])), 'accepted', 'Two others have everything')
+  assert.equal(codeOf(changeMembers(clusterOf(3), [leaveOf(1, true)])), 'accepted', 'Two other replicas have all data')
   assert.equal(codeOf(forceRemove(created(), idOf(0))), 'LAST_MEMBER')
   assert.equal(codeOf(forceRemove(two, idOf(6))), 'MEMBER_UNKNOWN')
 })

@@ -130,10 +130,10 @@ test('Store.backup() contains every write acknowledged before it, despite concur
     await store.backup(backups, { onProgress: ({ bytes }) => seen.push(bytes) })
     isOver = true
     await writing
-    assert.ok(rounds >= 2, 'Writes went on')
+    assert.ok(rounds >= 2, 'Writes continued during the backup')
     assert.ok(seen.length > 2 && seen.every((bytes, index) => index === 0 || bytes >= seen[index - 1]!))
   }
-  assert.ok(tablesOf(backups).length > 0, 'Some of it stands in tables')
+  assert.ok(tablesOf(backups).length > 0, 'The backup contains tables')
   assert.deepEqual(await verifyBackup(backups, 1, nothing), [])
   await restoreBackup(backups, 1, restored, nothing)
   for (const shards of [2, 1]) {
@@ -151,7 +151,7 @@ test('Store.backup() contains every write acknowledged before it, despite concur
     await store.delete('key 5')
     for (let key = 0; key < deleted; key++) await store.delete(`key ${key}`)
   }
-  assert.notEqual(await actorOf(restored), await actorOf(data), 'What it writes has another name')
+  assert.notEqual(await actorOf(restored), await actorOf(data), 'The restored node writes under a new actor')
 })
 
 test('a backup of an unused data directory can be restored (slow)', async () => {
@@ -263,7 +263,7 @@ test('a damaged manifest does not affect other backups, and its tables are kept'
   writeFileSync(table, 'only backup 2 names it')
 
   const terminal = new FakeTerminal()
-  const machinery = { startServer: () => assert.fail('no server is wanted here') }
+  const machinery = { startServer: () => assert.fail('The command must not start a server') }
   assert.equal(await runCommandLine(['backup', 'list', backups], terminal, machinery), 1)
   assert.match(terminal.output, /^1 .*\n2 .*manifest-000002\.json.* damaged.*\n3 .*\n4 .*\n$/)
 
@@ -358,7 +358,7 @@ test('a backup and a data directory must not contain each other', async () => {
   mkdirSync(strange)
   writeFileSync(join(strange, 'letters'), 'dear')
   await rejectsWith('DIRECTORY_UNUSABLE', restoreBackup(backups, 1, strange, nothing))
-  assert.deepEqual(readdirSync(strange), ['letters'], 'not even the name of a lock')
+  assert.deepEqual(readdirSync(strange), ['letters'], 'the foreign directory is unchanged, without even a lock file')
   await store.backup(backups)
 })
 
@@ -434,11 +434,11 @@ test('only one backup runs at a time, and an aborted backup releases its files (
   const during = new Set(readdirSync(join(data, 'tables')))
   assert.ok(
     held.every((name) => during.has(name)),
-    'Tables stay while they are held',
+    'Pinned tables are not deleted',
   )
   client.close()
   for (let round = 6; held.every((name) => existsSync(join(data, 'tables', name))); round++) {
-    assert.ok(round < 60, 'What was held goes in the end')
+    assert.ok(round < 60, 'The tables are deleted after the pin ends')
     await fill(store, 0, 1000, round)
   }
   const backups = newDirectory('backups')
@@ -516,7 +516,7 @@ test('Store.backup() refuses a damaged table, and leaves earlier backups intact 
     assert.ok(message.includes(`${table}": block `), message)
     // A member of a cluster refuses --salvage.
     assert.match(message, /In a cluster, restart .* On a single node, .* --salvage/)
-    assert.ok(!tablesOf(backups).includes(table), 'The copy has not got the name of a table')
+    assert.ok(!tablesOf(backups).includes(table), "A partial copy does not have a table's name")
   }
   writeFileSync(path, whole)
   await createBackup(options)

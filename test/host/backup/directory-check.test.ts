@@ -75,7 +75,7 @@ test('checkDirectory() and doctor report damaged files, and nothing if all is in
   }
   // The summary counts all tables, so it must not call them damaged.
   const terminal = new FakeTerminal()
-  const machinery = { startServer: () => assert.fail('No server is started') }
+  const machinery = { startServer: () => assert.fail('The command must not start a server') }
   assert.equal(await runCommandLine(['verify', '--data-dir', damaged], terminal, machinery), 1)
   assert.match(terminal.errorText, /^damage found; checked \d+ tables/m)
   // The quick check reads only the ends of the files.
@@ -105,14 +105,14 @@ test('doctor reports table damage that the node has found, also after the node s
   const settings = { dataDir: data, http: { host: '127.0.0.1', port: 0 }, memory: 72 * MiB, shards: 1 }
   const verdict = async (): Promise<Verdict | undefined> =>
     (await examine(settings, deepCheck)).find(({ check }) => check === 'tables')
-  assert.equal((await verdict())?.state, 'ok', 'The ends of the files are as they were')
+  assert.equal((await verdict())?.state, 'ok', 'A quick check reads only the ends of the files')
   {
     await using store = await open({ dir: data, shards: 1, memoryBytes: 72 * MiB, durability: 'os' })
     assert.match((await verdict())!.detail, /no damage is known/)
     const listed = Array.fromAsync(store.list())
     await assert.rejects(listed, (error: SunwiseError) => error.code === 'TABLE_CORRUPT')
     for (let looks = 0; (await verdict())?.state !== 'bad'; looks++) {
-      assert.ok(looks < 600, 'The node notes it')
+      assert.ok(looks < 600, 'The node records the damage')
       await new Promise((resolve) => setTimeout(resolve, 50))
     }
   }

@@ -131,7 +131,7 @@ test('a missing table file is reported at startup, and salvage continues without
   unlinkSync(join(directory, 'tables', tables[0]!))
   const first = await readAll(directory)
   assert.ok(first.damaged > 0)
-  assert.equal(first.absent, 0, 'Nothing is said to be absent that may have been there')
+  assert.equal(first.absent, 0, 'A key that may be lost is not reported as absent')
   assert.ok(first.right > 0)
   assert.ok(first.log.some((line) => line.includes(tables[0]!)))
   const log = await salvage(directory)

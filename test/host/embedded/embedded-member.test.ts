@@ -47,7 +47,7 @@ test('open() with `join` makes applications members: each serves all keys, and w
   for (const store of [first, second]) {
     for (const key of keys) {
       assert.equal(text((await store.get(key))?.value), `value of ${key}`)
-      assert.equal(text(store.getSync(key)), `value of ${key}`, 'Its own replica answers without a promise')
+      assert.equal(text(store.getSync(key)), `value of ${key}`, 'The local replica is read synchronously')
     }
     const { receipt } = (await store.get('before', { r: 'all' }))!
     assert.equal(receipt.acks, 2)
@@ -105,7 +105,7 @@ test('A reopened member catches up on missed writes, and a leaving member hands 
   await assert.rejects(
     openAt('comes and goes'),
     isCoded('DIRECTORY_UNUSABLE'),
-    'It is not taken for a store of its own',
+    "A member's directory cannot be opened as a single store",
   )
   second = await openAt('comes and goes', joinIt)
   try {
@@ -119,13 +119,13 @@ test('A reopened member catches up on missed writes, and a leaving member hands 
       (await first.members()).map(({ nodeId }) => nodeId),
       [first.nodeId],
     )
-    assert.equal(text((await second.get('last'))?.value), 'words', 'It passes requests on')
+    assert.equal(text((await second.get('last'))?.value), 'words', 'The member forwards requests')
   } finally {
     await second.close()
   }
   // A connection attempt may meet the close of the other node. The log may say so.
   const troubles = log.filter((line) => !line.includes('it closed the connection without a reason'))
-  assert.deepEqual(troubles, [], 'Nothing of that is a trouble')
+  assert.deepEqual(troubles, [], 'No warning is logged')
   for (const key of ['kept', 'missed', 'last']) assert.ok(first.getSync(key) !== undefined, key)
 })
 
@@ -137,7 +137,9 @@ test('An application with a join list waits until "cluster init" founds the clus
   const terminal = new FakeTerminal()
   const words = ['cluster', 'init', '--data-dir', join(root, 'founder')]
   await until('the node takes the command', async () => {
-    code = await runCommandLine(words, terminal, { startServer: () => assert.fail('No server is started') })
+    code = await runCommandLine(words, terminal, {
+      startServer: () => assert.fail('The command must not start a server'),
+    })
     return code === 0
   })
   await using store = await opening

@@ -482,7 +482,7 @@ test('A session reads its own writes on every member at r=1, and works on a stan
   )
   assert.equal((await ask(alone, 'GET', pathOf('key'))).headers['sunwise-session'], undefined)
   const elsewhere = await ask(alone, 'GET', pathOf('key'), undefined, { 'sunwise-session': session })
-  assert.equal(problemOf(elsewhere).code, 'BAD_SESSION', 'It is of another cluster')
+  assert.equal(problemOf(elsewhere).code, 'BAD_SESSION', 'The session token is from another cluster')
 })
 
 test('Members that all restart under new addresses find each other and agree on the addresses (slow)', async () => {
@@ -514,7 +514,7 @@ test('Members that all restart under new addresses find each other and agree on 
   await using started = new Started()
   const servers = await start(started)
   const now = servers.map(addressOf)
-  assert.equal(new Set([...before, ...now]).size, 6, 'All have moved')
+  assert.equal(new Set([...before, ...now]).size, 6, 'Every node has a new address')
   for (const server of servers) {
     await until('all are asked', async () => {
       const reply = await ask(server, 'GET', `${pathOf('all')}?r=3`)

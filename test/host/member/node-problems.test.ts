@@ -12,7 +12,7 @@ const MiB = 1024 * 1024
 async function sunwise(rig: MemberRig, name: string, ...words: readonly string[]): Promise<string> {
   const terminal = new FakeTerminal()
   const endpoint = `http://127.0.0.1:${rig.server(name).address.port}`
-  const machinery = { startServer: () => assert.fail('No server is started') }
+  const machinery = { startServer: () => assert.fail('The command must not start a server') }
   assert.equal(await runCommandLine([...words, '--endpoint', endpoint], terminal, machinery), 0, terminal.errorText)
   return terminal.output
 }

@@ -18,7 +18,7 @@ test('deviceBytesRead() counts device reads but not page cache hits', {
     fsyncSync(descriptor)
     const before = deviceBytesRead()!
     for (let read = 0; read < 20; read++) readSync(descriptor, bytes, 0, bytes.length, 0)
-    assert.equal(deviceBytesRead(), before, 'What was written just now is in memory')
+    assert.equal(deviceBytesRead(), before, 'Recently written bytes are read from the page cache')
     execFileSync('dd', [`if=${path}`, 'iflag=nocache', 'count=0'], { stdio: 'ignore' })
     readSync(descriptor, bytes, 0, bytes.length, 0)
     const after = deviceBytesRead()!

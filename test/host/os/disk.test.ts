@@ -73,7 +73,7 @@ test('HostDisk: a sync on the thread pool works like an inline one and allows wr
       resolve(error)
     })
   })
-  assert.equal(isBack, false, 'The callback comes later')
+  assert.equal(isBack, false, 'The callback is asynchronous')
   file.writeNow(new Uint8Array([2]), 0, 1, 1)
   file.close()
   assert.equal(await synced, undefined)

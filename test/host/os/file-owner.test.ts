@@ -28,7 +28,7 @@ test("What root creates in another user's directories belongs to that user (slow
   await using store = await open({ dir, shards: 1, memoryBytes: 96 * 2 ** 20, durability: 'os' })
   await store.put('key', 'value')
   await store.backup(backups)
-  assert.deepEqual(ofOthers(), [], 'even if the process is killed now')
+  assert.deepEqual(ofOthers(), [], "Files have the directory's owner as soon as they exist")
   for (let key = 0; key < 70; key++) await store.put(`key ${key}`, new Uint8Array(1_000_000), { timeoutMs: 60_000 })
   await store.close()
   rmSync(join(dir, 'catalog', 'lock.mdb'))

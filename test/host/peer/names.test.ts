@@ -49,7 +49,7 @@ test('PeerTransport resolves names for each connection and falls back to the las
   a.transport.setCluster('00000000000000cc', undefined)
   b.transport.setCluster('00000000000000cc', undefined)
   await reach('stream')
-  assert.ok(questions > asked, 'It was looked up anew')
+  assert.ok(questions > asked, 'The name was resolved again')
 })
 
 test('PeerTransport warns once about an unresolvable name and connects when it resolves', async (t) => {

@@ -41,7 +41,7 @@ test('PeerLink redials when the peer is heard again after a cut, and keeps queue
   assert.ok(link.send(Uint8Array.of(1)))
   nowMs += Limits.peerRedialMs
   link.heard()
-  assert.equal(dialed.length, 1, 'It may still come about')
+  assert.equal(dialed.length, 1, 'No second connection is opened while the first is pending')
   nowMs += 1
   link.heard()
   await new Promise((resolve) => setImmediate(resolve))

@@ -5,8 +5,8 @@ import { HangWatch } from '../../../src/host/threads/hang-watch.ts'
 test('HangWatch ignores the time in which the worker waited for a processor', () => {
   const watch = new HangWatch()
   assert.equal(watch.stuckMs(0, 1000, 50), 0)
-  assert.equal(watch.stuckMs(0, 4000, 50), 3000, 'It had the processor, or waits for something else')
-  assert.equal(watch.stuckMs(0, 9000, 4950), 3100, 'Others had the processor')
+  assert.equal(watch.stuckMs(0, 4000, 50), 3000, 'Time without waiting for a processor counts as stuck')
+  assert.equal(watch.stuckMs(0, 9000, 4950), 3100, 'Time spent waiting for a processor does not count')
   assert.equal(watch.stuckMs(1, 9500, 5000), 0)
   assert.equal(watch.stuckMs(1, 9600, 5000), 100)
 })

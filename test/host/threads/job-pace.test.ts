@@ -10,12 +10,12 @@ const rateOf = (pace: JobPace, signals: JobSignals): number => pace.next(signals
 
 test('JobPace throttles jobs while requests are slow and recovers afterwards', () => {
   const pace = new JobPace()
-  assert.equal(rateOf(pace, calm), 0, 'Nothing holds them back at first')
+  assert.equal(rateOf(pace, calm), 0, 'Jobs are not throttled at first')
   const rates = Array.from({ length: 8 }, () => rateOf(pace, disturbed))
   assert.equal(rates[0], 256 * MiB)
   for (const [index, rate] of rates.entries()) assert.ok(index === 0 || rate <= rates[index - 1]!)
-  assert.equal(rates.at(-1), 24 * MiB, 'but never for good')
-  assert.equal(rateOf(pace, { ...calm, lateMs: 9 }), 24 * MiB, 'A shard that comes late counts, too')
+  assert.equal(rates.at(-1), 24 * MiB, 'The rate never drops below its minimum')
+  assert.equal(rateOf(pace, { ...calm, lateMs: 9 }), 24 * MiB, 'A delayed shard also throttles jobs')
   let steps = 0
   while (rateOf(pace, calm) !== 0) assert.ok(++steps < 20)
   assert.ok(steps > 5)
@@ -78,6 +78,6 @@ test('JobBursts: a paced job keeps its rate with and without rests', () => {
   }
   assert.ok(
     workOf(new JobBursts(false, 0), { bytesPerSecond: 8 * MiB, rests: true }).share > 0.5,
-    'A flush has no rate',
+    'A flush is not throttled',
   )
 })

@@ -109,7 +109,7 @@ test('JobPool reports job errors by code and crashes as INTERNAL, and the next j
   const output = await run<CompactionOutput>(pool, 'compact', compactionOf([6], 7))
   assert.equal(output.tables[0]!.table.records, 10)
   const left = readdirSync(join(directory, 'tables'))
-  assert.ok(!left.includes(`${tableIdText({ low: 5, high: 1 })}.sst`), 'What failed leaves no file')
+  assert.ok(!left.includes(`${tableIdText({ low: 5, high: 1 })}.sst`), 'A failed job leaves no file')
   await pool.close()
 })
 

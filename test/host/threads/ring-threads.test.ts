@@ -96,7 +96,8 @@ async function alternate(role: Role, rounds: number, part: Partial<Traffic>): Pr
     if (role === 'answer polled') {
       const startMs = performance.now()
       while (consumer.drain(take, 10) === 0) {
-        if (performance.now() - startMs > 5_000) assert.fail(`round ${round}: the other thread sleeps beside a message`)
+        if (performance.now() - startMs > 5_000)
+          assert.fail(`round ${round}: the other thread sleeps although a message waits`)
       }
       // Aims at the moment in which the other side falls asleep.
       pause(draw.upTo(traffic.producerPauseMax))
@@ -176,7 +177,7 @@ test('A terminated producer leaves only whole messages, and a new ring works', d
       for (let turn = 0; turn < 1000; turn++) end.drain()
     }
     assert.equal(end.consumer.producerDeathEpoch, epoch)
-    assert.ok(end.consumer.prepareSleep(), 'nothing is left but perhaps a message without its end')
+    assert.ok(end.consumer.prepareSleep(), 'no complete message is left')
     total += end.messages
   }
   console.log(`terminated producers: ${total} whole messages`)

@@ -174,7 +174,7 @@ test('ThreadLinks rings only the bell of a sleeping peer', async () => {
   front.links.publish()
   await turn()
   assert.equal(front.bell.bellsRung, 0)
-  assert.equal(worker.links.prepareSleep(), false, 'What came before it slept is not slept over')
+  assert.equal(worker.links.prepareSleep(), false, 'A thread does not sleep while a message waits')
   worker.links.drain(always)
   assert.equal(worker.links.prepareSleep(), true)
   send(front, 2)
@@ -209,7 +209,7 @@ test('ThreadLinks refuses frames while ring and outbox are full and accepts them
   let sent = 0
   while (send(front, sent, bytes)) {
     sent++
-    assert.ok(sent < 100, 'The outbox has no end')
+    assert.ok(sent < 100, 'The outbox is not bounded')
   }
   assert.ok(sent * bytes <= Limits.ringBytes + Limits.ringOutboxBytesMax + 2 * bytes)
   assert.ok(sent * bytes >= Limits.ringOutboxBytesMax - 2 * bytes)

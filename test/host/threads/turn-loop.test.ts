@@ -84,7 +84,7 @@ test('TurnLoop sleeps without work and wakes for a message', async () => {
   const turns = rig.loop.turns
   assert.ok(turns >= 1)
   rig.send()
-  assert.equal(rig.frontBell.bellsRung, 1, 'A sleeping loop must be rung')
+  assert.equal(rig.frontBell.bellsRung, 1, 'A sleeping loop is woken')
   await until('the message wakes the loop', () => rig.commands === 1)
   assert.ok(rig.loop.turns > turns)
   await rig.asleep()
@@ -160,7 +160,7 @@ test('TurnLoop yields while it is held up, retries shortly and then takes waitin
   assert.equal(rig.commands, 0)
   rig.isHeldUp = false
   for (let waits = 0; rig.commands === 0; waits++) {
-    assert.ok(waits < 1e6, 'What waited is taken')
+    assert.ok(waits < 1e6, 'The waiting messages are processed')
     await turn()
   }
   await rig.asleep()

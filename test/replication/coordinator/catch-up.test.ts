@@ -124,7 +124,7 @@ test('CatchUp: a node is behind when a peer returns, until the peer reports agai
   peers.pass()
   assert.equal(peers.isBehind('a'), false)
   peers.silent.delete('b')
-  assert.ok(peers.isBehind('a'), 'Nobody has looked yet')
+  assert.ok(peers.isBehind('a'), 'A peer counts as behind until it was compared')
 })
 
 test('CatchUp: a node that may have lost data is behind until it was compared with its peers', () => {
@@ -138,7 +138,7 @@ test('CatchUp: a node that may have lost data is behind until it was compared wi
   assert.ok(peers.isBehind('a'))
   peers.silent.add('c')
   peers.pass()
-  assert.equal(peers.isBehind('a'), false, 'What the two had, both have')
+  assert.equal(peers.isBehind('a'), false, 'After an exchange the peer is not behind')
 })
 
 test('CatchUp: a peer reports new pending writes even after a lost connection or a restart', () => {
@@ -175,13 +175,13 @@ test('CatchUp: while one peer is down, a node is behind a returning peer until b
   peers.pass()
   peers.silent.add('c')
   peers.pass()
-  assert.equal(peers.isBehind('a'), false, 'It kept nothing when it went down')
+  assert.equal(peers.isBehind('a'), false, 'The peer had no hints when it went down')
   peers.compared.set('a b', peers.nowMs)
   peers.silent.add('b')
   peers.pass()
   peers.silent.delete('b')
   peers.pass()
-  assert.ok(peers.isBehind('a'), 'The two may have written without this one')
+  assert.ok(peers.isBehind('a'), 'The other two replicas may have accepted writes without this node')
   peers.compared.set('a b', peers.nowMs)
   assert.equal(peers.isBehind('a'), false)
   peers.kept.add('b a')
@@ -210,7 +210,7 @@ test('CatchUp: ignores malformed messages and messages of unknown nodes', () => 
   const peers = new Peers(['a', 'b'])
   const node = peers.nodes.get('a')!
   node.receive('b', Uint8Array.of(1, 3))
-  assert.ok(peers.isBehind('a'), 'It does not know this one yet')
+  assert.ok(peers.isBehind('a'), 'The peer does not know this node yet')
   peers.kept.add('b a')
   peers.pass()
   for (const bytes of [[], [1], [0, 3], [1, 4], [1, 3, 0]]) node.receive('b', Uint8Array.from(bytes))

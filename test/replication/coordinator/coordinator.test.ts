@@ -53,7 +53,7 @@ test('Coordinator: tick() times out writes with outcome unknown and reads with o
   assert.equal(rig.front.pendingCount, requests.length)
   for (const { result, atMs, failure } of requests) {
     rig.pass(atMs - 1 - rig.clock.monotonicMs())
-    assert.equal(result.calls, 0, 'Not before its time')
+    assert.equal(result.calls, 0, 'The request does not time out early')
     rig.pass(1)
     assert.equal(failureOf(result), failure)
   }
@@ -79,7 +79,7 @@ test('Coordinator: receive() ignores late, duplicate and unknown replies', () =>
   // The next request takes the same slot of the table.
   const next = put(rig)
   rig.answerWrite(rig.sent[0]!)
-  assert.equal(next.calls, 0, 'The late reply is not taken for that of another request')
+  assert.equal(next.calls, 0, 'A late response does not complete another request')
   rig.answerWrite(rig.sent[1]!)
   assert.equal(failureOf(next), undefined)
   rig.answerWrite(rig.sent[1]!)
@@ -180,7 +180,7 @@ test('Coordinator forwards the errors of a shard with their outcome', () => {
   rig.answerWrite(rig.sent.at(-1)!, { error: 'PRECONDITION_FAILED' })
   assert.equal(failureOf(failed), 'PRECONDITION_FAILED none')
   assert.match(String(failed.error!.extra?.['etag']), /^[0-9a-f]{16}$/)
-  assert.equal(failed.error!.extra?.['context'], undefined, 'its client was shown no value')
+  assert.equal(failed.error!.extra?.['context'], undefined, 'An error without values carries no context')
 })
 
 test('Coordinator: the receipt of a write says whether it is on stable storage', () => {
@@ -498,7 +498,10 @@ test('Coordinator.list() lists keys in order for any page size, prefix and numbe
         for (let pages = 0; pages === 0 || cursor !== undefined; pages++) {
           const page = pageOf(rig, { limit, values, prefix: bytesOf(prefix), cursor })
           assert.ok(page.keys.length <= limit)
-          assert.ok(page.keys.length > 0 || page.cursor === undefined || pages <= wanted.length, 'Pages lead somewhere')
+          assert.ok(
+            page.keys.length > 0 || page.cursor === undefined || pages <= wanted.length,
+            'Every page makes progress',
+          )
           for (const listed of page.keys) {
             const text = textOf(listed.key)
             found.push(text)
@@ -547,9 +550,9 @@ test('Coordinator.list(): writes and deletes between pages neither skip nor repe
         const last = found.at(-1)
         if (last !== undefined && !stays.has(last)) rig.delete(bytesOf(last))
       } while (cursor !== undefined)
-      assert.deepEqual(found, inListOrder(new Set(found)), 'In order, each once')
+      assert.deepEqual(found, inListOrder(new Set(found)), 'Keys are listed in order, each once')
       assert.ok(new Set(found).isSubsetOf(everThere))
-      assert.ok(stays.isSubsetOf(new Set(found)), 'Nothing that stays is left out')
+      assert.ok(stays.isSubsetOf(new Set(found)), 'Every key that existed throughout is listed')
     }),
     { numRuns: 40 * scale },
   )

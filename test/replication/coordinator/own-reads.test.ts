@@ -91,7 +91,7 @@ test('A worker answers r=one reads with a receipt of epoch, replicas and durabil
   assert.deepEqual(rig.read()?.receipt, receipt)
   assert.deepEqual(rig.read({ r: 'one', timeoutMs: 5 })?.receipt, receipt)
   assert.deepEqual(rig.read({}, bucketOf({ n: 3, r: 'one' }))?.receipt, receipt)
-  assert.equal(rig.read()?.receipt, rig.read()?.receipt, 'It is made once')
+  assert.equal(rig.read()?.receipt, rig.read()?.receipt, 'The receipt object is reused')
   rig.reader.mayHoldUnsynced = false
   assert.equal(rig.read()?.receipt.durable, true)
   rig.show(8, [self])
@@ -110,7 +110,11 @@ test('A worker leaves reads that need other replicas to the node thread', () => 
     rig.sent.map(({ options }) => options),
     others,
   )
-  assert.equal(rig.read({ r: 1 }, bucketOf({ n: 1 })), undefined, 'It is the second, and the bucket has one')
+  assert.equal(
+    rig.read({ r: 1 }, bucketOf({ n: 1 })),
+    undefined,
+    'The second replica is not read when the bucket has n = 1',
+  )
   assert.equal(rig.read({ r: 1 }, bucketOf({ n: 2 }))?.receipt.replicas, 2)
   for (const result of [ReadResult.contended, ReadResult.notResident, ReadResult.unavailable]) {
     rig.result = result
@@ -125,17 +129,17 @@ test('A worker does not answer from partitions that are incomplete, moved away o
   rig.isResyncing = false
   assert.ok(rig.read())
   rig.show(8, [second, third])
-  assert.equal(rig.read(), undefined, 'It has moved away')
+  assert.equal(rig.read(), undefined, 'A partition that moved away is not read locally')
   rig.show(9, [self, second, third])
   const { reads } = rig
   rig.whileReading = () => rig.board.hide()
-  assert.equal(rig.read(), undefined, 'It was dropped, perhaps, when its memory was looked at')
+  assert.equal(rig.read(), undefined, 'A partition that may have been dropped during the read gives no result')
   assert.equal(rig.reads, reads + 1)
   rig.whileReading = () => {}
   assert.equal(rig.read(), undefined)
   const shown = rig.board.show(topologyOf(10, [self]), self, (each) => each !== partition)
   assert.equal(shown, false)
-  assert.equal(rig.read(), undefined, 'It lacks what the shard does not know of')
+  assert.equal(rig.read(), undefined, 'A replica that may lack writes is not read locally')
   assert.notEqual(rig.board.at(partition ^ 1), 0)
 })
 

@@ -85,7 +85,7 @@ function rig(self: string, replicas: readonly string[] = ['a', 'b', 'c'], pendin
 test('Quorums: limits the bytes of pending writes and releases them afterwards', () => {
   const { quorums, writes, failures, put } = rig('a')
   put(20_000)
-  assert.equal(writes.length, 1, 'One of any size is taken where there is no other')
+  assert.equal(writes.length, 1, 'A write of any size is admitted when none is pending')
   writes.shift()!(new SunwiseError('TIMEOUT', 'No answer'), undefined)
   assert.equal(failures.shift()?.code, 'TIMEOUT')
   assert.equal(quorums.pendingBytes, 0)
@@ -93,7 +93,7 @@ test('Quorums: limits the bytes of pending writes and releases them afterwards',
   put(6_000)
   assert.equal(failures.length, 1)
   assert.deepEqual([failures[0]!.code, failures[0]!.outcome], ['OVERLOADED', 'none'])
-  assert.equal(writes.length, 1, 'What is refused does not reach the replica')
+  assert.equal(writes.length, 1, 'A refused write does not reach the replica')
   put(3_000)
   assert.equal(writes.length, 2)
   assert.equal(quorums.pendingBytes, 9_000 + 2 * key.length)
@@ -171,7 +171,7 @@ test('Quorums: forwarded requests count as pending until the answer or the deadl
     ['forward'],
   )
   coordinator.get(bucket, key, {}, (error) => failures.push(error))
-  assert.equal(quorums.pendingCount, 2, 'A read that brings a key finds room')
+  assert.equal(quorums.pendingCount, 2, 'A small read is still admitted')
   clock.advance(Limits.timeoutMsDefault + 1)
   quorums.tick()
   calls.tick()
@@ -252,7 +252,7 @@ test('Quorums: a late, stale replica counts for a read only after it was repaire
       isRepaired ? ['a', 'c'] : undefined,
     )
     if (!isRepaired) {
-      assert.deepEqual(targets.slice(5), ['a', 'b'], 'Only one replica has it: the others are asked anew')
+      assert.deepEqual(targets.slice(5), ['a', 'b'], 'The write is sent again to the replicas that lack it')
       clock.advance(Limits.timeoutMsDefault)
       quorums.tick()
     }

@@ -109,7 +109,7 @@ class Rig {
 test('Exchange: exchanges share a limit of concurrent key repairs, and none blocks the others', () => {
   const rig = new Rig()
   const exchanges = [1, 2, 3, 4].map((partition) => rig.begin(partition))
-  assert.equal(rig.reads.length, 19, 'Sixteen of the first, one of each other')
+  assert.equal(rig.reads.length, 19, 'Sixteen reads for the first leaf, and one for each other')
   // The first exchange gets no answers. The others continue.
   for (let rounds = 0; rounds < 3 * keysEach; rounds++) {
     const at = rig.reads.findIndex(({ partition }) => partition > 1)

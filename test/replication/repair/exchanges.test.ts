@@ -124,7 +124,7 @@ class Rig {
     const name = `${message.partition} ${to}`
     this.begun.push(name)
     this.requestIds.add(message.requestId)
-    assert.ok(!this.underWay.includes(message.partition), 'Two of one partition')
+    assert.ok(!this.underWay.includes(message.partition), 'Two exchanges of one partition run at once')
     this.underWay.push(message.partition)
     this.mostUnderWay = Math.max(this.mostUnderWay, this.underWay.length)
     this.#answers.push(() => {
@@ -167,7 +167,7 @@ test('Exchanges: request ids are not reused after a restart', () => {
 
 test('Exchanges: compares partitions that may have data in turn, at intervals, with live peers', () => {
   const rig = new Rig()
-  assert.deepEqual(rig.pass(450), [], 'Not at once after a start')
+  assert.deepEqual(rig.pass(450), [], 'No exchange begins right after a start')
   const round = rig.pass(2600)
   assert.deepEqual(round.slice(0, 5), ['1 n1', '1 n2', '3 n1', '3 n2', '1 n1'])
   assert.ok(round.length <= 6)
@@ -183,14 +183,14 @@ test('Exchanges: retries a marked pair until it succeeds without blocking the ot
   const begun = rig.pass(10_000)
   const marked = begun.filter((name) => name === '3 n2').length
   assert.ok(marked >= 7 && marked <= 16, `${marked} tries`)
-  assert.ok(begun.filter((name) => name === '1 n1').length >= 3, 'It holds nobody up')
+  assert.ok(begun.filter((name) => name === '1 n1').length >= 3, 'A silent peer does not delay other exchanges')
   assert.equal(rig.ledger.statusOf(3, 'n2').state, 'marked')
   rig.failing.clear()
   rig.pass(2000)
   assert.equal(rig.ledger.statusOf(3, 'n2').state, 'equal')
   rig.ledger.mark(9, 'n1')
   rig.pass(500)
-  assert.equal(rig.ledger.markCount, 0, 'What is not held here is not compared')
+  assert.equal(rig.ledger.markCount, 0, 'Partitions of other nodes are not compared')
 })
 
 test('Exchanges: pairs for moves, marked pairs and all others take turns', () => {

@@ -54,7 +54,7 @@ test('HintLoader: loads every hint once, a few per tick', () => {
   const taken: ListedHint[] = []
   const loader = new HintLoader({ localHints, take: (hint) => taken.push(hint) > 0 })
   loader.tick(0)
-  assert.equal(localHints.asked, 8, 'So many slices in one tick')
+  assert.equal(localHints.asked, 8, 'One tick loads a bounded number of slices')
   for (let nowMs = 1; !loader.isDone; nowMs++) loader.tick(nowMs)
   assert.deepEqual(taken, hints)
   const { asked } = localHints
@@ -71,7 +71,7 @@ test('HintLoader: pauses while the store is full and continues from the same pla
   assert.deepEqual(taken, hints.slice(0, 10))
   const { asked } = localHints
   loader.tick(50)
-  assert.equal(localHints.asked, asked, 'It does not ask without room')
+  assert.equal(localHints.asked, asked, 'The loader pauses while the hint store is full')
   room = 1000
   loader.roomCame()
   for (let nowMs = 51; nowMs < 100; nowMs++) loader.tick(nowMs)

@@ -210,7 +210,7 @@ test('HintStore: a fallback acknowledges with the requested durability and survi
     assert.equal(isDurable, false)
     isAnswered = true
   })
-  assert.equal(isAnswered, false, 'It is not written yet')
+  assert.equal(isAnswered, false, 'The hint is not acknowledged before it is written')
   node.rig.settle()
   assert.ok(isAnswered)
   assert.equal(node.keep('n1', 'a', setOf('two', 2)), true)
@@ -228,7 +228,7 @@ test('HintStore: a fallback acknowledges with the requested durability and survi
   assert.equal(node.hints.bytes, 0)
   node.restart('kill')
   node.pass(20)
-  assert.equal(node.hints.count, 0, 'What was handed over does not come back')
+  assert.equal(node.hints.count, 0, 'Delivered hints are not loaded again')
 })
 
 test('HintStore: merges new hints with stored ones that are not loaded yet', () => {
@@ -248,7 +248,7 @@ test('HintStore: a replica stores only the key of a hint and sends the current v
   node.missed('n2', 'a')
   const writes = node.rig.shards[0]!.store.log.groups
   node.missed('n2', 'a')
-  assert.equal(node.rig.shards[0]!.store.log.groups, writes, 'One hint is enough for all that a key goes through')
+  assert.equal(node.rig.shards[0]!.store.log.groups, writes, 'Further writes of a key add no hint')
   node.restart()
   node.rig.put(bytesOf('a'), bytesOf('second'))
   node.alive.add('n2')
@@ -293,9 +293,9 @@ test('HintStore: retries hints that were refused or not answered while others co
   const node = new HintRig('again')
   for (let index = 0; index < 40; index++) node.keep('n1', `k${index}`, setOf('v', 1))
   node.pass()
-  assert.equal(node.sent.length, 1, 'Nobody knows yet how many it takes')
+  assert.equal(node.sent.length, 1, 'Only one hint is sent before the peer grants credit')
   node.answer(node.sent.pop()!)
-  assert.equal(node.sent.length, 16, 'So many are under way')
+  assert.equal(node.sent.length, 16, 'The granted number of hints is in flight')
   const [refused, taken] = node.sent
   node.answer(refused!, 'OVERLOADED')
   node.answer(taken!)
@@ -335,11 +335,11 @@ test("HintStore: beyond its bytes a replica's hint is dropped and counted, a fal
     Array.from({ length: 20 }, (_, index) => node.ledger.statusOf(partitionOfKey(bytesOf(`k${index}`)), 'n1').state),
     (state) => state,
   )
-  assert.deepEqual([marked?.length, behind?.length], [droppedFull, kept], 'What was dropped is compared first')
+  assert.deepEqual([marked?.length, behind?.length], [droppedFull, kept], 'A dropped hint makes its partition dirty')
   const said = node.keep('n1', 'a', setOf('one', 1))
   assert.equal((said as SunwiseError).code, 'OVERLOADED')
   assert.equal((said as SunwiseError).outcome, 'none')
-  assert.equal(node.records(), node.hints.count, 'What was refused is nowhere')
+  assert.equal(node.records(), node.hints.count, 'A refused hint is not stored')
 })
 
 test('HintStore: loads more hints from disk as it delivers those in memory', () => {
@@ -372,7 +372,7 @@ test('HintStore: drops and counts hints that are too old, also after a restart',
   node.keep('n1', 'a', setOf('two', 2))
   node.pass(4, 5000)
   assert.equal(node.hints.counters.droppedOld, 1)
-  assert.deepEqual(node.hints.counts(), [['n1', 1]], 'The other one has news')
+  assert.deepEqual(node.hints.counts(), [['n1', 1]], 'Only the hint of the changed key remains')
   node.restart()
   node.pass(10, 5000)
   assert.equal(node.hints.count, 0)
@@ -388,13 +388,13 @@ test('HintStore: keeps an old hint that only a fallback has until one owner acce
   for (const owner of node.writers) node.alive.delete(owner)
   node.keep('n1', 'a', setOf('one', 1))
   node.pass(30, 5000)
-  assert.equal(node.hints.count, 1, 'Nobody else has it')
+  assert.equal(node.hints.count, 1, 'The hint stays, since no replica has the write')
   node.alive.add('n2')
   node.pass()
   const [sent] = node.sent.splice(0)
   assert.equal(sent?.to, 'n2')
   assert.deepEqual(valuesOf(sent!.message.set), ['one'])
-  assert.equal(node.hints.count, 1, 'It has not said yet that it took it')
+  assert.equal(node.hints.count, 1, 'The hint stays until the peer acknowledges it')
   node.answer(sent!)
   assert.equal(node.hints.count, 0)
   assert.equal(node.hints.counters.droppedOld, 1)
@@ -410,7 +410,7 @@ test('HintStore: keeps the only copy of a write when its key is missed again aft
   node.restart()
   node.missed('n1', 'a')
   node.pass(30, 5000)
-  assert.equal(node.hints.count, 1, 'Nobody else has it')
+  assert.equal(node.hints.count, 1, 'The hint stays, since no replica has the write')
   node.alive.add('n2')
   assert.deepEqual(node.drain(), ['n2 a one'])
 })

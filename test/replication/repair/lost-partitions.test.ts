@@ -16,7 +16,7 @@ test('LostPartitions: committed deletions survive a restart', () => {
   let noted = 0
   lost.addAll(() => noted++)
   assert.ok(lost.has(0) && lost.has(Limits.partitions - 1))
-  assert.equal(noted, 0, 'Nothing counts on what the catalog does not have')
+  assert.equal(noted, 0, 'Nothing is reported before the catalog has committed it')
   catalog.drain()
   assert.equal(noted, 1)
   assert.equal(lostPartitions(catalog).length, Limits.partitions)

@@ -62,7 +62,7 @@ test('RepairBudget: past use of the whole rate gives no kind an advantage or a d
   }
   rig.pass(60_000, each)
   const hints = rig.gone.hints
-  assert.ok(hints > 59 * bytesPerSecond, 'Alone it has all')
+  assert.ok(hints > 59 * bytesPerSecond, 'A single user gets the whole budget')
   for (let count = 0; count < 2000; count++) rig.ask('moves', 1000)
   isHinting = false
   for (let count = 0; count < 2000; count++) rig.ask('hints', 1000)
@@ -78,7 +78,7 @@ test('RepairBudget: a request larger than the bucket passes, and delays those af
   rig.ask('hints', 1000)
   assert.deepEqual(rig.order, ['moves', 'moves'])
   rig.pass(9000)
-  assert.equal(rig.budget.waiting, 1, 'Ten seconds of debt')
+  assert.equal(rig.budget.waiting, 1, 'The sender waits until its debt is paid')
   rig.pass(2000)
   assert.deepEqual(rig.order, ['moves', 'moves', 'hints'])
 })

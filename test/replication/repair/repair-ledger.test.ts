@@ -35,12 +35,12 @@ test('RepairLedger: a peer that missed a write is behind until a later exchange 
   const asOfMs = ledger.statusOf(partition, peer).equalAsOfMs
   ledger.missed(partition, peer)
   assert.equal(state(), 'behind')
-  assert.equal(ledger.statusOf(partition, peer).equalAsOfMs, asOfMs, 'What was proved stays so')
+  assert.equal(ledger.statusOf(partition, peer).equalAsOfMs, asOfMs, 'The time of the last proof of equality is kept')
   clock.advance(1000)
   const begun = ledger.begin(partition, peer, 1)
   ledger.missed(partition, peer)
   ledger.equal(begun, 0)
-  assert.equal(state(), 'behind', 'The exchange may have passed the key before')
+  assert.equal(state(), 'behind', 'An exchange that began earlier may have missed the write')
   ledger.equal(ledger.begin(partition, peer, 1), 0)
   assert.equal(state(), 'equal')
 })
@@ -68,7 +68,7 @@ test('RepairLedger: a mark survives exchanges that fail or started before it', (
     ],
   )
   ledger.passOver({ partition, peer }, true)
-  assert.deepEqual([...ledger.marks][0], { partition: 8, peer }, 'One that fails lets others go before')
+  assert.deepEqual([...ledger.marks][0], { partition: 8, peer }, 'A failed repair moves to the end of the queue')
   assert.equal(state(), 'marked')
   ledger.equal(ledger.begin(partition, peer, 1), 5)
   assert.equal(state(), 'equal')

@@ -13,7 +13,7 @@ test('HintCredit: starts small and grows to its maximum while hints are accepted
     told.push(ended(true))
   }
   assert.ok(told[0]! <= 5)
-  assert.ok(told[100]! < 20, 'not at once')
+  assert.ok(told[100]! < 20, 'Credit grows gradually')
   assert.equal(told.at(-1), 64)
 })
 
@@ -44,5 +44,5 @@ test('HintCredit: nodes with hints share the credit, and some get none if there 
   for (let node = 0; node < 100; node++) last = credit.begin(`m${node}`)(true)
   assert.equal(last, 0)
   clock.advance(10_000)
-  assert.equal(credit.begin('n1')(true), 64, 'Those that have none any more are not counted')
+  assert.equal(credit.begin('n1')(true), 64, 'Peers without hints do not share the credit')
 })

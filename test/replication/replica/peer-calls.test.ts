@@ -168,7 +168,7 @@ test('RecentIds.add() detects duplicates among the latest numbers and forgets ol
   for (const name of [7, 2 ** 52, 0]) assert.equal(names.add(name), false)
   assert.equal(names.add(5), true)
   assert.equal(names.add(2 ** 52), false)
-  assert.equal(names.add(7), true, 'it was the oldest')
+  assert.equal(names.add(7), true, 'The oldest entry was evicted')
   assert.equal(names.add(2 ** 52), true)
   assert.equal(names.add(5), false)
 })

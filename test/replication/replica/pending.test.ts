@@ -44,7 +44,7 @@ test('PendingTable behaves like a map from ids to requests', () => {
           model.delete(id)
           gone.push(id)
         } else if (verb === 'takeAgain' && gone.length > 0) {
-          assert.equal(table.take(gone[at % gone.length]!), undefined, 'What is gone stays gone')
+          assert.equal(table.take(gone[at % gone.length]!), undefined, 'A removed id stays invalid')
         } else if (verb === 'sweep') {
           nowMs += deadlineMs
           const found = collect((visit) => table.sweep(nowMs, visit))
@@ -82,7 +82,7 @@ test('PendingTable is full at its limit, and reuses free slots with new ids', ()
   assert.equal(table.take(ids[77]!), 77)
   assert.equal(table.isFull, false)
   const again = table.add(-77, 0, 1)
-  assert.notEqual(again, ids[77], 'The slot has another turn')
+  assert.notEqual(again, ids[77], 'A reused slot has a new id')
   assert.equal(table.take(ids[77]!), undefined)
   assert.equal(table.take(again), -77)
 })

@@ -60,7 +60,7 @@ test('mergePages() returns each key once, in order, with the versions of every r
           isThrough = reach === undefined
           if (reach === undefined) continue
           const next = Number(Buffer.from(reach).toString().slice(3))
-          assert.ok(next > after, 'A page leads on')
+          assert.ok(next > after, 'Every page makes progress')
           after = next
         }
         const all = [...new Set(replicas.flatMap(([held]) => held))].sort((a, b) => a - b)
@@ -103,9 +103,17 @@ test('readPages() returns one page per covered partition, and only the last can 
     [[], undefined],
     [[third], `${third}s`],
   ])
-  assert.equal(readPages(asked, { ...held, covered: 2, end: undefined }), undefined, 'A key behind what is covered')
+  assert.equal(
+    readPages(asked, { ...held, covered: 2, end: undefined }),
+    undefined,
+    'A key beyond the covered partitions is refused',
+  )
   assert.equal(readPages(asked, { ...held, covered: 0, entries: none, end: undefined }), undefined, 'Nothing covered')
-  assert.equal(readPages(asked, { ...held, covered: 5, end: undefined }), undefined, 'More than was asked')
+  assert.equal(
+    readPages(asked, { ...held, covered: 5, end: undefined }),
+    undefined,
+    'More partitions than requested are refused',
+  )
   const swapped = Buffer.concat([fourth!, second!].map((key) => entryBytes(key, none)))
   assert.equal(readPages(asked, { ...held, covered: 4, entries: swapped, end: undefined }), undefined, 'Out of order')
 })
@@ -119,13 +127,13 @@ test('readPages() refuses pages that do not match the request', () => {
     ) !== undefined
   assert.ok(isTaken({}, two))
   assert.ok(isTaken({ prefix: bytesOf('{t}'), after: bytesOf('{t}A') }, two, '{t}b'))
-  assert.ok(isTaken({}, none), 'Nothing at all is an answer')
+  assert.ok(isTaken({}, none), 'An empty page is valid')
   assert.ok(!isTaken({ partitions: [partition ^ 1] }, two), 'Keys of another partition')
   assert.ok(!isTaken({ prefix: bytesOf('{t}b') }, two), 'Keys without the prefix')
-  assert.ok(!isTaken({ after: bytesOf('{t}a') }, two), 'A key that is not behind the place')
+  assert.ok(!isTaken({ after: bytesOf('{t}a') }, two), 'A key at or before the cursor is refused')
   assert.ok(!isTaken({}, Buffer.concat([two, two])), 'Keys out of order')
-  assert.ok(!isTaken({}, two, '{t}a'), 'An end before a key')
-  assert.ok(!isTaken({ after: bytesOf('{t}x') }, none, '{t}x'), 'An end that leads nowhere')
+  assert.ok(!isTaken({}, two, '{t}a'), 'An end before the last key is refused')
+  assert.ok(!isTaken({ after: bytesOf('{t}x') }, none, '{t}x'), 'An end that makes no progress is refused')
   for (let end = 1; end < two.length; end++) {
     if (end !== two.length / 2) assert.ok(!isTaken({}, two.subarray(0, end)), `Cut off at ${end}`)
   }

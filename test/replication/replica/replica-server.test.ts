@@ -47,9 +47,9 @@ class Rig {
 test('ReplicaServer answers a comparison after a second check with the shard', () => {
   const rig = new Rig()
   rig.ask()
-  assert.equal(rig.questions.length, 4, 'All at once')
+  assert.equal(rig.questions.length, 4, 'All requests go to the shard at once')
   for (let answers = 0; answers < 4; answers++) rig.questions.shift()!()
-  assert.deepEqual([rig.questions.length, rig.said.length], [1, 0], 'Whether it is still the same life')
+  assert.deepEqual([rig.questions.length, rig.said.length], [1, 0], 'The shard is queried again before the response')
   rig.answerAll()
   assert.deepEqual(
     rig.said.map(({ failure }) => failure),

@@ -56,7 +56,7 @@ test('readWithSeen() does not request the clock if the vector covers all writes'
 test('readWithSeen() counts writes in the clock as seen, and reads the versions after the clock', () => {
   const { seen, held, left } = read([emptyVersionSet, latest], clockWith([a, 3], [b, 7]))
   assert.equal(seen, allSeen(dots))
-  assert.deepEqual(held!.set, encodeSet(latest, actors), 'What came between the two is shown')
+  assert.deepEqual(held!.set, encodeSet(latest, actors), 'A write between the two reads is returned')
   assert.equal(left, 0)
 })
 

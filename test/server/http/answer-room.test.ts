@@ -57,7 +57,7 @@ test('Pipelined reads wait for the client to read earlier answers instead of bei
     }, 0)
   await until('the first answer has begun', () => answered() > 0)
   await untilSteady('answers wait for the reader', answered)
-  assert.ok(answered() < requests.length, 'Some wait until the client reads')
+  assert.ok(answered() < requests.length, 'Some responses wait until the client reads')
   const statuses = await statusesOf(socket, requests.length)
   socket.destroy()
   assert.deepEqual(statuses, Array<number>(requests.length).fill(200))
@@ -114,7 +114,7 @@ test('While answer memory is full, small answers and writes succeed and large re
   assert.deepEqual(statuses, [204, 503, 404])
   const prefer = { Prefer: 'return=representation' }
   const put = await harness.call('PUT', '/v1/kv/default/put', { headers: prefer, body: Buffer.alloc(valueBytes) })
-  assert.equal(put.status, 204, 'Written, but not sent back')
+  assert.equal(put.status, 204, 'The write succeeds without returning its siblings')
   for (const accept of ['application/json', 'application/x-ndjson']) {
     const listed = await harness.call('GET', '/v1/kv/default?values=1', { headers: { Accept: accept } })
     assert.equal(listed.status, 503, accept)

@@ -17,7 +17,7 @@ const get = 'GET /v1/kv/default/k HTTP/1.1\r\nHost: localhost\r\n'
 
 async function checkAlive(harness: Harness, what: string): Promise<void> {
   assert.equal(harness.coordinator.writes, 0, `${what} wrote something`)
-  assert.equal((await harness.call('GET', '/healthz')).status, 200, `${what} hurt the server`)
+  assert.equal((await harness.call('GET', '/healthz')).status, 200, `The server is unhealthy after: ${what}`)
   assert.deepEqual(harness.logged, [], what)
 }
 

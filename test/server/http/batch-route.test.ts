@@ -161,7 +161,7 @@ test('Preconditions, contexts and siblings work within a batch', async () => {
     [412, 204, 204, 300],
   )
   assert.equal(results[0]!.problem?.['etag'], first!['etag'])
-  assert.equal(results[0]!.problem?.['context'], undefined, 'its client was shown no value')
+  assert.equal(results[0]!.problem?.['context'], undefined, 'An error without values carries no context')
   assert.equal(results[2]!['siblings'], 2)
   assert.equal(results[3]!['siblings'], 2)
   const values = results[3]!['values'] as { value: string }[]

@@ -223,7 +223,7 @@ test('A failed precondition returns 412 with the current ETag', async () => {
   assert.equal(again['code'], 'PRECONDITION_FAILED')
   assert.equal(again['outcome'], 'none')
   assert.equal(`"${again['etag']}"`, created.headers.etag)
-  assert.equal(again['context'], undefined, 'its client was shown no value')
+  assert.equal(again['context'], undefined, 'An error without values carries no context')
   const stale = { 'If-Match': 'W/"0000000000000000"' }
   assert.equal((await harness.call('DELETE', path, { headers: stale })).status, 412)
   const matching = { 'If-Match': `"0000000000000000", ${created.headers.etag}` }

@@ -136,7 +136,7 @@ test('An NDJSON list waits for a slow reader and stops when the client disconnec
   await until('the first page is read', () => harness.coordinator.lists > 0)
   await untilSteady('no more pages are read', () => harness.coordinator.lists)
   const resting = harness.coordinator.lists
-  assert.ok(resting < 50, `${resting} of 63 pages were asked for although nobody read`)
+  assert.ok(resting < 50, `${resting} of 63 pages were fetched although the client did not read`)
   socket.destroy()
   await until('all connections are closed', () => harness.counters.values[0] === 0)
   assert.ok(harness.coordinator.lists <= resting + 1)

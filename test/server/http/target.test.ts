@@ -62,7 +62,7 @@ test('Percent-decoding accepts or refuses any text without reading past its end'
 test('KeyDecoder reuses its views and limits keys by bytes, not characters', () => {
   const keys = new KeyDecoder()
   assert.equal(Buffer.from(keys.decode('/ab%63', 1, 6)).toString(), 'abc')
-  assert.equal(keys.decode('xyz', 0, 3), keys.decode('abc', 0, 3), 'no view is made twice')
+  assert.equal(keys.decode('xyz', 0, 3), keys.decode('abc', 0, 3), 'The view of the key is reused')
   const longest = '%41'.repeat(Limits.keyBytesMax)
   assert.equal(keys.decode(longest, 0, longest.length).length, Limits.keyBytesMax)
   assert.throws(() => keys.decode(`${longest}a`, 0, longest.length + 1), hasCode('BAD_KEY'))

@@ -48,5 +48,5 @@ test('Requests leave almost nothing in the old generation of the heap', async ()
   for (let times = 0; times < 3; times++) collect()
   const requests = 8_000
   const grown = (await grownOld(() => repeat(harness.port, put, requests))) / requests
-  assert.ok(grown < 300, `${Math.round(grown)} bytes of each request grew old`)
+  assert.ok(grown < 300, `${Math.round(grown)} bytes per request reached the old generation`)
 })

@@ -61,7 +61,7 @@ test('Buckets: comparing with a replica that does not know a new bucket loses no
   sim.passUntilNoticed()
   const { exchanges } = late.node
   assert.ok(sim.passUntil(() => exchanges.ended > 20, 60_000))
-  assert.equal(late.node.topology!.buckets.length, 1, 'It has not heard of the bucket')
+  assert.equal(late.node.topology!.buckets.length, 1, 'The node does not know the bucket yet')
   letIn()
   sim.pass(10_000)
   inform()

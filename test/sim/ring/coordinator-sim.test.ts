@@ -57,7 +57,7 @@ test('Coordinator: a node with a wrong clock forwards writes that need timestamp
   assert.equal(put(sim, first!, { ttlMs: 60_000 }), undefined)
   assert.equal(put(sim, first!, {}, true), undefined)
   assert.equal(taken.length, 2)
-  assert.ok(!taken.includes(first!.name), 'It gives no times')
+  assert.ok(!taken.includes(first!.name), 'The node does not assign timestamps')
   assert.equal(put(sim, first!, {}), undefined)
   for (const { node } of sim.nodes) assert.equal(node.clockWatch.isSkewed, node === first!.node)
   first!.clock.jumpEpoch(-3_600_000)
@@ -118,7 +118,7 @@ test('Coordinator: if the first replica is slow, a read requests the value from 
   first.pause(1500)
   assert.ok(
     sim.passUntil(() => values !== undefined, 1000),
-    'It does not wait for the one that sleeps',
+    'The read does not wait for the paused replica',
   )
   assert.deepEqual(values, ['value'])
   assert.deepEqual(
@@ -144,7 +144,7 @@ test('Coordinator: a write is retried at a replica that refuses it temporarily',
     assert.equal(put(sim, first!, { w: 'all', timeoutMs: 2000 }), undefined)
     assert.equal(refused, 3)
     sim.network.deliver = deliver
-    for (const { node } of sim.nodes) assert.equal(node.hints.count, 0, 'Nobody missed it')
+    for (const { node } of sim.nodes) assert.equal(node.hints.count, 0, 'No replica missed the write')
     assert.ok(sim.passUntil(() => first!.node.quorums.pendingCount === 0, 5000))
   }
 })
@@ -181,7 +181,7 @@ test('Coordinator: the sibling limit applies to clients but not to repair', () =
   client.settle()
   const count = Limits.siblingsMax + 2 * 60
   for (const node of sim.nodes) {
-    assert.equal(client.held(node, 'key')!.split(' ').length, count, `${node.name} has them all`)
+    assert.equal(client.held(node, 'key')!.split(' ').length, count, `${node.name} has all siblings`)
     assert.equal(add(node)?.code, 'TOO_MANY_SIBLINGS')
   }
   const all = client.get(others[0]!, 'key', { r: 'all' })

@@ -26,7 +26,7 @@ test('Ring: while a replica is down, tables with expired data are not rewritten 
   // After expiry and the grace period.
   sim.pass(120_000)
   const { tables } = first!.shard.store
-  assert.ok(tables!.tableCount > 0, 'It has tables')
+  assert.ok(tables!.tableCount > 0, 'The shard has tables')
   const before = tables!.compactions
   sim.pass(120_000)
   const merges = tables!.compactions - before

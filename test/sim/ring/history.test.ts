@@ -85,17 +85,17 @@ test('History: a missing acknowledged value is a lost write, unless another writ
   const before = new Story()
   before.put(0, 10)
   before.put(20, 30)
-  assert.equal(before.ends([1]), 'lost write', 'A blind write covers none that began after it')
+  assert.equal(before.ends([1]), 'lost write', 'A blind write does not replace a later write')
   assert.equal(before.ends([2]), undefined)
   const both = new Story()
   both.put(0, 10)
   both.put(5, 15)
   for (const shown of [[1], [2]]) assert.equal(both.ends(shown), undefined)
-  assert.equal(both.ends([]), 'lost write', 'One of the two was the last')
+  assert.equal(both.ends([]), 'lost write', 'One of two concurrent writes must survive')
   const doubtful = new Story()
   doubtful.put(0, 10, { outcome: 'maybe', endedMs: Infinity })
   doubtful.put(20, 30)
-  assert.equal(doubtful.ends([1]), undefined, 'What was never answered may come at any time')
+  assert.equal(doubtful.ends([1]), undefined, 'A write with an unknown outcome may appear at any time')
 })
 
 test('History: an abandoned write applied late may become a sibling, but replaces nothing', () => {
@@ -184,7 +184,7 @@ test('History: a value must be readable until it expires, and not afterwards', (
   assert.equal(at(1005, []), undefined)
   assert.equal(at(1005, [1]), undefined)
   assert.equal(at(1100, [1]), 'expired')
-  assert.equal(at(1100, [1], 200), undefined, 'Clocks differ by so much')
+  assert.equal(at(1100, [1], 200), undefined, 'The allowed clock skew explains the read')
   assert.equal(at(900, [], 200), undefined)
 })
 
@@ -231,9 +231,13 @@ test('History: a session must see its own writes, and must not see replaced valu
   assert.equal(
     missed.read(20, 30, [], { acks: 1, session: 2 }).ends([1]),
     undefined,
-    'Another session promises nothing',
+    'Another session need not see the write',
   )
-  assert.equal(missed.read(5, 30, [], own).ends([1]), undefined, 'It had not been acknowledged yet')
+  assert.equal(
+    missed.read(5, 30, [], own).ends([1]),
+    undefined,
+    'A read before the acknowledgement need not see the write',
+  )
   assert.equal(missed.read(20, 30, [], own).ends([1]), 'session')
   const back = new Story()
   back.put(0, 10, { acks: 1 })

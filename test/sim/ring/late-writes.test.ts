@@ -24,7 +24,7 @@ function withhold(sim: RingSim, node: SimNode, forMs: number): void {
 /** Retries a write or a delete until it is acknowledged. */
 function writeAgain(sim: RingSim, at: SimNode, key: string, value: string | undefined): void {
   for (let tries = 0; ; tries++) {
-    assert.ok(tries < 100, `${key} is written in the end`)
+    assert.ok(tries < 100, `${key} is written eventually`)
     let said: { readonly error: SunwiseError | undefined } | undefined
     const done = (error: SunwiseError | undefined): void => {
       said = { error }

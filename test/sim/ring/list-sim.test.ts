@@ -301,6 +301,6 @@ test('LocalShards: a page ends at its limit of bytes or keys, and reports where'
   assert.equal(Buffer.from(held(1, 1000, true).end!).toString(), tagged[0])
   assert.equal(Buffer.from(held(1_000_000, 7, false).end!).toString(), tagged[6])
   const bare = held(1_000_000, 1000, false)
-  assert.ok(bare.entries.length < 70 * tagged.length, 'Values stay where they are')
+  assert.ok(bare.entries.length < 70 * tagged.length, 'A list without values does not transfer them')
   sim.dispose()
 })

@@ -126,7 +126,7 @@ export class Listers {
     })
     assert.ok(
       this.#sim.passUntil(() => listed !== undefined, 60_000),
-      'A list of all keys comes to its end',
+      'A list of all keys ends',
     )
     for (const { space, key, shown } of final) {
       if (space.prefix !== '') continue

@@ -108,7 +108,7 @@ test('Moves: after a join and a leave all data is intact, and former owners have
   change(client, sim.nodes[0]!, { type: 'leave', nodeId: idOf('n3') })
   rest(client)
   untilDeleted(client)
-  assert.deepEqual(recordsOf(client, sim.nodes[3]!), { held: 0, others: 0 }, 'Who left has nothing')
+  assert.deepEqual(recordsOf(client, sim.nodes[3]!), { held: 0, others: 0 }, 'The node that left has no records')
   for (const node of old) {
     assert.deepEqual(recordsOf(client, node), { held: keys.length, others: 0 })
     for (const [index, key] of keys.entries()) {
@@ -162,6 +162,6 @@ test('Moves: a node that was down during a move hands over its unique data, then
   away.cutPower()
   away.start()
   sim.pass(5000)
-  assert.deepEqual(recordsOf(client, away), { held: 0, others: 0 }, 'Nothing comes back')
+  assert.deepEqual(recordsOf(client, away), { held: 0, others: 0 }, 'The moved records do not return')
   assert.deepEqual(away.node.keeper.leftOver, [])
 })

@@ -56,8 +56,8 @@ test('Own reads: during moves, nodes answer locally only for partitions that the
     const asked = askForChange(sim.nodes[0]!, (topology) => changeMembers(topology, [change]))
     assert.ok(sim.passUntil(() => asked.outcome !== undefined, 30_000))
     for (let waitedMs = 0; !sim.isAtRest; waitedMs += 50) {
-      assert.ok(waitedMs < movesMs, 'All has moved')
-      assert.ok(look(client) > keys.length, 'Most go on answering')
+      assert.ok(waitedMs < movesMs, 'All moves end')
+      assert.ok(look(client) > keys.length, 'Most replicas still serve local reads')
       sim.pass(50)
     }
     // Old owners delete the moved data meanwhile.
@@ -85,7 +85,7 @@ test('Own reads: a node that lost data answers nothing locally until it is repai
     assert.equal(look(client), 2 * keys.length)
     third!.refusalOneIn = 0
     for (let waitedMs = 0; look(client) < 3 * keys.length; waitedMs += 5) {
-      assert.ok(waitedMs < movesMs, 'It answers again')
+      assert.ok(waitedMs < movesMs, 'The replica serves local reads again')
       sim.pass(5)
     }
   }

@@ -84,7 +84,7 @@ test('Coordinator: a replica with a lower limit for values lets the next one coo
   const { sim, client } = ring('lower limit')
   const [low, next] = sim.replicasOf('key') as [SimNode, SimNode]
   Object.assign(low.node.bucket(sim.bucket.id)!, { valueBytesMax: 1 })
-  low.node.localShards.write = () => assert.fail('It must not apply its own limit for siblings')
+  low.node.localShards.write = () => assert.fail('A replica must not apply its own sibling limit')
   assert.equal(client.put(next, 'key', 'value').receipt.nodes![0]!.node, next.nodeId)
 })
 

@@ -38,7 +38,7 @@ function filled(
  */
 function damage({ disk }: SimNode, every: number, from = 100, share = 1): void {
   const tables = disk.paths().filter((path) => path.endsWith('.sst'))
-  assert.ok(tables.length > 0, 'It has tables')
+  assert.ok(tables.length > 0, 'The shard has tables')
   for (const path of tables) {
     const { length } = disk.bytesOf(path)
     for (let offset = from; offset < length * share; offset += every) disk.flipBit(path, offset, offset % 8)
@@ -115,14 +115,17 @@ test('Regression: damaged tables are repaired from other replicas, and no data i
   bad.kill()
   bad.start()
   const refused = keys.filter((key) => refuses(client, bad, key)).length
-  assert.ok(refused > 0, 'Damage is met')
+  assert.ok(refused > 0, 'A read hits the damage')
   sim.passUntilNoticed()
   passUntilWhole(client, bad)
   for (const key of keys) {
     for (const node of [first, second, bad]) assert.equal(client.held(node, key), contentOf(key), node.name)
   }
   client.put(bad, keys[0]!, contentOf(keys[0]!, 1), { w: 'all' })
-  assert.ok(client.values(first, keys[0]!, 'all').includes(contentOf(keys[0]!, 1)), 'Its next write is new to all')
+  assert.ok(
+    client.values(first, keys[0]!, 'all').includes(contentOf(keys[0]!, 1)),
+    'The next write of the node reaches all replicas',
+  )
 })
 
 test('Regression: damaged data that is still cached is repaired and counted once (slow)', () => {
@@ -140,13 +143,13 @@ test('Regression: damaged data that is still cached is repaired and counted once
   )
   sim.passUntilNoticed()
   passUntilWhole(client, bad)
-  assert.ok(bad.shard.store === store && store.tables!.damagedTables === 0, 'It is repaired without a restart')
+  assert.ok(bad.shard.store === store && store.tables!.damagedTables === 0, 'The table is repaired without a restart')
   for (const key of keys) assert.equal(client.held(bad, key), contentOf(key))
   readAll()
   const checks = store.partitions.trees.checks + 2 * new Set(keys.map(partitionOf)).size
   assert.ok(
     sim.passUntil(() => store.partitions.trees.checks >= checks, 300_000),
-    'What it compares was counted twice',
+    'The hash trees were rebuilt and checked',
   )
   assert.equal(store.partitions.trees.differences, 0)
 })
@@ -167,9 +170,9 @@ function damageWhileAlone(share: number): void {
   assert.ok(refused.length > 0)
   for (const tag of new Set(refused.map(tagOf))) {
     for (const key of keys) if (tagOf(key) === tag) assert.ok(refused.includes(key), `${key} is refused, too`)
-    assert.equal(attestedBytes(client, bad, tag), 0, 'It has no vote in what is stable')
+    assert.equal(attestedBytes(client, bad, tag), 0, 'A damaged replica attests nothing')
   }
-  assert.ok(bad.shard.store.tables!.damagedTables > 0, 'It removes nothing while it is alone')
+  assert.ok(bad.shard.store.tables!.damagedTables > 0, 'The damaged table stays while no other replica is reachable')
   first.start()
   sim.passUntilNoticed()
   sim.pass(60_000)
@@ -177,7 +180,7 @@ function damageWhileAlone(share: number): void {
   // write.
   assert.ok(
     keys.some((key) => refuses(client, bad, key)),
-    'It still waits for the second',
+    'The replica still waits for the second peer',
   )
   second.start()
   sim.passUntilNoticed()
@@ -271,7 +274,7 @@ test('Regression: damage is remembered across restarts until it is repaired', ()
   for (let start = 0; start < 2; start++) {
     sim.pass(60_000)
     const refused = keys.filter((key) => refuses(client, bad, key))
-    assert.ok(refused.length > 0, `It waits after ${start} more starts`)
+    assert.ok(refused.length > 0, `The replica still refuses reads after ${start} more starts`)
     assert.ok(refused.every((key) => bad.lostNoted.includes(partitionOf(key))))
     bad.kill()
     bad.start()
@@ -284,7 +287,7 @@ function passUntilResynced({ sim }: RingClient, node: SimNode): void {
   const { partitions } = node.shard.store
   const isWhole = (): boolean => keys.every((key) => partitions.fenceOf(partitionOf(key)) === 0)
   sim.pass(2000)
-  assert.ok(sim.passUntil(isWhole, 60_000), `${node.name} has got back what it lost`)
+  assert.ok(sim.passUntil(isWhole, 60_000), `${node.name} has finished its resync`)
 }
 
 test('Regression: damage is repaired although the node restarts during the resync', () => {
@@ -295,7 +298,10 @@ test('Regression: damage is repaired although the node restarts during the resyn
   bad.start()
   sim.passUntilNoticed()
   sim.pass(20_000)
-  assert.ok(bad.lostNoted.length > 0 && keys.some((key) => refuses(client, bad, key)), 'It waits for the second')
+  assert.ok(
+    bad.lostNoted.length > 0 && keys.some((key) => refuses(client, bad, key)),
+    'The replica waits for the second peer',
+  )
   bad.kill()
   second.start()
   bad.start()
@@ -382,14 +388,14 @@ for (const met of ['by the merge', 'by reads']) {
       sim.passUntil(() => salvageable.size > 0, 300_000),
       'The merge may begin',
     )
-    assert.ok(bad.damageNoted > 0, 'And is not mended yet')
+    assert.ok(bad.damageNoted > 0, 'The damage is still recorded')
     damage(bad, 2000, 1100, 0.6)
     bad.act(({ localShards }) => {
       if (met === 'by reads') for (const key of keys) localShards.read(1, Buffer.from(key), 1000, () => {})
     })
     sim.pass(60_000)
     const isMended = (): boolean => bad.damageNoted === 0 && bad.shard.store.tables!.damagedTables === 0
-    assert.ok(sim.passUntil(isMended, 600_000), 'All of it is mended')
+    assert.ok(sim.passUntil(isMended, 600_000), 'All damage is repaired')
     for (const key of keys) {
       for (const node of [first, second, bad]) assert.equal(client.held(node, key), contentOf(key), node.name)
     }

@@ -60,7 +60,7 @@ test('Regression: restoring an old disk image does not bring back deleted values
   client.settle()
   const isForgotten = (): boolean => [first!, second!].every((node) => client.held(node, key) === undefined)
   for (let count = 0; !isForgotten(); count++) {
-    assert.ok(count < 100, 'The others forget the delete')
+    assert.ok(count < 100, 'The other replicas purge the tombstone')
     for (let each = 0; each < 50; each++) client.put(first!, `{filler}${each % 40}`, 'x'.repeat(2000))
   }
   third!.restoreSnapshot()
@@ -104,7 +104,7 @@ test('Regression: a node with an old disk image stays in resync across restarts'
   sim.pass(5000)
   third!.kill()
   third!.start()
-  assert.ok(!third!.node.localShards.isResyncing(partition), 'Once it was compared it is as any other')
+  assert.ok(!third!.node.localShards.isResyncing(partition), 'The resync ends after the exchange')
 })
 
 test('Regression: a read never returns nothing because a replica lost its disk', () => {
@@ -113,7 +113,7 @@ test('Regression: a read never returns nothing because a replica lost its disk',
   const [first, second, third] = sim.replicasOf(key)
   const mend = partFromData(client, third!)
   client.put(first!, key, 'value')
-  assert.equal(client.held(third!, key), undefined, 'Two of three have it')
+  assert.equal(client.held(third!, key), undefined, 'The third replica lacks the write')
   first!.loseDisk()
   mend()
   const mendSecond = partFromData(client, second!)
@@ -290,7 +290,7 @@ test('A node that restarts a thousand times keeps its actor: clocks and contexts
     third!.start()
     assert.ok(
       sim.passUntil(() => third!.node.topology !== undefined, 2000),
-      `It serves after start ${start}`,
+      `The node serves after start ${start}`,
     )
     if (start % 10 === 0) client.put(third!, key, `${start}`, { context: client.get(third!, key).context })
   }

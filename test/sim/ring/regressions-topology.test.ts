@@ -156,7 +156,11 @@ test('Regression: range movement. Three nodes join past a stale replica without 
       const { stage, old, new: added } = sim.placeOf(moving)
       if (stage !== 'writeBothReadNew') continue
       for (const node of sim.nodes.filter(({ nodeId }) => added.includes(nodeId) && !old.includes(nodeId))) {
-        assert.equal(client.held(node, moving), 'late', `${node.name} is read, and lacks what a majority had`)
+        assert.equal(
+          client.held(node, moving),
+          'late',
+          `${node.name} serves reads, but lacks a write that a majority had`,
+        )
         caughtUp++
       }
     }
@@ -234,7 +238,7 @@ test('Regression: cached ownership. A coordinator with an old epoch is refused u
   client.put(sim.nodes[0]!, key, 'late', { context: client.get(sim.nodes[0]!, key).context, w: 'all' })
   assert.equal(unaware.node.topology!.epoch, 1)
   for (let round = 0; round < 12; round++) {
-    assert.equal(look(client, unaware, key), 'WRONG_EPOCH', 'It takes no old value for the present one')
+    assert.equal(look(client, unaware, key), 'WRONG_EPOCH', 'A node with an old epoch returns no stale value')
     const begun = begin(client, unaware, key, `lost ${round}`)
     assert.ok(sim.passUntil(() => begun.outcome !== undefined, 5000))
     assert.deepEqual([begun.code, begun.outcome], ['WRONG_EPOCH', 'none'])
@@ -247,13 +251,13 @@ test('Regression: cached ownership. A coordinator with an old epoch is refused u
     }),
   )
   sim.pass(500)
-  assert.equal(said, undefined, 'A read that is refused is asked again')
+  assert.equal(said, undefined, 'A refused read is retried')
   tell()
   assert.ok(sim.passUntil(() => said !== undefined, 5000))
-  assert.deepEqual(said, ['late'], 'of the right owners, once it is known who they are')
+  assert.deepEqual(said, ['late'], 'The retry goes to the new replicas')
   sim.pass(5000)
   assert.equal(unaware.node.topology!.epoch, sim.topology.epoch)
-  assert.deepEqual(client.values(unaware, key), ['late'], 'What was refused was done nowhere')
+  assert.deepEqual(client.values(unaware, key), ['late'], 'The refused write was applied nowhere')
   client.put(unaware, key, 'last', { context: client.get(unaware, key).context })
   goOn()
   assert.deepEqual(client.values(sim.nodes[4]!, key), ['last'])
@@ -289,9 +293,10 @@ test('Regression: reconfiguration in a partition. In every shape, nodes agree an
     assert.ok(sim.topology.epoch < forcedEpochStep)
     for (const [index, { outcome }] of asked.entries()) {
       const weight = sim.topology.members.find(({ nodeId }) => nodeId === sim.nodes[index]!.nodeId)!.weight
-      if (outcome!.type === 'decided') assert.equal(weight, 0.99, `${shape}: n${index} was told that it was changed`)
+      if (outcome!.type === 'decided')
+        assert.equal(weight, 0.99, `${shape}: n${index} got a success, so the change is applied`)
       else if (outcome!.type !== 'failed' || outcome!.error.outcome === 'none')
-        assert.equal(weight, 1, `${shape}: n${index} was told that it was not changed`)
+        assert.equal(weight, 1, `${shape}: n${index} got a refusal, so the change is not applied`)
     }
     sim.passUntilNoticed()
     for (const { key, value, outcome } of begun) {
@@ -317,7 +322,7 @@ test('Regression: reconfiguration in a partition. Where a majority is gone, chan
   const leave = (node: SimNode): MemberChange => ({ type: 'leave', nodeId: node.nodeId, isDown: true })
   const asked = askForChange(last!, changeOf([leave(second!)]))
   sim.pass(60_000)
-  assert.equal(asked.outcome?.type, 'refused', 'It may hold what no other has')
+  assert.equal(asked.outcome?.type, 'refused', 'The node may have the only copy of some data')
   const reweighed = askForChange(last!, changeOf([{ type: 'adjust', nodeId: last!.nodeId, weight: 2 }]))
   sim.pass(120_000)
   assert.equal(reweighed.outcome?.type, 'failed')
@@ -378,7 +383,7 @@ test('Regression: split brain with both sides writing. Acknowledged writes becom
   for (const key of keys) {
     const values = client.values(sim.nodes[0]!, key, 'all')
     for (const side of ['left', 'right']) assert.ok(values.includes(`${side} late`), `${key}: ${values}`)
-    assert.ok(!values.includes('common'), 'What both replaced is gone')
+    assert.ok(!values.includes('common'), 'The value that both sides replaced is gone')
     for (const node of sim.replicasOf(key)) assert.equal(client.held(node, key), values.join(' '))
   }
 })
@@ -616,9 +621,9 @@ test('Regression: split brain without a fault. Only one of many concurrent chang
     assert.equal(watch.look(), undefined)
     const isThere = sim.topology.buckets.some(({ name }) => name === `late${round}`)
     const { outcome } = asked
-    if (outcome!.type === 'decided') assert.ok(isThere, `late${round} was said to be made`)
+    if (outcome!.type === 'decided') assert.ok(isThere, `late${round} was reported as created`)
     else if (outcome!.type === 'refused' || outcome!.error.outcome === 'none')
-      assert.ok(!isThere, `late${round} was said not to be made`)
+      assert.ok(!isThere, `late${round} was reported as not created`)
   }
 })
 
@@ -676,7 +681,7 @@ test('Regression: reads of what is being decided. A change is visible only once 
     }
     for (const node of sim.nodes) {
       assert.ok(hasBucket(node, 'late'))
-      assert.equal(hasBucket(node, 'early'), isHeard, 'What is there stays, what is not never comes')
+      assert.equal(hasBucket(node, 'early'), isHeard, 'The outcome of the change is final')
     }
   }
   // A majority accepted the change. Only the proposer knows that, and shows it before it stops.
@@ -710,7 +715,7 @@ test('Regression: slow member. A node that stalls for 5 s does not make others l
       for (const { name, node } of sim.nodes) {
         for (const other of others) {
           if (other.name !== name)
-            assert.ok(node.membership.isAlive(other.nodeId), `${name} takes ${other.name} for down`)
+            assert.ok(node.membership.isAlive(other.nodeId), `${name} considers ${other.name} down`)
         }
       }
     }

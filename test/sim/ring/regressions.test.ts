@@ -64,7 +64,7 @@ test('Regression: kv679 lost clock. A coordinator that lost its disk does not re
     if (exchangeRestMs === 100) client.settle()
     else client.get(second!, key, { r: 'all' })
     for (const node of sim.replicasOf(key)) assert.ok(client.held(node, key)!.includes('later'), node.name)
-    assert.ok(!client.values(second!, key, 'all').includes('early 3'), 'What was replaced does not come back')
+    assert.ok(!client.values(second!, key, 'all').includes('early 3'), 'The replaced value does not return')
   }
 })
 
@@ -171,7 +171,7 @@ test('Regression: doomstone. An old tombstone from a fallback does not delete a 
   start(client, third!)
   client.settle()
   const isForgotten = (): boolean => [first!, second!, third!].every((node) => client.held(node, key) === undefined)
-  assert.ok(recycleUntil(client, isForgotten), 'All primaries forget it')
+  assert.ok(recycleUntil(client, isForgotten), 'All primaries purge the tombstone')
   client.put(first!, key, 'jon')
   start(client, fallback)
   client.settle()
@@ -215,7 +215,7 @@ test('Regression: a very late hint to a replica that lost its disk does not undo
   client.delete(first!, key, { w: 'all' })
   client.settle()
   const isForgotten = (): boolean => [first!, second!, third!].every((node) => client.held(node, key) === undefined)
-  assert.ok(recycleUntil(client, isForgotten), 'All forget the delete')
+  assert.ok(recycleUntil(client, isForgotten), 'All replicas purge the tombstone')
   third!.kill()
   third!.loseDisk()
   sim.passUntilNoticed()
@@ -229,7 +229,7 @@ test('Regression: a very late hint to a replica that lost its disk does not undo
   sim.pass(30_000)
   assert.ok(
     !Buffer.from(sim.held(third!, key, undefined, true)).includes('old'),
-    'It cannot know yet that this was deleted',
+    'The replica does not store the deleted value',
   )
   assert.equal(fallback.node.hints.count, 1)
   sim.network.mend()
@@ -253,7 +253,11 @@ test('Regression: gc grace. Deletes hold although a replica was down for weeks (
   sim.pass(60_000)
   recycleUntil(client, () => false)
   for (const each of keys)
-    assert.deepEqual([client.held(first!, each), client.held(second!, each)], ['†', '†'], 'One replica has not got it')
+    assert.deepEqual(
+      [client.held(first!, each), client.held(second!, each)],
+      ['†', '†'],
+      'The tombstone stays while one replica lacks it',
+    )
   start(client, third!)
   assert.deepEqual(client.values(third!, keys[0]!), [])
   client.settle()
@@ -263,7 +267,7 @@ test('Regression: gc grace. Deletes hold although a replica was down for weeks (
   }
   const isForgotten = (): boolean =>
     keys.every((each) => sim.nodes.every((node) => client.held(node, each) === undefined))
-  assert.ok(recycleUntil(client, isForgotten), 'Once all have the deletes they are forgotten')
+  assert.ok(recycleUntil(client, isForgotten), 'Tombstones are purged once all replicas have them')
 })
 
 test('Regression: repair for ever. After many incarnations, replicas converge and repair stops', () => {
@@ -316,10 +320,10 @@ test('Regression: expiry. Clock skew does not bring expired values back or trigg
   before[1] = 0
   sim.pass(200_000)
   for (const each of keys) assert.deepEqual(client.values(sim.nodes[1]!, each, 'all'), [])
-  assert.deepEqual(sim.nodes.map(repairsOf), before, 'Nobody repaired any of it')
+  assert.deepEqual(sim.nodes.map(repairsOf), before, 'Purging causes no repair')
   const isForgotten = (): boolean =>
     keys.every((each) => sim.nodes.every((node) => client.held(node, each) === undefined))
-  assert.ok(recycleUntil(client, isForgotten), 'Once it is over on all clocks all forget it')
+  assert.ok(recycleUntil(client, isForgotten), 'All replicas purge a value that has expired on all nodes')
   client.settle()
   const after = sim.nodes.map(repairsOf)
   sim.pass(20_000)
@@ -356,7 +360,7 @@ test('Regression: times to live that overflow. A large ttl expires neither early
   assert.equal(taken.filter((each) => client.values(sim.nodes[2]!, each).length > 0).length, taken.length)
   for (const { clock } of sim.nodes) clock.jumpEpoch(2 * 86_400_000)
   const left = taken.filter((each) => client.values(sim.nodes[2]!, each).length > 0)
-  assert.deepEqual(left, taken.slice(3), 'Those of 31 bits are over, and no others')
+  assert.deepEqual(left, taken.slice(3), 'Only the values with the short expiry are gone')
 })
 
 /** Counts the hints in flight to a node. Returns the maximum in the first 100 ms and overall. */
@@ -392,9 +396,9 @@ test('Regression: a repair run includes a node that has only just started', () =
   asked!.act(({ reports: told }) => told.gather(nodes, 'repair', ({ size }) => (reports = size)))
   assert.ok(
     sim.passUntil(() => reports === nodes.length, 2000),
-    'All take part',
+    'Every node sends a report',
   )
-  assert.equal(late!.node.keeper.hasLooked, false, 'It does not know yet what it has')
+  assert.equal(late!.node.keeper.hasLooked, false, 'The node has not checked its partitions yet')
   const isThrough = ({ repairs, keeper }: SimNode['node']): boolean => keeper.hasLooked && repairs.markCount === 0
   assert.ok(sim.passUntil(() => sim.nodes.every(({ node }) => isThrough(node)), 60_000))
   for (const { name, node } of sim.nodes) {
@@ -498,12 +502,12 @@ test('Regression: flipped bits. A replica with damaged tables reports them until
     )
     assert.ok(sim.passUntil(() => said !== undefined, 5000))
     if (said === 'RESYNCING') said = 'TABLE_CORRUPT'
-    assert.ok(said === 'TABLE_CORRUPT' || said!.includes(each), 'It never says that it has nothing')
+    assert.ok(said === 'TABLE_CORRUPT' || said!.includes(each), 'A damaged replica never reports a key as missing')
     return said!
   }
   bad!.start()
   const refused = keys.filter((each) => saidOf(each) === 'TABLE_CORRUPT').length
-  assert.ok(refused > 0, 'Damage is met')
+  assert.ok(refused > 0, 'A read hits the damage')
   sim.passUntilNoticed()
   sim.pass(60_000)
   for (const each of keys) {
@@ -570,7 +574,7 @@ test('Regression: clock set back. The last write wins over an older one that arr
   client.delete(first!, key, { w: 'all' })
   client.settle()
   const isForgotten = (): boolean => [first!, second!, third!].every((node) => client.held(node, key) === undefined)
-  assert.ok(recycleUntil(client, isForgotten), 'All forget the delete')
+  assert.ok(recycleUntil(client, isForgotten), 'All replicas purge the tombstone')
   // All clocks are set back, so that no node considers its own clock wrong.
   for (const { clock } of sim.nodes) clock.jumpEpoch(-3_600_000)
   kill(client, first!)
@@ -578,7 +582,7 @@ test('Regression: clock set back. The last write wins over an older one that arr
   client.put(first!, key, 'new', { w: 'all' })
   start(client, fallback)
   client.settle()
-  assert.equal(fallback.node.hints.count, 0, 'What was late has come')
+  assert.equal(fallback.node.hints.count, 0, 'The late hint was delivered')
   for (const node of [first!, second!, third!]) assert.equal(client.held(node, key), 'new')
 })
 
@@ -619,7 +623,7 @@ test('Regression: a write that a starting node refused is not applied when a cop
   }
   first.kill()
   first.start()
-  assert.equal(first.node.topology, undefined, 'It does not serve yet')
+  assert.equal(first.node.topology, undefined, 'The node does not serve yet')
   // The next replica refuses the write, too.
   second.refusalOneIn = 1
   let outcome: string | undefined
@@ -632,6 +636,6 @@ test('Regression: a write that a starting node refused is not applied when a cop
   second.refusalOneIn = 0
   assert.deepEqual({ outcome, copies }, { outcome: 'none', copies: 1 })
   sim.pass(2000)
-  assert.ok(first.node.topology !== undefined, 'It serves by now')
+  assert.ok(first.node.topology !== undefined, 'The node serves')
   for (const node of sim.replicasOf(key)) assert.equal(client.held(node, key), undefined, node.name)
 })

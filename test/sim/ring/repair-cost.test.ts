@@ -15,7 +15,7 @@ test('Exchanges: repair traffic grows with the number of differing keys, not wit
       `${differing} of 10000 keys differ: ${cost.repairBytes} bytes, ${cost.bytesPerKey.toFixed(0)} a key; ${cost.idleBytes} where none does`,
     )
     assert.ok(cost.bytesPerKey <= perKeyMax, `${cost.bytesPerKey} bytes a key for ${differing}`)
-    assert.ok(cost.idleBytes < 16 * 1024, 'Where nothing differs, little is said')
+    assert.ok(cost.idleBytes < 16 * 1024, 'Equal replicas exchange few bytes')
     assert.ok(cost.keysRepaired >= differing && cost.keysRepaired <= 2 * differing, `${cost.keysRepaired}`)
   }
 })

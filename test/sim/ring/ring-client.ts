@@ -111,7 +111,7 @@ export class RingClient {
     const isLeft = ({ peer }: { peer: string }): boolean => up().some(({ nodeId }) => nodeId === peer)
     const isSettled = (): boolean =>
       up().every(({ node }) => node.hints.count === 0 && ![...node.repairs.marks].some(isLeft))
-    assert.ok(sim.passUntil(isSettled, limitMs), 'Hints and marks come to their ends')
+    assert.ok(sim.passUntil(isSettled, limitMs), 'All hints are delivered and all dirty partitions repaired')
     for (let before = -1; ; ) {
       const repaired = up().reduce((sum, { node }) => sum + node.exchanges.differing, 0)
       if (repaired === before) return

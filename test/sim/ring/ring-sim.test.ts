@@ -53,7 +53,7 @@ test('RingSim: without faults every write succeeds, and a lone blind writer crea
   const alone = run({ seed: 'alone', ...calm, clients: 1 })
   const shown = alone.history.looks.map((look) => look.shown.length)
   assert.ok(shown.length > 50)
-  assert.ok(Math.max(...shown) <= 1, 'One writer after the other makes no siblings')
+  assert.ok(Math.max(...shown) <= 1, 'Sequential writes create no siblings')
 })
 
 test('RingSim: all faults together cause no lost writes, resurrected deletes or stale quorum reads (slow)', () => {
@@ -135,7 +135,7 @@ test('RingSim: writes acknowledged by fallbacks survive rolling crashes and a lo
       )
     }
     assert.ok(sim.passUntil(() => acked === keys.length, 5000))
-    assert.ok(stoodIn > 5, `fallbacks stood in for ${stoodIn} writes`)
+    assert.ok(stoodIn > 5, `fallbacks stored ${stoodIn} writes`)
     sim.stopEachInTurn(seed % 2 === 0 ? 'power' : 'kill')
     loser.loseDisk()
     for (const sleeper of sleepers) sleeper.start()

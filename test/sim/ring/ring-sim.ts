@@ -428,7 +428,7 @@ export class RingSim {
   passUntilNoticed(): void {
     assert.ok(
       this.passUntil(() => this.#isNoticed, noticeMs),
-      'Nodes do not notice who is there',
+      'Membership does not converge',
     )
   }
 
@@ -511,9 +511,9 @@ export class RingSim {
         quorums.pendingCount <= Limits.pendingRequestsMax &&
         localShards.pendingCount <= Limits.pendingRequestsMax &&
         hints.bytes <= Limits.hintBytesMax
-      assert.ok(isWithin, `Of ${name} more waits than may`)
+      assert.ok(isWithin, `A queue of ${name} exceeds its limit`)
     }
-    assert.ok(this.network.bytesUnderWay <= bytesQueuedMax, 'More is on its way than the network takes')
+    assert.ok(this.network.bytesUnderWay <= bytesQueuedMax, "More bytes are in flight than the network's limit")
   }
 
   /** Returns the ids of the writes in an answer. */
@@ -863,7 +863,7 @@ export class RingSim {
     const isLeft = (partition: number): boolean => asked.includes(partition) || !isHeld(partition)
     const isDone = this.passUntil(() => !node.resyncing.some(isLeft), mendMs)
     const left = node.resyncing.filter(isLeft)
-    assert.ok(isDone, `${node.name} does not get back what it lost of ${left.join(', ')}: ${this.explain()}`)
+    assert.ok(isDone, `${node.name} does not finish the resync of ${left.join(', ')}: ${this.explain()}`)
   }
 
   /**
@@ -877,7 +877,7 @@ export class RingSim {
     this.pass(mendMsLeast)
     assert.ok(
       this.passUntil(() => node.isMended, mendMs),
-      `${node.name} does not get back what it lost`,
+      `${node.name} does not finish its resync`,
     )
     this.passUntilNoticed()
   }
@@ -976,7 +976,7 @@ export class RingSim {
       for (const { name, node } of this.nodes)
         assert.ok(
           node.keeper.held.every(({ partition }) => written.has(partition) || !node.keeper.isTouched(partition)),
-          `${name} compares partitions that nobody wrote to`,
+          `${name} compares partitions that were never written`,
         )
     }
     // Nodes that were wrongly suspected must be seen as alive again.
@@ -993,7 +993,7 @@ export class RingSim {
           // Replicas may drop tombstones and expired values at different times.
           this.#noteClocks()
           if (answer!.values.every(({ expiresAtMs }) => !this.#isLasting(expiresAtMs))) return
-          assert.equal(answer!.receipt.repaired ?? 0, 0, `A read found ${key} to repair after exchanges were through`)
+          assert.equal(answer!.receipt.repaired ?? 0, 0, `A read found ${key} to repair after the exchanges ended`)
         }),
       )
     }
@@ -1009,7 +1009,7 @@ export class RingSim {
       assert.equal(node.quorums.pendingBytes, 0, `${name} counts bytes of operations that ended`)
       assert.equal(node.hints.count, 0, `${name} has hints left`)
       const isResting = (): boolean => node.exchanges.isResting && node.localShards.pendingCount === 0
-      assert.ok(this.passUntil(isResting, 20_000), `${name} has something under way for ever`)
+      assert.ok(this.passUntil(isResting, 20_000), `${name} never becomes idle`)
       assert.equal(node.hints.isLoading, false, `${name} has hints left that were not read back`)
     }
   }
@@ -1027,8 +1027,8 @@ export class RingSim {
     const bytes = encodeTopology(topology!)
     for (const { name, node } of members) {
       const isSame = node.topology === topology || Buffer.compare(encodeTopology(node.topology!), bytes) === 0
-      assert.ok(isSame, `${name} goes by another topology of epoch ${node.topology?.epoch}`)
-      assert.deepEqual(node.keeper.leftOver, [], `${name} has something left to hand over`)
+      assert.ok(isSame, `${name} uses another topology of epoch ${node.topology?.epoch}`)
+      assert.deepEqual(node.keeper.leftOver, [], `${name} still has partitions to hand off`)
     }
     this.#checkZones(topology!)
   }
@@ -1040,7 +1040,7 @@ export class RingSim {
     const count = new Set(zoneOf.values()).size
     for (const [partition, { old }] of partitions.entries()) {
       const spread = new Set(old.map((nodeId) => zoneOf.get(nodeId))).size
-      assert.equal(spread, Math.min(count, old.length), `Partition ${partition} lies in as many zones as it can`)
+      assert.equal(spread, Math.min(count, old.length), `Partition ${partition} spans as many zones as possible`)
     }
   }
 

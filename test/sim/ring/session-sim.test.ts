@@ -88,7 +88,7 @@ test('Sessions: a replica that missed a write asks the others, or fails and name
   assert.deepEqual(client.get(c, 'key', { r: 'one' }).values, [], 'One replica has nothing')
   assert.equal(client.get(c, 'key', { r: 'one', session }).values.length, 1)
   const isBroughtUp = (): boolean => client.held(c, 'key') === 'new'
-  assert.ok(client.sim.passUntil(isBroughtUp, 2000), 'It is brought up soon')
+  assert.ok(client.sim.passUntil(isBroughtUp, 2000), 'The replica is repaired soon')
   // Write again. This time the nodes that have the value go down.
   c.kill()
   client.sim.passUntilNoticed()
@@ -100,7 +100,11 @@ test('Sessions: a replica that missed a write asks the others, or fails and name
   const { code, outcome, retryable, extra } = refusalOf(client, c, [again.session!])
   assert.deepEqual([code, outcome, retryable], ['SESSION_NOT_MET', 'none', true])
   assert.deepEqual([...(extra!['silent'] as string[])].sort(), [a.nodeId, b.nodeId].sort())
-  assert.equal(client.get(c, 'key', { r: 'one' }).values.length, 1, 'Without a session it shows what it has')
+  assert.equal(
+    client.get(c, 'key', { r: 'one' }).values.length,
+    1,
+    'Without a session the replica returns its old value',
+  )
 })
 
 test('Sessions: a session sees its delete even on a replica that still has the old value', () => {

@@ -50,7 +50,7 @@ test('Ring: writes that a shard lost after comparing them with a peer are repair
   }
   assert.ok(
     sim.passUntil(() => !isArmed, 30_000),
-    'They are compared',
+    'An exchange begins',
   )
   sim.pass(60_000)
   for (const node of [a!, b!, c!]) for (const each of keys) assert.equal(client.held(node, each), 'value', node.name)

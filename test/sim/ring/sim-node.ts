@@ -739,7 +739,7 @@ export class SimNode {
   #turn(run: Run): void {
     this.clock.advanceTo(this.#options.events.nowMs)
     for (let round = 0; this.#run === run; round++) {
-      assert.ok(round < 10_000, 'A turn comes to an end')
+      assert.ok(round < 10_000, "The shard's loop ends")
       run.links.publish(0)
       const isMoved = run.links.step()
       run.thread.shard?.flush()

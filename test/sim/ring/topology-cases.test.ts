@@ -119,7 +119,7 @@ test('Topology cases: a move to a dead node aborts after a minute, and completes
   assert.ok(tookMs > 60_000 && tookMs < 100_000, `${tookMs} ms`)
   assert.ok(sim.topology.members.some(({ nodeId, state }) => nodeId === joiner.nodeId && state === 'joining'))
   load.until(() => sim.events.nowMs > diedMs + 130_000, 1000)
-  assert.equal(stageOfMoves(sim.topology), 'stable', 'It does not begin anew while nobody is there')
+  assert.equal(stageOfMoves(sim.topology), 'stable', 'The move does not restart while its target is down')
   joiner.start()
   rest(client)
   assert.deepEqual(sim.memberNames, ['n0', 'n1', 'n2', 'n3'])
@@ -142,7 +142,7 @@ test('Topology cases: a dead node delays only moves of data it alone holds, and 
     changeMembers(topology, [{ type: 'leave', nodeId: dead.nodeId, isDown: true }]),
   )
   assert.ok(sim.passUntil(() => left.outcome !== undefined, 30_000))
-  assert.equal(left.outcome?.type, 'refused', 'It would take keys with it')
+  assert.equal(left.outcome?.type, 'refused', 'Removing the node would lose keys')
   change(client, sim.nodes[0]!, join('n4'))
   const needsIt = ({ old, new: added }: PartitionState): boolean =>
     old[0] !== added[0] && [old[0], added[0]].includes(dead.nodeId)
@@ -166,7 +166,7 @@ test('Topology cases: a forced removal during a move loses no quorum writes', ()
   const asked = askForChange(sim.nodes[1]!, (topology) => forceRemove(topology, dead.nodeId))
   assert.ok(sim.passUntil(() => asked.outcome !== undefined, 30_000))
   assert.equal(asked.outcome?.type, 'decided')
-  assert.equal(stageOfMoves(sim.topology), 'stable', 'What was moving is taken back first')
+  assert.equal(stageOfMoves(sim.topology), 'stable', 'Moves under way are cancelled first')
   assert.ok(sim.topology.partitions.every((partition) => !partition.old.includes(dead.nodeId)))
   // Nodes that have not received the new topology refuse requests, and are refused.
   sim.pass(50)
@@ -193,7 +193,7 @@ test('Topology cases: a node removed while it was down catches up and hands over
   away.start()
   assert.ok(
     sim.passUntil(() => away.node.topology?.epoch === sim.topology.epoch, 5000),
-    'It hears of them',
+    'The returning node learns the new epochs',
   )
   // Give it time to find its leftover data.
   sim.pass(1000)
@@ -245,7 +245,7 @@ test('Topology cases: reads show the last acknowledged write while a member is r
   const [leaver, joiner] = [idOf('n1'), idOf('n3')]
   for (const [partition, { old }] of sim.topology.partitions.entries()) {
     const expected = before[partition]!.map((nodeId) => (nodeId === leaver ? joiner : nodeId))
-    assert.deepEqual([...old].sort(), [...expected].sort(), 'Who stays keeps its places')
+    assert.deepEqual([...old].sort(), [...expected].sort(), 'The remaining nodes keep their partitions')
   }
   load.checkAll(sim.nodes[3]!)
   load.checkAll(sim.nodes[1]!)

@@ -74,7 +74,7 @@ test('Coordinator: the next replica takes a write that the first one refuses', (
     for (const [round, at] of [first!, second!, third!, other].entries()) {
       const { error, answer } = put(sim, at, `${round}`)
       assert.equal(error, undefined, `${code} at ${at.name}`)
-      assert.equal(answer!.siblings, 1, 'Writers one after the other make no siblings there, either')
+      assert.equal(answer!.siblings, 1, 'Sequential writes create no siblings after a failover')
       assert.deepEqual(client.values(other, 'key'), [`${round}`])
     }
     refuse(second!, code, 'none')
@@ -139,7 +139,7 @@ test('Coordinator: exactly one of two concurrent creates succeeds, even if a ful
     outcomes.add(outcome)
     for (const at of sim.nodes) assert.deepEqual(client.values(at, 'key'), [textOf(winner)], `${delayMs} ms apart`)
   }
-  assert.ok(outcomes.has('partial'), 'Some of these creates cross each other')
+  assert.ok(outcomes.has('partial'), 'Some of these creates overlap')
 })
 
 test('Coordinator: a write retries until the nodes agree on the replicas of its key', () => {
@@ -171,7 +171,7 @@ test('Coordinator: an unanswered write fails at its deadline, not when its coord
     }),
   )
   assert.ok(sim.passUntil(() => !other.node.isAlive(first!.nodeId), 25_000))
-  assert.equal(error, undefined, 'The paused node may still take it')
+  assert.equal(error, undefined, 'The paused node may still apply the write')
   assert.ok(sim.passUntil(() => error !== undefined, 40_000))
   assert.deepEqual([error!.code, error!.outcome], ['TIMEOUT', 'unknown'])
   assert.ok(sim.events.nowMs - began >= 30_000, `${sim.events.nowMs - began} ms`)
@@ -348,7 +348,11 @@ test('Coordinator: fallbacks keep a sloppy write while all replicas are down, th
   const conditional = put(sim, asked!, 'conditional', { sloppy: true, ifMatch: [before!.etag!] })
   assert.deepEqual([conditional.error?.code, conditional.error?.outcome], ['QUORUM_NOT_MET', 'none'])
   const blind = remove(sim, asked!, { sloppy: true })
-  assert.deepEqual([blind.error?.code, blind.error?.outcome], ['QUORUM_NOT_MET', 'none'], 'It would delete nothing')
+  assert.deepEqual(
+    [blind.error?.code, blind.error?.outcome],
+    ['QUORUM_NOT_MET', 'none'],
+    'A delete that cannot read the key is refused',
+  )
   const { error, answer } = put(sim, asked!, 'kept', { sloppy: true, context: before!.context })
   assert.equal(error, undefined)
   assert.ok(answer!.receipt.sloppy)

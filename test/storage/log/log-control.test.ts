@@ -85,7 +85,7 @@ test('LogControl: reserved timestamps have exactly these bytes, and decode', () 
   assert.equal(bytes.toHex(), hex('20000000 0000 0500 00000000 40 000000 00000000 00000000', 'debc9a78 56341200'))
   assert.equal(decodeTimestamps(bytes, words(bytes), 0), 0x12_3456_789a_bcde)
   bytes[31] = 1
-  assert.equal(decodeTimestamps(bytes, words(bytes), 0), undefined, 'No time that a number holds exactly')
+  assert.equal(decodeTimestamps(bytes, words(bytes), 0), undefined, 'A time beyond the safe integers is refused')
 })
 
 test('LogControl: replacedClocks records have their own kind and the format of trackedClocks', () => {

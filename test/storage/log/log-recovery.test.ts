@@ -342,8 +342,8 @@ test('Log recovery: records dropped after a torn group stay dropped across resta
     let expected = sample.written.slice(0, torn.firstRecord)
     for (let start = 0; start < 4; start++) {
       const rig = new StoreRig(disk, { segments: 24 }).open()
-      if (start === 0) assert.ok(rig.recovered!.droppedBytes > 0, 'A tail is dropped, and that is said')
-      else if (writes > 0) assert.equal(rig.recovered!.droppedBytes, 0, 'It is dropped once')
+      if (start === 0) assert.ok(rig.recovered!.droppedBytes > 0, 'Recovery drops the torn tail and reports it')
+      else if (writes > 0) assert.equal(rig.recovered!.droppedBytes, 0, 'The second recovery drops nothing')
       for (let write = 0; write < writes; write++) {
         const key = `{one}${write}`
         const value = `start ${start} ${'w'.repeat(200)}`
@@ -595,7 +595,7 @@ test('Log recovery: a torn first group is ignored if all older segments were ret
     return group
   }
   smash(disk, paths.get(1)!, 0, torn(newest))
-  assert.equal(readLog(disk).error?.code, 'LOG_CORRUPT', 'A header of a segment that was is no next segment')
+  assert.equal(readLog(disk).error?.code, 'LOG_CORRUPT', 'The header of a recycled segment does not continue the log')
   smash(disk, paths.get(1)!, 0, torn(newest + 1))
   const reading = readLog(disk)
   assert.equal(reading.error, undefined)

@@ -123,7 +123,7 @@ function deal(
       outcome = { error, records: 0, positionShift: 0, ...resharded }
     },
   )
-  assert.ok(outcome !== undefined, 'Dealing has ended')
+  assert.ok(outcome !== undefined, 'Resharding has ended')
   return { ...outcome, skipped }
 }
 
@@ -248,7 +248,10 @@ test('reshardLogs() preserves the counters of the current actor when others exce
     for (const key of keys.slice(0, 30)) assert.equal(others.put(bytesOf(key), bytesOf('value')).error, undefined)
   }
   others.close()
-  assert.ok(80 * 30 > 10 * clockEntriesMax(shape.segmentBytes), 'There are more than a head may hold')
+  assert.ok(
+    80 * 30 > 10 * clockEntriesMax(shape.segmentBytes),
+    'Setup: the entries exceed what one segment header holds',
+  )
   disk.rename(directoryOf(0), directoryOf(1), (error) => assert.equal(error, undefined))
   disk.makeDirectoryNow(directoryOf(0))
   const own = leaveOnlyCounters(disk, shape, 7, clock)

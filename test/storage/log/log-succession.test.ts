@@ -32,7 +32,7 @@ test('Store: flushing the whole log after a start keeps dot counters through a p
       assert.equal(storeOf().nextCounter(partition), before, `${segments} segments, after ${ticks} ticks`)
     }
   }
-  assert.ok(leastUsed <= 1, 'All that was there was retired')
+  assert.ok(leastUsed <= 1, 'All old segments were retired')
 })
 
 test('Store: accepts writes after a restart with less memory and a mostly dead log', () => {

@@ -57,7 +57,7 @@ test('PartitionClocks: the first clock of a complete partition covers all earlie
     { actor: own, counter: 5 },
     { actor: peer, counter: 9 },
   ])
-  assert.ok(clocks.begun(partition, true).isEmpty, 'and one that is new to it with nothing')
+  assert.ok(clocks.begun(partition, true).isEmpty, 'A new partition starts empty')
 })
 
 test('PartitionClocks: a missing dot leaves a gap for a peer, but not for the own actor', () => {
@@ -119,10 +119,10 @@ test('fittingClocks() encodes clocks that do not fit as empty, and respects the 
     assert.deepEqual(
       told.map(({ partition }) => partition),
       all.map(([partition]) => partition),
-      'Each is named, for a partition that is not is taken for complete',
+      'Every partition is listed, since a missing one counts as complete',
     )
     const encoded = encodeTrackedClocks(told)
-    assert.ok(encoded.length <= bytesMax + 32, `${encoded.length} bytes where ${bytesMax} were to be had`)
+    assert.ok(encoded.length <= bytesMax + 32, `${encoded.length} bytes, with a limit of ${bytesMax}`)
     return told.filter(({ clock }) => clock.length > emptyBytes).length
   }
   const least = (count: number): number => {
@@ -133,7 +133,7 @@ test('fittingClocks() encodes clocks that do not fit as empty, and respects the 
   }
   const bytes = [0, 1, 2, 3].map(least)
   assert.ok(bytes[0]! < bytes[1]! && bytes[1]! < bytes[2]! && bytes[2]! < bytes[3]!)
-  assert.ok(bytes[3]! < 300, 'Those that are empty take next to nothing')
+  assert.ok(bytes[3]! < 300, 'Empty partitions take few bytes')
 })
 
 test('PartitionClocks: replaceClock() replaces the earlier clock, and take() adds to it', () => {

@@ -81,7 +81,7 @@ test('FrameCache stores pieces larger than a frame completely or not at all', ()
       } else if (cache.copyLarge(owner, piece, words, copy)) {
         found++
         const at = copy.subarray(0, words).findIndex((word, index) => word !== (wordOf(owner, piece, index) | 0))
-        assert.equal(at, -1, `Seed ${seed}: a word of piece ${piece} of ${owner} is another`)
+        assert.equal(at, -1, `Seed ${seed}: piece ${piece} of ${owner} has a wrong word`)
       } else insert(cache, owner, piece, words, true)
     }
     assert.ok(found > 150, `Seed ${seed}: ${found} hits`)

@@ -129,14 +129,17 @@ class Rig {
       for (let position = 0; position < this.index.directorySize(partition); ) {
         const next = this.index.visitChunk(partition, position, (address, hash) => {
           const entry = byAddress.get(address)
-          assert.ok(entry !== undefined && entry.partition === partition && entry.hash === hash, 'A walk meets entries')
+          assert.ok(
+            entry !== undefined && entry.partition === partition && entry.hash === hash,
+            'The iterator returns entries of the partition',
+          )
           byAddress.delete(address)
           visited++
         })
-        assert.ok(next > position, 'A walk goes on')
+        assert.ok(next > position, 'The iterator makes progress')
         position = next
       }
-      assert.equal(visited, count, 'A walk meets every entry once')
+      assert.equal(visited, count, 'The iterator returns every entry once')
     }
   }
 }
@@ -280,7 +283,7 @@ test('HashIndex.replaceAt() replaces an entry in place, and returns false if it 
     const to = rig.record(entry.key)
     if (rig.index.replaceAt(slab, word, from, to)) entry.address = to
     else moved++
-    assert.equal(rig.index.replaceAt(slab, word, from, to), false, 'It points elsewhere now')
+    assert.equal(rig.index.replaceAt(slab, word, from, to), false, 'The entry was replaced meanwhile')
   }
   assert.ok(moved > 30 && moved < 270, `${moved} moved`)
   rig.check()

@@ -147,7 +147,7 @@ test('A shortened KeyOrder reports its range, and the next one continues from th
   const found: string[] = []
   let from: { bucketId: number; key: Uint8Array } | undefined
   for (let orders = 0; ; orders++) {
-    assert.ok(orders < 100, 'Orders lead on')
+    assert.ok(orders < 100, 'The iteration ends')
     const order = new KeyOrder(keys.arena, keys.index, partition, from)
     while (!order.isMade) {
       order.fill(500)

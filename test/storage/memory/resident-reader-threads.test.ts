@@ -24,8 +24,8 @@ function assertHunted(result: HuntResult): void {
   const seconds = result.durationMs / 1000
   assert.ok(result.recycledSegments > 20 * seconds, 'Segments were recycled all the time')
   assert.ok(result.splits > seconds, 'Chunks split all the time')
-  assert.ok(result.reads > 5000 * seconds && result.hits > result.reads / 4 && result.misses > 0, 'Reads were many')
-  assert.ok(result.retries > 0, 'Some reads met a change')
+  assert.ok(result.reads > 5000 * seconds && result.hits > result.reads / 4 && result.misses > 0, 'Many reads ran')
+  assert.ok(result.retries > 0, 'Some reads raced with a write')
 }
 
 test('ResidentReader reads current values while a writer changes them', async (t) => {
@@ -44,7 +44,7 @@ for (const faults of Object.values(brokenReaders)) {
   test(`The hunt catches a reader that ${faults.bug}`, async (t) => {
     const result = await hunt({ seed, durationMs: 30_000, faults })
     diagnose(t, result)
-    assert.notDeepEqual(result.wrong, [], 'It was caught')
+    assert.notDeepEqual(result.wrong, [], 'A reader returned a wrong value')
   })
 }
 
@@ -52,19 +52,19 @@ test('ResidentReader finds exactly the existing keys while partitions are rebuil
   const result = await huntShrinks(750 * scale, {})
   t.diagnostic(JSON.stringify(result))
   assert.deepEqual(result.wrong, [])
-  assert.ok(result.shrinks > 20, 'The partition was built anew all the time')
-  assert.ok(result.reads > 10_000 && result.retries > 0, 'Reads were many, and some met a change')
+  assert.ok(result.shrinks > 20, 'The partition was rebuilt many times')
+  assert.ok(result.reads > 10_000 && result.retries > 0, 'Many reads ran, and some raced with a write')
 })
 
 test('ResidentReader finds existing keys while partitions are rebuilt, even with long delays (slow)', async (t) => {
   const result = await huntShrinks(750 * scale, slowerThanSplits)
   t.diagnostic(JSON.stringify(result))
   assert.deepEqual(result.wrong, [])
-  assert.ok(result.shrinks > 20 && result.retries > 0, 'Reads met the change')
+  assert.ok(result.shrinks > 20 && result.retries > 0, 'Reads raced with the shrink')
 })
 
 test('The hunt during rebuilds catches a reader that does not check the structure version', async (t) => {
   const result = await huntShrinks(30_000, brokenReaders.structure)
   t.diagnostic(JSON.stringify(result))
-  assert.notDeepEqual(result.wrong, [], 'It was caught')
+  assert.notDeepEqual(result.wrong, [], 'A reader returned a wrong value')
 })

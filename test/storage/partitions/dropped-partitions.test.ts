@@ -181,7 +181,7 @@ for (const hasTables of [true, false]) {
     if (hasTables) assert.ok(run.store.tables!.flushes > 2)
     const before = run.store.live.bytes
     assert.ok(run.recordsLeft() >= 150)
-    assert.equal(run.store.partitions.drop([given]), false, 'Not before the log has it for good')
+    assert.equal(run.store.partitions.drop([given]), false, 'The drop waits until its log entry is synced')
     run.until('It is on stable storage', () => run.store.partitions.drop([given]))
     run.until('Nothing is left', () => run.recordsLeft() === 0)
     run.rest(20)
@@ -205,7 +205,7 @@ test('Store.track(): a dropped partition restarts empty with a new actor, once i
   assert.equal(run.store.partitions.track([given], true), false)
   run.until('It may begin', () => run.store.partitions.track([given], false))
   assert.equal(run.recordsLeft(), 0)
-  assert.ok(run.store.clockOf(given)!.isEmpty, 'Whatever it is told, it has nothing')
+  assert.ok(run.store.clockOf(given)!.isEmpty, 'A dropped partition records no dots')
   assert.notEqual(run.store.actor, actor)
   run.put('{given}new', 'new', new Map())
   assert.equal(run.store.clockOf(given)!.base(actor), 0, 'What the node wrote before is not known here')
@@ -274,7 +274,7 @@ test('Store.drop(): after a power cut, an unsynced drop is complete or undone', 
     run.rig.tick()
   }
   assert.equal(run.store.log.syncs, syncs)
-  assert.equal(run.recordsLeft(), records, 'It stays until the log has that for good')
+  assert.equal(run.recordsLeft(), records, 'The records stay until the drop is synced')
   run.crash()
   // The drop was written, so it may have survived.
   if (run.store.clockOf(given) === undefined) assert.equal(run.recordsLeft(), 0)

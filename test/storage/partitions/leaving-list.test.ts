@@ -44,7 +44,7 @@ test('LeavingList: each stable entry leaves once, and the others stay', () => {
   add(list, { low: 4, expiresAtMs: 2 ** 41, vector: [{ actor: 1, counter: 1 }] })
   assert.deepEqual(left(list, stableAt(4)), [])
   assert.deepEqual(left(list, stableAt(5)), [1])
-  assert.deepEqual(left(list, stableAt(big - 1, 2 ** 41)), [], 'It is over only behind its moment')
+  assert.deepEqual(left(list, stableAt(big - 1, 2 ** 41)), [], 'An entry expires only after its time')
   assert.deepEqual(left(list, stableAt(big, 2 ** 41 + 1)), [2, 4])
   assert.deepEqual(
     left(list, {
@@ -75,7 +75,7 @@ test('LeavingList: memory stays bounded while records are added and removed', ()
       sum.low = (sum.low + low) | 0
       sum.high = (sum.high + high) | 0
     }),
-    'What has gone again takes no room for good',
+    'Removed entries release their space',
   )
   assert.deepEqual(sum, { low: 5, high: 6 })
 })

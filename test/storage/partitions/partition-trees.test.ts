@@ -119,7 +119,7 @@ class Run {
         isClosed = error === undefined
       })
       this.disk.drain(this.random)
-      assert.ok(isClosed, 'A stop in good order')
+      assert.ok(isClosed, 'The store closes cleanly')
     } else this.disk.kill(this.random)
   }
 
@@ -228,7 +228,7 @@ class Run {
   /** Waits until all pending work is done. */
   settle(): void {
     for (let round = 0; this.rig.replica.pendingCount > 0 || !this.rig.shards[0]!.isIdle; round++) {
-      assert.ok(round < 2000, 'All comes to its end')
+      assert.ok(round < 2000, 'All work ends')
       this.jobs.runNext(this.random)
       this.disk.drain(this.random)
       this.clock.advance(20)
@@ -269,10 +269,7 @@ class Run {
   }
 
   judge(tree: CountedTree['hashes'], which: string): void {
-    assert.ok(
-      tree.equals(treeFromScratch(this.store, hashSeed, this.partition)),
-      `The tree ${which} is what the data gives`,
-    )
+    assert.ok(tree.equals(treeFromScratch(this.store, hashSeed, this.partition)), `The tree ${which} matches the data`)
     assert.ok(tree.isWhole())
   }
 }
@@ -309,7 +306,7 @@ test('PartitionTrees: the check finds, reports and replaces a tree that does not
   const { partition } = run
   trees.treeOf(partition)!.add(17, 5, 6)
   for (let ticks = 0; trees.checks < 3; ticks++) {
-    assert.ok(ticks < 5000, 'Trees are checked again and again')
+    assert.ok(ticks < 5000, 'The trees are checked repeatedly')
     run.clock.advance(20)
     run.rig.tick()
   }

@@ -15,7 +15,7 @@ const textFor = (index: number, round = 0): string => `${index}.${round} `.padEn
 function fill(rig: DiskFullRig, round = 0, valueBytes = 0): string[] {
   const keys: string[] = []
   for (let index = 0; ; index++) {
-    assert.ok(index < 20_000, 'A disk ends')
+    assert.ok(index < 20_000, 'The disk fills up')
     keys.push(keyOf(index))
     const code = rig.put(keyOf(index), textFor(index, round).padEnd(valueBytes, 'x'))
     if (index % 8 === 0) rig.pass(20)
@@ -52,7 +52,7 @@ for (const [shards, capacityKiB, reserveKiB] of disks) {
     rig.pass(20_000)
     assert.equal(rig.keeper.isFull, false, `${rig.freeBytes} bytes are free, ${rig.bytesOfTables} in tables`)
     assert.equal(rig.keeper.reserveBytes, reserveKiB * KiB)
-    assert.equal(rig.failedJobs, 0, 'Nothing was begun that did not fit')
+    assert.equal(rig.failedJobs, 0, 'No job began without enough space')
     // About as much fits as at first.
     const again = fill(rig, 1)
     assert.ok(rig.held.size > held * 0.6, `${rig.held.size} of ${held}`)
@@ -185,7 +185,7 @@ test('A node with a full disk starts, serves reads, accepts deletes and recovers
   // No byte is free.
   rig.disk.capacityBytes = rig.disk.usedBytes
   rig.open()
-  assert.equal(rig.keeper.isFull, true, 'Known from the first look')
+  assert.equal(rig.keeper.isFull, true, 'The first check finds the full disk')
   rig.verify(keys)
   assert.equal(rig.put('more', 'value'.repeat(100)), 'DISK_FULL')
   rig.disk.capacityBytes = 4096 * KiB

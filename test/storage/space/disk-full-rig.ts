@@ -183,7 +183,7 @@ export class DiskFullRig {
       const result = send(start)
       // Jobs continue, because the request may wait for them.
       for (let rounds = 0; result.calls === 0; rounds++) {
-        assert.ok(rounds < 2000, 'Every request is answered in the end')
+        assert.ok(rounds < 2000, 'Every request completes eventually')
         this.rig.turn()
         if (rounds % 4 === 3) this.pass(tickMs)
       }

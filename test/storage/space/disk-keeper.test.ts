@@ -35,7 +35,7 @@ test('DiskKeeper: creates a durable reserve at the first start and reuses it at 
   assert.equal(disk.bytesOf(reservePath).length, reserveBytes)
   const creations = disk.calls.create
   assert.equal(keeperOn(disk).keeper.reserveBytes, reserveBytes)
-  assert.equal(disk.calls.create, creations, 'It is not written a second time')
+  assert.equal(disk.calls.create, creations, 'The reserve file is not created again')
 })
 
 test('DiskKeeper: the reserve grows with the data, and a partial one is released on a full disk', () => {
@@ -50,7 +50,7 @@ test('DiskKeeper: the reserve grows with the data, and a partial one is released
     return disk.usedBytes / MiB
   }
   assert.deepEqual([0, MiB - 1, MiB, 1.5 * MiB, 2 * MiB, 0].map(sizeWith), [0, 0, 2, 4, 4, 4])
-  assert.equal(start().reserveBytes, 4 * MiB, 'A restart keeps it')
+  assert.equal(start().reserveBytes, 4 * MiB, 'A restart keeps the reserve')
   keeper.met(0)
   assert.deepEqual([keeper.isFull, disk.usedBytes], [true, 0])
   dataBytes = 100 * MiB

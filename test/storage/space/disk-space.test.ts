@@ -63,7 +63,7 @@ test('DiskSpace: retries ever less often if a disk reports free space but refuse
     }
     waits.push(nowMs - fullSinceMs)
   }
-  assert.ok(waits[0]! <= 2_500, `The first time growth is back soon: ${waits}`)
+  assert.ok(waits[0]! <= 2_500, `After the first failure, growth is allowed again soon: ${waits}`)
   assert.ok(waits.at(-1)! >= 30_000 && waits.at(-1)! <= 32_000, String(waits))
   // After a calm period, the first retry is soon again.
   nowMs += 60_000

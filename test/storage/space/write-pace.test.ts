@@ -43,7 +43,7 @@ test('WritePace slows writers in proportion to the pressure, with short waits', 
     assert.ok(slowed.longestWaitMs <= 1 / (1 - pressure) + 1, `At ${pressure}: ${slowed.longestWaitMs} ms`)
   }
   const least = write(pace, state, { durationMs: 2000, mostBytes: 50_000, pressure: () => 1 })
-  assert.ok(least.bytes > 0, 'Nobody is stopped for good')
+  assert.ok(least.bytes > 0, 'The throttle never stops writes completely')
   assert.equal(write(pace, state, { durationMs: 100, mostBytes: 50_000, pressure: () => 0 }).longestWaitMs, 0)
 })
 

@@ -620,11 +620,15 @@ test('CompactionPolicy: when idle, rewrites an oldest run with many tombstones o
   const expiring = { expiring: 3, earliestExpiryMs: 1000, medianExpiryMs: 5000 }
   const at = (nowMs: number): CompactionState => ({ ...idle, nowMs: nowMs + Limits.expiryGraceMs })
   assert.equal(pick(expiring, at(4999)), undefined)
-  assert.equal(pick(expiring, at(5000)), undefined, 'half of 3 of 16 is not enough')
+  assert.equal(pick(expiring, at(5000)), undefined, 'too few bytes have expired')
   assert.deepEqual(inputsOf(pick(expiring, at(6000))), [1])
   assert.deepEqual(inputsOf(pick({ ...expiring, expiring: 4 }, at(5000))), [1])
   assert.equal(pick({ ...expiring, expiring: 1 }, at(1e9)), undefined)
-  assert.deepEqual(inputsOf(pick({ ...expiring, earliestExpiryMs: 5000 }, at(5000))), [1], 'all at one moment')
+  assert.deepEqual(
+    inputsOf(pick({ ...expiring, earliestExpiryMs: 5000 }, at(5000))),
+    [1],
+    'all records expire at the same time',
+  )
   // In a newer run, expired records count as dead, and the whole stack is merged.
   const { rows, facts } = stackOf([1, 0], { expiring: 16, earliestExpiryMs: 1000, medianExpiryMs: 5000 })
   assert.deepEqual(
@@ -654,9 +658,13 @@ test('CompactionPolicy: rewrites tables with many records of deleted buckets, so
   assert.deepEqual([inputsOf(pick(5, 0, atWork)), pick(5, 0, atWork)?.reason], [[2, 1], 'dead'])
   const { rows, facts } = shardOf([tableOf(rowOf(1, 2), 10, counted(16))])
   assert.equal(pickCompaction(rows, facts, { ...idle, buckets: { live: new Set([1, 2]), below: 3 } }), undefined)
-  assert.equal(pickCompaction(rows, facts, idle), undefined, 'Nothing is known of buckets')
+  assert.equal(pickCompaction(rows, facts, idle), undefined, 'Without a list of buckets, none counts as deleted')
   const early = { live: new Set([1]), below: 2 }
-  assert.equal(pickCompaction(rows, facts, { ...idle, buckets: early }), undefined, 'It may be a new one')
+  assert.equal(
+    pickCompaction(rows, facts, { ...idle, buckets: early }),
+    undefined,
+    'An unknown bucket may be a new one',
+  )
   assert.deepEqual(inputsOf(pickCompaction(rows, facts, { ...atWork, buckets })), [1])
 })
 
@@ -718,7 +726,11 @@ test('CompactionPolicy.deadBytesAfter() subtracts the bytes that a merge saved',
   assert.deepEqual(deadBytesAfter(picked, facts, [480]), [300])
   assert.deepEqual(deadBytesAfter(picked, facts, [300]), [120])
   assert.deepEqual(deadBytesAfter(picked, facts, [500]), [300])
-  assert.deepEqual(deadBytesAfter(picked, facts, [120, 240, 120]), [75, 150, 75], 'Several outputs share it by size')
+  assert.deepEqual(
+    deadBytesAfter(picked, facts, [120, 240, 120]),
+    [75, 150, 75],
+    'Outputs share the dead bytes by size',
+  )
   assert.deepEqual(deadBytesAfter(picked, facts, [0, 0]), [0, 0])
   assert.deepEqual(deadBytesAfter(picked, facts, []), [])
   assert.deepEqual(deadBytesAfter({ ...picked, isLast: true }, facts, [480]), [0])

@@ -205,7 +205,7 @@ test('Store: a flush that starts during a retirement leaves the retiring segment
   assert.deepEqual(run.lost(), [])
   run.settle()
   assert.equal(store.tables!.flushes, 1)
-  assert.deepEqual(run.lost(), [], 'Acknowledged writes that do not show')
+  assert.deepEqual(run.lost(), [], 'Acknowledged writes are missing')
 })
 
 test('Store: a flush is committed only after the writes that replaced its records are synced', () => {

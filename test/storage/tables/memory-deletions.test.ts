@@ -91,7 +91,7 @@ test('MemoryDeletions counts table keys deleted in memory in steps, and recounts
   })
   const countAll = (nowMs: number): number => {
     let steps = 1
-    while (!deletions.step(nowMs, 1000)) assert.ok(steps++ < 100, 'A count ends')
+    while (!deletions.step(nowMs, 1000)) assert.ok(steps++ < 100, 'The count ends')
     return steps
   }
   const wanted = new Uint32Array(Limits.partitions)
@@ -123,5 +123,5 @@ test('MemoryDeletions counts table keys deleted in memory in steps, and recounts
   for (const [index, key] of keys.entries()) if (index % 200 === 0) inTables.add(key)
   tombstones++
   countAll(120_000)
-  assert.ok(sumOf(counted()) < 5, `${sumOf(counted())} are thought to be there`)
+  assert.ok(sumOf(counted()) < 5, `${sumOf(counted())} deleted records are still estimated`)
 })

@@ -64,7 +64,7 @@ test('MergeSchedule: drops held tombstones once the replicas of all partitions h
   scene.stableMs[2] = scene.nowMs + 1
   assert.equal(scene.pick()?.reason, 'rewrite')
   scene.stableMs[0] = undefined
-  assert.equal(scene.pick(), undefined, 'What has no replicas elsewhere is kept for another reason')
+  assert.equal(scene.pick(), undefined, 'Tombstones without other replicas cause no compaction')
 })
 
 test('MergeSchedule: does not rewrite a table again if the last rewrite removed no tombstones', () => {

@@ -78,11 +78,11 @@ function mergeAll(
     entries.push(entryAt(merge))
     for (const age of open) {
       const own = runs[age]!.entries
-      assert.ok(own[0]!.partition <= merge.partition, 'It is open no sooner than it must')
+      assert.ok(own[0]!.partition <= merge.partition, 'An input is opened only when its partition is reached')
       assert.ok(own.at(-1)!.partition >= merge.partition, 'nor longer')
     }
   }
-  assert.equal(open.size, 0, 'All that was opened is closed')
+  assert.equal(open.size, 0, 'Every opened input is closed')
   return { entries, merge }
 }
 

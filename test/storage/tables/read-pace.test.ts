@@ -39,7 +39,7 @@ test('ReadPace stops a thread from waiting after three slow reads, and retries l
     read(pace, clock, 0.002)
   }
   read(pace, clock, 0.2)
-  assert.ok(pace.mayWait(), 'After enough fast reads a single slow one is forgiven again')
+  assert.ok(pace.mayWait(), 'After enough fast reads, one slow read is tolerated again')
 })
 
 test('ReadPace allows more time for large blocks', () => {
@@ -57,7 +57,7 @@ test('ReadPace ignores slow reads that did not reach the device', () => {
   const pace = new ReadPace(clock, () => deviceBytes)
   for (let slow = 0; slow < 100; slow++) {
     read(pace, clock, 3)
-    assert.ok(pace.mayWait(), 'The thread had lost its processor')
+    assert.ok(pace.mayWait(), 'A read during which the thread was preempted does not count')
   }
   for (let slow = 0; slow < 3; slow++) {
     deviceBytes += 4096

@@ -101,7 +101,10 @@ class SpaceRun {
       const { error } = write()
       this.work(round === 0 ? 1 : 20)
       if (error === undefined) return
-      assert.ok(round < 200 && /^(STORE_FULL|OVERLOADED)$/.test(error.code), `Only ever for a moment: ${error.code}`)
+      assert.ok(
+        round < 200 && /^(STORE_FULL|OVERLOADED)$/.test(error.code),
+        `A refusal is only temporary: ${error.code}`,
+      )
     }
   }
 
@@ -120,7 +123,7 @@ class SpaceRun {
   /** Runs merges until there is nothing to do for a minute. */
   settle(): void {
     for (let quiet = 0, round = 0; quiet < 60; round++) {
-      assert.ok(round < 20_000, 'A store at rest comes to rest')
+      assert.ok(round < 20_000, 'A store without writes becomes idle')
       this.clock.advance(1000)
       this.rig.tick()
       quiet = this.jobs.waitingCount === 0 ? quiet + 1 : 0
@@ -142,7 +145,10 @@ function spaceTest(name: string, body: (run: SpaceRun, t: TestContext) => void):
     t.diagnostic(run.figures)
     assert.deepEqual(run.rig.reports, [])
     const { flushes, compactions } = run.rig.shards[0]!.store.tables!
-    assert.ok(flushes > 3 && compactions <= 4 * flushes, `A small shard is not merged in crumbs: ${run.figures}`)
+    assert.ok(
+      flushes > 3 && compactions <= 4 * flushes,
+      `A small shard does not run many tiny compactions: ${run.figures}`,
+    )
   })
 }
 

@@ -198,12 +198,12 @@ test('Tables: after a bit flip, each key returns its value or TABLE_CORRUPT, als
       run.restart()
       const after = run.readAll().length
       if (after > 0) detected++
-      assert.ok(after < run.values.size, 'Most keys answer')
+      assert.ok(after < run.values.size, 'Most keys can be read')
       assert.ok(before <= run.values.size)
       run.disk.flipBit(path, offset, bit)
       run.restart()
       run.rest(2)
-      assert.deepEqual(run.readAll(), [], 'What was put right is right')
+      assert.deepEqual(run.readAll(), [], 'Repaired keys are read correctly')
       assert.equal(run.tables.damagedTables, 0)
       run.reports()
     }
@@ -219,12 +219,12 @@ test('Tables: a damaged block does not stop flushes, merges of newer runs, or ac
   const damaged = run.readAll()
   assert.ok(damaged.length > 0 && damaged.length < 300)
   run.rest(5)
-  assert.equal(run.tables.damagedTables, 1, 'What a read has met is looked into')
+  assert.equal(run.tables.damagedTables, 1, 'Damage that a read hits is checked')
   assert.equal(run.reports().filter((line) => line.startsWith('TABLE_CORRUPT')).length, 1)
   const lost = new Set(damaged)
   const before = run.tables.flushes
   for (let round = 0; run.tables.flushes < before + 2 * runsMax; round++) {
-    assert.ok(round < 40_000, 'Flushes go on')
+    assert.ok(round < 40_000, 'Flushes continue')
     const index = run.random.below(300)
     if (!lost.has(run.nameOf(index))) run.write(index)
     else run.pass()
@@ -235,9 +235,9 @@ test('Tables: a damaged block does not stop flushes, merges of newer runs, or ac
   // New keys of the same partitions can be written and read.
   for (let index = 1000; index < 1100; index++) assert.ok(run.write(index) || lost.size > 0)
   run.restart()
-  assert.equal(run.tables.damagedTables, 1, 'It is known from the start')
+  assert.equal(run.tables.damagedTables, 1, 'The damage is remembered after a restart')
   assert.deepEqual(new Set(run.readAll()), lost)
-  assert.deepEqual(run.reports(), [], 'It is reported once')
+  assert.deepEqual(run.reports(), [], 'The damage is reported once')
 })
 
 test('Tables: damage found by a list request triggers a table check', () => {
@@ -265,17 +265,17 @@ test('Tables: merges continue after a second part of the same table is damaged',
   const lost = new Set(run.readAll())
   const { compactions, flushes } = run.tables
   for (let round = 0; run.tables.flushes < flushes + runsMax; round++) {
-    assert.ok(round < 40_000, 'Flushes go on')
+    assert.ok(round < 40_000, 'Flushes continue')
     const index = run.random.below(300)
     if (!lost.has(run.nameOf(index))) run.write(index)
     else run.pass()
   }
   run.rest(10)
-  assert.ok(run.tables.compactions > compactions, 'Merges go on')
+  assert.ok(run.tables.compactions > compactions, 'Compactions continue')
   assert.ok(run.tables.runs < runsMax / 2, `${run.tables.runs} runs`)
-  assert.ok(run.reports().length < 8, 'It is not met again and again')
+  assert.ok(run.reports().length < 8, 'The damage is not reported repeatedly')
   const known = [...run.catalog.scan('damaged/')].map(([key, value]) => damageOf(key, value))
-  assert.ok(known[0]!.length > 1, 'Both are noted')
+  assert.ok(known[0]!.length > 1, 'Both damaged ranges are recorded')
 })
 
 test('Tables: a table that was missing at start is not used or merged before the next restart', () => {
@@ -301,14 +301,14 @@ test('Tables: a table that was missing at start is not used or merged before the
   assert.equal(run.tables.damagedTables, 1)
   for (let index = 1000; index < 1300; index++) run.write(index)
   run.rest(20)
-  assert.ok(run.paths.includes(path), 'No merge has taken it in')
+  assert.ok(run.paths.includes(path), 'No compaction has used the damaged table')
   assert.deepEqual(
     run.readAll().filter((name) => !lost.includes(name)),
     [],
   )
   run.restart()
   run.rest(20)
-  assert.deepEqual(run.readAll(), [], 'The file is whole')
+  assert.deepEqual(run.readAll(), [], 'The file is intact')
   assert.equal(run.tables.damagedTables, 0)
 })
 
@@ -360,14 +360,14 @@ test('Tables: a table with read errors is retried, and marked as damaged only if
     run.rest(60)
     const present = run.tables.snapshot.facts.some((facts) => facts.tableId === tableId)
     assert.equal(run.tables.damagedTables, isLasting ? 1 : 0)
-    if (isLasting) assert.ok(present, 'It keeps its place')
+    if (isLasting) assert.ok(present, 'The damaged table stays in the list')
     run.disk.heal()
     // A successful read proves that nothing was overwritten or lost.
     assert.deepEqual(run.readAll(), [])
     run.reports()
     run.restart()
     run.rest(2)
-    assert.equal(run.tables.damagedTables, 0, 'What can be read again is well again')
+    assert.equal(run.tables.damagedTables, 0, 'A table that is readable again is no longer damaged')
   }
 })
 
@@ -382,7 +382,7 @@ test('Tables: the scrub checks every table once a day within its rate limit and 
   assert.equal(run.tables.scrubPasses, 1)
   const { bytesChecked } = run.tables.scrubber
   run.rest(100)
-  assert.equal(run.tables.scrubber.bytesChecked, bytesChecked, 'Once a day is enough')
+  assert.equal(run.tables.scrubber.bytesChecked, bytesChecked, 'The scrubber runs once a day')
   run.clock.advance(24 * 3_600_000)
   run.rest((2 * bytes) / 20_000)
   assert.equal(run.tables.scrubber.bytesChecked - bytesChecked, run.tables.fileBytes)
@@ -442,7 +442,7 @@ test('Tables: a shard records damage of a shared table only for its own partitio
     run.restart()
     for (const { store } of run.rig.shards) {
       const hasRow = [...store.tables!.snapshot.rows].some(({ tableId }) => run.paths[0]!.includes(tableId))
-      assert.ok(hasRow, 'Both have a part of it')
+      assert.ok(hasRow, 'Both shards use the table')
     }
     for (const name of run.values.keys())
       run.rig.wait((done) => run.rig.coordinator.get(bucketOf(), bytesOf(name), {}, done))
@@ -463,7 +463,7 @@ test('Tables: a shard records damage of a shared table only for its own partitio
   assert.deepEqual(run.known(), both)
   run.restart()
   run.rest(5)
-  assert.deepEqual(run.known(), both, 'They look at it one after the other')
+  assert.deepEqual(run.known(), both, 'Both shards record the damage')
   run.disk.flipBit(run.paths[0]!, Math.floor(whole.length / 8), 2)
   run.restart()
   run.rest(5)
@@ -471,9 +471,9 @@ test('Tables: a shard records damage of a shared table only for its own partitio
     [false, false],
     [true, true],
   ]
-  assert.deepEqual(run.known(), second, 'What was put right in the one is still damaged in the other')
+  assert.deepEqual(run.known(), second, 'A repair in one shard leaves the damage of the other')
   run.reshard(1)
-  assert.deepEqual(run.known(), [[true, true]], 'Another number of shards knows of it')
+  assert.deepEqual(run.known(), [[true, true]], 'The damage is remembered after resharding')
   assert.equal(run.catalog.scan('damaged/').length, 1)
 })
 

@@ -44,7 +44,7 @@ function explain(place: string, body: () => void): void {
 
 /** Returns about `most * scale` of the numbers from 1 to `count`, evenly spread. */
 function placesOf(count: number, most: number): number[] {
-  assert.ok(count > 0, 'There is a place')
+  assert.ok(count > 0, 'The run makes such a call')
   const wanted = Math.min(count, Math.max(2, Math.ceil(most * scale)))
   return Array.from({ length: wanted }, (_, index) => 1 + Math.floor(((index + offset) * count) / wanted))
 }
@@ -64,7 +64,7 @@ test('Tables: the fault-injection workload covers every kind of disk call in eve
     ...['create', 'write', 'sync'].map((kind) => `serve: ${kind} log`),
   ]
   for (const what of wanted) assert.ok((counted().met.get(what) ?? 0) > 0, `The run has no "${what}"`)
-  assert.ok(counted().bytesAcknowledged > budgetBytes, 'Log segments were retired: else there was no room for so much')
+  assert.ok(counted().bytesAcknowledged > budgetBytes, 'More was written than memory holds, so segments were retired')
   assert.ok(counted().tally.flushes >= 4 && counted().tally.compactions >= 1)
   assert.ok(counted().tally.mergesAtOnce > 0, 'Two merges were under way at a time')
   assert.ok(counted().catalog.commits >= counted().tally.flushes + counted().tally.compactions)
@@ -122,7 +122,7 @@ for (const error of ['EIO', 'ENOSPC'] as const) {
         const run = new TableRun(['DISK_FAILED', 'DISK_FULL', 'STORE_FULL', 'OVERLOADED'])
         run.catalog.failAtCommit = { nth, error }
         run.run()
-        assert.ok(run.tally.errors > 0, 'The error is told')
+        assert.ok(run.tally.errors > 0, 'The error is reported')
         run.goOn()
       })
     }

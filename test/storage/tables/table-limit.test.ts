@@ -80,7 +80,7 @@ class LimitRun {
       assert.equal(textOf(this.rig.get(bytesOf(name)).values[0]!.value), value, name)
     }
     const files = this.disk.paths().filter((path) => path.endsWith('.sst'))
-    assert.equal(files.length, this.tables.tableCount, 'What was written in vain is gone')
+    assert.equal(files.length, this.tables.tableCount, 'The outputs of the refused compaction are deleted')
   }
 }
 
@@ -88,7 +88,7 @@ test('Tables: a merge over the table size limit is reported once and retried a d
   const run = new LimitRun()
   run.flush(6)
   run.rest()
-  assert.ok(run.refused.length >= 1, 'The limit was met')
+  assert.ok(run.refused.length >= 1, 'The limit was reached')
   assert.equal(new Set(run.refused).size, run.refused.length, 'No merge was tried twice')
   assert.equal(run.tables.mergesOverLimit, run.refused.length)
   const reports = run.rig.reports.splice(0)
@@ -101,7 +101,7 @@ test('Tables: a merge over the table size limit is reported once and retried a d
   const { compactions } = run.tables
   run.flush(6)
   run.rest()
-  assert.ok(run.tables.compactions > compactions, 'What lies above is merged')
+  assert.ok(run.tables.compactions > compactions, 'Newer tables are still compacted')
   assert.equal(new Set(run.refused).size, run.refused.length)
   run.check()
 
@@ -109,7 +109,7 @@ test('Tables: a merge over the table size limit is reported once and retried a d
   const before = run.refused.length
   run.clock.advance(dayMs)
   run.rest()
-  assert.ok(run.refused.length > before, 'It is tried again')
+  assert.ok(run.refused.length > before, 'The compaction is retried')
   assert.ok(run.refused.length <= 2 * before, 'Once')
   run.clock.advance(dayMs)
   run.tableBytesMax = 10_000_000

@@ -82,7 +82,7 @@ class MemoryRun {
       this.pass(20)
       if (error === undefined) this.values.set(name, value)
       if (error?.code !== 'OVERLOADED') return error
-      assert.ok(attempt < 500, 'What is overloaded recovers')
+      assert.ok(attempt < 500, 'An overloaded store recovers')
     }
   }
 
@@ -113,7 +113,7 @@ test('Store: writes fail with STORE_FULL when index memory is used up, until key
   // Merges replace many small filters with one. After them, waiting frees no more memory.
   run.rest()
   for (let round = 0; run.put(`{one}another ${round}`, 'v') === undefined; round++) {
-    assert.ok(round < 10, 'It stays full')
+    assert.ok(round < 10, 'The store stays full')
     run.fill((index) => `{one}more ${round} ${index}`)
     run.rest()
   }
@@ -121,12 +121,12 @@ test('Store: writes fail with STORE_FULL when index memory is used up, until key
   assert.equal(run.store.room.writeRefusal, 'memory')
   const [report, ...others] = run.rig.reports.splice(0)
   assert.match(report?.message ?? '', /table filters and indexes .* --memory \d+mb/)
-  assert.ok(others.length < 10, 'It is said once each time')
+  assert.ok(others.length < 10, 'Each episode is reported once')
   run.check()
 
   const names = [...run.values.keys()]
   for (const name of names.slice(0, names.length / 2)) {
-    assert.equal(run.rig.delete(bytesOf(name)).error, undefined, 'A delete always finds room')
+    assert.equal(run.rig.delete(bytesOf(name)).error, undefined, 'A delete is always admitted')
     run.values.delete(name)
     run.pass(20)
   }
@@ -137,7 +137,7 @@ test('Store: writes fail with STORE_FULL when index memory is used up, until key
 
   run.rig.close()
   run.start({ indexBytesMax: 8_000 })
-  assert.equal(run.put('{one}after', 'v'), undefined, 'With more memory it goes on')
+  assert.equal(run.put('{one}after', 'v'), undefined, 'With more memory, writes succeed again')
   run.check()
 })
 
@@ -157,7 +157,7 @@ test('Store: table caches leave enough room for filters and indexes to double', 
     if (cacheBytes > 0) assert.ok(wanted <= budgetBytes, `${wanted} bytes of ${budgetBytes}`)
     run.rig.close()
   }
-  assert.ok(run.tables.cacheBytes > 0, 'They grow where there is enough')
+  assert.ok(run.tables.cacheBytes > 0, 'The caches grow when memory is free')
 })
 
 test('memoryMiBFor() returns enough memory for the indexes of the tables to grow by 20%', () => {

@@ -136,7 +136,7 @@ export class TableRun {
     const { errors } = this.tally
     this.work(12)
     this.rest()
-    assert.equal(this.tally.errors, errors, 'A whole disk takes every write')
+    assert.equal(this.tally.errors, errors, 'A healthy disk accepts every write')
     this.stop()
     this.start()
   }
@@ -145,7 +145,7 @@ export class TableRun {
   start(): void {
     this.#phase = 'start'
     for (let attempt = 0; ; attempt++) {
-      assert.ok(attempt < 10, 'A node starts in the end')
+      assert.ok(attempt < 10, 'The node starts eventually')
       try {
         this.#open()
         break
@@ -206,7 +206,7 @@ export class TableRun {
   stop(): void {
     this.#settle()
     for (let round = 0; !this.rig.shards.every((shard) => shard.isIdle) && this.rig.failures.length === 0; round++) {
-      assert.ok(round < 3000, 'A shard comes to rest')
+      assert.ok(round < 3000, 'The shard becomes idle')
       this.#tick(20)
     }
     if (this.rig.failures.length > 0) return this.#replace()
@@ -275,7 +275,7 @@ export class TableRun {
 
   #settle(): void {
     for (let round = 0; this.rig.front.pendingCount > 0; round++) {
-      assert.ok(round < 3000, 'Every request is answered in the end')
+      assert.ok(round < 3000, 'Every request completes eventually')
       this.#carry()
       if (round % 8 === 7) this.#tick(20)
     }

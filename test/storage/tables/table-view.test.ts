@@ -88,12 +88,16 @@ test('TableView: a table that a reader may still use stays open and keeps its me
   view.leave(first)
   reclaim()
   assert.deepEqual(closed, [])
-  assert.notEqual(openTable(view, 2).start, first.start, 'Its memory is still its own')
+  assert.notEqual(
+    openTable(view, 2).start,
+    first.start,
+    'The memory of a table is not reused while a reader may use it',
+  )
   pins[3 * pinWords] = 0
   reclaim()
-  assert.deepEqual(closed, [first], 'Only a reader of a later version is left, and it cannot know it')
+  assert.deepEqual(closed, [first], 'The table is closed when only readers of later versions remain')
   assert.throws(() => disk.readHandleNow(first.file.handle, new Uint8Array(4), 0, 4, 0), SunwiseError)
-  assert.equal(openTable(view, 3).start, first.start, 'Its memory is free')
+  assert.equal(openTable(view, 3).start, first.start, 'The memory of the closed table is reused')
 })
 
 test('TableFinder: a reader does not spin forever if the owner died while changing the view', () => {
@@ -106,9 +110,9 @@ test('TableFinder: a reader does not spin forever if the owner died while changi
   const seek = (): number => finder.seek(partitionOfTables, 1, key!, 0, key!.length)
   assert.equal(seek(), Seek.found)
   assert.throws(() => view.publish(() => assert.fail('It ends here'), 1))
-  assert.equal(seek(), Seek.changing, 'Neither found nor absent: the owner is asked, or its successor')
+  assert.equal(seek(), Seek.changing, 'The reader cannot decide, so it must query the shard')
   assert.ok(finder.mayHold(partitionOfTables, 1, key!, 0, key!.length))
-  assert.equal(Atomics.load(new Int32Array(memory.pins), 0), 0, 'It holds up nobody')
+  assert.equal(Atomics.load(new Int32Array(memory.pins), 0), 0, 'The reader has released its pin')
 })
 
 test('TableView: remaps the actor indices of a table with 60,000 actors', () => {
@@ -290,7 +294,7 @@ test('TableFinder: large values from a slow disk are served intact from the cach
   }
   assert.equal(readAll(), keys.length)
   for (let round = 0; round < 20; round++) readAll()
-  assert.ok(readAll() < keys.length / 10, 'Hardly any is missing')
+  assert.ok(readAll() < keys.length / 10, 'Few reads miss the cache')
   // Readers on other threads find the cached values immediately.
   const found = keys.filter((key) => reader.seek(partitionOfTables, 1, key, 0, key.length) === Seek.found)
   assert.ok(found.length > 0.9 * keys.length, `${found.length} of ${keys.length}`)
