@@ -37,7 +37,7 @@ export const certificateTest = (name: string) => ({
 })
 export const heldShards = {
   file: 'test/storage/hold.test.ts',
-  name: 'Store.hold(): what is copied while 1 shards go on recovers as they were (immediate disk)',
+  name: 'Store.hold(): a copy made while 1 shards write recovers to a consistent state (immediate disk)',
 }
 export const droppedTest = (name: string) => ({ file: 'test/storage/partitions/dropped-partitions.test.ts', name })
 export const droppedSweep = droppedTest(
@@ -90,10 +90,10 @@ export const damageFound = damageTest('damaged tables are repaired from other re
 export const damageAlone = damageTest('damaged partitions answer no reads until both other replicas are reachable')
 export const damageRestarted = damageTest('damage is remembered across restarts until it is repaired')
 export const damageBeforeTree = damageTest(
-  'damage in the middle, between its clock and its tree. What it took is not deleted by others',
+  'damage during an exchange, between its clock and its tree. The lost keys are not deleted on other replicas',
 )
 export const damageBeforeJoin = damageTest(
-  'damage in the middle, between the comparison and the clock that it joins. What it took is not deleted by others',
+  'damage during an exchange, between the comparison and the clock that it joins. The lost keys are not deleted on other replicas',
 )
 export const listsTest = (name: string) => ({ file: 'test/sim/ring/list-sim.test.ts', name: `Lists: ${name}` })
 export const lists = listsTest('under all faults, acknowledged keys are listed once and deleted keys never')

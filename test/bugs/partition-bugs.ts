@@ -256,7 +256,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'ignores further damage',
     plant: () => stubIf(during(HeldPartitions, 'noteSalvaged'), HeldPartitions, 'fence', undefined),
-    test: damageTest('damage to a write from after the fence is not taken for a delete'),
+    test: damageTest('damage to a write from after the fence is not mistaken for a delete'),
   },
   {
     name: 'forgets damage before the resync',

@@ -31,7 +31,7 @@ export const bugs: readonly Bug[] = [
       })),
     test: {
       file: 'test/storage/space/disk-full-recovery.test.ts',
-      name: '2 shards fill a disk of 4096 KiB with a reserve of 128: growth is refused, deletes go on, merges make room, writes are taken again',
+      name: '2 shards fill a disk of 4096 KiB with a reserve of 128: growth is refused, deletes succeed, merges make room, writes are accepted again',
     },
   },
   {

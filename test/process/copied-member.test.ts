@@ -211,7 +211,7 @@ describe('Three members with restored or moved disks (slow)', () => {
   })
   after(() => Promise.all(Object.values(nodes).map((node) => node[Symbol.asyncDispose]())))
 
-  test('a restart with another number of shards is not taken for a rollback', async () => {
+  test('a restart with another number of shards is not mistaken for a rollback', async () => {
     for (const shards of [2, 1]) {
       await put('a', 'key', `before ${shards} shards`)
       await nodes.c.kill()

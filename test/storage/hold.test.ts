@@ -260,7 +260,7 @@ for (const [shards, completions] of [
   [1, 'immediate'],
   [2, 'queued'],
 ] as const) {
-  test(`Store.hold(): what is copied while ${shards} shards go on recovers as they were (${completions} disk) (slow)`, (t) => {
+  test(`Store.hold(): a copy made while ${shards} shards write recovers to a consistent state (${completions} disk) (slow)`, (t) => {
     const tally: Tally = { inRetirement: 0, backups: 0, retirementsHeld: 0, removalsHeld: 0, tables: 0, segments: 0 }
     fc.assert(
       fc.property(fc.integer(), (seed) => new HoldRun(seed, shards, completions, tally).run()),

@@ -212,7 +212,7 @@ test('Regression: damaged tables do not prevent a node from leaving, and no data
   }
 })
 
-test('Regression: damage after an earlier repair is not taken for deletes', () => {
+test('Regression: damage after an earlier repair does not delete keys on other replicas', () => {
   const { client, sim, first, second, bad } = filled('damage upon damage')
   bad.kill()
   damage(bad, 8000, 100, 0.6)
@@ -233,7 +233,7 @@ for (const [when, isBeforeJoin] of [
   ['between its clock and its tree', false],
   ['between the comparison and the clock that it joins', true],
 ] as const) {
-  test(`Regression: damage in the middle, ${when}. What it took is not deleted by others`, () => {
+  test(`Regression: damage during an exchange, ${when}. The lost keys are not deleted on other replicas`, () => {
     const { client, sim, first, second, bad } = filled('damage in the middle')
     const hit = partitionOf(keys[0]!)
     let isClockAsked = false
@@ -378,7 +378,7 @@ test('Regression: damaged tables are replaced by clean ones, and the node works 
 })
 
 for (const met of ['by the merge', 'by reads']) {
-  test(`Regression: damage while it is mended. What is damaged once more before the clean tables are written, and met ${met}, is not left out of them`, () => {
+  test(`Regression: new damage during a salvage is repaired too, if it is found ${met}`, () => {
     const { client, sim, first, second, bad } = filled('damage while mended')
     bad.kill()
     damage(bad, 8000, 100, 0.6)
@@ -432,7 +432,7 @@ test('Regression: damage of all replicas of a partition in different blocks lose
   assertAllHeld(client)
 })
 
-test('Regression: damage that is removed right before a power cut is not taken for deletes', () => {
+test('Regression: damage that is removed right before a power cut does not delete keys on other replicas', () => {
   const { client, sim, bad } = filled('damage and power cut')
   bad.kill()
   assert.ok(damageValue(bad, keys[0]!))
@@ -457,7 +457,7 @@ test('Regression: damage in a partition without a fence is not skipped by a salv
   assertAllHeld(client)
 })
 
-test('Regression: damage to a write from after the fence is not taken for a delete', (t) => {
+test('Regression: damage to a write from after the fence is not mistaken for a delete', (t) => {
   const { client, sim, first, bad } = filled('damage after the fence')
   bad.kill()
   assert.ok(damageValue(bad, keys[0]!))

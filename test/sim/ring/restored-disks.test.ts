@@ -236,6 +236,6 @@ test('Restored disks: reads miss nothing while one node is rolled back again and
   assert.ok(noticed > 0)
 })
 
-test('Restored disks: no other fault is taken for a rollback (slow)', () => {
+test('Restored disks: no other fault is mistaken for a rollback (slow)', () => {
   for (let index = 0; index < 3 * scale; index++) assert.equal(run(`plain ${seed} ${index}`, faultKinds), 0)
 })

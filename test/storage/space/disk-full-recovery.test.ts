@@ -32,7 +32,7 @@ const disks = [
 ] as const
 for (const [shards, capacityKiB, reserveKiB] of disks) {
   const disk = `${capacityKiB} KiB with a reserve of ${reserveKiB}`
-  test(`${shards} shards fill a disk of ${disk}: growth is refused, deletes go on, merges make room, writes are taken again (slow)`, () => {
+  test(`${shards} shards fill a disk of ${disk}: growth is refused, deletes succeed, merges make room, writes are accepted again (slow)`, () => {
     const rig = new DiskFullRig({
       seed: 1,
       shards,
