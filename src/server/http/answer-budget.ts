@@ -4,7 +4,7 @@
  * none is free, the request waits, and is refused after a time limit.
  *
  * Finished answers that a client has not received yet are counted elsewhere
- * (`Exchange.holdAnswer`), so a slow client blocks no request here.
+ * (`HttpRequest.holdAnswer`), so a slow client blocks no request here.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'

@@ -7,13 +7,13 @@
  * connection in the middle of the answer, so that the client does not mistake it for a complete
  * one.
  */
-import type { Exchange } from './exchange.ts'
+import type { HttpRequest } from './http-request.ts'
 
 const partCharacters = 64 * 1024
 
 /** One streamed answer. It writes nothing while the client does not read. */
 export class AnswerStream {
-  readonly #exchange: Exchange
+  readonly #request: HttpRequest
   readonly #status: number
   readonly #headers: string[]
   #pending = ''
@@ -22,17 +22,17 @@ export class AnswerStream {
   #bytesOut = 0
 
   /** The stream takes ownership of `headers`. */
-  constructor(exchange: Exchange, status: number, headers: string[]) {
-    this.#exchange = exchange
+  constructor(request: HttpRequest, status: number, headers: string[]) {
+    this.#request = request
     this.#status = status
     this.#headers = headers
-    // Ends the exchange when the client disconnects, even if nothing is written any more.
-    exchange.onceCut(() => this.#finish())
+    // Ends the request when the client disconnects, even if nothing is written any more.
+    request.onceCut(() => this.#finish())
   }
 
   /** Whether the client disconnected or the answer has ended. Nothing more may be written. */
   get over(): boolean {
-    return this.#over || this.#exchange.gone
+    return this.#over || this.#request.gone
   }
 
   /** Whether the client may have received a part of the answer. */
@@ -52,25 +52,25 @@ export class AnswerStream {
   flush(): void {
     if (this.over || this.#pending.length === 0) return
     if (!this.#started) {
-      if (!this.#exchange.begin(this.#headers)) return
+      if (!this.#request.begin(this.#headers)) return
       this.#started = true
-      this.#exchange.response.writeHead(this.#status, this.#headers)
+      this.#request.response.writeHead(this.#status, this.#headers)
     }
     const part = Buffer.from(this.#pending)
     this.#pending = ''
     this.#bytesOut += part.length
-    this.#exchange.response.write(part)
+    this.#request.response.write(part)
   }
 
   /** Calls `resume` when the connection can take more data. Never calls it after a disconnect. */
   whenReady(resume: () => void): void {
-    const { response } = this.#exchange
+    const { response } = this.#request
     const guarded = (): void => {
       if (this.over) return
       try {
         resume()
       } catch (thrown) {
-        this.#exchange.crash(thrown)
+        this.#request.crash(thrown)
       }
     }
     if (this.#started && response.writableNeedDrain) response.once('drain', () => setImmediate(guarded))
@@ -82,11 +82,11 @@ export class AnswerStream {
     if (this.#over) return
     if (!this.#started) {
       this.#over = true
-      this.#exchange.answer(this.#status, this.#headers, Buffer.from(this.#pending))
+      this.#request.answer(this.#status, this.#headers, Buffer.from(this.#pending))
       return
     }
     this.flush()
-    if (!this.#exchange.gone) this.#exchange.response.end()
+    if (!this.#request.gone) this.#request.response.end()
     this.#finish()
   }
 
@@ -98,7 +98,7 @@ export class AnswerStream {
     if (this.over) return
     this.#pending += lastText
     this.flush()
-    const { response } = this.#exchange
+    const { response } = this.#request
     // The callback of this last write runs when everything before it was sent.
     response.write('\n', () => response.destroy())
     this.#finish()
@@ -107,7 +107,7 @@ export class AnswerStream {
   #finish(): void {
     if (this.#over) return
     this.#over = true
-    if (this.#started) this.#exchange.settle(this.#status, this.#bytesOut)
-    else this.#exchange.abandon()
+    if (this.#started) this.#request.settle(this.#status, this.#bytesOut)
+    else this.#request.abandon()
   }
 }

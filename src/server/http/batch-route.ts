@@ -13,8 +13,8 @@ import { checkQuorum } from '../../replication/quorum.ts'
 import type { BatchOperation, BatchResult } from '../../replication/requests.ts'
 import { AnswerStream } from './answer-stream.ts'
 import { batchOperationOf } from './batch-operation.ts'
-import { type Exchange, unreadDetail } from './exchange.ts'
 import type { Front } from './front.ts'
+import { type HttpRequest, unreadDetail } from './http-request.ts'
 import { JsonElements } from './json-elements.ts'
 import { findBucket } from './key-routes.ts'
 import { problemOf, problemOfError } from './problem.ts'
@@ -101,29 +101,29 @@ class BatchPlan {
 }
 
 /** Answers one batch. @throws SunwiseError that the caller sends as the answer */
-export function answerBatch(front: Front, exchange: Exchange, bucketSegment: string): void {
-  const query = parseQuery(exchange.target, exchange.target.indexOf('?'), batchRoute.query)
+export function answerBatch(front: Front, request: HttpRequest, bucketSegment: string): void {
+  const query = parseQuery(request.target, request.target.indexOf('?'), batchRoute.query)
   const bucket = findBucket(front, bucketSegment)
   checkQuorum('r', query.r, bucket)
   checkQuorum('w', query.w, bucket)
-  checkBodyEncoding(exchange)
-  const mediaType = mediaTypeOf(exchange.fields.contentType)
+  checkBodyEncoding(request)
+  const mediaType = mediaTypeOf(request.fields.contentType)
   if (mediaType !== 'application/json' && mediaType !== lineType) {
     throw new SunwiseError('UNSUPPORTED_MEDIA_TYPE', `A batch must be application/json (an array) or ${lineType}`)
   }
   const inLines = mediaType === lineType
-  const session = exchange.fields.session === undefined ? undefined : parseSession(exchange.fields.session)
-  const outLines = inLines || acceptsLines(exchange.fields.accept)
+  const session = request.fields.session === undefined ? undefined : parseSession(request.fields.session)
+  const outLines = inLines || acceptsLines(request.fields.accept)
   const plan = new BatchPlan(Math.min(front.limits.valueBytesMax, bucket.valueBytesMax))
   const limits = { bytesMax: Limits.batchBytesMax, depthMax: Limits.jsonDepthMax, membersMax: operationMembersMax }
   const elements = new JsonElements(inLines ? 'lines' : 'array', limits, (element) => plan.add(element))
   /** Refuses the whole request and names the faulty operation. */
   const refuse = (error: SunwiseError): void => {
-    exchange.fail(
+    request.fail(
       new SunwiseError(error.code, error.message, { outcome: 'none', extra: { index: plan.length, ...error.extra } }),
     )
   }
-  readBody(exchange, Limits.batchBytesMax, 'REQUEST_TOO_LARGE', {
+  readBody(request, Limits.batchBytesMax, 'REQUEST_TOO_LARGE', {
     chunk: (bytes) => elements.feed(bytes),
     fault: refuse,
     end() {
@@ -133,21 +133,21 @@ export function answerBatch(front: Front, exchange: Exchange, bucketSegment: str
         return
       }
       if (plan.operations.length === 0) {
-        writeResults(exchange, outLines, query.receipt, plan.merge([]))
+        writeResults(request, outLines, query.receipt, plan.merge([]))
         return
       }
       const { timeoutMs, r, w, sloppy, durability } = query
       const options = { timeoutMs, r, w, sloppy, durability, session }
-      exchange.whenRoom(bytesExpected(front, plan.operations), timeoutMs, (ended) =>
+      request.whenRoom(bytesExpected(front, plan.operations), timeoutMs, (ended) =>
         front.coordinator.batch(bucket, plan.operations, options, (failure, results) => {
           try {
-            if (results === undefined) exchange.crash(failure)
+            if (results === undefined) request.crash(failure)
             else {
               noteReads(front, results)
-              writeResults(exchange, outLines, query.receipt, plan.merge(results))
+              writeResults(request, outLines, query.receipt, plan.merge(results))
             }
           } catch (thrown) {
-            exchange.crash(thrown)
+            request.crash(thrown)
           }
           ended()
         }),
@@ -181,21 +181,21 @@ const bytesRead = (result: BatchResult): number =>
   result.op === 'get' && 'answer' in result ? valueBytesOf(result.answer) : 0
 
 /** If there is no room for the answer, refuses only the reads. Writes were applied already. */
-function withinRoom(exchange: Exchange, results: readonly BatchResult[]): readonly BatchResult[] {
+function withinRoom(request: HttpRequest, results: readonly BatchResult[]): readonly BatchResult[] {
   const bytes = results.reduce((sum, result) => sum + bytesRead(result), 0)
-  if (exchange.holdAnswer(Math.min(bytes, Limits.responseBytesMax))) return results
+  if (request.holdAnswer(Math.min(bytes, Limits.responseBytesMax))) return results
   const error = new SunwiseError('OVERLOADED', unreadDetail)
   return results.map((result) => (bytesRead(result) > 0 ? { op: 'get', error } : result))
 }
 
-function writeResults(exchange: Exchange, lines: boolean, withReceipts: boolean, all: readonly BatchResult[]): void {
-  const results = withinRoom(exchange, all)
+function writeResults(request: HttpRequest, lines: boolean, withReceipts: boolean, all: readonly BatchResult[]): void {
+  const results = withinRoom(request, all)
   const headers = ['Content-Type', lines ? lineType : 'application/json']
   // Every result has the session token of the whole batch. If all operations failed, the client
   // keeps its current token.
   const answered = results.find((result) => 'answer' in result)
   if (answered !== undefined && 'answer' in answered) pushSession(headers, answered.answer.session)
-  const stream = new AnswerStream(exchange, 200, headers)
+  const stream = new AnswerStream(request, 200, headers)
   const writer = new ResultWriter(withReceipts)
   let index = 0
   if (!lines) stream.write('[')

@@ -9,8 +9,8 @@ import { quote, suggest } from '../../base/suggestion.ts'
 import { type Durability, Limits } from '../../config.ts'
 import type { Bucket, BucketProperties, QuorumLevel } from '../../replication/requests.ts'
 import { ttlMsOf } from './batch-operation.ts'
-import type { Exchange } from './exchange.ts'
 import type { Front } from './front.ts'
+import type { HttpRequest } from './http-request.ts'
 import { parseJson } from './json-elements.ts'
 import { findBucket } from './key-routes.ts'
 import { parseQuery } from './query.ts'
@@ -110,26 +110,26 @@ export function bucketPropertiesOf(value: unknown): BucketProperties {
 }
 
 /** Answers `GET /v1/buckets`. */
-export function answerBuckets(front: Front, exchange: Exchange): void {
-  parseQuery(exchange.target, exchange.target.indexOf('?'), [])
-  exchange.answerJson(200, [], JSON.stringify({ buckets: front.buckets.all().map(bucketJson) }))
+export function answerBuckets(front: Front, request: HttpRequest): void {
+  parseQuery(request.target, request.target.indexOf('?'), [])
+  request.answerJson(200, [], JSON.stringify({ buckets: front.buckets.all().map(bucketJson) }))
 }
 
 /** Answers `GET /v1/buckets/{bucket}`. */
-export function answerBucket(front: Front, exchange: Exchange, segment: string): void {
-  parseQuery(exchange.target, exchange.target.indexOf('?'), [])
-  exchange.answerJson(200, [], JSON.stringify(bucketJson(findBucket(front, segment))))
+export function answerBucket(front: Front, request: HttpRequest, segment: string): void {
+  parseQuery(request.target, request.target.indexOf('?'), [])
+  request.answerJson(200, [], JSON.stringify(bucketJson(findBucket(front, segment))))
 }
 
 /** Answers `PUT /v1/buckets/{bucket}`: 201 if the bucket was created, 200 if it was changed. */
-export function answerBucketPut(front: Front, exchange: Exchange, segment: string): void {
-  parseQuery(exchange.target, exchange.target.indexOf('?'), [])
+export function answerBucketPut(front: Front, request: HttpRequest, segment: string): void {
+  parseQuery(request.target, request.target.indexOf('?'), [])
   const name = bucketNameOf(segment)
-  checkBodyEncoding(exchange)
-  if (exchange.hasBody && mediaTypeOf(exchange.fields.contentType) !== 'application/json') {
+  checkBodyEncoding(request)
+  if (request.hasBody && mediaTypeOf(request.fields.contentType) !== 'application/json') {
     throw new SunwiseError('UNSUPPORTED_MEDIA_TYPE', 'The properties of a bucket must be application/json')
   }
-  collectBody(exchange, Limits.propertiesBytesMax, 'REQUEST_TOO_LARGE', (body) => {
+  collectBody(request, Limits.propertiesBytesMax, 'REQUEST_TOO_LARGE', (body) => {
     const limits = {
       bytesMax: Limits.propertiesBytesMax,
       depthMax: Limits.jsonDepthMax,
@@ -138,29 +138,29 @@ export function answerBucketPut(front: Front, exchange: Exchange, segment: strin
     const properties = body.length === 0 ? {} : bucketPropertiesOf(parseJson(body, limits))
     front.buckets.put(name, properties, (error, answer) => {
       try {
-        if (answer === undefined) exchange.crash(error)
+        if (answer === undefined) request.crash(error)
         else {
           // A relative reference stays valid if a proxy serves the API below a path.
           const headers = answer.created ? ['Location', `./${name}`] : []
-          exchange.answerJson(answer.created ? 201 : 200, headers, JSON.stringify(bucketJson(answer.bucket)))
+          request.answerJson(answer.created ? 201 : 200, headers, JSON.stringify(bucketJson(answer.bucket)))
         }
       } catch (thrown) {
-        exchange.crash(thrown)
+        request.crash(thrown)
       }
     })
   })
 }
 
 /** Answers `DELETE /v1/buckets/{bucket}`. */
-export function answerBucketDelete(front: Front, exchange: Exchange, segment: string): void {
-  parseQuery(exchange.target, exchange.target.indexOf('?'), [])
+export function answerBucketDelete(front: Front, request: HttpRequest, segment: string): void {
+  parseQuery(request.target, request.target.indexOf('?'), [])
   const bucket = findBucket(front, segment)
   front.buckets.delete(bucket.name, (error) => {
     try {
-      if (error === undefined) exchange.answer(204, [], undefined)
-      else exchange.crash(error)
+      if (error === undefined) request.answer(204, [], undefined)
+      else request.crash(error)
     } catch (thrown) {
-      exchange.crash(thrown)
+      request.crash(thrown)
     }
   })
 }

@@ -14,8 +14,8 @@ import type { ClusterQuestion, ClusterRequests } from '../../cluster/admin-reque
 import { Limits } from '../../config.ts'
 import type { Callback } from '../../replication/requests.ts'
 import { type ClusterChangeName, clusterChangeOf } from './cluster-change.ts'
-import type { Exchange } from './exchange.ts'
 import type { Front } from './front.ts'
+import type { HttpRequest } from './http-request.ts'
 import { parseJson } from './json-elements.ts'
 import { findBucket } from './key-routes.ts'
 import { parseQuery } from './query.ts'
@@ -35,13 +35,13 @@ function clusterOf({ cluster }: Front): ClusterRequests {
   throw new SunwiseError('CONFLICT', 'This node is not part of a cluster; start it with --peer')
 }
 
-function answering(exchange: Exchange): Callback<unknown> {
+function answering(request: HttpRequest): Callback<unknown> {
   return (error, answer) => {
     try {
-      if (error === undefined) exchange.answerJson(200, [], JSON.stringify(answer))
-      else exchange.crash(error)
+      if (error === undefined) request.answerJson(200, [], JSON.stringify(answer))
+      else request.crash(error)
     } catch (thrown) {
-      exchange.crash(thrown)
+      request.crash(thrown)
     }
   }
 }
@@ -50,14 +50,14 @@ function answering(exchange: Exchange): Callback<unknown> {
 export type ClusterSubject = Exclude<ClusterQuestion['about'], 'key'>
 
 /** Answers a GET about the cluster as a whole. */
-export function answerAbout(front: Front, exchange: Exchange, about: ClusterSubject): void {
-  parseQuery(exchange.target, exchange.target.indexOf('?'), [])
-  clusterOf(front).question({ about }, answering(exchange))
+export function answerAbout(front: Front, request: HttpRequest, about: ClusterSubject): void {
+  parseQuery(request.target, request.target.indexOf('?'), [])
+  clusterOf(front).question({ about }, answering(request))
 }
 
 /** Answers `GET /v1/explain/{bucket}/{key}`. */
-export function answerExplain(front: Front, exchange: Exchange): void {
-  const { target } = exchange
+export function answerExplain(front: Front, request: HttpRequest): void {
+  const { target } = request
   const questionMark = target.indexOf('?')
   const query = parseQuery(target, questionMark, ['key64'])
   const end = questionMark === -1 ? target.length : questionMark
@@ -65,32 +65,32 @@ export function answerExplain(front: Front, exchange: Exchange): void {
   const member = clusterOf(front)
   const bucket = findBucket(front, target.slice(explainPathStart.length, slash))
   const decoded = query.key64 ? decoder.decode64(target, slash + 1, end) : decoder.decode(target, slash + 1, end)
-  member.question({ about: 'key', bucketId: bucket.id, key: copyOf(decoded) }, answering(exchange))
+  member.question({ about: 'key', bucketId: bucket.id, key: copyOf(decoded) }, answering(request))
 }
 
 /**
  * Answers `POST /v1/cluster/...`. Sends 200 once the members have agreed on the change, before any
  * data moves. A preview is answered with the change's expected effects.
  */
-export function answerClusterChange(front: Front, exchange: Exchange, name: ClusterChangeName): void {
-  parseQuery(exchange.target, exchange.target.indexOf('?'), [])
+export function answerClusterChange(front: Front, request: HttpRequest, name: ClusterChangeName): void {
+  parseQuery(request.target, request.target.indexOf('?'), [])
   const member = clusterOf(front)
-  checkBodyEncoding(exchange)
-  if (exchange.hasBody && mediaTypeOf(exchange.fields.contentType) !== 'application/json')
+  checkBodyEncoding(request)
+  if (request.hasBody && mediaTypeOf(request.fields.contentType) !== 'application/json')
     throw new SunwiseError('UNSUPPORTED_MEDIA_TYPE', 'A cluster change must be application/json')
-  collectBody(exchange, Limits.propertiesBytesMax, 'REQUEST_TOO_LARGE', (body) => {
+  collectBody(request, Limits.propertiesBytesMax, 'REQUEST_TOO_LARGE', (body) => {
     const limits = {
       bytesMax: Limits.propertiesBytesMax,
       depthMax: Limits.jsonDepthMax,
       membersMax: changeMembersMax,
     }
     const content = body.length === 0 ? {} : parseJson(body, limits)
-    member.change(clusterChangeOf(name, content), answering(exchange))
+    member.change(clusterChangeOf(name, content), answering(request))
   })
 }
 
 /** Answers `POST /v1/repair`, which starts a comparison of all replicas. */
-export function answerRepair(front: Front, exchange: Exchange): void {
-  parseQuery(exchange.target, exchange.target.indexOf('?'), [])
-  clusterOf(front).change({ type: 'repair' }, answering(exchange))
+export function answerRepair(front: Front, request: HttpRequest): void {
+  parseQuery(request.target, request.target.indexOf('?'), [])
+  clusterOf(front).change({ type: 'repair' }, answering(request))
 }

@@ -12,8 +12,8 @@
  */
 import type { ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
-import type { Exchange, ExchangeConnection } from './exchange.ts'
 import type { Front } from './front.ts'
+import type { HttpRequest, RequestConnection } from './http-request.ts'
 
 /**
  * If more answer bytes than this may be unsent, no further request of the connection is started.
@@ -30,16 +30,16 @@ const answerHeadBytes = 512
 const readsTogetherMax = 32
 
 /** The server's state of one connection. */
-export class Connection implements ExchangeConnection {
-  readonly #start: (exchange: Exchange) => void
+export class Connection implements RequestConnection {
+  readonly #start: (request: HttpRequest) => void
   readonly socket: Socket
   unanswered = 0
   /** The latest request, until it is answered. */
-  latest: Exchange | undefined = undefined
+  latest: HttpRequest | undefined = undefined
   lingering = false
   /** The client was told that the connection closes. Later requests are not started. */
   isDismissed = false
-  #waiting: Exchange[] = []
+  #waiting: HttpRequest[] = []
   #running = 0
   #runningUnsafe = 0
   /** Bytes reserved for unsent answers. All are released when the connection closes. */
@@ -57,18 +57,18 @@ export class Connection implements ExchangeConnection {
   #untakenBytes = 0
   #awaitsTaking = false
   /** Callbacks that notify streamed answers when the connection closes. */
-  readonly #streams = new Map<Exchange, () => void>()
+  readonly #streams = new Map<HttpRequest, () => void>()
 
   /** `start` is called for each request when its turn has come. */
-  constructor(socket: Socket, start: (exchange: Exchange) => void) {
+  constructor(socket: Socket, start: (request: HttpRequest) => void) {
     this.socket = socket
     this.#start = start
   }
 
   /** Returns whether a request can start now. */
-  #mayStart(exchange: Exchange): boolean {
+  #mayStart(request: HttpRequest): boolean {
     if (this.#untakenBytes > untakenBytesMax && !this.#isTaken()) return false
-    return exchange.safe ? this.#runningUnsafe === 0 && this.#running < readsTogetherMax : this.#running === 0
+    return request.safe ? this.#runningUnsafe === 0 && this.#running < readsTogetherMax : this.#running === 0
   }
 
   /** Returns whether all answers were sent. If not, waiting requests start once they are sent. */
@@ -94,36 +94,36 @@ export class Connection implements ExchangeConnection {
    * Accepts a new request and starts it now or when its turn comes. Returns false if it would have
    * to wait and too many requests wait already.
    */
-  arrive(exchange: Exchange): boolean {
+  arrive(request: HttpRequest): boolean {
     this.unanswered++
-    this.latest = exchange
-    this.#lastResponse = exchange.response
-    if (this.#waiting.length === 0 && this.#mayStart(exchange)) {
-      this.#run(exchange)
+    this.latest = request
+    this.#lastResponse = request.response
+    if (this.#waiting.length === 0 && this.#mayStart(request)) {
+      this.#run(request)
       return true
     }
-    if (!exchange.front.reserveWaiting()) return false
-    this.#waiting.push(exchange)
+    if (!request.front.reserveWaiting()) return false
+    this.#waiting.push(request)
     return true
   }
 
-  #run(exchange: Exchange): void {
+  #run(request: HttpRequest): void {
     this.#running++
-    if (!exchange.safe) this.#runningUnsafe++
-    exchange.started = true
-    this.#lastBegun = exchange.response
-    this.#start(exchange)
+    if (!request.safe) this.#runningUnsafe++
+    request.started = true
+    this.#lastBegun = request.response
+    this.#start(request)
   }
 
   /** Called when a request has ended. Starts the requests that waited for it. */
-  settled(exchange: Exchange, bytesOut: number): void {
+  settled(request: HttpRequest, bytesOut: number): void {
     this.unanswered--
     this.#untakenBytes += answerHeadBytes + bytesOut
-    if (this.#streams.size > 0) this.#streams.delete(exchange)
-    if (this.latest === exchange) this.latest = undefined
-    if (!exchange.started) return
+    if (this.#streams.size > 0) this.#streams.delete(request)
+    if (this.latest === request) this.latest = undefined
+    if (!request.started) return
     this.#running--
-    if (!exchange.safe) this.#runningUnsafe--
+    if (!request.safe) this.#runningUnsafe--
     if (this.#waiting.length > 0) this.#advance()
   }
 
@@ -134,9 +134,9 @@ export class Connection implements ExchangeConnection {
     this.#advancing = true
     let next = 0
     while (next < this.#waiting.length && this.#mayStart(this.#waiting[next]!)) {
-      const exchange = this.#waiting[next++]!
-      exchange.front.releaseWaiting()
-      this.#run(exchange)
+      const request = this.#waiting[next++]!
+      request.front.releaseWaiting()
+      this.#run(request)
     }
     this.#waiting.splice(0, next)
     this.#advancing = false
@@ -170,12 +170,12 @@ export class Connection implements ExchangeConnection {
   }
 
   /**
-   * Calls `act` if the connection closes before the exchange has ended, or at once if it is closed
+   * Calls `act` if the connection closes before the request has ended, or at once if it is closed
    * already.
    */
-  onceCut(exchange: Exchange, act: () => void): void {
+  onceCut(request: HttpRequest, act: () => void): void {
     if (this.#isClosed) act()
-    else this.#streams.set(exchange, act)
+    else this.#streams.set(request, act)
   }
 
   /** Called when the connection has closed. Waiting requests are dropped. */
@@ -185,9 +185,9 @@ export class Connection implements ExchangeConnection {
     this.#answerFront?.releaseAnswer(this.#answerBytes)
     const waiting = this.#waiting
     this.#waiting = []
-    for (const exchange of waiting) {
-      exchange.front.releaseWaiting()
-      exchange.abandon()
+    for (const request of waiting) {
+      request.front.releaseWaiting()
+      request.abandon()
     }
   }
 }

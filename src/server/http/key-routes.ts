@@ -8,9 +8,9 @@
 import { SunwiseError } from '../../base/errors.ts'
 import { checkQuorum } from '../../replication/quorum.ts'
 import type { Bucket, ReadAnswer, ReadOptions, WriteAnswer, WriteOptions } from '../../replication/requests.ts'
-import type { Exchange } from './exchange.ts'
 import type { Front } from './front.ts'
 import { freeBuffer } from './gathered-bytes.ts'
+import type { HttpRequest } from './http-request.ts'
 import { parseQuery, type Query } from './query.ts'
 import { checkBodyEncoding, collectBody } from './request-body.ts'
 import { checkContentType, parseContext, parseEntityTags, parseSession } from './request-fields.ts'
@@ -53,12 +53,12 @@ function readOptionsOf({ r, timeoutMs }: Readonly<Query>, session: string | unde
 }
 
 function writeOptionsOf(
-  exchange: Exchange,
+  request: HttpRequest,
   query: Readonly<Query>,
   contentType: string | undefined,
   ownsKey: boolean,
 ): WriteOptions {
-  const { fields } = exchange
+  const { fields } = request
   let ifNoneMatch: '*' | undefined
   if (fields.ifNoneMatch !== undefined) {
     if (fields.ifNoneMatch.trim() !== '*') {
@@ -106,20 +106,20 @@ export class KeyRoutes {
    * that of the query, or -1.
    * @throws SunwiseError that the caller sends as the answer. The coordinator was not called then
    */
-  handle(exchange: Exchange, slash: number, questionMark: number): void {
-    switch (exchange.method) {
+  handle(request: HttpRequest, slash: number, questionMark: number): void {
+    switch (request.method) {
       case 'GET':
       case 'HEAD':
-        this.#get(exchange, slash, questionMark)
+        this.#get(request, slash, questionMark)
         break
       case 'PUT':
-        this.#put(exchange, slash, questionMark)
+        this.#put(request, slash, questionMark)
         break
       case 'DELETE':
-        this.#delete(exchange, slash, questionMark)
+        this.#delete(request, slash, questionMark)
         break
       default:
-        exchange.failWith(
+        request.failWith(
           'METHOD_NOT_ALLOWED',
           `The allowed methods for a key are ${keyMethods}`,
           undefined,
@@ -129,38 +129,38 @@ export class KeyRoutes {
     }
   }
 
-  #bucket(exchange: Exchange, slash: number): Bucket {
-    return findBucket(this.#front, exchange.target.slice(keyPathStart.length, slash))
+  #bucket(request: HttpRequest, slash: number): Bucket {
+    return findBucket(this.#front, request.target.slice(keyPathStart.length, slash))
   }
 
-  /** Returns the key of an exchange. It is valid until the next key is decoded. */
-  #key(exchange: Exchange, slash: number, questionMark: number, key64: boolean): Uint8Array {
-    const { target } = exchange
+  /** Returns the key of a request. It is valid until the next key is decoded. */
+  #key(request: HttpRequest, slash: number, questionMark: number, key64: boolean): Uint8Array {
+    const { target } = request
     const end = questionMark === -1 ? target.length : questionMark
     return key64 ? this.#keys.decode64(target, slash + 1, end) : this.#keys.decode(target, slash + 1, end)
   }
 
-  #get(exchange: Exchange, slash: number, questionMark: number): void {
-    const query = parseQuery(exchange.target, questionMark, getKeyRoute.query)
-    const bucket = this.#bucket(exchange, slash)
+  #get(request: HttpRequest, slash: number, questionMark: number): void {
+    const query = parseQuery(request.target, questionMark, getKeyRoute.query)
+    const bucket = this.#bucket(request, slash)
     checkQuorum('r', query.r, bucket)
-    const key = this.#key(exchange, slash, questionMark, query.key64)
-    this.#front.coordinator.get(bucket, key, readOptionsOf(query, exchange.fields.session), (error, answer) => {
+    const key = this.#key(request, slash, questionMark, query.key64)
+    this.#front.coordinator.get(bucket, key, readOptionsOf(query, request.fields.session), (error, answer) => {
       try {
-        if (answer !== undefined) answerRead(exchange, query, answer)
-        else exchange.crash(error)
+        if (answer !== undefined) answerRead(request, query, answer)
+        else request.crash(error)
       } catch (thrown) {
-        exchange.crash(thrown)
+        request.crash(thrown)
       }
     })
   }
 
-  #put(exchange: Exchange, slash: number, questionMark: number): void {
-    const query = parseQuery(exchange.target, questionMark, putKeyRoute.query)
-    const bucket = this.#bucket(exchange, slash)
+  #put(request: HttpRequest, slash: number, questionMark: number): void {
+    const query = parseQuery(request.target, questionMark, putKeyRoute.query)
+    const bucket = this.#bucket(request, slash)
     checkQuorum('w', query.w, bucket)
-    checkBodyEncoding(exchange)
-    const { fields } = exchange
+    checkBodyEncoding(request)
+    const { fields } = request
     if (fields.contentLength === undefined && fields.transferEncoding === undefined) {
       throw new SunwiseError(
         'BAD_REQUEST',
@@ -168,23 +168,23 @@ export class KeyRoutes {
       )
     }
     const contentType = fields.contentType === undefined ? undefined : checkContentType(fields.contentType)
-    const options = writeOptionsOf(exchange, query, contentType, true)
+    const options = writeOptionsOf(request, query, contentType, true)
     // Copied, because the decoder reuses its memory before the body arrives. The coordinator may
     // keep the copy.
-    const key = Buffer.from(this.#key(exchange, slash, questionMark, query.key64))
+    const key = Buffer.from(this.#key(request, slash, questionMark, query.key64))
     const bytesMax = Math.min(this.#front.limits.valueBytesMax, bucket.valueBytesMax)
-    collectBody(exchange, bytesMax, 'VALUE_TOO_LARGE', (value) => {
+    collectBody(request, bytesMax, 'VALUE_TOO_LARGE', (value) => {
       this.#front.coordinator.put(bucket, key, value, options, (error, answer) => {
         try {
-          if (answer === undefined) exchange.crash(error)
-          else if (answer.siblings === 1 && prefersRepresentation(fields.prefer) && exchange.holdAnswer(value.length)) {
+          if (answer === undefined) request.crash(error)
+          else if (answer.siblings === 1 && prefersRepresentation(fields.prefer) && request.holdAnswer(value.length)) {
             const headers = writeHeaders(answer, query.receipt)
             headers.push('Preference-Applied', 'return=representation')
             pushContentType(headers, contentType ?? octetStream)
-            exchange.answer(200, headers, value)
-          } else exchange.answer(204, writeHeaders(answer, query.receipt), undefined)
+            request.answer(200, headers, value)
+          } else request.answer(204, writeHeaders(answer, query.receipt), undefined)
         } catch (thrown) {
-          exchange.crash(thrown)
+          request.crash(thrown)
         }
       })
       // The coordinator has copied the value, unless the write waits for a session. The answer may
@@ -193,18 +193,18 @@ export class KeyRoutes {
     })
   }
 
-  #delete(exchange: Exchange, slash: number, questionMark: number): void {
-    const query = parseQuery(exchange.target, questionMark, deleteKeyRoute.query)
-    const bucket = this.#bucket(exchange, slash)
+  #delete(request: HttpRequest, slash: number, questionMark: number): void {
+    const query = parseQuery(request.target, questionMark, deleteKeyRoute.query)
+    const bucket = this.#bucket(request, slash)
     checkQuorum('w', query.w, bucket)
-    const options = writeOptionsOf(exchange, query, undefined, false)
-    const key = this.#key(exchange, slash, questionMark, query.key64)
+    const options = writeOptionsOf(request, query, undefined, false)
+    const key = this.#key(request, slash, questionMark, query.key64)
     this.#front.coordinator.delete(bucket, key, options, (error, answer) => {
       try {
-        if (answer === undefined) exchange.crash(error)
-        else exchange.answer(204, writeHeaders(answer, query.receipt), undefined)
+        if (answer === undefined) request.crash(error)
+        else request.answer(204, writeHeaders(answer, query.receipt), undefined)
       } catch (thrown) {
-        exchange.crash(thrown)
+        request.crash(thrown)
       }
     })
   }
@@ -220,8 +220,8 @@ function writeHeaders(answer: WriteAnswer, isWhole: boolean): string[] {
 }
 
 /** Evaluates `If-Match` and `If-None-Match` of a read (RFC 9110 section 13.2.2). */
-function conditionOf(exchange: Exchange, answer: ReadAnswer): 'answer' | 'unmodified' | 'failed' {
-  const { ifMatch, ifNoneMatch } = exchange.fields
+function conditionOf(request: HttpRequest, answer: ReadAnswer): 'answer' | 'unmodified' | 'failed' {
+  const { ifMatch, ifNoneMatch } = request.fields
   if (ifMatch !== undefined) {
     const tags = parseEntityTags('If-Match', ifMatch)
     if (tags !== '*' && (answer.etag === undefined || !tags.includes(answer.etag))) return 'failed'
@@ -233,30 +233,30 @@ function conditionOf(exchange: Exchange, answer: ReadAnswer): 'answer' | 'unmodi
   return 'answer'
 }
 
-function answerRead(exchange: Exchange, { siblings, receipt: isWhole }: Readonly<Query>, answer: ReadAnswer): void {
+function answerRead(request: HttpRequest, { siblings, receipt: isWhole }: Readonly<Query>, answer: ReadAnswer): void {
   const headers: string[] = []
   const winner = answer.values[0]
   if (winner === undefined) {
     if (answer.context !== undefined) pushVersion(headers, { ...answer, etag: undefined })
     else pushSession(headers, answer.session)
     pushReceipt(headers, answer.receipt, isWhole)
-    exchange.failWith('NOT_FOUND', 'There is no value under this key', undefined, undefined, headers)
+    request.failWith('NOT_FOUND', 'There is no value under this key', undefined, undefined, headers)
     return
   }
-  const { fields } = exchange
+  const { fields } = request
   if (fields.ifMatch !== undefined || fields.ifNoneMatch !== undefined) {
-    const condition = conditionOf(exchange, answer)
+    const condition = conditionOf(request, answer)
     if (condition === 'failed') {
       const extra = { etag: answer.etag }
       const detail = 'The ETag of the key does not match If-Match'
       pushSession(headers, answer.session)
-      exchange.failWith('PRECONDITION_FAILED', detail, 'none', extra, headers)
+      request.failWith('PRECONDITION_FAILED', detail, 'none', extra, headers)
       return
     }
     if (condition === 'unmodified') {
       pushVersion(headers, answer)
       pushReceipt(headers, answer.receipt, isWhole)
-      exchange.answer(304, headers, undefined)
+      request.answer(304, headers, undefined)
       return
     }
   }
@@ -266,13 +266,13 @@ function answerRead(exchange: Exchange, { siblings, receipt: isWhole }: Readonly
   if (siblings === 'all' || (count > 1 && siblings !== 'winner')) {
     pushReceipt(headers, answer.receipt, isWhole)
     // The values are sent as base64.
-    if (!exchange.holdAnswer(Math.ceil((valueBytesOf(answer) * 4) / 3))) return exchange.failUnread()
-    exchange.answerJson(siblings === 'all' ? 200 : 300, headers, siblingsJson(answer.values))
+    if (!request.holdAnswer(Math.ceil((valueBytesOf(answer) * 4) / 3))) return request.failUnread()
+    request.answerJson(siblings === 'all' ? 200 : 300, headers, siblingsJson(answer.values))
     return
   }
-  if (!exchange.holdAnswer(winner.value.length)) return exchange.failUnread()
+  if (!request.holdAnswer(winner.value.length)) return request.failUnread()
   if (winner.expiresAtMs !== undefined) headers.push('Sunwise-Expires', String(winner.expiresAtMs))
   pushContentType(headers, winner.contentType)
   pushReceipt(headers, answer.receipt, isWhole)
-  exchange.answer(200, headers, winner.value)
+  request.answer(200, headers, winner.value)
 }

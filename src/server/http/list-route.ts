@@ -11,8 +11,8 @@ import { checkQuorum } from '../../replication/quorum.ts'
 import type { Bucket, Callback, ListedKey, ListOptions, ListPage } from '../../replication/requests.ts'
 import { AnswerStream } from './answer-stream.ts'
 import { encodeBase64Url } from './base64.ts'
-import { type Exchange, unreadDetail } from './exchange.ts'
 import type { Front } from './front.ts'
+import { type HttpRequest, unreadDetail } from './http-request.ts'
 import { findBucket } from './key-routes.ts'
 import { errorOf, problemOfError } from './problem.ts'
 import { parseQuery, type Query } from './query.ts'
@@ -59,9 +59,9 @@ function bytesAtMost({ limit, values }: ListOptions): number {
 /**
  * Requests a page when there is memory for it. `done` has to reserve memory for the finished page.
  */
-function askPage(exchange: Exchange, bucket: Bucket, options: ListOptions, done: Callback<ListPage>): void {
-  exchange.whenRoom(bytesAtMost(options), options.timeoutMs, (ended) =>
-    exchange.front.coordinator.list(bucket, options, (error, page) => {
+function askPage(request: HttpRequest, bucket: Bucket, options: ListOptions, done: Callback<ListPage>): void {
+  request.whenRoom(bytesAtMost(options), options.timeoutMs, (ended) =>
+    request.front.coordinator.list(bucket, options, (error, page) => {
       done(error, page)
       ended()
     }),
@@ -69,32 +69,32 @@ function askPage(exchange: Exchange, bucket: Bucket, options: ListOptions, done:
 }
 
 /** Answers one list. @throws SunwiseError that the caller sends as the answer */
-export function answerList(front: Front, exchange: Exchange, bucketSegment: string): void {
-  const query = parseQuery(exchange.target, exchange.target.indexOf('?'), listRoute.query)
+export function answerList(front: Front, request: HttpRequest, bucketSegment: string): void {
+  const query = parseQuery(request.target, request.target.indexOf('?'), listRoute.query)
   const bucket = findBucket(front, bucketSegment)
   checkQuorum('r', query.r, bucket)
-  if (acceptsLines(exchange.fields.accept)) {
-    if (exchange.method === 'HEAD') exchange.answer(200, ['Content-Type', 'application/x-ndjson'], undefined)
-    else streamKeys(exchange, bucket, query)
-  } else answerPage(exchange, bucket, query)
+  if (acceptsLines(request.fields.accept)) {
+    if (request.method === 'HEAD') request.answer(200, ['Content-Type', 'application/x-ndjson'], undefined)
+    else streamKeys(request, bucket, query)
+  } else answerPage(request, bucket, query)
 }
 
 function listOptionsOf(query: Readonly<Query>, limit: number, cursor: Uint8Array | undefined): ListOptions {
   return { prefix: query.prefix, cursor, limit, values: query.values, r: query.r, timeoutMs: query.timeoutMs }
 }
 
-function answerPage(exchange: Exchange, bucket: Bucket, query: Readonly<Query>): void {
+function answerPage(request: HttpRequest, bucket: Bucket, query: Readonly<Query>): void {
   const options = listOptionsOf(query, query.limit ?? Limits.listLimitDefault, query.cursor)
-  askPage(exchange, bucket, options, (error, page) => {
+  askPage(request, bucket, options, (error, page) => {
     try {
       if (page === undefined) {
-        exchange.crash(error)
+        request.crash(error)
         return
       }
-      if (!exchange.holdAnswer(bytesOf(page))) return exchange.failUnread()
+      if (!request.holdAnswer(bytesOf(page))) return request.failUnread()
       const headers = ['Content-Type', 'application/json']
       if (page.receipt !== undefined) pushReceipt(headers, page.receipt)
-      const stream = new AnswerStream(exchange, 200, headers)
+      const stream = new AnswerStream(request, 200, headers)
       let index = 0
       stream.write('{"keys":[')
       const go = (): void => {
@@ -113,26 +113,26 @@ function answerPage(exchange: Exchange, bucket: Bucket, query: Readonly<Query>):
       }
       go()
     } catch (thrown) {
-      exchange.crash(thrown)
+      request.crash(thrown)
     }
   })
 }
 
-function streamKeys(exchange: Exchange, bucket: Bucket, query: Readonly<Query>): void {
-  const stream = new AnswerStream(exchange, 200, ['Content-Type', 'application/x-ndjson'])
+function streamKeys(request: HttpRequest, bucket: Bucket, query: Readonly<Query>): void {
+  const stream = new AnswerStream(request, 200, ['Content-Type', 'application/x-ndjson'])
   const pageKeys = query.values ? streamPageValues : streamPageKeys
   let left = query.limit ?? Number.POSITIVE_INFINITY
   const nextPage = (cursor: Uint8Array | undefined): void => {
     const wholePartitions = query.limit === undefined
     const options = { ...listOptionsOf(query, Math.min(pageKeys, left), cursor), wholePartitions }
-    askPage(exchange, bucket, options, (error, page) => {
+    askPage(request, bucket, options, (error, page) => {
       try {
         // At most one part of the previous page is still unsent.
-        exchange.letAnswerGo()
-        if (page === undefined || !exchange.holdAnswer(bytesOf(page))) {
+        request.letAnswerGo()
+        if (page === undefined || !request.holdAnswer(bytesOf(page))) {
           const coded = page === undefined ? errorOf(error) : new SunwiseError('OVERLOADED', unreadDetail)
           if (stream.started) stream.breakOff(`{"problem":${JSON.stringify(problemOfError(coded))}}\n`)
-          else exchange.crash(coded)
+          else request.crash(coded)
           return
         }
         let index = 0
@@ -155,7 +155,7 @@ function streamKeys(exchange: Exchange, bucket: Bucket, query: Readonly<Query>):
         }
         go()
       } catch (thrown) {
-        exchange.crash(thrown)
+        request.crash(thrown)
       }
     })
   }

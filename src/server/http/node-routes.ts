@@ -3,8 +3,8 @@
  * about the node itself.
  */
 import { Limits } from '../../config.ts'
-import type { Exchange } from './exchange.ts'
 import type { Front } from './front.ts'
+import type { HttpRequest } from './http-request.ts'
 import { openApiDocument } from './openapi.ts'
 import { parseQuery } from './query.ts'
 
@@ -12,9 +12,9 @@ import { parseQuery } from './query.ts'
  * Answers with the reasons why the node is not healthy: 200 if there are none, otherwise 503.
  * Warnings do not change the status.
  */
-export function answerHealth(exchange: Exchange, reasons: readonly string[], warnings: readonly string[] = []): void {
+export function answerHealth(request: HttpRequest, reasons: readonly string[], warnings: readonly string[] = []): void {
   const ok = reasons.length === 0
-  exchange.answerJson(
+  request.answerJson(
     ok ? 200 : 503,
     ok ? [] : ['Retry-After', '1'],
     JSON.stringify({ ok, reasons, ...(warnings.length > 0 ? { warnings } : {}) }),
@@ -22,14 +22,14 @@ export function answerHealth(exchange: Exchange, reasons: readonly string[], war
 }
 
 /** Answers with all metrics as text. */
-export function answerMetrics(exchange: Exchange, metrics: string): void {
-  exchange.answer(200, ['Content-Type', 'text/plain; version=0.0.4; charset=utf-8'], Buffer.from(metrics))
+export function answerMetrics(request: HttpRequest, metrics: string): void {
+  request.answer(200, ['Content-Type', 'text/plain; version=0.0.4; charset=utf-8'], Buffer.from(metrics))
 }
 
 /** Answers with a JSON document that does not change while the node runs. */
-export function answerDocument(exchange: Exchange, document: string): void {
-  parseQuery(exchange.target, exchange.target.indexOf('?'), [])
-  exchange.answerJson(200, [], document)
+export function answerDocument(request: HttpRequest, document: string): void {
+  parseQuery(request.target, request.target.indexOf('?'), [])
+  request.answerJson(200, [], document)
 }
 
 /** Returns the document of `/version`. */

@@ -9,9 +9,9 @@
  * refused (front.ts).
  */
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
-import type { Exchange } from './exchange.ts'
 import type { ArrivingBody } from './front.ts'
 import { GatheredBytes, roomBytesFor } from './gathered-bytes.ts'
+import type { HttpRequest } from './http-request.ts'
 
 /**
  * Receives a body. Either `end` or `fault` is called once, or neither if the client disconnects.
@@ -25,37 +25,37 @@ export type BodySink = {
 }
 
 /** Returns the length announced by Content-Length, or -1 if the length is unknown. */
-function announcedBytesOf(exchange: Exchange): number {
-  const length = exchange.fields.contentLength
-  return length === undefined || exchange.fields.transferEncoding !== undefined ? -1 : Number(length)
+function announcedBytesOf(request: HttpRequest): number {
+  const length = request.fields.contentLength
+  return length === undefined || request.fields.transferEncoding !== undefined ? -1 : Number(length)
 }
 
 /**
  * Checks that the body is complete and not encoded, because values are stored as they are.
  * @throws SunwiseError `UNSUPPORTED_MEDIA_TYPE`, `BAD_REQUEST`
  */
-export function checkBodyEncoding(exchange: Exchange): void {
-  const encoding = exchange.fields.contentEncoding
+export function checkBodyEncoding(request: HttpRequest): void {
+  const encoding = request.fields.contentEncoding
   if (encoding !== undefined && encoding.trim().toLowerCase() !== 'identity') {
     throw new SunwiseError('UNSUPPORTED_MEDIA_TYPE', 'Content-Encoding is not supported: send the body unencoded')
   }
-  if (exchange.fields.contentRange !== undefined) {
+  if (request.fields.contentRange !== undefined) {
     throw new SunwiseError('BAD_REQUEST', 'Content-Range is not supported: send the whole value')
   }
 }
 
 /**
- * Reads the body of an exchange into `sink`. Refuses it with `tooLarge` above `bytesMax`, and with
+ * Reads the body of a request into `sink`. Refuses it with `tooLarge` above `bytesMax`, and with
  * OVERLOADED if the server holds too many bodies.
  */
-export function readBody(exchange: Exchange, bytesMax: number, tooLarge: ErrorCode, sink: BodySink): void {
-  const { request, front } = exchange
-  const announced = announcedBytesOf(exchange)
+export function readBody(request: HttpRequest, bytesMax: number, tooLarge: ErrorCode, sink: BodySink): void {
+  const { incoming, front } = request
+  const announced = announcedBytesOf(request)
   const refuseSize = (): SunwiseError =>
     new SunwiseError(tooLarge, `The body is larger than ${bytesMax} bytes`, { extra: { bytesMax } })
   const refuseLoad = (): SunwiseError =>
     new SunwiseError('OVERLOADED', 'The node is buffering too many request bodies; try again', { outcome: 'none' })
-  if (!exchange.hasBody) {
+  if (!request.hasBody) {
     sink.end()
     return
   }
@@ -76,34 +76,34 @@ export function readBody(exchange: Exchange, bytesMax: number, tooLarge: ErrorCo
   /** Removes the listeners. Needed only if the body is not read to the end. */
   const detach = (): void => {
     arrived()
-    request.removeListener('data', onData)
-    request.removeListener('end', onEnd)
-    request.removeListener('error', onGone)
-    request.removeListener('close', onGone)
-    request.on('error', ignore)
+    incoming.removeListener('data', onData)
+    incoming.removeListener('end', onEnd)
+    incoming.removeListener('error', onGone)
+    incoming.removeListener('close', onGone)
+    incoming.on('error', ignore)
   }
   const stop = (error: SunwiseError): void => {
     detach()
     sink.fault(error)
   }
   const onData = (chunk: Buffer): void => {
-    if (exchange.over) {
+    if (request.over) {
       detach()
       return
     }
-    exchange.bytesIn += chunk.length
-    if (exchange.bytesIn > bytesMax) {
+    request.bytesIn += chunk.length
+    if (request.bytesIn > bytesMax) {
       stop(refuseSize())
       return
     }
-    if (!exchange.reserveBody(announced < 0 ? exchange.bytesIn : roomBytesFor(exchange.bytesIn, announced))) {
+    if (!request.reserveBody(announced < 0 ? request.bytesIn : roomBytesFor(request.bytesIn, announced))) {
       // This may be the slow body that was just refused.
       if (!isEnded) stop(refuseLoad())
       return
     }
-    if (arriving === undefined && exchange.bytesIn !== announced) {
+    if (arriving === undefined && request.bytesIn !== announced) {
       const sinceMs = front.clock.monotonicMs()
-      arriving = { sinceMs, bytesIn: () => exchange.bytesIn, giveWay: () => stop(refuseLoad()) }
+      arriving = { sinceMs, bytesIn: () => request.bytesIn, giveWay: () => stop(refuseLoad()) }
       front.arriving.add(arriving)
     }
     try {
@@ -111,37 +111,37 @@ export function readBody(exchange: Exchange, bytesMax: number, tooLarge: ErrorCo
       if (error !== undefined) stop(error)
     } catch (thrown) {
       detach()
-      exchange.crash(thrown)
+      request.crash(thrown)
     }
   }
   const onEnd = (): void => {
     arrived()
     // The parser may find an error after the body, at the end of the message. In that case the
     // request is already answered and must not be applied.
-    if (exchange.over) return
+    if (request.over) return
     front.pauses.look()
-    if (front.pauses.isCatchingUp) exchange.unlessGivenUp(take)
+    if (front.pauses.isCatchingUp) request.unlessGivenUp(take)
     else take()
   }
   const take = (): void => {
-    exchange.bodyTaken = true
+    request.bodyTaken = true
     try {
       sink.end()
     } catch (thrown) {
-      exchange.crash(thrown)
+      request.crash(thrown)
     }
   }
   const onGone = (): void => {
     // If the connection fails after the body was read, writing the answer detects that.
     if (isEnded) return
     detach()
-    exchange.abandon()
+    request.abandon()
   }
-  request.on('data', onData)
-  request.on('end', onEnd)
-  request.on('error', onGone)
-  request.on('close', onGone)
-  exchange.allowBody()
+  incoming.on('data', onData)
+  incoming.on('end', onEnd)
+  incoming.on('error', onGone)
+  incoming.on('close', onGone)
+  request.allowBody()
 }
 
 /** Ignores errors of an abandoned body. */
@@ -152,18 +152,18 @@ function ignore(): void {}
  * body is refused.
  */
 export function collectBody(
-  exchange: Exchange,
+  request: HttpRequest,
   bytesMax: number,
   tooLarge: ErrorCode,
   take: (body: Buffer) => void,
 ): void {
-  const body = new GatheredBytes(Math.max(0, announcedBytesOf(exchange)), true)
-  readBody(exchange, bytesMax, tooLarge, {
+  const body = new GatheredBytes(Math.max(0, announcedBytesOf(request)), true)
+  readBody(request, bytesMax, tooLarge, {
     chunk(bytes) {
       body.add(bytes)
       return undefined
     },
     end: () => take(body.take()),
-    fault: (error) => exchange.fail(error),
+    fault: (error) => request.fail(error),
   })
 }

@@ -10,20 +10,20 @@ import Fastify, { type FastifyError, type FastifyReply, type FastifyRequest } fr
 import { assert } from '../../base/assert.ts'
 import { type ErrorCode, ErrorTable } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
-import type { Exchange } from './exchange.ts'
 import { checkWriteFields } from './field-checks.ts'
+import type { HttpRequest } from './http-request.ts'
 import { keyPathStart } from './key-routes.ts'
 import { allowedMethods, type OperationId, routes } from './route-table.ts'
 
-export type Handlers = Readonly<Record<OperationId, (exchange: Exchange) => void>>
-export type Router = (exchange: Exchange) => void
+export type Handlers = Readonly<Record<OperationId, (request: HttpRequest) => void>>
+export type Router = (request: HttpRequest) => void
 
 /**
- * Property that holds the exchange while fastify has the request. A `WeakMap` would keep all later
+ * Property that holds the `HttpRequest` while fastify has it. A `WeakMap` would keep all later
  * requests in memory until the next major collection.
  */
-const exchangeKey: unique symbol = Symbol('exchange')
-type KnownRequest = IncomingMessage & { [exchangeKey]?: Exchange }
+const requestKey: unique symbol = Symbol('request')
+type KnownRequest = IncomingMessage & { [requestKey]?: HttpRequest }
 
 /** Returns the error code for a status that fastify itself sets. */
 function codeOfStatus(status: number | undefined): ErrorCode {
@@ -49,38 +49,38 @@ function compileNothing(): never {
   throw new Error('Route schemas are not supported')
 }
 
-/** Stops fastify from answering the request, and returns its exchange. */
-function exchangeOf(request: FastifyRequest, reply: FastifyReply): Exchange {
+/** Stops fastify from answering the request, and returns its `HttpRequest`. */
+function requestOf(routed: FastifyRequest, reply: FastifyReply): HttpRequest {
   reply.hijack()
-  const known: KnownRequest = request.raw
-  const exchange = known[exchangeKey]
-  assert(exchange !== undefined, 'A request passed to fastify must have an exchange')
-  return exchange
+  const known: KnownRequest = routed.raw
+  const request = known[requestKey]
+  assert(request !== undefined, 'A request passed to fastify must have an HttpRequest')
+  return request
 }
 
-function failWith(error: FastifyError, request: FastifyRequest, reply: FastifyReply): void {
-  const exchange = exchangeOf(request, reply)
-  if (exchange.begun) return
+function failWith(error: FastifyError, routed: FastifyRequest, reply: FastifyReply): void {
+  const request = requestOf(routed, reply)
+  if (request.begun) return
   const code = codeOfStatus(error.statusCode)
-  if (code === 'INTERNAL') exchange.crash(error)
+  if (code === 'INTERNAL') request.crash(error)
   else
-    exchange.failWith(code, error.code === 'FST_ERR_BAD_URL' ? 'The path is not well encoded' : ErrorTable[code].title)
+    request.failWith(code, error.code === 'FST_ERR_BAD_URL' ? 'The path is not well encoded' : ErrorTable[code].title)
 }
 
-function failWithoutRoute(exchange: Exchange): void {
-  const questionMark = exchange.target.indexOf('?')
-  const path = questionMark === -1 ? exchange.target : exchange.target.slice(0, questionMark)
+function failWithoutRoute(request: HttpRequest): void {
+  const questionMark = request.target.indexOf('?')
+  const path = questionMark === -1 ? request.target : request.target.slice(0, questionMark)
   const allowed = allowedMethods(path)
-  if (allowed === undefined) exchange.failWith('ROUTE_NOT_FOUND', 'There is no such route')
+  if (allowed === undefined) request.failWith('ROUTE_NOT_FOUND', 'There is no such route')
   else
-    exchange.failWith('METHOD_NOT_ALLOWED', `The allowed methods for this route are ${allowed}`, undefined, undefined, [
+    request.failWith('METHOD_NOT_ALLOWED', `The allowed methods for this route are ${allowed}`, undefined, undefined, [
       'Allow',
       allowed,
     ])
 }
 
 /**
- * Creates a router that passes each exchange to the handler of its operation, or answers 404 or
+ * Creates a router that passes each request to the handler of its operation, or answers 404 or
  * 405.
  */
 export async function createRouter(handlers: Handlers): Promise<Router> {
@@ -102,7 +102,7 @@ export async function createRouter(handlers: Handlers): Promise<Router> {
   fastify.removeAllContentTypeParsers()
   fastify.addContentTypeParser('*', (_request, _payload, done) => done(null))
   fastify.setErrorHandler(failWith)
-  fastify.setNotFoundHandler((request, reply) => failWithoutRoute(exchangeOf(request, reply)))
+  fastify.setNotFoundHandler((routed, reply) => failWithoutRoute(requestOf(routed, reply)))
   for (const route of routes) {
     const { method, path, operationId } = route
     if (path.startsWith(keyPathStart) && path.endsWith('{key}')) continue
@@ -110,21 +110,21 @@ export async function createRouter(handlers: Handlers): Promise<Router> {
     fastify.route({
       method,
       url: path.replace('{bucket}', ':bucket').replace('{key}', '*'),
-      handler: (request, reply) => {
-        const exchange = exchangeOf(request, reply)
+      handler: (routed, reply) => {
+        const request = requestOf(routed, reply)
         try {
-          if (!exchange.safe) checkWriteFields(exchange.fields, route)
-          handler(exchange)
+          if (!request.safe) checkWriteFields(request.fields, route)
+          handler(request)
         } catch (thrown) {
-          exchange.crash(thrown)
+          request.crash(thrown)
         }
       },
     })
   }
   await fastify.ready()
-  return (exchange) => {
-    const request: KnownRequest = exchange.request
-    request[exchangeKey] = exchange
-    fastify.routing(request, exchange.response as ServerResponse)
+  return (request) => {
+    const incoming: KnownRequest = request.incoming
+    incoming[requestKey] = request
+    fastify.routing(incoming, request.response as ServerResponse)
   }
 }

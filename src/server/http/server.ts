@@ -22,9 +22,9 @@ import { answerBatch } from './batch-route.ts'
 import { answerBucket, answerBucketDelete, answerBucketPut, answerBuckets } from './bucket-routes.ts'
 import { answerAbout, answerClusterChange, answerExplain, answerRepair } from './cluster-routes.ts'
 import { attachConnection, Connection, connectionOf } from './connection.ts'
-import { Exchange } from './exchange.ts'
 import { checkUnknownFields } from './field-checks.ts'
 import { Front, type FrontOptions, type HealthSource } from './front.ts'
+import { HttpRequest } from './http-request.ts'
 import { KeyRoutes, keyPathStart } from './key-routes.ts'
 import { answerList } from './list-route.ts'
 import {
@@ -108,7 +108,7 @@ export type ListenAddress = {
 }
 
 /** Returns the operation of a health check or scrape. */
-function probeOf({ safe, method, target }: Exchange): OperationId | undefined {
+function probeOf({ safe, method, target }: HttpRequest): OperationId | undefined {
   if (target.startsWith('/v1/') || !(safe || method === 'OPTIONS')) return undefined
   return probes.get(segmentAfter(target, ''))
 }
@@ -294,7 +294,7 @@ export class HttpServer {
     server.maxConnections = this.#front.limits.connectionsMax
     server.maxRequestsPerSocket = 0
     server.setTimeout(idleMs, (socket) => this.#onIdle(socket))
-    const onRequest = (request: IncomingMessage, response: ServerResponse): void => this.#onRequest(request, response)
+    const onRequest = (incoming: IncomingMessage, response: ServerResponse): void => this.#onRequest(incoming, response)
     server.on('request', onRequest)
     // The handler sends `100 Continue` when it reads the body. So a client whose headers are
     // refused never sends the body.
@@ -319,7 +319,7 @@ export class HttpServer {
     this.#arrivals++
     this.#front.pauses.accepted()
     this.#front.counters.connectionOpened()
-    const connection = new Connection(socket, (exchange) => this.#start(exchange))
+    const connection = new Connection(socket, (request) => this.#start(request))
     attachConnection(connection)
     this.#connections.add(connection)
     socket.on('error', () => {})
@@ -343,58 +343,58 @@ export class HttpServer {
   /** Closes a connection without traffic, unless the client waits for this node. */
   #onIdle(socket: Socket): void {
     const { unanswered = 0, latest } = connectionOf(socket) ?? {}
-    const bodyAwaited = latest?.hasBody === true && !latest.request.complete
+    const bodyAwaited = latest?.hasBody === true && !latest.incoming.complete
     // The coordinator has its own timeout, at most `Limits.timeoutMsMax`.
     if (unanswered > 0 && !bodyAwaited && socket.writableLength === 0) socket.setTimeout(this.#timeouts.idleMs)
     else socket.destroy()
   }
 
-  #onRequest(request: IncomingMessage, response: ServerResponse): void {
+  #onRequest(incoming: IncomingMessage, response: ServerResponse): void {
     this.#arrivals++
-    const connection = connectionOf(request.socket)
+    const connection = connectionOf(incoming.socket)
     assert(connection !== undefined, 'The connection of a request must be attached')
     // The connection has sent its last answer, which the client reads as the answer to this
     // request.
     if (connection.isDismissed) return
-    const exchange = new Exchange(this.#front, connection, request, response)
-    if (!connection.arrive(exchange)) {
-      exchange.failWith('OVERLOADED', 'Too many pipelined requests are waiting; try again', 'none')
+    const request = new HttpRequest(this.#front, connection, incoming, response)
+    if (!connection.arrive(request)) {
+      request.failWith('OVERLOADED', 'Too many pipelined requests are waiting; try again', 'none')
     }
   }
 
-  #start(exchange: Exchange): void {
-    if (connectionOf(exchange.request.socket)?.isDismissed === true) exchange.abandon()
-    else if (exchange.safe || !this.#front.pauses.isCatchingUp) this.#begin(exchange)
-    else exchange.unlessGivenUp(() => this.#begin(exchange))
+  #start(request: HttpRequest): void {
+    if (connectionOf(request.incoming.socket)?.isDismissed === true) request.abandon()
+    else if (request.safe || !this.#front.pauses.isCatchingUp) this.#begin(request)
+    else request.unlessGivenUp(() => this.#begin(request))
   }
 
-  #begin(exchange: Exchange): void {
+  #begin(request: HttpRequest): void {
     try {
-      const probe = probeOf(exchange)
-      if (probe !== undefined) return this.#handlers[probe](exchange)
-      this.#admit(exchange)
-      const { target } = exchange
+      const probe = probeOf(request)
+      if (probe !== undefined) return this.#handlers[probe](request)
+      this.#admit(request)
+      const { target } = request
       if (target.startsWith(keyPathStart)) {
         const questionMark = target.indexOf('?')
         const slash = target.indexOf('/', keyPathStart.length)
         if (slash !== -1 && (questionMark === -1 || slash < questionMark)) {
           this.#hasServedKeys = true
-          this.#keys.handle(exchange, slash, questionMark)
+          this.#keys.handle(request, slash, questionMark)
           return
         }
       }
-      this.#route(exchange)
+      this.#route(request)
     } catch (thrown) {
-      exchange.crash(thrown)
+      request.crash(thrown)
     }
   }
 
-  async #route(exchange: Exchange): Promise<void> {
+  async #route(request: HttpRequest): Promise<void> {
     try {
       const route = await this.#loadRouter()
-      route(exchange)
+      route(request)
     } catch (thrown) {
-      exchange.crash(thrown)
+      request.crash(thrown)
     }
   }
 
@@ -407,8 +407,8 @@ export class HttpServer {
    * Checks that a request is acceptable for any route.
    * @throws SunwiseError if not
    */
-  #admit(exchange: Exchange): void {
-    const { fields, target } = exchange
+  #admit(request: HttpRequest): void {
+    const { fields, target } = request
     if (target.length > Limits.targetCharactersMax) {
       throw new SunwiseError(
         'URI_TOO_LONG',
@@ -422,9 +422,9 @@ export class HttpServer {
       throw new SunwiseError('BAD_REQUEST', `The header field ${fields.repeated} is given twice`)
     }
     // The field is optional in HTTP/1.0. Browsers always send it, so this allows no DNS rebinding.
-    const needsHost = fields.host !== undefined || exchange.request.httpVersionMinor !== 0
+    const needsHost = fields.host !== undefined || request.incoming.httpVersionMinor !== 0
     if (needsHost && !this.#hosts.allows(fields.host)) throw badHost(fields.host)
-    const { method } = exchange
+    const { method } = request
     if (fields.origin !== undefined && method !== 'GET' && method !== 'HEAD') {
       const { origin, host } = fields
       if (host === undefined || (origin !== `http://${host}` && origin !== `https://${host}`)) {
@@ -434,7 +434,7 @@ export class HttpServer {
     if (fields.expect !== undefined && fields.expect.toLowerCase() !== '100-continue') {
       throw new SunwiseError('BAD_REQUEST', 'The Expect header supports only 100-continue')
     }
-    checkUnknownFields(fields, exchange.safe)
+    checkUnknownFields(fields, request.safe)
   }
 
   get #handlers(): Handlers {
@@ -448,53 +448,53 @@ export class HttpServer {
     const versionText = versionDocument(version, nodeId)
     const limitsText = limitsDocument(front)
     let openApi: string | undefined
-    const key = (exchange: Exchange): void => {
+    const key = (request: HttpRequest): void => {
       // Requests for single keys bypass the router.
-      exchange.failWith('ROUTE_NOT_FOUND', 'There is no such route')
+      request.failWith('ROUTE_NOT_FOUND', 'There is no such route')
     }
     return {
       getKey: key,
       headKey: key,
       putKey: key,
       deleteKey: key,
-      listKeys: (exchange) => answerList(front, exchange, segmentAfter(exchange.target, keyPathStart)),
-      batch: (exchange) => answerBatch(front, exchange, segmentAfter(exchange.target, '/v1/batch/')),
-      listBuckets: (exchange) => answerBuckets(front, exchange),
-      getBucket: (exchange) => answerBucket(front, exchange, segmentAfter(exchange.target, '/v1/buckets/')),
-      putBucket: (exchange) => answerBucketPut(front, exchange, segmentAfter(exchange.target, '/v1/buckets/')),
-      deleteBucket: (exchange) => answerBucketDelete(front, exchange, segmentAfter(exchange.target, '/v1/buckets/')),
-      getCluster: (exchange) => answerAbout(front, exchange, 'cluster'),
-      getNodes: (exchange) => answerAbout(front, exchange, 'nodes'),
-      getRing: (exchange) => answerAbout(front, exchange, 'ring'),
-      explainKey: (exchange) => answerExplain(front, exchange),
-      getClusterPlan: (exchange) => answerAbout(front, exchange, 'plan'),
-      foundCluster: (exchange) => answerClusterChange(front, exchange, 'init'),
-      joinCluster: (exchange) => answerClusterChange(front, exchange, 'join'),
-      leaveCluster: (exchange) => answerClusterChange(front, exchange, 'leave'),
-      stayInCluster: (exchange) => answerClusterChange(front, exchange, 'stay'),
-      replaceInCluster: (exchange) => answerClusterChange(front, exchange, 'replace'),
-      adjustInCluster: (exchange) => answerClusterChange(front, exchange, 'adjust'),
-      removeFromCluster: (exchange) => answerClusterChange(front, exchange, 'remove'),
-      recoverCluster: (exchange) => answerClusterChange(front, exchange, 'recover'),
-      commitClusterPlan: (exchange) => answerClusterChange(front, exchange, 'commit'),
-      clearClusterPlan: (exchange) => answerClusterChange(front, exchange, 'clear'),
-      getTasks: (exchange) => answerAbout(front, exchange, 'tasks'),
-      getTransfers: (exchange) => answerAbout(front, exchange, 'transfers'),
-      getRepair: (exchange) => answerAbout(front, exchange, 'repair'),
-      repair: (exchange) => answerRepair(front, exchange),
-      getLiveness: (exchange) => answerHealth(exchange, health.liveProblems()),
-      getReadiness: (exchange) =>
+      listKeys: (request) => answerList(front, request, segmentAfter(request.target, keyPathStart)),
+      batch: (request) => answerBatch(front, request, segmentAfter(request.target, '/v1/batch/')),
+      listBuckets: (request) => answerBuckets(front, request),
+      getBucket: (request) => answerBucket(front, request, segmentAfter(request.target, '/v1/buckets/')),
+      putBucket: (request) => answerBucketPut(front, request, segmentAfter(request.target, '/v1/buckets/')),
+      deleteBucket: (request) => answerBucketDelete(front, request, segmentAfter(request.target, '/v1/buckets/')),
+      getCluster: (request) => answerAbout(front, request, 'cluster'),
+      getNodes: (request) => answerAbout(front, request, 'nodes'),
+      getRing: (request) => answerAbout(front, request, 'ring'),
+      explainKey: (request) => answerExplain(front, request),
+      getClusterPlan: (request) => answerAbout(front, request, 'plan'),
+      foundCluster: (request) => answerClusterChange(front, request, 'init'),
+      joinCluster: (request) => answerClusterChange(front, request, 'join'),
+      leaveCluster: (request) => answerClusterChange(front, request, 'leave'),
+      stayInCluster: (request) => answerClusterChange(front, request, 'stay'),
+      replaceInCluster: (request) => answerClusterChange(front, request, 'replace'),
+      adjustInCluster: (request) => answerClusterChange(front, request, 'adjust'),
+      removeFromCluster: (request) => answerClusterChange(front, request, 'remove'),
+      recoverCluster: (request) => answerClusterChange(front, request, 'recover'),
+      commitClusterPlan: (request) => answerClusterChange(front, request, 'commit'),
+      clearClusterPlan: (request) => answerClusterChange(front, request, 'clear'),
+      getTasks: (request) => answerAbout(front, request, 'tasks'),
+      getTransfers: (request) => answerAbout(front, request, 'transfers'),
+      getRepair: (request) => answerAbout(front, request, 'repair'),
+      repair: (request) => answerRepair(front, request),
+      getLiveness: (request) => answerHealth(request, health.liveProblems()),
+      getReadiness: (request) =>
         answerHealth(
-          exchange,
+          request,
           front.draining ? ['The node is stopping', ...health.readyProblems()] : health.readyProblems(),
           health.readyWarnings?.(),
         ),
-      getMetrics: (exchange) => answerMetrics(exchange, metrics()),
-      getVersion: (exchange) => answerDocument(exchange, versionText),
-      getLimits: (exchange) => answerDocument(exchange, limitsText),
-      getOpenApi: (exchange) => {
+      getMetrics: (request) => answerMetrics(request, metrics()),
+      getVersion: (request) => answerDocument(request, versionText),
+      getLimits: (request) => answerDocument(request, limitsText),
+      getOpenApi: (request) => {
         openApi ??= openApiText(version)
-        answerDocument(exchange, openApi)
+        answerDocument(request, openApi)
       },
     }
   }

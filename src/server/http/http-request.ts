@@ -37,8 +37,8 @@ const joinedBytesMax = 4096
 /** The error message of a read that is refused for lack of memory for its answer. */
 export const unreadDetail = 'Too many responses are waiting for slow clients; try again'
 
-/** What an exchange needs from its connection. */
-export type ExchangeConnection = {
+/** What a request needs from its connection. */
+export type RequestConnection = {
   readonly socket: Socket
   /** Number of unanswered requests. */
   readonly unanswered: number
@@ -52,15 +52,15 @@ export type ExchangeConnection = {
    */
   reserveAnswer(front: Front, bytes: number): boolean
   releaseAnswer(bytes: number): void
-  onceCut(exchange: Exchange, act: () => void): void
-  /** Called once when the exchange has ended, with the size of the answer's body. */
-  settled(exchange: Exchange, bytesOut: number): void
+  onceCut(request: HttpRequest, act: () => void): void
+  /** Called once when the request has ended, with the size of the answer's body. */
+  settled(request: HttpRequest, bytesOut: number): void
 }
 
 /** One request, its header fields and the methods to answer it. */
-export class Exchange {
+export class HttpRequest {
   readonly front: Front
-  readonly request: IncomingMessage
+  readonly incoming: IncomingMessage
   readonly response: ServerResponse
   readonly fields: RequestFields
   readonly method: string
@@ -78,7 +78,7 @@ export class Exchange {
   /** Whether the request was started, after those before it on the connection. */
   started = false
   readonly #startedAtMs: number
-  readonly #connection: ExchangeConnection
+  readonly #connection: RequestConnection
   #reservedBytes = 0
   /** Bytes reserved for the answer. -1 if none ever were. */
   #heldAnswerBytes = -1
@@ -86,14 +86,14 @@ export class Exchange {
   #settled = false
   #continueSent = false
 
-  constructor(front: Front, connection: ExchangeConnection, request: IncomingMessage, response: ServerResponse) {
+  constructor(front: Front, connection: RequestConnection, incoming: IncomingMessage, response: ServerResponse) {
     this.front = front
-    this.request = request
+    this.incoming = incoming
     this.response = response
-    this.fields = new RequestFields(request.rawHeaders)
-    this.method = request.method ?? ''
+    this.fields = new RequestFields(incoming.rawHeaders)
+    this.method = incoming.method ?? ''
     this.safe = this.method === 'GET' || this.method === 'HEAD'
-    this.target = request.url ?? ''
+    this.target = incoming.url ?? ''
     this.requestId = front.nextRequestId()
     const length = this.fields.contentLength
     this.hasBody = (length !== undefined && length !== '0') || this.fields.transferEncoding !== undefined
@@ -133,7 +133,7 @@ export class Exchange {
   }
 
   /**
-   * Reserves memory for the first `bytes` of the body until the exchange ends. Returns false if the
+   * Reserves memory for the first `bytes` of the body until the request ends. Returns false if the
    * server holds too many bodies.
    */
   reserveBody(bytes: number): boolean {
@@ -210,7 +210,7 @@ export class Exchange {
     const bytes = body === undefined ? 0 : body.length
     if (!this.begin(headers)) return
     if (status !== 204 && status !== 304) headers.push('Content-Length', String(bytes))
-    const unread = this.hasBody && !this.request.complete
+    const unread = this.hasBody && !this.incoming.complete
     const lingers = unread && this.#mustLinger()
     if (lingers) headers.push('Connection', 'close')
     const response = this.response
@@ -275,7 +275,7 @@ export class Exchange {
     }
   }
 
-  /** Ends the exchange without an answer, because the client has disconnected. */
+  /** Ends the request without an answer, because the client has disconnected. */
   abandon(): void {
     if (this.#settled) return
     this.front.counters.requestAbandoned()
@@ -301,7 +301,7 @@ export class Exchange {
   }
 
   /**
-   * Calls `act` if the connection closes before the exchange has ended. Node emits no event for a
+   * Calls `act` if the connection closes before the request has ended. Node emits no event for a
    * response that is queued behind others.
    */
   onceCut(act: () => void): void {
@@ -310,7 +310,7 @@ export class Exchange {
 
   /**
    * Starts the answer and adds the headers that all answers have. Returns false if the client has
-   * disconnected, and then the exchange has ended.
+   * disconnected, and then the request has ended.
    */
   begin(headers: string[]): boolean {
     if (this.gone) {
@@ -328,7 +328,7 @@ export class Exchange {
     return true
   }
 
-  /** Counts the answer and releases what the exchange reserved. */
+  /** Counts the answer and releases what the request reserved. */
   settle(status: number, bytesOut: number): void {
     if (this.#settled) return
     const durationMs = this.front.clock.monotonicMs() - this.#startedAtMs
@@ -356,7 +356,7 @@ export class Exchange {
   }
 
   #linger(): void {
-    const { request, response } = this
+    const { incoming, response } = this
     this.#connection.lingering = true
     let discarded = 0
     let over = false
@@ -364,7 +364,7 @@ export class Exchange {
       if (over) return
       over = true
       clearTimeout(timer)
-      request.removeListener('data', discard)
+      incoming.removeListener('data', discard)
       if (!response.destroyed) response.end()
     }
     const discard = (chunk: Buffer): void => {
@@ -373,9 +373,9 @@ export class Exchange {
     }
     const timer = setTimeout(finish, Limits.lingerMs)
     timer.unref()
-    request.on('data', discard)
-    request.on('end', finish)
-    request.on('error', finish)
-    request.on('close', finish)
+    incoming.on('data', discard)
+    incoming.on('end', finish)
+    incoming.on('error', finish)
+    incoming.on('close', finish)
   }
 }
