@@ -220,7 +220,7 @@ export type Shards = {
   begin(shard: number, bytes: number): FrameTarget | undefined
   /**
    * Sends the reserved frame. The shard sees it at the next `publish`, at the end of this thread's
-   * turn, or earlier.
+   * iteration, or earlier.
    */
   commit(shard: number): void
   /** Makes committed frames visible now, so that shards work while this thread encodes more. */

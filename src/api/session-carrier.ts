@@ -39,7 +39,7 @@ export class SessionCarrier {
   ): Promise<Answer> {
     checkTimeout(timeoutMs)
     const deadline = performance.now() + timeoutMs
-    while (this.#underWay >= Limits.sessionTokensMax) await this.#turn(deadline, signal)
+    while (this.#underWay >= Limits.sessionTokensMax) await this.#waitForSlot(deadline, signal)
     this.#underWay++
     try {
       const sent = this.#tokens
@@ -56,7 +56,7 @@ export class SessionCarrier {
   }
 
   /** Waits until another request ends. */
-  #turn(deadline: number, signal: AbortSignal | undefined): Promise<void> {
+  #waitForSlot(deadline: number, signal: AbortSignal | undefined): Promise<void> {
     return new Promise((resolve, reject) => {
       const end = (error?: SunwiseError): void => {
         clearTimeout(timer)

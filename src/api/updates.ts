@@ -26,11 +26,11 @@ const pauseDoublingsMax = 5
  * Longest time that a merge blocks other updates of its key. The merge may itself wait for one of
  * them.
  */
-const turnMsMax = 1_000
+const lockMsMax = 1_000
 const defaultType = 'application/octet-stream'
 
 /** Serializes an update with others of the same key. */
-type Turn = Disposable & {
+type KeyLock = Disposable & {
   readonly duringMerge: <Result>(merge: () => Promise<Result>) => Promise<Result>
 }
 
@@ -52,8 +52,8 @@ export type UpdatedBucket = {
 
 /** Runs the updates of one store. */
 export class Updates {
-  /** The latest running update of each key. The promise resolves when its turn ends. */
-  readonly #turns = new Map<string, Promise<void>>()
+  /** The latest running update of each key. The promise resolves when it releases the key's lock. */
+  readonly #locks = new Map<string, Promise<void>>()
 
   /**
    * Runs one update. See `Bucket.update`. `timeoutMsDefault` applies if `options` has no timeout.
@@ -75,7 +75,7 @@ export class Updates {
       const leftMs = Math.max(1, Math.floor(deadline - performance.now()))
       return { timeoutMs: Math.min(timeoutMs, leftMs), ...(signal === undefined ? {} : { signal }) }
     }
-    using turn = await this.#turn(
+    using lock = await this.#lock(
       `${bucket.name}/${Buffer.from(ownBytesOfKey(key)).toString('latin1')}`,
       deadline,
       signal,
@@ -86,7 +86,7 @@ export class Updates {
       const found = await bucket.find(ownKey, { ...call(), ...(write.r === undefined ? {} : { r: write.r }) })
       const readMs = performance.now() - beganMs
       const values = found.values.map((value) => new ValueAnswer(value))
-      const merged = await turn.duringMerge(() => settledBy(deadline, signal, merge(values)))
+      const merged = await lock.duringMerge(() => settledBy(deadline, signal, merge(values)))
       const isAbsent = found.values.length === 0
       if (merged === undefined || (merged === null && isAbsent)) return entryOf(ownKey, found)
       const context = textOfContext(found.context)
@@ -126,15 +126,15 @@ export class Updates {
 
   /**
    * Waits until the previous update of the key ends. Concurrent updates would only make each other
-   * retry. The preconditions of the writes keep updates correct, so a turn can safely end early if
+   * retry. The preconditions of the writes keep updates correct, so the lock can safely be released early if
    * a merge is slow.
    */
-  async #turn(name: string, deadline: number, signal: AbortSignal | undefined): Promise<Turn> {
-    const before = this.#turns.get(name)
+  async #lock(name: string, deadline: number, signal: AbortSignal | undefined): Promise<KeyLock> {
+    const before = this.#locks.get(name)
     const { promise, resolve } = Promise.withResolvers<void>()
-    this.#turns.set(name, promise)
+    this.#locks.set(name, promise)
     const end = (): void => {
-      if (this.#turns.get(name) === promise) this.#turns.delete(name)
+      if (this.#locks.get(name) === promise) this.#locks.delete(name)
       resolve()
     }
     try {
@@ -144,7 +144,7 @@ export class Updates {
       throw error
     }
     const duringMerge = async <Result>(merge: () => Promise<Result>): Promise<Result> => {
-      const timer = setTimeout(end, turnMsMax)
+      const timer = setTimeout(end, lockMsMax)
       try {
         return await merge()
       } finally {

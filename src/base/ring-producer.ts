@@ -177,7 +177,7 @@ export class RingProducer {
 
   /**
    * Publishes all committed messages for which the ring has space. Returns true if the consumer
-   * sleeps and the caller must ring its bell. Call it once per loop turn, and whenever this
+   * sleeps and the caller must ring its bell. Call it once per loop iteration, and whenever this
    * thread's bell was rung: the consumer rings it when there is space for the outbox. Copies at
    * most twice the capacity.
    */

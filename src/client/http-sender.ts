@@ -73,7 +73,7 @@ export class HttpSender {
   readonly #pauses = new Set<() => void>()
   #pending = 0
   #pendingBytes = 0
-  #turn = 0
+  #rotation = 0
   #hedgesLeft: number = HEDGES.max
   #ring: Ring | undefined
   #ringDueAtMs = 0
@@ -89,7 +89,7 @@ export class HttpSender {
     this.#options = options
     this.#endpoints = options.endpoints.map((address) => new Endpoint(address, options.connectionsMax))
     // Start at a random server, so that clients that start together spread out.
-    this.#turn = Math.floor(Math.random() * this.#endpoints.length)
+    this.#rotation = Math.floor(Math.random() * this.#endpoints.length)
   }
 
   /** Epoch of the ring by which requests are routed, or undefined if none is known. */
@@ -143,7 +143,7 @@ export class HttpSender {
       const startedAt = performance.now()
       this.#lookAside(startedAt)
       const order = this.#inOrder(call.key)
-      this.#turn++
+      this.#rotation++
       const untried = order.filter((endpoint) => !tried.has(endpoint))
       if (untried.length === 0) tried.clear()
       const [endpoint = order[0]!] = untried.length === 0 ? order : untried
@@ -254,14 +254,14 @@ export class HttpSender {
   #inOrder(key: Uint8Array | undefined): readonly Endpoint[] {
     const all = this.#endpoints
     if (all.length === 1) return all
-    const from = this.#turn % all.length
-    const turned = [...all.slice(from), ...all.slice(0, from)]
+    const from = this.#rotation % all.length
+    const rotated = [...all.slice(from), ...all.slice(0, from)]
     const replicas = key === undefined || this.#ring === undefined ? [] : replicasOf(this.#ring, key)
     const rank = ({ circuit, nodeId }: Endpoint): number => {
       const place = nodeId === undefined ? -1 : replicas.indexOf(nodeId)
       return (place < 0 ? replicas.length : place) + (circuit.isOpen ? Limits.clusterMembersMax : 0)
     }
-    return turned.sort((one, other) => rank(one) - rank(other))
+    return rotated.sort((one, other) => rank(one) - rank(other))
   }
 
   #refreshRingSoon(): void {

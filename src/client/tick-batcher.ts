@@ -1,5 +1,5 @@
 /**
- * Collects the operations of one event loop turn into batches: one request per server, with reads
+ * Collects the operations of one event loop iteration into batches: one request per server, with reads
  * and writes separated so that reads can be retried and hedged. A single operation is sent without
  * a batch.
  *

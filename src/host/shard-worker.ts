@@ -1,6 +1,6 @@
 /**
  * Entry point of a shard worker: one shard, a coordinator and, in a server, an HTTP listener. Every
- * event of the thread ends in a turn of its loop. A turn drains the rings, flushes the shard and
+ * event of the thread ends in an iteration of its loop. An iteration drains the rings, flushes the shard and
  * publishes the replies.
  */
 import { once } from 'node:events'
@@ -31,8 +31,8 @@ import type {
   WorkerStart,
 } from './threads/messages.ts'
 import { RemoteJobs } from './threads/remote-jobs.ts'
+import { iterationMsMax, ThreadLoop } from './threads/thread-loop.ts'
 import { ThreadRuntime } from './threads/thread-runtime.ts'
-import { TurnLoop, turnMsMax } from './threads/turn-loop.ts'
 
 const tickMs = 20
 /** An idle thread ticks less often, because waking up costs more than the background work. */
@@ -127,10 +127,10 @@ shard.unsyncedNoted = seed.unsyncedNoted
 const pace = new GroupPace()
 /** Whether recovery has ended. Before that the shard takes no commands. */
 let isServing = false
-const loop = new TurnLoop(runtime.links, runtime.bell, () => {
+const loop = new ThreadLoop(runtime.links, runtime.bell, () => {
   if (!isServing) return 'idle'
   const wasHeldUp = !shard.canAccept
-  const messages = runtime.links.drain(() => shard.canAccept, turnMsMax)
+  const messages = runtime.links.drain(() => shard.canAccept, iterationMsMax)
   const { openRecords, mustSync } = shard.store
   const mayStayOpen = shard.canAccept && closing === undefined
   if (mayStayOpen && pace.staysOpen(messages, openRecords, mustSync, performance.now())) return 'worked'
@@ -139,7 +139,7 @@ const loop = new TurnLoop(runtime.links, runtime.bell, () => {
   if (!shard.canAccept && !shard.waitsForOthers) shard.tick()
   Atomics.add(control, ControlWord.heartbeat, 1)
   if (closing !== undefined && shard.isIdle) closing()
-  // While the shard accepts nothing, its commands stay in the rings. Keep turning, unless the shard
+  // While the shard accepts nothing, its commands stay in the rings. Keep looping, unless the shard
   // waits for a job, a read or a delay.
   if (!shard.canAccept) return shard.waitsForOthers ? 'heldUp' : 'worked'
   return messages > 0 || wasHeldUp ? 'worked' : 'idle'
@@ -164,12 +164,12 @@ function beginService(): void {
     const isLate = nowMs - lastTickMs > dueMs + 4 * tickMs
     control[ControlWord.lateUs] = Math.max(0, Math.round((nowMs - lastTickMs - dueMs) * 1000))
     lastTickMs = nowMs
-    const messages = runtime.links.drain(() => shard.canAccept, isLate ? Number.POSITIVE_INFINITY : turnMsMax)
+    const messages = runtime.links.drain(() => shard.canAccept, isLate ? Number.POSITIVE_INFINITY : iterationMsMax)
     shard.tick()
     runtime.tick()
     Atomics.add(control, ControlWord.heartbeat, 1)
     const isAtRest = messages === 0 && !runtime.isWaiting && shard.isIdle && shard.store.isDurableOncePublished
-    // Frames that a tick sends schedule a turn themselves. A stop needs a turn that finds the shard
+    // Frames that a tick sends schedule an iteration themselves. A stop needs an iteration that finds the shard
     // idle.
     if (!isAtRest || closing !== undefined) loop.schedule()
     dueMs = isAtRest ? longestMs : tickMs

@@ -7,7 +7,7 @@
  * tables are merged in. A record in memory, dead or alive, hides those in tables.
  *
  * A page ends early after too many dead records, or if it would need another read from a slow disk.
- * All of this happens within one turn, so a page is a snapshot.
+ * All of this happens within one iteration, so a page is a snapshot.
  */
 import { compareBytes, copyWords } from '../base/bytes.ts'
 import { plantedBug } from '../base/planted-bug.ts'
@@ -60,7 +60,7 @@ export type KeyPage = {
   readonly stoppedAt: Uint8Array | undefined
 }
 
-/** A record of a page. Valid until the end of the turn. */
+/** A record of a page. Valid until the end of the iteration. */
 export type ListedRecord = { readonly u8: Uint8Array; readonly i32: Int32Array; readonly at: number }
 
 /** Records of a range in memory, including dead ones if wanted. */

@@ -1,6 +1,6 @@
 /**
  * Maintains the key orders of large partitions (storage/memory/key-order.ts). The first list that
- * needs an order starts its construction, one slice per turn. Orders are kept up to date while
+ * needs an order starts its construction, one slice per iteration. Orders are kept up to date while
  * lists use them. Their memory is bounded: the least recently used order is dropped first. If a
  * single order exceeds the bound, it is truncated, and a list needs a new order for the remaining
  * keys.

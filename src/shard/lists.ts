@@ -2,7 +2,7 @@
  * Answers the list commands of a shard. An answer has the next keys of a bucket, ordered by
  * partition and key. If it ends early, it says where to continue (command.ts).
  *
- * Each turn checks a bounded number of records, and remaining lists wait for the next turn. A list
+ * Each iteration checks a bounded number of records, and remaining lists wait for the next iteration. A list
  * also waits, without blocking other work, for the key order of a large partition (key-orders.ts)
  * and for table blocks from a slow disk (storage/tables/page-reads.ts).
  */
@@ -30,18 +30,18 @@ export type ListsOptions = {
   readonly beginReply: (thread: number, bytes: number) => FrameTarget | undefined
   readonly commitReply: (thread: number) => void
   readonly fail: (thread: number, requestId: number, errorNumber: number) => void
-  /** Called when there is more work: the shard needs another turn. */
+  /** Called when there is more work: the shard needs another iteration. */
   readonly resumed: () => void
 }
 
-/** Maximum records checked per turn. Remaining lists wait for the next turn. */
+/** Maximum records checked per iteration. Remaining lists wait for the next iteration. */
 const visitsMax = 6000
 /** Maximum records checked per partition if tables are read too, which is slower. */
 const mergesMax = 2000
 const partitionsMax = 256
 /** Cost of visiting an empty partition, in records. */
 const visitsPerPartition = 20
-/** Maximum records checked for one answer, over all turns. */
+/** Maximum records checked for one answer, over all iterations. */
 const visitsPerAnswerMax = 50_000
 /** Lists that fetch blocks at the same time. Each may hold a few hundred KiB. */
 const fetchesMax = 16
@@ -70,20 +70,20 @@ type ListCommand = {
   readonly isMerged: boolean
   /** Blocks fetched for the first partition. */
   readonly fetched: FetchedPage | undefined
-  /** What earlier turns found. */
+  /** What earlier iterations found. */
   readonly found: Found
 }
 
-/** Results of earlier turns. Only lists with `isMerged` span turns. */
+/** Results of earlier iterations. Only lists with `isMerged` span iterations. */
 type Found = { readonly partitions: number; readonly entries: readonly Uint8Array[]; readonly visits: number }
 
-/** Where an answer, or a turn's part of it, ends. */
+/** Where an answer, or an iteration's part of it, ends. */
 type ListStop = {
   /** Index in `partitions` where the list continues. */
   readonly index: number
   readonly goesOn: number
   readonly stoppedAt: Uint8Array | undefined
-  /** The answer must be sent now, not continued in a later turn. */
+  /** The answer must be sent now, not continued in a later iteration. */
   readonly isFinal: boolean
 }
 
@@ -93,7 +93,7 @@ export class Lists {
   readonly #options: ListsOptions
   readonly #lister: KeyLister
   readonly #orders: KeyOrders
-  /** Lists that wait for a turn. */
+  /** Lists that wait for an iteration. */
   readonly #queue: ListCommand[] = []
   /** Lists that wait to fetch blocks. */
   readonly #toFetch: ListCommand[] = []
@@ -116,7 +116,7 @@ export class Lists {
     return this.#unanswered
   }
 
-  /** Queues a list command for the end of the turn. */
+  /** Queues a list command for the end of the iteration. */
   receive(thread: number, u8: Uint8Array, i32: Int32Array, start: number): void {
     const word = start >>> 2
     const prefixBytes = i32[word + 5]! & 0xffff
@@ -149,7 +149,7 @@ export class Lists {
     })
   }
 
-  /** Does one turn's share of the work. */
+  /** Does one iteration's share of the work. */
   step(): void {
     if (this.#unanswered === 0) return
     for (let visits = 0; visits < visitsMax && this.#queue.length > 0; ) visits += this.#answer(this.#queue.shift()!)
@@ -251,7 +251,7 @@ export class Lists {
     })
   }
 
-  /** Fetches table blocks from a slow disk. Each list then waits for a turn. */
+  /** Fetches table blocks from a slow disk. Each list then waits for an iteration. */
   #fetch(): void {
     while (this.#fetches < fetchesMax && this.#toFetch.length > 0) {
       const wanted = this.#toFetch.shift()!
@@ -280,7 +280,7 @@ export class Lists {
     return visited
   }
 
-  /** Answers with version sets, or continues in a later turn if the answer has space left. */
+  /** Answers with version sets, or continues in a later iteration if the answer has space left. */
   #replyToReplica(
     wanted: ListCommand,
     chosen: readonly ListedRecord[],

@@ -1,7 +1,7 @@
 /**
  * A shard is the only writer of its partitions. It applies command frames to its store in order,
  * and replies when the records are as durable as requested. It has no thread of its own: the owner
- * calls `receive` for each frame, `flush` at the end of a turn, and `tick`.
+ * calls `receive` for each frame, `flush` at the end of an iteration, and `tick`.
  *
  * A write takes these steps: find the newest version set, including staged ones. Check the
  * precondition and the context, and assign the dot, which happens only here. Encode the record into
@@ -67,7 +67,7 @@ export type ShardEvents = {
    * actor.
    */
   readonly actorIsStale: () => void
-  /** Work that waited for the disk continued outside a turn: the shard needs a turn. */
+  /** Work that waited for the disk continued outside an iteration: the shard needs an iteration. */
   readonly resumed: () => void
   /** The log failed permanently. The shard must be rebuilt from its files. */
   readonly failed: (error: SunwiseError) => void
@@ -91,7 +91,7 @@ export class Shard {
   readonly #answers: ShardReplies
   readonly #counts: ShardCounts = { writes: 0, ownerReads: 0, siblingWarnings: 0, refusedFull: 0 }
   #isFailed = false
-  /** Whether writers must pause until the next turn or tick. */
+  /** Whether writers must pause until the next iteration or tick. */
   #isDelayed = false
 
   constructor(options: StoreOptions, clock: ShardClock, replies: Replies, events: ShardEvents) {
@@ -143,7 +143,7 @@ export class Shard {
     this.#unsyncedNoted = isNoted
   }
 
-  /** Whether the shard accepts frames. If not, call `flush` and try again in a later turn. */
+  /** Whether the shard accepts frames. If not, call `flush` and try again in a later iteration. */
   get canAccept(): boolean {
     return (
       !this.#waiting.hasParked &&
@@ -154,7 +154,7 @@ export class Shard {
     )
   }
 
-  /** Whether the shard waits for the disk or a job. Further turns do not help until that ends. */
+  /** Whether the shard waits for the disk or a job. Further iterations do not help until that ends. */
   get waitsForOthers(): boolean {
     const { log, room, waitsForJob } = this.store
     const waitsForLogFile = log.isPreparing && !room.mayContinue
@@ -213,7 +213,7 @@ export class Shard {
   }
 
   /**
-   * Ends a turn: writes everything staged to the disk, and publishes and answers what is durable.
+   * Ends an iteration: writes everything staged to the disk, and publishes and answers what is durable.
    */
   flush(): void {
     this.store.flush()

@@ -24,7 +24,7 @@ export type Continuation = {
   /** Applies a command. It can call `park` or `waitForBlock` again. */
   readonly apply: (command: WaitingCommand) => void
   readonly fail: (command: WaitingCommand, error: SunwiseError) => void
-  /** Some commands on a cold key were applied, outside a turn. */
+  /** Some commands on a cold key were applied, outside an iteration. */
   readonly resumed: () => void
 }
 

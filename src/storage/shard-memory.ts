@@ -39,7 +39,7 @@ export const ControlWord = {
    * changes the actor.
    */
   actorInDoubt: 8,
-  /** Incremented by the owner in each turn of its loop. The supervisor reads it. */
+  /** Incremented by the owner in each iteration of its loop. The supervisor reads it. */
   heartbeat: 32,
   /** Records recovered so far, to show progress. */
   recovered: 33,

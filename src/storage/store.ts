@@ -558,7 +558,7 @@ export class Store {
 
   /**
    * Writes the open group and publishes what is durable enough: see the file header. Call it at the
-   * end of a turn.
+   * end of an iteration.
    */
   flush(): void {
     const log = this.log
@@ -631,7 +631,7 @@ export class Store {
         BUG: if (plantedBug === 'publishes writes that came after a sync began') this.#publish(this.#written)
         this.recycler.retireIfDurable(through)
       }
-      // A sync on the thread pool ends in a later turn, so continue from here.
+      // A sync on the thread pool ends in a later iteration, so continue from here.
       if (isLate && failure === undefined) this.flush()
     })
     finished = true

@@ -280,7 +280,7 @@ test('RingConsumer neither loses nor repeats a message when the handler throws',
     taken.push(bytes)
     throw new RangeError('the handler failed')
   }
-  for (let turn = 0; turn < 50 && taken.length < sizes.length; turn++) {
+  for (let iteration = 0; iteration < 50 && taken.length < sizes.length; iteration++) {
     producer.publish()
     try {
       consumer.drain(handler, 100)
@@ -316,7 +316,7 @@ test('The outbox is bounded: it refuses a message that does not fit', () => {
   assert.ok(producer.send(new Uint8Array(8), 0, 8), 'a small message fits into the outbox behind the large one')
   assert.equal(producer.send(new Uint8Array(3000), 0, 3000), false)
   assert.ok(producer.outboxBytes <= 4096)
-  for (let turn = 0; turn < 20; turn++) {
+  for (let iteration = 0; iteration < 20; iteration++) {
     producer.publish()
     consumer.drain(note, 100)
   }
@@ -468,7 +468,7 @@ test('RingConsumer.drain() detects corruption and delivers no corrupt message', 
     producer.publish()
     change(new Int32Array(region.buffer, 0, 256), new Int32Array(region.buffer, 1024, 64))
     let messages = 0
-    for (let turn = 0; turn < 2; turn++) {
+    for (let iteration = 0; iteration < 2; iteration++) {
       assert.throws(() => consumer.drain(() => messages++, 10), AssertionError, 'a corrupt ring buffer keeps failing')
     }
     assert.equal(messages, soundMessages)

@@ -126,7 +126,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'does not add new keys to the key order',
     plant: () => stubIf(during(HashIndex, 'insert'), KeyOrder, 'add', undefined),
-    test: largeLists('Lists: each turn visits a bounded number of records, even for a hash tag with many keys'),
+    test: largeLists('Lists: each iteration visits a bounded number of records, even for a hash tag with many keys'),
   },
   {
     name: 'ends a list at the end of a leaf',
@@ -136,12 +136,12 @@ export const bugs: readonly Bug[] = [
   {
     name: 'scans a whole large partition for each page',
     plant: () => wrap(KeyOrders, 'isNeeded', () => false),
-    test: largeLists('Lists: each turn visits a bounded number of records, even for a hash tag with many keys'),
+    test: largeLists('Lists: each iteration visits a bounded number of records, even for a hash tag with many keys'),
   },
   {
     name: 'does not count visits in memory',
     hasSwitch: true,
-    test: largeLists('Lists with a prefix that matches no key visit a bounded number of records per turn'),
+    test: largeLists('Lists with a prefix that matches no key visit a bounded number of records per iteration'),
   },
   {
     name: 'skips the keys that a slow disk did not deliver',

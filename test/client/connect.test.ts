@@ -376,7 +376,7 @@ test('Without hedges, a read still has time for a second server if the first is 
   assert.ok(asked === 1 || asked === 2, `The silent server got ${asked} requests`)
 })
 
-test('Client batches the operations of one turn, with separate batches for reads and writes', async () => {
+test('Client batches the operations of one iteration, with separate batches for reads and writes', async () => {
   await using rig = await Rig.start(1, { batchMax: 100 })
   const { client } = rig
   const keys = Array.from({ length: 250 }, (_, index) => `k${index}`)
@@ -451,8 +451,8 @@ test('Client sends a key to its replica, and reloads the ring when the epoch cha
   await using rig = await Rig.start(3, { batchMax: 1 })
   const { client, servers } = rig
   const ids = ['a', 'b', 'c']
-  const publish = (epoch: number, turn: number): void => {
-    const partitions = Array.from({ length: 1024 }, (_, partition) => [ids[(partition + turn) % 3]!])
+  const publish = (epoch: number, offset: number): void => {
+    const partitions = Array.from({ length: 1024 }, (_, partition) => [ids[(partition + offset) % 3]!])
     for (const [index, server] of servers.entries()) server.cluster = { nodeId: ids[index]!, epoch, partitions }
   }
   const keys = Array.from({ length: 60 }, (_, index) => `key-${index}`)
@@ -461,12 +461,12 @@ test('Client sends a key to its replica, and reloads the ring when the epoch cha
       if (client.ringEpoch !== epoch) await client.get('k')
       return client.ringEpoch === epoch
     })
-  /** Reads each key. Returns how many reads reached the node that `turn` assigns. */
-  const asked = async (turn: number): Promise<number> => {
+  /** Reads each key. Returns how many reads reached the node that `offset` assigns. */
+  const asked = async (offset: number): Promise<number> => {
     rig.intercept(rig.servers[0]!.intercept)
     for (const key of keys) await client.get(key)
     return keys.filter((key) => {
-      const server = servers[(partitionOfKey(Buffer.from(key)) + turn) % 3]!
+      const server = servers[(partitionOfKey(Buffer.from(key)) + offset) % 3]!
       return server.requests.some(({ path }) => path.endsWith(encodeURIComponent(key)))
     }).length
   }

@@ -9,8 +9,8 @@ export type ShardsUnderTest = {
   readonly shards: Shards
   /** Lets a shard take all visible frames. Returns copies, in order of arrival. */
   readonly take: (shard: number) => readonly Uint8Array[]
-  /** Ends the turn of the thread that owns `shards`. */
-  readonly endTurn: () => void
+  /** Ends the iteration of the thread that owns `shards`. */
+  readonly endIteration: () => void
   /**
    * Sends a reply from a shard. Its first byte must be at least 129. Returns false if it was
    * dropped.
@@ -98,17 +98,17 @@ export function shardsSuite(name: string, makeShards: (t: TestContext) => Shards
     shards.publish()
     const taken: Uint8Array[] = []
     // A frame larger than the queue between threads arrives in pieces, as room becomes available.
-    for (let turns = 0; taken.length < frames.length; turns++) {
+    for (let iterations = 0; taken.length < frames.length; iterations++) {
       taken.push(...take(1))
       shards.publish()
-      assert.ok(turns < 1000, `Only ${taken.length} frames came`)
+      assert.ok(iterations < 1000, `Only ${taken.length} frames came`)
     }
     assertFrames(taken, frames)
   })
 
   on(
     'a shard need not see a few frames before publish(), and sees everything behind it',
-    ({ shards, take, endTurn }) => {
+    ({ shards, take, endIteration }) => {
       const frames = numbers(4).map((number) => frameOf(number, 32))
       send(shards, 0, frames[0]!)
       send(shards, 1, frames[1]!)
@@ -121,7 +121,7 @@ export function shardsSuite(name: string, makeShards: (t: TestContext) => Shards
       send(shards, 0, frames[2]!)
       send(shards, 0, frames[3]!)
       assert.deepEqual(take(0), [])
-      endTurn()
+      endIteration()
       assertFrames(take(0), [frames[2]!, frames[3]!])
     },
   )
@@ -153,17 +153,17 @@ export function shardsSuite(name: string, makeShards: (t: TestContext) => Shards
     const other = frameOf(7, 64)
     assert.ok(send(shards, 1, other), 'The queue of another shard still accepts frames')
     const taken: Uint8Array[] = []
-    for (let turns = 0; taken.length < frames.length; turns++) {
+    for (let iterations = 0; taken.length < frames.length; iterations++) {
       shards.publish()
       taken.push(...take(0))
-      assert.ok(turns < 10_000, `Only ${taken.length} frames came`)
+      assert.ok(iterations < 10_000, `Only ${taken.length} frames came`)
     }
     assertFrames(taken, frames)
     assertFrames(take(1), [other])
     const last = frameOf(99, bytes)
     assert.ok(send(shards, 0, last))
     const lastTaken: Uint8Array[] = []
-    for (let turns = 0; turns < 1000 && lastTaken.length === 0; turns++) {
+    for (let iterations = 0; iterations < 1000 && lastTaken.length === 0; iterations++) {
       shards.publish()
       lastTaken.push(...take(0))
     }

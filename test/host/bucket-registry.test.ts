@@ -12,7 +12,7 @@ import { SimCatalog } from '../sim/sim-catalog.ts'
 const MiB = 1024 * 1024
 
 /** Waits until everything that needs no further event is done. */
-const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
+const nextIteration = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
 
 test('BucketRegistry answers a change only after all threads have applied it', async () => {
   const told: { readonly names: readonly string[]; readonly take: () => void }[] = []
@@ -22,15 +22,15 @@ test('BucketRegistry answers a change only after all threads have applied it', a
   const answers: string[] = []
   void registry.put('carts', {}).then(() => answers.push('put'))
   void registry.delete('carts').then(() => answers.push('delete'))
-  await turn()
+  await nextIteration()
   assert.deepEqual(told[0]?.names, ['carts'])
   assert.deepEqual(answers, [])
   told[0].take()
-  await turn()
+  await nextIteration()
   assert.deepEqual(answers, ['put'])
   assert.deepEqual(told[1]?.names, [])
   told[1].take()
-  await turn()
+  await nextIteration()
   assert.deepEqual(answers, ['put', 'delete'])
 })
 
@@ -63,7 +63,7 @@ test('BucketRegistry never assigns or retires the reserved bucket id of hints', 
   const catalog = new SimCatalog()
   const value = new TextEncoder().encode(JSON.stringify({ next: hintBucketId - 1 }))
   catalog.commit([{ op: 'put', key: 'bucketId', value }], () => {})
-  await turn()
+  await nextIteration()
   const registry = new BucketRegistry(new NodeRecord(catalog), MiB, () => Promise.resolve())
   const { bucket } = await registry.put('last', {})
   assert.equal(bucket.id, hintBucketId - 1)

@@ -20,7 +20,7 @@ test('Node: a recreated bucket shows no old values and loses no new writes (slow
   const json = { 'content-type': 'application/json' }
   const keys = Array.from({ length: 8 }, (_, index) => `/v1/kv/storm/key-${index}`)
   let isOver = false
-  // Large batches keep the workers busy in long turns.
+  // Large batches keep the workers busy in long iterations.
   const noises = Array.from({ length: 4 }, async (_, client) => {
     const operations = Array.from({ length: 1000 }, (_, index) => ({
       op: 'put',

@@ -105,7 +105,7 @@ class Run {
   }
 
   step(): void {
-    this.rig.turn()
+    this.rig.iterate()
     if (this.random.chance(1, this.jobsEvery)) this.jobs.runNext(this.random)
     for (let left = this.random.below(4); left > 0 && this.disk.step(this.random); left--);
     this.rig.deliverReplies()

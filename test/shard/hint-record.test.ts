@@ -262,7 +262,7 @@ test('Shard: hints are flushed to tables and read from them, and merges remove d
     const result = send<Answer>(start)
     for (let round = 0; result.calls === 0; round++) {
       assert.ok(round < 5000)
-      rig.turn()
+      rig.iterate()
       jobs.runNext(random)
       rig.options.clock.advance(20)
       rig.tick()

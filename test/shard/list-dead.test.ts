@@ -42,7 +42,7 @@ test('A list over many deleted keys ends pages early, and its cursor leads to al
     const result = send<readonly BatchResult[]>((done) => rig.coordinator.batch(bucketOf(), operations, {}, done))
     for (let round = 0; result.calls === 0; round++) {
       assert.ok(round < 5000)
-      rig.turn()
+      rig.iterate()
       jobs.runNext(random)
       if (round % 8 === 7) {
         clock.advance(20)

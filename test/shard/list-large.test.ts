@@ -8,16 +8,16 @@ import { scale } from '../tier.ts'
 import { ListRig } from './list-rig.ts'
 
 /**
- * Maximum number of records in memory that a turn may visit: those of a page, of the last partition
+ * Maximum number of records in memory that an iteration may visit: those of a page, of the last partition
  * that it starts, and of one slice.
  */
-const visitsPerTurnMax = 9000
+const visitsPerIterationMax = 9000
 
 const nameOf = (tag: string, index: number): string => `{${tag}}${String(index).padStart(7, '0')}`
 const namesOf = (tag: string, count: number): string[] =>
   Array.from({ length: count }, (_, index) => nameOf(tag, index))
 
-/** Records the maximum number of hash table entries visited in one turn. */
+/** Records the maximum number of hash table entries visited in one iteration. */
 class Visits {
   most = 0
 
@@ -44,7 +44,7 @@ class Visits {
   }
 }
 
-test('Lists: each turn visits a bounded number of records, even for a hash tag with many keys', () => {
+test('Lists: each iteration visits a bounded number of records, even for a hash tag with many keys', () => {
   const names = namesOf('one', 40_000 * scale)
   for (const hasTables of [false, true]) {
     const rig = new ListRig({ seed: 1, segments: 80 * scale, hasTables })
@@ -55,29 +55,29 @@ test('Lists: each turn visits a bounded number of records, even for a hash tag w
     assert.deepEqual(first.keys, names.slice(0, 1000))
     const second = rig.page('{one}', 1000, first.cursor)
     assert.deepEqual(second.keys, names.slice(1000, 2000))
-    assert.ok(second.turns <= 2, `The next page took ${second.turns} turns`)
+    assert.ok(second.iterations <= 2, `The next page took ${second.iterations} iterations`)
     // New keys between the listed ones appear at once.
     const fresh = names.slice(1200, 1300).map((name) => `${name}+`)
     rig.put(fresh)
     assert.deepEqual(rig.list('{one}00012', 7), [...names.slice(1200, 1300), ...fresh].sort())
-    assert.ok(visits.most < visitsPerTurnMax, `${visits.most} of ${names.length} entries in one turn`)
+    assert.ok(visits.most < visitsPerIterationMax, `${visits.most} of ${names.length} entries in one iteration`)
   }
 })
 
-test('Lists with a prefix that matches no key visit a bounded number of records per turn', () => {
+test('Lists with a prefix that matches no key visit a bounded number of records per iteration', () => {
   const rig = new ListRig({ seed: 2, segments: 40 })
   // All keys are in partitions that one command may scan.
   const tags = Array.from({ length: 1000 }, (_, tag) => `{${tag}}`).filter((tag) => partitionOfKey(bytesOf(tag)) < 64)
   const names = tags.slice(0, 40).flatMap((tag) => Array.from({ length: 600 }, (_, index) => `${tag}${index}`))
   rig.put(names, 40)
-  assert.ok(rig.store.tables!.flushes > 0 && rig.store.index.entries > 1.5 * visitsPerTurnMax)
+  assert.ok(rig.store.tables!.flushes > 0 && rig.store.index.entries > 1.5 * visitsPerIterationMax)
   const visits = new Visits(rig)
   assert.deepEqual(rig.list('none', 1000), [])
-  assert.ok(visits.most > 0 && visits.most < visitsPerTurnMax, `${visits.most} entries in one turn`)
+  assert.ok(visits.most > 0 && visits.most < visitsPerIterationMax, `${visits.most} entries in one iteration`)
 })
 
 test('Lists of large hash tags miss no key and invent none while keys are written and deleted (slow)', () => {
-  let turns = 0
+  let iterations = 0
   let flushes = 0
   for (let seed = 1; seed <= 2 * scale; seed++) {
     const random = new SeededRandom(seed)
@@ -111,7 +111,7 @@ test('Lists of large hash tags miss no key and invent none while keys are writte
           for (const name of present) ever.add(name)
         })
         found.push(...page.keys)
-        turns = Math.max(turns, page.turns)
+        iterations = Math.max(iterations, page.iterations)
         cursor = page.cursor
       } while (cursor !== undefined)
       const where = `Seed ${seed}, "${prefix}"`
@@ -125,7 +125,7 @@ test('Lists of large hash tags miss no key and invent none while keys are writte
     assert.ok(rig.store.room.listBytes > 0, `Seed ${seed}: a page took the order of a partition`)
     flushes += rig.store.tables!.flushes
   }
-  assert.ok(turns > 5 && flushes > 3, `${turns} turns for one page, ${flushes} flushes`)
+  assert.ok(iterations > 5 && flushes > 3, `${iterations} iterations for one page, ${flushes} flushes`)
 })
 
 test('Lists do not block on reads of a slow disk', () => {

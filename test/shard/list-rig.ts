@@ -75,9 +75,9 @@ export class ListRig {
     return this.rig.shards[0]!.store
   }
 
-  /** Runs a turn and the next job, and a tick on every eighth call. */
+  /** Runs an iteration and the next job, and a tick on every eighth call. */
   step(): void {
-    this.rig.turn()
+    this.rig.iterate()
     this.#jobs.runNext(this.random)
     if (this.#rounds++ % 8 !== 7) return
     this.rig.options.clock.advance(20)
@@ -115,23 +115,23 @@ export class ListRig {
     this.write(keys.map((key) => ({ op: 'delete', key: bytesOf(key) })))
   }
 
-  /** Returns one page. Calls `meanwhile` between the turns that it takes. */
+  /** Returns one page. Calls `meanwhile` between the iterations that it takes. */
   page(
     prefix: string,
     limit: number,
     cursor: Uint8Array | undefined,
     meanwhile: () => void = () => {},
-  ): { readonly keys: readonly string[]; readonly cursor: Uint8Array | undefined; readonly turns: number } {
+  ): { readonly keys: readonly string[]; readonly cursor: Uint8Array | undefined; readonly iterations: number } {
     const options = { prefix: bytesOf(prefix), limit, values: false, cursor, timeoutMs: 600_000 }
     const result = send<ListPage>((done) => this.rig.coordinator.list(bucketOf(), options, done))
-    let turns = 0
-    for (; result.calls === 0; turns++) {
-      assert.ok(turns < 20_000, 'A list is answered')
+    let iterations = 0
+    for (; result.calls === 0; iterations++) {
+      assert.ok(iterations < 20_000, 'A list is answered')
       this.step()
       if (result.calls === 0) meanwhile()
     }
     if (result.error !== undefined) throw result.error
-    return { keys: result.answer!.keys.map(({ key }) => textOf(key)), cursor: result.answer!.cursor, turns }
+    return { keys: result.answer!.keys.map(({ key }) => textOf(key)), cursor: result.answer!.cursor, iterations }
   }
 
   /** Returns the keys of all pages. */

@@ -360,7 +360,7 @@ test('Shard: a blind write that would reuse a counter is refused, and requests a
     rig.replica.write({ ...about, ...rest, value: Buffer.from(text) }, 1000, (error) => {
       said = error?.code ?? 'ok'
     })
-    rig.turn()
+    rig.iterate()
     return said
   }
   assert.deepEqual([write('first'), write('second')], ['ok', 'ok'])

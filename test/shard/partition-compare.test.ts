@@ -1,4 +1,4 @@
-/** Comparisons of large partitions. They take several turns, in which other requests are served. */
+/** Comparisons of large partitions. They take several iterations, in which other requests are served. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ByteReader } from '../../src/base/bytes.ts'
@@ -74,25 +74,25 @@ function keysInLeaves(rig: ShardRig, first: number, count: number): string[] {
 test('PartitionCompare: writes are served while a hash tree is built in slices', () => {
   const rig = rigWithKeys()
   const asked = ask(rig, CompareVerb.children, numbers(0, 1))
-  let turns = 0
+  let iterations = 0
   while (asked.calls === 0) {
-    write(rig, `new${turns++}`)
-    rig.turn()
-    assert.equal(rig.replica.pendingCount, asked.calls === 0 ? 1 : 0, 'The write was answered in its turn')
+    write(rig, `new${iterations++}`)
+    rig.iterate()
+    assert.equal(rig.replica.pendingCount, asked.calls === 0 ? 1 : 0, 'The write was answered without delay')
   }
   assert.equal(asked.error, undefined)
-  assert.ok(turns >= keyCount / sliceRecordsMax, `${turns} turns`)
+  assert.ok(iterations >= keyCount / sliceRecordsMax, `${iterations} iterations`)
 })
 
 test('PartitionCompare: the keys of leaves are a consistent snapshot despite concurrent writes', () => {
   const rig = rigWithKeys()
   const asked = ask(rig, CompareVerb.leafKeys, numbers(100, 400))
-  for (let turn = 0; asked.calls === 0; turn++) {
+  for (let iteration = 0; asked.calls === 0; iteration++) {
     for (let index = 0; index < 200; index++) {
-      write(rig, `new${turn * 200 + index}`)
-      write(rig, `key${(turn * 997 + index * 13) % keyCount}`, true)
+      write(rig, `new${iteration * 200 + index}`)
+      write(rig, `key${(iteration * 997 + index * 13) % keyCount}`, true)
     }
-    rig.turn()
+    rig.iterate()
   }
   const told = keysOf(asked.answer!)
   assert.ok(told.length > 300)
@@ -107,7 +107,7 @@ test('PartitionCompare: a repeated request is answered at once and includes newe
   for (let index = 0; index < 400; index++) write(rig, `later${index}`)
   rig.settle()
   const again = ask(rig, CompareVerb.leafKeys, numbers(0, 300))
-  rig.turn()
+  rig.iterate()
   assert.equal(again.calls, 1, 'The second comparison needs no scan')
   assert.notDeepEqual(keysOf(again.answer!), keysOf(late.answer!))
   assert.deepEqual(keysOf(again.answer!), keysInLeaves(rig, 0, 300))

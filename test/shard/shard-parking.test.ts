@@ -12,7 +12,7 @@ const value = (index: number): Uint8Array => bytesOf(String(index).padEnd(1000, 
 const numberOf = (answer: ReadAnswer): number => Number.parseInt(textOf(answer.values[0]!.value), 10)
 
 /**
- * Opens a node whose disk completes operations only between turns. The next segment is then never
+ * Opens a node whose disk completes operations only between iterations. The next segment is then never
  * ready at once.
  */
 function openRig(): { readonly rig: ShardRig; readonly disk: SimDisk; readonly settle: () => void } {
@@ -23,7 +23,7 @@ function openRig(): { readonly rig: ShardRig; readonly disk: SimDisk; readonly s
     for (let round = 0; rig.front.pendingCount > 0; round++) {
       assert.ok(round < 1000, 'Every command completes eventually')
       disk.drain(random)
-      rig.turn()
+      rig.iterate()
     }
   }
   disk.drain(random)

@@ -1,6 +1,6 @@
 /**
  * A whole node without threads: shards and one coordinator over a simulated disk and clock. Frames
- * are queued until the next turn, so a test decides which writes share a group. After a crash of
+ * are queued until the next iteration, so a test decides which writes share a group. After a crash of
  * the disk, open a new rig over it.
  */
 import assert from 'node:assert/strict'
@@ -296,11 +296,11 @@ export class ShardRig {
   }
 
   /**
-   * Runs one turn of every shard, like the loop of its thread: takes batches of frames while the
+   * Runs one iteration of every shard, like the loop of its thread: takes batches of frames while the
    * shard accepts them, then flushes. A batch is taken whole, even if the shard stops accepting in
    * its middle. Returns the number of frames taken.
    */
-  shardTurn(): number {
+  iterateShards(): number {
     let taken = 0
     for (const [index, shard] of this.shards.entries()) {
       const inbox = this.#inboxes[index]!
@@ -331,22 +331,22 @@ export class ShardRig {
     }
   }
 
-  turn(): void {
-    this.shardTurn()
+  iterate(): void {
+    this.iterateShards()
     this.deliverReplies()
   }
 
   tick(): void {
     for (const shard of this.shards) shard.tick()
     this.front.tick()
-    this.turn()
+    this.iterate()
   }
 
-  /** Runs turns until no request is pending. Fails if that takes too long. */
+  /** Runs iterations until no request is pending. Fails if that takes too long. */
   settle(): void {
     for (let round = 0; this.front.pendingCount + this.replica.pendingCount > 0; round++) {
       assert.ok(round < 2000, 'Every request completes eventually')
-      this.turn()
+      this.iterate()
       if (round % 8 === 7) {
         this.options.clock.advance(100)
         this.tick()
@@ -359,7 +359,7 @@ export class ShardRig {
     this.settle()
     for (let round = 0; !this.shards.every((shard) => shard.isIdle); round++) {
       assert.ok(round < 2000, 'The shard becomes idle')
-      this.turn()
+      this.iterate()
     }
     for (const shard of this.shards) {
       let outcome: { error: SunwiseError | undefined } | undefined
@@ -371,7 +371,7 @@ export class ShardRig {
     }
   }
 
-  // Requests that run turns until they are answered.
+  // Requests that run iterations until they are answered.
 
   put(key: Uint8Array, value: Uint8Array, options: WriteOptions = {}, bucket = bucketOf()): Result<WriteAnswer> {
     return this.wait((done) => this.coordinator.put(bucket, key, value, options, done))
@@ -387,7 +387,7 @@ export class ShardRig {
     return answer!
   }
 
-  /** Starts a request and runs turns until it is answered. */
+  /** Starts a request and runs iterations until it is answered. */
   wait<Answer>(
     start: (done: (error: SunwiseError | undefined, answer: Answer | undefined) => void) => void,
   ): Result<Answer> {

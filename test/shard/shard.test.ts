@@ -25,19 +25,19 @@ const sendPut = (rig: ShardRig, text: string, options: WriteOptions = {}, of = k
 const sendDelete = (rig: ShardRig, options: WriteOptions = {}): Result<WriteAnswer> =>
   send((done) => rig.coordinator.delete(bucket, key, options, done))
 const textsOf = ({ values }: ReadAnswer): string[] => values.map(({ value }) => textOf(value)).sort()
-/** Reads without running a turn. */
+/** Reads without running an iteration. */
 const readNow = (rig: ShardRig): ReadAnswer =>
   send<ReadAnswer>((done) => rig.coordinator.get(bucket, key, {}, done)).answer!
 const codeOf = ({ error }: Result<unknown>): string | undefined =>
   error === undefined ? undefined : `${error.code} ${error.outcome}`
 
-test('Shard: commands of one turn share one write and one sync, and are answered afterwards', () => {
+test('Shard: commands of one iteration share one write and one sync, and are answered afterwards', () => {
   const { rig, disk } = openRig()
   rig.put(key, bytesOf('before'))
   const { write, sync } = disk.calls
   const results = Array.from({ length: 50 }, (_, index) => sendPut(rig, `value ${index}`, {}, bytesOf(`key ${index}`)))
   assert.ok(results.every(({ calls }) => calls === 0))
-  rig.turn()
+  rig.iterate()
   assert.ok(results.every(({ calls, error }) => calls === 1 && error === undefined))
   // Fifty records of some 40 bytes fit into one segment.
   assert.deepEqual([disk.calls.write - write, disk.calls.sync - sync], [1, 1])
@@ -52,7 +52,7 @@ test('Shard: readers see a synced write only after its sync, and replies keep co
     sendPut(rig, 'second'),
     sendPut(rig, 'other', {}, bytesOf('o')),
   ]
-  rig.turn()
+  rig.iterate()
   assert.ok(disk.pendingOperations > 0, 'A sync is under way')
   assert.deepEqual(
     results.map(({ calls }) => calls),
@@ -61,7 +61,7 @@ test('Shard: readers see a synced write only after its sync, and replies keep co
   assert.deepEqual(textsOf(readNow(rig)), [])
   // Writes that arrive during a sync wait for the next one.
   const late = sendPut(rig, 'late')
-  rig.turn()
+  rig.iterate()
   assert.equal(late.calls, 0)
   assert.equal(rig.shards[0]!.store.nextOrdinal, 5, 'The write was staged')
   while (results[0]!.calls === 0) {
@@ -82,7 +82,7 @@ test('Shard: writes below sync are synced until the catalog has noted that such 
     const { rig, disk } = openRig({ unsyncedNoted })
     const { sync } = disk.calls
     const first = sendPut(rig, 'first', { durability: 'os' })
-    rig.turn()
+    rig.iterate()
     assert.equal(first.answer?.receipt.durable, !unsyncedNoted)
     assert.equal(disk.calls.sync - sync, unsyncedNoted ? 0 : 1)
     assert.equal(rig.shards[0]!.unsyncedNoted, true, 'The shard asked to record that it has unsynced writes')
@@ -102,7 +102,7 @@ test('Shard: writes below sync are synced after the interval', () => {
   assert.deepEqual(textsOf(openRig({ disk, clock, actor: { low: 9, high: 9 } }).rig.get(key)), ['value'])
 })
 
-test('Shard: preconditions see earlier commands of the same turn', () => {
+test('Shard: preconditions see earlier commands of the same iteration', () => {
   const { rig } = openRig()
   const results = [
     sendPut(rig, 'one', { ifNoneMatch: '*' }),
@@ -287,7 +287,7 @@ test('Shard: after a log failure writes fail with its code, reads succeed, and i
 test('Shard: a write whose reply is lost times out with outcome unknown, but is applied', () => {
   const { rig } = openRig()
   const lost = sendPut(rig, 'value', { timeoutMs: 1000 })
-  rig.shardTurn()
+  rig.iterateShards()
   rig.deliverReplies(true)
   assert.equal(lost.calls, 0)
   rig.options.clock.advance(1000)

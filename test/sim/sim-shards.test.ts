@@ -29,7 +29,7 @@ function underTest(): ShardsUnderTest {
       open = -1
       return taken[shard]!.splice(0)
     },
-    endTurn: () => links.publish(0),
+    endIteration: () => links.publish(0),
     reply: (shard, frame) => {
       const door = links.replies(shard)
       const target = door.beginReply(0, frame.length)

@@ -115,7 +115,7 @@ export class SimShards {
     }
   }
 
-  /** Makes all committed frames of a thread visible, at the end of its turn at the latest. */
+  /** Makes all committed frames of a thread visible, at the end of its iteration at the latest. */
   publish(thread: number): void {
     let isAny = false
     for (const lane of this.#lanes) {

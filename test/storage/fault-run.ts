@@ -62,8 +62,8 @@ export type FaultRunOptions = {
   readonly crashAtChange?: number
 }
 
-/** Turns before the clean stop, before the kill, and after it. */
-const turns = [36, 24, 16] as const
+/** Iterations before the clean stop, before the kill, and after it. */
+const iterations = [36, 24, 16] as const
 const keyCount = 12
 
 /** One run of the workload. */
@@ -101,11 +101,11 @@ export class FaultRun {
   /** Runs the whole workload. Throws `SimCrash` at a planned power cut: then call `powerCut`. */
   run(): void {
     this.#start('kill')
-    this.work(turns[0])
+    this.work(iterations[0])
     this.stop()
-    this.work(turns[1])
+    this.work(iterations[1])
     this.kill()
-    this.work(turns[2])
+    this.work(iterations[2])
   }
 
   /** Cuts the power, restarts, and checks that all durable data is there. */
@@ -141,7 +141,7 @@ export class FaultRun {
   }
 
   work(count: number): void {
-    for (let turn = 0; turn < count; turn++) this.#turn()
+    for (let iteration = 0; iteration < count; iteration++) this.#iterate()
   }
 
   tick(): void {
@@ -275,7 +275,7 @@ export class FaultRun {
     return write
   }
 
-  #turn(): void {
+  #iterate(): void {
     const random = this.#random
     for (let left = random.between(1, 4); left > 0; left--) this.#send()
     if (random.chance(1, 2)) this.#readOne()
@@ -313,9 +313,9 @@ export class FaultRun {
     this.#seen(key, candidates)
   }
 
-  /** Runs one turn of the shard, and some disk operations if they are queued. */
+  /** Runs one iteration of the shard, and some disk operations if they are queued. */
   #carry(): void {
-    this.rig.turn()
+    this.rig.iterate()
     if (this.options.completions === 'queued') {
       for (let left = this.#random.below(4); left > 0 && this.disk.step(this.#random); left--);
       this.rig.deliverReplies()

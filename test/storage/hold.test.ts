@@ -86,12 +86,12 @@ class HoldRun {
     return rig.open(() => disk.drain(this.random))
   }
 
-  /** Runs some writes, shard turns and table jobs. */
+  /** Runs some writes, shard iterations and table jobs. */
   live(steps: number): void {
     const { random } = this
     for (let step = 0; step < steps; step++) {
       if (random.chance(2, 3)) this.write()
-      if (random.chance(1, 3)) this.rig.turn()
+      if (random.chance(1, 3)) this.rig.iterate()
       if (random.chance(1, 20)) this.jobs.runNext(random)
       if (random.chance(1, 20)) {
         this.clock.advance(random.pick([1, 20, 1000]))

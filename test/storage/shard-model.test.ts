@@ -250,8 +250,8 @@ class ModelRun {
   }
 
   /** Runs messages and some disk operations. With `whole`, runs all of them. */
-  turn(whole: boolean): void {
-    this.rig.turn()
+  iterate(whole: boolean): void {
+    this.rig.iterate()
     if (this.rig.merges > this.shards) this.tally.mergesAtOnce++
     if (this.random.chance(1, whole ? 2 : 6)) this.jobs.runNext(this.random)
     if (this.options.completions === 'immediate') return
@@ -263,7 +263,7 @@ class ModelRun {
   settle(): void {
     for (let round = 0; this.rig.front.pendingCount > 0; round++) {
       assert.ok(round < 3000, 'Every request completes eventually')
-      this.turn(true)
+      this.iterate(true)
       if (round % 8 === 7) this.tick(20)
     }
     this.collect()
@@ -369,7 +369,7 @@ class ModelRun {
         : this.rig.coordinator.put(bucketOf(), name, bytesOf(text), options, done),
     )
     model.pending = { result, next, durability }
-    if (random.chance(1, 3)) this.turn(false)
+    if (random.chance(1, 3)) this.iterate(false)
     this.collect()
   }
 
@@ -435,7 +435,7 @@ class ModelRun {
     assert.ok(result.calls === 1 || this.options.hasTables === true, 'A read of memory is answered at once')
     for (let round = 0; result.calls === 0; round++) {
       assert.ok(round < 3000, 'Every read completes eventually')
-      this.turn(true)
+      this.iterate(true)
       if (round % 8 === 7) this.tick(20)
     }
     if (result.error !== undefined) throw result.error
@@ -480,7 +480,7 @@ class ModelRun {
     this.settle()
     for (let round = 0; !this.rig.shards.every((shard) => shard.isIdle); round++) {
       assert.ok(round < 3000, 'The shard becomes idle')
-      this.turn(true)
+      this.iterate(true)
     }
     for (const shard of this.rig.shards) {
       let error: SunwiseError | undefined
@@ -518,8 +518,8 @@ class ModelRun {
     const before = this.rig.reports.length
     this.disk.fail({ kind, error, path: 'tables', nth: this.random.between(1, 6), times: this.random.pick([1, 3]) })
     this.jobs.runNext(this.random)
-    for (let turns = 0; turns < 4; turns++) {
-      this.rig.turn()
+    for (let iterations = 0; iterations < 4; iterations++) {
+      this.rig.iterate()
       this.disk.drain(this.random)
       while (this.catalog.step());
       this.rig.deliverReplies()
@@ -613,7 +613,7 @@ class ModelRun {
       if (draw < 560) this.write()
       else if (draw < 760) this.read()
       else if (draw < 800) this.precondition()
-      else if (draw < 900) this.turn(false)
+      else if (draw < 900) this.iterate(false)
       else if (draw < 960) this.tick(random.pick([1, 20, 100, 500, 30_000]))
       else if (draw < 970) this.list()
       else if (draw < 970 + endsPerThousand) this.stop()

@@ -99,10 +99,10 @@ test('Store: at its memory budget it refuses growth, serves reads and stays with
 test('Store: at its memory budget it accepts writes that do not grow', () => {
   const { rig } = openRig()
   const held = fill(rig, 200)
-  let turn = 0
+  let iteration = 0
   for (let round = 0; round < 20; round++) {
     for (const [key, text] of held) {
-      const next = `${++turn}`.padEnd(text.length, 'w').slice(0, text.length)
+      const next = `${++iteration}`.padEnd(text.length, 'w').slice(0, text.length)
       assert.equal(put(rig, key, next), undefined, `Overwriting ${key} in round ${round}`)
       held.set(key, next)
     }

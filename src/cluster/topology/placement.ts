@@ -225,8 +225,8 @@ class Placing {
     const total = this.#partitions / [...this.#shares.values()].reduce((sum, share) => sum + share, 0)
     for (const list of this.lists) firsts.set(list[0]!, (firsts.get(list[0]!) ?? 0) + 1)
     const excess = (nodeId: string): number => (firsts.get(nodeId) ?? 0) - this.#shares.get(nodeId)! * total
-    for (let isTurning = true; isTurning; ) {
-      isTurning = false
+    for (let isChanging = true; isChanging; ) {
+      isChanging = false
       for (const list of this.lists) {
         let best = 0
         for (let place = 1; place < list.length; place++) if (excess(list[place]!) < excess(list[best]!)) best = place
@@ -235,7 +235,7 @@ class Placing {
         firsts.set(list[0]!, firsts.get(list[0]!)! - 1)
         firsts.set(list[best]!, (firsts.get(list[best]!) ?? 0) + 1)
         ;[list[0], list[best]] = [list[best]!, list[0]!]
-        isTurning = true
+        isChanging = true
       }
     }
   }

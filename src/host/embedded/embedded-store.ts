@@ -18,8 +18,8 @@ import { MemberBoard } from '../member/member-board.ts'
 import { requestCollection } from '../os/garbage.ts'
 import type { PinnedDirectory } from '../os/pinned-directory.ts'
 import type { ErrorMessage, FromThread } from '../threads/messages.ts'
+import { iterationMsMax, ThreadLoop } from '../threads/thread-loop.ts'
 import { ThreadRuntime } from '../threads/thread-runtime.ts'
-import { TurnLoop, turnMsMax } from '../threads/turn-loop.ts'
 import { moduleUrl, workerOptions } from '../threads/worker-options.ts'
 import type { EmbeddedData, EmbeddedMember, FromNode, Started, ToNode } from './embedded-messages.ts'
 
@@ -52,7 +52,7 @@ type Attached = {
   readonly runtime: ThreadRuntime
   readonly reads: SynchronousReads
   readonly promptReads: SynchronousReads
-  readonly loop: TurnLoop
+  readonly loop: ThreadLoop
 }
 
 export class EmbeddedStore {
@@ -178,7 +178,7 @@ export class EmbeddedStore {
       clock.follow(() => memberBoard.clockCorrectionMs)
       buckets.isCurrent = () => clock.monotonicMs() < memberBoard.currentUntilMs
     }
-    const loop = new TurnLoop(links, bell, () => (links.drain(() => true, turnMsMax) > 0 ? 'worked' : 'idle'))
+    const loop = new ThreadLoop(links, bell, () => (links.drain(() => true, iterationMsMax) > 0 ? 'worked' : 'idle'))
     this.#attached = { runtime, reads, promptReads, loop }
     links.handle(
       () => {},

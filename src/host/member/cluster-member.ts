@@ -46,8 +46,8 @@ import type { FromThread, ToThread } from '../threads/messages.ts'
 import { type AskNode, endingOnBugs, requestServer } from '../threads/request-link.ts'
 import { errorMessageOf } from '../threads/thread-errors.ts'
 import { applicationThread } from '../threads/thread-links.ts'
+import { iterationMsMax, ThreadLoop } from '../threads/thread-loop.ts'
 import { ThreadRuntime } from '../threads/thread-runtime.ts'
-import { TurnLoop, turnMsMax } from '../threads/turn-loop.ts'
 import { ClusterAdmin } from './cluster-admin.ts'
 import { isAtRest } from './cluster-report.ts'
 import { problemTexts } from './cluster-work.ts'
@@ -131,7 +131,7 @@ const rollbackWarning =
 export class ClusterMember {
   readonly #options: ClusterMemberOptions
   readonly #runtime: ThreadRuntime
-  readonly #loop: TurnLoop
+  readonly #loop: ThreadLoop
   #timer: NodeJS.Timeout
   #peers: Peers | undefined
   #admission: Admission | undefined
@@ -234,7 +234,7 @@ export class ClusterMember {
       protocolWith: (address) => this.#peers?.protocolWith(address),
       self: () => this.#self(),
     })
-    this.#loop = new TurnLoop(links, bell, () => (links.drain(() => true, turnMsMax) > 0 ? 'worked' : 'idle'))
+    this.#loop = new ThreadLoop(links, bell, () => (links.drain(() => true, iterationMsMax) > 0 ? 'worked' : 'idle'))
     links.handle(
       requestServer(links, clock, this.#run),
       (u8, i32, start) => this.#node?.receiveReply(u8, i32, start),
@@ -628,7 +628,7 @@ export class ClusterMember {
     const nowMs = this.#runtime.clock.monotonicMs()
     // After a pause of the process, replies that arrived in time may still be in the rings. Handle
     // them before checking deadlines.
-    this.#runtime.links.drain(() => true, turnMsMax)
+    this.#runtime.links.drain(() => true, iterationMsMax)
     this.#admission?.tick(nowMs)
     this.#node?.tick()
     this.#gateOf()?.tick(nowMs)

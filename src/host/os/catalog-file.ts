@@ -74,9 +74,9 @@ export function checkCatalogFile(directory: string): void {
   if (metas[1].pageBytes !== pageBytes) throw damaged(path, 'its two meta pages disagree on the page size')
   // LMDB writes the two meta pages in turn. A wrong transaction number could bring back an old
   // state.
-  const isInTurn = Math.abs(metas[0]!.transaction - metas[1].transaction) === 1 && metas[0]!.transaction % 2 === 0
+  const isConsecutive = Math.abs(metas[0]!.transaction - metas[1].transaction) === 1 && metas[0]!.transaction % 2 === 0
   const isTrue = [metas[0]!, metas[1]].every((meta) => hasOwnRoots(bytes, meta))
-  if (!isInTurn || !isTrue) throw damaged(path, 'the transaction numbers of its meta pages are wrong')
+  if (!isConsecutive || !isTrue) throw damaged(path, 'the transaction numbers of its meta pages are wrong')
   const newest = metas[0]!.transaction >= metas[1].transaction ? metas[0]! : metas[1]
   const walk = new TreeWalk(bytes, pageBytes, path)
   for (const tree of newest.trees) walk.check(tree)

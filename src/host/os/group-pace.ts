@@ -1,7 +1,7 @@
 /**
  * Decides when a shard writes its open group of records to disk. A sync costs as much for a hundred
  * records as for one. So a group that needs a sync stays open briefly while more commands arrive.
- * It closes in the first turn without any. A lone writer therefore waits for one extra pass of the
+ * It closes in the first iteration without any. A lone writer therefore waits for one extra pass of the
  * event loop. A group that needs no sync closes at once: a write is cheap, and its writers can
  * continue sooner.
  */
@@ -14,7 +14,7 @@ export class GroupPace {
   /** Time at which the open group was first kept open. -1 if there is none. */
   #openSinceMs = -1
 
-  /** Returns whether a group of `records` stays open after a turn with `commands`. */
+  /** Returns whether a group of `records` stays open after an iteration with `commands`. */
   staysOpen(commands: number, records: number, mustSync: boolean, nowMs: number): boolean {
     const isOver =
       !mustSync ||

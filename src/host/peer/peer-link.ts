@@ -332,7 +332,7 @@ export class PeerLink {
     }
   }
 
-  /** Sends queued messages at the end of this event loop turn, so that they go out together. */
+  /** Sends queued messages at the end of this event loop iteration, so that they go out together. */
   #flushSoon(): void {
     if (this.#flushIsDue || this.#state !== 'up') return
     this.#flushIsDue = true

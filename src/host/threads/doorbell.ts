@@ -43,7 +43,7 @@ export class Doorbell {
   }
 
   /**
-   * Sets the callback, which runs in its own event loop turn for each bell heard. Call this once,
+   * Sets the callback, which runs in its own event loop iteration for each bell heard. Call this once,
    * before `connect`.
    */
   onWake(callback: () => void): void {

@@ -1,6 +1,6 @@
 /**
  * Limits the speed of compaction and other background jobs, so that they give way to requests (like
- * SILK: Balmau et al., ATC 2019). While table reads are slow or shards are late for their turns,
+ * SILK: Balmau et al., ATC 2019). While table reads are slow or shards are late for their iterations,
  * jobs slow down step by step. They speed up again when requests are undisturbed. Merge debt sets a
  * minimum rate, because postponed merging makes every read more expensive. Once the debt reaches
  * half of the level that stalls writers, jobs have no limit and do not pause between bursts
@@ -14,7 +14,7 @@ export type JobSignals = {
   readonly debt: number
   /** Number of slow table reads since the last call. */
   readonly slowReads: number
-  /** Maximum delay of a shard's turn, in milliseconds. */
+  /** Maximum delay of a shard's iteration, in milliseconds. */
   readonly lateMs: number
 }
 

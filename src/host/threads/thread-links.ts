@@ -14,7 +14,7 @@
  * A **caller** is a thread number and a run number. The run changes when the thread restarts. The
  * new thread could otherwise mistake the reply to an old request for the reply to its own.
  *
- * In each turn the thread calls `drain`, flushes its shard and calls `publish`. It may sleep only
+ * In each iteration the thread calls `drain`, flushes its shard and calls `publish`. It may sleep only
  * if `prepareSleep` returns true.
  */
 import type { MessagePort } from 'node:worker_threads'
@@ -30,14 +30,14 @@ import type { Replies } from '../../shard/shard-replies.ts'
 import type { Doorbell } from './doorbell.ts'
 
 /**
- * Number of frames after which they are published before the end of the turn. The other thread can
+ * Number of frames after which they are published before the end of the iteration. The other thread can
  * then start early. With 64 writes in progress this more than doubles the throughput.
  */
 const framesPerPublish = 16
 /** Frames taken from one ring before `mayContinue` is called again. */
 const framesPerDrain = 64
-/** Batches of `framesPerDrain` frames taken from one ring before the next ring's turn. */
-const drainsPerTurn = 8
+/** Batches of `framesPerDrain` frames taken from one ring before the next ring is served. */
+const drainsPerIteration = 8
 
 /** The rings between this thread and a peer, one for each direction. */
 export type Link = {
@@ -195,8 +195,8 @@ export class ThreadLinks implements Shards, Replies {
 
   /**
    * Passes received frames to the handlers and returns their number. Calls `mayContinue` before
-   * each batch of frames. After `durationMs` the rest waits for the next turn, so that sockets and
-   * timers can run. Each turn begins with a different ring.
+   * each batch of frames. After `durationMs` the rest waits for the next iteration, so that sockets and
+   * timers can run. Each iteration begins with a different ring.
    */
   drain(mayContinue: () => boolean, durationMs = Number.POSITIVE_INFINITY): number {
     const list = this.#list
@@ -205,7 +205,7 @@ export class ThreadLinks implements Shards, Replies {
     this.#first++
     for (let index = 0; index < list.length; index++) {
       const peer = list[(this.#first + index) % list.length]!
-      for (let portion = 0; portion < drainsPerTurn && mayContinue(); portion++) {
+      for (let portion = 0; portion < drainsPerIteration && mayContinue(); portion++) {
         const taken = peer.consumer.drain(peer.handle, framesPerDrain)
         messages += taken
         if (taken < framesPerDrain || performance.now() >= endMs) break

@@ -142,7 +142,7 @@ export class ThreadRuntime {
     return new ShardReader(new ResidentReader(memory, weakOrder), finder)
   }
 
-  /** Connects the links. Call this after the turn loop has set the bell's callback. */
+  /** Connects the links. Call this after the thread's loop has set the bell's callback. */
   connect(seed: ThreadSeed): void {
     for (const link of seed.links) this.links.connect(link)
   }

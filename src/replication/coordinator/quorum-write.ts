@@ -196,7 +196,7 @@ export class QuorumWrites {
 
   #coordinate(bucket: Bucket, request: WriteRequest, deadlineMs: number, done: Callback<WriteResult>): void {
     const { clock, isClockSkewed, refusal } = this.#options
-    // The write may have waited for its turn or for other replicas, or this process was suspended.
+    // The write may have waited in a queue or for other replicas, or this process was suspended.
     if (deadlineMs <= clock.monotonicMs()) return done(tooLate(), undefined)
     const routing = this.#options.routing()
     const { key } = request

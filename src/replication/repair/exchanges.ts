@@ -93,7 +93,7 @@ export type ComparedPartitions = {
 /** Enough concurrent exchanges to hide the waiting times of each. */
 const exchangesMax = 8
 /** One in this many exchanges is a routine one, however many pairs are marked or wanted. */
-const turnsApart = 8
+const routineEvery = 8
 /** Retry delays for marked and wanted pairs: after none could begin, and after one failed. */
 const urgentRestMs = 100
 const failedRestMs = 1000
@@ -113,7 +113,7 @@ export class Exchanges {
   /** Round-robin position: index of the held partition, and of the peer among its other nodes. */
   #heldAt = 0
   #otherAt = 0
-  #turns = 0
+  #begun = 0
   /** Position among the wanted partitions. */
   #wantedAt = 0
   /** Position among the partitions held only here, and when the next of them is checked. */
@@ -191,25 +191,25 @@ export class Exchanges {
 
   /**
    * Begins one exchange. Alternates between marked and wanted pairs. Begins a routine exchange if
-   * there are none, and once every `turnsApart` exchanges. Returns false if none can begin now.
+   * there are none, and once every `routineEvery` exchanges. Returns false if none can begin now.
    */
   #beginNext(nowMs: number): boolean {
-    const isInTurn = nowMs >= this.#nextMs
-    BUG: if (plantedBug === 'starves routine exchanges' && this.#turns % turnsApart === 0) this.#turns++
-    if (isInTurn && this.#turns % turnsApart === 0 && this.#beginInTurn()) return true
+    const isDue = nowMs >= this.#nextMs
+    BUG: if (plantedBug === 'starves routine exchanges' && this.#begun % routineEvery === 0) this.#begun++
+    if (isDue && this.#begun % routineEvery === 0 && this.#beginRoutine()) return true
     if (nowMs >= this.#nextUrgentMs) {
-      const isMarkFirst = this.#turns % 2 === 0
+      const isMarkFirst = this.#begun % 2 === 0
       if (isMarkFirst ? this.#beginMarked() || this.#beginWanted() : this.#beginWanted() || this.#beginMarked())
         return true
       this.#nextUrgentMs = nowMs + urgentRestMs
     }
-    if (!isInTurn) return false
-    if (this.#beginInTurn()) return true
+    if (!isDue) return false
+    if (this.#beginRoutine()) return true
     this.#nextMs = nowMs + this.#options.restMs
     return false
   }
 
-  #beginInTurn(): boolean {
+  #beginRoutine(): boolean {
     const { partitions, routing } = this.#options
     const { held } = partitions
     for (let passed = 0; passed <= held.length; ) {
@@ -274,13 +274,13 @@ export class Exchanges {
       if (others.length - left.length >= needed) continue
       const alive = left.filter((peer) => routing().isAlive(peer))
       // Vary the choice, because exchanges with the first peer may keep failing.
-      if (alive.length > 0) return alive[this.#turns % alive.length]
+      if (alive.length > 0) return alive[this.#begun % alive.length]
     }
     return undefined
   }
 
   #begin(partition: number, peer: string, isUrgent: boolean, wanted?: Direction): void {
-    this.#turns++
+    this.#begun++
     const begun = this.#options.ledger.begin(partition, peer, this.#options.partitions.epoch)
     const exchange = new ReplicaExchange(begun, isUrgent, this.#common, wanted)
     this.#underWay.set(partition, exchange)

@@ -5,7 +5,7 @@
  *
  *   kept       The record is in the shard. A fallback acknowledges a write only then.
  *              A replica's own hint is written in the background.
- *   waiting    The target is unreachable, or the hint's turn has not come.
+ *   waiting    The target is unreachable, or the hint is still queued.
  *   in flight  The record and this node's own version set are read, merged and sent.
  *   dropped    The target has it and no new write arrived. The record is deleted, then the hint.
  *
@@ -91,7 +91,7 @@ type Hint = HintKey & {
   /** Known size of the set in the record. Counts towards the limit, though not in memory. */
   setBytes: number
   /** Incremented by each new write for the hint, because data read before is then incomplete. */
-  turn: number
+  revision: number
   /** Whether the shard has the record. If not, `#sweep` writes it again. */
   isKept: boolean
   isKeeping: boolean
@@ -224,7 +224,7 @@ export class HintStore implements HintKeeper {
       const message = `Cannot store a hint for ${about.target}: hints already use ${this.#bytes} bytes`
       return done(new SunwiseError('OVERLOADED', message, { outcome: 'none' }), false)
     }
-    const { turn } = hint
+    const { revision } = hint
     hint.isKeeping = true
     this.#options.localHints.keep(hint, set, durability, answerMs, (error, held) => {
       hint.isKeeping = false
@@ -233,18 +233,19 @@ export class HintStore implements HintKeeper {
         return done(undefined, held.isDurable)
       }
       // Keep a hint that may have been written: delivering it is harmless.
-      if (present === undefined && error!.outcome === 'none' && hint.turn === turn && hint.isWaiting) this.#forget(hint)
+      if (present === undefined && error!.outcome === 'none' && hint.revision === revision && hint.isWaiting)
+        this.#forget(hint)
       done(error, false)
     })
   }
 
-  /** Handles a node's reply to a hint. `turn` is the value of `hint.turn` when it was sent. */
-  #answered(hint: Hint, turn: number, from: string, credit: number, failure?: SunwiseError): void {
+  /** Handles a node's reply to a hint. `revision` is the value of `hint.revision` when it was sent. */
+  #answered(hint: Hint, revision: number, from: string, credit: number, failure?: SunwiseError): void {
     const nowMs = this.#options.clock.monotonicMs()
-    BUG: if (plantedBug === 'drops a hint that changed in flight') turn = hint.turn
+    BUG: if (plantedBug === 'drops a hint that changed in flight') revision = hint.revision
     if (hint.target === from) this.#noteCredit(from, credit, nowMs)
     if (failure !== undefined) this.#wait(hint, nowMs + retryMs)
-    else if (hint.turn !== turn) this.#wait(hint, nowMs)
+    else if (hint.revision !== revision) this.#wait(hint, nowMs)
     else {
       this.#drop(hint, () => {
         if (hint.target === from) this.counters.delivered++
@@ -356,12 +357,12 @@ export class HintStore implements HintKeeper {
         this.counters.droppedDeleted++
       })
     }
-    const { turn } = hint
+    const { revision } = hint
     const { epoch } = this.#options.routing()
     if (!this.#isOwner(hint, hint.target)) {
       return this.#readState(hint, (state) => {
         if (state === undefined) this.#wait(hint, this.#options.clock.monotonicMs() + retryMs)
-        else this.#reassign(hint, turn, bucket, state)
+        else this.#reassign(hint, revision, bucket, state)
       })
     }
     hint.epoch = epoch
@@ -371,15 +372,15 @@ export class HintStore implements HintKeeper {
   /** Sends the data of a hint that `#begin` has marked as in flight. */
   #send(hint: Hint, to: string, bucket: Bucket): void {
     const { replicas, budget, clock } = this.#options
-    const { turn } = hint
+    const { revision } = hint
     const retry = (): void => this.#wait(hint, clock.monotonicMs() + retryMs)
     this.#readState(hint, (state) => {
       if (state === undefined) return retry()
       const call: Call = { purpose: 'handoff', timeoutMs: flightMs, throttle: budget.throttle('hints') }
       replicas.of(to).merge(this.#mergeOf(hint, bucket, state.set), call, (error, reply) => {
-        if (reply !== undefined) this.#answered(hint, turn, to, reply.credit ?? inFlightMax)
+        if (reply !== undefined) this.#answered(hint, revision, to, reply.credit ?? inFlightMax)
         else if (!(error instanceof CallError)) retry()
-        else if (error.reason === 'refused') this.#answered(hint, turn, to, error.credit, error)
+        else if (error.reason === 'refused') this.#answered(hint, revision, to, error.credit, error)
         else if (error.reason === 'timeout') this.#slowDown(hint)
         else retry()
       })
@@ -428,7 +429,7 @@ export class HintStore implements HintKeeper {
    */
   #reassign(
     hint: Hint,
-    turn: number,
+    revision: number,
     bucket: Bucket,
     { set, hasOwn }: { readonly set: Uint8Array; readonly hasOwn: boolean },
   ): void {
@@ -442,7 +443,7 @@ export class HintStore implements HintKeeper {
       failed ||= error !== undefined
       if (--left > 0) return
       if (failed) this.#wait(hint, this.#options.clock.monotonicMs() + retryMs)
-      else if (hint.turn !== turn) this.#wait(hint, this.#options.clock.monotonicMs())
+      else if (hint.revision !== revision) this.#wait(hint, this.#options.clock.monotonicMs())
       else {
         this.#drop(hint, () => {
           this.counters.droppedMoved++
@@ -513,7 +514,7 @@ export class HintStore implements HintKeeper {
     return this.#bytes + count * hintBytes(hint, hint.setBytes) <= this.#bytesMax
   }
 
-  /** Adds a hint, or updates the present one and advances its turn. Undefined: there is no room. */
+  /** Adds a hint, or updates the present one and advances its revision. Undefined: there is no room. */
   #put(present: Hint | undefined, about: HintKey, setBytes: number, ageMs = 0): Hint | undefined {
     const growth = present === undefined ? hintBytes(about, setBytes) : Math.max(0, setBytes - present.setBytes)
     // A single hint of any size is accepted. Otherwise it could never be delivered.
@@ -521,7 +522,7 @@ export class HintStore implements HintKeeper {
     this.#bytes += growth
     if (present !== undefined) {
       present.setBytes = Math.max(present.setBytes, setBytes)
-      present.turn++
+      present.revision++
       present.leftMs = this.#options.clock.monotonicMs() - ageMs
       return present
     }
@@ -531,7 +532,7 @@ export class HintStore implements HintKeeper {
       bucketId,
       key: copyOf(about.key),
       setBytes,
-      turn: 0,
+      revision: 0,
       isKept: false,
       isKeeping: false,
       isWaiting: true,
@@ -568,10 +569,10 @@ export class HintStore implements HintKeeper {
 
   /** Removes a hint's record, then the hint itself unless a new write arrived meanwhile. */
   #drop(hint: Hint, dropped: () => void): void {
-    const { turn } = hint
+    const { revision } = hint
     this.#options.localHints.drop(hint, answerMs, (error) => {
       const nowMs = this.#options.clock.monotonicMs()
-      const isGone = error === undefined && hint.turn === turn
+      const isGone = error === undefined && hint.revision === revision
       // The record may be gone despite the error. A new write then stores it again.
       if (error !== undefined) hint.isKept = false
       this.#wait(hint, nowMs + retryMs)

@@ -85,7 +85,7 @@ type Transfer = {
   /** Number of consecutive failures. */
   failures: number
   /** Selects the replica to ask. Changes only after a failure. */
-  turn: number
+  sourceIndex: number
   notBeforeMs: number
 }
 
@@ -186,7 +186,15 @@ export class Transfers {
   }
 
   #add(partition: number, since: number, place: TransferPlace | undefined): void {
-    this.#transfers.set(partition, { partition, since, place, isUnderWay: false, failures: 0, turn: 0, notBeforeMs: 0 })
+    this.#transfers.set(partition, {
+      partition,
+      since,
+      place,
+      isUnderWay: false,
+      failures: 0,
+      sourceIndex: 0,
+      notBeforeMs: 0,
+    })
     this.#isChanged = true
   }
 
@@ -218,7 +226,7 @@ export class Transfers {
   /** Asks for the next page of a transfer that is in progress. */
   #ask(transfer: Transfer): void {
     const { routing, replicas } = this.#options
-    const { partition, turn, place } = transfer
+    const { partition, sourceIndex, place } = transfer
     if (this.#transfers.get(partition) !== transfer || place === undefined) return this.#rest(transfer)
     const bucket = this.#bucketFrom(place.bucketId, partition)
     if (bucket === undefined) {
@@ -226,7 +234,7 @@ export class Transfers {
       return this.#end(transfer)
     }
     const sources = this.#sourcesOf(partition, bucket)
-    const from = sources[turn % sources.length]
+    const from = sources[sourceIndex % sources.length]
     if (from === undefined) {
       const { self } = this.#options
       const isAlone = routing()
@@ -303,7 +311,7 @@ export class Transfers {
   /** Asks another replica after a pause, because a page failed. */
   #fail(transfer: Transfer): void {
     transfer.failures++
-    transfer.turn++
+    transfer.sourceIndex++
     if (transfer.failures >= failuresMax) this.#end(transfer)
     else this.#rest(transfer)
   }

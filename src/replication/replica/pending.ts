@@ -8,13 +8,13 @@ import { Limits } from '../../config.ts'
 
 const slotBits = Math.log2(Limits.pendingRequestsMax)
 const slotMask = Limits.pendingRequestsMax - 1
-const turnMask = (1 << (32 - slotBits)) - 1
+const generationMask = (1 << (32 - slotBits)) - 1
 
 export class PendingTable<Request> {
   readonly #requests: (Request | undefined)[] = new Array(Limits.pendingRequestsMax).fill(undefined)
   readonly #deadlines = new Float64Array(Limits.pendingRequestsMax)
   readonly #shards = new Uint8Array(Limits.pendingRequestsMax)
-  readonly #turns = new Uint32Array(Limits.pendingRequestsMax)
+  readonly #generations = new Uint32Array(Limits.pendingRequestsMax)
   readonly #free = new Uint16Array(Limits.pendingRequestsMax)
   #freeCount: number = Limits.pendingRequestsMax
 
@@ -39,14 +39,14 @@ export class PendingTable<Request> {
     this.#requests[slot] = request
     this.#shards[slot] = shard
     this.#deadlines[slot] = deadlineMs
-    return ((this.#turns[slot]! << slotBits) | slot) >>> 0
+    return ((this.#generations[slot]! << slotBits) | slot) >>> 0
   }
 
   /** Removes a request and returns it, or undefined if it is no longer there. */
   take(requestId: number): Request | undefined {
     const slot = requestId & slotMask
     const request = this.#requests[slot]
-    if (request === undefined || this.#turns[slot] !== requestId >>> slotBits) return undefined
+    if (request === undefined || this.#generations[slot] !== requestId >>> slotBits) return undefined
     this.#release(slot)
     return request
   }
@@ -91,7 +91,7 @@ export class PendingTable<Request> {
 
   #release(slot: number): void {
     this.#requests[slot] = undefined
-    this.#turns[slot] = (this.#turns[slot]! + 1) & turnMask
+    this.#generations[slot] = (this.#generations[slot]! + 1) & generationMask
     this.#free[this.#freeCount++] = slot
   }
 }

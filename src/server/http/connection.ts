@@ -59,7 +59,7 @@ export class Connection implements RequestConnection {
   /** Callbacks that notify streamed answers when the connection closes. */
   readonly #streams = new Map<HttpRequest, () => void>()
 
-  /** `start` is called for each request when its turn has come. */
+  /** `start` is called for each request when it is next in order. */
   constructor(socket: Socket, start: (request: HttpRequest) => void) {
     this.socket = socket
     this.#start = start
@@ -91,7 +91,7 @@ export class Connection implements RequestConnection {
   }
 
   /**
-   * Accepts a new request and starts it now or when its turn comes. Returns false if it would have
+   * Accepts a new request and starts it now or when it is next in order. Returns false if it would have
    * to wait and too many requests wait already.
    */
   arrive(request: HttpRequest): boolean {

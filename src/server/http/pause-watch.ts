@@ -1,12 +1,12 @@
 /**
- * Detects that a thread was stalled, because its process was stopped or one turn of the event loop
+ * Detects that a thread was stalled, because its process was stopped or one iteration of the event loop
  * took long. Requests that arrived meanwhile wait in the sockets. Their clients may have given up
  * and written the same keys through another node, so these old writes must not be applied. Such
  * clients have closed their connections, but the event loop reads the end of a connection only
  * after the request. Writes therefore wait until the loop has caught up.
  *
- * In each turn the loop accepts one waiting connection. It reads the request in the next turn, and
- * the end of the connection in the turn after that. So it has caught up after two turns in a row
+ * In each iteration the loop accepts one waiting connection. It reads the request in the next iteration, and
+ * the end of the connection in the iteration after that. So it has caught up after two iterations in a row
  * without a new connection.
  */
 
@@ -14,7 +14,7 @@
 export const pauseMsMin = 1000
 /** Interval at which an idle thread updates the watch, in milliseconds. */
 const lookMs = 200
-const quietTurns = 2
+const quietIterations = 2
 /**
  * New connections could keep the watch waiting forever. At most this many can have queued up during
  * the stall, because that is the maximum backlog of a listener.
@@ -28,7 +28,7 @@ export class PauseWatch {
   #stalledMs = 0
   #accepted = 0
   #isQuiet = true
-  #quietTurns = 0
+  #quietIterations = 0
   /** Callbacks of waiting writes, at most one per connection. */
   #waiting: ((waitedMs: number) => void)[] = []
   /** Whether requests that are read now may have waited during a stall. */
@@ -57,8 +57,8 @@ export class PauseWatch {
     if (stalledMs < pauseMsMin || this.#timer === undefined) return
     this.#stalledMs = this.isCatchingUp ? this.#stalledMs + stalledMs : stalledMs
     this.#accepted = 0
-    this.#quietTurns = 0
-    if (!this.isCatchingUp) setImmediate(this.#turnEnds)
+    this.#quietIterations = 0
+    if (!this.isCatchingUp) setImmediate(this.#iterationEnds)
     this.isCatchingUp = true
   }
 
@@ -77,10 +77,10 @@ export class PauseWatch {
     this.#waiting.push(act)
   }
 
-  readonly #turnEnds = (): void => {
-    this.#quietTurns = this.#isQuiet || this.#accepted >= acceptedMax ? this.#quietTurns + 1 : 0
+  readonly #iterationEnds = (): void => {
+    this.#quietIterations = this.#isQuiet || this.#accepted >= acceptedMax ? this.#quietIterations + 1 : 0
     this.#isQuiet = true
-    if (this.#quietTurns < quietTurns) return void setImmediate(this.#turnEnds)
+    if (this.#quietIterations < quietIterations) return void setImmediate(this.#iterationEnds)
     this.isCatchingUp = false
     const waiting = this.#waiting
     this.#waiting = []

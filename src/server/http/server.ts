@@ -243,7 +243,7 @@ export class HttpServer {
     const byMs = performance.now() + limitMs
     while (performance.now() < byMs && (await this.connections) > 0)
       await new Promise((resolve) => setTimeout(resolve, leaveCheckMs))
-    // Then accept the connections and requests that have already arrived. Each turn accepts one
+    // Then accept the connections and requests that have already arrived. Each iteration accepts one
     // connection.
     for (let arrivals = -1; arrivals !== this.#arrivals && performance.now() < byMs + limitMs; ) {
       arrivals = this.#arrivals

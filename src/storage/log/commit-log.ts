@@ -392,7 +392,7 @@ export class CommitLog {
     if (this.#active === undefined) this.#openSegment()
   }
 
-  /** Prepares the next segment if one is needed and possible. Call once per turn. */
+  /** Prepares the next segment if one is needed and possible. Call once per iteration. */
   prepare(): void {
     const bytes = this.#aheadBytes
     if (bytes === this.#options.arena.segmentBytes && this.#spare !== undefined && this.#spare.bytes < bytes) {

@@ -175,7 +175,7 @@ export class Flusher {
     this.#retryPauseMs = retryMs.first
   }
 
-  /** Advances the machine. Call every 20 to 100 ms, and in every turn while memory is short. */
+  /** Advances the machine. Call every 20 to 100 ms, and in every iteration while memory is short. */
   step(monotonicMs: number): void {
     const { log } = this.#store
     this.#nowMs = monotonicMs
@@ -197,7 +197,7 @@ export class Flusher {
     }
   }
 
-  /** Continues a sweep, if there is one. Call at the end of each turn. */
+  /** Continues a sweep, if there is one. Call at the end of each iteration. */
   sweep(): void {
     if (this.#phase !== 'sweeping') return
     const { index } = this.#store

@@ -299,7 +299,7 @@ export class StoreRoom {
 
   /**
    * Whether writers should wait briefly now to avoid a long wait later. Call it about once per
-   * turn.
+   * iteration.
    */
   isDelayed(nowMs: number): boolean {
     if (this.#tables === undefined || this.#log.failure !== undefined) return false

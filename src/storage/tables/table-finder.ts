@@ -64,7 +64,7 @@ export type TableFinderOptions = {
 export const Seek = { absent: 0, found: 1, waits: 2, changing: 3 } as const
 
 /**
- * A block that a search needs. Use it in the same turn of the owner: later the table in `slot` may
+ * A block that a search needs. Use it in the same iteration of the owner: later the table in `slot` may
  * be closed.
  */
 export type WantedBlock = {

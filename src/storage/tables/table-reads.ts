@@ -60,7 +60,7 @@ export class TableReads {
 
   /**
    * Reads the block that the last search of `finder` needs, without blocking. `done` runs in a
-   * later turn, with the block or with TABLE_CORRUPT or DISK_FAILED.
+   * later iteration, with the block or with TABLE_CORRUPT or DISK_FAILED.
    */
   load(done: (error: SunwiseError | undefined, given: GivenBlock | undefined) => void): void {
     const { slot, opening, block, offset, bytes } = this.#tables.finder.wanted
@@ -117,7 +117,7 @@ export class TableReads {
 
   /**
    * Prefetches the first blocks of a list page from each table of a partition, starting at
-   * (bucketId, key). Does not block. `done` runs in a later turn, or at once if there is nothing to
+   * (bucketId, key). Does not block. `done` runs in a later iteration, or at once if there is nothing to
    * read.
    */
   fetchPage(partition: number, bucketId: number, key: Uint8Array, done: (fetched: FetchedPage) => void): void {
@@ -152,7 +152,7 @@ export class TableReads {
 
   /**
    * Returns the records of a partition's tables from (bucketId, key) on, newest table first. Merge
-   * them within this turn. With `reads`, no read blocks for long, and the sources may end early.
+   * them within this iteration. With `reads`, no read blocks for long, and the sources may end early.
    *
    * @throws TABLE_CORRUPT, DISK_FAILED, both from here and from the sources
    */

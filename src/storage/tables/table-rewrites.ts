@@ -21,7 +21,7 @@ export type RewrittenPartitions = {
   readonly salvageable: ReadonlySet<number>
   /** Called when a table turns out to be unreadable. Its salvage needs a new permission. */
   noteUnreadable(): void
-  /** Called in the turn in which readers get the salvaged tables. */
+  /** Called in the iteration in which readers get the salvaged tables. */
   noteSalvaged(partitions: readonly number[]): void
   readonly dropped: {
     /** Partitions that have moved to other nodes. Tables should keep only their hints. */

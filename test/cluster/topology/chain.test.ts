@@ -101,7 +101,7 @@ function run(seed: string): { readonly epochs: number; readonly messages: number
   let sides = 0
   let wiped = 0
   const images = new Map<SimNode, SimNode['durable']>()
-  for (let turn = 0; turn < 60; turn++) {
+  for (let iteration = 0; iteration < 60; iteration++) {
     sim.run(random.between(10, 120))
     const node = random.pick(sim.nodes)
     if (!node.isUp) {

@@ -166,7 +166,7 @@ test('acquireDirectoryLock(): exactly one of many processes takes over from a de
 
 test('acquireDirectoryLock() withdraws if another process took the lock during its check', async (t) => {
   let withdrawn = 0
-  for (let turns = 0; turns < 12; turns++) {
+  for (let iterations = 0; iterations < 12; iterations++) {
     const directory = directoryFor(t)
     // A plain file refuses connections like a dead socket does.
     writeFileSync(join(directory, 'lock.5'), '')
@@ -177,7 +177,8 @@ test('acquireDirectoryLock() withdraws if another process took the lock during i
       (lock) => lock,
       (error: unknown) => error,
     )
-    for (let turn = 0; turn < turns; turn++) await new Promise((resolve) => process.nextTick(resolve))
+    for (let iteration = 0; iteration < iterations; iteration++)
+      await new Promise((resolve) => process.nextTick(resolve))
     // Simulates a pause of this process: lock 6 came and went, lock 7 is held, and the cleanup
     // removed the others.
     const isInTime = !existsSync(join(directory, 'lock.6'))
@@ -187,7 +188,7 @@ test('acquireDirectoryLock() withdraws if another process took the lock during i
     }
     const result = await taking
     if (isInTime) {
-      assert.ok(isLocked(/process 4711/)(result), `after ${turns} turns`)
+      assert.ok(isLocked(/process 4711/)(result), `after ${iterations} iterations`)
       assert.deepEqual(readdirSync(directory).sort(), ['lock.7', 'other'])
       withdrawn++
     } else await (result as DirectoryLock).release()

@@ -557,7 +557,7 @@ test('A node that is closed during its admission to a cluster starts no more wor
   let closed: Promise<void> | undefined
   let clustersSet = 0
   /**
-   * Closes the server in the turn in which it is admitted, before the catalog records the
+   * Closes the server in the iteration in which it is admitted, before the catalog records the
    * admission.
    */
   const at = (address: string): OpenPeers => {

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { GroupPace } from '../../../src/host/os/group-pace.ts'
 
-test('GroupPace closes a group in the first turn without new records', () => {
+test('GroupPace closes a group in the first iteration without new records', () => {
   const pace = new GroupPace()
   assert.equal(pace.staysOpen(3, 3, true, 10), true)
   assert.equal(pace.staysOpen(1, 4, true, 10.1), true)

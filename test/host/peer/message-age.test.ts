@@ -91,7 +91,7 @@ test('PeerTransport: message age is correct although the clocks of the two nodes
 test('PeerTransport: message age includes the time in the send queue', async (t) => {
   const clock = new OldClock(0)
   const { arrived, send } = await relayed(t, [{ clock }])
-  // Nothing is sent within this turn.
+  // Nothing is sent within this iteration.
   send('queued')
   clock.sinceMs += 2000
   send('new')

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { setImmediate as turn } from 'node:timers/promises'
+import { setImmediate as nextIteration } from 'node:timers/promises'
 import { BucketBroadcast } from '../../../src/host/threads/bucket-broadcast.ts'
 
 test('BucketBroadcast.tell() resolves when every running worker has taken the table', async () => {
@@ -14,14 +14,14 @@ test('BucketBroadcast.tell() resolves when every running worker has taken the ta
   for (const version of [1, 2]) void news.tell([], 5).then(() => told.push(version))
   workers[0]!.bucketsTaken = 2
   news.settle()
-  await turn()
+  await nextIteration()
   assert.deepEqual(told, [])
   workers[1]!.bucketsTaken = 1
   news.settle()
-  await turn()
+  await nextIteration()
   assert.deepEqual(told, [1])
   workers[1]!.isUp = false
   news.settle()
-  await turn()
+  await nextIteration()
   assert.deepEqual(told, [1, 2])
 })

@@ -26,10 +26,10 @@ export type Traffic = {
   readonly largeBytes: number
   /** Each publish has 1 to `batchMax` messages. */
   readonly batchMax: number
-  /** Maximum turns of a busy loop after each batch, to slow either side down. */
+  /** Maximum iterations of a busy loop after each batch, to slow either side down. */
   readonly producerPauseMax: number
   readonly consumerPauseMax: number
-  /** Maximum turns of a busy loop around each atomic access, to widen every race. */
+  /** Maximum iterations of a busy loop around each atomic access, to widen every race. */
   readonly jitterMax: number
 }
 
@@ -103,8 +103,8 @@ function check(u8: Uint8Array, i32: Int32Array, start: number, bytes: number, se
 
 let sink = 0
 /** Spins without sleeping, so that the other side makes progress. */
-export function pause(turns: number): void {
-  for (let turn = 0; turn < turns; turn++) sink = (sink + turn) | 0
+export function pause(iterations: number): void {
+  for (let iteration = 0; iteration < iterations; iteration++) sink = (sink + iteration) | 0
 }
 
 /** Puts a random pause before and after every atomic access of this thread. */

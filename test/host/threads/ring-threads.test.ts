@@ -174,7 +174,7 @@ test('A terminated producer leaves only whole messages, and a new ring works', d
     declareDead(region, 'producer', epoch)
     for (let before = -1; before !== end.messages; ) {
       before = end.messages
-      for (let turn = 0; turn < 1000; turn++) end.drain()
+      for (let iteration = 0; iteration < 1000; iteration++) end.drain()
     }
     assert.equal(end.consumer.producerDeathEpoch, epoch)
     assert.ok(end.consumer.prepareSleep(), 'no complete message is left')

@@ -55,7 +55,7 @@ function underTest(t: TestContext): ShardsUnderTest {
       while (workers[shard]!.drain(always) > 0);
       return taken[shard]!.splice(0)
     },
-    endTurn: () => front.publish(),
+    endIteration: () => front.publish(),
     reply: (shard, frame) => {
       const worker = workers[shard]!
       const target = worker.beginReply(0, frame.length)

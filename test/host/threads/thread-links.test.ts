@@ -79,7 +79,7 @@ function reply(end: End, thread: number, payload: number): boolean {
 }
 
 const always = (): boolean => true
-const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
+const nextIteration = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
 
 /** Connects another thread, numbered `thread`, to `worker`. */
 function connectFurther(worker: End, thread: number): End {
@@ -172,7 +172,7 @@ test('ThreadLinks rings only the bell of a sleeping peer', async () => {
   const { front, worker } = pair
   send(front, 1)
   front.links.publish()
-  await turn()
+  await nextIteration()
   assert.equal(front.bell.bellsRung, 0)
   assert.equal(worker.links.prepareSleep(), false, 'A thread does not sleep while a message waits')
   worker.links.drain(always)

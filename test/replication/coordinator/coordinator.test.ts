@@ -66,7 +66,7 @@ test('Coordinator.put() copies the value before it returns', () => {
   const own = bytesOf('own value')
   const result = send<WriteAnswer>((done) => rig.coordinator.put(bucket, key, own, {}, done))
   own.fill(0)
-  for (let turns = 0; result.calls === 0 && turns < 100; turns++) rig.turn()
+  for (let iterations = 0; result.calls === 0 && iterations < 100; iterations++) rig.iterate()
   assert.equal(result.error, undefined)
   assert.equal(textOf(rig.get(key).values[0]!.value), 'own value')
 })

@@ -19,8 +19,8 @@ function cut(
     return undefined
   })
   let at = 0
-  for (let turn = 0; at < body.length; turn++) {
-    const size = sizes[turn % sizes.length] ?? body.length
+  for (let iteration = 0; at < body.length; iteration++) {
+    const size = sizes[iteration % sizes.length] ?? body.length
     const error = splitter.feed(Buffer.from(body.subarray(at, at + size)))
     if (error !== undefined) return error
     at += size

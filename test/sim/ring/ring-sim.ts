@@ -141,7 +141,7 @@ export type RingSimOptions = {
   readonly sessionBytesMax?: number
   /** Milliseconds until writes below `sync` are on stable storage. Default: 100. */
   readonly syncIntervalMs?: number
-  /** Makes every turn take equally long, so the order of answers does not depend on the seed. */
+  /** Makes every iteration take equally long, so the order of answers does not depend on the seed. */
   readonly isSteady?: boolean
 }
 

@@ -66,7 +66,7 @@ export type SimNodeOptions = {
   readonly sessionBytesMax: number
   readonly syncIntervalMs: number
   /**
-   * Threads start each turn after the full delay of `turnMsMax`. Otherwise, the delay is random.
+   * Threads start each iteration after the full delay of `iterationMsMax`. Otherwise, the delay is random.
    */
   readonly isSteady: boolean
   /** Called when the process exits by itself, for example after a disk error. */
@@ -92,7 +92,7 @@ const tools = { crc32, codec: zstd }
 /** The longest tick interval that a node allows. It is short enough for readable transcripts. */
 const tickMs = 100
 const steadyTickMs = 50
-const turnMsMax = 0.3
+const iterationMsMax = 0.3
 /**
  * Maximum delays of a restarting shard, one drawn before it gets memory, and one before it reads
  * its log.
@@ -151,7 +151,7 @@ export class SimNode {
   #founds: Topology | undefined
   /** Jobs of the running shard. */
   #jobs: SimJobs | undefined
-  #turnPlanned = false
+  #iterationPlanned = false
   #pausedUntilMs = 0
   #snapshot: Snapshot | undefined
   /** Number of times that the node learned that its files are old. */
@@ -239,7 +239,7 @@ export class SimNode {
     const links = new SimShards({
       shards: 1,
       random: this.#random.fork(`links ${this.starts}`),
-      onQueued: () => this.#planTurn(),
+      onQueued: () => this.#planIteration(),
       // Evaluated for each frame, since tests change it.
       refusalOneIn: () => this.refusalOneIn,
     })
@@ -298,7 +298,7 @@ export class SimNode {
     }
     links.listen(0, (u8, i32, start) => node.receiveReply(u8, i32, start))
     this.#run = run
-    this.#planTurn()
+    this.#planIteration()
     this.#planTick(run)
   }
 
@@ -345,7 +345,7 @@ export class SimNode {
           this.#isActorInDoubt = false
           shard.store.changeActor(this.#actor)
         },
-        resumed: () => this.#planTurn(),
+        resumed: () => this.#planIteration(),
         failed: () => {
           // The log after the error is unknown, so the shard needs a new actor. Defer that until
           // the current call has ended.
@@ -443,7 +443,7 @@ export class SimNode {
           return
         }
         links.bringUp(0)
-        this.#planTurn()
+        this.#planIteration()
       })
     })
   }
@@ -457,7 +457,7 @@ export class SimNode {
       this.#buckets = buckets
       return
     }
-    this.#options.events.after(turnMsMax, () => {
+    this.#options.events.after(iterationMsMax, () => {
       if (this.#run !== run) return
       const before = this.#buckets
       this.#buckets = buckets
@@ -484,7 +484,7 @@ export class SimNode {
           if (this.starts !== starts || !this.isUp || this.#jobs !== jobs) return
           clock.advanceTo(events.nowMs)
           jobs.runNext(this.#random)
-          this.#planTurn()
+          this.#planIteration()
         }),
     )
     this.#jobs = jobs
@@ -511,7 +511,7 @@ export class SimNode {
     if (run === undefined) return
     this.#whenAwake(run, () => {
       run.node.receive(from, bytes, this.#options.events.nowMs - sentMs)
-      this.#planTurn()
+      this.#planIteration()
     })
   }
 
@@ -521,7 +521,7 @@ export class SimNode {
     if (run === undefined) return
     this.#whenAwake(run, () => {
       action(run.node)
-      this.#planTurn()
+      this.#planIteration()
     })
   }
 
@@ -555,7 +555,7 @@ export class SimNode {
     this.#options.events.after(forMs, () => {
       this.clock.advanceTo(this.#options.events.nowMs)
       for (const action of this.#whilePaused.splice(0)) action()
-      this.#planTurn()
+      this.#planIteration()
     })
   }
 
@@ -715,28 +715,28 @@ export class SimNode {
         this.clock.advanceTo(this.#options.events.nowMs)
         run.thread.shard?.tick()
         run.node.tick()
-        this.#planTurn()
+        this.#planIteration()
       }
       this.#planTick(run)
     })
   }
 
-  #planTurn(): void {
+  #planIteration(): void {
     const run = this.#run
-    if (run === undefined || this.#turnPlanned) return
-    this.#turnPlanned = true
+    if (run === undefined || this.#iterationPlanned) return
+    this.#iterationPlanned = true
     const share = this.#options.isSteady ? 1 : this.#random.fraction()
-    this.#options.events.after(share * turnMsMax, () => {
-      this.#turnPlanned = false
-      if (this.#run === run && !this.isPaused) this.#turn(run)
-      else if (this.#run !== undefined && this.#run !== run) this.#planTurn()
+    this.#options.events.after(share * iterationMsMax, () => {
+      this.#iterationPlanned = false
+      if (this.#run === run && !this.isPaused) this.#iterate(run)
+      else if (this.#run !== undefined && this.#run !== run) this.#planIteration()
     })
   }
 
   /**
    * Runs all threads until no frames can move: commands are applied, made durable, and answered.
    */
-  #turn(run: Run): void {
+  #iterate(run: Run): void {
     this.clock.advanceTo(this.#options.events.nowMs)
     for (let round = 0; this.#run === run; round++) {
       assert.ok(round < 10_000, "The shard's loop ends")

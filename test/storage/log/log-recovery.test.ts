@@ -362,15 +362,17 @@ test('Log recovery: old groups in a recycled file are ignored', () => {
   disk.makeDirectoryNow(logDirectory)
   const options = { segments: 12, budgetBytes: 12 * 8192 - 4096 * 4, preallocate: true }
   const rig = new StoreRig(disk, options).open()
-  let turn = 0
+  let iteration = 0
   const write = (): void => {
-    turn++
+    iteration++
     assert.equal(
-      typeof rig.put(`{one}${turn % 4}`, bytesOf(`turn ${turn} ${'x'.repeat(turn % 300)}`), { sync: true }),
+      typeof rig.put(`{one}${iteration % 4}`, bytesOf(`iteration ${iteration} ${'x'.repeat(iteration % 300)}`), {
+        sync: true,
+      }),
       'number',
     )
     rig.store.flush()
-    rig.store.step(turn * 1000, 0)
+    rig.store.step(iteration * 1000, 0)
     rig.store.flush()
   }
   while (rig.store.recycler.segments < 30) write()
@@ -385,7 +387,7 @@ test('Log recovery: old groups in a recycled file are ignored', () => {
       newest.set(key, textOf(set.versions[0]!.value).split(' ')[1]!)
     }
     for (let back = 0; back < 4; back++) {
-      assert.equal(newest.get(`{one}${(turn - back) % 4}`), String(turn - back))
+      assert.equal(newest.get(`{one}${(iteration - back) % 4}`), String(iteration - back))
     }
   }
 })
@@ -399,20 +401,23 @@ for (const { files, recycled } of [
     disk.makeDirectoryNow(logDirectory)
     const rig = new StoreRig(disk, { segments: 12, budgetBytes: 10 * 8192, preallocate: true }).open()
     const { log, recycler } = rig.store
-    let turn = 0
+    let iteration = 0
     const write = (sync: boolean): void => {
-      turn++
-      assert.equal(typeof rig.put(`{one}${turn % 4}`, bytesOf(`${turn} ${'x'.repeat(700)}`), { sync }), 'number')
+      iteration++
+      assert.equal(
+        typeof rig.put(`{one}${iteration % 4}`, bytesOf(`${iteration} ${'x'.repeat(700)}`), { sync }),
+        'number',
+      )
       rig.store.flush()
     }
     while (recycler.segments < recycled) {
       write(true)
-      rig.store.step(turn * 1000, 0)
+      rig.store.step(iteration * 1000, 0)
     }
     for (let left = 4; left > 0; left--) write(true)
     // Retire all full segments. The head of the active one still names them.
     while (recycled > 0 && log.oldest !== undefined) log.retireOldest(assert.ifError)
-    const synced = turn
+    const synced = iteration
     while (log.unsyncedSegments < 5) write(false)
 
     const image = disk.snapshot()
@@ -421,8 +426,8 @@ for (const { files, recycled } of [
       disk.crash(new SeededRandom(seed))
       const reading = readLog(disk)
       assert.equal(reading.error?.message, undefined, `seed ${seed}`)
-      const turns = valuesOf(reading).map((value) => Number.parseInt(value.split('=')[1]!, 10))
-      const later = turns.filter((each) => each >= synced)
+      const iterations = valuesOf(reading).map((value) => Number.parseInt(value.split('=')[1]!, 10))
+      const later = iterations.filter((each) => each >= synced)
       const wanted = Array.from({ length: Math.max(1, later.length) }, (_, index) => synced + index)
       assert.deepEqual(later, wanted, `seed ${seed}`)
     }
@@ -438,8 +443,8 @@ function partlySyncedLog({ segments, syncedUntil }: { segments: number; syncedUn
   disk.makeDirectoryNow(logDirectory)
   const rig = new StoreRig(disk, { segments: 12 }).open()
   const { log } = rig.store
-  for (let turn = 0; log.segmentsUsed < segments; turn++) {
-    rig.put(`{one}${turn}`, new Uint8Array(700), { sync: log.segmentsUsed < syncedUntil })
+  for (let iteration = 0; log.segmentsUsed < segments; iteration++) {
+    rig.put(`{one}${iteration}`, new Uint8Array(700), { sync: log.segmentsUsed < syncedUntil })
     rig.store.flush()
   }
   return { disk, paths: new Map(groupsOf(disk).map(({ sequence, path }) => [sequence, path])) }
@@ -471,8 +476,8 @@ function logWithTornSegment(): { disk: SimDisk; torn: Group; intact: number; com
   const disk = new SimDisk()
   disk.makeDirectoryNow(logDirectory)
   const rig = new StoreRig(disk, { segments: 12 }).open()
-  for (let turn = 0; rig.store.log.segmentsUsed < 2; turn++) {
-    rig.put(`{one}${turn}`, new Uint8Array(700), { sync: true })
+  for (let iteration = 0; rig.store.log.segmentsUsed < 2; iteration++) {
+    rig.put(`{one}${iteration}`, new Uint8Array(700), { sync: true })
     rig.store.flush()
   }
   const torn = groupsOf(disk).at(-1)!
@@ -617,11 +622,11 @@ for (const { who, secret, code } of [
     const disk = new SimDisk({ random: new SeededRandom(1) })
     disk.makeDirectoryNow(logDirectory)
     const rig = new StoreRig(disk, { segments: 12, budgetBytes: 10 * 8192, preallocate: true }).open()
-    for (let turn = 0; rig.store.recycler.segments < 12; turn++) {
-      assert.ok(turn < 100, 'Files are used again')
+    for (let iteration = 0; rig.store.recycler.segments < 12; iteration++) {
+      assert.ok(iteration < 100, 'Files are used again')
       rig.put('planted', value, { sync: true })
       rig.store.flush()
-      rig.store.step(turn * 20, 1)
+      rig.store.step(iteration * 20, 1)
     }
     for (const key of ['a', 'b', 'c']) {
       rig.put(key, bytesOf('small'), { sync: true })

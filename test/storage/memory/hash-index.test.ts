@@ -200,17 +200,17 @@ test('HashIndex.shrink(): partitions that grow in turn reuse the same memory', (
   const rig = new Rig(4096, 600)
   const random = new SeededRandom('in turn')
   const used: number[] = []
-  for (let turn = 0; turn < 12; turn++) {
-    const partition = turn * 5
+  for (let iteration = 0; iteration < 12; iteration++) {
+    const partition = iteration * 5
     for (let key = 0; key < 6000; key++)
-      assert.ok(rig.insert(`${turn} ${key}`, partition, random.u32()), 'There is room')
-    // Most entries of the previous turn are removed now, and the rest of them later.
+      assert.ok(rig.insert(`${iteration} ${key}`, partition, random.u32()), 'There is room')
+    // Most entries of the previous iteration are removed now, and the rest of them later.
     for (const entry of [...rig.entries.values()]) {
-      const age = turn - entry.partition / 5
+      const age = iteration - entry.partition / 5
       if (age > 2 || (age === 1 && random.chance(19, 20))) rig.remove(entry)
     }
     for (let each = 0; each < Limits.partitions; each++) rig.index.shrink(each)
-    if (turn % 4 === 3) rig.check()
+    if (iteration % 4 === 3) rig.check()
     used.push(rig.index.bytesUsed)
   }
   t.diagnostic(used.map((bytes) => `${bytes >> 10} KiB`).join(', '))

@@ -137,7 +137,7 @@ class HuntedStore {
     Atomics.store(new Int32Array(this.memory.control), ControlWord.state, ShardState.up)
     while (this.#keys < Math.min(keys, 64)) {
       this.#grow()
-      this.#turn()
+      this.#iterate()
     }
     this.#firstChunks = this.#chunks
   }
@@ -171,7 +171,7 @@ class HuntedStore {
         if (!this.isGrown && this.#random.below(1000) < this.shape.growth) this.#grow()
         else this.#write(this.#pick())
       }
-      this.#turn()
+      this.#iterate()
     }
   }
 
@@ -184,7 +184,7 @@ class HuntedStore {
     if (this.#write(this.#keys)) Atomics.store(this.#flags, HuntFlag.keys, ++this.#keys)
   }
 
-  #turn(): void {
+  #iterate(): void {
     this.store.flush()
     for (const key of this.#batch) Atomics.store(this.#published, key, this.#staged[key]!)
     this.#batch.length = 0
@@ -210,7 +210,7 @@ class HuntedStore {
       old === 0 ? 0 : recordBytesAt(store.arena.i32[old >>> wordsPerSlabBits]!, (old & slabWordMask) << 2)
     const address = store.allocate(bytes, bytes - oldBytes, isDelete ? 'delete' : 'grow')
     if (address === 0) {
-      this.#turn()
+      this.#iterate()
       return false
     }
     const counter = store.nextCounter(partition)

@@ -117,7 +117,7 @@ class DropRun {
       this.rig.coordinator.put(bucketOf(), bytesOf(name), bytesOf(value), {}, done),
     )
     // If memory is full, the write waits for a flush.
-    for (this.rig.turn(); result.calls === 0; this.rig.turn()) this.rest(0.1)
+    for (this.rig.iterate(); result.calls === 0; this.rig.iterate()) this.rest(0.1)
     this.#checkPower()
     assert.equal(result.error, undefined)
     values.set(name, value)
@@ -252,7 +252,7 @@ test('Store.drop(): changes nothing if the disk is full', () => {
   run.disk.capacityBytes = 0
   run.disk.fail({ kind: 'write', error: 'ENOSPC' })
   run.store.partitions.drop([given])
-  run.rig.turn()
+  run.rig.iterate()
   assert.equal(run.store.clockOf(given), clock)
   assert.equal(run.store.partitions.isDropped(given), false)
   run.disk.capacityBytes = Number.POSITIVE_INFINITY

@@ -29,7 +29,7 @@ import { treeFromScratch } from './partition-scan.ts'
 const hashSeed = { low: 5, high: 6 }
 const segmentBytes = 8192
 /**
- * Hash tags whose partitions are in the middle and near the end. A flush reaches them some turns
+ * Hash tags whose partitions are in the middle and near the end. A flush reaches them some iterations
  * later, between writes.
  */
 const tags = ['tag', 'root', 'x']
@@ -135,7 +135,7 @@ class Run {
     else if (draw < 78) this.merge()
     else if (draw < 82) this.growStable()
     else if (draw < 84) this.ask()
-    else if (draw < 95) this.rig.turn()
+    else if (draw < 95) this.rig.iterate()
     else {
       this.jobs.runNext(random)
       this.clock.advance(20)

@@ -184,7 +184,7 @@ export class DiskFullRig {
       // Jobs continue, because the request may wait for them.
       for (let rounds = 0; result.calls === 0; rounds++) {
         assert.ok(rounds < 2000, 'Every request completes eventually')
-        this.rig.turn()
+        this.rig.iterate()
         if (rounds % 4 === 3) this.pass(tickMs)
       }
       // Answers from before the crash count.

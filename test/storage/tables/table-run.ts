@@ -295,7 +295,7 @@ export class TableRun {
   }
 
   #carry(): void {
-    this.rig.turn()
+    this.rig.iterate()
     if (this.rig.merges > 1) this.tally.mergesAtOnce++
     this.#jobs!.runNext(this.random)
     for (const error of this.rig.reports.splice(0)) this.#allow(error)

@@ -1,10 +1,10 @@
 /**
  * The main loop of a thread that serves rings. It works while there are frames, then polls for a
  * moment, then announces sleep and waits for the bell. Polling takes a few microseconds, while a
- * wake through the event loop takes 30 to 80. Sockets and timers run between turns.
+ * wake through the event loop takes 30 to 80. Sockets and timers run between iterations.
  *
- * A thread whose frames have to wait for other threads does not keep turning, because those threads
- * may need the CPU. It checks again after `heldUpMs`, or when something schedules a turn.
+ * A thread whose frames have to wait for other threads does not Keep looping, because those threads
+ * may need the CPU. It checks again after `heldUpMs`, or when something schedules an iteration.
  */
 import type { Doorbell } from './doorbell.ts'
 import type { ThreadLinks } from './thread-links.ts'
@@ -19,37 +19,37 @@ const pollMs = 0.02
 const heldUpMs = 1
 
 /**
- * The result of a turn. `worked`: frames were handled. `idle`: there were none. `heldUp`: frames
+ * The result of an iteration. `worked`: frames were handled. `idle`: there were none. `heldUp`: frames
  * have to wait for other threads.
  */
-export type TurnResult = 'worked' | 'idle' | 'heldUp'
+export type IterationResult = 'worked' | 'idle' | 'heldUp'
 
 /**
- * Maximum time that a turn spends on frames, in milliseconds. Sockets and timers run afterwards.
+ * Maximum time that an iteration spends on frames, in milliseconds. Sockets and timers run afterwards.
  */
-export const turnMsMax = 1
+export const iterationMsMax = 1
 
-export class TurnLoop {
+export class ThreadLoop {
   readonly #links: ThreadLinks
-  readonly #work: () => TurnResult
+  readonly #work: () => IterationResult
   #timer: NodeJS.Timeout | undefined
   #isScheduled = false
   #isHeldUp = false
   #isAsleep = false
   #isStopped = false
   #lastWorkMs = 0
-  /** The longest turn so far, in milliseconds. */
-  longestTurnMs = 0
-  turns = 0
+  /** The longest iteration so far, in milliseconds. */
+  longestIterationMs = 0
+  iterations = 0
 
   /** `work` drains the rings and handles the frames. */
-  constructor(links: ThreadLinks, bell: Doorbell, work: () => TurnResult) {
+  constructor(links: ThreadLinks, bell: Doorbell, work: () => IterationResult) {
     this.#links = links
     this.#work = work
-    bell.onWake(() => this.#turn())
+    bell.onWake(() => this.#iterate())
   }
 
-  /** Schedules a turn in the event loop. */
+  /** Schedules an iteration in the event loop. */
   readonly schedule = (): void => {
     if (this.#isScheduled || this.#isStopped) return
     this.#isScheduled = true
@@ -63,15 +63,15 @@ export class TurnLoop {
 
   readonly #scheduled = (): void => {
     this.#isScheduled = false
-    this.#turn()
+    this.#iterate()
   }
 
   readonly #lookAgain = (): void => {
     this.#isHeldUp = false
-    this.#turn()
+    this.#iterate()
   }
 
-  #turn(): void {
+  #iterate(): void {
     if (this.#isStopped) return
     if (this.#isAsleep) {
       this.#isAsleep = false
@@ -81,8 +81,8 @@ export class TurnLoop {
     const result = this.#work()
     this.#links.publish()
     const endMs = performance.now()
-    this.turns++
-    if (endMs - startMs > this.longestTurnMs) this.longestTurnMs = endMs - startMs
+    this.iterations++
+    if (endMs - startMs > this.longestIterationMs) this.longestIterationMs = endMs - startMs
     if (result === 'worked') this.#lastWorkMs = endMs
     if (this.#isScheduled) return
     if (result === 'heldUp') this.#waitAMoment()

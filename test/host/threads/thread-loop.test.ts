@@ -1,41 +1,41 @@
-/** TurnLoop runs while there is work, sleeps without work, and wakes by the bell. */
+/** ThreadLoop runs while there is work, sleeps without work, and wakes by the bell. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createRing } from '../../../src/base/ring-buffer.ts'
 import { Limits } from '../../../src/config.ts'
 import { createBellPorts, Doorbell } from '../../../src/host/threads/doorbell.ts'
 import { ThreadLinks, threadOfShard } from '../../../src/host/threads/thread-links.ts'
-import { TurnLoop } from '../../../src/host/threads/turn-loop.ts'
+import { ThreadLoop } from '../../../src/host/threads/thread-loop.ts'
 import { FrameKind } from '../../../src/shard/command.ts'
 import { until } from '../../wait.ts'
 
-const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
+const nextIteration = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
 
-/** A worker driven by a TurnLoop, and a front end driven by the test. */
+/** A worker driven by a ThreadLoop, and a front end driven by the test. */
 class Rig implements Disposable {
   readonly frontBell = new Doorbell()
   readonly workerBell = new Doorbell()
   readonly front: ThreadLinks
   readonly worker: ThreadLinks
-  readonly loop: TurnLoop
+  readonly loop: ThreadLoop
   commands = 0
-  /** Number of turns that report work although no message came. */
-  busyTurns = 0
-  /** While true, turns report that the messages in the rings must wait. */
+  /** Number of iterations that report work although no message came. */
+  busyIterations = 0
+  /** While true, iterations report that the messages in the rings must wait. */
   isHeldUp = false
-  /** Runs between the drain of a turn and its end, as another thread might. */
+  /** Runs between the drain of an iteration and its end, as another thread might. */
   behindDrain: () => void = () => {}
 
   constructor() {
     this.frontBell.onWake(() => {})
     this.front = new ThreadLinks(1, this.frontBell, () => true)
     this.worker = new ThreadLinks(1, this.workerBell, () => true)
-    this.loop = new TurnLoop(this.worker, this.workerBell, () => {
+    this.loop = new ThreadLoop(this.worker, this.workerBell, () => {
       const messages = this.worker.drain(() => !this.isHeldUp)
       this.behindDrain()
-      if (this.busyTurns > 0) this.busyTurns--
+      if (this.busyIterations > 0) this.busyIterations--
       if (this.isHeldUp) return 'heldUp'
-      return messages > 0 || this.busyTurns > 0 ? 'worked' : 'idle'
+      return messages > 0 || this.busyIterations > 0 ? 'worked' : 'idle'
     })
     this.front.handle(
       () => {},
@@ -61,12 +61,12 @@ class Rig implements Disposable {
     this.front.publish()
   }
 
-  /** Resolves when the loop takes no more turns although the event loop continues. */
+  /** Resolves when the loop takes no more iterations although the event loop continues. */
   async asleep(): Promise<void> {
     for (let quiet = 0; quiet < 50; ) {
-      const before = this.loop.turns
-      await turn()
-      quiet = this.loop.turns === before ? quiet + 1 : 0
+      const before = this.loop.iterations
+      await nextIteration()
+      quiet = this.loop.iterations === before ? quiet + 1 : 0
     }
   }
 
@@ -77,46 +77,46 @@ class Rig implements Disposable {
   }
 }
 
-test('TurnLoop sleeps without work and wakes for a message', async () => {
+test('ThreadLoop sleeps without work and wakes for a message', async () => {
   using rig = new Rig()
   rig.loop.schedule()
   await rig.asleep()
-  const turns = rig.loop.turns
-  assert.ok(turns >= 1)
+  const iterations = rig.loop.iterations
+  assert.ok(iterations >= 1)
   rig.send()
   assert.equal(rig.frontBell.bellsRung, 1, 'A sleeping loop is woken')
   await until('the message wakes the loop', () => rig.commands === 1)
-  assert.ok(rig.loop.turns > turns)
+  assert.ok(rig.loop.iterations > iterations)
   await rig.asleep()
   rig.send()
   assert.equal(rig.frontBell.bellsRung, 2)
   await until('the next message wakes it, too', () => rig.commands === 2)
 })
 
-test('TurnLoop keeps running without a bell while there is work', async () => {
+test('ThreadLoop keeps running without a bell while there is work', async () => {
   using rig = new Rig()
-  rig.busyTurns = 100
+  rig.busyIterations = 100
   rig.loop.schedule()
   rig.loop.schedule()
-  await until('the work is done', () => rig.busyTurns === 0)
-  assert.ok(rig.loop.turns >= 100)
+  await until('the work is done', () => rig.busyIterations === 0)
+  assert.ok(rig.loop.iterations >= 100)
   assert.equal(rig.workerBell.bellsHeard, 0)
-  assert.ok(rig.loop.longestTurnMs >= 0)
+  assert.ok(rig.loop.longestIterationMs >= 0)
 })
 
-test('TurnLoop loses no message that arrives while it falls asleep', async () => {
+test('ThreadLoop loses no message that arrives while it falls asleep', async () => {
   using rig = new Rig()
   rig.loop.schedule()
   for (let sent = 1; sent <= 2000; sent++) {
     rig.send()
-    // Wait for 0 to 4 turns of the event loop, to send before and after the loop falls asleep.
-    for (let wait = sent % 5; wait > 0; wait--) await turn()
+    // Wait for 0 to 4 iterations of the event loop, to send before and after the loop falls asleep.
+    for (let wait = sent % 5; wait > 0; wait--) await nextIteration()
   }
   await rig.asleep()
   assert.equal(rig.commands, 2000)
 })
 
-test('TurnLoop stays awake for a message that arrives after the drain of an idle turn', {
+test('ThreadLoop stays awake for a message that arrives after the drain of an idle iteration', {
   timeout: 60_000,
 }, async () => {
   using rig = new Rig()
@@ -130,46 +130,46 @@ test('TurnLoop stays awake for a message that arrives after the drain of an idle
   assert.equal(rig.frontBell.bellsRung, 0)
 })
 
-test('TurnLoop.stop() ends all turns, even after a pending bell', async () => {
+test('ThreadLoop.stop() ends all iterations, even after a pending bell', async () => {
   using rig = new Rig()
   rig.loop.schedule()
   await rig.asleep()
   rig.send()
   rig.loop.stop()
-  const { turns } = rig.loop
-  for (let round = 0; round < 50; round++) await turn()
+  const { iterations } = rig.loop
+  for (let round = 0; round < 50; round++) await nextIteration()
   rig.loop.schedule()
-  await turn()
-  assert.equal(rig.loop.turns, turns)
+  await nextIteration()
+  assert.equal(rig.loop.iterations, iterations)
   assert.equal(rig.commands, 0)
 })
 
-test('TurnLoop yields while it is held up, retries shortly and then takes waiting messages', async () => {
+test('ThreadLoop yields while it is held up, retries shortly and then takes waiting messages', async () => {
   using rig = new Rig()
   rig.isHeldUp = true
   rig.loop.schedule()
-  await turn()
+  await nextIteration()
   rig.send()
-  const before = rig.loop.turns
+  const before = rig.loop.iterations
   const startMs = performance.now()
   const passedMs = (): number => performance.now() - startMs
-  // A busy machine gets fewer turns done.
-  while (passedMs() < 30 || (rig.loop.turns - before < 5 && passedMs() < 10_000)) await turn()
-  const turns = rig.loop.turns - before
-  assert.ok(turns >= 5 && turns <= passedMs() + 10, `${turns} turns in ${passedMs()} ms`)
+  // A busy machine gets fewer iterations done.
+  while (passedMs() < 30 || (rig.loop.iterations - before < 5 && passedMs() < 10_000)) await nextIteration()
+  const iterations = rig.loop.iterations - before
+  assert.ok(iterations >= 5 && iterations <= passedMs() + 10, `${iterations} iterations in ${passedMs()} ms`)
   assert.equal(rig.commands, 0)
   rig.isHeldUp = false
   for (let waits = 0; rig.commands === 0; waits++) {
     assert.ok(waits < 1e6, 'The waiting messages are processed')
-    await turn()
+    await nextIteration()
   }
   await rig.asleep()
-  // A scheduled turn does not wait for the retry delay.
+  // A scheduled iteration does not wait for the retry delay.
   rig.isHeldUp = true
   rig.loop.schedule()
-  await turn()
-  const held = rig.loop.turns
+  await nextIteration()
+  const held = rig.loop.iterations
   rig.loop.schedule()
-  await turn()
-  assert.ok(rig.loop.turns > held)
+  await nextIteration()
+  assert.ok(rig.loop.iterations > held)
 })
