@@ -16,7 +16,9 @@
  * and versions/causal-histories.test.ts.
  */
 import assert from 'node:assert/strict'
-import { existsSync, globSync, readFileSync } from 'node:fs'
+import { execFileSync } from 'node:child_process'
+import { existsSync, globSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { bugLists } from './bugs/bug.ts'
@@ -72,6 +74,14 @@ test('Deliberate bugs: each has a unique name, a test file, and an injection or 
     assert.ok(existsSync(join(root, bug.test.file)), bug.test.file)
     assert.ok(bug.plant !== undefined || bug.hasSwitch, bug.name)
   }
+})
+
+test('Deliberate bugs: each names a test that exists, and its injection finds its target', (t) => {
+  const scratch = mkdtempSync(join(tmpdir(), 'bug-'))
+  t.after(() => rmSync(scratch, { recursive: true, force: true }))
+  const env = { ...process.env, TMPDIR: scratch, NODE_COMPILE_CACHE: join(root, 'node_modules/.cache/compile-bugs') }
+  const stale = execFileSync(process.execPath, [join(root, 'test/bugs/stale-names.ts')], { env, encoding: 'utf8' })
+  assert.equal(stale, '')
 })
 
 test('Deliberate bugs: each switch has a bug and the reverse, and the build can drop it', () => {

@@ -112,6 +112,7 @@ function rebind(original: { readonly name: string }, replacement: object): void 
   const set = setters.get(original)
   assert.ok(set !== undefined, `${original.name} must be an exported function or class of src/`)
   set(replacement)
+  setters.set(replacement, set)
 }
 
 /**

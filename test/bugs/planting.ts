@@ -21,7 +21,7 @@ const limitMs = 240_000
 /** Few random cases may expose a bug, so tests draw this many times more. */
 const scaleWithBug = 4
 
-const randomSweep = ringTest('seeds of the sweep break no promise')
+export const randomSweep = ringTest('seeds of the sweep break no promise')
 
 type Outcome = { readonly result: 'passed' | 'failed' | 'hung' | 'not run'; readonly output: string }
 
