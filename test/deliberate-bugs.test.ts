@@ -24,6 +24,7 @@ import { test } from 'node:test'
 import { bugLists } from './bugs/bug.ts'
 import { bugs, testWithBug, testWithoutBug } from './bugs/planting.ts'
 import { brokenReaders } from './storage/memory/hunted-reader.ts'
+import { temporaryDirectory } from './support/temporary-directory.ts'
 
 const root = join(import.meta.dirname, '..')
 
@@ -77,8 +78,7 @@ test('Deliberate bugs: each has a unique name, a test file, and an injection or 
 })
 
 test('Deliberate bugs: each names a test that exists, and its injection finds its target', (t) => {
-  const scratch = mkdtempSync(join(tmpdir(), 'bug-'))
-  t.after(() => rmSync(scratch, { recursive: true, force: true }))
+  const scratch = temporaryDirectory(t)
   const env = { ...process.env, TMPDIR: scratch, NODE_COMPILE_CACHE: join(root, 'node_modules/.cache/compile-bugs') }
   const stale = execFileSync(process.execPath, [join(root, 'test/bugs/stale-names.ts')], { env, encoding: 'utf8' })
   assert.equal(stale, '')

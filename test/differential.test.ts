@@ -16,6 +16,7 @@ import { SeededRandom } from '../src/base/seeded-random.ts'
 import { partitionOfSlot, slotOfKey } from '../src/cluster/slots.ts'
 import { type BatchOperation, type LocalBucket, type LocalStore, open } from '../src/index.ts'
 import { scale, seed } from './tier.ts'
+import { temporaryDirectory } from './support/temporary-directory.ts'
 
 const MiB = 1024 * 1024
 const bucketNames = ['default', 'left', 'right'] as const
@@ -37,8 +38,7 @@ test('A store larger than its memory agrees with a map and LMDB after random ope
 }, async (t) => {
   t.diagnostic(`SUNWISE_TEST_SEED=${seed}`)
   const random = new SeededRandom(seed)
-  const root = mkdtempSync(join(tmpdir(), 'sunwise-differential-'))
-  t.after(() => rmSync(root, { recursive: true, force: true }))
+  const root = temporaryDirectory(t)
   const dir = join(root, 'data')
   const lmdb = openLmdb<Buffer, Buffer>({
     path: join(root, 'lmdb'),

@@ -25,10 +25,11 @@ import {
 import { fc } from './property.ts'
 import { scale } from './tier.ts'
 import { until, within } from './wait.ts'
+import { temporaryDirectory } from './support/temporary-directory.ts'
 
 const MiB = 1024 * 1024
 
-const root = mkdtempSync(join(tmpdir(), 'sunwise-library-'))
+const root = temporaryDirectory()
 let directories = 0
 const newDirectory = (): string => join(root, `store-${directories++}`)
 const openAt = (dir: string, options: Partial<OpenOptions> = {}): Promise<LocalStore> =>
@@ -42,7 +43,6 @@ before(async () => {
 
 after(async () => {
   await store.close()
-  rmSync(root, { recursive: true, force: true })
 })
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text)

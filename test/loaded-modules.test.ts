@@ -9,12 +9,12 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { after, test } from 'node:test'
+import { temporaryDirectory } from './support/temporary-directory.ts'
 
 const root = join(import.meta.dirname, '..')
 const source = (name: string): string => JSON.stringify(join(root, 'src', name))
 
-const directory = mkdtempSync(join(tmpdir(), 'sunwise-modules-'))
-after(() => rmSync(directory, { recursive: true, force: true }))
+const directory = temporaryDirectory()
 
 /** Runs a program and returns the modules that its threads loaded. */
 async function modulesOf(...words: readonly string[]): Promise<string[]> {

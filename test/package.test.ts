@@ -22,12 +22,13 @@ import { after, test } from 'node:test'
 import { promisify } from 'node:util'
 import { residentBytesMax } from '../src/config.ts'
 import { within } from './wait.ts'
+import { temporaryDirectory } from './support/temporary-directory.ts'
 
 // The installed program runs the first `node` in PATH, which must be this one.
 process.env['PATH'] = `${dirname(process.execPath)}:${process.env['PATH']}`
 const run = promisify(execFile)
 const root = join(import.meta.dirname, '..')
-const folder = mkdtempSync(join(tmpdir(), 'sunwise-package-'))
+const folder = temporaryDirectory()
 const app = join(folder, 'app')
 const program = join(app, 'node_modules', '.bin', 'sunwise')
 
@@ -78,7 +79,6 @@ test('Package: it can be packed and installed (slow)', { timeout: 480_000 }, asy
   await run('npm', ['install', ...installFlags, join(folder, tarball)], { cwd: app, timeout: 240_000 })
 })
 
-after(() => rmSync(folder, { recursive: true, force: true }))
 
 test('Package: the installed program prints its version (slow)', async () => {
   const { stdout } = await run('npx', ['--no-install', 'sunwise', 'version', '-o', 'json'], { cwd: app })

@@ -32,6 +32,7 @@ import { LocalBucket, LocalStore, open } from '../src/index.ts'
 import { problemOf } from '../src/server/http/problem.ts'
 import { routes } from '../src/server/http/route-table.ts'
 import { ServerProcess } from './process/server-process.ts'
+import { temporaryDirectory } from './support/temporary-directory.ts'
 
 const root = join(import.meta.dirname, '..')
 const pages = readPages()
@@ -175,41 +176,37 @@ function withSources(program: string, origin: string): string {
 }
 
 test('The TypeScript examples of each page compile and print the output that the page shows (slow)', async (context) => {
-  const directory = mkdtempSync(join(tmpdir(), 'sunwise-examples-'))
-  try {
-    await using server = await ServerProcess.start(join(directory, 'server'), {
-      flags: ['--shards', '1', '--memory', '96mb'],
-    })
-    writeFileSync(join(directory, 'package.json'), '{"type":"module"}')
-    symlinkSync(join(root, 'node_modules'), join(directory, 'node_modules'))
-    const examples = [...pages].flatMap(([path, page], index) => {
-      const program = blocksOf(page, 'ts').join('\n')
-      return program === '' ? [] : [{ path, page, program, folder: join(directory, String(index)) }]
-    })
-    assert.ok(examples.length > 5)
-    for (const { folder, program } of examples) {
-      mkdirSync(folder)
-      writeFileSync(join(folder, 'example.ts'), withSources(program, server.ready.http))
-    }
-    const files = examples.map(({ folder }) => join(folder, 'example.ts'))
-    const flags = ['--ignoreConfig', '--noEmit', '--strict', '--skipLibCheck', '--allowImportingTsExtensions']
-    const language = ['--target', 'esnext', '--module', 'nodenext', '--types', 'node']
-    const compiler = join(root, 'node_modules', 'typescript', 'bin', 'tsc')
-    const checked = spawnSync(process.execPath, [compiler, ...flags, ...language, ...files], { encoding: 'utf8' })
-    assert.equal(checked.stdout, '')
-    for (const { path, page, folder } of examples) {
-      await context.test(path, () => {
-        const { stdout, stderr, status } = spawnSync(process.execPath, ['example.ts'], {
-          cwd: folder,
-          encoding: 'utf8',
-          timeout: 240_000,
-        })
-        assert.deepEqual([status, stderr], [0, ''])
-        assert.equal(stdout.trimEnd(), blocksOf(page, 'text').join('\n'))
+  const directory = temporaryDirectory(context)
+  await using server = await ServerProcess.start(join(directory, 'server'), {
+    flags: ['--shards', '1', '--memory', '96mb'],
+  })
+  writeFileSync(join(directory, 'package.json'), '{"type":"module"}')
+  symlinkSync(join(root, 'node_modules'), join(directory, 'node_modules'))
+  const examples = [...pages].flatMap(([path, page], index) => {
+    const program = blocksOf(page, 'ts').join('\n')
+    return program === '' ? [] : [{ path, page, program, folder: join(directory, String(index)) }]
+  })
+  assert.ok(examples.length > 5)
+  for (const { folder, program } of examples) {
+    mkdirSync(folder)
+    writeFileSync(join(folder, 'example.ts'), withSources(program, server.ready.http))
+  }
+  const files = examples.map(({ folder }) => join(folder, 'example.ts'))
+  const flags = ['--ignoreConfig', '--noEmit', '--strict', '--skipLibCheck', '--allowImportingTsExtensions']
+  const language = ['--target', 'esnext', '--module', 'nodenext', '--types', 'node']
+  const compiler = join(root, 'node_modules', 'typescript', 'bin', 'tsc')
+  const checked = spawnSync(process.execPath, [compiler, ...flags, ...language, ...files], { encoding: 'utf8' })
+  assert.equal(checked.stdout, '')
+  for (const { path, page, folder } of examples) {
+    await context.test(path, () => {
+      const { stdout, stderr, status } = spawnSync(process.execPath, ['example.ts'], {
+        cwd: folder,
+        encoding: 'utf8',
+        timeout: 240_000,
       })
-    }
-  } finally {
-    rmSync(directory, { recursive: true, force: true })
+      assert.deepEqual([status, stderr], [0, ''])
+      assert.equal(stdout.trimEnd(), blocksOf(page, 'text').join('\n'))
+    })
   }
 })
 

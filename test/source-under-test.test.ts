@@ -5,9 +5,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { sourceUnderTest } from './source-under-test.ts'
+import { temporaryDirectory } from './support/temporary-directory.ts'
 
-const root = mkdtempSync(join(tmpdir(), 'sunwise-source-'))
-after(() => rmSync(root, { recursive: true, force: true }))
+const root = temporaryDirectory()
 
 test('sourceUnderTest() reports modified tracked files, except those in docs/evidence', () => {
   const git = (...words: string[]): void => {

@@ -8,8 +8,9 @@ import { connect } from '../../src/client/connect.ts'
 import { open } from '../../src/index.ts'
 import { closedStoreSuite, storeSuite } from '../conformance/store-suite.ts'
 import { ServerProcess } from '../process/server-process.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
-const root = mkdtempSync(join(tmpdir(), 'sunwise-store-'))
+const root = temporaryDirectory()
 let embedded: Store
 let server: ServerProcess
 let client: Store
@@ -28,7 +29,6 @@ after(async () => {
   await embedded.close()
   await client.close()
   await server[Symbol.asyncDispose]()
-  rmSync(root, { recursive: true, force: true })
 })
 
 storeSuite('open()', async () => embedded)

@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { decodePeerPorts, encodePeerPorts, freePort, readPeerPorts, writePeerPorts } from '../../src/cli/dev-ports.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 test('dev.json has the documented format', () => {
   const text = '{"version":1,"peerPorts":[40117,null,40121]}\n'
@@ -31,16 +32,12 @@ test('Malformed content of dev.json is ignored', () => {
   ])
 })
 
-test('Peer ports are stored in the directory, and a new directory has none', () => {
-  const directory = mkdtempSync(join(tmpdir(), 'sunwise-dev-ports-'))
-  try {
-    assert.deepEqual(readPeerPorts(directory), [])
-    writePeerPorts(directory, [40117])
-    writePeerPorts(directory, [40117, 40121])
-    assert.deepEqual(readPeerPorts(directory), [40117, 40121])
-  } finally {
-    rmSync(directory, { recursive: true })
-  }
+test('Peer ports are stored in the directory, and a new directory has none', (t) => {
+  const directory = temporaryDirectory(t)
+  assert.deepEqual(readPeerPorts(directory), [])
+  writePeerPorts(directory, [40117])
+  writePeerPorts(directory, [40117, 40121])
+  assert.deepEqual(readPeerPorts(directory), [40117, 40121])
 })
 
 test('freePort() returns the requested port only if it is free', async () => {

@@ -14,9 +14,9 @@ import { directoryFormatVersion, NodeRecord } from '../../src/host/directory/nod
 import { HostCatalog } from '../../src/host/os/catalog.ts'
 import { ServerProcess } from '../process/server-process.ts'
 import { FakeTerminal } from './fake-terminal.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
-const folder = mkdtempSync(join(tmpdir(), 'sunwise-doctor-'))
-after(() => rmSync(folder, { recursive: true, force: true }))
+const folder = temporaryDirectory()
 
 const settings = { http: { host: '127.0.0.1', port: 0 }, memory: 64 * 1024 ** 2, shards: 1 }
 

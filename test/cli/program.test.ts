@@ -14,9 +14,9 @@ import { FakeServer } from '../client/fake-server.ts'
 import { fc } from '../property.ts'
 import { until } from '../wait.ts'
 import { FakeTerminal } from './fake-terminal.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
-const folder = mkdtempSync(join(tmpdir(), 'sunwise-cli-'))
-after(() => rmSync(folder, { recursive: true, force: true }))
+const folder = temporaryDirectory()
 // The default data directory is in the working directory, which may hold a cluster of `npm start`.
 process.chdir(folder)
 

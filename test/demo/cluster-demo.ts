@@ -15,6 +15,7 @@ import { formatCount, formatDuration } from '../../src/cli/quantity.ts'
 import { type Client, connect } from '../../src/client/connect.ts'
 import { ChildServer } from './child-server.ts'
 import { loadRows, type Row } from './cities.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 const lanes = 16
 const batchRecords = 100
@@ -50,7 +51,7 @@ type Expected = Map<string, Buffer | undefined>
 class ClusterDemo {
   readonly #options: DemoOptions
   readonly #rows: readonly Row[]
-  readonly #directory = mkdtempSync(join(tmpdir(), 'sunwise-cluster-demo-'))
+  readonly #directory = temporaryDirectory()
   readonly #nodes = new Map<string, ChildServer>()
   readonly #peers = new Map<string, string>()
   readonly #expected: Expected = new Map()
@@ -98,7 +99,6 @@ class ClusterDemo {
 
   async end(): Promise<void> {
     await Promise.all([...this.#nodes.values()].map((node) => node.kill()))
-    rmSync(this.#directory, { recursive: true, force: true })
   }
 
   #say(line: string): void {

@@ -17,6 +17,7 @@ import type { Terminal } from '../../src/cli/terminal.ts'
 import { HttpClient } from '../../src/client/http-client.ts'
 import { ChildServer } from './child-server.ts'
 import { loadRows, type Row } from './cities.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 const READ_BATCH = 250
 const CONCURRENCY = 8
@@ -144,7 +145,7 @@ async function importRows(
 export async function runDemo(options: DemoOptions): Promise<number> {
   const { log, terminal } = options
   const rows = loadRows(options.records)
-  const directory = mkdtempSync(join(tmpdir(), 'sunwise-demo-'))
+  const directory = temporaryDirectory()
   const flags = ['--memory', '1gb', '--shards', '2']
   const check = (wrong: readonly string[], what: string): void => {
     if (wrong.length > 0)
@@ -217,7 +218,6 @@ export async function runDemo(options: DemoOptions): Promise<number> {
     return rows.length
   } finally {
     await server.kill()
-    rmSync(directory, { recursive: true, force: true })
   }
 }
 

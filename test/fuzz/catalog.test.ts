@@ -11,6 +11,7 @@ import { HostCatalog } from '../../src/host/os/catalog.ts'
 import { catalogFileName, checkCatalogFile } from '../../src/host/os/catalog-file.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
 import { fuzz } from './fuzzing.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 /** Returns the data file of a catalog with rows of several sizes, without trailing zeros. */
 async function catalogFile(directory: string): Promise<Uint8Array> {
@@ -29,11 +30,10 @@ async function catalogFile(directory: string): Promise<Uint8Array> {
   return bytes.subarray(0, (bytes.findLastIndex((byte) => byte !== 0) | 4095) + 1)
 }
 
-const directory = mkdtempSync(join(tmpdir(), 'sunwise-fuzz-'))
+const directory = temporaryDirectory()
 const whole = await catalogFile(join(directory, 'catalog'))
 
 fuzz('a file of any bytes is refused with CATALOG_CORRUPT, or adds up', (t) => {
-  t.after(() => rmSync(directory, { recursive: true }))
   const path = join(directory, catalogFileName)
   return {
     // The meta pages and the roots are also a separate input, so that they are changed more often.

@@ -10,8 +10,9 @@ import { after, before, test } from 'node:test'
 import { checkLogs } from '../../src/host/directory/log-check.ts'
 import { startServer } from '../../src/host/server.ts'
 import { open } from '../../src/index.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
-const root = mkdtempSync(join(tmpdir(), 'sunwise-clean-stop-'))
+const root = temporaryDirectory()
 const stopped = join(root, 'stopped')
 const options = { shards: 1, memoryBytes: 160 * 1024 * 1024 }
 const serverOptions = {
@@ -27,7 +28,6 @@ const serverOptions = {
 const keys = Array.from({ length: 50 }, (_, index) => `key ${index}`)
 const recordsMagic = Buffer.from('SWG1')
 
-after(() => rmSync(root, { recursive: true, force: true }))
 
 before(async () => {
   const store = await open({ ...options, dir: stopped })

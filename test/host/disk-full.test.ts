@@ -5,6 +5,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 type Findings = {
   readonly reserve: number
@@ -123,8 +124,7 @@ const program = `
 
 /** Runs code with a small file system, and returns the JSON that it prints. */
 function onSmallDisk(t: TestContext, code: string, entry: string): unknown {
-  const root = mkdtempSync(join(tmpdir(), 'sunwise-full-'))
-  t.after(() => rmSync(root, { recursive: true, force: true }))
+  const root = temporaryDirectory(t)
   const mount = ['-rm', 'sh', '-c', `mount -t tmpfs -o size=384m none ${root} && exec "$0" "$@"`, process.execPath]
   if (spawnSync('unshare', [...mount, '-e', 'console.log(1)'], { encoding: 'utf8' }).stdout?.trim() !== '1') {
     t.skip('needs unshare')

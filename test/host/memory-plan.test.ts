@@ -18,6 +18,7 @@ import { encodeFacts, encodeRow, factsKey, rowKey } from '../../src/storage/tabl
 import { SimCatalog } from '../sim/sim-catalog.ts'
 import { quietFacts } from '../storage/tables/quiet-facts.ts'
 import { valueSet, writeTable } from '../storage/tables/table-rig.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 const MiB = 2 ** 20
 
@@ -124,27 +125,23 @@ test('1 GiB of memory serves 100 million records of 100 bytes or 20 million larg
   }
 })
 
-test('A start with too little memory for its tables changes nothing and reports the size needed', async () => {
-  const dir = mkdtempSync(join(tmpdir(), 'sunwise-memory-'))
-  try {
-    const options = { dir, shards: 1, memoryBytes: 72 * MiB }
-    {
-      await using store = await open(options)
-      await store.put('a', 'b')
-    }
-    const catalog = await HostCatalog.open(join(dir, 'catalog'))
-    await new Promise<void>((resolve, reject) => {
-      catalog.commit(tableWith(200 * MiB), (error) => (error === undefined ? resolve() : reject(error)))
-    })
-    await catalog.close()
-    const logs = readdirSync(join(dir, 'log'))
-    await assert.rejects(open({ ...options, shards: 2, memoryBytes: 140 * MiB }), (error) => {
-      assert.ok(error instanceof SunwiseError && error.code === 'BAD_CONFIG', String(error))
-      assert.match(error.message, /Cannot start with \d+ bytes of memory: .*; start with --memory \d+mb/)
-      return true
-    })
-    assert.deepEqual(readdirSync(join(dir, 'log')), logs)
-  } finally {
-    rmSync(dir, { recursive: true, force: true })
+test('A start with too little memory for its tables changes nothing and reports the size needed', async (t) => {
+  const dir = temporaryDirectory(t)
+  const options = { dir, shards: 1, memoryBytes: 72 * MiB }
+  {
+    await using store = await open(options)
+    await store.put('a', 'b')
   }
+  const catalog = await HostCatalog.open(join(dir, 'catalog'))
+  await new Promise<void>((resolve, reject) => {
+    catalog.commit(tableWith(200 * MiB), (error) => (error === undefined ? resolve() : reject(error)))
+  })
+  await catalog.close()
+  const logs = readdirSync(join(dir, 'log'))
+  await assert.rejects(open({ ...options, shards: 2, memoryBytes: 140 * MiB }), (error) => {
+    assert.ok(error instanceof SunwiseError && error.code === 'BAD_CONFIG', String(error))
+    assert.match(error.message, /Cannot start with \d+ bytes of memory: .*; start with --memory \d+mb/)
+    return true
+  })
+  assert.deepEqual(readdirSync(join(dir, 'log')), logs)
 })

@@ -12,13 +12,13 @@ import { NodeRecord } from '../../src/host/directory/node-record.ts'
 import { NodeHost } from '../../src/host/node-host.ts'
 import { HostCatalog } from '../../src/host/os/catalog.ts'
 import { open } from '../../src/index.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 const MiB = 1024 * 1024
-const root = mkdtempSync(join(tmpdir(), 'sunwise-node-'))
+const root = temporaryDirectory()
 let directories = 0
 const newDirectory = (): string => join(root, `data-${directories++}`)
 
-after(() => rmSync(root, { recursive: true, force: true }))
 
 function start(
   directory: string,

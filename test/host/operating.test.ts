@@ -14,10 +14,10 @@ import { FakeTerminal } from '../cli/fake-terminal.ts'
 import { askAt, pathOf } from '../process/server-process.ts'
 import { until } from '../wait.ts'
 import { PeersDouble } from './peers-double.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 const MiB = 1024 * 1024
-const root = mkdtempSync(join(tmpdir(), 'sunwise-operating-'))
-after(() => rmSync(root, { recursive: true, force: true }))
+const root = temporaryDirectory()
 
 type Document = Readonly<Record<string, unknown>>
 

@@ -15,6 +15,7 @@ import { until, within } from '../wait.ts'
 import { bulky, readBack, startLoad } from './load.ts'
 import { ServerProcess } from './server-process.ts'
 import { type Held, Witness } from './witness.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 const program = join(import.meta.dirname, '..', '..', 'src', 'main.ts')
 
@@ -62,7 +63,7 @@ async function run(...words: readonly string[]): Promise<Ended> {
 test('sunwise backup: killing the backup process or the server under load damages no backup (slow)', {
   timeout: 300_000 * scale,
 }, async (context) => {
-  const root = mkdtempSync(join(tmpdir(), 'sunwise-backup-process-'))
+  const root = temporaryDirectory(context)
   const [data, backups] = [join(root, 'data'), join(root, 'backups')]
   const witness = new ForkedWitness()
   const flags = ['--durability', 'os', '--shards', '2', '--memory', '140mb']
@@ -111,5 +112,4 @@ test('sunwise backup: killing the backup process or the server under load damage
   assert.ok(tally.cutShort > 0, 'At least one backup was interrupted')
   const listed = (await run('backup', 'list', backups, '-o', 'json')).output.trim().split('\n')
   assert.ok(listed.length >= tally.restored && listed.length <= 7)
-  rmSync(root, { recursive: true, force: true })
 })

@@ -9,11 +9,11 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { scale } from '../tier.ts'
 import { ServerProcess } from './server-process.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 const roundsWanted = Math.round(25 * scale)
-const directory = mkdtempSync(join(tmpdir(), 'sunwise-buckets-'))
+const directory = temporaryDirectory()
 
-after(() => rmSync(directory, { recursive: true, force: true }))
 
 test('Node: a recreated bucket shows no old values and loses no new writes (slow)', async () => {
   await using server = await ServerProcess.start(directory, { flags: ['--shards', '2'] })

@@ -9,9 +9,9 @@ import { connect } from '../../src/client/connect.ts'
 import { FakeTerminal } from '../cli/fake-terminal.ts'
 import { text, union } from './client-load.ts'
 import { ServerProcess } from './server-process.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
-const root = mkdtempSync(join(tmpdir(), 'sunwise-client-'))
-after(() => rmSync(root, { recursive: true, force: true }))
+const root = temporaryDirectory()
 
 const common = ['--shards', '1', '--memory', '96mb', '--durability', 'os']
 

@@ -7,6 +7,7 @@ import { test } from 'node:test'
 import { until } from '../wait.ts'
 import { foundCluster } from './found-cluster.ts'
 import type { ServerProcess } from './server-process.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 async function keysAt(server: ServerProcess): Promise<string[]> {
   const keys: string[] = []
@@ -19,39 +20,35 @@ async function keysAt(server: ServerProcess): Promise<string[]> {
   }
 }
 
-test('A member whose clock is 3 hours ahead keeps unexpired values and warns about its clock (slow)', async () => {
-  const directory = mkdtempSync(join(tmpdir(), 'sunwise-clock-'))
+test('A member whose clock is 3 hours ahead keeps unexpired values and warns about its clock (slow)', async (t) => {
+  const directory = temporaryDirectory(t)
   const fast = { NODE_OPTIONS: `--import=${join(import.meta.dirname, 'fast-clock.ts')}` }
   const flags = ['--shards', '1', '--memory', '96mb']
-  try {
-    await using held = new AsyncDisposableStack()
-    const all = await foundCluster(held, [
-      { directory: join(directory, 'n1'), flags },
-      { directory: join(directory, 'n2'), flags },
-      { directory: join(directory, 'n3'), flags, env: fast },
-    ])
-    const [first, , third] = all
-    const path = '/v1/kv/default/session'
-    const isWritten = async (): Promise<boolean> =>
-      (await first.ask('PUT', `${path}?ttl=1h&w=all`, 'Ada')).status === 204
-    await until('three replicas take a value', isWritten)
-    const warnings = async (): Promise<string> => (await third.ask('GET', '/readyz')).body.toString()
-    await until('the third one knows of its clock', async () => /10800 s ahead/.test(await warnings()))
-    // The log has only the first measurement. A slow round trip makes it up to 2 s too small.
-    await until('it says so in its log', () => /clock is (1079[89]|10800) s ahead/.test(third.said))
-    for (const at of all) {
-      const { status, body } = await at.ask('GET', `${path}?r=one`)
-      assert.deepEqual([status, body.toString()], [200, 'Ada'], `Read at ${all.indexOf(at)}`)
-      assert.deepEqual(await keysAt(at), ['session'])
-    }
-    assert.match(await warnings(), /other replicas stamp its writes that expire/)
-    for (let index = 0; index < 12; index++) {
-      assert.equal((await third.ask('PUT', `${path}${index}?ttl=1h`, 'Ada')).status, 204)
-      const expires = (await first.ask('GET', `${path}${index}`)).headers['sunwise-expires']
-      const leftMs = Number(expires) - Date.now()
-      assert.ok(leftMs > 3_000_000 && leftMs < 3_700_000, `It expires at ${expires}`)
-    }
-  } finally {
-    rmSync(directory, { recursive: true, force: true })
+  await using held = new AsyncDisposableStack()
+  const all = await foundCluster(held, [
+    { directory: join(directory, 'n1'), flags },
+    { directory: join(directory, 'n2'), flags },
+    { directory: join(directory, 'n3'), flags, env: fast },
+  ])
+  const [first, , third] = all
+  const path = '/v1/kv/default/session'
+  const isWritten = async (): Promise<boolean> =>
+    (await first.ask('PUT', `${path}?ttl=1h&w=all`, 'Ada')).status === 204
+  await until('three replicas take a value', isWritten)
+  const warnings = async (): Promise<string> => (await third.ask('GET', '/readyz')).body.toString()
+  await until('the third one knows of its clock', async () => /10800 s ahead/.test(await warnings()))
+  // The log has only the first measurement. A slow round trip makes it up to 2 s too small.
+  await until('it says so in its log', () => /clock is (1079[89]|10800) s ahead/.test(third.said))
+  for (const at of all) {
+    const { status, body } = await at.ask('GET', `${path}?r=one`)
+    assert.deepEqual([status, body.toString()], [200, 'Ada'], `Read at ${all.indexOf(at)}`)
+    assert.deepEqual(await keysAt(at), ['session'])
+  }
+  assert.match(await warnings(), /other replicas stamp its writes that expire/)
+  for (let index = 0; index < 12; index++) {
+    assert.equal((await third.ask('PUT', `${path}${index}?ttl=1h`, 'Ada')).status, 204)
+    const expires = (await first.ask('GET', `${path}${index}`)).headers['sunwise-expires']
+    const leftMs = Number(expires) - Date.now()
+    assert.ok(leftMs > 3_000_000 && leftMs < 3_700_000, `It expires at ${expires}`)
   }
 })

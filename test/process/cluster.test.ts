@@ -13,9 +13,9 @@ import { connect } from '../../src/client/connect.ts'
 import { until } from '../wait.ts'
 import { ClientLoad } from './client-load.ts'
 import { askAt, pathOf, problemOf, type Reply, ServerProcess } from './server-process.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
-const root = mkdtempSync(join(tmpdir(), 'sunwise-cluster-'))
-after(() => rmSync(root, { recursive: true, force: true }))
+const root = temporaryDirectory()
 
 const common = ['--durability', 'os']
 

@@ -23,9 +23,9 @@ import { runCommandLine } from '../../src/cli/program.ts'
 import { FakeTerminal } from '../cli/fake-terminal.ts'
 import { until } from '../wait.ts'
 import { pathOf, ServerProcess } from './server-process.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
-const root = mkdtempSync(join(tmpdir(), 'sunwise-copied-'))
-after(() => rmSync(root, { recursive: true, force: true }))
+const root = temporaryDirectory()
 const rolledBack = /its disk was restored from a snapshot/
 
 function spawn(

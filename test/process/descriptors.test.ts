@@ -10,12 +10,7 @@ import { type TestContext, test } from 'node:test'
 import { until, within } from '../wait.ts'
 import { faultEnvironment, giveOrder } from './faults.ts'
 import { pathOf, ServerProcess } from './server-process.ts'
-
-function directoryFor(t: TestContext): string {
-  const directory = mkdtempSync(join(tmpdir(), 'sunwise-descriptors-'))
-  t.after(() => rmSync(directory, { recursive: true, force: true }))
-  return directory
-}
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 /** Opens a connection that sends nothing. `isOpen` tells whether the server keeps it. */
 function idleConnection(port: number): { readonly socket: Socket; readonly isOpen: () => boolean } {
@@ -33,7 +28,7 @@ test('a server short of descriptors refuses new connections until others close, 
   skip: process.platform === 'linux' ? false : 'only Linux says how many descriptors there are',
 }, async (t) => {
   const flags = ['--shards', '1', '--memory', '128mb', '--durability', 'os']
-  await using server = await ServerProcess.start(directoryFor(t), { flags, descriptorsMax: 256 })
+  await using server = await ServerProcess.start(temporaryDirectory(t), { flags, descriptorsMax: 256 })
   assert.equal((await server.ask('PUT', pathOf('first'), 'value')).status, 204)
   const idle = Array.from({ length: 400 }, () => idleConnection(server.ready.port))
   const open = (): number => idle.filter(({ isOpen }) => isOpen()).length
@@ -62,7 +57,7 @@ test('a shard that crashes without free descriptors restarts once one is availab
   timeout: 240_000,
   skip: process.platform === 'linux' ? false : 'only Linux changes the limits of a running process',
 }, async (t) => {
-  const directory = directoryFor(t)
+  const directory = temporaryDirectory(t)
   const place = { data: join(directory, 'data'), orders: join(directory, 'orders') }
   const flags = ['--shards', '1', '--memory', '128mb']
   await using server = await ServerProcess.start(place.data, { flags, env: faultEnvironment(place) })
@@ -88,7 +83,7 @@ test('an embedded store without free descriptors refuses writes with OVERLOADED 
   timeout: 240_000,
 }, async (t) => {
   const writer = join(import.meta.dirname, 'descriptors-writer.ts')
-  const command = ['-c', 'ulimit -n 200; exec "$@"', 'sh', process.execPath, writer, directoryFor(t)]
+  const command = ['-c', 'ulimit -n 200; exec "$@"', 'sh', process.execPath, writer, temporaryDirectory(t)]
   const child = spawn('/bin/sh', command, { stdio: ['ignore', 'pipe', 'inherit'], timeout: 200_000 })
   let said = ''
   child.stdout.setEncoding('utf8').on('data', (text: string) => {

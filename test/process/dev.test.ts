@@ -13,10 +13,10 @@ import { after, test } from 'node:test'
 import { decodePeerPorts } from '../../src/cli/dev-ports.ts'
 import { until, within } from '../wait.ts'
 import { askAt, pathOf, type Reply } from './server-process.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 const program = join(import.meta.dirname, '..', '..', 'src', 'main.ts')
-const directory = mkdtempSync(join(tmpdir(), 'sunwise-dev-'))
-after(() => rmSync(directory, { recursive: true, force: true }))
+const directory = temporaryDirectory()
 
 type DevNode = { readonly name: string; readonly http: string; readonly peer: string; readonly pid: number }
 

@@ -12,6 +12,7 @@ import { open } from '../../src/index.ts'
 import { until, within } from '../wait.ts'
 import { faultEnvironment, giveOrder } from './faults.ts'
 import { Witness } from './witness.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 type Line = {
   readonly log?: string
@@ -25,8 +26,8 @@ type Line = {
 
 test('An embedded store survives two shard crashes and fails with WORKERS_FAILED on the third (slow)', {
   timeout: 240_000,
-}, async () => {
-  const root = mkdtempSync(join(tmpdir(), 'sunwise-embedded-'))
+}, async (t) => {
+  const root = temporaryDirectory(t)
   const data = join(root, 'data')
   const orders = join(root, 'orders')
   const witness = new Witness()
@@ -74,5 +75,4 @@ test('An embedded store survives two shard crashes and fails with WORKERS_FAILED
   }
   assert.ok(witness.acknowledgedWrites > 300)
   await again.close()
-  rmSync(root, { recursive: true, force: true })
 })

@@ -17,12 +17,12 @@ import { faultEnvironment } from './faults.ts'
 import { noteReply, readBack } from './load.ts'
 import { type Ending, pathOf, ServerProcess } from './server-process.ts'
 import { Witness } from './witness.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 const runsOfScenario = Math.ceil(3 * scale)
 const allFrom = 20
 
-const root = mkdtempSync(join(tmpdir(), 'sunwise-sweep-'))
-after(() => rmSync(root, { recursive: true, force: true }))
+const root = temporaryDirectory()
 
 type Scenario = {
   readonly name: string

@@ -15,6 +15,7 @@ import { connect } from '../../src/client/connect.ts'
 import { Authority, writeCertificates } from '../host/peer/certificates.ts'
 import { until, within } from '../wait.ts'
 import { text } from './client-load.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 export type HostFindings = {
   readonly members: readonly string[]
@@ -131,7 +132,7 @@ async function aloneAt(host: number): Promise<string> {
 }
 
 if (import.meta.main) {
-  const root = mkdtempSync(join(tmpdir(), 'sunwise-hosts-'))
+  const root = temporaryDirectory()
   makeNetwork()
   const nodes = hosts.map((host) => startNode(root, host))
   try {
@@ -139,6 +140,5 @@ if (import.meta.main) {
   } finally {
     for (const node of nodes) node.kill('SIGKILL')
     await within('all nodes end', Promise.all(nodes.map((node) => node.exitCode ?? once(node, 'exit'))))
-    rmSync(root, { recursive: true, force: true })
   }
 }

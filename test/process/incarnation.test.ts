@@ -9,12 +9,12 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { pathOf, ServerProcess } from './server-process.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
-const root = mkdtempSync(join(tmpdir(), 'sunwise-incarnation-'))
+const root = temporaryDirectory()
 let directories = 0
 const newDirectory = (): string => join(root, `data-${directories++}`)
 
-after(() => rmSync(root, { recursive: true, force: true }))
 
 const flagsOf = (durability: string): string[] => ['--shards', '1', '--durability', durability]
 

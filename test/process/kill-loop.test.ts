@@ -8,17 +8,18 @@
  * (SUNWISE_TEST_SCALE above 1) append their results to docs/evidence/runs.jsonl.
  */
 import assert from 'node:assert/strict'
-import { randomInt } from 'node:crypto'
-import { appendFileSync, mkdirSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
-import { test } from 'node:test'
 import { sourceUnderTest } from '../source-under-test.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { scale } from '../tier.ts'
 import { until } from '../wait.ts'
 import { bulky, readBack, startLoad } from './load.ts'
 import { ServerProcess } from './server-process.ts'
 import { Witness } from './witness.ts'
+import { randomInt } from 'node:crypto'
+import { appendFileSync, mkdirSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test } from 'node:test'
 
 const kills = Math.ceil(6 * scale)
 const durabilities = ['sync', 'interval', 'os'] as const
@@ -49,7 +50,7 @@ function appendToLedger(facts: object): void {
 test(`Server: ${kills} kills under load lose nothing acknowledged and revive nothing deleted (slow)`, {
   timeout: 400_000 * scale,
 }, async (context) => {
-  const directory = mkdtempSync(join(tmpdir(), 'sunwise-kill-'))
+  const directory = temporaryDirectory(context)
   const witness = new Witness()
   const source = scale > 1 ? sourceUnderTest() : undefined
   const started = performance.now()
@@ -97,13 +98,12 @@ test(`Server: ${kills} kills under load lose nothing acknowledged and revive not
     `Only ${witness.acknowledgedWrites} writes were acknowledged`,
   )
   assert.ok(witness.unknownWrites > 0, 'No kill interrupted a write')
-  rmSync(directory, { recursive: true, force: true })
 })
 
 test(`Server: ${kills} kills while data goes to tables, and tables are merged, lose nothing and revive nothing (slow)`, {
   timeout: 400_000 * scale,
 }, async (context) => {
-  const directory = mkdtempSync(join(tmpdir(), 'sunwise-tables-'))
+  const directory = temporaryDirectory(context)
   const witness = new Witness()
   const source = scale > 1 ? sourceUnderTest() : undefined
   const started = performance.now()
@@ -141,5 +141,4 @@ test(`Server: ${kills} kills while data goes to tables, and tables are merged, l
     if (source !== undefined) appendToLedger({ ...source, ...facts })
   }
   assert.ok(tables.size >= kills / 2, `Only ${tables.size} tables were created`)
-  rmSync(directory, { recursive: true, force: true })
 })

@@ -8,13 +8,14 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { freePort } from '../../src/cli/dev-ports.ts'
 import { until, within } from '../wait.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 const program = join(import.meta.dirname, '..', '..', 'src', 'main.ts')
 
 type Server = { readonly child: ChildProcess; readonly isServing: () => Promise<boolean> }
 
 async function start(t: TestContext, output: 'pipe' | number): Promise<Server> {
-  const directory = mkdtempSync(join(tmpdir(), 'sunwise-output-'))
+  const directory = temporaryDirectory(t)
   const port = await freePort()
   const flags = ['--data-dir', directory, '--http', `127.0.0.1:${port}`, '--shards', '1', '--memory', '128mb']
   const child = spawn(process.execPath, [program, 'start', ...flags], { stdio: ['ignore', output, output] })
@@ -23,7 +24,6 @@ async function start(t: TestContext, output: 'pipe' | number): Promise<Server> {
       child.kill('SIGKILL')
       await once(child, 'exit')
     }
-    rmSync(directory, { recursive: true, force: true })
   })
   const isServing = async (): Promise<boolean> => {
     assert.equal(child.exitCode, null, 'The server still runs')

@@ -12,9 +12,9 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { until } from '../wait.ts'
 import { type Founder, foundCluster } from './found-cluster.ts'
 import { pathOf, type ServerProcess } from './server-process.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
-const root = mkdtempSync(join(tmpdir(), 'sunwise-pause-'))
-after(() => rmSync(root, { recursive: true, force: true }))
+const root = temporaryDirectory()
 
 const pauseMs = 2500
 const clientMs = 1000

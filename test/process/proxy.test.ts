@@ -16,6 +16,7 @@ import { until } from '../wait.ts'
 import { foundCluster } from './found-cluster.ts'
 import { programPath, startProxy } from './proxy-process.ts'
 import { askAt, problemOf, type ServerProcess } from './server-process.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 const page = readFileSync(join(import.meta.dirname, '..', '..', 'docs', 'operations', 'proxy.md'), 'utf8')
 const MiB = 1024 * 1024
@@ -48,7 +49,7 @@ describe('A cluster behind a proxy (slow)', skipWithout('nginx', 'haproxy'), () 
   let direct: Client
 
   before(async () => {
-    root = mkdtempSync(join(tmpdir(), 'sunwise-proxy-'))
+    root = temporaryDirectory()
     const flags = ['--shards', '1', '--memory', '1gb', '--value-max', '16mb', '--durability', 'os']
     flags.push('--allowed-hosts', 'kv.example.org')
     const founders = ['a', 'b', 'c'].map((name) => ({ directory: join(root, name), flags }))
@@ -61,7 +62,6 @@ describe('A cluster behind a proxy (slow)', skipWithout('nginx', 'haproxy'), () 
   after(async () => {
     await direct?.close()
     await held.disposeAsync()
-    rmSync(root, { recursive: true, force: true })
   })
 
   async function createBucket(name: string): Promise<void> {

@@ -9,6 +9,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { connect } from '../../src/client/connect.ts'
 import { foundCluster } from './found-cluster.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 const root = join(import.meta.dirname, '..', '..')
 const recipes = join(root, 'docs', 'recipes')
@@ -98,8 +99,7 @@ test('Every recipe with code has a check with concurrent calls', () => {
 
 test('The recipes work with concurrent calls on three nodes (slow)', async (t) => {
   await using held = new AsyncDisposableStack()
-  const directory = mkdtempSync(join(tmpdir(), 'sunwise-recipes-'))
-  held.defer(() => rmSync(directory, { recursive: true, force: true }))
+  const directory = temporaryDirectory(t)
   symlinkSync(join(root, 'node_modules'), join(directory, 'node_modules'))
   const flags = ['--shards', '1', '--memory', '128mb', '--durability', 'os']
   const founders = ['a', 'b', 'c'].map((name) => ({ directory: join(directory, name), flags }))

@@ -7,12 +7,12 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { until } from '../wait.ts'
 import { askAt, type Ending, pathOf, problemOf, ServerProcess } from './server-process.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
-const root = mkdtempSync(join(tmpdir(), 'sunwise-server-'))
+const root = temporaryDirectory()
 let directories = 0
 const newDirectory = (): string => join(root, `data-${directories++}`)
 
-after(() => rmSync(root, { recursive: true, force: true }))
 
 /** Returns the failure that a process reported in the last line of stderr. */
 function failureOf(ending: Ending): { readonly error: string; readonly code: string } {

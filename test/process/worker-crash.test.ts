@@ -18,11 +18,11 @@ import { foundCluster } from './found-cluster.ts'
 import { noteReply, readBack } from './load.ts'
 import { askAt, pathOf, problemOf, type Reply, ServerProcess } from './server-process.ts'
 import { Witness } from './witness.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
-const root = mkdtempSync(join(tmpdir(), 'sunwise-crash-'))
+const root = temporaryDirectory()
 let directories = 0
 
-after(() => rmSync(root, { recursive: true, force: true }))
 
 type Place = { readonly data: string; readonly orders: string }
 

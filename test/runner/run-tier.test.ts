@@ -6,25 +6,22 @@ import { test } from 'node:test'
 import { testsOf } from '../nearest-tests.ts'
 import { closingLines, isPassed } from './closing-lines.ts'
 import { runTier, type TierOptions } from './run-tier.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 /** Runs a tier of a project that consists of these files. */
 async function run(tier: TierOptions['tier'], texts: Readonly<Record<string, string>>) {
-  const root = realpathSync(mkdtempSync(join(tmpdir(), 'sunwise-runner-')))
-  try {
-    for (const [file, text] of Object.entries(texts)) {
-      mkdirSync(dirname(join(root, file)), { recursive: true })
-      writeFileSync(
-        join(root, file),
-        `import fs from 'node:fs'\nimport { after, before, suite, test } from 'node:test'\n${text}`,
-      )
-    }
-    const files = Object.keys(texts).filter((file) => file.endsWith('.test.mjs'))
-    const result = await runTier({ root, tier, files, print: () => {} })
-    const names = result.tests.map(({ name }) => name).sort()
-    return { names, isPassed: isPassed(result), lines: closingLines(result) }
-  } finally {
-    rmSync(root, { recursive: true })
+  const root = temporaryDirectory()
+  for (const [file, text] of Object.entries(texts)) {
+    mkdirSync(dirname(join(root, file)), { recursive: true })
+    writeFileSync(
+      join(root, file),
+      `import fs from 'node:fs'\nimport { after, before, suite, test } from 'node:test'\n${text}`,
+    )
   }
+  const files = Object.keys(texts).filter((file) => file.endsWith('.test.mjs'))
+  const result = await runTier({ root, tier, files, print: () => {} })
+  const names = result.tests.map(({ name }) => name).sort()
+  return { names, isPassed: isPassed(result), lines: closingLines(result) }
 }
 
 const failsOnce = (title: string): string =>

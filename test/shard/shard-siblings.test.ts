@@ -6,15 +6,12 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { Limits } from '../../src/config.ts'
 import { open, type Store } from '../../src/index.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 async function withStore(run: (store: Store) => Promise<void>): Promise<void> {
-  const dir = await mkdtemp(join(tmpdir(), 'sunwise-siblings-'))
-  try {
-    await using store = await open({ dir, shards: 1, durability: 'os', memoryBytes: 256 * 1024 * 1024 })
-    await run(store)
-  } finally {
-    await rm(dir, { recursive: true, force: true })
-  }
+  const dir = temporaryDirectory()
+  await using store = await open({ dir, shards: 1, durability: 'os', memoryBytes: 256 * 1024 * 1024 })
+  await run(store)
 }
 
 /** Calls `write` until it is refused. Returns how often it succeeded. */

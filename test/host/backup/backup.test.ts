@@ -34,14 +34,14 @@ import { type LocalStore, type OpenOptions, open } from '../../../src/index.ts'
 import { tableFileName } from '../../../src/storage/tables/table-catalog.ts'
 import { FakeTerminal } from '../../cli/fake-terminal.ts'
 import { until } from '../../wait.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
 const MiB = 1024 * 1024
-const root = mkdtempSync(join(tmpdir(), 'sunwise-backup-'))
+const root = temporaryDirectory()
 let directories = 0
 const newDirectory = (name: string): string => join(root, `${name}-${directories++}`)
 const nothing = (): void => {}
 
-after(() => rmSync(root, { recursive: true, force: true }))
 
 const openStore = (dir: string, options: Partial<OpenOptions> = {}): Promise<LocalStore> =>
   open({ dir, shards: 1, memoryBytes: 72 * MiB, valueBytesMax: 16_384, durability: 'os', ...options })

@@ -21,13 +21,13 @@ import { createBackup, openSource } from '../../../src/host/backup/backup-source
 import { checkDirectory, checkTables } from '../../../src/host/backup/directory-check.ts'
 import { open } from '../../../src/index.ts'
 import { FakeTerminal } from '../../cli/fake-terminal.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
 const MiB = 1024 * 1024
-const root = mkdtempSync(join(tmpdir(), 'sunwise-check-'))
+const root = temporaryDirectory()
 const keys = 16_000
 const nothing = (): void => {}
 
-after(() => rmSync(root, { recursive: true, force: true }))
 
 /** A data directory with tables and a log. */
 async function makeData(directory: string): Promise<void> {

@@ -5,14 +5,14 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { accessError, checkAccess } from '../../../src/host/directory/directory-access.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
 const isRoot = process.getuid?.() === 0
 const nobody = 65_534
 
 /** A directory that other users can reach. */
 function rootFor(t: TestContext): string {
-  const root = mkdtempSync(join(tmpdir(), 'sunwise-access-'))
-  t.after(() => rmSync(root, { recursive: true, force: true }))
+  const root = temporaryDirectory(t)
   chmodSync(root, 0o755)
   return root
 }

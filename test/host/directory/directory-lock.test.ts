@@ -1,38 +1,18 @@
 import assert from 'node:assert/strict'
+import { SunwiseError } from '../../../src/base/errors.ts'
+import { acquireDirectoryLock, type DirectoryLock, holderOf, shortPathOf } from '../../../src/host/directory/directory-lock.ts'
+import { isPinned } from '../../../src/host/os/pinned-directory.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
+import { scale } from '../../tier.ts'
+import { within } from '../../wait.ts'
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import {
-  existsSync,
-  linkSync,
-  mkdirSync,
-  mkdtempSync,
-  readdirSync,
-  readlinkSync,
-  realpathSync,
-  rmSync,
-  writeFileSync,
-} from 'node:fs'
+import { existsSync, linkSync, mkdirSync, mkdtempSync, readdirSync, readlinkSync, realpathSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer, Server } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { type TestContext, test } from 'node:test'
-import { SunwiseError } from '../../../src/base/errors.ts'
-import {
-  acquireDirectoryLock,
-  type DirectoryLock,
-  holderOf,
-  shortPathOf,
-} from '../../../src/host/directory/directory-lock.ts'
-import { isPinned } from '../../../src/host/os/pinned-directory.ts'
-import { scale } from '../../tier.ts'
-import { within } from '../../wait.ts'
-
-function directoryFor(t: TestContext): string {
-  const directory = mkdtempSync(join(tmpdir(), 'sunwise-lock-'))
-  t.after(() => rmSync(directory, { recursive: true, force: true }))
-  return directory
-}
 
 /** A competing process; see directory-lock-peer.ts. */
 class Peer {
@@ -70,7 +50,7 @@ const isLocked = (pattern: RegExp) => (error: unknown) => {
 }
 
 test('acquireDirectoryLock() refuses a second lock in one process until the first is released', async (t) => {
-  const directory = directoryFor(t)
+  const directory = temporaryDirectory(t)
   const lock = await acquireDirectoryLock(directory)
   await assert.rejects(acquireDirectoryLock(directory), isLocked(new RegExp(`this process \\(${process.pid}\\)`)))
   assert.equal(await holderOf(directory), String(process.pid))
@@ -85,7 +65,7 @@ test('acquireDirectoryLock() refuses a second lock in one process until the firs
 })
 
 test('a lock is invalid once its file is gone, even if a new lock replaced it', async (t) => {
-  const directory = directoryFor(t)
+  const directory = temporaryDirectory(t)
   const first = await acquireDirectoryLock(directory)
   assert.equal(isPinned(first.directory), true)
   for (const name of readdirSync(directory)) rmSync(join(directory, name))
@@ -96,7 +76,7 @@ test('a lock is invalid once its file is gone, even if a new lock replaced it', 
 })
 
 test('acquireDirectoryLock() reports the process that holds the directory', async (t) => {
-  const directory = directoryFor(t)
+  const directory = temporaryDirectory(t)
   const peer = new Peer(t, directory)
   assert.equal(await peer.ask('take'), 'held')
   await assert.rejects(acquireDirectoryLock(directory), isLocked(new RegExp(`process ${peer.pid};`)))
@@ -106,7 +86,7 @@ test('acquireDirectoryLock() reports the process that holds the directory', asyn
 })
 
 test('acquireDirectoryLock() takes over from a process that was killed', async (t) => {
-  const directory = directoryFor(t)
+  const directory = temporaryDirectory(t)
   for (let round = 0; round < 2; round++) {
     const peer = new Peer(t, directory)
     assert.equal(await peer.ask('take'), 'held')
@@ -118,7 +98,7 @@ test('acquireDirectoryLock() takes over from a process that was killed', async (
 })
 
 test('acquireDirectoryLock() treats a suspended process as the holder', async (t) => {
-  const directory = directoryFor(t)
+  const directory = temporaryDirectory(t)
   const peer = new Peer(t, directory)
   assert.equal(await peer.ask('take'), 'held')
   peer.child.kill('SIGSTOP')
@@ -127,7 +107,7 @@ test('acquireDirectoryLock() treats a suspended process as the holder', async (t
 })
 
 test('acquireDirectoryLock(): exactly one of many concurrent calls in a process succeeds', async (t) => {
-  const directory = directoryFor(t)
+  const directory = temporaryDirectory(t)
   for (let round = 0; round < 20 * scale; round++) {
     const tries = await Promise.allSettled(Array.from({ length: 8 }, () => acquireDirectoryLock(directory)))
     const held: DirectoryLock[] = []
@@ -144,7 +124,7 @@ test('acquireDirectoryLock(): exactly one of many concurrent calls in a process 
 test('acquireDirectoryLock(): exactly one of many processes takes over from a dead holder', {
   timeout: 60_000,
 }, async (t) => {
-  const directory = directoryFor(t)
+  const directory = temporaryDirectory(t)
   const peers = Array.from({ length: 4 }, () => new Peer(t, directory))
   await Promise.all(peers.map((peer) => peer.ask('ready')))
   let holder: Peer | undefined
@@ -167,7 +147,7 @@ test('acquireDirectoryLock(): exactly one of many processes takes over from a de
 test('acquireDirectoryLock() withdraws if another process took the lock during its check', async (t) => {
   let withdrawn = 0
   for (let iterations = 0; iterations < 12; iterations++) {
-    const directory = directoryFor(t)
+    const directory = temporaryDirectory(t)
     // A plain file refuses connections like a dead socket does.
     writeFileSync(join(directory, 'lock.5'), '')
     const other = createServer((socket) => socket.end('4711')).listen(join(directory, 'other'))
@@ -197,7 +177,7 @@ test('acquireDirectoryLock() withdraws if another process took the lock during i
 })
 
 test('acquireDirectoryLock() removes old lock files and those of interrupted attempts', async (t) => {
-  const directory = directoryFor(t)
+  const directory = temporaryDirectory(t)
   writeFileSync(join(directory, 'lock.new.1.abandoned'), '')
   writeFileSync(join(directory, 'lockfile'), '')
   for (let round = 0; round < 5; round++) await (await acquireDirectoryLock(directory)).release()
@@ -205,7 +185,7 @@ test('acquireDirectoryLock() removes old lock files and those of interrupted att
 })
 
 test('acquireDirectoryLock() works with paths that are too long for a socket address', async (t) => {
-  const directory = join(directoryFor(t), 'x'.repeat(150), 'é'.repeat(50))
+  const directory = join(temporaryDirectory(t), 'x'.repeat(150), 'é'.repeat(50))
   mkdirSync(directory, { recursive: true })
   const lock = await acquireDirectoryLock(directory)
   assert.deepEqual(readdirSync(directory), ['lock.1'])
@@ -216,7 +196,7 @@ test('acquireDirectoryLock() works with paths that are too long for a socket add
 })
 
 test('shortPathOf() uses a link in the temporary directory if descriptors have no paths', async (t) => {
-  const directory = join(directoryFor(t), 'y'.repeat(150))
+  const directory = join(temporaryDirectory(t), 'y'.repeat(150))
   mkdirSync(directory)
   const path = shortPathOf(directory, '/there/is/no/such/directory')
   assert.equal(readlinkSync(path.directory), directory)
@@ -237,7 +217,7 @@ test('shortPathOf() uses a link in the temporary directory if descriptors have n
 })
 
 test('acquireDirectoryLock() fails with DIRECTORY_UNUSABLE if no socket can be created', async (t) => {
-  const directory = directoryFor(t)
+  const directory = temporaryDirectory(t)
   const file = join(directory, 'file')
   writeFileSync(file, '')
   for (const wrong of [join(directory, 'missing'), file, join(directory, 'm'.repeat(200))]) {
@@ -256,7 +236,7 @@ test('acquireDirectoryLock() suggests a remedy for a read-only file system', asy
   t.mock.method(Server.prototype, 'listen', function (this: Server) {
     setImmediate(() => this.emit('error', Object.assign(new Error('listen EROFS'), { code: 'EROFS' })))
   })
-  await assert.rejects(acquireDirectoryLock(directoryFor(t)), {
+  await assert.rejects(acquireDirectoryLock(temporaryDirectory(t)), {
     code: 'DIRECTORY_UNUSABLE',
     message: /read-only file system; mount it writable, or copy it elsewhere/,
   })
@@ -264,7 +244,7 @@ test('acquireDirectoryLock() suggests a remedy for a read-only file system', asy
 
 test('acquireDirectoryLock() reports an unknown holder if the listener answers with garbage', async (t) => {
   for (const answer of ['<script>', '']) {
-    const directory = directoryFor(t)
+    const directory = temporaryDirectory(t)
     const server = createServer((socket) => socket.end(answer)).listen(join(directory, 'lock.1'))
     t.after(() => server.close())
     await once(server, 'listening')
@@ -274,7 +254,7 @@ test('acquireDirectoryLock() reports an unknown holder if the listener answers w
 })
 
 test('a held lock does not keep the process alive', async (t) => {
-  const directory = directoryFor(t)
+  const directory = temporaryDirectory(t)
   const peer = new Peer(t, directory)
   assert.equal(await peer.ask('take'), 'held')
   peer.child.stdin!.end()

@@ -11,9 +11,9 @@ import { createBackup } from '../../../src/host/backup/backup-source.ts'
 import { checkDirectory } from '../../../src/host/backup/directory-check.ts'
 import { startServer } from '../../../src/host/server.ts'
 import { open } from '../../../src/index.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
-const root = mkdtempSync(join(tmpdir(), 'sunwise-missing-'))
-after(() => rmSync(root, { recursive: true, force: true }))
+const root = temporaryDirectory()
 
 const options = { shards: 1, memoryBytes: 96 * 2 ** 20 }
 const http = { host: '127.0.0.1', port: 0 }

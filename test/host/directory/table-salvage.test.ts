@@ -14,15 +14,15 @@ import { NodeRecord } from '../../../src/host/directory/node-record.ts'
 import { NodeHost } from '../../../src/host/node-host.ts'
 import { HostCatalog } from '../../../src/host/os/catalog.ts'
 import { open } from '../../../src/index.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
 const MiB = 1024 * 1024
-const root = mkdtempSync(join(tmpdir(), 'sunwise-salvage-'))
+const root = temporaryDirectory()
 const whole = join(root, 'whole')
 const keys = 16_000
 const options = { shards: 1, memoryBytes: 72 * MiB, durability: 'os' } as const
 const contentOf = (key: number): string => `${key}/${'x'.repeat(4000 + (key % 5) * 400)}`
 
-after(() => rmSync(root, { recursive: true, force: true }))
 
 before(async () => {
   await using store = await open({ ...options, dir: whole })

@@ -9,9 +9,9 @@ import { runCommandLine } from '../../../src/cli/program.ts'
 import { type LocalStore, type OpenOptions, open, SunwiseError } from '../../../src/index.ts'
 import { FakeTerminal } from '../../cli/fake-terminal.ts'
 import { until } from '../../wait.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
-const root = mkdtempSync(join(tmpdir(), 'sunwise-embedded-member-'))
-after(() => rmSync(root, { recursive: true, force: true }))
+const root = temporaryDirectory()
 
 const MiB = 1024 * 1024
 const openAt = (name: string, options: Partial<OpenOptions> = {}): Promise<LocalStore> =>

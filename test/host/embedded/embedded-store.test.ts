@@ -15,6 +15,7 @@ import type { FromNode } from '../../../src/host/embedded/embedded-messages.ts'
 import type { SunwiseError } from '../../../src/index.ts'
 import { ReadPace } from '../../../src/storage/tables/read-pace.ts'
 import { until } from '../../wait.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
 const run = promisify(execFile)
 const made: Worker[] = []
@@ -28,8 +29,7 @@ workerThreads.Worker = class extends OriginalWorker {
 syncBuiltinESMExports()
 const { open } = await import('../../../src/index.ts')
 
-const root = mkdtempSync(join(tmpdir(), 'sunwise-embedded-store-'))
-after(() => rmSync(root, { recursive: true, force: true }))
+const root = temporaryDirectory()
 
 let directories = 0
 const options = () => ({ dir: join(root, String(directories++)), shards: 1, memoryBytes: 96 * 1024 * 1024 })

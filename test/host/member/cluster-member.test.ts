@@ -23,10 +23,10 @@ import { askAt, pathOf, problemOf, type Reply } from '../../process/server-proce
 import { until } from '../../wait.ts'
 import { Authority, writeCertificates } from '../peer/certificates.ts'
 import { PeersDouble } from '../peers-double.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
 const MiB = 1024 * 1024
-const root = mkdtempSync(join(tmpdir(), 'sunwise-member-'))
-after(() => rmSync(root, { recursive: true, force: true }))
+const root = temporaryDirectory()
 
 /** Stops the servers that a test started, even if the test fails. */
 class Started implements AsyncDisposable {

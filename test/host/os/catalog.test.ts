@@ -25,15 +25,10 @@ import { HostCatalog } from '../../../src/host/os/catalog.ts'
 import { checkCatalogFile } from '../../../src/host/os/catalog-file.ts'
 import { catalogSuite } from '../../conformance/catalog-suite.ts'
 import { scale } from '../../tier.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
 const bytesOf = (text: string): Uint8Array => new TextEncoder().encode(text)
 const put = (key: string, value: string): CatalogEdit => ({ op: 'put', key, value: bytesOf(value) })
-
-function directoryFor(t: TestContext): string {
-  const directory = mkdtempSync(join(tmpdir(), 'sunwise-catalog-'))
-  t.after(() => rmSync(directory, { recursive: true, force: true }))
-  return directory
-}
 
 function commit(catalog: HostCatalog, edits: readonly CatalogEdit[]): Promise<SunwiseError | undefined> {
   return new Promise((resolve) => catalog.commit(edits, resolve))
@@ -47,7 +42,7 @@ const isCorrupt = (pattern: RegExp) => (error: unknown) => {
 }
 
 catalogSuite('HostCatalog', async (t) => {
-  const directory = directoryFor(t)
+  const directory = temporaryDirectory(t)
   const path = join(directory, 'catalog')
   const catalog = await HostCatalog.open(path)
   t.after(() => catalog.close())
@@ -66,7 +61,7 @@ catalogSuite('HostCatalog', async (t) => {
 
 /** Creates and closes a catalog with some rows. Its file has branch, overflow and free pages. */
 async function filledDirectory(t: TestContext): Promise<string> {
-  const path = join(directoryFor(t), 'catalog')
+  const path = join(temporaryDirectory(t), 'catalog')
   const catalog = await HostCatalog.open(path)
   for (let round = 0; round < 3; round++) {
     const rows = Array.from({ length: 100 }, (_, index) => put(`row/${index}`, `${round}`.repeat(40 + round)))
@@ -77,7 +72,7 @@ async function filledDirectory(t: TestContext): Promise<string> {
 }
 
 test('HostCatalog: the format on disk (golden)', async (t) => {
-  const path = join(directoryFor(t), 'catalog')
+  const path = join(temporaryDirectory(t), 'catalog')
   const catalog = await HostCatalog.open(path)
   await commit(catalog, [put('a', 'value')])
   await catalog.close()
@@ -111,7 +106,7 @@ test('HostCatalog.open() names both versions if the format differs', async (t) =
 })
 
 test('HostCatalog.open() refuses an LMDB file that is no catalog', async (t) => {
-  const path = join(directoryFor(t), 'catalog')
+  const path = join(temporaryDirectory(t), 'catalog')
   const database = open<Buffer, string>({
     path,
     encoding: 'binary',
@@ -269,7 +264,7 @@ test('checkCatalogFile(): LMDB can read every damaged file that passes the check
 })
 
 test('HostCatalog.open() restarts an interrupted creation and leaves no temporary files', async (t) => {
-  const directory = directoryFor(t)
+  const directory = temporaryDirectory(t)
   const path = join(directory, 'catalog')
   mkdirSync(`${path}.new`)
   writeFileSync(join(`${path}.new`, 'data.mdb'), 'half of a catalog')
@@ -281,11 +276,11 @@ test('HostCatalog.open() restarts an interrupted creation and leaves no temporar
 })
 
 test('HostCatalog.open() reports DISK_FAILED if it cannot create the directory', async (t) => {
-  await assert.rejects(HostCatalog.open(join(directoryFor(t), 'missing', 'catalog')), { code: 'DISK_FAILED' })
+  await assert.rejects(HostCatalog.open(join(temporaryDirectory(t), 'missing', 'catalog')), { code: 'DISK_FAILED' })
 })
 
 test('HostCatalog.close() waits for pending commits, and later calls fail', async (t) => {
-  const path = join(directoryFor(t), 'catalog')
+  const path = join(temporaryDirectory(t), 'catalog')
   const catalog = await HostCatalog.open(path)
   const under = commit(catalog, [put('a', '1')])
   const closing = catalog.close()
@@ -304,7 +299,7 @@ test('HostCatalog.close() waits for pending commits, and later calls fail', asyn
 })
 
 test('HostCatalog refuses commits beyond its queue limit without applying them', async (t) => {
-  const catalog = await HostCatalog.open(join(directoryFor(t), 'catalog'))
+  const catalog = await HostCatalog.open(join(temporaryDirectory(t), 'catalog'))
   const results = await Promise.all(
     Array.from({ length: Limits.catalogCommitsPendingMax + 10 }, (_, index) =>
       commit(catalog, [put(`row${index}`, 'x')]),
@@ -318,7 +313,7 @@ test('HostCatalog refuses commits beyond its queue limit without applying them',
 })
 
 test('HostCatalog preallocates space for a commit so that LMDB never hits a full disk', async (t) => {
-  const path = join(directoryFor(t), 'catalog')
+  const path = join(temporaryDirectory(t), 'catalog')
   const catalog = await HostCatalog.open(path)
   const file = join(path, 'data.mdb')
   for (let round = 0; round < 30; round++) {
@@ -341,7 +336,7 @@ test('HostCatalog preallocates space for a commit so that LMDB never hits a full
 test('HostCatalog: a killed process leaves an intact file with every acknowledged commit', {
   timeout: 300_000,
 }, async (t) => {
-  const path = join(directoryFor(t), 'catalog')
+  const path = join(temporaryDirectory(t), 'catalog')
   const random = new SeededRandom('catalog kills')
   const script = `
     const { HostCatalog } = await import(${JSON.stringify(join(import.meta.dirname, '../../../src/host/os/catalog.ts'))})
@@ -406,7 +401,7 @@ function runBehind(t: TestContext, command: readonly string[], script: string): 
 test('HostCatalog: a full disk fails commits with DISK_FULL, and they resume once there is space', {
   timeout: 300_000,
 }, (t) => {
-  const directory = directoryFor(t)
+  const directory = temporaryDirectory(t)
   const mount = ['unshare', '-rm', 'sh', '-c', `mount -t tmpfs -o size=8m none ${directory} && exec "$0" "$@"`]
   const lines = runBehind(
     t,
@@ -442,7 +437,7 @@ test('HostCatalog: a full disk fails commits with DISK_FULL, and they resume onc
 test('HostCatalog: after an LMDB error all commits fail, and a restart finds only whole commits', {
   timeout: 300_000,
 }, async (t) => {
-  const path = join(directoryFor(t), 'catalog')
+  const path = join(temporaryDirectory(t), 'catalog')
   await (await HostCatalog.open(path)).close()
   const fault = ['strace', '-qq', '-f', '-o', '/dev/null', '-e', 'inject=fdatasync:error=EIO:when=2+']
   const lines = runBehind(

@@ -5,11 +5,12 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { deviceBytesRead } from '../../../src/host/os/device-reads.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
 test('deviceBytesRead() counts device reads but not page cache hits', {
   skip: deviceBytesRead() === undefined && 'this system does not count',
-}, () => {
-  const directory = mkdtempSync(join(tmpdir(), 'sunwise-device-'))
+}, (t) => {
+  const directory = temporaryDirectory(t)
   const path = join(directory, 'file')
   const bytes = new Uint8Array(1024 * 1024)
   const descriptor = openSync(path, 'w+')
@@ -26,6 +27,5 @@ test('deviceBytesRead() counts device reads but not page cache hits', {
     assert.ok(after === before || after >= before + bytes.length / 2, `${after - before} bytes`)
   } finally {
     closeSync(descriptor)
-    rmSync(directory, { recursive: true, force: true })
   }
 })

@@ -8,14 +8,9 @@ import type { DiskFile } from '../../../src/env.ts'
 import { diskError, HostDisk } from '../../../src/host/os/disk.ts'
 import { SyncPace } from '../../../src/host/os/sync-pace.ts'
 import { diskSuite } from '../../conformance/disk-suite.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
 const isLinux = process.platform === 'linux'
-
-function directoryFor(t: TestContext): string {
-  const directory = mkdtempSync(join(tmpdir(), 'sunwise-disk-'))
-  t.after(() => rmSync(directory, { recursive: true, force: true }))
-  return directory
-}
 
 /** Opens special files of Linux on which an operation always fails. */
 function brokenFile(what: 'space' | 'write' | 'sync'): DiskFile | undefined {
@@ -26,7 +21,7 @@ function brokenFile(what: 'space' | 'write' | 'sync'): DiskFile | undefined {
 }
 
 diskSuite('HostDisk', (t) => {
-  const directory = directoryFor(t)
+  const directory = temporaryDirectory(t)
   return {
     disk: new HostDisk(directory),
     restart: () => new HostDisk(directory),
@@ -36,7 +31,7 @@ diskSuite('HostDisk', (t) => {
 })
 
 test('HostDisk creates files and directories that other users cannot access', (t) => {
-  const directory = directoryFor(t)
+  const directory = temporaryDirectory(t)
   const disk = new HostDisk(directory)
   disk.makeDirectoryNow('d')
   disk.createNow('d/a').close()
@@ -45,7 +40,7 @@ test('HostDisk creates files and directories that other users cannot access', (t
 })
 
 test('HostDisk counts operations, bytes, sync time and errors', async (t) => {
-  const disk = new HostDisk(directoryFor(t))
+  const disk = new HostDisk(temporaryDirectory(t))
   const file = disk.createNow('a')
   file.writeNow(new Uint8Array(100), 10, 60, 0)
   await new Promise((resolve) => file.write(new Uint8Array(30), 0, 30, 50, resolve))
@@ -60,7 +55,7 @@ test('HostDisk counts operations, bytes, sync time and errors', async (t) => {
 })
 
 test('HostDisk: a sync on the thread pool works like an inline one and allows writes meanwhile', async (t) => {
-  const directory = directoryFor(t)
+  const directory = temporaryDirectory(t)
   const disk = new HostDisk(directory)
   for (let sync = 0; sync < 2; sync++) disk.pace.add(50, true)
   assert.equal(disk.pace.isInline, false)
@@ -95,33 +90,29 @@ test('HostDisk: a failed sync on the thread pool is final and fails concurrent s
   file.close()
 })
 
-test('HostDisk.create() releases the disk space after an error', { skip: !isLinux }, async () => {
+test('HostDisk.create() releases the disk space after an error', { skip: !isLinux }, async (t) => {
   // /dev/full accepts no data. To show that the file is truncated again, another process runs with
   // a limit on the size of files.
   const { spawnSync } = await import('node:child_process')
-  const directory = mkdtempSync(join(tmpdir(), 'sunwise-disk-'))
-  try {
-    const script = `
-      process.on('SIGXFSZ', () => {})
-      const { HostDisk } = await import(${JSON.stringify(join(import.meta.dirname, '../../../src/host/os/disk.ts'))})
-      const disk = new HostDisk(${JSON.stringify(directory)})
-      const file = disk.createNow('a')
-      file.writeNow(new Uint8Array(1000).fill(1), 0, 1000, 0)
-      const bytes = 4 * 1024 * 1024
-      disk.create('a', bytes, (error) => {
-        console.log(error?.code, file.sizeNow())
-        try {
-          file.writeNow(new Uint8Array(bytes), 0, bytes, 0)
-        } catch (cause) {
-          console.log(cause.code, disk.counters.errors)
-        }
-      })`
-    const limited = ['-c', 'ulimit -f 2048 && exec "$0" "$@"', process.execPath, '--input-type=module', '-e', script]
-    const { stdout, stderr } = spawnSync('bash', limited, { encoding: 'utf8' })
-    assert.deepEqual(stdout.trim().split('\n'), ['DISK_FAILED 1000', 'DISK_FAILED 2'], stderr)
-  } finally {
-    rmSync(directory, { recursive: true, force: true })
-  }
+  const directory = temporaryDirectory(t)
+  const script = `
+    process.on('SIGXFSZ', () => {})
+    const { HostDisk } = await import(${JSON.stringify(join(import.meta.dirname, '../../../src/host/os/disk.ts'))})
+    const disk = new HostDisk(${JSON.stringify(directory)})
+    const file = disk.createNow('a')
+    file.writeNow(new Uint8Array(1000).fill(1), 0, 1000, 0)
+    const bytes = 4 * 1024 * 1024
+    disk.create('a', bytes, (error) => {
+      console.log(error?.code, file.sizeNow())
+      try {
+        file.writeNow(new Uint8Array(bytes), 0, bytes, 0)
+      } catch (cause) {
+        console.log(cause.code, disk.counters.errors)
+      }
+    })`
+  const limited = ['-c', 'ulimit -f 2048 && exec "$0" "$@"', process.execPath, '--input-type=module', '-e', script]
+  const { stdout, stderr } = spawnSync('bash', limited, { encoding: 'utf8' })
+  assert.deepEqual(stdout.trim().split('\n'), ['DISK_FAILED 1000', 'DISK_FAILED 2'], stderr)
 })
 
 test('diskError() names the operation and path, keeps the cause and marks temporary errors', () => {

@@ -8,13 +8,13 @@ import { createBackup } from '../../../src/host/backup/backup-source.ts'
 import { checkDirectory } from '../../../src/host/backup/directory-check.ts'
 import { makeDirectories } from '../../../src/host/os/make-directory.ts'
 import { open } from '../../../src/index.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
 const nobody = 65_534
 const skip = process.getuid?.() !== 0 && 'only root can create files in the name of another user'
 
 test("What root creates in another user's directories belongs to that user (slow)", { skip }, async (t) => {
-  const home = mkdtempSync(join(tmpdir(), 'sunwise-owner-'))
-  t.after(() => rmSync(home, { recursive: true, force: true }))
+  const home = temporaryDirectory(t)
   const [dir, backups] = [join(home, 'data'), join(home, 'backups')]
   mkdirSync(dir)
   for (const path of [home, dir]) chownSync(path, nobody, nobody)
@@ -42,8 +42,7 @@ test("What root creates in another user's directories belongs to that user (slow
 })
 
 test('A user cannot claim the directories that root creates in a shared place such as /tmp', { skip }, (t) => {
-  const shared = mkdtempSync(join(tmpdir(), 'sunwise-shared-'))
-  t.after(() => rmSync(shared, { recursive: true, force: true }))
+  const shared = temporaryDirectory(t)
   mkdirSync(join(shared, 'catalog'))
   chownSync(join(shared, 'catalog'), nobody, nobody)
   makeDirectories(join(shared, 'backups'), 0o700)

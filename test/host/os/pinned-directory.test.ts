@@ -23,9 +23,9 @@ import { HostDisk } from '../../../src/host/os/disk.ts'
 import { realPathOf } from '../../../src/host/os/pinned-directory.ts'
 import { type LocalStore, open } from '../../../src/index.ts'
 import { until } from '../../wait.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
-const root = realpathSync(mkdtempSync(join(tmpdir(), 'sunwise-pinned-')))
-after(() => rmSync(root, { recursive: true, force: true }))
+const root = temporaryDirectory()
 
 const options = { shards: 1, memoryBytes: 96 * 2 ** 20, durability: 'os' } as const
 const large = new Uint8Array(1_000_000).fill(7)

@@ -16,15 +16,10 @@ import { SimClock } from '../../sim/sim-clock.ts'
 import { until } from '../../wait.ts'
 import { Authority, writeCertificates } from './certificates.ts'
 import { clusterId, idOf, listening, openPeer, type PeerRig, textOf } from './peer-rig.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
 const cluster = new Authority('cluster')
 const stranger = new Authority('stranger')
-
-function directoryFor(t: TestContext): string {
-  const directory = mkdtempSync(join(tmpdir(), 'sunwise-certificates-'))
-  t.after(() => rmSync(directory, { recursive: true, force: true }))
-  return directory
-}
 
 async function open(t: TestContext, node: number, options: Partial<PeerTransportOptions>): Promise<PeerRig> {
   const rig = await openPeer({ nodeId: idOf(node), ...options })
@@ -76,7 +71,7 @@ test('A certificate with node ids is valid only for those nodes, one without ids
 })
 
 test('PeerTransport.listen() refuses unusable certificates and says why', async (t) => {
-  const directory = directoryFor(t)
+  const directory = temporaryDirectory(t)
   const good = writeCertificates(directory, cluster.issue([idOf(1)]), [cluster])
   const refused = async (certificates: CertificateFiles, why: RegExp): Promise<void> => {
     await assert.rejects(openPeer({ certificates }), (error: Error & { code?: string }) => {
@@ -100,7 +95,7 @@ test('PeerTransport.listen() refuses unusable certificates and says why', async 
 })
 
 test('PeerTransport: only nodes with a certificate of the cluster are heard, each under its id', async (t) => {
-  const directory = directoryFor(t)
+  const directory = temporaryDirectory(t)
   let made = 0
   const certify = (authority: Authority, ...rest: Parameters<Authority['issue']>): CertificateFiles =>
     writeCertificates(join(directory, String(made++)), authority.issue(...rest), [cluster, stranger])
@@ -131,7 +126,7 @@ test('PeerTransport: only nodes with a certificate of the cluster are heard, eac
 })
 
 test('PeerTransport: a node with the certificate of another node is refused in both directions', async (t) => {
-  const directory = directoryFor(t)
+  const directory = temporaryDirectory(t)
   const filesOf = (node: number) =>
     writeCertificates(join(directory, String(node)), cluster.issue([idOf(node)]), [cluster])
   const a = await open(t, 1, { certificates: filesOf(1) })
@@ -144,7 +139,7 @@ test('PeerTransport: a node with the certificate of another node is refused in b
 })
 
 test('PeerTransport reloads certificates without a restart and loses no messages (slow)', async (t) => {
-  const directory = directoryFor(t)
+  const directory = temporaryDirectory(t)
   const clock = new SimClock()
   const [first, second] = [new Authority('first'), new Authority('second')]
   const write = (node: number, by: Authority, authorities: Authority[]): CertificateFiles =>
@@ -207,7 +202,7 @@ test('PeerTransport reloads certificates without a restart and loses no messages
 })
 
 test('PeerTransport keeps its certificates if new ones are invalid, and warns before they expire', async (t) => {
-  const directory = directoryFor(t)
+  const directory = temporaryDirectory(t)
   const clock = new SimClock({ epochMs: Date.now() })
   const certificates = writeCertificates(directory, cluster.issue([], [], Date.now() + 3 * 86_400_000), [cluster])
   const a = await open(t, 1, { clock, certificates })
@@ -221,7 +216,7 @@ test('PeerTransport keeps its certificates if new ones are invalid, and warns be
 })
 
 test('PeerTransport: unauthenticated connections are limited and yield to members', async (t) => {
-  const directory = directoryFor(t)
+  const directory = temporaryDirectory(t)
   const filesOf = (node: number) => writeCertificates(join(directory, String(node)), cluster.issue(), [cluster])
   const a = await open(t, 1, { certificates: filesOf(1) })
   const sockets = Array.from({ length: Limits.peerStrangersMax + 1 }, () => connect(a.transport.port, '127.0.0.1'))

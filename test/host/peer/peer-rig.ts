@@ -13,6 +13,7 @@ import { encodeHello, type Hello } from '../../../src/host/peer/handshake.ts'
 import { PeerTransport, type PeerTransportOptions } from '../../../src/host/peer/peer-transport.ts'
 import { within } from '../../wait.ts'
 import { Authority, writeCertificates } from './certificates.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
 export type Come = { readonly from: string; readonly nodeId: string; readonly bytes: Uint8Array }
 
@@ -59,8 +60,7 @@ export async function pair(
   return [a, b]
 }
 
-const directory = mkdtempSync(join(tmpdir(), 'sunwise-peers-'))
-after(() => rmSync(directory, { recursive: true, force: true }))
+const directory = temporaryDirectory()
 const authority = new Authority('cluster')
 
 /** Kinds of connections between nodes, each with the transport options of a node. */

@@ -12,10 +12,10 @@ import type { CompactionInput, CompactionOutput } from '../../../src/storage/tab
 import { tableIdText } from '../../../src/storage/tables/sstable.ts'
 import { TableWriter } from '../../../src/storage/tables/sstable-writer.ts'
 import { actors, recordOf, valueSet } from '../../storage/tables/table-rig.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
-const directory = mkdtempSync(join(tmpdir(), 'sunwise-jobs-'))
+const directory = temporaryDirectory()
 mkdirSync(join(directory, 'tables'))
-after(() => rmSync(directory, { recursive: true, force: true }))
 
 /** Writes a table of `records` values of 1 KiB; returns its path. */
 function makeTable(low: number, records: number): string {

@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
 import { workerOptions } from '../../../src/host/threads/worker-options.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
 test('workerOptions() drops preloads and inspectors, and keeps what loading and profiling need', () => {
   const execArgv = '-r a.cjs --inspect-brk --import=b.mjs --cpu-prof --cpu-prof-dir out --loader c -e 1'.split(' ')
@@ -21,8 +22,7 @@ test('workerOptions() drops preloads and inspectors, and keeps what loading and 
 })
 
 test("The application's preloads run in no thread of a store (slow)", async (t) => {
-  const cwd = mkdtempSync(join(tmpdir(), 'sunwise-preload-'))
-  t.after(() => rmSync(cwd, { recursive: true, force: true }))
+  const cwd = temporaryDirectory(t)
   for (const name of ['a', 'b', 'c', 'd']) {
     writeFileSync(join(cwd, `${name}.cjs`), `require('node:fs').writeSync(1, '${name}')`)
   }

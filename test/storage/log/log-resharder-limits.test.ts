@@ -5,24 +5,21 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { open } from '../../../src/index.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
 const MiB = 1024 * 1024
 
-test('A store refuses to start if a value is too large for the new segments, and keeps it', async () => {
-  const dir = await mkdtemp(join(tmpdir(), 'sunwise-dealer-'))
+test('A store refuses to start if a value is too large for the new segments, and keeps it', async (t) => {
+  const dir = temporaryDirectory(t)
   const large = { dir, shards: 1, durability: 'os', valueBytesMax: 16 * MiB, memoryBytes: 1100 * MiB } as const
-  try {
-    {
-      await using store = await open(large)
-      await store.put('large', new Uint8Array(16 * MiB).fill(7))
-    }
-    await assert.rejects(open({ ...large, valueBytesMax: 1 * MiB, memoryBytes: 200 * MiB }), {
-      code: 'BAD_CONFIG',
-      message: /--value-max/,
-    })
+  {
     await using store = await open(large)
-    assert.equal(store.getSync('large')?.length, 16 * MiB)
-  } finally {
-    await rm(dir, { recursive: true, force: true })
+    await store.put('large', new Uint8Array(16 * MiB).fill(7))
   }
+  await assert.rejects(open({ ...large, valueBytesMax: 1 * MiB, memoryBytes: 200 * MiB }), {
+    code: 'BAD_CONFIG',
+    message: /--value-max/,
+  })
+  await using store = await open(large)
+  assert.equal(store.getSync('large')?.length, 16 * MiB)
 })

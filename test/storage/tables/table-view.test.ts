@@ -27,9 +27,9 @@ import {
 import { scale } from '../../tier.ts'
 import { keysOfTable, partitionOfTables, type ReaderReport, type ReaderSeed } from './table-reader-thread.ts'
 import { actors, recordOf, valueSet } from './table-rig.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
-const directory = mkdtempSync(join(tmpdir(), 'sunwise-view-'))
-after(() => rmSync(directory, { recursive: true, force: true }))
+const directory = temporaryDirectory()
 const disk = new HostDisk(directory)
 const tableCount = 6
 
