@@ -13,7 +13,7 @@ import { createHook } from 'node:async_hooks'
 import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { getHeapStatistics } from 'node:v8'
 import { BroadcastChannel, isMainThread, threadName } from 'node:worker_threads'
-import { preloadInAllThreads } from '../test/all-threads.ts'
+import { preloadInAllThreads } from '../test/support/all-threads.ts'
 
 export const probeChannel = 'sunwise-bench-probe'
 

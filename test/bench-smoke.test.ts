@@ -30,7 +30,7 @@ import { profileTable, threadTimes } from '../native-free-bench/profile.ts'
 import { ReplyCounter } from '../native-free-bench/reply-counter.ts'
 import { pasted, type Report } from '../native-free-bench/report.ts'
 import { rows } from '../native-free-bench/rows.ts'
-import { fc } from './property.ts'
+import { fc } from './support/property.ts'
 import { scale } from './tier.ts'
 
 const run = promisify(execFile)

@@ -15,6 +15,7 @@ import { CONFIG_VARIABLE, resolveSettings, type SettingName, SettingTable } from
 import { isLoopback } from '../src/server/http/address.ts'
 import { routes } from '../src/server/http/route-table.ts'
 import { isMapping, readPlainYaml, type Yaml, type YamlMapping } from './plain-yaml.ts'
+import { listen } from './support/listen.ts'
 
 const root = join(import.meta.dirname, '..')
 const textOf = (...path: string[]): string => readFileSync(join(root, ...path), 'utf8')
@@ -190,13 +191,11 @@ test('Deploy: the health check of the image exits with 0 only if the node is rea
   assert.deepEqual(command.slice(0, 2), ['node', '-e'])
   let status = 200
   const server = createServer((_, answer) => answer.writeHead(status).end())
-  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+  const port = await listen(server)
   context.after(() => server.close())
-  const address = server.address()
-  assert.ok(typeof address === 'object' && address !== null)
   const ended = (): Promise<number> =>
     new Promise((resolve) => {
-      const script = command[2]!.replace(`:${httpPort}`, `:${address.port}`)
+      const script = command[2]!.replace(`:${httpPort}`, `:${port}`)
       const child = execFile(process.execPath, ['-e', script], { timeout: 60_000 })
       child.on('exit', (code) => resolve(code ?? -1))
     })

@@ -7,16 +7,15 @@
  * Not covered: expired values and crashes (see test/storage/shard-model.test.ts), and siblings.
  */
 import assert from 'node:assert/strict'
-import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { open as openLmdb } from 'lmdb'
 import { SeededRandom } from '../src/base/seeded-random.ts'
 import { partitionOfSlot, slotOfKey } from '../src/cluster/slots.ts'
 import { type BatchOperation, type LocalBucket, type LocalStore, open } from '../src/index.ts'
-import { scale, seed } from './tier.ts'
 import { temporaryDirectory } from './support/temporary-directory.ts'
+import { scale, seed } from './tier.ts'
 
 const MiB = 1024 * 1024
 const bucketNames = ['default', 'left', 'right'] as const

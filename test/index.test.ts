@@ -4,12 +4,10 @@
  */
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
-import { mkdtempSync, readdirSync, rmSync, statSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { runInNewContext } from 'node:vm'
-import type { ErrorCode } from '../src/base/errors.ts'
 import { bytesOfKey } from '../src/base/given-bytes.ts'
 import { partitionOfKey } from '../src/cluster/slots.ts'
 import {
@@ -20,12 +18,13 @@ import {
   type LocalStore,
   type OpenOptions,
   open,
-  SunwiseError,
 } from '../src/index.ts'
-import { fc } from './property.ts'
-import { scale } from './tier.ts'
-import { until, within } from './wait.ts'
+import { bytesOf, textOf } from './support/bytes.ts'
+import { hasCode, rejectsWith } from './support/errors.ts'
+import { fc } from './support/property.ts'
 import { temporaryDirectory } from './support/temporary-directory.ts'
+import { until, within } from './support/wait.ts'
+import { scale } from './tier.ts'
 
 const MiB = 1024 * 1024
 
@@ -45,31 +44,7 @@ after(async () => {
   await store.close()
 })
 
-const bytes = (text: string): Uint8Array => new TextEncoder().encode(text)
-const text = (value: Uint8Array | undefined): string | undefined =>
-  value === undefined ? undefined : new TextDecoder().decode(value)
 const textsOf = (entry: Entry | undefined): string[] => (entry?.values ?? []).map((value) => value.text()).sort()
-
-/** Returns the error of a rejected promise, which must be a coded one. */
-async function rejection(promise: Promise<unknown>): Promise<SunwiseError> {
-  try {
-    await promise
-  } catch (error) {
-    assert.ok(error instanceof SunwiseError, `Not a coded error: ${String(error)}`)
-    return error
-  }
-  assert.fail('The promise was fulfilled')
-}
-
-async function rejectsWith(code: ErrorCode, promise: Promise<unknown>): Promise<SunwiseError> {
-  const error = await rejection(promise)
-  assert.equal(error.code, code, error.message)
-  return error
-}
-
-function throwsWith(code: ErrorCode, call: () => unknown): void {
-  assert.throws(call, (error) => error instanceof SunwiseError && error.code === code)
-}
 
 async function keysOf(bucket: LocalBucket, prefix?: Key): Promise<string[]> {
   const keys: string[] = []
@@ -80,10 +55,10 @@ async function keysOf(bucket: LocalBucket, prefix?: Key): Promise<string[]> {
 // Values.
 
 test('Store.get() returns the bytes, content type and receipt of a put', async () => {
-  const written = await store.put('plain', bytes('value'), { contentType: 'text/x-test' })
+  const written = await store.put('plain', bytesOf('value'), { contentType: 'text/x-test' })
   const entry = await store.get('plain')
   assert.ok(entry)
-  assert.equal(text(entry.value), 'value')
+  assert.equal(textOf(entry.value), 'value')
   assert.equal(entry.contentType, 'text/x-test')
   assert.equal(entry.etag, written.etag)
   assert.deepEqual(entry.context, written.context)
@@ -101,27 +76,27 @@ test('Store.get() returns the bytes, content type and receipt of a put', async (
 test('Store.get(), getSync() and getInto() report an absent key', async () => {
   assert.equal(await store.get('absent'), undefined)
   assert.equal(store.getSync('absent'), undefined)
-  assert.equal(store.getInto(bytes('absent'), new Uint8Array(8)), -1)
+  assert.equal(store.getInto(bytesOf('absent'), new Uint8Array(8)), -1)
 })
 
 test('Store.put() overwrites, also with shorter, longer and empty values', async () => {
   for (const value of ['a', 'longer than before', '', 'b']) {
     await store.put('overwritten', value)
-    assert.equal(text((await store.get('overwritten'))!.value), value)
-    assert.equal(text(store.getSync('overwritten')), value)
+    assert.equal(textOf((await store.get('overwritten'))!.value), value)
+    assert.equal(textOf(store.getSync('overwritten')), value)
   }
 })
 
 test('Store.getSync() sees a write as soon as its promise is fulfilled', async () => {
   for (let index = 0; index < 200; index++) {
     await store.put('fresh', String(index), { durability: 'os' })
-    assert.equal(text(store.getSync('fresh')), String(index))
+    assert.equal(textOf(store.getSync('fresh')), String(index))
   }
 })
 
 test('Store.getInto() writes at the start of the given view, aligned or not', async () => {
   await store.put('k', 'abcdefg')
-  const key = bytes('k')
+  const key = bytesOf('k')
   const whole = new Uint8Array(64)
   for (const [start, length] of [
     [0, 8],
@@ -151,32 +126,32 @@ test('A read receipt reports durable only while no write skipped the sync', asyn
 test('Store.getInto() copies the value or returns the size needed', async () => {
   await store.put('copied', 'twelve bytes')
   const into = new Uint8Array(12)
-  assert.equal(store.getInto(bytes('copied'), into), 12)
+  assert.equal(store.getInto(bytesOf('copied'), into), 12)
   assert.equal(store.getInto('copied', into), 12, 'A key may be text')
-  assert.equal(text(into), 'twelve bytes')
+  assert.equal(textOf(into), 'twelve bytes')
   const small = new Uint8Array(11).fill(7)
-  assert.equal(store.getInto(bytes('copied'), small), -2 - 12)
-  assert.equal(store.getInto(bytes('copied'), new Uint8Array(0)), -2 - 12)
+  assert.equal(store.getInto(bytesOf('copied'), small), -2 - 12)
+  assert.equal(store.getInto(bytesOf('copied'), new Uint8Array(0)), -2 - 12)
 })
 
 test('A string key is the same key as its UTF-8 bytes', async () => {
   for (const key of ['ascii', 'grüße', '日本語', '🌞'.repeat(40), 'x'.repeat(100)]) {
     await store.put(key, key)
-    assert.equal(text((await store.get(bytes(key)))!.value), key)
-    assert.equal(text(store.getSync(bytes(key))), key)
-    await store.put(bytes(key), 'by bytes')
-    assert.equal(text(store.getSync(key)), 'by bytes')
+    assert.equal(textOf((await store.get(bytesOf(key)))!.value), key)
+    assert.equal(textOf(store.getSync(bytesOf(key))), key)
+    await store.put(bytesOf(key), 'by bytes')
+    assert.equal(textOf(store.getSync(key)), 'by bytes')
   }
 })
 
 test('A string with a lone surrogate is not a valid key', async () => {
   const half = 'x\ud800'
-  await rejectsWith('BAD_KEY', store.put(half, 'value'))
-  await rejectsWith('BAD_KEY', store.get(half))
-  await rejectsWith('BAD_KEY', store.delete(half))
-  await rejectsWith('BAD_KEY', store.batch([{ op: 'get', key: half }]))
-  throwsWith('BAD_KEY', () => store.getSync(half))
-  throwsWith('BAD_KEY', () => store.getInto(half, new Uint8Array(9)))
+  await rejectsWith(store.put(half, 'value'), 'BAD_KEY')
+  await rejectsWith(store.get(half), 'BAD_KEY')
+  await rejectsWith(store.delete(half), 'BAD_KEY')
+  await rejectsWith(store.batch([{ op: 'get', key: half }]), 'BAD_KEY')
+  assert.throws(() => store.getSync(half), hasCode('BAD_KEY'))
+  assert.throws(() => store.getInto(half, new Uint8Array(9)), hasCode('BAD_KEY'))
 })
 
 test('Any view or buffer works as key and value in every call', async () => {
@@ -201,9 +176,9 @@ test('Any view or buffer works as key and value in every call', async () => {
     await store.put(`as ${name}`, form)
     assert.deepEqual(store.getSync(`as ${name}`), wanted, name)
     await store.put(form, name)
-    assert.equal(text(store.getSync(wanted)), name)
-    assert.equal(text(store.getSync(form)), name)
-    assert.equal(text((await store.get(form))?.value), name)
+    assert.equal(textOf(store.getSync(wanted)), name)
+    assert.equal(textOf(store.getSync(form)), name)
+    assert.equal(textOf((await store.get(form))?.value), name)
     const [put, got] = await store.batch([
       { op: 'put', key: form, value: form },
       { op: 'get', key: form },
@@ -236,32 +211,32 @@ test('A key that is neither text nor bytes is refused in every call, and nothing
       store.delete(bad),
       store.batch([{ op: 'get', key: bad }]),
     ]) {
-      await rejectsWith('BAD_KEY', call)
+      await rejectsWith(call, 'BAD_KEY')
     }
-    throwsWith('BAD_KEY', () => store.getSync(bad))
-    throwsWith('BAD_REQUEST', () => store.getInto('untouched', bad))
+    assert.throws(() => store.getSync(bad), hasCode('BAD_KEY'))
+    assert.throws(() => store.getInto('untouched', bad), hasCode('BAD_REQUEST'))
   }
   for (const value of ['half \ud800', `${'long '.repeat(30)}\udc00`, gone, gone.buffer, undefined]) {
-    await rejectsWith('BAD_REQUEST', store.put('untouched', value as Uint8Array))
+    await rejectsWith(store.put('untouched', value as Uint8Array), 'BAD_REQUEST')
   }
   await store.put('untouched', 'value')
   for (const op of ['PUT', 'del', undefined]) {
-    await rejectsWith('BAD_REQUEST', store.batch([{ op, key: 'untouched' } as never]))
+    await rejectsWith(store.batch([{ op, key: 'untouched' } as never]), 'BAD_REQUEST')
   }
-  assert.equal(text(store.getSync('untouched')), 'value')
+  assert.equal(textOf(store.getSync('untouched')), 'value')
 })
 
 test('Durations may be fractional but must be numbers', async () => {
   const [timeoutMs, ttlMs] = [1.1 * 3000, 3_600_000 / 7]
   const { expiresAtMs } = await store.put('computed', 'value', { timeoutMs, ttlMs })
   assert.ok(Number.isInteger(expiresAtMs))
-  assert.equal(text((await store.get('computed', { timeoutMs }))?.value), 'value')
+  assert.equal(textOf((await store.get('computed', { timeoutMs }))?.value), 'value')
   assert.equal((await store.putBucket('computed', { ttlMs })).ttlMs, Math.round(ttlMs))
-  await rejectsWith('BAD_TIMEOUT', store.get('computed', { timeoutMs: '5000' as never }))
-  await rejectsWith('BAD_TTL', store.put('computed', 'other', { ttlMs: '5000' as never }))
+  await rejectsWith(store.get('computed', { timeoutMs: '5000' as never }), 'BAD_TIMEOUT')
+  await rejectsWith(store.put('computed', 'other', { ttlMs: '5000' as never }), 'BAD_TTL')
   const signal = new AbortController() as unknown as AbortSignal
-  await rejectsWith('BAD_REQUEST', store.put('computed', 'other', { signal }))
-  assert.equal(text(store.getSync('computed')), 'value')
+  await rejectsWith(store.put('computed', 'other', { signal }), 'BAD_REQUEST')
+  assert.equal(textOf(store.getSync('computed')), 'value')
 })
 
 test('Keys and values may contain any byte', async () => {
@@ -273,17 +248,17 @@ test('Keys and values may contain any byte', async () => {
 })
 
 test('Changing the buffers passed to put() or returned by get() does not change the store', async () => {
-  const key = bytes('mine')
-  const value = bytes('original')
+  const key = bytesOf('mine')
+  const value = bytesOf('original')
   const written = store.put(key, value)
   key.fill(0)
   value.fill(0)
   await written
   const entry = (await store.get('mine'))!
-  assert.equal(text(entry.value), 'original')
+  assert.equal(textOf(entry.value), 'original')
   entry.value.fill(1)
   store.getSync('mine')!.fill(2)
-  assert.equal(text(store.getSync('mine')), 'original')
+  assert.equal(textOf(store.getSync('mine')), 'original')
 })
 
 // Deletes.
@@ -299,7 +274,7 @@ test('Store.delete() removes a key and succeeds for an absent one', async () => 
   const never = await store.delete('never there')
   assert.equal(never.etag, undefined)
   await store.put('deleted', 'again')
-  assert.equal(text(store.getSync('deleted')), 'again')
+  assert.equal(textOf(store.getSync('deleted')), 'again')
 })
 
 // Versions.
@@ -312,7 +287,7 @@ test('Writes with the same context become siblings, and a write that saw both re
   assert.equal(second.siblings, 2)
   const both = (await store.get('cart'))!
   assert.deepEqual(textsOf(both), ['left', 'right'])
-  assert.equal(text(both.value), both.values[0]!.text())
+  assert.equal(textOf(both.value), both.values[0]!.text())
   assert.deepEqual(store.getSync('cart'), both.value)
   const merged = await store.put('cart', 'merged', { context: both.context })
   assert.equal(merged.siblings, 1)
@@ -324,7 +299,7 @@ test('A writer that reuses its returned context replaces its own value and no un
   await store.put('answers', 'Ada', { context })
   let bob = await store.put('answers', 'Bob 1', { context })
   for (const value of ['Bob 2', 'Bob 3']) {
-    await rejectsWith('PRECONDITION_FAILED', store.put('answers', 'over all', { ifMatch: bob.etag! }))
+    await rejectsWith(store.put('answers', 'over all', { ifMatch: bob.etag! }), 'PRECONDITION_FAILED')
     bob = await store.put('answers', value, { context: bob.context })
     assert.equal(bob.siblings, 2)
     assert.deepEqual(textsOf(await store.get('answers')), ['Ada', value])
@@ -365,18 +340,18 @@ test('The caller may reuse a key buffer as soon as a call has returned', async (
 test('A context of another key or bucket, or a corrupted one, is BAD_CONTEXT', async () => {
   const { context } = await store.put('contexts', 'value')
   await store.putBucket('contexts')
-  await rejectsWith('BAD_CONTEXT', store.put('contexts of another', 'value', { context }))
-  await rejectsWith('BAD_CONTEXT', store.bucket('contexts').put('contexts', 'value', { context }))
+  await rejectsWith(store.put('contexts of another', 'value', { context }), 'BAD_CONTEXT')
+  await rejectsWith(store.bucket('contexts').put('contexts', 'value', { context }), 'BAD_CONTEXT')
   const whole = Buffer.from(context!, 'base64url')
   for (let index = 0; index < whole.length; index++) {
     const forged = Buffer.from(whole)
     forged[index]! ^= 1
     const forgedText = forged.toString('base64url')
-    const error = await rejectsWith('BAD_CONTEXT', store.put('contexts', 'forged', { context: forgedText }))
+    const error = await rejectsWith(store.put('contexts', 'forged', { context: forgedText }), 'BAD_CONTEXT')
     assert.equal(error.outcome, 'none')
   }
-  await rejectsWith('BAD_CONTEXT', store.delete('contexts', { context: '' }))
-  assert.equal(text(store.getSync('contexts')), 'value')
+  await rejectsWith(store.delete('contexts', { context: '' }), 'BAD_CONTEXT')
+  assert.equal(textOf(store.getSync('contexts')), 'value')
 })
 
 test('The 101st sibling is refused, and a write with the context of all siblings resolves them', async () => {
@@ -384,7 +359,7 @@ test('The 101st sibling is refused, and a write with the context of all siblings
   for (let index = 0; index < 100; index++) {
     assert.equal((await store.put('crowd', `v${index}`, { context })).siblings, index + 1)
   }
-  const error = await rejectsWith('TOO_MANY_SIBLINGS', store.put('crowd', 'one more', { context }))
+  const error = await rejectsWith(store.put('crowd', 'one more', { context }), 'TOO_MANY_SIBLINGS')
   assert.equal(error.outcome, 'none')
   const entry = (await store.get('crowd'))!
   assert.equal(entry.values.length, 100)
@@ -396,21 +371,21 @@ test('The 101st sibling is refused, and a write with the context of all siblings
 
 test('ifNoneMatch "*" writes an absent or deleted key only', async () => {
   await store.put('created once', 'first', { ifNoneMatch: '*' })
-  const error = await rejectsWith('PRECONDITION_FAILED', store.put('created once', 'second', { ifNoneMatch: '*' }))
+  const error = await rejectsWith(store.put('created once', 'second', { ifNoneMatch: '*' }), 'PRECONDITION_FAILED')
   assert.equal(error.outcome, 'none')
-  assert.equal(text(store.getSync('created once')), 'first')
+  assert.equal(textOf(store.getSync('created once')), 'first')
   await store.delete('created once')
   await store.put('created once', 'third', { ifNoneMatch: '*' })
-  assert.equal(text(store.getSync('created once')), 'third')
+  assert.equal(textOf(store.getSync('created once')), 'third')
 })
 
 test('ifMatch writes and deletes exactly the version that was seen', async () => {
-  await rejectsWith('PRECONDITION_FAILED', store.put('matched', 'value', { ifMatch: '*' }))
+  await rejectsWith(store.put('matched', 'value', { ifMatch: '*' }), 'PRECONDITION_FAILED')
   const { etag } = await store.put('matched', 'first')
   await store.put('matched', 'second', { ifMatch: etag! })
-  await rejectsWith('PRECONDITION_FAILED', store.put('matched', 'third', { ifMatch: etag! }))
-  await rejectsWith('PRECONDITION_FAILED', store.delete('matched', { ifMatch: etag! }))
-  await rejectsWith('PRECONDITION_FAILED', store.put('matched', 'third', { ifMatch: 'no etag of ours' }))
+  await rejectsWith(store.put('matched', 'third', { ifMatch: etag! }), 'PRECONDITION_FAILED')
+  await rejectsWith(store.delete('matched', { ifMatch: etag! }), 'PRECONDITION_FAILED')
+  await rejectsWith(store.put('matched', 'third', { ifMatch: 'no etag of ours' }), 'PRECONDITION_FAILED')
   await store.put('matched', 'third', { ifMatch: '*' })
   await store.delete('matched', { ifMatch: (await store.get('matched'))!.etag })
   assert.equal(await store.get('matched'), undefined)
@@ -422,7 +397,7 @@ test('Of many concurrent conditional writes exactly one succeeds', async () => {
   )
   const winners = outcomes.flatMap((outcome, index) => (outcome.status === 'fulfilled' ? [index] : []))
   assert.equal(winners.length, 1)
-  assert.equal(text(store.getSync('raced')), String(winners[0]))
+  assert.equal(textOf(store.getSync('raced')), String(winners[0]))
 })
 
 // Time.
@@ -434,7 +409,7 @@ test('A value with a TTL reports its expiry and then disappears from every read'
   assert.equal((await store.get('short-lived'))?.expiresAtMs ?? written.expiresAtMs, written.expiresAtMs)
   await until('the value expires', () => Date.now() >= written.expiresAtMs!)
   assert.equal(store.getSync('short-lived'), undefined)
-  assert.equal(store.getInto(bytes('short-lived'), new Uint8Array(9)), -1)
+  assert.equal(store.getInto(bytesOf('short-lived'), new Uint8Array(9)), -1)
   assert.equal(await store.get('short-lived'), undefined)
   assert.deepEqual(await keysOf(store, 'short-lived'), [])
   await store.put('short-lived', 'anew', { ifNoneMatch: '*' })
@@ -451,18 +426,18 @@ test('A bucket TTL applies to writes without their own TTL', async () => {
 
 test('An invalid TTL is BAD_TTL and writes nothing', async () => {
   for (const ttlMs of [0, -1, Number.NaN, 100 * 365 * 86_400_000 + 1]) {
-    await rejectsWith('BAD_TTL', store.put('bad ttl', 'value', { ttlMs }))
+    await rejectsWith(store.put('bad ttl', 'value', { ttlMs }), 'BAD_TTL')
   }
   assert.equal(store.getSync('bad ttl'), undefined)
 })
 
 test('An invalid timeout is BAD_TIMEOUT in every call', async () => {
   for (const timeoutMs of [0, -1, Number.NaN, 600_001]) {
-    await rejectsWith('BAD_TIMEOUT', store.get('key', { timeoutMs }))
-    await rejectsWith('BAD_TIMEOUT', store.put('key', 'value', { timeoutMs }))
-    await rejectsWith('BAD_TIMEOUT', store.delete('key', { timeoutMs }))
-    await rejectsWith('BAD_TIMEOUT', store.batch([{ op: 'put', key: 'key', value: 'value' }], { timeoutMs }))
-    await rejectsWith('BAD_TIMEOUT', store.list({ timeoutMs }).next())
+    await rejectsWith(store.get('key', { timeoutMs }), 'BAD_TIMEOUT')
+    await rejectsWith(store.put('key', 'value', { timeoutMs }), 'BAD_TIMEOUT')
+    await rejectsWith(store.delete('key', { timeoutMs }), 'BAD_TIMEOUT')
+    await rejectsWith(store.batch([{ op: 'put', key: 'key', value: 'value' }], { timeoutMs }), 'BAD_TIMEOUT')
+    await rejectsWith(store.list({ timeoutMs }).next(), 'BAD_TIMEOUT')
   }
 })
 
@@ -471,25 +446,25 @@ test('A timeout during an event-loop stall does not hide an answer that came in 
   const writing = store.put('stalled', 'during', { timeoutMs: 100 })
   setImmediate(() => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 300))
   assert.equal((await writing).siblings, 1)
-  assert.equal(text(store.getSync('stalled')), 'during')
+  assert.equal(textOf(store.getSync('stalled')), 'during')
 })
 
 test('Aborting a signal ends a call at once and reports the known outcome', async () => {
-  const early = await rejectsWith('ABORTED', store.put('aborted', 'value', { signal: AbortSignal.abort() }))
+  const early = await rejectsWith(store.put('aborted', 'value', { signal: AbortSignal.abort() }), 'ABORTED')
   assert.equal(early.outcome, 'none')
   assert.equal(await store.get('aborted'), undefined)
   const controller = new AbortController()
-  const late = rejectsWith('ABORTED', store.put('aborted', 'value', { signal: controller.signal }))
+  const late = rejectsWith(store.put('aborted', 'value', { signal: controller.signal }), 'ABORTED')
   controller.abort(new Error('enough'))
   const error = await late
   assert.equal(error.outcome, 'unknown')
   assert.match(String(error.cause), /enough/)
-  await rejectsWith('ABORTED', store.list({ signal: AbortSignal.abort() }).next())
-  await rejectsWith('ABORTED', store.batch([{ op: 'get', key: 'aborted' }], { signal: AbortSignal.abort() }))
+  await rejectsWith(store.list({ signal: AbortSignal.abort() }).next(), 'ABORTED')
+  await rejectsWith(store.batch([{ op: 'get', key: 'aborted' }], { signal: AbortSignal.abort() }), 'ABORTED')
   const unused = new AbortController()
   await store.put('aborted', 'later', { signal: unused.signal })
   unused.abort()
-  assert.equal(text(store.getSync('aborted')), 'later')
+  assert.equal(textOf(store.getSync('aborted')), 'later')
 })
 
 // Limits.
@@ -497,19 +472,19 @@ test('Aborting a signal ends a call at once and reports the known outcome', asyn
 test('Keys have 1 to 2,048 bytes', async () => {
   const longest = 'k'.repeat(2048)
   await store.put(longest, 'value')
-  assert.equal(text(store.getSync(longest)), 'value')
-  assert.equal(text(store.getSync(bytes(longest))), 'value')
-  assert.equal(text((await store.get(longest))!.value), 'value')
+  assert.equal(textOf(store.getSync(longest)), 'value')
+  assert.equal(textOf(store.getSync(bytesOf(longest))), 'value')
+  assert.equal(textOf((await store.get(longest))!.value), 'value')
   // 683 characters of three bytes each: short as a string, too long as a key.
   for (const key of ['', 'k'.repeat(2049), '語'.repeat(683), new Uint8Array(0), new Uint8Array(2049)]) {
-    const error = await rejectsWith('BAD_KEY', store.put(key, 'value'))
+    const error = await rejectsWith(store.put(key, 'value'), 'BAD_KEY')
     assert.equal(error.outcome, 'none')
-    await rejectsWith('BAD_KEY', store.get(key))
-    await rejectsWith('BAD_KEY', store.delete(key))
-    throwsWith('BAD_KEY', () => store.getSync(key))
+    await rejectsWith(store.get(key), 'BAD_KEY')
+    await rejectsWith(store.delete(key), 'BAD_KEY')
+    assert.throws(() => store.getSync(key), hasCode('BAD_KEY'))
   }
-  throwsWith('BAD_KEY', () => store.getInto(new Uint8Array(2049), new Uint8Array(1)))
-  throwsWith('BAD_KEY', () => store.getInto('x'.repeat(2049), new Uint8Array(1)))
+  assert.throws(() => store.getInto(new Uint8Array(2049), new Uint8Array(1)), hasCode('BAD_KEY'))
+  assert.throws(() => store.getInto('x'.repeat(2049), new Uint8Array(1)), hasCode('BAD_KEY'))
 })
 
 test('Values above the size limit are refused', async () => {
@@ -517,7 +492,7 @@ test('Values above the size limit are refused', async () => {
   await store.put('large', largest)
   assert.equal(Buffer.compare(store.getSync('large')!, largest), 0)
   assert.equal(Buffer.compare((await store.get('large'))!.value, largest), 0)
-  const error = await rejectsWith('VALUE_TOO_LARGE', store.put('large', new Uint8Array(MiB + 1)))
+  const error = await rejectsWith(store.put('large', new Uint8Array(MiB + 1)), 'VALUE_TOO_LARGE')
   assert.equal(error.outcome, 'none')
   assert.equal(store.getSync('large')!.length, MiB)
 })
@@ -537,7 +512,7 @@ test('Values of 16 MiB work if the store allows them (slow)', { timeout: 240_000
       16 * MiB - 2,
       16 * MiB - 1,
     ])
-    await rejectsWith('VALUE_TOO_LARGE', large.put('huge', new Uint8Array(16 * MiB + 1)))
+    await rejectsWith(large.put('huge', new Uint8Array(16 * MiB + 1)), 'VALUE_TOO_LARGE')
     await large.put('huge', value)
   }
   await using large = await openAt(dir, options)
@@ -553,7 +528,7 @@ test('Siblings that exceed the combined size limit are VERSION_SET_TOO_LARGE', a
   await store.put('heavy', value, { context })
   await store.put('heavy', value, { context })
   await store.put('heavy', value, { context })
-  const error = await rejectsWith('VERSION_SET_TOO_LARGE', store.put('heavy', value, { context }))
+  const error = await rejectsWith(store.put('heavy', value, { context }), 'VERSION_SET_TOO_LARGE')
   assert.equal(error.outcome, 'none')
   await store.delete('heavy')
 })
@@ -591,7 +566,7 @@ test('Data beyond the memory budget moves to tables and survives a restart (slow
   assert.deepEqual(listed.sort(), wanted.sort())
   const { context } = (await again.get('fill 1'))!
   await again.put('fill 1', 'with its context', { context })
-  assert.equal(text(again.getSync('fill 1')), 'with its context')
+  assert.equal(textOf(again.getSync('fill 1')), 'with its context')
   assert.equal((await again.put('fill 1', 'blind')).siblings, 1)
 })
 
@@ -603,7 +578,7 @@ test('Concurrent writes all apply, and the last write of a key wins', async () =
     for (let key = 0; key < 50; key++) writes.push(store.put(`many ${key}`, `${round}`))
   }
   await Promise.all(writes)
-  for (let key = 0; key < 50; key++) assert.equal(text(store.getSync(`many ${key}`)), '19')
+  for (let key = 0; key < 50; key++) assert.equal(textOf(store.getSync(`many ${key}`)), '19')
 })
 
 test('Calls beyond the limit of pending requests get OVERLOADED with outcome none', async () => {
@@ -613,7 +588,7 @@ test('Calls beyond the limit of pending requests get OVERLOADED with outcome non
   let refused = 0
   for (const [index, outcome] of outcomes.entries()) {
     if (outcome.status === 'fulfilled') {
-      assert.equal(text(store.getSync(`flood ${index}`)), 'value')
+      assert.equal(textOf(store.getSync(`flood ${index}`)), 'value')
       continue
     }
     refused++
@@ -643,19 +618,19 @@ test('Store.batch() applies operations and returns their results in order', asyn
     { op: 'get', key: 'in batch' },
     { op: 'put', key: '', value: 'bad' },
     { op: 'put', key: 'in batch', value: 'last', contentType: 'text/plain', ttlMs: 60_000 },
-    { op: 'get', key: bytes('in batch') },
+    { op: 'get', key: bytesOf('in batch') },
   ])
   assert.equal(results.length, 9)
   assert.equal(results[0]!.entry, undefined)
   assert.equal(results[0]!.error, undefined)
   assert.equal(results[1]!.written!.siblings, 1)
-  assert.equal(text(results[2]!.entry!.value), 'first')
+  assert.equal(textOf(results[2]!.entry!.value), 'first')
   assert.equal(results[3]!.error!.code, 'PRECONDITION_FAILED')
   assert.equal(results[4]!.written!.siblings, 0)
   assert.equal(results[5]!.entry, undefined)
   assert.equal(results[6]!.error!.code, 'BAD_KEY')
   assert.ok(results[7]!.written!.expiresAtMs! > Date.now())
-  assert.equal(text(results[8]!.entry!.value), 'last')
+  assert.equal(textOf(results[8]!.entry!.value), 'last')
   assert.equal(results[8]!.entry!.contentType, 'text/plain')
   assert.deepEqual(await store.batch([]), [])
 })
@@ -665,12 +640,12 @@ test('Store.batch() takes 1,000 operations and refuses 1,001', async () => {
     { length: 1001 },
     (_, index): BatchOperation => ({ op: 'put', key: `batch ${index}`, value: String(index) }),
   )
-  const error = await rejectsWith('REQUEST_TOO_LARGE', store.batch(operations))
+  const error = await rejectsWith(store.batch(operations), 'REQUEST_TOO_LARGE')
   assert.equal(error.outcome, 'none')
   assert.equal(store.getSync('batch 0'), undefined)
   const results = await store.batch(operations.slice(0, 1000))
   assert.ok(results.every((result) => result.error === undefined))
-  for (let index = 0; index < 1000; index++) assert.equal(text(store.getSync(`batch ${index}`)), String(index))
+  for (let index = 0; index < 1000; index++) assert.equal(textOf(store.getSync(`batch ${index}`)), String(index))
 })
 
 // Lists and buckets.
@@ -679,11 +654,11 @@ test('A list returns a consistent snapshot of each partition of up to 1,000 keys
   await store.putBucket('moments')
   const bucket = store.bucket('moments')
   const group = 'group:{moments}:'
-  const partition = partitionOfKey(bytes(group))
+  const partition = partitionOfKey(bytesOf(group))
   // The first page has room for only some keys of the group.
   for (let index = 0, before = 0; before < 900; index++) {
     const filler = `filler ${index}`
-    if (partitionOfKey(bytes(filler)) >= partition) continue
+    if (partitionOfKey(bytesOf(filler)) >= partition) continue
     await bucket.put(filler, '')
     before++
   }
@@ -703,7 +678,7 @@ test('A list returns a consistent snapshot of each partition of up to 1,000 keys
         // Keys from a later read would be at least two rounds newer.
         const later = round + 2
         if (rounds.length === 0) await until('all keys are written twice more', () => round >= later)
-        rounds.push(Number(text(value)))
+        rounds.push(Number(textOf(value)))
       }
       assert.equal(rounds.length, keys.length)
       // Keys are written in order. At any moment the first ones have a round, and the rest the
@@ -737,14 +712,14 @@ test('Store.list() returns every key once across pages, with or without values',
   const listed = new Map<string, string | undefined>()
   for await (const { key, value } of bucket.list()) {
     assert.ok(!listed.has(key), `Key ${key} came twice`)
-    listed.set(key, text(value))
+    listed.set(key, textOf(value))
   }
   assert.deepEqual(listed, expected.size === listed.size ? listed : expected)
   for (const [key, value] of expected) assert.equal(listed.get(key), value)
   const odd = await keysOf(bucket, 'odd:')
   assert.deepEqual(odd, [...expected.keys()].filter((key) => key.startsWith('odd:')).sort())
   let withoutValues = 0
-  for await (const found of bucket.list({ values: false, prefix: bytes('even:1') })) {
+  for await (const found of bucket.list({ values: false, prefix: bytesOf('even:1') })) {
     assert.equal(found.keyBytes.buffer.byteLength, found.keyBytes.length, 'A key must not keep its page in memory')
     assert.ok(!('value' in found))
     withoutValues++
@@ -760,25 +735,25 @@ test('Buckets are isolated, and deleting a bucket deletes its keys', async () =>
   const bucket = store.bucket('apart')
   await store.put('same key', 'of default')
   await bucket.put('same key', 'of apart')
-  assert.equal(text(store.getSync('same key')), 'of default')
-  assert.equal(text(bucket.getSync('same key')), 'of apart')
-  assert.equal(text((await bucket.get('same key'))!.value), 'of apart')
-  await rejectsWith('VALUE_TOO_LARGE', bucket.put('same key', 'eleven byte'))
+  assert.equal(textOf(store.getSync('same key')), 'of default')
+  assert.equal(textOf(bucket.getSync('same key')), 'of apart')
+  assert.equal(textOf((await bucket.get('same key'))!.value), 'of apart')
+  await rejectsWith(bucket.put('same key', 'eleven byte'), 'VALUE_TOO_LARGE')
   await store.putBucket('apart', { valueBytesMax: 11 })
   await bucket.put('same key', 'eleven byte')
-  await rejectsWith('CONFLICT', store.putBucket('apart', { conflict: 'siblings' }))
-  await rejectsWith('BAD_BUCKET', store.putBucket('no good name'))
+  await rejectsWith(store.putBucket('apart', { conflict: 'siblings' }), 'CONFLICT')
+  await rejectsWith(store.putBucket('no good name'), 'BAD_BUCKET')
   await store.deleteBucket('apart')
-  await rejectsWith('BUCKET_NOT_FOUND', bucket.get('same key'))
-  await rejectsWith('BUCKET_NOT_FOUND', bucket.put('same key', 'value'))
-  await rejectsWith('BUCKET_NOT_FOUND', bucket.list().next())
-  throwsWith('BUCKET_NOT_FOUND', () => bucket.getSync('same key'))
+  await rejectsWith(bucket.get('same key'), 'BUCKET_NOT_FOUND')
+  await rejectsWith(bucket.put('same key', 'value'), 'BUCKET_NOT_FOUND')
+  await rejectsWith(bucket.list().next(), 'BUCKET_NOT_FOUND')
+  assert.throws(() => bucket.getSync('same key'), hasCode('BUCKET_NOT_FOUND'))
   await store.putBucket('apart')
   assert.equal(bucket.getSync('same key'), undefined)
   assert.deepEqual(await keysOf(bucket), [])
-  assert.equal(text(store.getSync('same key')), 'of default')
-  await rejectsWith('CONFLICT', store.deleteBucket('default'))
-  await rejectsWith('BUCKET_NOT_FOUND', store.deleteBucket('never there'))
+  assert.equal(textOf(store.getSync('same key')), 'of default')
+  await rejectsWith(store.deleteBucket('default'), 'CONFLICT')
+  await rejectsWith(store.deleteBucket('never there'), 'BUCKET_NOT_FOUND')
 })
 
 test('A bucket with conflict "lww" keeps one value whatever the contexts', async () => {
@@ -804,29 +779,29 @@ test('open() refuses invalid options with BAD_CONFIG', async () => {
     { memoryBytes: 8 * MiB },
     { syncIntervalMs: 0 },
   ]) {
-    await rejectsWith('BAD_CONFIG', openAt(dir, options))
+    await rejectsWith(openAt(dir, options), 'BAD_CONFIG')
   }
   // Untyped programs may pass these.
-  for (const options of ['./data', undefined] as never[]) await rejectsWith('BAD_CONFIG', open(options))
+  for (const options of ['./data', undefined] as never[]) await rejectsWith(open(options), 'BAD_CONFIG')
   await using fine = await openAt(dir)
   assert.equal(fine.recoveredRecords >= 0, true)
 })
 
 test('open() of a path that is not a directory is DIRECTORY_UNUSABLE', async () => {
-  await rejectsWith('DIRECTORY_UNUSABLE', openAt(join(import.meta.dirname, 'index.test.ts')))
+  await rejectsWith(openAt(join(import.meta.dirname, 'index.test.ts')), 'DIRECTORY_UNUSABLE')
 })
 
 test('A directory can be opened once at a time and is free again after close()', async () => {
   const dir = newDirectory()
   const first = await openAt(dir)
   await first.put('key', 'value')
-  const error = await rejectsWith('DIRECTORY_LOCKED', openAt(dir))
+  const error = await rejectsWith(openAt(dir), 'DIRECTORY_LOCKED')
   assert.match(error.message, new RegExp(`\\b${process.pid}\\b`))
   await first.put('key', 'still works')
   await first.close()
   await using second = await openAt(dir)
   assert.equal(second.nodeId, first.nodeId)
-  assert.equal(text(second.getSync('key')), 'still works')
+  assert.equal(textOf(second.getSync('key')), 'still works')
 })
 
 test('After close() every call fails with CLOSED, and a second close() waits for the first', async () => {
@@ -839,7 +814,7 @@ test('After close() every call fails with CLOSED, and a second close() waits for
   await using again = await openAt(dir)
   await first
   await underWay
-  assert.equal(text(again.getSync('under way')), 'value')
+  assert.equal(textOf(again.getSync('under way')), 'value')
   const calls = [
     closed.get('key'),
     closed.put('key', 'value'),
@@ -850,9 +825,9 @@ test('After close() every call fails with CLOSED, and a second close() waits for
     closed.deleteBucket('bucket'),
     bucket.get('key'),
   ]
-  for (const call of calls) await rejectsWith('CLOSED', call)
-  throwsWith('CLOSED', () => closed.getSync('key'))
-  throwsWith('CLOSED', () => closed.getInto(bytes('key'), new Uint8Array(1)))
+  for (const call of calls) await rejectsWith(call, 'CLOSED')
+  assert.throws(() => closed.getSync('key'), hasCode('CLOSED'))
+  assert.throws(() => closed.getInto(bytesOf('key'), new Uint8Array(1)), hasCode('CLOSED'))
 })
 
 test('"await using" closes the store at the end of its block', async () => {
@@ -863,9 +838,9 @@ test('"await using" closes the store at the end of its block', async () => {
     left = inside
     await inside.put('key', 'value')
   }
-  throwsWith('CLOSED', () => left.getSync('key'))
+  assert.throws(() => left.getSync('key'), hasCode('CLOSED'))
   await using again = await openAt(dir)
-  assert.equal(text(again.getSync('key')), 'value')
+  assert.equal(textOf(again.getSync('key')), 'value')
 })
 
 test('Changing the shard count keeps values, siblings, deletes, expiry, buckets and contexts (slow)', {
@@ -888,16 +863,16 @@ test('Changing the shard count keeps values, siblings, deletes, expiry, buckets 
     await reopened.close()
     reopened = await openAt(dir, { shards })
     for (let index = 0; index < count; index++) {
-      assert.equal(text(reopened.getSync(`key ${index}`)), index % 5 === 0 ? undefined : `value ${index}`)
+      assert.equal(textOf(reopened.getSync(`key ${index}`)), index % 5 === 0 ? undefined : `value ${index}`)
     }
     const inBucket = (await reopened.bucket('kept').get('key'))!
-    assert.equal(text(inBucket.value), 'in bucket')
+    assert.equal(textOf(inBucket.value), 'in bucket')
     assert.equal(inBucket.expiresAtMs, expiresAtMs)
     assert.equal((await reopened.buckets()).find(({ name }) => name === 'kept')!.ttlMs, 500_000)
     const now = (await reopened.get('cart'))!
     assert.deepEqual(textsOf(now), textsOf(cart))
     assert.equal(now.etag, cart.etag)
-    assert.equal(text(now.value), text(cart.value))
+    assert.equal(textOf(now.value), textOf(cart.value))
     assert.equal(reopened.getSync('gone'), undefined)
     // A context of an earlier run still covers what its writer saw, and nothing else.
     const written = await reopened.put('cart', `of ${shards} shards`, { context: stale.context })
@@ -932,8 +907,8 @@ test('A process with an open, idle store exits by itself after its last write se
     }
     assert.equal(said, mode === 'idle' ? 'idle ' : 'idle settled ')
     await using again = await openAt(dir)
-    assert.equal(text(again.getSync('first')), 'acknowledged')
-    if (mode === 'pending') assert.equal(text(again.getSync('second')), 'sent')
+    assert.equal(textOf(again.getSync('first')), 'acknowledged')
+    if (mode === 'pending') assert.equal(textOf(again.getSync('second')), 'sent')
   }
 })
 
@@ -1022,7 +997,7 @@ class Modelled {
       case 'create': {
         const model = this.#keys[command.key]!
         const writing = bucket.put(modelKeys[command.key]!, `v${++this.#writes}`, { ifNoneMatch: '*' })
-        if (model.versions.length > 0) await rejectsWith('PRECONDITION_FAILED', writing)
+        if (model.versions.length > 0) await rejectsWith(writing, 'PRECONDITION_FAILED')
         else this.#noteWrite(model, `v${this.#writes}`, undefined, (await writing).context)
         break
       }
@@ -1030,8 +1005,8 @@ class Modelled {
         const model = this.#keys[command.key]!
         const present = await bucket.get(modelKeys[command.key]!)
         await rejectsWith(
-          'PRECONDITION_FAILED',
           bucket.put(modelKeys[command.key]!, 'never', { ifMatch: '0123456789abcdef' }),
+          'PRECONDITION_FAILED',
         )
         if (present === undefined) break
         const value = `v${++this.#writes}`
@@ -1105,7 +1080,7 @@ class Modelled {
     const model = this.#keys[index]!
     const entry = await bucket.get(key)
     assert.deepEqual(textsOf(entry), model.versions.map(({ value }) => value).sort())
-    assert.equal(text(bucket.getSync(key)), text(entry?.value))
+    assert.equal(textOf(bucket.getSync(key)), textOf(entry?.value))
     if (entry?.context !== undefined) model.contexts.push({ upTo: this.#writes, except: [], token: entry.context })
   }
 
@@ -1155,9 +1130,9 @@ test('Store behaves like a map of version sets across restarts with any number o
 
 test('An unknown option is refused with the correct name', async () => {
   const unknown = (options: object): object => options
-  const kept = await rejectsWith('BAD_REQUEST', store.backup(newDirectory(), unknown({ kept: 1 })))
+  const kept = await rejectsWith(store.backup(newDirectory(), unknown({ kept: 1 })), 'BAD_REQUEST')
   assert.match(kept.message, /'kept'; did you mean 'keep'/)
-  const memory = await rejectsWith('BAD_CONFIG', openAt(newDirectory(), unknown({ memory: '5mb' })))
+  const memory = await rejectsWith(openAt(newDirectory(), unknown({ memory: '5mb' })), 'BAD_CONFIG')
   assert.match(memory.message, /'memory'; use 'memoryBytes' instead/)
 })
 

@@ -4,11 +4,10 @@
  */
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
-import { after, test } from 'node:test'
+import { test } from 'node:test'
 import { temporaryDirectory } from './support/temporary-directory.ts'
 
 const root = join(import.meta.dirname, '..')
@@ -21,7 +20,7 @@ async function modulesOf(...words: readonly string[]): Promise<string[]> {
   const hook = `
     import { writeSync } from 'node:fs'
     import { registerHooks } from 'node:module'
-    import { preloadInAllThreads } from ${JSON.stringify(import.meta.resolve('./all-threads.ts'))}
+    import { preloadInAllThreads } from ${JSON.stringify(import.meta.resolve('./support/all-threads.ts'))}
     preloadInAllThreads(import.meta.url)
     registerHooks({ load(url, context, next) { writeSync(2, 'loads ' + url + '\\n'); return next(url, context) } })`
   const flags = ['--import', `data:text/javascript,${encodeURIComponent(hook)}`]

@@ -4,25 +4,13 @@
  */
 import assert from 'node:assert/strict'
 import { execFile, spawn } from 'node:child_process'
-import {
-  cpSync,
-  existsSync,
-  mkdirSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  statSync,
-  symlinkSync,
-  writeFileSync,
-} from 'node:fs'
-import { tmpdir } from 'node:os'
+import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
-import { after, test } from 'node:test'
+import { test } from 'node:test'
 import { promisify } from 'node:util'
 import { residentBytesMax } from '../src/config.ts'
-import { within } from './wait.ts'
 import { temporaryDirectory } from './support/temporary-directory.ts'
+import { within } from './support/wait.ts'
 
 // The installed program runs the first `node` in PATH, which must be this one.
 process.env['PATH'] = `${dirname(process.execPath)}:${process.env['PATH']}`
@@ -78,7 +66,6 @@ test('Package: it can be packed and installed (slow)', { timeout: 480_000 }, asy
   writeFileSync(join(app, 'package.json'), '{"private":true,"type":"module"}')
   await run('npm', ['install', ...installFlags, join(folder, tarball)], { cwd: app, timeout: 240_000 })
 })
-
 
 test('Package: the installed program prints its version (slow)', async () => {
   const { stdout } = await run('npx', ['--no-install', 'sunwise', 'version', '-o', 'json'], { cwd: app })

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { until, within } from './wait.ts'
+import { until, within } from './support/wait.ts'
 
 test('within() returns the result, and names the awaited event when the limit has passed', async () => {
   assert.equal(await within('a number', Promise.resolve(5)), 5)

@@ -3,12 +3,11 @@ import { test } from 'node:test'
 import { SessionCarrier } from '../../src/api/session-carrier.ts'
 import { SunwiseError } from '../../src/base/errors.ts'
 import { Limits } from '../../src/config.ts'
+import { rejectsWith } from '../support/errors.ts'
 
 const ample = { timeoutMs: 10_000 }
 type Reply = { readonly token: string | undefined }
 const tokenOf = ({ token }: Reply): string | undefined => token
-const rejectsWith = (promise: Promise<unknown>, code: string): Promise<void> =>
-  assert.rejects(promise, (error) => error instanceof SunwiseError && error.code === code && error.outcome === 'none')
 
 /**
  * A server that holds each reply until the test releases it. The token of a reply covers the number
@@ -64,9 +63,9 @@ test('SessionCarrier limits concurrent requests; queued ones can time out or be 
   const carrier = new SessionCarrier()
   const calls = Array.from({ length: Limits.sessionTokensMax + 1 }, () => carrier.run(ample, server.send, tokenOf))
   assert.equal(server.waiting.length, Limits.sessionTokensMax)
-  await rejectsWith(carrier.run({ timeoutMs: 1 }, server.send, tokenOf), 'TIMEOUT')
+  await rejectsWith(carrier.run({ timeoutMs: 1 }, server.send, tokenOf), 'TIMEOUT', 'none')
   const signal = AbortSignal.abort()
-  await rejectsWith(carrier.run({ ...ample, signal }, server.send, tokenOf), 'ABORTED')
+  await rejectsWith(carrier.run({ ...ample, signal }, server.send, tokenOf), 'ABORTED', 'none')
   await server.waiting.shift()!.answer()
   assert.equal(server.waiting.length, Limits.sessionTokensMax, 'The next request was sent')
   while (server.waiting.length > 0) await server.waiting.shift()!.answer()
@@ -84,7 +83,7 @@ test('SessionCarrier keeps its token when a reply has none, and can start from a
   await Promise.all([first, second])
   assert.equal(carrier.token, 't1')
   const failed = carrier.run(ample, () => Promise.reject(new SunwiseError('SESSION_NOT_MET', 'No')), tokenOf)
-  await rejectsWith(failed, 'SESSION_NOT_MET')
+  await rejectsWith(failed, 'SESSION_NOT_MET', 'none')
   assert.equal(carrier.token, 't1')
   void new SessionCarrier(carrier.token).run(ample, server.send, tokenOf)
   assert.equal(server.waiting[0]!.brought, 't1')

@@ -1,6 +1,3 @@
-/** Runs one test suite against both the library and the client, each with a real store. */
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before } from 'node:test'
 import type { Store } from '../../src/api/store.ts'

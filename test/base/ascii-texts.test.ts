@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { AsciiTexts } from '../../src/base/ascii-texts.ts'
-import { fc } from '../property.ts'
+import { fc } from '../support/property.ts'
 
 test('AsciiTexts returns the text of printable ASCII only, even when cache slots collide', () => {
   const texts = new AsciiTexts(2)

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { getHeapSpaceStatistics, setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { BriefMap } from '../../src/base/brief-map.ts'
-import { fc } from '../property.ts'
+import { fc } from '../support/property.ts'
 
 type Step = { readonly op: 'set' | 'delete' | 'get'; readonly key: number; readonly value: number }
 

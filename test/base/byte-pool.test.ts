@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { BytePool } from '../../src/base/byte-pool.ts'
-import { fc } from '../property.ts'
+import { fc } from '../support/property.ts'
 
 test('BytePool returns zeroed arrays of the requested length that do not overlap', () => {
   fc.assert(

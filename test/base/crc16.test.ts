@@ -1,12 +1,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { crc16, crc16Without } from '../../src/base/crc16.ts'
-import { fc } from '../property.ts'
-
-const bytes = (text: string): Uint8Array => new TextEncoder().encode(text)
+import { bytesOf } from '../support/bytes.ts'
+import { fc } from '../support/property.ts'
 
 test('crc16() gives the golden vectors of the Redis Cluster specification', () => {
-  const of = (text: string): number => crc16(bytes(text), 0, bytes(text).length)
+  const of = (text: string): number => crc16(bytesOf(text), 0, bytesOf(text).length)
   assert.equal(of('123456789'), 12739)
   assert.equal(of(''), 0)
   assert.equal(of('foo'), 44950)
@@ -14,7 +13,7 @@ test('crc16() gives the golden vectors of the Redis Cluster specification', () =
 })
 
 test('crc16() reads only the range it is given', () => {
-  assert.equal(crc16(bytes('xx123456789yy'), 2, 11), 12739)
+  assert.equal(crc16(bytesOf('xx123456789yy'), 2, 11), 12739)
 })
 
 /** Bitwise reference implementation. */

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { crc32 as zlibCrc32 } from 'node:zlib'
 import { crc32 } from '../../src/base/crc32.ts'
-import { fc } from '../property.ts'
+import { fc } from '../support/property.ts'
 
 test('crc32() gives the check value of CRC-32/ISO-HDLC', () => {
   assert.equal(crc32(new TextEncoder().encode('123456789'), 0, 9), 0xcbf43926)

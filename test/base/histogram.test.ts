@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Histogram, histogramValueMax, histogramWords } from '../../src/base/histogram.ts'
-import { fc } from '../property.ts'
+import { fc } from '../support/property.ts'
 import { scale } from '../tier.ts'
 
 const anyValue = fc.oneof(

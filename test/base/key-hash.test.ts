@@ -1,8 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { KeyHash } from '../../src/base/key-hash.ts'
-
-const bytes = (text: string): Uint8Array => new TextEncoder().encode(text)
+import { bytesOf } from '../support/bytes.ts'
 
 test('KeyHash.update() depends on seed, bucket, length and every byte', () => {
   const seen = new Set<string>()
@@ -13,10 +12,10 @@ test('KeyHash.update() depends on seed, bucket, length and every byte', () => {
   const first = new KeyHash({ low: 1, high: 2 })
   let count = 0
   for (const key of ['', 'a', 'b', 'aa', 'a\0', '\0', '\0\0', 'abcd', 'abce', 'abcde', 'xbcde']) {
-    add(first, 0, bytes(key))
-    add(first, 1, bytes(key))
-    add(new KeyHash({ low: 1, high: 3 }), 0, bytes(key))
-    add(new KeyHash({ low: 2, high: 2 }), 0, bytes(key))
+    add(first, 0, bytesOf(key))
+    add(first, 1, bytesOf(key))
+    add(new KeyHash({ low: 1, high: 3 }), 0, bytesOf(key))
+    add(new KeyHash({ low: 2, high: 2 }), 0, bytesOf(key))
     count += 4
   }
   assert.equal(seen.size, count)
@@ -28,7 +27,7 @@ test('KeyHash.update() spreads sequential keys evenly, by the low and high bits 
   const keys = 100_000
   const counts = [0, 1, 2, 3].map(() => new Uint32Array(buckets))
   for (let index = 0; index < keys; index++) {
-    const key = bytes(`user:${index}`)
+    const key = bytesOf(`user:${index}`)
     hash.update(7, key, 0, key.length)
     counts[0]![hash.low & 255]!++
     counts[1]![hash.low >>> 24]!++

@@ -12,7 +12,7 @@ import { createRing, declareDead, frameBytesMaxOf, placeRing, ringBytesTotal } f
 import type { RingHandler } from '../../src/base/ring-consumer.ts'
 import { RingConsumer } from '../../src/base/ring-consumer.ts'
 import { RingProducer } from '../../src/base/ring-producer.ts'
-import { fc } from '../property.ts'
+import { fc } from '../support/property.ts'
 import { scale } from '../tier.ts'
 
 const messageBytesMax = 1 << 20

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { AssertionError } from '../../src/base/assert.ts'
 import { RingOutbox } from '../../src/base/ring-outbox.ts'
-import { fc } from '../property.ts'
+import { fc } from '../support/property.ts'
 
 function put(outbox: RingOutbox, bytes: Uint8Array): boolean {
   const start = outbox.reserve(bytes.length)

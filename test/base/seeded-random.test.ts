@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { AssertionError } from '../../src/base/assert.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { Random } from '../../src/env.ts'
-import { fc } from '../property.ts'
+import { fc } from '../support/property.ts'
 
 const first = (random: SeededRandom, count: number): number[] => Array.from({ length: count }, () => random.u32())
 

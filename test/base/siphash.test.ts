@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SipHash } from '../../src/base/siphash.ts'
-import { fc } from '../property.ts'
+import { fc } from '../support/property.ts'
 
 const key = Uint8Array.from({ length: 16 }, (_, index) => index)
 const message = Uint8Array.from({ length: 64 }, (_, index) => index)

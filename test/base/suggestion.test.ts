@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { editDistance, quote, suggest, suggestionFor } from '../../src/base/suggestion.ts'
-import { fc } from '../property.ts'
+import { fc } from '../support/property.ts'
 
 test('suggest() returns the closest known name, or all names if none is close', () => {
   assert.equal(suggest('tll', ['ttl', 'timeout', 'w']), "; did you mean 'ttl'?")

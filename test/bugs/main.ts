@@ -6,7 +6,7 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { twoAtATime } from '../two-at-a-time.ts'
+import { twoAtATime } from '../support/two-at-a-time.ts'
 import { bugs, testWithBug, testWithoutBug } from './planting.ts'
 
 const pattern = new RegExp(process.argv[2] ?? '')

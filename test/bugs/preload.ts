@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { switchOnBug } from '../../src/base/planted-bug.ts'
-import { preloadInAllThreads } from '../all-threads.ts'
+import { preloadInAllThreads } from '../support/all-threads.ts'
 import { bugsIn } from './bug.ts'
 import { collectSetters } from './inject.ts'
 

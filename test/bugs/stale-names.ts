@@ -12,7 +12,12 @@ const record = (title: string) => titles.add(title.replace(slowTitle, ''))
 const enter = (...args: unknown[]) => (args.at(-1) as () => void)()
 const ignore = () => {}
 const hooks = { before: ignore, after: ignore, beforeEach: ignore, afterEach: ignore }
-Object.assign(createRequire(import.meta.url)('node:test'), hooks, { test: record, it: record, describe: enter, suite: enter })
+Object.assign(createRequire(import.meta.url)('node:test'), hooks, {
+  test: record,
+  it: record,
+  describe: enter,
+  suite: enter,
+})
 syncBuiltinESMExports()
 
 collectSetters()
@@ -21,7 +26,8 @@ const catchers = [...bugs, { name: 'foundBySeed', test: randomSweep }]
 for (const [file, own] of Map.groupBy(catchers, ({ test }) => test.file)) {
   titles = new Set()
   await import(`../../${file}`)
-  for (const { name, test } of own) if (!titles.has(test.name)) console.log(`${name}: ${file} has no test "${test.name}"`)
+  for (const { name, test } of own)
+    if (!titles.has(test.name)) console.log(`${name}: ${file} has no test "${test.name}"`)
 }
 for (const { name, plant } of bugs) {
   try {

@@ -8,6 +8,7 @@ import type { AddressInfo } from 'node:net'
 import { Readable } from 'node:stream'
 import { test } from 'node:test'
 import { runCommandLine } from '../../src/cli/program.ts'
+import { listen } from '../support/listen.ts'
 import { FakeTerminal } from './fake-terminal.ts'
 
 const member = {
@@ -146,7 +147,7 @@ class Stand implements AsyncDisposable {
     words: readonly string[],
     terminal = new FakeTerminal(),
   ): Promise<{ code: number; terminal: FakeTerminal }> {
-    if (!this.#server.listening) await new Promise<void>((done) => this.#server.listen(0, '127.0.0.1', done))
+    if (!this.#server.listening) await listen(this.#server)
     const endpoint = `http://127.0.0.1:${(this.#server.address() as AddressInfo).port}`
     const machinery = { startServer: () => assert.fail('The command must not start a server') }
     const code = await runCommandLine([...words, '--endpoint', endpoint], terminal, machinery)

@@ -1,10 +1,8 @@
 import assert from 'node:assert/strict'
-import { mkdtempSync, rmSync } from 'node:fs'
 import { createServer } from 'node:net'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
 import { test } from 'node:test'
 import { decodePeerPorts, encodePeerPorts, freePort, readPeerPorts, writePeerPorts } from '../../src/cli/dev-ports.ts'
+import { listen } from '../support/listen.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 test('dev.json has the documented format', () => {
@@ -42,8 +40,7 @@ test('Peer ports are stored in the directory, and a new directory has none', (t)
 
 test('freePort() returns the requested port only if it is free', async () => {
   const server = createServer()
-  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
-  const { port } = server.address() as { port: number }
+  const port = await listen(server)
   assert.equal(await freePort(port), undefined)
   const other = await freePort()
   assert.ok(other! > 0 && other !== port)

@@ -1,10 +1,8 @@
 import assert from 'node:assert/strict'
-import { chmodSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import type { AddressInfo } from 'node:net'
+import { chmodSync, mkdirSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:net'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { after, test } from 'node:test'
+import { test } from 'node:test'
 import { writePeerPorts } from '../../src/cli/dev-ports.ts'
 import { examine, type Verdict } from '../../src/cli/doctor-command.ts'
 import { runCommandLine } from '../../src/cli/program.ts'
@@ -13,8 +11,9 @@ import { acquireDirectoryLock } from '../../src/host/directory/directory-lock.ts
 import { directoryFormatVersion, NodeRecord } from '../../src/host/directory/node-record.ts'
 import { HostCatalog } from '../../src/host/os/catalog.ts'
 import { ServerProcess } from '../process/server-process.ts'
-import { FakeTerminal } from './fake-terminal.ts'
+import { listen } from '../support/listen.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { FakeTerminal } from './fake-terminal.ts'
 
 const folder = temporaryDirectory()
 
@@ -117,8 +116,7 @@ test('doctor reports the findings of the deep check, and its failure', async () 
 
 test('doctor finds an address in use, too little memory and too many threads', async () => {
   const listener = createServer((socket) => socket.resume().end())
-  await new Promise<void>((resolve) => listener.listen(0, '127.0.0.1', resolve))
-  const { port } = listener.address() as AddressInfo
+  const port = await listen(listener)
   const dataDir = await makeDirectory('crowded')
   const verdicts = await examine({ dataDir, http: { host: '127.0.0.1', port }, memory: 2 ** 50, shards: 64 }, undefined)
   assert.equal(verdictOf(verdicts, 'http address').detail, `127.0.0.1:${port} is in use`)

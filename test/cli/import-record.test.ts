@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { decodeBase64, exportLine, parseImportRecord } from '../../src/cli/import-record.ts'
 import { ImportSplitter } from '../../src/cli/import-splitter.ts'
-import { fc } from '../property.ts'
+import { fc } from '../support/property.ts'
 
 const NOW_MS = 1_790_000_000_000
 const receipt = { acks: 1, replicas: 1, sloppy: false, durable: true, epoch: 1 }

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ImportSplitter, type Piece } from '../../src/cli/import-splitter.ts'
-import { fc } from '../property.ts'
+import { fc } from '../support/property.ts'
 
 /** Returns all pieces of `input`, which is fed in chunks that end at `cuts`. */
 function split(input: string | Uint8Array, cuts: readonly number[] = [], recordBytesMax?: number): Piece[] {

@@ -1,11 +1,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { SunwiseError } from '../../src/base/errors.ts'
 import type { ImportRecord } from '../../src/cli/import-record.ts'
 import { Importer, type ImporterOptions } from '../../src/cli/importer.ts'
 import { HttpClient } from '../../src/client/http-client.ts'
 import { FakeServer } from '../client/fake-server.ts'
-import { fc } from '../property.ts'
+import { fc } from '../support/property.ts'
 
 const recordOf = (key: string, value: string): ImportRecord => ({
   key: Buffer.from(key),
@@ -29,7 +30,7 @@ test('Importer keeps the order of records of the same key with several batches i
   await using client = new HttpClient({ endpoint: server.origin })
   // Replies arrive in any order. Each batch is applied just before its reply.
   server.intercept = async () => {
-    await new Promise((resolve) => setTimeout(resolve, Math.random() * 4))
+    await sleep(Math.random() * 4)
     return false
   }
   await fc.assert(

@@ -1,20 +1,20 @@
 import assert from 'node:assert/strict'
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:net'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
-import { after, test } from 'node:test'
+import { test } from 'node:test'
 import { type ErrorCode, ErrorTable, SunwiseError } from '../../src/base/errors.ts'
 import { writePeerPorts } from '../../src/cli/dev-ports.ts'
 import type { ExitCode } from '../../src/cli/failure.ts'
 import { type Machinery, runCommandLine } from '../../src/cli/program.ts'
 import type { RunningServer, ServerOptions } from '../../src/host/server.ts'
 import { FakeServer } from '../client/fake-server.ts'
-import { fc } from '../property.ts'
-import { until } from '../wait.ts'
-import { FakeTerminal } from './fake-terminal.ts'
+import { listen } from '../support/listen.ts'
+import { fc } from '../support/property.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { until } from '../support/wait.ts'
+import { FakeTerminal } from './fake-terminal.ts'
 
 const folder = temporaryDirectory()
 // The default data directory is in the working directory, which may hold a cluster of `npm start`.
@@ -688,8 +688,7 @@ test('dev --nodes refuses to start if the peer ports are unknown or in use', asy
   const servers = [createServer(), createServer()]
   const ports: number[] = []
   for (const server of servers) {
-    await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
-    ports.push((server.address() as { port: number }).port)
+    ports.push(await listen(server))
   }
   try {
     writePeerPorts(directory, ports)

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { PassThrough } from 'node:stream'
 import { mock, test } from 'node:test'
 import { Progress, type ProgressState, renderBar, renderProgress } from '../../src/cli/progress.ts'
-import { fc } from '../property.ts'
+import { fc } from '../support/property.ts'
 import { FakeTerminal } from './fake-terminal.ts'
 
 const state: ProgressState = {

@@ -8,7 +8,7 @@ import {
   parseAddress,
   parseBytes,
 } from '../../src/cli/quantity.ts'
-import { fc } from '../property.ts'
+import { fc } from '../support/property.ts'
 
 test('parseBytes() reads sizes with units of powers of 1024', () => {
   const sizes: [string, number][] = [

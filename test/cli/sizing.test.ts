@@ -14,8 +14,8 @@ import {
   spaceAmplificationMax,
 } from '../../src/cli/bench/sizing.ts'
 import { runCommandLine } from '../../src/cli/program.ts'
-import { fc } from '../property.ts'
-import { within } from '../wait.ts'
+import { fc } from '../support/property.ts'
+import { within } from '../support/wait.ts'
 import { FakeTerminal } from './fake-terminal.ts'
 
 const demand = { readsPerSecond: 1000, writesPerSecond: 100, pairs: 1e6, replicas: 3 }

@@ -5,22 +5,13 @@ import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import { runInNewContext } from 'node:vm'
-import { type ErrorCode, type Outcome, SunwiseError } from '../../src/base/errors.ts'
+import { type ErrorCode, SunwiseError } from '../../src/base/errors.ts'
 import { type Client, type ConnectOptions, connect } from '../../src/client/connect.ts'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
-import { until } from '../wait.ts'
+import { textOf } from '../support/bytes.ts'
+import { rejectsWith } from '../support/errors.ts'
+import { until } from '../support/wait.ts'
 import { FakeServer, type Interceptor } from './fake-server.ts'
-
-const text = (value: Uint8Array | undefined): string | undefined =>
-  value === undefined ? undefined : Buffer.from(value).toString()
-
-function rejectsWith(promise: Promise<unknown>, code: ErrorCode, outcome: Outcome): Promise<void> {
-  return assert.rejects(promise, (error) => {
-    assert.ok(error instanceof SunwiseError, String(error))
-    assert.deepEqual([error.code, error.outcome], [code, outcome], error.message)
-    return true
-  })
-}
 
 /** Fake servers with shared values, and a client that is connected to them. */
 class Rig implements AsyncDisposable {
@@ -100,7 +91,7 @@ test('Client gets, puts, deletes, lists and batches', async () => {
   rig.set('s', 'left', 'right')
   const siblings = (await client.get('s'))!
   assert.deepEqual(
-    siblings.values.map(({ value }) => text(value)),
+    siblings.values.map(({ value }) => textOf(value)),
     ['left', 'right'],
   )
 })
@@ -183,7 +174,7 @@ test('Client retries a request that surely had no effect on another server', asy
   rig.failNext(1, 'QUORUM_NOT_MET', { outcome: 'none' })
   await client.put('k', 'v')
   rig.failNext(2, 'QUORUM_NOT_MET')
-  assert.equal(text((await client.get('k'))?.value), 'v')
+  assert.equal(textOf((await client.get('k'))?.value), 'v')
   assert.equal(rig.requests, 3, 'a read is repeated')
   rig.failNext(1000, 'STORE_FULL')
   await rejectsWith(client.put('k', 'w'), 'STORE_FULL', 'none')
@@ -321,7 +312,7 @@ test('Client sends a slow read to a second server as well', async () => {
   const silent = servers[0]!
   silent.intercept = () => true
   const startedAt = performance.now()
-  for (let index = 0; index < 4; index++) assert.equal(text((await client.get('k'))?.value), 'v')
+  for (let index = 0; index < 4; index++) assert.equal(textOf((await client.get('k'))?.value), 'v')
   assert.ok(silent.requests.length > 0)
   assert.ok(performance.now() - startedAt < 20_000, 'the call ends well before half of its deadline')
 })
@@ -337,7 +328,7 @@ test('A server that stops replying delays few reads, and each only briefly', asy
   let longestMs = 0
   for (let index = 0; index < 150; index++) {
     const startedAt = performance.now()
-    assert.equal(text((await client.get('k'))?.value), 'v')
+    assert.equal(textOf((await client.get('k'))?.value), 'v')
     longestMs = Math.max(longestMs, performance.now() - startedAt)
   }
   assert.ok(longestMs < 3_000, `${longestMs} ms`)
@@ -358,7 +349,7 @@ test('Client limits the number of hedged reads', async () => {
   })
   const reads = Promise.all(Array.from({ length: 60 }, () => client.get('k')))
   await until('ten reads are hedged', () => rig.requests >= 70)
-  await new Promise((resolve) => setTimeout(resolve, 200))
+  await delay(200)
   assert.equal(rig.requests, 70, 'the retry budget held ten retries')
   isOver = true
   for (const answer of waiting) answer()
@@ -369,7 +360,7 @@ test('Without hedges, a read still has time for a second server if the first is 
   await using rig = await Rig.start(2, { timeoutMs: 1_000, batchMax: 1 })
   rig.set('k', 'v')
   rig.servers[0]!.intercept = () => true
-  for (let index = 0; index < 2; index++) assert.equal(text((await rig.client.get('k'))?.value), 'v')
+  for (let index = 0; index < 2; index++) assert.equal(textOf((await rig.client.get('k'))?.value), 'v')
   // The first server is chosen at random. The silent one received the first read, the second or
   // both.
   const asked = rig.servers[0]!.requests.length
@@ -488,18 +479,18 @@ test('Client.update() merges siblings and writes with their context and etag', a
   await using rig = await Rig.start(2)
   const { client } = rig
   const union = (values: readonly { readonly value: Uint8Array }[], added: string): string =>
-    [...new Set([...values.flatMap(({ value }) => text(value)!.split(' ')), added])].sort().join(' ')
+    [...new Set([...values.flatMap(({ value }) => textOf(value)!.split(' ')), added])].sort().join(' ')
   const foreignPromise = (value: string) => runInNewContext('Promise.resolve(value)', { value }) as Promise<string>
   const made = await client.update('new', (values) => foreignPromise(union(values, 'x')))
-  assert.equal(text(made?.value), 'x')
+  assert.equal(textOf(made?.value), 'x')
   rig.set('cart', 'a b', 'b c')
   const entry = await client.update('cart', (values) => union(values, 'd'))
-  assert.equal(text(entry?.value), 'a b c d')
+  assert.equal(textOf(entry?.value), 'a b c d')
   const sent = rig.servers
     .flatMap(({ requests }) => requests)
     .find(({ path, method }) => path.endsWith('/cart') && method === 'PUT')!
   assert.deepEqual([sent.headers['if-match'], sent.headers['sunwise-context']], ['"a b,b c"', 'ctx-a b,b c'])
-  assert.equal(text((await client.update('cart', () => undefined))?.value), 'a b c d')
+  assert.equal(textOf((await client.update('cart', () => undefined))?.value), 'a b c d')
   assert.equal(await client.update('cart', async () => null), undefined)
   assert.equal(await client.get('cart'), undefined)
   await assert.rejects(
@@ -515,10 +506,10 @@ test('Client.update() retries after conflicting writes until its deadline', asyn
   const { client } = rig
   await client.put('counter', '0')
   const increments = Array.from({ length: 8 }, () =>
-    client.update('counter', ([held]) => String(Number(text(held?.value)) + 1)),
+    client.update('counter', ([held]) => String(Number(textOf(held?.value)) + 1)),
   )
   await Promise.all(increments)
-  assert.equal(text((await client.get('counter'))?.value), '8', 'nothing was lost')
+  assert.equal(textOf((await client.get('counter'))?.value), '8', 'nothing was lost')
   let merges = 0
   const disturbed = (times: number, timeoutMs: number) =>
     client.update(
@@ -529,7 +520,7 @@ test('Client.update() retries after conflicting writes until its deadline', asyn
       },
       { timeoutMs },
     )
-  assert.equal(text((await disturbed(20, 20_000))?.value), 'mine')
+  assert.equal(textOf((await disturbed(20, 20_000))?.value), 'mine')
   await until('an update ends between two tries, not while it waits for an answer', async () => {
     const error = await disturbed(Number.POSITIVE_INFINITY, 500).catch((thrown: SunwiseError) => thrown)
     assert.ok(error instanceof SunwiseError)
@@ -547,11 +538,11 @@ test('Hundreds of concurrent updates of one key all succeed with few retries', a
   const updates = Array.from({ length: count }, () =>
     client.update('counter', ([held]) => {
       merges++
-      return String(Number(text(held?.value) ?? 0) + 1)
+      return String(Number(textOf(held?.value) ?? 0) + 1)
     }),
   )
   await Promise.all(updates)
-  assert.equal(text((await client.get('counter'))?.value), String(count))
+  assert.equal(textOf((await client.get('counter'))?.value), String(count))
   assert.ok(merges < 2 * count, `${merges} merges`)
 })
 
@@ -568,11 +559,11 @@ test('Concurrent updates of one key by many clients all succeed on a saturated s
   const options = { endpoints: [rig.servers[0]!.origin], timeoutMs: 60_000, hedges: false }
   const increment = async (): Promise<void> => {
     await using client = connect(options)
-    const each = () => client.update('counter', ([held]) => String(Number(text(held?.value) ?? 0) + 1))
+    const each = () => client.update('counter', ([held]) => String(Number(textOf(held?.value) ?? 0) + 1))
     await Promise.all(Array.from({ length: updates }, each))
   }
   await Promise.all(Array.from({ length: clients }, increment))
-  assert.equal(text(rig.servers[0]!.values.get('counter')![0]!.value), String(clients * updates))
+  assert.equal(textOf(rig.servers[0]!.values.get('counter')![0]!.value), String(clients * updates))
   // Each update needs two requests.
   assert.ok(rig.requests < 10 * clients * updates, `${rig.requests} requests`)
 })
@@ -585,13 +576,13 @@ test('An update whose merge never ends times out and does not block later update
     if (depth++ === 0) await client.update('k', () => 'inner')
     return 'outer'
   })
-  assert.equal(text((await outer)?.value), 'outer')
+  assert.equal(textOf((await outer)?.value), 'outer')
   const signal = AbortSignal.timeout(50)
   const blocked = client.update('k', () => new Promise<string>(() => {}), { timeoutMs: 300 })
   const waiting = client.update('k', () => 'never', { signal })
   const next = client.update('k', () => 'next')
   await Promise.all([rejectsWith(blocked, 'TIMEOUT', 'none'), rejectsWith(waiting, 'ABORTED', 'none'), next])
-  assert.equal(text((await client.get('k'))?.value), 'next')
+  assert.equal(textOf((await client.get('k'))?.value), 'next')
 })
 
 test('Client.update() does not retry a write whose outcome is unknown', async () => {
@@ -676,8 +667,8 @@ test('An invalid request rejects only its own call', async () => {
   )
   await good
   // After the deadline of the last call, nothing is left that could reject.
-  await new Promise((resolve) => setTimeout(resolve, 300))
-  assert.equal(text((await client.get('good'))?.value), 'value')
+  await delay(300)
+  assert.equal(textOf((await client.get('good'))?.value), 'value')
 })
 
 test('Client sends typed arrays, views and buffers as the bytes that they cover', async () => {
@@ -698,8 +689,8 @@ test('Client sends typed arrays, views and buffers as the bytes that they cover'
       assert.deepEqual(Buffer.from((await client.get(key))!.value), wanted, `${form.constructor.name} ${key}`)
     }
     const [got] = await client.batch([{ op: 'get', key: form }])
-    assert.equal(text(got?.entry?.value), 'by its bytes')
-    assert.equal(text((await client.get(wanted))?.value), 'by its bytes')
+    assert.equal(textOf(got?.entry?.value), 'by its bytes')
+    assert.equal(textOf((await client.get(wanted))?.value), 'by its bytes')
     const listed = await Array.fromAsync(client.list({ prefix: form }))
     assert.deepEqual(
       listed.map(({ keyBytes }) => Buffer.from(keyBytes)),
@@ -718,12 +709,12 @@ test('The caller may reuse the buffer of a key as soon as a client call has retu
     key[4] = 0x30 + index
     return client.put(key, `value ${index}`)
   })
-  const update = client.update(key, async ([held]) => `${text(held?.value)}, updated`)
+  const update = client.update(key, async ([held]) => `${textOf(held?.value)}, updated`)
   key.fill(0)
   await Promise.all(puts)
   await update
-  for (const index of [0, 1]) assert.equal(text((await client.get(`key ${index}`))?.value), `value ${index}`)
-  assert.match(text((await client.get('key 2'))?.value)!, /, updated$|^value 2$/)
+  for (const index of [0, 1]) assert.equal(textOf((await client.get(`key ${index}`))?.value), `value ${index}`)
+  assert.match(textOf((await client.get('key 2'))?.value)!, /, updated$|^value 2$/)
   assert.equal(await client.get(key), undefined)
 })
 

@@ -5,6 +5,7 @@
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { type ErrorCode, ErrorTable } from '../../src/base/errors.ts'
+import { listen } from '../support/listen.ts'
 
 /** A stored value; several under one key are siblings. */
 export type FakeValue = { value: Buffer; contentType: string; expiresAtMs?: number | undefined; etag: string }
@@ -55,7 +56,7 @@ export class FakeServer {
   /** Starts a server on a free loopback port. */
   static async start(): Promise<FakeServer> {
     const fake = new FakeServer()
-    await new Promise<void>((resolve) => fake.#server.listen(0, '127.0.0.1', resolve))
+    await listen(fake.#server)
     return fake
   }
 

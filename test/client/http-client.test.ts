@@ -1,23 +1,16 @@
 import assert from 'node:assert/strict'
-import type { AddressInfo } from 'node:net'
 import { createServer } from 'node:net'
 import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { type ErrorCode, type Outcome, SunwiseError } from '../../src/base/errors.ts'
 import { HttpClient } from '../../src/client/http-client.ts'
-import { fc } from '../property.ts'
-import { until } from '../wait.ts'
+import { rejectsWith } from '../support/errors.ts'
+import { listen } from '../support/listen.ts'
+import { fc } from '../support/property.ts'
+import { until } from '../support/wait.ts'
 import { FakeServer } from './fake-server.ts'
 
 const bytes = (text: string): Uint8Array => Buffer.from(text)
-
-function rejectsWith(promise: Promise<unknown>, code: ErrorCode, outcome?: Outcome): Promise<void> {
-  return assert.rejects(promise, (error) => {
-    assert.ok(error instanceof SunwiseError, String(error))
-    assert.equal(error.code, code, error.message)
-    if (outcome !== undefined) assert.equal(error.outcome, outcome)
-    return true
-  })
-}
 
 test('HttpClient round-trips any key and value', async () => {
   await using server = await FakeServer.start()
@@ -251,8 +244,7 @@ test('An aborted HttpClient request ends and leaves no abort listener', async ()
 
 test('HttpClient reports that nothing was written when no server listens', async () => {
   const listener = createServer()
-  await new Promise<void>((resolve) => listener.listen(0, '127.0.0.1', resolve))
-  const { port } = listener.address() as AddressInfo
+  const port = await listen(listener)
   await new Promise((resolve) => listener.close(resolve))
   await using client = new HttpClient({ endpoint: `http://127.0.0.1:${port}`, attemptsMax: 2 })
   await rejectsWith(client.put('k', bytes('v')), 'NOT_READY', 'none')
@@ -308,8 +300,7 @@ test('HttpClient reports a server that does not speak HTTP', async () => {
     socket.resume()
     socket.end('-ERR unknown command\r\n')
   })
-  await new Promise<void>((resolve) => listener.listen(0, '127.0.0.1', resolve))
-  const { port } = listener.address() as AddressInfo
+  const port = await listen(listener)
   await using client = new HttpClient({ endpoint: `http://127.0.0.1:${port}`, attemptsMax: 1 })
   await rejectsWith(client.get('k'), 'INTERNAL')
   await new Promise((resolve) => listener.close(resolve))
@@ -335,7 +326,7 @@ test('HttpClient rejects once and leaves no timer when Node refuses the request'
   await rejectsWith(client.put('k', bodyOfWrongType, { timeoutMs: 50 }), 'BAD_REQUEST', 'none')
   const signalOfWrongType = {} as never
   await rejectsWith(client.get('k', { timeoutMs: 50, signal: signalOfWrongType }), 'BAD_REQUEST', 'none')
-  await new Promise((resolve) => setTimeout(resolve, 100))
+  await sleep(100)
   assert.equal((await client.get('k')).values.length, 0)
 })
 
@@ -357,8 +348,7 @@ test('HttpClient resets the connection of a timed-out write, so that it cannot a
     socket.on('error', ({ code }: NodeJS.ErrnoException) => ended.push(code))
     socket.resume()
   })
-  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
-  const { port } = server.address() as AddressInfo
+  const port = await listen(server)
   try {
     await using client = new HttpClient({ endpoint: `http://127.0.0.1:${port}` })
     await rejectsWith(client.put(bytes('k'), bytes('v'), { timeoutMs: 500 }), 'TIMEOUT', 'unknown')

@@ -4,7 +4,8 @@ import { type TestContext, test } from 'node:test'
 import { AssertionError } from '../../src/base/assert.ts'
 import type { SunwiseError } from '../../src/base/errors.ts'
 import type { Catalog, CatalogEdit } from '../../src/env.ts'
-import { fc } from '../property.ts'
+import { bytesOf, textOf } from '../support/bytes.ts'
+import { fc } from '../support/property.ts'
 
 export type CatalogUnderTest = {
   /** An empty catalog. */
@@ -20,9 +21,6 @@ export type CatalogUnderTest = {
 
 export type CatalogMaker = (t: TestContext) => Promise<CatalogUnderTest> | CatalogUnderTest
 
-const bytesOf = (text: string): Uint8Array => new TextEncoder().encode(text)
-const textOf = (bytes: Uint8Array | undefined): string | undefined =>
-  bytes === undefined ? undefined : new TextDecoder().decode(bytes)
 const put = (key: string, value: string): CatalogEdit => ({ op: 'put', key, value: bytesOf(value) })
 const remove = (key: string): CatalogEdit => ({ op: 'delete', key })
 const rowsOf = (catalog: Catalog, prefix: string): [string, string][] =>

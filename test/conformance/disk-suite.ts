@@ -7,7 +7,9 @@ import { type TestContext, test } from 'node:test'
 import { AssertionError } from '../../src/base/assert.ts'
 import { SunwiseError } from '../../src/base/errors.ts'
 import type { Disk, DiskFile, Done } from '../../src/env.ts'
-import { fc } from '../property.ts'
+import { bytesOf, textOf } from '../support/bytes.ts'
+import { hasCode } from '../support/errors.ts'
+import { fc } from '../support/property.ts'
 
 export type DiskUnderTest = {
   /** An empty disk. */
@@ -28,9 +30,6 @@ export type DiskUnderTest = {
 }
 
 export type DiskMaker = (t: TestContext) => DiskUnderTest
-
-const bytesOf = (text: string): Uint8Array => new TextEncoder().encode(text)
-const textOf = (bytes: Uint8Array): string => new TextDecoder().decode(bytes)
 
 function isCoded(code: SunwiseError['code'], path: string): (error: unknown) => true {
   return (error) => {
@@ -328,10 +327,7 @@ export function diskSuite(name: string, makeDisk: DiskMaker): void {
     assert.deepEqual([buffer[1], buffer[6]], [7, 7])
     assert.equal(disk.readHandleNow(b.handle, buffer, 0, 20, 12), 0)
     a.close()
-    assert.throws(
-      () => disk.readHandleNow(a.handle, buffer, 0, 4, 0),
-      (error) => (error as SunwiseError).code === 'DISK_FAILED',
-    )
+    assert.throws(() => disk.readHandleNow(a.handle, buffer, 0, 4, 0), hasCode('DISK_FAILED'))
     assert.equal(disk.readHandleNow(b.handle, buffer, 0, 12, 0), 12)
     assert.equal(textOf(buffer.slice(0, 12)), 'content of b')
   })
@@ -413,7 +409,7 @@ export function diskSuite(name: string, makeDisk: DiskMaker): void {
     )
     await assert.rejects(
       done(under, (callback) => under.disk.rename('a', 'missing/a', callback)),
-      (error) => error instanceof SunwiseError && error.code === 'DISK_FAILED',
+      hasCode('DISK_FAILED'),
     )
     assert.equal(readText(under.disk, 'a'), 'still')
   })

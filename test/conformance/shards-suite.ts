@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import type { Shards } from '../../src/env.ts'
-import { fc } from '../property.ts'
+import { fc } from '../support/property.ts'
 
 export type ShardsUnderTest = {
   /** The interface of one thread to three running shards. */

@@ -5,26 +5,12 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { inspect } from 'node:util'
 import type { Bucket, Entry, Store } from '../../src/api/store.ts'
-import { type ErrorCode, type Outcome, SunwiseError } from '../../src/base/errors.ts'
+import { bytesOf } from '../support/bytes.ts'
+import { rejectsWith } from '../support/errors.ts'
 
-const bytes = (text: string): Uint8Array => new TextEncoder().encode(text)
 const textsOf = (entry: Entry | undefined): string[] => (entry?.values ?? []).map((value) => value.text()).sort()
 /** Passes a value that the types forbid, as a program without types may. */
 const untyped = (value: unknown): never => value as never
-
-async function rejectsWith(
-  promise: Promise<unknown>,
-  code: ErrorCode,
-  outcome: Outcome = 'none',
-  message = /./,
-): Promise<void> {
-  await assert.rejects(promise, (error) => {
-    assert.ok(error instanceof SunwiseError, String(error))
-    assert.deepEqual([error.code, error.outcome], [code, outcome], error.message)
-    assert.match(error.message, message)
-    return true
-  })
-}
 
 /**
  * Runs the suite against one store, which `open` returns for each test. Test names start with
@@ -45,7 +31,7 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
     assert.equal(Object.getPrototypeOf(entry.value), Uint8Array.prototype)
     assert.equal(entry.text(), 'Grüße')
     assert.deepEqual([entry.key, entry.contentType], ['entry', 'text/plain'])
-    assert.deepEqual(entry.keyBytes, bytes('entry'))
+    assert.deepEqual(entry.keyBytes, bytesOf('entry'))
     assert.ok(entry.expiresAtMs! > Date.now() && entry.expiresAtMs! <= Date.now() + 3_600_000)
     assert.deepEqual(
       [entry.etag, entry.context, entry.expiresAtMs, 1],
@@ -116,16 +102,16 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
     circle['self'] = circle
     const lost = [undefined, () => 1, Number.NaN, 5n, new Map([[1, 2]]), new Set([1]), Promise.resolve('late'), circle]
     for (const value of lost) {
-      await rejectsWith(store.put('kept', untyped(value)), 'BAD_REQUEST')
-      await rejectsWith(store.batch([{ op: 'put', key: 'kept', value: untyped(value) }]), 'BAD_REQUEST')
+      await rejectsWith(store.put('kept', untyped(value)), 'BAD_REQUEST', 'none')
+      await rejectsWith(store.batch([{ op: 'put', key: 'kept', value: untyped(value) }]), 'BAD_REQUEST', 'none')
     }
     assert.equal((await store.get('kept'))!.text(), 'value')
   })
 
   storeTest('keys are text or bytes, and both name the same key', async (store) => {
     await store.put('grüße', 'by text')
-    assert.equal((await store.get(bytes('grüße')))!.text(), 'by text')
-    assert.equal((await store.get(bytes('grüße')))!.key, 'grüße')
+    assert.equal((await store.get(bytesOf('grüße')))!.text(), 'by text')
+    assert.equal((await store.get(bytesOf('grüße')))!.key, 'grüße')
     const binary = Uint8Array.of(0, 255, 10)
     await store.put(binary, 'binary')
     const entry = (await store.get(binary))!
@@ -146,13 +132,13 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
 
   storeTest('preconditions hold, or nothing is written', async (store) => {
     const { etag } = await store.put('guarded', 'one', { ifNoneMatch: '*' })
-    await rejectsWith(store.put('guarded', 'two', { ifNoneMatch: '*' }), 'PRECONDITION_FAILED')
+    await rejectsWith(store.put('guarded', 'two', { ifNoneMatch: '*' }), 'PRECONDITION_FAILED', 'none')
     await store.put('guarded', 'two', { ifMatch: ['0000000000000000', etag!] })
-    await rejectsWith(store.put('guarded', 'three', { ifMatch: etag! }), 'PRECONDITION_FAILED')
-    await rejectsWith(store.delete('guarded', { ifMatch: etag! }), 'PRECONDITION_FAILED')
+    await rejectsWith(store.put('guarded', 'three', { ifMatch: etag! }), 'PRECONDITION_FAILED', 'none')
+    await rejectsWith(store.delete('guarded', { ifMatch: etag! }), 'PRECONDITION_FAILED', 'none')
     assert.equal((await store.get('guarded'))!.text(), 'two')
     await store.delete('guarded', { ifMatch: '*' })
-    await rejectsWith(store.put('guarded', 'four', { ifMatch: '*' }), 'PRECONDITION_FAILED')
+    await rejectsWith(store.put('guarded', 'four', { ifMatch: '*' }), 'PRECONDITION_FAILED', 'none')
   })
 
   storeTest('update() merges siblings, creates, deletes and leaves alone', async (store) => {
@@ -242,7 +228,7 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
       listed.push(entry.key)
     }
     assert.deepEqual(listed.sort(), keys.sort())
-    const without = await Array.fromAsync(store.list({ prefix: bytes('list/'), values: false }))
+    const without = await Array.fromAsync(store.list({ prefix: bytesOf('list/'), values: false }))
     assert.deepEqual(without.map(({ key }) => key).sort(), keys)
     assert.ok(without.every((found) => !('value' in found)))
     assert.equal((await Array.fromAsync(store.list({ prefix: 'list/', limit: 7 }))).length, 7)
@@ -266,10 +252,10 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
     await carts.put('bucket/key', 'for ever', { ttlMs: Number.POSITIVE_INFINITY })
     assert.equal((await carts.get('bucket/key'))!.expiresAtMs, undefined)
     assert.equal((await store.putBucket('carts', { ...made, ttlMs: null })).ttlMs, null)
-    await rejectsWith(store.putBucket('carts', { n: 2 }), 'CONFLICT')
+    await rejectsWith(store.putBucket('carts', { n: 2 }), 'CONFLICT', 'none')
     await store.deleteBucket('carts')
-    await rejectsWith(carts.get('bucket/key'), 'BUCKET_NOT_FOUND')
-    await rejectsWith(store.deleteBucket('default'), 'CONFLICT')
+    await rejectsWith(carts.get('bucket/key'), 'BUCKET_NOT_FOUND', 'none')
+    await rejectsWith(store.deleteBucket('default'), 'CONFLICT', 'none')
   })
 
   storeTest('a session carries its token over buckets, and can be continued', async (store) => {
@@ -289,51 +275,53 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
     assert.equal((await again.update('session/a', ([value]) => `${value!.text()}!`))!.text(), 'one!')
     await again.delete('session/a')
     assert.equal(await again.get('session/a'), undefined)
-    await rejectsWith(store.session('no token').get('session/a'), 'BAD_SESSION')
+    await rejectsWith(store.session('no token').get('session/a'), 'BAD_SESSION', 'none')
   })
 
   storeTest('the same mistake has the same error', async (store) => {
     await store.put('mistakes', 'value')
     const half = 'x\ud800'
     for (const key of ['', 'x'.repeat(2049), half, untyped(7), untyped(undefined), untyped([1])]) {
-      await rejectsWith(store.get(key), 'BAD_KEY')
-      await rejectsWith(store.put(key, 'v'), 'BAD_KEY')
-      await rejectsWith(store.delete(key), 'BAD_KEY')
+      await rejectsWith(store.get(key), 'BAD_KEY', 'none')
+      await rejectsWith(store.put(key, 'v'), 'BAD_KEY', 'none')
+      await rejectsWith(store.delete(key), 'BAD_KEY', 'none')
       await rejectsWith(
         store.update(key, () => 'v'),
         'BAD_KEY',
+        'none',
       )
     }
-    await rejectsWith(store.put('mistakes', half), 'BAD_REQUEST')
-    await rejectsWith(store.put('mistakes', 'v', { context: 'no context' }), 'BAD_CONTEXT')
+    await rejectsWith(store.put('mistakes', half), 'BAD_REQUEST', 'none')
+    await rejectsWith(store.put('mistakes', 'v', { context: 'no context' }), 'BAD_CONTEXT', 'none')
     for (const ttlMs of [0, -1, Number.NaN, 1e15, untyped('5s'), untyped('5000')]) {
-      await rejectsWith(store.put('mistakes', 'v', { ttlMs }), 'BAD_TTL')
+      await rejectsWith(store.put('mistakes', 'v', { ttlMs }), 'BAD_TTL', 'none')
     }
     for (const timeoutMs of [0, -1, Number.NaN, 1e15, untyped('5s'), untyped('5000')]) {
-      await rejectsWith(store.get('mistakes', { timeoutMs }), 'BAD_TIMEOUT')
-      await rejectsWith(store.put('mistakes', 'v', { timeoutMs }), 'BAD_TIMEOUT')
-      await rejectsWith(store.session().put('mistakes', 'v', { timeoutMs }), 'BAD_TIMEOUT')
-      await rejectsWith(store.batch([{ op: 'get', key: 'mistakes' }], { timeoutMs }), 'BAD_TIMEOUT')
+      await rejectsWith(store.get('mistakes', { timeoutMs }), 'BAD_TIMEOUT', 'none')
+      await rejectsWith(store.put('mistakes', 'v', { timeoutMs }), 'BAD_TIMEOUT', 'none')
+      await rejectsWith(store.session().put('mistakes', 'v', { timeoutMs }), 'BAD_TIMEOUT', 'none')
+      await rejectsWith(store.batch([{ op: 'get', key: 'mistakes' }], { timeoutMs }), 'BAD_TIMEOUT', 'none')
       await rejectsWith(
         store.update('mistakes', () => 'v', { timeoutMs }),
         'BAD_TIMEOUT',
+        'none',
       )
     }
-    await rejectsWith(store.get('mistakes', { r: 4 }), 'BAD_QUORUM')
-    await rejectsWith(store.put('mistakes', 'v', { w: 4 }), 'BAD_QUORUM')
-    await rejectsWith(store.batch([{ op: 'get', key: 'mistakes' }], { r: 4 }), 'BAD_QUORUM')
-    await rejectsWith(store.bucket('nowhere').get('mistakes'), 'BUCKET_NOT_FOUND')
-    await rejectsWith(store.bucket('no bucket').put('mistakes', 'v'), 'BAD_BUCKET')
-    await rejectsWith(store.list({ limit: 0 }).next(), 'BAD_REQUEST')
-    await rejectsWith(store.batch([untyped({ op: 'del', key: 'mistakes' })]), 'BAD_REQUEST')
+    await rejectsWith(store.get('mistakes', { r: 4 }), 'BAD_QUORUM', 'none')
+    await rejectsWith(store.put('mistakes', 'v', { w: 4 }), 'BAD_QUORUM', 'none')
+    await rejectsWith(store.batch([{ op: 'get', key: 'mistakes' }], { r: 4 }), 'BAD_QUORUM', 'none')
+    await rejectsWith(store.bucket('nowhere').get('mistakes'), 'BUCKET_NOT_FOUND', 'none')
+    await rejectsWith(store.bucket('no bucket').put('mistakes', 'v'), 'BAD_BUCKET', 'none')
+    await rejectsWith(store.list({ limit: 0 }).next(), 'BAD_REQUEST', 'none')
+    await rejectsWith(store.batch([untyped({ op: 'del', key: 'mistakes' })]), 'BAD_REQUEST', 'none')
     const signal = untyped(new AbortController())
-    await rejectsWith(store.get('mistakes', { signal }), 'BAD_REQUEST')
-    await rejectsWith(store.get('mistakes', { signal: AbortSignal.abort() }), 'ABORTED')
+    await rejectsWith(store.get('mistakes', { signal }), 'BAD_REQUEST', 'none')
+    await rejectsWith(store.get('mistakes', { signal: AbortSignal.abort() }), 'ABORTED', 'none')
     assert.equal((await store.get('mistakes'))!.text(), 'value')
   })
 
   storeTest('an unknown option is refused with the right name', async (store) => {
-    const refused = (promise: Promise<unknown>, message: RegExp): Promise<void> =>
+    const refused = (promise: Promise<unknown>, message: RegExp): Promise<unknown> =>
       rejectsWith(promise, 'BAD_REQUEST', 'none', message)
     await refused(store.put('options', 'v', untyped({ ttl: 5 })), /'ttl'; use 'ttlMs' instead/)
     await refused(store.get('options', untyped('one')), /'one'; expected an object/)
@@ -374,6 +362,6 @@ export function closedStoreSuite(name: string, open: () => Promise<Store>): void
       bucket.get('key'),
       session.get('key'),
     ]
-    await Promise.all(calls.map((call) => rejectsWith(call, 'CLOSED')))
+    await Promise.all(calls.map((call) => rejectsWith(call, 'CLOSED', 'none')))
   })
 }

@@ -1,7 +1,7 @@
 /** Runs `sunwise start` as a child process for the demos. Can kill it or stop it cleanly. */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { join } from 'node:path'
-import { within } from '../wait.ts'
+import { within } from '../support/wait.ts'
 
 const program = join(import.meta.dirname, '..', '..', 'src', 'main.ts')
 

@@ -1,21 +1,11 @@
-/**
- * Cluster demo with three real processes and a real data set. While clients read and write, one
- * node is killed and restarted, and a fourth node joins. Then records are deleted while a node is
- * down, which must not bring them back. Finally every record is read through every node, from one
- * replica each. The demo prints "every record verified: N", or exits with code 1.
- *
- *     node test/demo/cluster-demo.ts [--records N]
- */
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { formatCount, formatDuration } from '../../src/cli/quantity.ts'
 import { type Client, connect } from '../../src/client/connect.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { ChildServer } from './child-server.ts'
 import { loadRows, type Row } from './cities.ts'
-import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 const lanes = 16
 const batchRecords = 100

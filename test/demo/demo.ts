@@ -1,23 +1,12 @@
-/**
- * Demo with real data, a real process and a real crash. It imports a data set over HTTP and reads
- * every record back. Then it kills the server during a second import, and restarts it on the same
- * directory. Every acknowledged write must be there, and nothing else may have changed. The demo
- * prints "every record verified: N", or exits with code 1.
- *
- *     node test/demo/demo.ts [--records N]
- */
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { Importer } from '../../src/cli/importer.ts'
 import { Progress } from '../../src/cli/progress.ts'
 import { formatCount, formatDuration } from '../../src/cli/quantity.ts'
 import type { Terminal } from '../../src/cli/terminal.ts'
 import { HttpClient } from '../../src/client/http-client.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { ChildServer } from './child-server.ts'
 import { loadRows, type Row } from './cities.ts'
-import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 const READ_BATCH = 250
 const CONCURRENCY = 8

@@ -1,7 +1,6 @@
 /** Fuzzes the catalog: the LMDB file before it is mapped, and the rows of the node. */
 import assert from 'node:assert/strict'
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { SunwiseError } from '../../src/base/errors.ts'
 import { newBucketProperties } from '../../src/cluster/topology/buckets.ts'
@@ -10,8 +9,8 @@ import { NodeRecord } from '../../src/host/directory/node-record.ts'
 import { HostCatalog } from '../../src/host/os/catalog.ts'
 import { catalogFileName, checkCatalogFile } from '../../src/host/os/catalog-file.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
-import { fuzz } from './fuzzing.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { fuzz } from './fuzzing.ts'
 
 /** Returns the data file of a catalog with rows of several sizes, without trailing zeros. */
 async function catalogFile(directory: string): Promise<Uint8Array> {
@@ -33,7 +32,7 @@ async function catalogFile(directory: string): Promise<Uint8Array> {
 const directory = temporaryDirectory()
 const whole = await catalogFile(join(directory, 'catalog'))
 
-fuzz('a file of any bytes is refused with CATALOG_CORRUPT, or adds up', (t) => {
+fuzz('a file of any bytes is refused with CATALOG_CORRUPT, or adds up', () => {
   const path = join(directory, catalogFileName)
   return {
     // The meta pages and the roots are also a separate input, so that they are changed more often.

@@ -35,7 +35,8 @@ import { decodeSession, encodeSession } from '../../src/versions/session-token.t
 import type { Vector, VectorEntry } from '../../src/versions/version-set.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { seal } from '../storage/seal.ts'
-import { bytesOf, logDirectory, readLog, StoreRig } from '../storage/store-rig.ts'
+import { logDirectory, readLog, StoreRig } from '../storage/store-rig.ts'
+import { bytesOf } from '../support/bytes.ts'
 import { fuzz } from './fuzzing.ts'
 
 const siphash = new SipHash(Uint8Array.from({ length: 16 }, (_, index) => index * 3))

@@ -1,18 +1,16 @@
 /** Tests when the node thread acknowledges bucket changes, and which value limit applies. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { SunwiseError } from '../../src/base/errors.ts'
+import { setImmediate as nextIteration } from 'node:timers/promises'
 import { hintBucketId } from '../../src/config.ts'
 import { BucketRegistry } from '../../src/host/bucket-registry.ts'
 import { NodeRecord } from '../../src/host/directory/node-record.ts'
 import type { Bucket } from '../../src/replication/requests.ts'
 import { isRetired } from '../../src/storage/known-buckets.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
+import { hasCode } from '../support/errors.ts'
 
 const MiB = 1024 * 1024
-
-/** Waits until everything that needs no further event is done. */
-const nextIteration = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
 
 test('BucketRegistry answers a change only after all threads have applied it', async () => {
   const told: { readonly names: readonly string[]; readonly take: () => void }[] = []
@@ -52,10 +50,7 @@ test('BucketRegistry limits values to the smaller of the bucket and server limit
   assert.deepEqual(limitsOf(smaller), { default: MiB, small: 1000, large: MiB })
   // Other properties can change even if the limit of the bucket exceeds that of the server.
   assert.equal((await smaller.put('large', { ttlMs: 5000 })).bucket.valueBytesMax, MiB)
-  await assert.rejects(
-    smaller.put('large', { valueBytesMax: 2 * MiB }),
-    (error) => error instanceof SunwiseError && error.code === 'BAD_BUCKET',
-  )
+  await assert.rejects(smaller.put('large', { valueBytesMax: 2 * MiB }), hasCode('BAD_BUCKET'))
   assert.deepEqual(limitsOf(started(16 * MiB)), { default: 16 * MiB, small: 1000, large: 8 * MiB })
 })
 

@@ -3,10 +3,9 @@
  * damage, not a torn tail.
  */
 import assert from 'node:assert/strict'
-import { cpSync, lstatSync, mkdtempSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { cpSync, lstatSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { after, before, test } from 'node:test'
+import { before, test } from 'node:test'
 import { checkLogs } from '../../src/host/directory/log-check.ts'
 import { startServer } from '../../src/host/server.ts'
 import { open } from '../../src/index.ts'
@@ -27,7 +26,6 @@ const serverOptions = {
 } as const
 const keys = Array.from({ length: 50 }, (_, index) => `key ${index}`)
 const recordsMagic = Buffer.from('SWG1')
-
 
 before(async () => {
   const store = await open({ ...options, dir: stopped })

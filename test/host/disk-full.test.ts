@@ -1,8 +1,6 @@
 /** Runs a server on a small file system until it is full. Skipped if the test cannot mount one. */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { temporaryDirectory } from '../support/temporary-directory.ts'

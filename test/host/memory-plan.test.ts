@@ -1,7 +1,6 @@
 /** Memory checks at startup: what a node reports if its memory is too small for its tables. */
 import assert from 'node:assert/strict'
-import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { SunwiseError } from '../../src/base/errors.ts'

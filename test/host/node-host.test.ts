@@ -1,10 +1,8 @@
 /** NodeHost: what a failed start leaves behind, and what the node keeps between runs. */
 import assert from 'node:assert/strict'
-import { existsSync, mkdirSync, mkdtempSync, readdirSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { existsSync, mkdirSync, readdirSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { after, test } from 'node:test'
-import type { ErrorCode } from '../../src/base/errors.ts'
+import { test } from 'node:test'
 import { SunwiseError } from '../../src/base/errors.ts'
 import { type Config, ConfigDefaults } from '../../src/config.ts'
 import { acquireDirectoryLock } from '../../src/host/directory/directory-lock.ts'
@@ -12,13 +10,13 @@ import { NodeRecord } from '../../src/host/directory/node-record.ts'
 import { NodeHost } from '../../src/host/node-host.ts'
 import { HostCatalog } from '../../src/host/os/catalog.ts'
 import { open } from '../../src/index.ts'
+import { rejectsWith } from '../support/errors.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 const MiB = 1024 * 1024
 const root = temporaryDirectory()
 let directories = 0
 const newDirectory = (): string => join(root, `data-${directories++}`)
-
 
 function start(
   directory: string,
@@ -38,15 +36,6 @@ function start(
     },
     64,
   )
-}
-
-async function rejectsWith(code: ErrorCode, promise: Promise<unknown>): Promise<SunwiseError> {
-  const [outcome] = await Promise.allSettled([promise])
-  assert.equal(outcome.status, 'rejected')
-  const { reason } = outcome as PromiseRejectedResult
-  assert.ok(reason instanceof SunwiseError, String(reason))
-  assert.equal(reason.code, code, reason.message)
-  return reason
 }
 
 /** Reads the catalog rows of a stopped node. */
@@ -104,7 +93,7 @@ test('NodeHost takes a new actor if unsynced writes may have been lost', async (
 
 test('A failed NodeHost.start() releases the directory lock', async () => {
   const directory = newDirectory()
-  const error = await rejectsWith('BAD_CONFIG', start(directory, { memoryBytes: 20 * MiB }))
+  const error = await rejectsWith(start(directory, { memoryBytes: 20 * MiB }), 'BAD_CONFIG')
   assert.match(error.message, /--memory \d+mb/)
   const least = Number(/--memory (\d+)mb/.exec(error.message)![1])
   await (await acquireDirectoryLock(directory)).release()
@@ -118,7 +107,7 @@ test('NodeHost.start() refuses a directory of another format', async () => {
   await rowsOf(directory, async (record) => {
     await record.putIdentity({ ...record.identity!, format: 99 })
   })
-  const error = await rejectsWith('CATALOG_CORRUPT', start(directory))
+  const error = await rejectsWith(start(directory), 'CATALOG_CORRUPT')
   assert.match(error.message, /format 99/)
   await (await acquireDirectoryLock(directory)).release()
 })
@@ -126,7 +115,7 @@ test('NodeHost.start() refuses a directory of another format', async () => {
 test('NodeHost.start() refuses a directory that another node holds', async () => {
   const directory = newDirectory()
   const node = await start(directory)
-  await rejectsWith('DIRECTORY_LOCKED', start(directory))
+  await rejectsWith(start(directory), 'DIRECTORY_LOCKED')
   assert.deepEqual(node.problems, [])
   await node.close()
 })
@@ -190,9 +179,9 @@ test('NodeHost.admin() applies bucket changes durably and one at a time', async 
   const ids = (made as { bucket: { id: number } }[]).map(({ bucket }) => bucket.id)
   assert.equal(new Set(ids).size, 3)
   await node.admin({ op: 'deleteBucket', name: 'b' })
-  await rejectsWith('BUCKET_NOT_FOUND', node.admin({ op: 'deleteBucket', name: 'b' }))
-  await rejectsWith('CONFLICT', node.admin({ op: 'deleteBucket', name: 'default' }))
-  await rejectsWith('BAD_BUCKET', node.admin({ op: 'putBucket', name: 'd', properties: { n: 6 } }))
+  await rejectsWith(node.admin({ op: 'deleteBucket', name: 'b' }), 'BUCKET_NOT_FOUND')
+  await rejectsWith(node.admin({ op: 'deleteBucket', name: 'default' }), 'CONFLICT')
+  await rejectsWith(node.admin({ op: 'putBucket', name: 'd', properties: { n: 6 } }), 'BAD_BUCKET')
   await node.close()
   const names = await rowsOf(directory, (record) => record.buckets().map(({ name }) => name))
   assert.deepEqual(names.sort(), ['a', 'c', 'default'])
@@ -208,7 +197,7 @@ for (const shards of [1, 2, 3]) {
     const memoryBytes = 256 * MiB
     await (await start(directory, { shards: 2, memoryBytes })).close()
     rmSync(join(directory, 'log', '1', '1'), { recursive: true })
-    const error = await rejectsWith('LOG_CORRUPT', start(directory, { shards, memoryBytes }))
+    const error = await rejectsWith(start(directory, { shards, memoryBytes }), 'LOG_CORRUPT')
     assert.match(error.message, /"log\/1\/1"/)
     assert.deepEqual(error.extra, { path: 'log/1/1' })
     assert.deepEqual(readdirSync(join(directory, 'log')), ['1'], 'The logs were not resharded')
@@ -220,7 +209,7 @@ test('NodeHost.start() refuses logs without their catalog and works again once i
   await (await start(directory)).close()
   const catalog = join(directory, 'catalog')
   renameSync(catalog, `${catalog}.kept`)
-  for (let attempt = 0; attempt < 2; attempt++) await rejectsWith('CATALOG_CORRUPT', start(directory))
+  for (let attempt = 0; attempt < 2; attempt++) await rejectsWith(start(directory), 'CATALOG_CORRUPT')
   assert.ok(!existsSync(catalog), 'A refused start creates no new catalog')
   renameSync(`${catalog}.kept`, catalog)
   await (await start(directory)).close()
@@ -236,5 +225,5 @@ test("NodeHost.start() refuses the logs of two shards in each other's place", as
   renameSync(join(log, '0'), join(log, 'aside'))
   renameSync(join(log, '1'), join(log, '0'))
   renameSync(join(log, 'aside'), join(log, '1'))
-  await rejectsWith('LOG_CORRUPT', start(directory, changes))
+  await rejectsWith(start(directory, changes), 'LOG_CORRUPT')
 })

@@ -3,18 +3,15 @@
  * them over HTTP and change the cluster with CLI commands.
  */
 import assert from 'node:assert/strict'
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
-import { after, test } from 'node:test'
+import { test } from 'node:test'
 import type { ExitCode } from '../../src/cli/failure.ts'
 import { runCommandLine } from '../../src/cli/program.ts'
 import { type ClusterOptions, type RunningServer, startServer } from '../../src/host/server.ts'
 import { FakeTerminal } from '../cli/fake-terminal.ts'
 import { askAt, pathOf } from '../process/server-process.ts'
-import { until } from '../wait.ts'
-import { PeersDouble } from './peers-double.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { until } from '../support/wait.ts'
+import { PeersDouble } from './peers-double.ts'
 
 const MiB = 1024 * 1024
 const root = temporaryDirectory()

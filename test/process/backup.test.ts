@@ -6,16 +6,16 @@
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { randomInt } from 'node:crypto'
-import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { until, within } from '../support/wait.ts'
 import { scale } from '../tier.ts'
-import { until, within } from '../wait.ts'
 import { bulky, readBack, startLoad } from './load.ts'
 import { ServerProcess } from './server-process.ts'
 import { type Held, Witness } from './witness.ts'
-import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 const program = join(import.meta.dirname, '..', '..', 'src', 'main.ts')
 
@@ -52,8 +52,6 @@ function command(...words: readonly string[]): { end(): Promise<Ended>; kill(): 
   return { end, kill: () => child.kill('SIGKILL') }
 }
 
-const wait = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
-
 async function run(...words: readonly string[]): Promise<Ended> {
   const ended = await command(...words).end()
   assert.equal(ended.code, 0, `${words.join(' ')}: ${ended.errors}`)
@@ -77,7 +75,7 @@ test('sunwise backup: killing the backup process or the server under load damage
 
     for (let kill = 0; kill < 3; kill++) {
       const attempt = command(...create)
-      await wait(150 + randomInt(400))
+      await sleep(150 + randomInt(400))
       attempt.kill()
       if ((await attempt.end()).code === 0) tally.wentThrough++
       else tally.cutShort++
@@ -91,7 +89,7 @@ test('sunwise backup: killing the backup process or the server under load damage
 
     // The server is killed during the next backup.
     const attempt = command(...create)
-    await wait(150 + randomInt(300))
+    await sleep(150 + randomInt(300))
     await server.kill()
     const cut = await attempt.end()
     if (cut.code !== 0) assert.match(cut.errors, /NOT_READY|DISK_FAILED/)

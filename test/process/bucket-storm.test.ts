@@ -3,17 +3,13 @@
  * worker may still use the old buckets.
  */
 import assert from 'node:assert/strict'
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
-import { after, test } from 'node:test'
+import { test } from 'node:test'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { scale } from '../tier.ts'
 import { ServerProcess } from './server-process.ts'
-import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 const roundsWanted = Math.round(25 * scale)
 const directory = temporaryDirectory()
-
 
 test('Node: a recreated bucket shows no old values and loses no new writes (slow)', async () => {
   await using server = await ServerProcess.start(directory, { flags: ['--shards', '2'] })

@@ -3,15 +3,13 @@
  */
 import assert from 'node:assert/strict'
 import { type Client, SunwiseError } from '../../src/client/connect.ts'
-
-export const text = (value: Uint8Array | undefined): string | undefined =>
-  value === undefined ? undefined : Buffer.from(value).toString()
+import { textOf } from '../support/bytes.ts'
 
 /** Returns a merge function that joins the words of all siblings and `word`, without duplicates. */
 export const union =
   (word: string) =>
   (values: readonly { readonly value: Uint8Array }[]): string =>
-    [...new Set([...values.flatMap(({ value }) => text(value)!.split(' ')), word])].sort().join(' ')
+    [...new Set([...values.flatMap(({ value }) => textOf(value)!.split(' ')), word])].sort().join(' ')
 
 type Failure = { readonly what: string; readonly error: SunwiseError; readonly afterMs: number }
 

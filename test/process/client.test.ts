@@ -1,15 +1,14 @@
 /** Tests the client against a real server. cluster.test.ts tests it against a cluster. */
 import assert from 'node:assert/strict'
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { after, test } from 'node:test'
+import { test } from 'node:test'
 import { runCommandLine } from '../../src/cli/program.ts'
 import { connect } from '../../src/client/connect.ts'
 import { FakeTerminal } from '../cli/fake-terminal.ts'
-import { text, union } from './client-load.ts'
-import { ServerProcess } from './server-process.ts'
+import { textOf } from '../support/bytes.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { union } from './client-load.ts'
+import { ServerProcess } from './server-process.ts'
 
 const root = temporaryDirectory()
 
@@ -37,14 +36,14 @@ test('Client and server understand each other (slow)', async () => {
   assert.equal(siblings, 2)
   assert.deepEqual([receipt.acks, receipt.replicas, receipt.sloppy], [1, 1, false])
   const held = (await client.get(bytes))!
-  assert.deepEqual(held.values.map(({ value }) => text(value)).sort(), ['left', 'right'])
+  assert.deepEqual(held.values.map(({ value }) => textOf(value)).sort(), ['left', 'right'])
   await assert.rejects(client.put(bytes, 'late', { ifMatch: etag! }), { code: 'PRECONDITION_FAILED', outcome: 'none' })
   assert.equal((await client.update(bytes, union('mine')))!.text(), 'left mine right')
   assert.equal((await client.get(bytes))!.values.length, 1)
 
   // Concurrent increments: the client detects conflicts and retries.
   await Promise.all(
-    Array.from({ length: 6 }, () => client.update('count', ([value]) => String(Number(text(value?.value) ?? 0) + 1))),
+    Array.from({ length: 6 }, () => client.update('count', ([value]) => String(Number(textOf(value?.value) ?? 0) + 1))),
   )
   assert.equal((await client.get('count'))!.text(), '6')
   assert.equal(await client.update('count', () => null), undefined)

@@ -1,13 +1,11 @@
 /** Tests a member whose clock is hours ahead of the others. */
 import assert from 'node:assert/strict'
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { until } from '../wait.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { until } from '../support/wait.ts'
 import { foundCluster } from './found-cluster.ts'
 import type { ServerProcess } from './server-process.ts'
-import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 async function keysAt(server: ServerProcess): Promise<string[]> {
   const keys: string[] = []
@@ -32,8 +30,7 @@ test('A member whose clock is 3 hours ahead keeps unexpired values and warns abo
   ])
   const [first, , third] = all
   const path = '/v1/kv/default/session'
-  const isWritten = async (): Promise<boolean> =>
-    (await first.ask('PUT', `${path}?ttl=1h&w=all`, 'Ada')).status === 204
+  const isWritten = async (): Promise<boolean> => (await first.ask('PUT', `${path}?ttl=1h&w=all`, 'Ada')).status === 204
   await until('three replicas take a value', isWritten)
   const warnings = async (): Promise<string> => (await third.ask('GET', '/readyz')).body.toString()
   await until('the third one knows of its clock', async () => /10800 s ahead/.test(await warnings()))

@@ -3,17 +3,15 @@
  * when a node is killed and restarted, and another one joins.
  */
 import assert from 'node:assert/strict'
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { after, test } from 'node:test'
+import { test } from 'node:test'
 import { isDeepStrictEqual } from 'node:util'
 import { freePort } from '../../src/cli/dev-ports.ts'
 import { connect } from '../../src/client/connect.ts'
-import { until } from '../wait.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { until } from '../support/wait.ts'
 import { ClientLoad } from './client-load.ts'
 import { askAt, pathOf, problemOf, type Reply, ServerProcess } from './server-process.ts'
-import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 const root = temporaryDirectory()
 

@@ -8,7 +8,6 @@ import {
   cpSync,
   existsSync,
   mkdirSync,
-  mkdtempSync,
   readdirSync,
   readFileSync,
   renameSync,
@@ -16,14 +15,13 @@ import {
   statSync,
   writeFileSync,
 } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { runCommandLine } from '../../src/cli/program.ts'
 import { FakeTerminal } from '../cli/fake-terminal.ts'
-import { until } from '../wait.ts'
-import { pathOf, ServerProcess } from './server-process.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { until } from '../support/wait.ts'
+import { pathOf, ServerProcess } from './server-process.ts'
 
 const root = temporaryDirectory()
 const rolledBack = /its disk was restored from a snapshot/

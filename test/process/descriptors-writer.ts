@@ -4,6 +4,7 @@
  * Prints one line of JSON.
  */
 import { closeSync, openSync } from 'node:fs'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { SunwiseError } from '../../src/base/errors.ts'
 import { open } from '../../src/index.ts'
 
@@ -21,7 +22,7 @@ async function write(from: number, to: number): Promise<void> {
     } catch (error) {
       const code = error instanceof SunwiseError ? error.code : String(error)
       refusals.set(code, (refusals.get(code) ?? 0) + 1)
-      await new Promise((resolve) => setTimeout(resolve, 2))
+      await sleep(2)
     }
   }
 }

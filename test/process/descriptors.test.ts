@@ -2,15 +2,14 @@
 import assert from 'node:assert/strict'
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtempSync, rmSync } from 'node:fs'
 import { connect, type Socket } from 'node:net'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { type TestContext, test } from 'node:test'
-import { until, within } from '../wait.ts'
+import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { until, within } from '../support/wait.ts'
 import { faultEnvironment, giveOrder } from './faults.ts'
 import { pathOf, ServerProcess } from './server-process.ts'
-import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 /** Opens a connection that sends nothing. `isOpen` tells whether the server keeps it. */
 function idleConnection(port: number): { readonly socket: Socket; readonly isOpen: () => boolean } {
@@ -45,7 +44,7 @@ test('a server short of descriptors refuses new connections until others close, 
   for (const { socket } of idle) socket.destroy()
   await until('a new connection is taken', async () => {
     const late = idleConnection(server.ready.port)
-    await new Promise((resolve) => setTimeout(resolve, 200))
+    await sleep(200)
     const isIn = late.isOpen()
     late.socket.destroy()
     return isIn

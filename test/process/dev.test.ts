@@ -5,15 +5,14 @@
 import assert from 'node:assert/strict'
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { createServer } from 'node:net'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { after, test } from 'node:test'
+import { test } from 'node:test'
 import { decodePeerPorts } from '../../src/cli/dev-ports.ts'
-import { until, within } from '../wait.ts'
-import { askAt, pathOf, type Reply } from './server-process.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { until, within } from '../support/wait.ts'
+import { askAt, pathOf, type Reply } from './server-process.ts'
 
 const program = join(import.meta.dirname, '..', '..', 'src', 'main.ts')
 const directory = temporaryDirectory()

@@ -4,15 +4,13 @@
  */
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { open } from '../../src/index.ts'
-import { until, within } from '../wait.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { until, within } from '../support/wait.ts'
 import { faultEnvironment, giveOrder } from './faults.ts'
 import { Witness } from './witness.ts'
-import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 type Line = {
   readonly log?: string

@@ -3,6 +3,8 @@
  * each write as a JSON line. It continues after errors until the store has failed permanently. Then
  * it ends without closing anything. Arguments: directory.
  */
+
+import { setTimeout as sleep } from 'node:timers/promises'
 import { open, SunwiseError } from '../../src/index.ts'
 
 const [dir] = process.argv.slice(2)
@@ -24,7 +26,7 @@ for (let index = 0; ; index++) {
     const { code, outcome } = error instanceof SunwiseError ? error : { code: String(error), outcome: 'unknown' }
     say({ key, value: String(index), code, outcome })
     if (code === 'WORKERS_FAILED') break
-    await new Promise((resolve) => setTimeout(resolve, 5))
+    await sleep(5)
   }
 }
 let readCode: unknown

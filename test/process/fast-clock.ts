@@ -1,5 +1,5 @@
 /** Preloaded into a server: sets the wall clock of all its threads three hours ahead. */
-import { preloadInAllThreads } from '../all-threads.ts'
+import { preloadInAllThreads } from '../support/all-threads.ts'
 
 preloadInAllThreads(import.meta.url)
 const now = Date.now

@@ -24,7 +24,7 @@ import fs from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
 import { join } from 'node:path'
 import { getEnvironmentData, isMainThread, setEnvironmentData, workerData } from 'node:worker_threads'
-import { preloadInAllThreads } from '../all-threads.ts'
+import { preloadInAllThreads } from '../support/all-threads.ts'
 
 export type Faults = {
   readonly data: string

@@ -7,17 +7,16 @@
  * By default, a few random n are tested. With SUNWISE_TEST_SCALE of 20 or more, all are.
  */
 import assert from 'node:assert/strict'
-import { cpSync, mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { cpSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { after, test } from 'node:test'
+import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { scale, seed } from '../tier.ts'
 import { faultEnvironment } from './faults.ts'
 import { noteReply, readBack } from './load.ts'
 import { type Ending, pathOf, ServerProcess } from './server-process.ts'
 import { Witness } from './witness.ts'
-import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 const runsOfScenario = Math.ceil(3 * scale)
 const allFrom = 20

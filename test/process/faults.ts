@@ -2,7 +2,7 @@
 import { existsSync, mkdirSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
-import { until } from '../wait.ts'
+import { until } from '../support/wait.ts'
 import type { Faults } from './fault-hook.ts'
 
 /** Returns the environment that loads the fault hook into a server process. */

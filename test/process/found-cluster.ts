@@ -3,7 +3,7 @@
  * time than joins do. Use it unless a test is about joining.
  */
 import { freePort } from '../../src/cli/dev-ports.ts'
-import { until } from '../wait.ts'
+import { until } from '../support/wait.ts'
 import { askAt, ServerProcess, type StartOptions } from './server-process.ts'
 
 export type Founder = StartOptions & { readonly directory: string }

@@ -8,14 +8,12 @@
  */
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { connect } from '../../src/client/connect.ts'
 import { Authority, writeCertificates } from '../host/peer/certificates.ts'
-import { until, within } from '../wait.ts'
-import { text } from './client-load.ts'
+import { textOf } from '../support/bytes.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { until, within } from '../support/wait.ts'
 
 export type HostFindings = {
   readonly members: readonly string[]
@@ -113,7 +111,7 @@ async function run(): Promise<HostFindings> {
   for (const endpoint of endpoints) {
     await using one = connect({ endpoints: [endpoint], timeoutMs: 20_000 })
     let count = 0
-    for (const [key, value] of acknowledged) if (text((await one.get(key))?.value) !== value) count++
+    for (const [key, value] of acknowledged) if (textOf((await one.get(key))?.value) !== value) count++
     missing.push(count)
   }
   const { members } = await clusterAt(2)

@@ -4,17 +4,15 @@
  * start would make contexts grow.
  */
 import assert from 'node:assert/strict'
-import { cpSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { cpSync, readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { after, test } from 'node:test'
-import { pathOf, ServerProcess } from './server-process.ts'
+import { test } from 'node:test'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { pathOf, ServerProcess } from './server-process.ts'
 
 const root = temporaryDirectory()
 let directories = 0
 const newDirectory = (): string => join(root, `data-${directories++}`)
-
 
 const flagsOf = (durability: string): string[] => ['--shards', '1', '--durability', durability]
 

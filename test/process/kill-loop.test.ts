@@ -8,18 +8,18 @@
  * (SUNWISE_TEST_SCALE above 1) append their results to docs/evidence/runs.jsonl.
  */
 import assert from 'node:assert/strict'
+import { randomInt } from 'node:crypto'
+import { appendFileSync, mkdirSync, readdirSync } from 'node:fs'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { sourceUnderTest } from '../source-under-test.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { until } from '../support/wait.ts'
 import { scale } from '../tier.ts'
-import { until } from '../wait.ts'
 import { bulky, readBack, startLoad } from './load.ts'
 import { ServerProcess } from './server-process.ts'
 import { Witness } from './witness.ts'
-import { randomInt } from 'node:crypto'
-import { appendFileSync, mkdirSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
-import { test } from 'node:test'
 
 const kills = Math.ceil(6 * scale)
 const durabilities = ['sync', 'interval', 'os'] as const
@@ -27,8 +27,6 @@ const project = join(import.meta.dirname, '..', '..')
 
 /** Minimum number of acknowledged writes between two kills, even on a slow machine. */
 const writesOfLifeMin = 60
-
-const wait = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
 
 /** Waits for a condition that the load causes. Fails if the server ends. */
 function underLoad(server: ServerProcess, what: string, holds: () => boolean): Promise<void> {
@@ -62,7 +60,7 @@ test(`Server: ${kills} kills under load lose nothing acknowledged and revive not
       const flags = ['--durability', durabilities[kill % 3]!, '--shards', shards, '--memory', '140mb']
       if (kill % 3 === 2) {
         await using hasty = ServerProcess.spawn(directory, { flags })
-        await wait(randomInt(1000))
+        await sleep(randomInt(1000))
         await hasty.kill()
         killsDuringStart++
       }
@@ -72,7 +70,7 @@ test(`Server: ${kills} kills under load lose nothing acknowledged and revive not
       const load = startLoad(server, witness, 8)
       const enough = witness.acknowledgedWrites + writesOfLifeMin
       await underLoad(server, `${enough} writes are acknowledged`, () => witness.acknowledgedWrites >= enough)
-      await wait(randomInt(500))
+      await sleep(randomInt(500))
       await server.kill()
       await load.stop()
       for (const code of load.refusals.keys())
@@ -123,7 +121,7 @@ test(`Server: ${kills} kills while data goes to tables, and tables are merged, l
       // Half of the kills come soon after a new table, the others at any time.
       const isNew = (name: string): boolean => !tables.has(name)
       if (kill % 2 === 1) await underLoad(server, 'a new table is written', () => tablesIn(directory).some(isNew))
-      await wait(500 + randomInt(1000))
+      await sleep(500 + randomInt(1000))
       await server.kill()
       await load.stop()
       for (const code of load.refusals.keys()) assert.match(code, /^(OVERLOADED|TIMEOUT)$/)

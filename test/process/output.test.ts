@@ -2,13 +2,13 @@
 import assert from 'node:assert/strict'
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { closeSync, mkdtempSync, openSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { closeSync, openSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { freePort } from '../../src/cli/dev-ports.ts'
-import { until, within } from '../wait.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { until, within } from '../support/wait.ts'
 
 const program = join(import.meta.dirname, '..', '..', 'src', 'main.ts')
 
@@ -46,7 +46,7 @@ test('a server whose output goes to a full disk keeps serving and exits with 0 (
   const full = openSync('/dev/full', 'w')
   const server = await start(t, full)
   closeSync(full)
-  await new Promise((resolve) => setTimeout(resolve, 500))
+  await sleep(500)
   assert.ok(await server.isServing())
   await stop(server)
 })
@@ -57,7 +57,7 @@ test('a server keeps serving after its output pipe and its terminal close (slow)
   server.child.stderr!.destroy()
   // Simulates a closing terminal, for a server that was started with nohup.
   server.child.kill('SIGHUP')
-  await new Promise((resolve) => setTimeout(resolve, 500))
+  await sleep(500)
   assert.ok(await server.isServing())
   await stop(server)
 })

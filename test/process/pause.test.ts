@@ -4,15 +4,13 @@
  * whether the abandoned ones wait in the sockets of clients or of other nodes.
  */
 import assert from 'node:assert/strict'
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { after, test } from 'node:test'
+import { test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
-import { until } from '../wait.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { until } from '../support/wait.ts'
 import { type Founder, foundCluster } from './found-cluster.ts'
 import { pathOf, type ServerProcess } from './server-process.ts'
-import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 const root = temporaryDirectory()
 

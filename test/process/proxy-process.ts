@@ -3,7 +3,7 @@ import { spawn } from 'node:child_process'
 import { existsSync, mkdtempSync, writeFileSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
 import { freePort } from '../../src/cli/dev-ports.ts'
-import { until, within } from '../wait.ts'
+import { until, within } from '../support/wait.ts'
 import { askAt } from './server-process.ts'
 
 export type ProxyProcess = AsyncDisposable & { readonly port: number; readonly origin: string }

@@ -4,19 +4,18 @@
  */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { runCommandLine } from '../../src/cli/program.ts'
 import { type Client, connect } from '../../src/client/connect.ts'
 import { Limits } from '../../src/config.ts'
 import { FakeTerminal } from '../cli/fake-terminal.ts'
-import { until } from '../wait.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { until } from '../support/wait.ts'
 import { foundCluster } from './found-cluster.ts'
 import { programPath, startProxy } from './proxy-process.ts'
 import { askAt, problemOf, type ServerProcess } from './server-process.ts'
-import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 const page = readFileSync(join(import.meta.dirname, '..', '..', 'docs', 'operations', 'proxy.md'), 'utf8')
 const MiB = 1024 * 1024

@@ -3,13 +3,12 @@
  * loaded three times, as three applications that use one node each.
  */
 import assert from 'node:assert/strict'
-import { mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { connect } from '../../src/client/connect.ts'
-import { foundCluster } from './found-cluster.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { foundCluster } from './found-cluster.ts'
 
 const root = join(import.meta.dirname, '..', '..')
 const recipes = join(root, 'docs', 'recipes')

@@ -5,7 +5,7 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { Agent, type OutgoingHttpHeaders, request } from 'node:http'
 import { join } from 'node:path'
-import { until, type WaitOptions, within } from '../wait.ts'
+import { until, type WaitOptions, within } from '../support/wait.ts'
 
 const sourceProgram = join(import.meta.dirname, '..', '..', 'src', 'main.ts')
 const saidCharactersMax = 100_000

@@ -1,18 +1,16 @@
 /** Tests the server process as an operator uses it: start, stop, refused starts and repair. */
 import assert from 'node:assert/strict'
-import { mkdtempSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { Agent, request } from 'node:http'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { after, test } from 'node:test'
-import { until } from '../wait.ts'
-import { askAt, type Ending, pathOf, problemOf, ServerProcess } from './server-process.ts'
+import { test } from 'node:test'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { until } from '../support/wait.ts'
+import { askAt, type Ending, pathOf, problemOf, ServerProcess } from './server-process.ts'
 
 const root = temporaryDirectory()
 let directories = 0
 const newDirectory = (): string => join(root, `data-${directories++}`)
-
 
 /** Returns the failure that a process reported in the last line of stderr. */
 function failureOf(ending: Ending): { readonly error: string; readonly code: string } {

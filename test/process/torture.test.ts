@@ -8,10 +8,10 @@ import { after, test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { connect } from '../../src/client/connect.ts'
 import { History, type WriteRecord } from '../sim/ring/history.ts'
+import { until } from '../support/wait.ts'
 import { agreedLook, defaultSpace } from '../torture/torture-clients.ts'
 import { TortureRun } from '../torture/torture-run.ts'
 import type { TorturedNode } from '../torture/tortured-cluster.ts'
-import { until } from '../wait.ts'
 import { ClientLoad } from './client-load.ts'
 
 /** Creates the history of one key. Each write ends before the next one begins. */

@@ -7,8 +7,8 @@ import { test } from 'node:test'
 import { promisify } from 'node:util'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { connect } from '../../src/client/connect.ts'
+import { until } from '../support/wait.ts'
 import { TorturedCluster, type TorturedNode } from '../torture/tortured-cluster.ts'
-import { until } from '../wait.ts'
 
 const root = join(import.meta.dirname, '..', '..')
 const page = readFileSync(join(root, 'docs', 'operations', 'two-sites.md'), 'utf8')

@@ -4,25 +4,22 @@
  * get an error code, and the other shard keeps serving. The fault hook injects the faults.
  */
 import assert from 'node:assert/strict'
-import { mkdtempSync, rmSync } from 'node:fs'
 import { Agent } from 'node:http'
 import type { Socket } from 'node:net'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { after, test } from 'node:test'
+import { test } from 'node:test'
 import { partitionOfSlot, shardOfPartition, slotOfKey } from '../../src/cluster/slots.ts'
 import { createBackup } from '../../src/host/backup/backup-source.ts'
-import { until } from '../wait.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { until } from '../support/wait.ts'
 import { faultEnvironment, giveOrder } from './faults.ts'
 import { foundCluster } from './found-cluster.ts'
 import { noteReply, readBack } from './load.ts'
 import { askAt, pathOf, problemOf, type Reply, ServerProcess } from './server-process.ts'
 import { Witness } from './witness.ts'
-import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 const root = temporaryDirectory()
 let directories = 0
-
 
 type Place = { readonly data: string; readonly orders: string }
 

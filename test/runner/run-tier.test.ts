@@ -1,12 +1,11 @@
 import assert from 'node:assert/strict'
-import { globSync, mkdirSync, mkdtempSync, readFileSync, realpathSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { globSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import { testsOf } from '../nearest-tests.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { closingLines, isPassed } from './closing-lines.ts'
 import { runTier, type TierOptions } from './run-tier.ts'
-import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 /** Runs a tier of a project that consists of these files. */
 async function run(tier: TierOptions['tier'], texts: Readonly<Record<string, string>>) {

@@ -12,8 +12,8 @@ import { join, relative, resolve } from 'node:path'
 import { finished } from 'node:stream/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
+import { twoAtATime } from '../support/two-at-a-time.ts'
 import { scale, slowTitle } from '../tier.ts'
-import { twoAtATime } from '../two-at-a-time.ts'
 import type { TestResult } from './json-reporter.ts'
 
 export type TierOptions = {

@@ -54,6 +54,7 @@ import { decodeSet } from '../../src/versions/set-codec.ts'
 import type { VectorEntry } from '../../src/versions/version-set.ts'
 import { acceptorOf, idOf, nameOf, RingSim } from '../sim/ring/ring-sim.ts'
 import type { SimNode } from '../sim/ring/sim-node.ts'
+import { bytesOf, textOf } from '../support/bytes.ts'
 
 const answerMs = 6000
 const pauseMs = 600_000
@@ -401,14 +402,6 @@ function levelOf(words: readonly string[], name: string): QuorumLevel | undefine
 function numberOf(words: readonly string[], name: string): number | undefined {
   const text = words.find((word) => word.startsWith(`${name}=`))?.slice(name.length + 1)
   return text === undefined ? undefined : Number(text)
-}
-
-function bytesOf(text: string): Uint8Array {
-  return new TextEncoder().encode(text)
-}
-
-function textOf(bytes: Uint8Array): string {
-  return new TextDecoder().decode(bytes)
 }
 
 if (import.meta.main) process.stdout.write(runScenario(readFileSync(process.argv[2]!, 'utf8')))

@@ -26,7 +26,8 @@ import { CoordinatorRig, type SentFrame } from '../replication/coordinator/coord
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { logSecret } from '../storage/seal.ts'
-import { bytesOf, crc32 } from '../storage/store-rig.ts'
+import { crc32 } from '../storage/store-rig.ts'
+import { bytesOf } from '../support/bytes.ts'
 import { bucketOf } from './shard-rig.ts'
 
 const bucket = bucketOf({ id: 0x8000_0007 as BucketId, valueBytesMax: 0x20_0000 })

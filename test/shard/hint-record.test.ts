@@ -17,7 +17,8 @@ import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { SimJobs } from '../sim/sim-jobs.ts'
 import { seal } from '../storage/seal.ts'
-import { bytesOf, crc32, textOf } from '../storage/store-rig.ts'
+import { crc32 } from '../storage/store-rig.ts'
+import { bytesOf, textOf } from '../support/bytes.ts'
 import { bucketOf, directoryOf, ShardRig, type ShardRigOptions, send } from './shard-rig.ts'
 
 const key = bytesOf('key')

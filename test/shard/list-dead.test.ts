@@ -9,7 +9,8 @@ import { SimCatalog } from '../sim/sim-catalog.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { SimJobs } from '../sim/sim-jobs.ts'
-import { bytesOf, crc32, textOf } from '../storage/store-rig.ts'
+import { crc32 } from '../storage/store-rig.ts'
+import { bytesOf, textOf } from '../support/bytes.ts'
 import { bucketOf, ShardRig, send } from './shard-rig.ts'
 
 const segmentBytes = 65536

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
-import { bytesOf } from '../storage/store-rig.ts'
+import { bytesOf } from '../support/bytes.ts'
 import { scale } from '../tier.ts'
 import { ListRig } from './list-rig.ts'
 

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
-import { bytesOf, textOf } from '../storage/store-rig.ts'
+import { bytesOf, textOf } from '../support/bytes.ts'
 import { bucketOf, ShardRig } from './shard-rig.ts'
 
 type Page = {

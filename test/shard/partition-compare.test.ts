@@ -10,7 +10,7 @@ import { recordHeaderBytes, recordKeyBytes } from '../../src/storage/record.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { visitPartition } from '../storage/partitions/partition-scan.ts'
-import { bytesOf, textOf } from '../storage/store-rig.ts'
+import { bytesOf, textOf } from '../support/bytes.ts'
 import { type Result, ShardRig, send } from './shard-rig.ts'
 
 const partition = partitionOfSlot(slotOfKey(bytesOf('{tag}'), 0, 5))

@@ -10,10 +10,10 @@ import { partitionOfSlot, slotOfKey } from '../../src/cluster/slots.ts'
 import { Limits } from '../../src/config.ts'
 import { slabWordMask, wordsPerSlabBits } from '../../src/storage/memory/arena.ts'
 import { decodeRecord } from '../../src/storage/record.ts'
-import { fc } from '../property.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
-import { bytesOf, textOf } from '../storage/store-rig.ts'
+import { bytesOf, textOf } from '../support/bytes.ts'
+import { fc } from '../support/property.ts'
 import { bucketOf, ShardRig } from './shard-rig.ts'
 
 const bucket = bucketOf({ conflict: 'lww' })

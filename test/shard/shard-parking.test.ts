@@ -5,7 +5,7 @@ import { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { ReadAnswer, WriteAnswer } from '../../src/replication/requests.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
-import { bytesOf, textOf } from '../storage/store-rig.ts'
+import { bytesOf, textOf } from '../support/bytes.ts'
 import { bucketOf, ShardRig, send } from './shard-rig.ts'
 
 const value = (index: number): Uint8Array => bytesOf(String(index).padEnd(1000, '.'))

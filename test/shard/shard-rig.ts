@@ -23,7 +23,6 @@ import type { StoreOptions } from '../../src/storage/store.ts'
 import type { ReadPacing } from '../../src/storage/tables/read-pace.ts'
 import { commitTables, loadTables, strayFiles } from '../../src/storage/tables/table-catalog.ts'
 import { TableFinder } from '../../src/storage/tables/table-finder.ts'
-import { bucketOf as anyBucketOf } from '../bucket.ts'
 import { SingleNode } from '../replication/coordinator/single-node.ts'
 import type { SimCatalog } from '../sim/sim-catalog.ts'
 import type { SimClock } from '../sim/sim-clock.ts'
@@ -31,6 +30,7 @@ import type { SimDisk } from '../sim/sim-disk.ts'
 import type { SimJobs } from '../sim/sim-jobs.ts'
 import { logSecret } from '../storage/seal.ts'
 import { crc32 } from '../storage/store-rig.ts'
+import { bucketOf as anyBucketOf } from '../support/bucket.ts'
 
 /** A bucket with one replica. */
 export const bucketOf = (parts: Partial<Bucket> = {}): Bucket => anyBucketOf({ n: 1, ...parts })

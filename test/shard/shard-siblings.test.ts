@@ -1,8 +1,5 @@
 /** The cap on the versions of a key, with clients that keep writing with an old context. */
 import assert from 'node:assert/strict'
-import { mkdtemp, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
 import { test } from 'node:test'
 import { Limits } from '../../src/config.ts'
 import { open, type Store } from '../../src/index.ts'

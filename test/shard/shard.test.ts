@@ -6,7 +6,7 @@ import { Limits, versionSetBytesMax } from '../../src/config.ts'
 import type { ReadAnswer, WriteAnswer, WriteOptions } from '../../src/replication/requests.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
-import { bytesOf, textOf } from '../storage/store-rig.ts'
+import { bytesOf, textOf } from '../support/bytes.ts'
 import { bucketOf, type Result, ShardRig, type ShardRigOptions, send } from './shard-rig.ts'
 
 const bucket = bucketOf()

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import type { SunwiseError } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { catalogSuite } from '../conformance/catalog-suite.ts'
-import { fc } from '../property.ts'
+import { fc } from '../support/property.ts'
 import { SimCatalog } from './sim-catalog.ts'
 
 for (const completions of ['immediate', 'queued'] as const) {

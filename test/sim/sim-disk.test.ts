@@ -4,7 +4,8 @@ import { SunwiseError } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { Disk, DiskFile } from '../../src/env.ts'
 import { diskSuite } from '../conformance/disk-suite.ts'
-import { fc } from '../property.ts'
+import { bytesOf, textOf } from '../support/bytes.ts'
+import { fc } from '../support/property.ts'
 import { scale } from '../tier.ts'
 import { type DiskCallKind, diskCallKinds, SimCrash, SimDisk, type SimDiskOptions, sectorBytes } from './sim-disk.ts'
 
@@ -35,8 +36,6 @@ for (const completions of ['immediate', 'queued'] as const) {
   })
 }
 
-const bytesOf = (text: string): Uint8Array => new TextEncoder().encode(text)
-const textOf = (bytes: Uint8Array): string => new TextDecoder().decode(bytes)
 const fail = (): never => assert.fail('The callback must not run')
 
 function write(file: DiskFile, text: string, at = 0): void {

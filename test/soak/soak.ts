@@ -25,6 +25,7 @@ import { randomInt } from 'node:crypto'
 import { appendFileSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { residentBytesMax } from '../../src/config.ts'
@@ -58,8 +59,6 @@ type Plan = {
   readonly shardsMax: number
   readonly times: number
 }
-
-const wait = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
 
 /** One soak over one directory. */
 class Soak {
@@ -176,7 +175,7 @@ class Soak {
     const run = async (): Promise<void> => {
       for (let key = next(); key !== undefined; key = next()) {
         filled = key
-        while (!(await this.#put(server, key, 0))) await wait(5)
+        while (!(await this.#put(server, key, 0))) await sleep(5)
       }
     }
     const ticking = setInterval(() => {
@@ -202,7 +201,7 @@ class Soak {
       while (!isStopped && !server.isGone && this.wrong.length === 0) await this.#operate(server, client, own)
     }
     const running = Array.from({ length: clients }, (_, client) => run(client))
-    await Promise.race([wait(lifeMs), server.exited])
+    await Promise.race([sleep(lifeMs), server.exited])
     if (server.isGone) this.#note(`The server ended under load: ${server.said.slice(-2000)}`)
     // A kill interrupts requests. A clean stop answers them and refuses new ones.
     await this.#end(server, isKill)
@@ -332,7 +331,7 @@ class Soak {
         if (key % 50_000 === 0) this.say(`verify: key ${key} of ${this.keys}`)
         while (!(await this.#get(server, key))) {
           if (server.isGone || this.wrong.length > wrongMax) return
-          await wait(5)
+          await sleep(5)
         }
       }
     }

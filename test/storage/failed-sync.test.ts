@@ -9,9 +9,9 @@ import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { ShardRig } from '../shard/shard-rig.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
+import { bytesOf, textOf } from '../support/bytes.ts'
 import { scale } from '../tier.ts'
 import { FaultRun } from './fault-run.ts'
-import { bytesOf, textOf } from './store-rig.ts'
 
 test('Store: a value read as durable after a failed sync and a restart survives a power cut', () => {
   for (let seed = 0; seed < 16 * scale; seed++) {

@@ -16,7 +16,7 @@ import type { ReadAnswer, WriteAnswer, WriteOptions } from '../../src/replicatio
 import { bucketOf, type Result, ShardRig, send } from '../shard/shard-rig.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { type DiskCallKind, SimCrash, SimDisk } from '../sim/sim-disk.ts'
-import { bytesOf, textOf } from './store-rig.ts'
+import { bytesOf, textOf } from '../support/bytes.ts'
 
 /** One write of a key. `text` undefined: a delete. */
 type Write = {

@@ -15,14 +15,15 @@ import { compact } from '../../src/storage/tables/compaction.ts'
 import { flush } from '../../src/storage/tables/flush.ts'
 import { tableFileName } from '../../src/storage/tables/table-catalog.ts'
 import { checkTableFile } from '../../src/storage/tables/table-check.ts'
-import { fc } from '../property.ts'
 import { bucketOf, directoryOf, type Result, ShardRig, send } from '../shard/shard-rig.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { SimJobs } from '../sim/sim-jobs.ts'
+import { bytesOf, textOf } from '../support/bytes.ts'
+import { fc } from '../support/property.ts'
 import { scale } from '../tier.ts'
-import { bytesOf, crc32, textOf } from './store-rig.ts'
+import { crc32 } from './store-rig.ts'
 
 type Key = {
   readonly name: Uint8Array

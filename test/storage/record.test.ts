@@ -23,12 +23,12 @@ import {
   valuePadding,
 } from '../../src/storage/record.ts'
 import { counterMax, type Version, type VersionSet } from '../../src/versions/version-set.ts'
-import { fc } from '../property.ts'
+import { hex } from '../support/bytes.ts'
+import { fc } from '../support/property.ts'
 import { scale } from '../tier.ts'
 
 const ascii = (text: string): Uint8Array => new TextEncoder().encode(text)
 /** Joins the hexadecimal fields of a golden vector. Blanks are for readability. */
-const hex = (...fields: string[]): string => fields.join('').replaceAll(' ', '')
 
 const version = (parts: Partial<Version>): Version => ({
   actor: 0,

@@ -8,7 +8,8 @@ import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { LogActors } from '../../src/storage/log/log-actors.ts'
 import { createShardMemory } from '../../src/storage/shard-memory.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
-import { bytesOf, logDirectory, StoreRig } from './store-rig.ts'
+import { bytesOf } from '../support/bytes.ts'
+import { logDirectory, StoreRig } from './store-rig.ts'
 
 const newDisk = (): SimDisk => {
   const disk = new SimDisk()

@@ -7,12 +7,12 @@ import { test } from 'node:test'
 import type { ErrorCode } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { Durability } from '../../src/config.ts'
-import { fc } from '../property.ts'
 import { ShardRig } from '../shard/shard-rig.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
+import { bytesOf, textOf } from '../support/bytes.ts'
+import { fc } from '../support/property.ts'
 import { scale } from '../tier.ts'
-import { bytesOf, textOf } from './store-rig.ts'
 
 const segmentBytes = 8192
 /** Nine segments, and the index of one partition. */

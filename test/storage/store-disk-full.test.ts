@@ -5,7 +5,8 @@ import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { ShardRig } from '../shard/shard-rig.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
-import { bytesOf, logDirectory, StoreRig, textOf } from './store-rig.ts'
+import { bytesOf, textOf } from '../support/bytes.ts'
+import { logDirectory, StoreRig } from './store-rig.ts'
 
 const segmentBytes = 16 * 1024
 const value = 'x'.repeat(150)

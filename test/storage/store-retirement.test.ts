@@ -15,8 +15,9 @@ import {
 import { type RecoveredLog, recoverLog } from '../../src/storage/log/log-recovery.ts'
 import { Arena, createArenaMemory, slabWordMask, wordsPerSlabBits } from '../../src/storage/memory/arena.ts'
 import { SimDisk, sectorBytes } from '../sim/sim-disk.ts'
+import { bytesOf } from '../support/bytes.ts'
 import { seal } from './seal.ts'
-import { bytesOf, logDirectory, readLog, StoreRig } from './store-rig.ts'
+import { logDirectory, readLog, StoreRig } from './store-rig.ts'
 
 const keys = ['a', 'b', 'c', 'd']
 const options = { segments: 12, budgetBytes: 10 * 8192 }

@@ -26,11 +26,10 @@ import { createShardMemory, type ShardMemory } from '../../src/storage/shard-mem
 import type { AllocationKind } from '../../src/storage/space/store-room.ts'
 import { Store } from '../../src/storage/store.ts'
 import type { VersionSet } from '../../src/versions/version-set.ts'
+import { bytesOf, textOf } from '../support/bytes.ts'
 import { logSecret, seal } from './seal.ts'
 
 export const crc32 = (bytes: Uint8Array, start: number, end: number): number => nativeCrc32(bytes.subarray(start, end))
-export const bytesOf = (text: string): Uint8Array => new TextEncoder().encode(text)
-export const textOf = (bytes: Uint8Array): string => new TextDecoder().decode(bytes)
 
 export const logDirectory = 'log'
 

@@ -7,12 +7,13 @@
  * effect.
  */
 import { Agent } from 'node:http'
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { QuorumLevel, Receipt } from '../../src/replication/requests.ts'
 import { askAt, problemOf, type Reply } from '../process/server-process.ts'
 import { acksAt, acksOf } from '../sim/ring/acks.ts'
 import { type History, HistoryViolation, type Look, type Space, type WriteRecord } from '../sim/ring/history.ts'
-import { type TorturedCluster, type TorturedNode, wait } from './tortured-cluster.ts'
+import type { TorturedCluster, TorturedNode } from './tortured-cluster.ts'
 
 /** Timeout of a request at the node. Clients wait a little longer, to receive the timeout error. */
 const timeoutMs = 1_500
@@ -90,7 +91,7 @@ export class TortureClients {
     const own = keys.filter((_, place) => (place + client) % 3 === 0)
     let session = client % sessionsOneIn === 0 ? this.#newSession() : undefined
     while (!this.#isOver) {
-      await wait(random.fraction() * thinkMsMax)
+      await sleep(random.fraction() * thinkMsMax)
       const { up } = cluster
       const key = random.pick(own)
       const draw = random.below(100)
@@ -276,7 +277,7 @@ async function replicaOf(node: TorturedNode, key: string): Promise<Reply | undef
     // If the local replica is slow, the node also asks another one. That may happen sometimes, but
     // not repeatedly.
     if (asked !== undefined && tries >= 5) return undefined
-    await wait(20)
+    await sleep(20)
   }
   throw new HistoryViolation(`replicas: ${node.name} does not answer for ${key} though nothing is wrong any more`)
 }

@@ -10,11 +10,12 @@
  */
 import { appendFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import { History, HistoryViolation } from '../sim/ring/history.ts'
 import { cutsOf, partitionShapes } from '../sim/ring/partition-shapes.ts'
 import { type ClientFacts, type FinalLook, finalLooks, shortTtlMsMax, TortureClients } from './torture-clients.ts'
-import { TorturedCluster, type TorturedNode, wait } from './tortured-cluster.ts'
+import { TorturedCluster, type TorturedNode } from './tortured-cluster.ts'
 
 /**
  *   kill, restart   SIGKILL or SIGTERM, then a restart after a while
@@ -142,12 +143,12 @@ export class TortureRun implements AsyncDisposable {
       // Clients continue during the recovery, to test it too.
       this.say('all faults end')
       cluster.links.mend()
-      await wait(Math.min(3_000, this.#options.strikeMs / 4))
+      await sleep(Math.min(3_000, this.#options.strikeMs / 4))
       await clients.end()
       const expiredMs = this.nowMs + shortTtlMsMax + this.#clocks.latestMs
       await this.#recover()
       // Waits until short-lived values have expired on all clocks. Until then, replicas may differ.
-      await wait(Math.max(0, expiredMs - this.nowMs))
+      await sleep(Math.max(0, expiredMs - this.nowMs))
       const looks = await finalLooks(cluster, history, keys, nowMs)
       history.check(looks, true, this.#clocks)
       this.#settled.push({ history, looks })
@@ -216,7 +217,7 @@ export class TortureRun implements AsyncDisposable {
     const endMs = this.nowMs + strikeMs
     const victim = this.#random.pick(this.cluster.nodes)
     while (this.nowMs < endMs) {
-      await wait(this.#random.fraction() * restMsMax)
+      await sleep(this.#random.fraction() * restMsMax)
       if (faults.length === 0) continue
       this.strike(this.#random.pick(faults), victim)
     }
@@ -282,7 +283,7 @@ export class TortureRun implements AsyncDisposable {
     const { cluster } = this
     if (kind === 'pause') {
       cluster.pause(node)
-      await wait(downMs * 2)
+      await sleep(downMs * 2)
       return cluster.resume(node)
     }
     if (kind === 'restart') await cluster.stop(node)
@@ -290,7 +291,7 @@ export class TortureRun implements AsyncDisposable {
     if (kind === 'skew') node.clockOffsetMs = Math.round((this.#random.fraction() - 0.5) * skewMsMax)
     if (kind === 'snapshot') this.say(`${node.name} ${cluster.swapSnapshot(node) ? 'has its old disk' : 'is copied'}`)
     const flags = kind === 'wipe' ? ['--replaces', cluster.wipe(node)] : []
-    await wait(downMs)
+    await sleep(downMs)
     await cluster.start(node, flags)
   }
 
@@ -303,7 +304,7 @@ export class TortureRun implements AsyncDisposable {
     const names = this.#random.shuffle(nodes.map(({ name }) => name))
     for (const [from, to] of cutsOf(shape, names)) links.cut(from, to)
     // This may also end a later cut. That is fine, since cuts should be short.
-    wait(1_000 + this.#random.fraction() * cutMsMax).then(() => links.mend())
+    sleep(1_000 + this.#random.fraction() * cutMsMax).then(() => links.mend())
   }
 
   #slow(count: (what: string) => void): void {
@@ -321,7 +322,7 @@ export class TortureRun implements AsyncDisposable {
     for (const node of nodes) {
       this.#during(node, async () => {
         await this.cluster.kill(node)
-        await wait(this.#random.fraction() * 1_000)
+        await sleep(this.#random.fraction() * 1_000)
         await this.cluster.start(node)
       })
     }

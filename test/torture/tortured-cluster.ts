@@ -12,7 +12,7 @@ import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import { faultEnvironment } from '../process/faults.ts'
 import { isFounded } from '../process/found-cluster.ts'
 import { type Reply, ServerProcess } from '../process/server-process.ts'
-import { until } from '../wait.ts'
+import { until } from '../support/wait.ts'
 import { PeerLinks } from './peer-links.ts'
 
 /** Maximum time until a started node serves requests. */
@@ -20,8 +20,6 @@ const startMsMax = 300_000
 /** Maximum time of each wait for the whole cluster. */
 const clusterMsMax = 600_000
 const stopMsMax = 60_000
-
-export const wait = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
 
 type Document = Readonly<Record<string, unknown>>
 

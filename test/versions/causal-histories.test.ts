@@ -14,7 +14,7 @@ import {
   type Version,
   type VersionSet,
 } from '../../src/versions/version-set.ts'
-import { fc } from '../property.ts'
+import { fc } from '../support/property.ts'
 import { scale } from '../tier.ts'
 import {
   CausalHistories,

@@ -22,7 +22,7 @@ import {
   type VectorEntry,
   type VersionSet,
 } from '../../src/versions/version-set.ts'
-import { fc } from '../property.ts'
+import { fc } from '../support/property.ts'
 
 const siphash = new SipHash(Uint8Array.from({ length: 16 }, (_, index) => index))
 const key = new TextEncoder().encode('user:42')

@@ -10,7 +10,7 @@ import {
   treeNodes,
   treeWords,
 } from '../../src/versions/hash-tree.ts'
-import { fc } from '../property.ts'
+import { fc } from '../support/property.ts'
 import { scale } from '../tier.ts'
 
 type Entry = { readonly leaf: number; readonly low: number; readonly high: number }

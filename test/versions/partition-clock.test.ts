@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { type DotRange, dotsAheadMax, PartitionClock } from '../../src/versions/partition-clock.ts'
 import { type ActorTable, counterMax } from '../../src/versions/version-set.ts'
-import { fc } from '../property.ts'
+import { fc } from '../support/property.ts'
 import { scale } from '../tier.ts'
 
 /** Ids descend as indices ascend, so that the encoded order differs from the order in memory. */

@@ -17,7 +17,7 @@ import {
   sessionTokenBytesMax,
 } from '../../src/versions/session-token.ts'
 import { counterMax, emptyVersionSet, sync, update, type VersionSet } from '../../src/versions/version-set.ts'
-import { fc } from '../property.ts'
+import { fc } from '../support/property.ts'
 import { scale } from '../tier.ts'
 
 const siphash = new SipHash(Uint8Array.from({ length: 16 }, (_, index) => index))

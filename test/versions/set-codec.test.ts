@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { decodeSet, encodeSet, fitsFormat } from '../../src/versions/set-codec.ts'
 import type { ActorTable, Vector, Version, VersionSet } from '../../src/versions/version-set.ts'
 import { counterMax, emptyVersionSet } from '../../src/versions/version-set.ts'
-import { fc } from '../property.ts'
+import { fc } from '../support/property.ts'
 import { scale } from '../tier.ts'
 
 /** Two nodes with different indices for the same actors. */

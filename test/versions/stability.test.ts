@@ -13,7 +13,7 @@ import {
   stableOf,
 } from '../../src/versions/stability.ts'
 import { descends } from '../../src/versions/version-set.ts'
-import { fc } from '../property.ts'
+import { fc } from '../support/property.ts'
 
 const graceMs = 60_000
 

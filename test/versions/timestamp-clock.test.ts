@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { TimestampClock } from '../../src/versions/timestamp-clock.ts'
-import { fc } from '../property.ts'
+import { fc } from '../support/property.ts'
 
 const aheadMsMax = 500
 const hour = 3_600_000

@@ -26,7 +26,7 @@ import {
   type VersionSet,
   winnerFirst,
 } from '../../src/versions/version-set.ts'
-import { fc } from '../property.ts'
+import { fc } from '../support/property.ts'
 
 /** Actors 0 to 3. The order of their ids differs from that of their indices. */
 const actors: ActorTable = {

@@ -8,7 +8,7 @@ import {
   memberStates,
   updateBytes,
 } from '../../../src/cluster/membership/messages.ts'
-import { fc } from '../../property.ts'
+import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 
 const idOf = fc.bigInt({ min: 0n, max: 2n ** 64n - 1n }).map((id) => id.toString(16).padStart(16, '0'))

@@ -13,7 +13,7 @@ import {
 } from '../../../src/cluster/topology/fair-shares.ts'
 import { movedReplicas, type Placement, place } from '../../../src/cluster/topology/placement.ts'
 import { Limits } from '../../../src/config.ts'
-import { fc } from '../../property.ts'
+import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 import { balanceOf, changes, membersOf, placementFigures } from './placement-report.ts'
 

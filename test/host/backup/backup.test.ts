@@ -7,22 +7,18 @@ import {
   cpSync,
   existsSync,
   mkdirSync,
-  mkdtempSync,
   readdirSync,
   readFileSync,
   renameSync,
-  rmSync,
   symlinkSync,
   truncateSync,
   unlinkSync,
   writeFileSync,
 } from 'node:fs'
 import { open as openFile } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
-import { after, before, mock, test } from 'node:test'
-import type { ErrorCode } from '../../../src/base/errors.ts'
-import { SunwiseError } from '../../../src/base/errors.ts'
+import { before, mock, test } from 'node:test'
+import type { ErrorCode, SunwiseError } from '../../../src/base/errors.ts'
 import { runCommandLine } from '../../../src/cli/program.ts'
 import { restoreBackup, verifyBackup } from '../../../src/host/backup/backup.ts'
 import { manifestName, readManifest, restoringName } from '../../../src/host/backup/backup-manifest.ts'
@@ -33,15 +29,15 @@ import { HostCatalog } from '../../../src/host/os/catalog.ts'
 import { type LocalStore, type OpenOptions, open } from '../../../src/index.ts'
 import { tableFileName } from '../../../src/storage/tables/table-catalog.ts'
 import { FakeTerminal } from '../../cli/fake-terminal.ts'
-import { until } from '../../wait.ts'
+import { rejectsWith } from '../../support/errors.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
+import { until } from '../../support/wait.ts'
 
 const MiB = 1024 * 1024
 const root = temporaryDirectory()
 let directories = 0
 const newDirectory = (name: string): string => join(root, `${name}-${directories++}`)
 const nothing = (): void => {}
-
 
 const openStore = (dir: string, options: Partial<OpenOptions> = {}): Promise<LocalStore> =>
   open({ dir, shards: 1, memoryBytes: 72 * MiB, valueBytesMax: 16_384, durability: 'os', ...options })
@@ -59,15 +55,6 @@ async function fill(store: LocalStore, from: number, to: number, round: number):
 async function textOf(store: LocalStore, key: number): Promise<string | undefined> {
   const entry = await store.get(`key ${key}`)
   return entry === undefined ? undefined : new TextDecoder().decode(entry.value)
-}
-
-async function rejectsWith(code: ErrorCode, promise: Promise<unknown>): Promise<SunwiseError> {
-  const [outcome] = await Promise.allSettled([promise])
-  assert.equal(outcome.status, 'rejected')
-  const { reason } = outcome as PromiseRejectedResult
-  assert.ok(reason instanceof SunwiseError, String(reason))
-  assert.equal(reason.code, code, reason.message)
-  return reason
 }
 
 async function actorOf(directory: string): Promise<string> {
@@ -222,7 +209,7 @@ test('verify reports every damaged file, and restore refuses the backup without 
     assert.equal(findings.length, 1)
     assert.ok(findings[0]!.startsWith(`${path}: `), findings[0]!)
     const target = newDirectory('restored')
-    const { message } = await rejectsWith('BACKUP_CORRUPT', restoreBackup(backups, 1, target, nothing))
+    const { message } = await rejectsWith(restoreBackup(backups, 1, target, nothing), 'BACKUP_CORRUPT')
     assert.ok(message.includes(path))
     assert.equal(existsSync(target), false)
     writeFileSync(file, whole)
@@ -287,22 +274,22 @@ test('a backup refuses a directory with other files, and a store refuses to open
   const strange = newDirectory('strange')
   mkdirSync(strange)
   writeFileSync(join(strange, 'letters'), 'dear')
-  await rejectsWith('DIRECTORY_UNUSABLE', store.backup(strange))
+  await rejectsWith(store.backup(strange), 'DIRECTORY_UNUSABLE')
   assert.deepEqual(readdirSync(strange), ['letters'])
   const { dataDirectory } = { dataDirectory: present.data }
   const tables = readdirSync(join(dataDirectory, 'tables'))
-  await rejectsWith('DIRECTORY_UNUSABLE', store.backup(dataDirectory))
+  await rejectsWith(store.backup(dataDirectory), 'DIRECTORY_UNUSABLE')
   assert.deepEqual(readdirSync(join(dataDirectory, 'tables')), tables)
-  const { message } = await rejectsWith('BACKUP_CORRUPT', store.backup(present.backups))
+  const { message } = await rejectsWith(store.backup(present.backups), 'BACKUP_CORRUPT')
   assert.match(message, /another node/)
   const before = tablesOf(present.backups)
-  await rejectsWith('DIRECTORY_UNUSABLE', openStore(present.backups))
+  await rejectsWith(openStore(present.backups), 'DIRECTORY_UNUSABLE')
   assert.deepEqual(tablesOf(present.backups), before)
-  await rejectsWith('DIRECTORY_UNUSABLE', restoreBackup(present.backups, 1, present.data, nothing))
+  await rejectsWith(restoreBackup(present.backups, 1, present.data, nothing), 'DIRECTORY_UNUSABLE')
   const none = newDirectory('none')
   await rejectsWith(
-    'DIRECTORY_UNUSABLE',
     createBackup({ dataDirectory: none, directory: newDirectory('backups'), keep: 1, onProgress: nothing }),
+    'DIRECTORY_UNUSABLE',
   )
 })
 
@@ -319,14 +306,14 @@ test('a backup never removes files that do not belong to a backup', async () => 
     const strange = newDirectory('strange')
     mkdirSync(join(strange, folder), { recursive: true })
     writeFileSync(join(strange, folder, name), 'dear')
-    const { message } = await rejectsWith('DIRECTORY_UNUSABLE', store.backup(strange))
+    const { message } = await rejectsWith(store.backup(strange), 'DIRECTORY_UNUSABLE')
     assert.ok(message.includes(name), message)
     assert.deepEqual(readdirSync(join(strange, folder)), [name])
   }
   const shared = newDirectory('backups')
   await store.backup(shared)
   mkdirSync(join(shared, 'tables', 'notes'))
-  await rejectsWith('DIRECTORY_UNUSABLE', store.backup(shared))
+  await rejectsWith(store.backup(shared), 'DIRECTORY_UNUSABLE')
   assert.ok(existsSync(join(shared, 'tables', 'notes')))
 })
 
@@ -343,21 +330,21 @@ test('a backup and a data directory must not contain each other', async () => {
     join(link, 'x', 'y'),
     `${data}/../${basename(data)}/z`,
   ]) {
-    await rejectsWith('DIRECTORY_UNUSABLE', store.backup(inside))
+    await rejectsWith(store.backup(inside), 'DIRECTORY_UNUSABLE')
     assert.equal(existsSync(inside) && inside !== data, false, inside)
   }
-  await rejectsWith('DIRECTORY_UNUSABLE', store.backup(''))
+  await rejectsWith(store.backup(''), 'DIRECTORY_UNUSABLE')
   const backups = newDirectory('backups')
   await store.backup(backups)
   const before = readdirSync(backups)
   for (const target of [backups, join(backups, 'new'), join(backups, 'tables', 'new')]) {
-    await rejectsWith('DIRECTORY_UNUSABLE', restoreBackup(backups, 1, target, nothing))
+    await rejectsWith(restoreBackup(backups, 1, target, nothing), 'DIRECTORY_UNUSABLE')
     assert.deepEqual(readdirSync(backups), before)
   }
   const strange = newDirectory('strange')
   mkdirSync(strange)
   writeFileSync(join(strange, 'letters'), 'dear')
-  await rejectsWith('DIRECTORY_UNUSABLE', restoreBackup(backups, 1, strange, nothing))
+  await rejectsWith(restoreBackup(backups, 1, strange, nothing), 'DIRECTORY_UNUSABLE')
   assert.deepEqual(readdirSync(strange), ['letters'], 'the foreign directory is unchanged, without even a lock file')
   await store.backup(backups)
 })
@@ -369,8 +356,8 @@ test('a target that cannot be a directory is refused with DIRECTORY_UNUSABLE', {
   const dangling = newDirectory('dangling')
   symlinkSync(join(root, 'nowhere'), dangling)
   for (const target of [file, join(file, 'below'), dangling, '/proc/sunwise/below']) {
-    await rejectsWith('DIRECTORY_UNUSABLE', store.backup(target))
-    await rejectsWith('DIRECTORY_UNUSABLE', restoreBackup(present.backups, 1, target, nothing))
+    await rejectsWith(store.backup(target), 'DIRECTORY_UNUSABLE')
+    await rejectsWith(restoreBackup(present.backups, 1, target, nothing), 'DIRECTORY_UNUSABLE')
   }
 })
 
@@ -384,7 +371,7 @@ test('an interrupted restore prevents a start, and can be repeated (slow)', asyn
     }),
   )
   assert.ok(existsSync(join(restored, restoringName)))
-  const { message } = await rejectsWith('DIRECTORY_UNUSABLE', openStore(restored))
+  const { message } = await rejectsWith(openStore(restored), 'DIRECTORY_UNUSABLE')
   assert.match(message, /run the restore again/)
   await restoreBackup(present.backups, 1, restored, nothing)
   await using store = await openStore(restored)
@@ -407,7 +394,7 @@ test('a backup to a full disk fails with DISK_FULL, and earlier backups stay int
       if (++calls >= nth) return Promise.reject(Object.assign(new Error('no space'), { code: 'ENOSPC' }))
       return write.apply(this as never, values)
     })
-    await rejectsWith('DISK_FULL', store.backup(backups)).finally(() => full.mock.restore())
+    await rejectsWith(store.backup(backups), 'DISK_FULL').finally(() => full.mock.restore())
     assert.deepEqual(await verifyBackup(backups, 1, nothing), [])
     assert.equal(existsSync(join(backups, manifestName(2))), false)
   }
@@ -426,7 +413,7 @@ test('only one backup runs at a time, and an aborted backup releases its files (
   const client = await ControlClient.connect(data)
   assert.ok(client !== undefined)
   await client.hold()
-  await rejectsWith('OVERLOADED', store.backup(newDirectory('backups')))
+  await rejectsWith(store.backup(newDirectory('backups')), 'OVERLOADED')
   const held = readdirSync(join(data, 'tables'))
   await client.check()
   await client.releaseLogs()
@@ -444,8 +431,8 @@ test('only one backup runs at a time, and an aborted backup releases its files (
   const backups = newDirectory('backups')
   const aborting = new AbortController()
   const { outcome } = await rejectsWith(
-    'ABORTED',
     store.backup(backups, { signal: aborting.signal, onProgress: () => aborting.abort() }),
+    'ABORTED',
   )
   assert.equal(outcome, 'none')
   assert.deepEqual(
@@ -462,8 +449,8 @@ test('the control socket rejects invalid requests, and is replaced after a crash
     await using store = await openStore(data)
     await store.put('a', 'b')
     const client = await ControlClient.connect(data)
-    await rejectsWith('BAD_REQUEST', client!.check())
-    await rejectsWith('BAD_REQUEST', client!.releaseLogs())
+    await rejectsWith(client!.check(), 'BAD_REQUEST')
+    await rejectsWith(client!.releaseLogs(), 'BAD_REQUEST')
     // Long backups send many requests, which must not cause warnings.
     const warnings: unknown[] = []
     const note = (warning: unknown): void => void warnings.push(warning)
@@ -512,7 +499,7 @@ test('Store.backup() refuses a damaged table, and leaves earlier backups intact 
   writeFileSync(path, damaged)
   {
     await using store = await openStore(data)
-    const { message } = await rejectsWith('TABLE_CORRUPT', store.backup(backups))
+    const { message } = await rejectsWith(store.backup(backups), 'TABLE_CORRUPT')
     assert.ok(message.includes(`${table}": block `), message)
     // A member of a cluster refuses --salvage.
     assert.match(message, /In a cluster, restart .* On a single node, .* --salvage/)
@@ -560,10 +547,10 @@ test('a backup fails if a table is missing or truncated, and reports the table',
   renameSync(join(data, 'tables', table), join(data, 'gone'))
   const backups = newDirectory('backups')
   const options = { dataDirectory: data, directory: backups, keep: 1, onProgress: nothing }
-  const { message } = await rejectsWith('TABLE_CORRUPT', createBackup(options))
+  const { message } = await rejectsWith(createBackup(options), 'TABLE_CORRUPT')
   assert.ok(message.includes(`${table}": it is missing`), message)
   writeFileSync(join(data, 'tables', table), readFileSync(join(data, 'gone')).subarray(0, 70_000))
-  const short = await rejectsWith('TABLE_CORRUPT', createBackup(options))
+  const short = await rejectsWith(createBackup(options), 'TABLE_CORRUPT')
   assert.match(short.message, /it ends after 70000 of \d+ bytes/)
   renameSync(join(data, 'gone'), join(data, 'tables', table))
   await createBackup(options)

@@ -1,18 +1,8 @@
 import assert from 'node:assert/strict'
-import {
-  cpSync,
-  mkdirSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  truncateSync,
-  unlinkSync,
-  writeFileSync,
-} from 'node:fs'
-import { tmpdir } from 'node:os'
+import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, truncateSync, unlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { after, test } from 'node:test'
+import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { deepCheck } from '../../../src/cli/deep-check.ts'
 import { examine, type Verdict } from '../../../src/cli/doctor-command.ts'
@@ -27,7 +17,6 @@ const MiB = 1024 * 1024
 const root = temporaryDirectory()
 const keys = 16_000
 const nothing = (): void => {}
-
 
 /** A data directory with tables and a log. */
 async function makeData(directory: string): Promise<void> {
@@ -113,7 +102,7 @@ test('doctor reports table damage that the node has found, also after the node s
     await assert.rejects(listed, (error: SunwiseError) => error.code === 'TABLE_CORRUPT')
     for (let looks = 0; (await verdict())?.state !== 'bad'; looks++) {
       assert.ok(looks < 600, 'The node records the damage')
-      await new Promise((resolve) => setTimeout(resolve, 50))
+      await sleep(50)
     }
   }
   const { state, detail } = (await verdict())!

@@ -1,18 +1,32 @@
 import assert from 'node:assert/strict'
-import { SunwiseError } from '../../../src/base/errors.ts'
-import { acquireDirectoryLock, type DirectoryLock, holderOf, shortPathOf } from '../../../src/host/directory/directory-lock.ts'
-import { isPinned } from '../../../src/host/os/pinned-directory.ts'
-import { temporaryDirectory } from '../../support/temporary-directory.ts'
-import { scale } from '../../tier.ts'
-import { within } from '../../wait.ts'
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync, linkSync, mkdirSync, mkdtempSync, readdirSync, readlinkSync, realpathSync, rmSync, writeFileSync } from 'node:fs'
+import {
+  existsSync,
+  linkSync,
+  mkdirSync,
+  readdirSync,
+  readlinkSync,
+  realpathSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs'
 import { createServer, Server } from 'node:net'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { type TestContext, test } from 'node:test'
+import { SunwiseError } from '../../../src/base/errors.ts'
+import {
+  acquireDirectoryLock,
+  type DirectoryLock,
+  holderOf,
+  shortPathOf,
+} from '../../../src/host/directory/directory-lock.ts'
+import { isPinned } from '../../../src/host/os/pinned-directory.ts'
+import { hasCode } from '../../support/errors.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
+import { within } from '../../support/wait.ts'
+import { scale } from '../../tier.ts'
 
 /** A competing process; see directory-lock-peer.ts. */
 class Peer {
@@ -42,17 +56,13 @@ class Peer {
   }
 }
 
-const isLocked = (pattern: RegExp) => (error: unknown) => {
-  assert.ok(error instanceof SunwiseError)
-  assert.equal(error.code, 'DIRECTORY_LOCKED')
-  assert.match(error.message, pattern)
-  return true
-}
-
 test('acquireDirectoryLock() refuses a second lock in one process until the first is released', async (t) => {
   const directory = temporaryDirectory(t)
   const lock = await acquireDirectoryLock(directory)
-  await assert.rejects(acquireDirectoryLock(directory), isLocked(new RegExp(`this process \\(${process.pid}\\)`)))
+  await assert.rejects(
+    acquireDirectoryLock(directory),
+    hasCode('DIRECTORY_LOCKED', new RegExp(`this process \\(${process.pid}\\)`)),
+  )
   assert.equal(await holderOf(directory), String(process.pid))
   await lock.release()
   await lock.release()
@@ -79,7 +89,7 @@ test('acquireDirectoryLock() reports the process that holds the directory', asyn
   const directory = temporaryDirectory(t)
   const peer = new Peer(t, directory)
   assert.equal(await peer.ask('take'), 'held')
-  await assert.rejects(acquireDirectoryLock(directory), isLocked(new RegExp(`process ${peer.pid};`)))
+  await assert.rejects(acquireDirectoryLock(directory), hasCode('DIRECTORY_LOCKED', new RegExp(`process ${peer.pid};`)))
   assert.equal(await holderOf(directory), String(peer.pid))
   assert.equal(await peer.ask('release'), 'released')
   await (await acquireDirectoryLock(directory)).release()
@@ -102,7 +112,7 @@ test('acquireDirectoryLock() treats a suspended process as the holder', async (t
   const peer = new Peer(t, directory)
   assert.equal(await peer.ask('take'), 'held')
   peer.child.kill('SIGSTOP')
-  await assert.rejects(acquireDirectoryLock(directory), isLocked(/another process/))
+  await assert.rejects(acquireDirectoryLock(directory), hasCode('DIRECTORY_LOCKED', /another process/))
   peer.child.kill('SIGCONT')
 })
 
@@ -168,7 +178,7 @@ test('acquireDirectoryLock() withdraws if another process took the lock during i
     }
     const result = await taking
     if (isInTime) {
-      assert.ok(isLocked(/process 4711/)(result), `after ${iterations} iterations`)
+      assert.ok(hasCode('DIRECTORY_LOCKED', /process 4711/)(result), `after ${iterations} iterations`)
       assert.deepEqual(readdirSync(directory).sort(), ['lock.7', 'other'])
       withdrawn++
     } else await (result as DirectoryLock).release()
@@ -189,7 +199,7 @@ test('acquireDirectoryLock() works with paths that are too long for a socket add
   mkdirSync(directory, { recursive: true })
   const lock = await acquireDirectoryLock(directory)
   assert.deepEqual(readdirSync(directory), ['lock.1'])
-  await assert.rejects(acquireDirectoryLock(directory), isLocked(/this process/))
+  await assert.rejects(acquireDirectoryLock(directory), hasCode('DIRECTORY_LOCKED', /this process/))
   assert.equal(await holderOf(directory), String(process.pid))
   await lock.release()
   assert.equal(await holderOf(directory), undefined)
@@ -248,7 +258,7 @@ test('acquireDirectoryLock() reports an unknown holder if the listener answers w
     const server = createServer((socket) => socket.end(answer)).listen(join(directory, 'lock.1'))
     t.after(() => server.close())
     await once(server, 'listening')
-    await assert.rejects(acquireDirectoryLock(directory), isLocked(/another process/))
+    await assert.rejects(acquireDirectoryLock(directory), hasCode('DIRECTORY_LOCKED', /another process/))
     assert.equal(await holderOf(directory), 'unknown')
   }
 })

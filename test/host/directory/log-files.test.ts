@@ -1,9 +1,8 @@
 /** Files that are missing from a store that was not closed. */
 import assert from 'node:assert/strict'
-import { cpSync, existsSync, lstatSync, mkdtempSync, readdirSync, rmSync, truncateSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { cpSync, existsSync, lstatSync, readdirSync, rmSync, truncateSync } from 'node:fs'
 import { join } from 'node:path'
-import { after, test } from 'node:test'
+import { test } from 'node:test'
 import { deepCheck } from '../../../src/cli/deep-check.ts'
 import { examine } from '../../../src/cli/doctor-command.ts'
 import { restoreBackup } from '../../../src/host/backup/backup.ts'

@@ -3,10 +3,9 @@
  * damaged data.
  */
 import assert from 'node:assert/strict'
-import { cpSync, lstatSync, mkdtempSync, readdirSync, readFileSync, rmSync, unlinkSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { cpSync, lstatSync, readdirSync, readFileSync, unlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { after, before, test } from 'node:test'
+import { before, test } from 'node:test'
 import { ConfigDefaults } from '../../../src/config.ts'
 import { createBackup } from '../../../src/host/backup/backup-source.ts'
 import { checkDirectory } from '../../../src/host/backup/directory-check.ts'
@@ -22,7 +21,6 @@ const whole = join(root, 'whole')
 const keys = 16_000
 const options = { shards: 1, memoryBytes: 72 * MiB, durability: 'os' } as const
 const contentOf = (key: number): string => `${key}/${'x'.repeat(4000 + (key % 5) * 400)}`
-
 
 before(async () => {
   await using store = await open({ ...options, dir: whole })

@@ -1,15 +1,15 @@
 /** Tests applications as cluster members, with real threads, files and sockets in one process. */
 import assert from 'node:assert/strict'
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { after, test } from 'node:test'
+import { test } from 'node:test'
 import { freePort } from '../../../src/cli/dev-ports.ts'
 import { runCommandLine } from '../../../src/cli/program.ts'
-import { type LocalStore, type OpenOptions, open, SunwiseError } from '../../../src/index.ts'
+import { type LocalStore, type OpenOptions, open } from '../../../src/index.ts'
 import { FakeTerminal } from '../../cli/fake-terminal.ts'
-import { until } from '../../wait.ts'
+import { textOf } from '../../support/bytes.ts'
+import { hasCode } from '../../support/errors.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
+import { until } from '../../support/wait.ts'
 
 const root = temporaryDirectory()
 
@@ -17,14 +17,7 @@ const MiB = 1024 * 1024
 const openAt = (name: string, options: Partial<OpenOptions> = {}): Promise<LocalStore> =>
   open({ dir: join(root, name), shards: 1, memoryBytes: 128 * MiB, durability: 'os', ...options })
 
-const text = (value: Uint8Array | undefined): string | undefined =>
-  value === undefined ? undefined : Buffer.from(value).toString()
 const keys = Array.from({ length: 60 }, (_, index) => `key ${index}`)
-
-const isCoded =
-  (code: string) =>
-  (error: unknown): boolean =>
-    error instanceof SunwiseError && error.code === code
 
 /** Checks that every member has a replica of all partitions, and that all members know it. */
 async function haveAll(stores: readonly LocalStore[]): Promise<boolean> {
@@ -39,15 +32,15 @@ test('open() with `join` makes applications members: each serves all keys, and w
   await first.put('before', 'there')
   const log: string[] = []
   await using second = await openAt('second', { join: [first.peerAddress!], log: (line) => log.push(line) })
-  assert.equal(text((await second.get('before'))?.value), 'there')
+  assert.equal(textOf((await second.get('before'))?.value), 'there')
   await until('Both have a replica of every key', () => haveAll([first, second]))
 
   for (const [index, key] of keys.entries())
     await (index % 2 === 0 ? first : second).put(key, `value of ${key}`, { w: 'all' })
   for (const store of [first, second]) {
     for (const key of keys) {
-      assert.equal(text((await store.get(key))?.value), `value of ${key}`)
-      assert.equal(text(store.getSync(key)), `value of ${key}`, 'The local replica is read synchronously')
+      assert.equal(textOf((await store.get(key))?.value), `value of ${key}`)
+      assert.equal(textOf(store.getSync(key)), `value of ${key}`, 'The local replica is read synchronously')
     }
     const { receipt } = (await store.get('before', { r: 'all' }))!
     assert.equal(receipt.acks, 2)
@@ -77,9 +70,9 @@ test('open() with `join` makes applications members: each serves all keys, and w
     for (const store of [here, there]) {
       assert.equal(await store.readInto(key, into), key.length)
       try {
-        assert.equal(text(store.getSync(key)), key)
+        assert.equal(textOf(store.getSync(key)), key)
       } catch (error) {
-        assert.ok(isCoded('NOT_RESIDENT')(error), String(error))
+        assert.ok(hasCode('NOT_RESIDENT')(error), String(error))
         asked++
       }
     }
@@ -90,7 +83,7 @@ test('open() with `join` makes applications members: each serves all keys, and w
     { op: 'put', key: 'batched', value: 'yes' },
     { op: 'get', key: 'batched' },
   ])
-  assert.equal(text(results[1]?.entry?.value), 'yes')
+  assert.equal(textOf(results[1]?.entry?.value), 'yes')
 })
 
 test('A reopened member catches up on missed writes, and a leaving member hands over its data (slow)', async () => {
@@ -104,14 +97,14 @@ test('A reopened member catches up on missed writes, and a leaving member hands 
   await first.put('missed', 'meanwhile', { w: 1 })
   await assert.rejects(
     openAt('comes and goes'),
-    isCoded('DIRECTORY_UNUSABLE'),
+    hasCode('DIRECTORY_UNUSABLE'),
     "A member's directory cannot be opened as a single store",
   )
   second = await openAt('comes and goes', joinIt)
   try {
     await until(
       'It has what it missed',
-      async () => text((await second.get('missed', { r: 'all' }))?.value) === 'meanwhile',
+      async () => textOf((await second.get('missed', { r: 'all' }))?.value) === 'meanwhile',
     )
     await second.put('last', 'words', { w: 1 })
     await second.leave()
@@ -119,7 +112,7 @@ test('A reopened member catches up on missed writes, and a leaving member hands 
       (await first.members()).map(({ nodeId }) => nodeId),
       [first.nodeId],
     )
-    assert.equal(text((await second.get('last'))?.value), 'words', 'The member forwards requests')
+    assert.equal(textOf((await second.get('last'))?.value), 'words', 'The member forwards requests')
   } finally {
     await second.close()
   }
@@ -154,18 +147,18 @@ test('open() refuses invalid member options, and a start that waits for others c
     { zone: 'a' },
     { peer: '127.0.0.1:0', weight: 0 },
   ]) {
-    await assert.rejects(openAt('refused', options), isCoded('BAD_CONFIG'), JSON.stringify(options))
+    await assert.rejects(openAt('refused', options), hasCode('BAD_CONFIG'), JSON.stringify(options))
   }
-  await assert.rejects(openAt('refused', { peer: '0.0.0.0:0' }), isCoded('ADDRESS_REFUSED'))
+  await assert.rejects(openAt('refused', { peer: '0.0.0.0:0' }), hasCode('ADDRESS_REFUSED'))
   const log: string[] = []
   const giveUp = new AbortController()
   const opening = openAt('given up', { join: ['127.0.0.1:1'], signal: giveUp.signal, log: (line) => log.push(line) })
   await until('It says what it waits for', async () => log.some((line) => line.startsWith('waiting for a cluster')))
   giveUp.abort()
-  await assert.rejects(opening, isCoded('ABORTED'))
+  await assert.rejects(opening, hasCode('ABORTED'))
   await using alone = await openAt('alone')
-  await assert.rejects(alone.members(), isCoded('CONFLICT'))
-  await assert.rejects(alone.leave(), isCoded('CONFLICT'))
+  await assert.rejects(alone.members(), hasCode('CONFLICT'))
+  await assert.rejects(alone.leave(), hasCode('CONFLICT'))
   assert.equal(alone.peerAddress, undefined)
 })
 

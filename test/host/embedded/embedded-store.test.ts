@@ -4,18 +4,19 @@
  */
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { writeFileSync } from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
-import { tmpdir, totalmem } from 'node:os'
+import { totalmem } from 'node:os'
 import { join } from 'node:path'
-import { after, test } from 'node:test'
+import { test } from 'node:test'
 import { promisify } from 'node:util'
 import workerThreads, { type Worker } from 'node:worker_threads'
 import type { FromNode } from '../../../src/host/embedded/embedded-messages.ts'
 import type { SunwiseError } from '../../../src/index.ts'
 import { ReadPace } from '../../../src/storage/tables/read-pace.ts'
-import { until } from '../../wait.ts'
+import { hasCode, rejectsWith } from '../../support/errors.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
+import { until } from '../../support/wait.ts'
 
 const run = promisify(execFile)
 const made: Worker[] = []
@@ -34,17 +35,11 @@ const root = temporaryDirectory()
 let directories = 0
 const options = () => ({ dir: join(root, String(directories++)), shards: 1, memoryBytes: 96 * 1024 * 1024 })
 
-const codeOf = async (promise: Promise<unknown>): Promise<string> => {
-  const outcome = await Promise.allSettled([promise])
-  assert.equal(outcome[0].status, 'rejected')
-  return ((outcome[0] as PromiseRejectedResult).reason as SunwiseError).code
-}
-
 test('open() rejects when the node thread ends before it has started', { timeout: 120_000 }, async () => {
   const opening = open(options())
   await Promise.resolve()
   void made.at(-1)!.terminate()
-  assert.equal(await codeOf(opening), 'INTERNAL')
+  await rejectsWith(opening, 'INTERNAL')
 })
 
 test('When the node thread ends, pending calls settle, later calls fail, and close() resolves', {
@@ -64,13 +59,10 @@ test('When the node thread ends, pending calls settle, later calls fail, and clo
       assert.match((outcome.reason as SunwiseError).code, /^(CLOSED|SHARD_UNAVAILABLE)$/)
   }
   await ended
-  assert.equal(await codeOf(store.get('key')), 'CLOSED')
-  assert.equal(await codeOf(store.put('key', 'value')), 'CLOSED')
-  assert.equal(await codeOf(store.putBucket('bucket')), 'CLOSED')
-  assert.throws(
-    () => store.getSync('key'),
-    (error) => (error as SunwiseError).code === 'CLOSED',
-  )
+  await rejectsWith(store.get('key'), 'CLOSED')
+  await rejectsWith(store.put('key', 'value'), 'CLOSED')
+  await rejectsWith(store.putBucket('bucket'), 'CLOSED')
+  assert.throws(() => store.getSync('key'), hasCode('CLOSED'))
   assert.ok(logged.some((line) => /node thread has ended/.test(line)))
   await store.close()
   await using again = await open(wanted)
@@ -99,7 +91,7 @@ test('When the node thread ends during close(), all pending calls settle', {
   const [bucket, closed] = await Promise.allSettled([underWay, closing])
   for (const outcome of [bucket, closed])
     if (outcome.status === 'rejected') assert.equal((outcome.reason as SunwiseError).code, 'CLOSED')
-  assert.equal(await codeOf(store.get('key')), 'CLOSED')
+  await rejectsWith(store.get('key'), 'CLOSED')
 })
 
 test('A program passed to node -e can open a store and run jobs', { timeout: 120_000 }, async () => {
@@ -136,7 +128,7 @@ test('A pending putBucket() call keeps the process alive (slow)', {
     const { open } = await import(${module})
     const store = await open(${JSON.stringify(options())})
     // At rest the store does not hold the event loop: only then does it matter that the next call does.
-    await new Promise((resolve) => setTimeout(resolve, 100))
+    await sleep(100)
     await store.putBucket('made')
     await store.deleteBucket('made')
     console.log('done')
@@ -172,17 +164,17 @@ test('open() waits for the lock until its time limit or its signal (slow)', asyn
   const wanted = options()
   await using first = await open(wanted)
   await first.put('key', 'value')
-  assert.equal(await codeOf(open({ ...wanted, lockTimeoutMs: 300 })), 'DIRECTORY_LOCKED')
+  await rejectsWith(open({ ...wanted, lockTimeoutMs: 300 }), 'DIRECTORY_LOCKED')
   const giveUp = new AbortController()
   const waiting = { ...wanted, lockTimeoutMs: Number.POSITIVE_INFINITY }
-  assert.equal(await codeOf(open({ ...waiting, signal: giveUp.signal, log: () => giveUp.abort() })), 'ABORTED')
+  await rejectsWith(open({ ...waiting, signal: giveUp.signal, log: () => giveUp.abort() }), 'ABORTED')
   await using second = await open({ ...waiting, log: () => void first.close() })
   assert.equal((await second.get('key'))?.text(), 'value')
 })
 
 test('open() refuses Deno, and time limits that are not milliseconds', async (t) => {
-  assert.equal(await codeOf(open({ ...options(), lockTimeoutMs: '5s' as never })), 'BAD_CONFIG')
-  assert.equal(await codeOf(open({ ...options(), joinTimeoutMs: Number.NaN })), 'BAD_CONFIG')
+  await rejectsWith(open({ ...options(), lockTimeoutMs: '5s' as never }), 'BAD_CONFIG')
+  await rejectsWith(open({ ...options(), joinTimeoutMs: Number.NaN }), 'BAD_CONFIG')
   Object.assign(globalThis, { Deno: {} })
   t.after(() => Reflect.deleteProperty(globalThis, 'Deno'))
   await assert.rejects(open(options()), { code: 'BAD_CONFIG', message: /does not run on Deno/ })
@@ -204,6 +196,6 @@ test('close() releases the shared memory, even if the application keeps the stor
   registry.register(memory!.deref()!, undefined)
   await store.close()
   await until('the memory is freed', () => isFreed, { limitMs: 30_000 })
-  assert.equal(await codeOf(store.get('key')), 'CLOSED')
+  await rejectsWith(store.get('key'), 'CLOSED')
   registry.unregister(store)
 })

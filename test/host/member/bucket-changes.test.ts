@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Channel } from '../../../src/replication/replica/peer-network.ts'
 import { problemOf } from '../../process/server-process.ts'
-import { until } from '../../wait.ts'
+import { until } from '../../support/wait.ts'
 import { MemberRig } from './member-rig.ts'
 
 const names = ['a', 'b', 'c']

@@ -2,11 +2,10 @@
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
-import { cpSync, mkdtempSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { cpSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import type { ServerResponse } from 'node:http'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { after, test } from 'node:test'
+import { test } from 'node:test'
 import { crc32 } from 'node:zlib'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { connect } from '../../../src/client/connect.ts'
@@ -20,10 +19,10 @@ import type { InspectedReplica } from '../../../src/replication/coordinator/key-
 import { admissionOf } from '../../../src/replication/replica/peer-network.ts'
 import type { Receipt } from '../../../src/replication/requests.ts'
 import { askAt, pathOf, problemOf, type Reply } from '../../process/server-process.ts'
-import { until } from '../../wait.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
+import { until } from '../../support/wait.ts'
 import { Authority, writeCertificates } from '../peer/certificates.ts'
 import { PeersDouble } from '../peers-double.ts'
-import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
 const MiB = 1024 * 1024
 const root = temporaryDirectory()
@@ -190,10 +189,7 @@ test('startServer() refuses to run a member standalone, and to join with existin
   }
   await using started = new Started()
   const refused = { code: 'DIRECTORY_UNUSABLE' }
-  await assert.rejects(
-    begin({ started, peers }, 'member'),
-    (error) => error instanceof SunwiseError && error.code === refused.code,
-  )
+  await assert.rejects(begin({ started, peers }, 'member'), { name: 'SunwiseError', code: refused.code })
   await assert.rejects(begin({ started, peers }, 'hermit', ['member:1']), refused)
 })
 

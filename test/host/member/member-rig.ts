@@ -1,16 +1,15 @@
 /** Cluster members in this process, with their own threads and directories, on a test double of the network. */
 import assert from 'node:assert/strict'
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type RunningServer, type ServerOptions, startServer } from '../../../src/host/server.ts'
 import { askAt, type Reply } from '../../process/server-process.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { PeersDouble } from '../peers-double.ts'
 
 const MiB = 1024 * 1024
 
 export class MemberRig implements AsyncDisposable {
-  readonly root = mkdtempSync(join(tmpdir(), 'sunwise-members-'))
+  readonly root = temporaryDirectory()
   readonly peers = new PeersDouble()
   /** Lines of all members, each after the member's name. */
   readonly log: string[] = []
@@ -72,6 +71,5 @@ export class MemberRig implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await Promise.all([...this.#servers.keys()].map((name) => this.stop(name)))
-    rmSync(this.root, { recursive: true, force: true })
   }
 }

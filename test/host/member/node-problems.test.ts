@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { runCommandLine } from '../../../src/cli/program.ts'
 import { FakeTerminal } from '../../cli/fake-terminal.ts'
 import { problemOf } from '../../process/server-process.ts'
-import { until } from '../../wait.ts'
+import { until } from '../../support/wait.ts'
 import { MemberRig } from './member-rig.ts'
 
 const MiB = 1024 * 1024

@@ -1,17 +1,6 @@
 import assert from 'node:assert/strict'
 import { spawn, spawnSync } from 'node:child_process'
-import {
-  cpSync,
-  mkdirSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  statSync,
-  truncateSync,
-  writeFileSync,
-} from 'node:fs'
-import { tmpdir } from 'node:os'
+import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, truncateSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { type TestContext, test } from 'node:test'
@@ -24,10 +13,10 @@ import type { CatalogEdit } from '../../../src/env.ts'
 import { HostCatalog } from '../../../src/host/os/catalog.ts'
 import { checkCatalogFile } from '../../../src/host/os/catalog-file.ts'
 import { catalogSuite } from '../../conformance/catalog-suite.ts'
-import { scale } from '../../tier.ts'
+import { bytesOf } from '../../support/bytes.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
+import { scale } from '../../tier.ts'
 
-const bytesOf = (text: string): Uint8Array => new TextEncoder().encode(text)
 const put = (key: string, value: string): CatalogEdit => ({ op: 'put', key, value: bytesOf(value) })
 
 function commit(catalog: HostCatalog, edits: readonly CatalogEdit[]): Promise<SunwiseError | undefined> {

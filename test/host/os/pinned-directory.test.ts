@@ -1,29 +1,17 @@
 /** A store stays in the directory in which it was opened, wherever its path leads later. */
 import assert from 'node:assert/strict'
 import { createHash } from 'node:crypto'
-import {
-  existsSync,
-  lstatSync,
-  mkdirSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  realpathSync,
-  renameSync,
-  rmSync,
-  symlinkSync,
-} from 'node:fs'
-import { tmpdir } from 'node:os'
+import { existsSync, lstatSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
-import { after, test } from 'node:test'
+import { test } from 'node:test'
 import { promisify } from 'node:util'
 import { acquireDirectoryLock } from '../../../src/host/directory/directory-lock.ts'
 import { memberOf } from '../../../src/host/embedded/embedded-member.ts'
 import { HostDisk } from '../../../src/host/os/disk.ts'
 import { realPathOf } from '../../../src/host/os/pinned-directory.ts'
 import { type LocalStore, open } from '../../../src/index.ts'
-import { until } from '../../wait.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
+import { until } from '../../support/wait.ts'
 
 const root = temporaryDirectory()
 

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
 import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
 import { runDelayMs } from '../../../src/host/os/run-delay.ts'
 
@@ -21,6 +22,6 @@ test('runDelayMs() grows while threads compete for processors, but not while thi
   }
   const before = runDelayMs()
   assert.ok(before > 0 && runDelayMs(-1) === 0)
-  await new Promise((resolve) => setTimeout(resolve, 200))
+  await sleep(200)
   assert.ok(runDelayMs() - before < 100)
 })

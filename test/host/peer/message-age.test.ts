@@ -8,7 +8,7 @@ import { Limits } from '../../../src/config.ts'
 import type { Clock } from '../../../src/env.ts'
 import { PeerClock } from '../../../src/host/peer/peer-clock.ts'
 import type { PeerTransportOptions } from '../../../src/host/peer/peer-transport.ts'
-import { until } from '../../wait.ts'
+import { until } from '../../support/wait.ts'
 import { idOf, listening, openPeer, type PeerRig, textOf } from './peer-rig.ts'
 
 type Arrived = { readonly text: string; readonly ageMs: number }

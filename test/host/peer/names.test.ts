@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import dns, { type LookupAddress, type LookupOptions } from 'node:dns'
 import { syncBuiltinESMExports } from 'node:module'
 import { after, test } from 'node:test'
-import { until } from '../../wait.ts'
+import { until } from '../../support/wait.ts'
 import { idOf, openPeer, textOf } from './peer-rig.ts'
 
 /** The records of the fake DNS. A name without an entry cannot be resolved. */

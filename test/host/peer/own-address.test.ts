@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { SunwiseError } from '../../../src/base/errors.ts'
 import { ownAddress } from '../../../src/host/peer/own-address.ts'
+import { hasCode } from '../../support/errors.ts'
 
 const everywhere = { host: '0.0.0.0', port: 7071 }
 
@@ -22,6 +22,6 @@ test('ownAddress() keeps an explicit address, and uses a free port for nodes sha
 })
 
 test('ownAddress() reports an error if no listed name resolves', async () => {
-  const isCoded = (error: unknown): boolean => error instanceof SunwiseError && error.code === 'ADDRESS_UNAVAILABLE'
+  const isCoded = hasCode('ADDRESS_UNAVAILABLE')
   await assert.rejects(ownAddress(undefined, '', ['nowhere.invalid:7071']), isCoded)
 })

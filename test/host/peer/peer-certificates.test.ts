@@ -1,9 +1,8 @@
 /** Nodes authenticate each other with certificates and refuse strangers. */
 import assert from 'node:assert/strict'
 import { X509Certificate } from 'node:crypto'
-import { chmodSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { chmodSync, readFileSync } from 'node:fs'
 import { connect } from 'node:net'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { connect as connectSecurely, createServer } from 'node:tls'
@@ -13,10 +12,10 @@ import { encodeHello, encodeWelcome } from '../../../src/host/peer/handshake.ts'
 import { isCertificateFor } from '../../../src/host/peer/peer-certificates.ts'
 import type { PeerTransportOptions } from '../../../src/host/peer/peer-transport.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
-import { until } from '../../wait.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
+import { until } from '../../support/wait.ts'
 import { Authority, writeCertificates } from './certificates.ts'
 import { clusterId, idOf, listening, openPeer, type PeerRig, textOf } from './peer-rig.ts'
-import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
 const cluster = new Authority('cluster')
 const stranger = new Authority('stranger')

@@ -11,7 +11,7 @@ import { Limits } from '../../../src/config.ts'
 import { encodeFrame, FrameType, protocolVersions } from '../../../src/host/peer/frame.ts'
 import { encodeWelcome } from '../../../src/host/peer/handshake.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
-import { until } from '../../wait.ts'
+import { until } from '../../support/wait.ts'
 import { clusterId, helloFrame, idOf, listening, pair, stranger, textOf, ways } from './peer-rig.ts'
 
 for (const [way, optionsOf] of ways) {

@@ -1,19 +1,18 @@
 /** Transports for tests. They listen on free local ports and keep received messages. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { mkdtempSync, rmSync } from 'node:fs'
 import { connect, type Server, type Socket } from 'node:net'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { after, type TestContext } from 'node:test'
+import type { TestContext } from 'node:test'
 import { HostClock } from '../../../src/host/os/clock.ts'
 import { HostRandom } from '../../../src/host/os/random.ts'
 import { encodeFrame, FrameType, protocolVersions } from '../../../src/host/peer/frame.ts'
 import { encodeHello, type Hello } from '../../../src/host/peer/handshake.ts'
 import { PeerTransport, type PeerTransportOptions } from '../../../src/host/peer/peer-transport.ts'
-import { within } from '../../wait.ts'
-import { Authority, writeCertificates } from './certificates.ts'
+import { listen } from '../../support/listen.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
+import { within } from '../../support/wait.ts'
+import { Authority, writeCertificates } from './certificates.ts'
 
 export type Come = { readonly from: string; readonly nodeId: string; readonly bytes: Uint8Array }
 
@@ -102,7 +101,7 @@ export async function stranger(
 export async function listening(t: TestContext, server: Server): Promise<string> {
   const sockets = new Set<Socket>()
   server.on('connection', (socket) => sockets.add(socket))
-  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+  await listen(server)
   t.after(() => {
     for (const socket of sockets) socket.destroy()
     server.close()

@@ -6,7 +6,7 @@ import { decodeRefused } from '../../../src/host/peer/handshake.ts'
 import { MemoryBudget } from '../../../src/host/peer/memory-budget.ts'
 import { networkSuite } from '../../conformance/network-suite.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
-import { until } from '../../wait.ts'
+import { until } from '../../support/wait.ts'
 import { clusterId, helloFrame, idOf, openPeer, type PeerRig, pair, stranger, textOf, ways } from './peer-rig.ts'
 
 for (const [way, optionsOf] of ways) {

@@ -6,7 +6,7 @@ import { Worker } from 'node:worker_threads'
 import { AssertionError } from '../../../src/base/assert.ts'
 import { threadIdOf } from '../../../src/base/ids.ts'
 import { createBellPorts, Doorbell } from '../../../src/host/threads/doorbell.ts'
-import { within } from '../../wait.ts'
+import { within } from '../../support/wait.ts'
 
 const here = threadIdOf(0)
 const there = threadIdOf(3)

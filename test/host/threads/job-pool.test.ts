@@ -1,9 +1,8 @@
 /** JobPool with real threads and real files. */
 import assert from 'node:assert/strict'
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { after, test } from 'node:test'
+import { test } from 'node:test'
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import { HostDisk } from '../../../src/host/os/disk.ts'
 import { nativeCrc32 } from '../../../src/host/os/native-codes.ts'

@@ -8,7 +8,7 @@ import { Limits } from '../../../src/config.ts'
 import type { FrameTarget } from '../../../src/env.ts'
 import { type NodeRequest, RequestLink, requestServer } from '../../../src/host/threads/request-link.ts'
 import type { Callback, WriteOptions } from '../../../src/replication/requests.ts'
-import { fc } from '../../property.ts'
+import { fc } from '../../support/property.ts'
 
 /** Both ends of a link. A frame is overwritten once it was read, as in a ring. */
 class Rig {

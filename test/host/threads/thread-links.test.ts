@@ -4,12 +4,13 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { setImmediate as nextIteration } from 'node:timers/promises'
 import { createRing } from '../../../src/base/ring-buffer.ts'
 import { Limits } from '../../../src/config.ts'
 import { createBellPorts, Doorbell } from '../../../src/host/threads/doorbell.ts'
 import { type Link, ThreadLinks, threadOfShard } from '../../../src/host/threads/thread-links.ts'
 import { FrameKind } from '../../../src/shard/command.ts'
-import { until } from '../../wait.ts'
+import { until } from '../../support/wait.ts'
 
 type Received = { readonly from: number; readonly kind: number; readonly payload: number }
 
@@ -79,7 +80,6 @@ function reply(end: End, thread: number, payload: number): boolean {
 }
 
 const always = (): boolean => true
-const nextIteration = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
 
 /** Connects another thread, numbered `thread`, to `worker`. */
 function connectFurther(worker: End, thread: number): End {

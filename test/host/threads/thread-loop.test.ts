@@ -1,15 +1,14 @@
 /** ThreadLoop runs while there is work, sleeps without work, and wakes by the bell. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { setImmediate as nextIteration } from 'node:timers/promises'
 import { createRing } from '../../../src/base/ring-buffer.ts'
 import { Limits } from '../../../src/config.ts'
 import { createBellPorts, Doorbell } from '../../../src/host/threads/doorbell.ts'
 import { ThreadLinks, threadOfShard } from '../../../src/host/threads/thread-links.ts'
 import { ThreadLoop } from '../../../src/host/threads/thread-loop.ts'
 import { FrameKind } from '../../../src/shard/command.ts'
-import { until } from '../../wait.ts'
-
-const nextIteration = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
+import { until } from '../../support/wait.ts'
 
 /** A worker driven by a ThreadLoop, and a front end driven by the test. */
 class Rig implements Disposable {

@@ -6,11 +6,11 @@ import { Limits } from '../../../src/config.ts'
 import { runBatch } from '../../../src/replication/coordinator/batch.ts'
 import type { BatchOperation, BatchResult, ReadAnswer, WriteAnswer } from '../../../src/replication/requests.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
+import { bytesOf } from '../../support/bytes.ts'
 import { scale } from '../../tier.ts'
 
 const receipt = { acks: 1, replicas: 1, sloppy: false, durable: true, epoch: 1 }
 const written: WriteAnswer = { etag: undefined, context: undefined, siblings: 1, expiresAtMs: undefined, receipt }
-const bytesOf = (text: string): Uint8Array => new Uint8Array(Buffer.from(text))
 
 /** A store over a map. The test decides in which order operations complete. */
 class SlowMap {

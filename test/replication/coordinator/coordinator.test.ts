@@ -17,11 +17,11 @@ import type {
 } from '../../../src/replication/requests.ts'
 import { FrameKind } from '../../../src/shard/command.ts'
 import { ReadResult } from '../../../src/storage/memory/resident-reader.ts'
-import { fc } from '../../property.ts'
 import { bucketOf, type Result, ShardRig, send } from '../../shard/shard-rig.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
-import { bytesOf, textOf } from '../../storage/store-rig.ts'
+import { bytesOf, textOf } from '../../support/bytes.ts'
+import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 import { CoordinatorRig } from './coordinator-rig.ts'
 

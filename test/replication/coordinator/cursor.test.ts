@@ -3,8 +3,8 @@ import { test } from 'node:test'
 import { SipHash } from '../../../src/base/siphash.ts'
 import { Limits } from '../../../src/config.ts'
 import { CursorCodec } from '../../../src/replication/coordinator/cursor.ts'
-import { fc } from '../../property.ts'
-import { bytesOf } from '../../storage/store-rig.ts'
+import { bytesOf } from '../../support/bytes.ts'
+import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 
 const clusterKey = Uint8Array.from({ length: 16 }, (_, index) => index)

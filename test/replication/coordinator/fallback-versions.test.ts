@@ -7,8 +7,8 @@ import { FallbackVersions, type FallbackWrite } from '../../../src/replication/c
 import type { Bucket } from '../../../src/replication/requests.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { sync, type VersionSet } from '../../../src/versions/version-set.ts'
-import { bucketOf } from '../../bucket.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
+import { bucketOf } from '../../support/bucket.ts'
 
 const key = Buffer.from('key')
 const seen = [{ low: 1, high: 2, counter: 3 }]

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { NodeMap } from '../../../src/replication/coordinator/node-map.ts'
-import { fc } from '../../property.ts'
+import { fc } from '../../support/property.ts'
 
 const node = fc.constantFrom('a', 'b', 'c', 'd')
 const step = fc.oneof(

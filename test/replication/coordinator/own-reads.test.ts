@@ -9,8 +9,8 @@ import { LocalShards, type LocalShardsOptions } from '../../../src/replication/r
 import { epochShown, ReplicaBoard, replicasShown } from '../../../src/replication/replica/replica-board.ts'
 import type { BatchOperation, Bucket, DataRequest, ReadAnswer, ReadOptions } from '../../../src/replication/requests.ts'
 import { ReadResult } from '../../../src/storage/memory/resident-reader.ts'
-import { bucketOf } from '../../bucket.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
+import { bucketOf } from '../../support/bucket.ts'
 
 const [self, second, third] = ['a'.repeat(16), 'b'.repeat(16), 'c'.repeat(16)]
 const key = Buffer.from('key')

@@ -10,7 +10,7 @@ import type { Receipt } from '../../../src/replication/requests.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { bucketOf } from '../../shard/shard-rig.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
-import { bytesOf } from '../../storage/store-rig.ts'
+import { bytesOf } from '../../support/bytes.ts'
 
 const keyOfPartition = new Map(
   Array.from({ length: 20_000 }, (_, index) => bytesOf(`key${index}`)).map((key) => [partitionOfKey(key), key]),

@@ -19,8 +19,8 @@ import type { Receipt } from '../../../src/replication/requests.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { encodeSet } from '../../../src/versions/set-codec.ts'
 import { digest, emptyVersionSet, update, type VersionSet } from '../../../src/versions/version-set.ts'
-import { bucketOf } from '../../bucket.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
+import { bucketOf } from '../../support/bucket.ts'
 import { replicasOf } from '../replicas-double.ts'
 
 const bucket = bucketOf({ name: 'some' })

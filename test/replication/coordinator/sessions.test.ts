@@ -9,7 +9,7 @@ import type { QuorumLevel, Receipt } from '../../../src/replication/requests.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { encodeSession, newSession, type Session } from '../../../src/versions/session-token.ts'
 import { emptyVersionSet, update } from '../../../src/versions/version-set.ts'
-import { bucketOf } from '../../bucket.ts'
+import { bucketOf } from '../../support/bucket.ts'
 
 const siphash = new SipHash(new Uint8Array(16))
 const bucket = bucketOf({ name: 'some' })

@@ -6,7 +6,7 @@ import { Limits } from '../../../src/config.ts'
 import { HintLoader } from '../../../src/replication/repair/hint-loader.ts'
 import type { HintPage, HintPlace, ListedHint } from '../../../src/replication/repair/local-hints.ts'
 import { encodeHintKey } from '../../../src/shard/hint-record.ts'
-import { bytesOf } from '../../storage/store-rig.ts'
+import { bytesOf } from '../../support/bytes.ts'
 
 const partitionOf = ({ key }: ListedHint): number => partitionOfSlot(slotOfKey(key, 0, key.length))
 const hints = Array.from({ length: 60 }, (_, index): ListedHint => {

@@ -19,7 +19,7 @@ import { emptyVersionSet, update } from '../../../src/versions/version-set.ts'
 import { bucketOf, ShardRig } from '../../shard/shard-rig.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
-import { bytesOf, textOf } from '../../storage/store-rig.ts'
+import { bytesOf, textOf } from '../../support/bytes.ts'
 import { replicasOf } from '../replicas-double.ts'
 
 const bucketId = 1

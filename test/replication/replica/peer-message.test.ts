@@ -11,8 +11,8 @@ import {
 } from '../../../src/replication/replica/peer-message.ts'
 import { dotsPerKeyMax } from '../../../src/versions/session-token.ts'
 import { counterMax } from '../../../src/versions/version-set.ts'
-import { fc } from '../../property.ts'
-import { bytesOf } from '../../storage/store-rig.ts'
+import { bytesOf } from '../../support/bytes.ts'
+import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 
 const u32 = fc.integer({ min: 0, max: 0xffff_ffff })

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Limits } from '../../../src/config.ts'
 import { PendingTable } from '../../../src/replication/replica/pending.ts'
-import { fc } from '../../property.ts'
+import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 
 test('PendingTable behaves like a map from ids to requests', () => {

@@ -8,8 +8,8 @@ import {
   type ReplicaPage,
   readPages,
 } from '../../../src/replication/replica/replica-pages.ts'
-import { fc } from '../../property.ts'
-import { bytesOf } from '../../storage/store-rig.ts'
+import { bytesOf } from '../../support/bytes.ts'
+import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 
 const none = new Uint8Array(0)

@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
 import { test } from 'node:test'
 import { renderHttpMetrics } from '../../../src/server/http/counters.ts'
-import { until, untilSteady, within } from '../../wait.ts'
+import { until, untilSteady, within } from '../../support/wait.ts'
 import { Harness, limitsFor } from './http-harness.ts'
 
 const valueBytes = 100_000

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { decodeBase64, decodeBase64Url, encodeBase64, encodeBase64Url } from '../../../src/server/http/base64.ts'
-import { fc } from '../../property.ts'
+import { fc } from '../../support/property.ts'
 
 test('Base64 and base64url round-trip any bytes', () => {
   fc.assert(

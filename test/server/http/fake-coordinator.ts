@@ -24,7 +24,7 @@ import type {
   WriteAnswer,
   WriteOptions,
 } from '../../../src/replication/requests.ts'
-import { bucketOf } from '../../bucket.ts'
+import { bucketOf } from '../../support/bucket.ts'
 
 type Version = { readonly number: number; readonly stored: StoredValue | undefined }
 type Entry = { readonly key: Uint8Array; versions: Version[]; seen: number; answer: ReadAnswer }

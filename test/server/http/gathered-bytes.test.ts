@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { GatheredBytes } from '../../../src/server/http/gathered-bytes.ts'
-import { fc } from '../../property.ts'
+import { fc } from '../../support/property.ts'
 
 test('GatheredBytes joins chunks whatever length was expected, and can be reused', () => {
   fc.assert(

@@ -8,7 +8,7 @@ import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
 import { HttpCounters, renderHttpMetrics } from '../../../src/server/http/counters.ts'
 import { type HttpLimits, httpLimitsOf } from '../../../src/server/http/front.ts'
 import { createHttpServer, type HttpServer, type HttpServerOptions } from '../../../src/server/http/server.ts'
-import { within } from '../../wait.ts'
+import { within } from '../../support/wait.ts'
 import { FakeBuckets, FakeCoordinator } from './fake-coordinator.ts'
 
 export type Answer = {

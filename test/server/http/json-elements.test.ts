@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import { JsonElements, type JsonLimits, parseJson } from '../../../src/server/http/json-elements.ts'
-import { fc } from '../../property.ts'
+import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 
 const roomy: JsonLimits = { bytesMax: 1_000_000, depthMax: 32, membersMax: 10_000 }

@@ -2,9 +2,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { Limits } from '../../../src/config.ts'
-import { fc } from '../../property.ts'
+import { fc } from '../../support/property.ts'
+import { until } from '../../support/wait.ts'
 import { scale } from '../../tier.ts'
-import { until } from '../../wait.ts'
 import { Harness } from './http-harness.ts'
 
 function encodeKey(key: Uint8Array): string {

@@ -3,7 +3,7 @@ import { connect } from 'node:net'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import type { ListOptions } from '../../../src/replication/requests.ts'
-import { until, untilSteady } from '../../wait.ts'
+import { until, untilSteady } from '../../support/wait.ts'
 import { Harness, statusesOf } from './http-harness.ts'
 
 const lines = { Accept: 'application/x-ndjson' }

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
 import { Limits } from '../../../src/config.ts'
 import { pauseMsMin } from '../../../src/server/http/pause-watch.ts'
-import { until, within } from '../../wait.ts'
+import { until, within } from '../../support/wait.ts'
 import { Harness, statusesOf } from './http-harness.ts'
 
 /** Starts a server whose clock can jump. To the server, a jump looks like a stall. */

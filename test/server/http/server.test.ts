@@ -3,14 +3,12 @@ import { once } from 'node:events'
 import { connect } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { test } from 'node:test'
-import { SunwiseError } from '../../../src/base/errors.ts'
 import { Limits } from '../../../src/config.ts'
 import { probeBind } from '../../../src/server/http/address.ts'
 import { renderHttpMetrics } from '../../../src/server/http/counters.ts'
-import { until, within } from '../../wait.ts'
+import { hasCode } from '../../support/errors.ts'
+import { until, within } from '../../support/wait.ts'
 import { Harness, limitsFor, problemCodeOf, statusesOf } from './http-harness.ts'
-
-const hasCode = (code: string) => (error: unknown) => error instanceof SunwiseError && error.code === code
 
 test('Health, readiness, version, limits and metrics are served', async () => {
   await using harness = await Harness.start()

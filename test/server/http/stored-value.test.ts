@@ -8,7 +8,7 @@ import {
   receiptMembers,
   writeMembers,
 } from '../../../src/server/http/stored-value.ts'
-import { fc } from '../../property.ts'
+import { fc } from '../../support/property.ts'
 
 const receipt: Receipt = { acks: 2, replicas: 3, sloppy: false, durable: true, epoch: 1 }
 

@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { SunwiseError } from '../../../src/base/errors.ts'
 import { isBucketName } from '../../../src/cluster/topology/buckets.ts'
 import { Limits } from '../../../src/config.ts'
 import {
@@ -11,10 +10,9 @@ import {
   KeyDecoder,
   malformedPercent,
 } from '../../../src/server/http/target.ts'
-import { fc } from '../../property.ts'
+import { hasCode } from '../../support/errors.ts'
+import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
-
-const hasCode = (code: string) => (error: unknown) => error instanceof SunwiseError && error.code === code
 
 /** Spells a byte in one of the ways that a client may choose. */
 function spell(byte: number, choice: number): string {

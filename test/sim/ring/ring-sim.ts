@@ -26,6 +26,7 @@ import type { Bucket, ReadAnswer } from '../../../src/replication/requests.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { decodeSet } from '../../../src/versions/set-codec.ts'
 import type { Version } from '../../../src/versions/version-set.ts'
+import { bytesOf } from '../../support/bytes.ts'
 import { acksAt } from './acks.ts'
 import { DotLedger } from './dot-ledger.ts'
 import { EventQueue } from './event-queue.ts'
@@ -1117,12 +1118,7 @@ function versionsText(versions: readonly Version[], actors: ActorRegistry): stri
   return texts.sort().join('\n')
 }
 
-const encoder = new TextEncoder()
 const decoder = new TextDecoder()
-
-function bytesOf(text: string): Uint8Array {
-  return encoder.encode(text)
-}
 
 function numberOf(value: Uint8Array): number {
   return Number(decoder.decode(value))

@@ -4,11 +4,11 @@ import { test } from 'node:test'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
+import { bytesOf } from '../../support/bytes.ts'
 import { RingClient } from './ring-client.ts'
 import { RingSim } from './ring-sim.ts'
 
 const key = '{tag}key'
-const bytesOf = (text: string): Uint8Array => new TextEncoder().encode(text)
 const keys = Array.from({ length: 20 }, (_, index) => `{tag}key${index}`)
 
 test('Ring: writes that a shard lost after comparing them with a peer are repaired, not deleted', () => {

@@ -28,6 +28,7 @@ import type {
   WriteAnswer,
   WriteOptions,
 } from '../../../src/replication/requests.ts'
+import { bytesOf } from '../../support/bytes.ts'
 import { acksAt, acksOf } from './acks.ts'
 import type { Space, WriteRecord } from './history.ts'
 import type { RingSim } from './ring-sim.ts'
@@ -496,8 +497,4 @@ function deleteLabel(id: number): string {
  */
 export function writeIdOf(command: Uint8Array): number {
   return Number(decoder.decode(command.subarray(-idDigits)))
-}
-
-function bytesOf(text: string): Uint8Array {
-  return new TextEncoder().encode(text)
 }

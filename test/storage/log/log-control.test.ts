@@ -18,10 +18,10 @@ import {
   isControl,
 } from '../../../src/storage/log/log-control.ts'
 import { encodeRecord, recordBytesAt } from '../../../src/storage/record.ts'
-import { fc } from '../../property.ts'
+import { hex } from '../../support/bytes.ts'
+import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 
-const hex = (...fields: string[]): string => fields.join('').replaceAll(' ', '')
 const words = (bytes: Uint8Array): Int32Array => new Int32Array(bytes.buffer, 0, bytes.length >>> 2)
 const head = {
   segmentBytes: 0x10000,

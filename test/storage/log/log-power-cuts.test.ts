@@ -7,8 +7,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { SimCrash, SimDisk } from '../../sim/sim-disk.ts'
+import { bytesOf, textOf } from '../../support/bytes.ts'
 import { seed as firstSeed, scale } from '../../tier.ts'
-import { bytesOf, decodeLogged, logDirectory, readLog, StoreRig, textOf } from '../store-rig.ts'
+import { decodeLogged, logDirectory, readLog, StoreRig } from '../store-rig.ts'
 
 type Write = { readonly number: number; readonly sequence: number }
 

@@ -4,11 +4,12 @@ import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { retirementMark, sealGroup, secondMarkOffset } from '../../../src/storage/log/log-group.ts'
 import { Arena, createArenaMemory } from '../../../src/storage/memory/arena.ts'
-import { fc } from '../../property.ts'
 import { SimDisk, type SimDiskImage } from '../../sim/sim-disk.ts'
+import { bytesOf, textOf } from '../../support/bytes.ts'
+import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 import { seal } from '../seal.ts'
-import { bytesOf, decodeLogged, type LogReading, logDirectory, readLog, StoreRig, textOf } from '../store-rig.ts'
+import { decodeLogged, type LogReading, logDirectory, readLog, StoreRig } from '../store-rig.ts'
 
 /**
  * One group of an undamaged log. It is parsed as log-group.ts describes it, without the code under

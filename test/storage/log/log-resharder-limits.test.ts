@@ -1,8 +1,5 @@
 /** Logs that cannot be redistributed are refused with an error code, and the data is kept. */
 import assert from 'node:assert/strict'
-import { mkdtemp, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
 import { test } from 'node:test'
 import { open } from '../../../src/index.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'

@@ -12,13 +12,13 @@ import type { ReadAnswer } from '../../../src/replication/requests.ts'
 import { type ActorId, clockEntriesMax } from '../../../src/storage/log/log-control.ts'
 import type { LogDamage } from '../../../src/storage/log/log-recovery.ts'
 import { reshardLogs } from '../../../src/storage/log/log-resharder.ts'
-import { fc } from '../../property.ts'
 import { bucketOf, directoryOf, ShardRig } from '../../shard/shard-rig.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimCrash, SimDisk } from '../../sim/sim-disk.ts'
+import { bytesOf, textOf } from '../../support/bytes.ts'
+import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 import { seal } from '../seal.ts'
-import { bytesOf, textOf } from '../store-rig.ts'
 
 type Shape = { readonly shards: number; readonly segmentBytes: number }
 

@@ -3,8 +3,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import type { Store } from '../../../src/storage/store.ts'
+import { bytesOf } from '../../support/bytes.ts'
 import { DiskFullRig } from '../space/disk-full-rig.ts'
-import { bytesOf } from '../store-rig.ts'
 
 const KiB = 1024
 const segmentBytes = 16 * KiB

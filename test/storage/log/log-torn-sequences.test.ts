@@ -4,7 +4,8 @@ import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { segmentFileName } from '../../../src/storage/log/commit-log.ts'
 import { SimDisk, sectorBytes } from '../../sim/sim-disk.ts'
-import { bytesOf, logDirectory, readLog, StoreRig } from '../store-rig.ts'
+import { bytesOf } from '../../support/bytes.ts'
+import { logDirectory, readLog, StoreRig } from '../store-rig.ts'
 
 const pathOf = (segment: number): string => `${logDirectory}/${segmentFileName(segment)}`
 

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { createFrameCacheMemory, FrameCache } from '../../../src/storage/memory/frame-cache.ts'
@@ -122,13 +123,12 @@ test('FrameCache never returns torn or wrong pieces to concurrent threads', {
     })
   })
   for (let way = 2; way < 8; way++) {
-    await new Promise((resolve) => setTimeout(resolve, 250 * scale))
+    await sleep(250 * scale)
     own.grow()
   }
   // A busy machine starts threads slowly. Wait until each of them has done some work.
   const untilMs = performance.now() + 30_000 * scale
-  while ([1, 2, 3].some((seed) => Atomics.load(words, seed) <= 1000) && performance.now() < untilMs)
-    await new Promise((resolve) => setTimeout(resolve, 50))
+  while ([1, 2, 3].some((seed) => Atomics.load(words, seed) <= 1000) && performance.now() < untilMs) await sleep(50)
   Atomics.store(words, 0, 1)
   const reports = await Promise.all(threads)
   t.diagnostic(JSON.stringify({ reports, displaced: own.displaced }))

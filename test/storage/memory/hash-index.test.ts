@@ -17,9 +17,9 @@ import {
 import { ReadResult, ResidentReader } from '../../../src/storage/memory/resident-reader.ts'
 import { encodeSimple, recordBytesAt, simpleRecordBytes } from '../../../src/storage/record.ts'
 import { ControlWord, createShardMemory, type ShardMemory, ShardState } from '../../../src/storage/shard-memory.ts'
-import { fc } from '../../property.ts'
+import { bytesOf } from '../../support/bytes.ts'
+import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
-import { bytesOf } from '../store-rig.ts'
 
 const segmentBytes = 65536
 const noBytes = new Uint8Array(0)

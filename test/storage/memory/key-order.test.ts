@@ -13,8 +13,8 @@ import {
   simpleRecordBytes,
 } from '../../../src/storage/record.ts'
 import { createShardMemory } from '../../../src/storage/shard-memory.ts'
+import { bytesOf, textOf } from '../../support/bytes.ts'
 import { scale } from '../../tier.ts'
-import { bytesOf, textOf } from '../store-rig.ts'
 
 const segmentBytes = 1 << 20
 const partition = 5

@@ -22,8 +22,9 @@ import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
+import { bytesOf } from '../../support/bytes.ts'
 import { scale, seed } from '../../tier.ts'
-import { bytesOf, crc32 } from '../store-rig.ts'
+import { crc32 } from '../store-rig.ts'
 import { treeFromScratch } from './partition-scan.ts'
 
 const hashSeed = { low: 5, high: 6 }

@@ -17,7 +17,8 @@ import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimCrash, SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
-import { bytesOf, crc32, textOf } from '../store-rig.ts'
+import { bytesOf, textOf } from '../../support/bytes.ts'
+import { crc32 } from '../store-rig.ts'
 
 const KiB = 1024
 const segmentBytes = 16 * KiB

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { DiskSpace } from '../../../src/storage/space/disk-space.ts'
-import { fc } from '../../property.ts'
+import { fc } from '../../support/property.ts'
 
 const reserve = 100
 

@@ -9,12 +9,11 @@ import {
   filterSeed,
   mayContain,
 } from '../../../src/storage/tables/bloom-filter.ts'
-
-const textBytes = (text: string): Uint8Array => new TextEncoder().encode(text)
+import { bytesOf } from '../../support/bytes.ts'
 
 function hashOf(text: string): KeyHash {
   const hash = new KeyHash(filterSeed)
-  const bytes = textBytes(text)
+  const bytes = bytesOf(text)
   hash.update(1, bytes, 0, bytes.length)
   return hash
 }

@@ -29,7 +29,7 @@ import {
   TableRows,
   tablesWithoutRows,
 } from '../../../src/storage/tables/table-rows.ts'
-import { fc } from '../../property.ts'
+import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 import { quietFacts } from './quiet-facts.ts'
 

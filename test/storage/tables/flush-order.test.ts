@@ -14,8 +14,9 @@ import { commitTables, loadTables } from '../../../src/storage/tables/table-cata
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
+import { bytesOf, textOf } from '../../support/bytes.ts'
 import { logSecret } from '../seal.ts'
-import { bytesOf, crc32, logDirectory, textOf } from '../store-rig.ts'
+import { crc32, logDirectory } from '../store-rig.ts'
 import { valueSet } from './table-rig.ts'
 
 const segmentBytes = 16_384

@@ -10,7 +10,8 @@ import { ControlWord, ShardState } from '../../../src/storage/shard-memory.ts'
 import { type CompactionInput, compact } from '../../../src/storage/tables/compaction.ts'
 import { MemoryDeletions } from '../../../src/storage/tables/memory-deletions.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
-import { bytesOf, crc32, logDirectory, StoreRig, textOf } from '../store-rig.ts'
+import { bytesOf, textOf } from '../../support/bytes.ts'
+import { crc32, logDirectory, StoreRig } from '../store-rig.ts'
 import { actors, compareEntries, type Entry, readAll, tableId, valueSet, writeTable } from './table-rig.ts'
 
 const keys = Array.from({ length: 18_000 }, (_, index) => `key${index}`)

@@ -2,11 +2,11 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { type LateMergeInput, Merge, type MergeInput, type RecordSource } from '../../../src/storage/tables/merge.ts'
 import { descends, expire, sync, type Vector, type VersionSet } from '../../../src/versions/version-set.ts'
-import { fc } from '../../property.ts'
+import { bytesOf } from '../../support/bytes.ts'
+import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 import { compareEntries, type Entry, entryAt, recordOf, valueSet } from './table-rig.ts'
 
-const textBytes = (text: string): Uint8Array => new TextEncoder().encode(text)
 const nowMs = 1_800_000_000_000
 const graceMs = 60_000
 
@@ -144,7 +144,7 @@ const versionSet: fc.Arbitrary<VersionSet> = fc
   })
   .map(({ vector, shown, kinds }) => {
     const seen = vector.map((counter, actor) => ({ actor, counter })).filter(({ counter }) => counter > 0)
-    if (seen.length === 0) return valueSet(textBytes('alone'))
+    if (seen.length === 0) return valueSet(bytesOf('alone'))
     const actors = [...new Set(shown.map((index) => seen[index % seen.length]!.actor))].sort()
     const versions = actors.map((actor) => {
       const { counter } = seen.find((entry) => entry.actor === actor)!
@@ -157,7 +157,7 @@ const versionSet: fc.Arbitrary<VersionSet> = fc
         expiresAtMs: tombstone ? 0 : kind === 1 ? nowMs - graceMs - 1 : kind === 2 ? nowMs - graceMs + 1 : 0,
         timestamp: 0,
         contentType: 'application/octet-stream',
-        value: tombstone ? new Uint8Array(0) : textBytes(`${actor} ${counter}`),
+        value: tombstone ? new Uint8Array(0) : bytesOf(`${actor} ${counter}`),
       }
     })
     return { versions, vector: seen }
@@ -166,7 +166,7 @@ const versionSet: fc.Arbitrary<VersionSet> = fc
 const entry = fc.record({
   partition: fc.nat(2),
   bucketId: fc.constantFrom(1, 2, 3),
-  key: fc.constantFrom('a', 'b', 'c', 'aa', 'ab').map(textBytes),
+  key: fc.constantFrom('a', 'b', 'c', 'aa', 'ab').map(bytesOf),
   set: versionSet,
 })
 
@@ -202,9 +202,9 @@ test('Merge: nothing in, nothing out', () => {
 })
 
 test('Merge: a tombstone hides older records, and is dropped only together with them', () => {
-  const key = textBytes('k')
+  const key = bytesOf('k')
   const gone = { partition: 1, bucketId: 1, key, set: valueSet(new Uint8Array(0), { counter: 2, tombstone: true }) }
-  const old = { partition: 1, bucketId: 1, key, set: valueSet(textBytes('old')) }
+  const old = { partition: 1, bucketId: 1, key, set: valueSet(bytesOf('old')) }
   const runs = [gone, old].map((only) => ({ entries: [only], isComplete: true, indices: undefined }))
   assert.deepEqual(mergeAll(runs, false).entries, [gone])
   assert.deepEqual(mergeAll(runs, true).entries, [])

@@ -7,8 +7,9 @@ import { ReusedMemory } from '../../../src/base/work-memory.ts'
 import { MetaWord, tableIdOf, tableIdText } from '../../../src/storage/tables/sstable.ts'
 import { TableIterator } from '../../../src/storage/tables/sstable-iterator.ts'
 import { blockOffset, firstBlockOf, readTableIndex, readTableMeta } from '../../../src/storage/tables/sstable-meta.ts'
-import { fc } from '../../property.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
+import { hasCode } from '../../support/errors.ts'
+import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 import {
   compareEntries,
@@ -232,11 +233,7 @@ test('SSTable: every flipped bit in a small table is detected (slow)', () => {
   for (let offset = 0; offset < bytes; offset++) {
     for (let flipped = 0; flipped < 8; flipped++) {
       table.disk.flipBit(table.path, offset, flipped)
-      assert.throws(
-        () => readAll(table),
-        (error) => (error as SunwiseError).code === 'TABLE_CORRUPT',
-        `byte ${offset}, bit ${flipped} of ${bytes}`,
-      )
+      assert.throws(() => readAll(table), hasCode('TABLE_CORRUPT'), `byte ${offset}, bit ${flipped} of ${bytes}`)
       detected++
       table.disk.flipBit(table.path, offset, flipped)
     }
@@ -250,11 +247,7 @@ test('SSTable: a truncated file is detected (slow)', () => {
   const whole = table.disk.bytesOf(table.path)
   for (let bytes = whole.length - 1; bytes >= 0; bytes -= bytes > 300 ? 13 : 1) {
     table.disk.truncate(table.path, bytes)
-    assert.throws(
-      () => readAll(table),
-      (error) => (error as SunwiseError).code === 'TABLE_CORRUPT',
-      `${bytes} bytes`,
-    )
+    assert.throws(() => readAll(table), hasCode('TABLE_CORRUPT'), `${bytes} bytes`)
   }
 })
 

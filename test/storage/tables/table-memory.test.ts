@@ -14,7 +14,8 @@ import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
-import { bytesOf, crc32, textOf } from '../store-rig.ts'
+import { bytesOf, textOf } from '../../support/bytes.ts'
+import { crc32 } from '../store-rig.ts'
 import { quietFacts } from './quiet-facts.ts'
 
 const tools = { crc32, codec: undefined }

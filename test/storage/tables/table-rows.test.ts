@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { AssertionError } from '../../../src/base/assert.ts'
-import { SunwiseError } from '../../../src/base/errors.ts'
 import {
   bandCountOf,
   clip,
@@ -22,10 +21,11 @@ import {
   TableRows,
   tablesWithoutRows,
 } from '../../../src/storage/tables/table-rows.ts'
-import { fc } from '../../property.ts'
+import { hex } from '../../support/bytes.ts'
+import { hasCode } from '../../support/errors.ts'
+import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 
-const hex = (...fields: string[]): string => fields.join('').replaceAll(' ', '')
 const idOf = (name: number): string => name.toString(16).padStart(16, '0')
 const shardRange = { firstPartition: 0, endPartition: 8 }
 
@@ -204,10 +204,7 @@ test('TableRows.from() clips rows to the partitions of the shard and rejects con
     [[rowOf(1, 2 ** 48, 0, 4)], /its sequence/],
   ]
   for (const [some, reason] of wrong) {
-    assert.throws(
-      () => TableRows.from(shardRange, some),
-      (error) => error instanceof SunwiseError && error.code === 'CATALOG_CORRUPT' && reason.test(error.message),
-    )
+    assert.throws(() => TableRows.from(shardRange, some), hasCode('CATALOG_CORRUPT', reason))
   }
 })
 

@@ -19,7 +19,8 @@ import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { type DiskCallKind, SimCrash, SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
-import { bytesOf, crc32, textOf } from '../store-rig.ts'
+import { bytesOf, textOf } from '../../support/bytes.ts'
+import { crc32 } from '../store-rig.ts'
 
 /** Seed of the workload. The callers choose the faults. */
 const seed = 20_260

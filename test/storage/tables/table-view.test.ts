@@ -3,10 +3,7 @@
  * in use.
  */
 import assert from 'node:assert/strict'
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
-import { after, test } from 'node:test'
+import { test } from 'node:test'
 import { Worker } from 'node:worker_threads'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
@@ -24,10 +21,11 @@ import {
   TableView,
   ViewWord,
 } from '../../../src/storage/tables/table-view.ts'
+import { hasCode } from '../../support/errors.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { scale } from '../../tier.ts'
 import { keysOfTable, partitionOfTables, type ReaderReport, type ReaderSeed } from './table-reader-thread.ts'
 import { actors, recordOf, valueSet } from './table-rig.ts'
-import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
 const directory = temporaryDirectory()
 const disk = new HostDisk(directory)
@@ -160,12 +158,9 @@ test('TableView: reuses the memory of closed tables and throws STORE_FULL when i
   const memory = createTableMemory(64 * 1024, 256 * 1024)
   const view = makeView(memory)
   const tables: OpenTable[] = []
-  assert.throws(
-    () => {
-      for (;;) tables.push(openTable(view, tables.length % tableCount))
-    },
-    (error) => (error as SunwiseError).code === 'STORE_FULL',
-  )
+  assert.throws(() => {
+    for (;;) tables.push(openTable(view, tables.length % tableCount))
+  }, hasCode('STORE_FULL'))
   assert.ok(tables.length > 2)
   const { bytesUsed } = view
   for (const which of [1, 0, 2]) view.leave(tables[which]!)

@@ -1,0 +1,15 @@
+/** Conversions between text and bytes. */
+
+const encoder = new TextEncoder()
+const decoder = new TextDecoder()
+
+export const bytesOf = (text: string): Uint8Array => encoder.encode(text)
+
+export function textOf(bytes: Uint8Array): string
+export function textOf(bytes: Uint8Array | undefined): string | undefined
+export function textOf(bytes: Uint8Array | undefined): string | undefined {
+  return bytes === undefined ? undefined : decoder.decode(bytes)
+}
+
+/** Joins the fields of a golden vector, which are hexadecimal digits and spaces. */
+export const hex = (...fields: string[]): string => fields.join('').replaceAll(' ', '')
