@@ -8,14 +8,27 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { parseAllDocuments } from 'yaml'
 import { parseDurationMs } from '../src/base/duration.ts'
 import { ErrorTable } from '../src/base/errors.ts'
 import { parseBytes } from '../src/cli/quantity.ts'
 import { CONFIG_VARIABLE, resolveSettings, type SettingName, SettingTable } from '../src/cli/settings.ts'
 import { isLoopback } from '../src/server/http/address.ts'
 import { routes } from '../src/server/http/route-table.ts'
-import { isMapping, readPlainYaml, type Yaml, type YamlMapping } from './plain-yaml.ts'
 import { listen } from './support/listen.ts'
+
+type Yaml = undefined | string | readonly Yaml[] | YamlMapping
+type YamlMapping = { readonly [key: string]: Yaml }
+
+const isMapping = (value: Yaml): value is YamlMapping => typeof value === 'object' && !Array.isArray(value)
+
+/** Parses YAML. All scalars stay strings, like the variables and flags that they are compared with. */
+function documentsOf(text: string): Yaml[] {
+  return parseAllDocuments(text, { schema: 'failsafe', merge: true }).map((document) => {
+    assert.deepEqual([...document.errors, ...document.warnings], [])
+    return document.toJS()
+  })
+}
 
 const root = join(import.meta.dirname, '..')
 const textOf = (...path: string[]): string => readFileSync(join(root, ...path), 'utf8')
@@ -26,8 +39,8 @@ const manifest = JSON.parse(textOf('package.json')) as {
 }
 const dockerfile = textOf('deploy', 'Dockerfile')
 const unit = textOf('deploy', 'systemd', 'sunwise.service')
-const [composition] = readPlainYaml(textOf('deploy', 'compose.yaml'))
-const objects = readPlainYaml(textOf('deploy', 'kubernetes', 'sunwise.yaml'))
+const [composition] = documentsOf(textOf('deploy', 'compose.yaml'))
+const objects = documentsOf(textOf('deploy', 'kubernetes', 'sunwise.yaml'))
 
 const httpPort = SettingTable.http.fallback!.split(':')[1]!
 /** The default port of `--peer`. */
@@ -381,54 +394,4 @@ test('Deploy: ports, probes, selectors and users in Kubernetes agree', () => {
   )
   assert.equal(word(podSpec, 'securityContext', 'runAsNonRoot'), 'true')
   assert.ok(dockerfile.includes(`\nUSER ${word(podSpec, 'securityContext', 'runAsUser')}:`))
-})
-
-test('readPlainYaml() parses its subset of YAML and refuses everything else', () => {
-  const text = [
-    '# note',
-    'a: &a',
-    '  b: 1',
-    '  c: "x: y"',
-    'd:',
-    '  <<: *a',
-    '  b: 2',
-    'e:',
-    '  - f: g',
-    '    h:',
-    '      - i',
-    'j: {}',
-    'k:',
-    '---',
-    '- -c',
-  ]
-  assert.deepEqual(readPlainYaml(text.join('\n')), [
-    {
-      a: { b: '1', c: 'x: y' },
-      d: { b: '2', c: 'x: y' },
-      e: [{ f: 'g', h: ['i'] }],
-      j: {},
-      k: undefined,
-    },
-    ['-c'],
-  ])
-  const refused = [
-    'a: 1\na: 2',
-    'a: [b]',
-    'a: {b: c}',
-    'a: |\n  b',
-    'a: >\n  b',
-    'a: *b',
-    'a: !b c',
-    'a: b # c',
-    'a: b: c',
-    'a:\n   b: c',
-    'a: b\n  c: d',
-    'a:\n  - b\n  c: d',
-    'a:\tb',
-    'a: b ',
-    'a: "b',
-    'a',
-    '<<: *b',
-  ]
-  for (const bad of refused) assert.throws(() => readPlainYaml(bad), /Line \d/, bad)
 })
