@@ -9,7 +9,7 @@
  * the processor with the server; so latencies may read up to 0.1 ms too long, never too short.
  */
 import { Worker } from 'node:worker_threads'
-import { Histogram, histogramWords } from '../src/base/histogram.ts'
+import { Histogram, histogramWords } from './load/histogram.ts'
 
 export type LoadTarget = {
   /** Connections go to them by turns. */

@@ -4,8 +4,8 @@
  */
 import { connect, type Socket } from 'node:net'
 import { parentPort, workerData } from 'node:worker_threads'
-import { Histogram, histogramWords } from '../src/base/histogram.ts'
 import { GrpcConnection } from './grpc-connection.ts'
+import { Histogram, histogramWords } from './load/histogram.ts'
 import type { LoadRun, LoadThreadData, LoadThreadMessage } from './load-generator.ts'
 import { ReplyCounter } from './reply-counter.ts'
 

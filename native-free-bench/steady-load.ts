@@ -4,7 +4,7 @@
  * application; that time counts.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import { Histogram } from '../src/base/histogram.ts'
+import { Histogram } from './load/histogram.ts'
 
 /** Slice of reads between two turns of the event loop. */
 const sliceMs = 0.2

@@ -50,7 +50,7 @@ test('An embedded store loads no HTTP server in any thread', async () => {
 test('`sunwise get` loads neither a server nor other commands', async () => {
   const urls = await modulesOf(join(root, 'src', 'main.ts'), 'get', 'a', '--endpoint', 'http://127.0.0.1:9')
   assert.ok(urls.some((url) => url.endsWith('/src/client/http-client.ts')))
-  const others = /\/src\/(host\/(node-host|server)|cli\/(start|bench|doctor|export)-command)\.ts$/
+  const others = /\/src\/(host\/(node-host|server)|cli\/(start|doctor|export)-command)\.ts$/
   assert.deepEqual(
     urls.filter((url) => isOfServer(url) || others.test(url)),
     [],

@@ -3,11 +3,11 @@
  * and half of them are puts. The latency of an operation counts from the time when it was due.
  */
 import { setTimeout as delay } from 'node:timers/promises'
-import type { Histogram } from '../../src/base/histogram.ts'
 import { type Client, connect } from '../../src/client/connect.ts'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
 import type { Totals } from '../counts.ts'
 import { KeySet, keyText } from '../key-set.ts'
+import type { Histogram } from '../load/histogram.ts'
 import { NodeProcesses } from './node-processes.ts'
 import { type ClusterNode, cpuTotalsOf, startCluster, startNode } from './sunwise-cluster.ts'
 

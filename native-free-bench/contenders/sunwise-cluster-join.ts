@@ -4,10 +4,10 @@
  * nodes' processor time includes their work for the client during the join.
  */
 import { setTimeout as delay } from 'node:timers/promises'
-import { Histogram } from '../../src/base/histogram.ts'
 import type { Measurement } from '../case.ts'
 import { perOperation } from '../counts.ts'
 import type { Hosted } from '../isolate.ts'
+import { Histogram } from '../load/histogram.ts'
 import { ClusterClient, type ClusterClientOptions, disturbance } from './cluster-client.ts'
 import { hasSettled } from './sunwise-cluster.ts'
 

@@ -2,9 +2,10 @@
  * A client keeps working while one of three nodes is killed and restarted. A round has three phases
  * of equal length: undisturbed, after the kill, and after the restart.
  */
-import { Histogram } from '../../src/base/histogram.ts'
+
 import type { Measurement } from '../case.ts'
 import type { Hosted } from '../isolate.ts'
+import { Histogram } from '../load/histogram.ts'
 import { ClusterClient, type ClusterClientOptions, disturbance } from './cluster-client.ts'
 import { until } from './node-processes.ts'
 

@@ -3,9 +3,9 @@
  * an overloaded machine. A round has one phase without pauses and one with them.
  */
 import { setTimeout as delay } from 'node:timers/promises'
-import { Histogram } from '../../src/base/histogram.ts'
 import type { Measurement } from '../case.ts'
 import type { Hosted } from '../isolate.ts'
+import { Histogram } from '../load/histogram.ts'
 import { ClusterClient, type ClusterClientOptions, disturbance } from './cluster-client.ts'
 
 const stillMs = 40

@@ -7,7 +7,6 @@ import { Command, CommanderError } from 'commander'
 import { SunwiseError } from '../base/errors.ts'
 import { backupsKeptDefault } from '../config.ts'
 import { version } from '../host/version.ts'
-import { benchHelp } from './bench/bench-help.ts'
 import type { CommandContext } from './command-context.ts'
 import { devNodesMax } from './dev-ports.ts'
 import type { DeepCheck } from './doctor-command.ts'
@@ -258,28 +257,6 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
       return doctorCommand(context, machinery.deepCheck)
     },
   )
-  add(
-    'bench [names...]',
-    'measure a store in this process with the workloads of db_bench and YCSB',
-    ['dataDir', 'shards', 'memory', 'durability', 'valueMax'],
-    { durability: 'os' },
-    async (context, ...names) => {
-      const { benchCommand } = await import('./bench-command.ts')
-      await benchCommand(context, names.flat())
-      return 0
-    },
-  )
-    .option('--num <count>', 'records, and operations of most benchmarks (default: 1000000)')
-    .option('--key-size <bytes>', 'bytes of a key (default: 16)')
-    .option('--value-size <size>', 'bytes of a value (default: 100)')
-    .option('--concurrency <count>', 'operations in progress at a time (default: 64)')
-    .option('--seed <number>', 'seed of the random records (default: 1)')
-    .option('--histogram', 'print a histogram of the latencies')
-    .option('--existing', 'use the records that an earlier run left in --data-dir')
-    .option('--reads <count>', 'sizing: reads per second (default: 120000)')
-    .option('--writes <count>', 'sizing: writes per second (default: 12000)')
-    .option('--pairs <count>', 'sizing: number of keys (default: 1000000000)')
-    .addHelpText('after', benchHelp)
   const backup = program.command('backup').description('back up a data directory. Its node may be running')
   backup.showHelpAfterError('(use --help to see all commands and options)')
   const create = ofBackups('backupCreateCommand')

@@ -18,7 +18,7 @@
  * value in some words and not yet in others. That is good enough for metrics, but not for
  * decisions. Counts saturate at 2^32-1 instead of wrapping.
  */
-import { assert } from './assert.ts'
+import { assert } from '../../src/base/assert.ts'
 
 const subBucketBits = 6
 const subBuckets = 1 << subBucketBits

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Histogram, histogramValueMax, histogramWords } from '../../src/base/histogram.ts'
+import { Histogram, histogramValueMax, histogramWords } from '../../native-free-bench/load/histogram.ts'
 import { fc } from '../support/property.ts'
 import { scale } from '../tier.ts'
 

@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import {
   type KeyChooser,
   LatestChooser,
@@ -8,7 +7,8 @@ import {
   UniformChooser,
   ZipfianChooser,
   zipfianExponent,
-} from '../../../src/cli/bench/key-chooser.ts'
+} from '../../native-free-bench/load/key-chooser.ts'
+import { SeededRandom } from '../../src/base/seeded-random.ts'
 
 const draws = 200_000
 

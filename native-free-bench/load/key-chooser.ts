@@ -7,7 +7,7 @@
  * distributes the popular records with a hash, as YCSB does. LatestChooser prefers the newest
  * records. Adding a record takes constant time, because the sum over the previous records is kept.
  */
-import { assert } from '../../base/assert.ts'
+import { assert } from '../../src/base/assert.ts'
 
 /** A source of uniform u32 numbers, such as SeededRandom. */
 export type Draws = { u32(): number }
