@@ -8,7 +8,7 @@ import { MoveDriver } from '../../src/cluster/topology/move-driver.ts'
 import { advanceMoves, canBeTakenBack, stageOfMoves, workOf } from '../../src/cluster/topology/moves.ts'
 import { majorityOf, Proposer } from '../../src/cluster/topology/paxos.ts'
 import { Proposals } from '../../src/cluster/topology/proposals.ts'
-import { ackGroups, fenceOf } from '../../src/cluster/topology/replica-sets.ts'
+import { ackGroups, checkEpochs } from '../../src/cluster/topology/replica-sets.ts'
 import { stages } from '../../src/cluster/topology/topology.ts'
 import { forceRemove } from '../../src/cluster/topology/transitions.ts'
 import { Limits } from '../../src/config.ts'
@@ -106,16 +106,16 @@ export const bugs: readonly Bug[] = [
     plant: () => wrapFunction(ackGroups, (original, ...args) => original(...args).slice(0, 1)),
     test: {
       file: 'test/cluster/topology/replica-sets.test.ts',
-      name: 'Fences: if a request is accepted, read and write majorities overlap',
+      name: 'checkEpochs(): if a request is accepted, read and write majorities overlap',
     },
     foundBySeed: 1_000_016,
   },
   {
-    name: 'does not advance the fence',
+    name: 'does not advance minEpoch',
     hasSwitch: true,
     test: {
       file: 'test/cluster/topology/replica-sets.test.ts',
-      name: 'Fences: a replica accepts requests only from its own and adjacent stages',
+      name: 'checkEpochs(): a replica accepts requests only from its own and adjacent stages',
     },
   },
   {
@@ -233,7 +233,9 @@ export const bugs: readonly Bug[] = [
   {
     name: 'refuses requests that are one stage behind',
     plant: () =>
-      wrapFunction(fenceOf, (original, replica, request) => original({ ...replica, fence: replica.epoch }, request)),
+      wrapFunction(checkEpochs, (original, replica, request) =>
+        original({ ...replica, minEpoch: replica.epoch }, request),
+      ),
     test: topologyCase('writes from a coordinator that is one stage behind survive the move'),
   },
   {

@@ -251,7 +251,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'counts former owners in a receipt',
     hasSwitch: true,
-    test: scenario('fence-write.txt'),
+    test: scenario('stale-epoch-write.txt'),
   },
   {
     name: 'accepts requests of any epoch',

@@ -200,7 +200,7 @@ fuzz('news of members of any bytes are read as they would be written, or not at 
 })
 
 fuzz('messages about keys of any bytes are read as they would be written, or not at all', () => {
-  const head = { requestId: 1, epoch: 2, fence: 3, timeoutMs: 4 }
+  const head = { requestId: 1, epoch: 2, minEpoch: 3, timeoutMs: 4 }
   const key = Uint8Array.of(7, 8)
   const messages: readonly PeerMessage[] = [
     { ...head, type: 'read', bucketId: 1, key, wantsSet: true },

@@ -13,6 +13,6 @@ export function replicasOf(
     localShards: shards as ReplicasOptions['localShards'],
     hints: { keep: () => assert.fail('This node is no fallback') },
     calls,
-    routing: () => ({ epoch: epoch(), epochsAt: () => ({ epoch: epoch(), fence: epoch() }) }),
+    routing: () => ({ epoch: epoch(), epochsAt: () => ({ epoch: epoch(), minEpoch: epoch() }) }),
   })
 }

@@ -29,7 +29,7 @@ function headOf(text: string, word: string): string {
 }
 
 /** Scenarios that move much data. */
-const slowFiles = ['abort.txt', 'fence-write.txt', 'replace.txt']
+const slowFiles = ['abort.txt', 'stale-epoch-write.txt', 'replace.txt']
 
 for (const file of files) {
   const text = readFileSync(join(import.meta.dirname, file), 'utf8')

@@ -109,14 +109,15 @@ function checkPartitions(topology: Topology, problems: string[]): void {
   const copies = Math.min(copiesOf(topology), placed.size)
   let moving = 0
   for (const [index, partition] of partitions.entries()) {
-    const { old, new: planned, stage, since, fence } = partition
+    const { old, new: planned, stage, since, minEpoch } = partition
     const name = `Partition ${index}`
     for (const list of old === planned ? [old] : [old, planned]) {
       if (list.length < 1 || list.length > Limits.replicasMax) problems.push(`${name} has ${list.length} replicas`)
       if (new Set(list).size !== list.length) problems.push(`${name} has a replica twice`)
       if (!list.every((nodeId) => ids.has(nodeId))) problems.push(`${name} has a replica that is not a member`)
     }
-    if (!(isEpoch(fence) && fence <= since && since <= epoch)) problems.push(`${name} has epochs ${fence} and ${since}`)
+    if (!(isEpoch(minEpoch) && minEpoch <= since && since <= epoch))
+      problems.push(`${name} has epochs ${minEpoch} and ${since}`)
     if (!isPlanDue && planned.length !== copies)
       problems.push(`${name} has or gets ${planned.length} replicas instead of ${copies}`)
     if (!isPlanDue && !planned.every((nodeId) => placed.has(nodeId)))
@@ -177,7 +178,9 @@ function partitionStepProblem(
     const left = readSet(before).filter((nodeId) => !gone.has(nodeId))
     if (after.stage !== 'stable') return 'keeps moving after a replica was removed'
     if (left.length > 0 && !isSameList(after.old, left)) return 'changes replicas other than the removed one'
-    return after.fence === epoch && after.since === epoch ? undefined : 'is not fenced after a replica was removed'
+    return after.minEpoch === epoch && after.since === epoch
+      ? undefined
+      : 'accepts earlier epochs after a replica was removed'
   }
   if (!followers[before.stage].includes(after.stage)) return `goes from ${before.stage} to ${after.stage}`
   const wantedOld = before.stage === 'cleanUp' && after.stage === 'stable' ? before.new : before.old
@@ -185,9 +188,9 @@ function partitionStepProblem(
   const isPlanned = after.stage === 'stable'
   if (!isPlanned && !isSameList(after.new, before.new)) return `changes its list of new replicas at ${after.stage}`
   if (after.stage === before.stage) {
-    return after.since === before.since && after.fence === before.fence ? undefined : 'changes its fence'
+    return after.since === before.since && after.minEpoch === before.minEpoch ? undefined : 'changes its minEpoch'
   }
-  return after.since === epoch && after.fence === before.since ? undefined : 'does not record its change of stage'
+  return after.since === epoch && after.minEpoch === before.since ? undefined : 'does not record its change of stage'
 }
 
 export function isEpoch(value: number): boolean {

@@ -119,10 +119,10 @@ function moved(topology: Topology, change: (partition: PartitionState) => Partit
   return topology.partitions.map((partition) => (partition.stage === 'stable' ? partition : change(partition)))
 }
 
-/** Moves a partition to `stage`. Fences off requests from before the previous stage began. */
+/** Moves a partition to `stage`. Refuses requests from before the previous stage began. */
 function atStage(partition: PartitionState, stage: Stage, epoch: number): PartitionState {
-  BUG: if (plantedBug === 'does not advance the fence') return { ...partition, stage, since: epoch }
-  return { ...partition, stage, since: epoch, fence: partition.since }
+  BUG: if (plantedBug === 'does not advance minEpoch') return { ...partition, stage, since: epoch }
+  return { ...partition, stage, since: epoch, minEpoch: partition.since }
 }
 
 /** The node must exchange data with `needed` of the `others`. It must do all of its entries. */

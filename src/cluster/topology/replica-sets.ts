@@ -79,20 +79,20 @@ export function quorumsMissing({ partitions }: Topology, answers: (nodeId: strin
 export type Epochs = {
   readonly epoch: number
   /** The earliest epoch that this side accepts from the other. */
-  readonly fence: number
+  readonly minEpoch: number
 }
 
 export function epochsAt({ epoch, partitions }: Topology, partition: number): Epochs {
-  return { epoch, fence: partitions[partition]!.fence }
+  return { epoch, minEpoch: partitions[partition]!.minEpoch }
 }
 
 /**
  * Whether a replica accepts a request: neither side may be more than one stage of the partition
  * behind the other. Otherwise the result names the side that has to catch up.
  */
-export function fenceOf(replica: Epochs, request: Epochs): 'accepted' | 'requestBehind' | 'replicaBehind' {
-  if (request.epoch < replica.fence) return 'requestBehind'
-  return replica.epoch < request.fence ? 'replicaBehind' : 'accepted'
+export function checkEpochs(replica: Epochs, request: Epochs): 'accepted' | 'requestBehind' | 'replicaBehind' {
+  if (request.epoch < replica.minEpoch) return 'requestBehind'
+  return replica.epoch < request.minEpoch ? 'replicaBehind' : 'accepted'
 }
 
 function isSameSet(a: readonly string[], b: readonly string[]): boolean {

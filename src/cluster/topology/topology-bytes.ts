@@ -23,7 +23,7 @@
  *                3 adjust   u64 node  weight  text zone
  *   partition  u8 bits: 0-2 stage, 3-5 length of old, 6 new differs and follows
  *              member x length of old  [u8 length of new  member x length of new]
- *              varint since  varint since - fence
+ *              varint since  varint since - minEpoch
  *   member     index in the list of members: u8, or u16 if there are more than 256
  *   weight     u16, in hundredths
  *   level      u8: 1 to 5 replicas, 6 one, 7 quorum, 8 all
@@ -454,7 +454,7 @@ function placesOf(members: readonly TopologyMember[]): ReadonlyMap<string, numbe
 }
 
 function writePartition(writer: ByteWriter, partition: PartitionState, places: ReadonlyMap<string, number>): void {
-  const { stage, old, new: added, since, fence } = partition
+  const { stage, old, new: added, since, minEpoch } = partition
   const hasNew = !isSameList(old, added)
   writer.u8(stages.indexOf(stage) | (old.length << lengthShift) | (hasNew ? hasNewBit : 0))
   writeReplicas(writer, old, places)
@@ -463,7 +463,7 @@ function writePartition(writer: ByteWriter, partition: PartitionState, places: R
     writeReplicas(writer, added, places)
   }
   writeVarint(writer, since)
-  writeVarint(writer, since - fence)
+  writeVarint(writer, since - minEpoch)
 }
 
 function readPartition(reader: ByteReader, members: readonly TopologyMember[]): PartitionState | undefined {
@@ -472,9 +472,9 @@ function readPartition(reader: ByteReader, members: readonly TopologyMember[]): 
   const old = readReplicas(reader, (bits >>> lengthShift) & 0b111, members)
   const added = (bits & hasNewBit) === 0 ? old : readReplicas(reader, reader.u8(), members)
   const since = readVarint(reader)
-  const fence = since - readVarint(reader)
+  const minEpoch = since - readVarint(reader)
   if (reader.failed || stage === undefined || old === undefined || added === undefined) return undefined
-  return { stage, old, new: added, since, fence }
+  return { stage, old, new: added, since, minEpoch }
 }
 
 function writeReplicas(writer: ByteWriter, list: readonly string[], places: ReadonlyMap<string, number>): void {
@@ -501,7 +501,7 @@ function readReplicas(
 
 function isSamePartition(a: PartitionState, b: PartitionState): boolean {
   if (a === b) return true
-  const isSame = a.stage === b.stage && a.since === b.since && a.fence === b.fence
+  const isSame = a.stage === b.stage && a.since === b.since && a.minEpoch === b.minEpoch
   return isSame && isSameList(a.old, b.old) && isSameList(a.new, b.new)
 }
 

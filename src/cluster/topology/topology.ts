@@ -21,7 +21,7 @@
  *   stable            old is now what new was
  *
  * Nodes may be at different epochs, but at most one stage apart for each partition. `since` and
- * `fence` enforce that (replica-sets.ts).
+ * `minEpoch` enforce that (replica-sets.ts).
  *
  * Topologies are immutable, and share the parts that they have in common.
  */
@@ -79,11 +79,11 @@ export type PartitionState = {
   readonly old: readonly string[]
   readonly new: readonly string[]
   /**
-   * `since` is the epoch in which the partition reached this stage, `fence` that of the stage
-   * before. Requests from epochs before `fence` are refused.
+   * `since` is the epoch in which the partition reached this stage, `minEpoch` that of the stage
+   * before. Requests from epochs before `minEpoch` are refused.
    */
   readonly since: number
-  readonly fence: number
+  readonly minEpoch: number
 }
 
 /** `one`, `quorum` (majority), `all` (current replicas), or a number of replicas. */

@@ -374,5 +374,5 @@ function memberOf(
 }
 
 function settledAt(list: readonly string[], epoch: number): PartitionState {
-  return { stage: 'stable', old: list, new: list, since: epoch, fence: epoch }
+  return { stage: 'stable', old: list, new: list, since: epoch, minEpoch: epoch }
 }

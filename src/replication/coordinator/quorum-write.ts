@@ -78,7 +78,7 @@ export type WriteResult = {
 /** A put or delete that was not applied yet, with everything that its coordinator needs. */
 export type WriteRequest = Omit<
   ForwardMessage,
-  'type' | 'requestId' | 'epoch' | 'fence' | 'timeoutMs' | 'bucketId' | 'operation'
+  'type' | 'requestId' | 'epoch' | 'minEpoch' | 'timeoutMs' | 'bucketId' | 'operation'
 > & {
   readonly operation: 'put' | 'delete'
 }

@@ -19,7 +19,7 @@ const routing: Routing = {
   isAlive: () => true,
   isSuspect: () => false,
   changedAt: () => epoch,
-  epochsAt: () => ({ epoch, fence: epoch }),
+  epochsAt: () => ({ epoch, minEpoch: epoch }),
   accepts: () => true,
   holds: () => true,
 }

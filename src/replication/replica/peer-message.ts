@@ -4,8 +4,8 @@
  * Little-endian, version 3:
  *
  *   0 u8 version   1 u8 type   2 u8 purpose: 0 client, 1 handoff, 2 repair   3 u8 0
- *   4 u32 requestId   8 u32 epoch   12 u32 fence   16 u32 timeoutMs
- *   (purpose, fence and timeoutMs are 0 in answers, but see type 6)
+ *   4 u32 requestId   8 u32 epoch   12 u32 minEpoch   16 u32 timeoutMs
+ *   (purpose, minEpoch and timeoutMs are 0 in answers, but see type 6)
  *
  * 1 write     merge this version set, or keep it as a hint for another replica
  *   20 u32 bucketId   24 u8 flags: 1 last write wins, 2 hint   25 u8 durability   26 u16 0
@@ -87,10 +87,11 @@ export type Purpose = 'client' | 'handoff' | 'repair'
 type Head = {
   readonly requestId: number
   /**
-   * The sender's view of the partition (cluster/topology/replica-sets.ts). Answers have no fence.
+   * The sender's view of the partition (cluster/topology/replica-sets.ts). Answers have no
+   * minEpoch.
    */
   readonly epoch: number
-  readonly fence: number
+  readonly minEpoch: number
   readonly timeoutMs: number
   /** Undefined in answers, and in requests for clients. */
   readonly purpose?: Exclude<Purpose, 'client'> | undefined
@@ -303,7 +304,7 @@ export function isRequest(message: PeerMessage): message is RequestMessage {
 
 /** Returns the reply that reports a failure of a request. `epoch` is that of this node. */
 export function failedReply({ type, requestId }: RequestMessage, epoch: number, failure: PeerFailure): ReplyMessage {
-  const head = { requestId, epoch, fence: 0, timeoutMs: 0, failure, isDurable: false }
+  const head = { requestId, epoch, minEpoch: 0, timeoutMs: 0, failure, isDurable: false }
   switch (type) {
     case 'write':
       return { ...head, type: 'writeReply', credit: 0 }
@@ -361,7 +362,7 @@ export function encodeNumbered(
   writer.u8(0)
   writer.u32(requestId)
   writer.u32(message.epoch)
-  writer.u32(message.type === 'forwardReply' ? message.place : message.fence)
+  writer.u32(message.type === 'forwardReply' ? message.place : message.minEpoch)
   writer.u32(message.timeoutMs)
   switch (message.type) {
     case 'write':
@@ -461,7 +462,7 @@ export function decodePeerMessage(bytes: Uint8Array): PeerMessage | undefined {
   const type = reader.u8()
   const purposeNumber = reader.u8()
   const reserved = reader.u8()
-  const head: Head = { requestId: reader.u32(), epoch: reader.u32(), fence: reader.u32(), timeoutMs: reader.u32() }
+  const head: Head = { requestId: reader.u32(), epoch: reader.u32(), minEpoch: reader.u32(), timeoutMs: reader.u32() }
   if (reader.failed || version !== peerMessageVersion || reserved !== 0 || purposeNumber >= purposes.length)
     return undefined
   const message = readBody(reader, type, head)
@@ -475,7 +476,7 @@ export function decodePeerMessage(bytes: Uint8Array): PeerMessage | undefined {
  * of the decoding.
  */
 function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | undefined {
-  const { requestId, epoch, fence, timeoutMs } = head
+  const { requestId, epoch, minEpoch, timeoutMs } = head
   switch (type) {
     case PeerMessageType.write: {
       const bucketId = reader.u32()
@@ -490,7 +491,7 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
       return {
         requestId,
         epoch,
-        fence,
+        minEpoch,
         timeoutMs,
         type: 'write',
         bucketId,
@@ -509,7 +510,7 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
       const dots = (flags & 2) !== 0 ? readDots(reader) : undefined
       if (!isKey(key) || !isBucket(bucketId) || ((flags & 2) !== 0 && dots === undefined)) return undefined
       const wantsSet = (flags & 1) !== 0
-      const request = { requestId, epoch, fence, timeoutMs, type: 'read', bucketId, key, wantsSet } as const
+      const request = { requestId, epoch, minEpoch, timeoutMs, type: 'read', bucketId, key, wantsSet } as const
       return dots === undefined ? request : { ...request, dots }
     }
     case PeerMessageType.writeReply: {
@@ -518,7 +519,7 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
       if (failure === null || durable > 1) return undefined
       const isDurable = durable === 1
       const credit = reader.u16()
-      const reply = { requestId, epoch, fence, timeoutMs, type: 'writeReply', failure, isDurable, credit } as const
+      const reply = { requestId, epoch, minEpoch, timeoutMs, type: 'writeReply', failure, isDurable, credit } as const
       return credit === othersMark ? { ...reply, credit: 0, hasOthers: true } : reply
     }
     case PeerMessageType.readReply: {
@@ -532,7 +533,7 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
       const reply = {
         requestId,
         epoch,
-        fence,
+        minEpoch,
         timeoutMs,
         type: 'readReply',
         failure,
@@ -618,10 +619,10 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
       return {
         requestId,
         epoch,
-        fence: 0,
+        minEpoch: 0,
         timeoutMs,
         type: 'forwardReply',
-        place: fence,
+        place: minEpoch,
         failure,
         set,
         sloppy: (flags & 2) !== 0,
@@ -727,11 +728,11 @@ function readForward(reader: ByteReader, head: Head): ForwardMessage | undefined
   const ttl = (flags & ForwardFlag.ttl) !== 0 ? reader.u64() : undefined
   const isBoth = (flags & ForwardFlag.sloppy) !== 0 && (flags & ForwardFlag.strict) !== 0
   if (isBoth) return undefined
-  const { requestId, epoch, fence, timeoutMs } = head
+  const { requestId, epoch, minEpoch, timeoutMs } = head
   return {
     requestId,
     epoch,
-    fence,
+    minEpoch,
     timeoutMs,
     type: 'forward',
     operation,

@@ -1,6 +1,6 @@
 /**
  * Implements `Replica` with messages to another node. Each request carries this node's epoch and
- * the partition's fence, so the other node can refuse it if their topologies are too far apart.
+ * the partition's minEpoch, so the other node can refuse it if their topologies are too far apart.
  * Every error is a `CallError` (peer-calls.ts).
  */
 import { partitionOfKey } from '../../cluster/slots.ts'
@@ -27,7 +27,7 @@ export type RemoteReplicaOptions = {
 }
 
 /** A client's request for another node to coordinate. */
-export type ForwardRequest = Omit<PeerRequest<'forward'>, 'type' | 'epoch' | 'fence' | 'timeoutMs'>
+export type ForwardRequest = Omit<PeerRequest<'forward'>, 'type' | 'epoch' | 'minEpoch' | 'timeoutMs'>
 
 export class RemoteReplica implements Replica {
   readonly #node: string
@@ -40,19 +40,19 @@ export class RemoteReplica implements Replica {
 
   read({ partition, bucketId, key, wantsSet, dots }: ReadRequest, call: Call, done: Callback<ReadReply>): void {
     const { calls, routing } = this.#options
-    const { epoch, fence } = routing().epochsAt(partition)
+    const { epoch, minEpoch } = routing().epochsAt(partition)
     const { timeoutMs } = call
-    calls.ask(this.#node, { type: 'read', epoch, fence, timeoutMs, bucketId, key, wantsSet, dots }, call, done)
+    calls.ask(this.#node, { type: 'read', epoch, minEpoch, timeoutMs, bucketId, key, wantsSet, dots }, call, done)
   }
 
   merge(request: MergeRequest, call: Call, done: Callback<MergeReply>): void {
     const { calls, routing } = this.#options
     const { partition, bucketId, key, set, lastWriteWins, durability, hintFor } = request
-    const { epoch, fence } = routing().epochsAt(partition)
+    const { epoch, minEpoch } = routing().epochsAt(partition)
     const { timeoutMs } = call
     calls.ask(
       this.#node,
-      { type: 'write', epoch, fence, timeoutMs, bucketId, lastWriteWins, durability, key, set, hintFor },
+      { type: 'write', epoch, minEpoch, timeoutMs, bucketId, lastWriteWins, durability, key, set, hintFor },
       call,
       done,
     )
@@ -61,20 +61,20 @@ export class RemoteReplica implements Replica {
   page(request: ReplicaListRequest, call: Call, done: Callback<HeldPage>): void {
     const { calls, routing } = this.#options
     const { epoch } = routing()
-    const fence = Math.max(...request.partitions.map((partition) => routing().epochsAt(partition).fence))
-    calls.ask(this.#node, { ...request, type: 'list', epoch, fence, timeoutMs: call.timeoutMs }, call, done)
+    const minEpoch = Math.max(...request.partitions.map((partition) => routing().epochsAt(partition).minEpoch))
+    calls.ask(this.#node, { ...request, type: 'list', epoch, minEpoch, timeoutMs: call.timeoutMs }, call, done)
   }
 
   compare(request: CompareRequest, call: Call, done: Callback<CompareReply>): void {
     const { calls, routing } = this.#options
-    const { epoch, fence } = routing().epochsAt(request.partition)
-    calls.ask(this.#node, { ...request, type: 'compare', epoch, fence, timeoutMs: call.timeoutMs }, call, done)
+    const { epoch, minEpoch } = routing().epochsAt(request.partition)
+    calls.ask(this.#node, { ...request, type: 'compare', epoch, minEpoch, timeoutMs: call.timeoutMs }, call, done)
   }
 
   /** Asks the node to apply a client's write and to replicate it (coordinator/forwards.ts). */
   forward(request: ForwardRequest, call: Call, done: Callback<ForwardReplyMessage>): void {
     const { calls, routing } = this.#options
-    const { epoch, fence } = routing().epochsAt(partitionOfKey(request.key))
-    calls.ask(this.#node, { ...request, type: 'forward', epoch, fence, timeoutMs: call.timeoutMs }, call, done)
+    const { epoch, minEpoch } = routing().epochsAt(partitionOfKey(request.key))
+    calls.ask(this.#node, { ...request, type: 'forward', epoch, minEpoch, timeoutMs: call.timeoutMs }, call, done)
   }
 }

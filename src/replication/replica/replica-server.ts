@@ -97,7 +97,7 @@ export class ReplicaServer {
         type: 'writeReply',
         requestId,
         epoch: routing().epoch,
-        fence: 0,
+        minEpoch: 0,
         timeoutMs: 0,
         failure: error && failureOf(error),
         isDurable: merged?.isDurable === true,
@@ -134,7 +134,7 @@ export class ReplicaServer {
           type: 'readReply',
           requestId,
           epoch: routing().epoch,
-          fence: 0,
+          minEpoch: 0,
           timeoutMs: 0,
           failure: undefined,
           life,
@@ -161,7 +161,7 @@ export class ReplicaServer {
         type: 'forwardReply',
         requestId,
         epoch: routing().epoch,
-        fence: 0,
+        minEpoch: 0,
         timeoutMs: 0,
         failure: undefined,
         place,
@@ -231,7 +231,7 @@ export class ReplicaServer {
 
   /** Returns the head of a successful reply. Reads and writes inline it for speed. */
   #headOf({ requestId }: RequestMessage) {
-    return { requestId, epoch: this.#options.routing().epoch, fence: 0, timeoutMs: 0, failure: undefined }
+    return { requestId, epoch: this.#options.routing().epoch, minEpoch: 0, timeoutMs: 0, failure: undefined }
   }
 
   #fail(to: string, request: RequestMessage, error: SunwiseError): void {

@@ -28,7 +28,7 @@ export type Routing = {
   isSuspect(node: string): boolean
   /** Returns the epoch in which a partition last changed its owners, or the stage of its move. */
   changedAt(partition: number): number
-  /** Returns the epoch and fence that requests for a partition carry. */
+  /** Returns the epoch and minEpoch that requests for a partition carry. */
   epochsAt(partition: number): Epochs
   /**
    * Returns whether the sender of a request and this node are at most one stage apart in the

@@ -1,5 +1,12 @@
 /** Implements `Routing` with this node's latest topology and its view of the other members. */
-import { ackGroups, type Epochs, epochsAt, fenceOf, readSet, replicasOf } from '../../cluster/topology/replica-sets.ts'
+import {
+  ackGroups,
+  checkEpochs,
+  type Epochs,
+  epochsAt,
+  readSet,
+  replicasOf,
+} from '../../cluster/topology/replica-sets.ts'
 import type { Topology } from '../../cluster/topology/topology.ts'
 import { Limits } from '../../config.ts'
 import type { Routing } from './routing.ts'
@@ -98,7 +105,7 @@ export class TopologyRouting implements Routing {
   }
 
   accepts(request: Epochs, partition: number): boolean {
-    return fenceOf(epochsAt(this.topology, partition), request) === 'accepted'
+    return checkEpochs(epochsAt(this.topology, partition), request) === 'accepted'
   }
 
   holds(partition: number): boolean {

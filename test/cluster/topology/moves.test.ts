@@ -103,7 +103,7 @@ const moving = (stage: PartitionState['stage']): PartitionState => ({
   old: ['a', 'b', 'c'],
   new: ['a', 'b', 'd'],
   since: 3,
-  fence: 2,
+  minEpoch: 2,
 })
 
 test('workOf(): a new replica compares its data with a majority of the old replicas', () => {

@@ -1,12 +1,12 @@
 /**
  * Tests which replicas are read, written and counted at each stage of a move, and which requests
- * are fenced.
+ * are refused.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { beginMoves } from '../../../src/cluster/topology/moves.ts'
-import { ackGroups, epochsAt, fenceOf, readSet, replicasOf } from '../../../src/cluster/topology/replica-sets.ts'
+import { ackGroups, checkEpochs, epochsAt, readSet, replicasOf } from '../../../src/cluster/topology/replica-sets.ts'
 import { type PartitionState, type Stage, stages, type Topology } from '../../../src/cluster/topology/topology.ts'
 import { changeMembers } from '../../../src/cluster/topology/transitions.ts'
 import { clusterOf, joinOf, nextMove, stepped, walk } from './topology-rig.ts'
@@ -16,7 +16,7 @@ const at = (stage: Stage, old: string, added: string): PartitionState => ({
   old: old.split(''),
   new: added.split(''),
   since: 5,
-  fence: 4,
+  minEpoch: 4,
 })
 
 test('Replica sets: each stage of a move has its own read, write and ack sets', () => {
@@ -46,7 +46,7 @@ test('Replica sets: a bucket uses the first n replicas, and one ack group if bot
   assert.deepEqual(ackGroups(at('streaming', 'a', 'abc'), 3), [['a'], ['a', 'b', 'c']])
 })
 
-test('Fences: a replica accepts requests only from its own and adjacent stages', () => {
+test('checkEpochs(): a replica accepts requests only from its own and adjacent stages', () => {
   let topology = stepped(clusterOf(3), (before) => changeMembers(before, [joinOf(3)]))
   const partition = topology.partitions.findIndex(({ old, new: added }) => old.join() !== added.join())
   const epochs: Topology[] = [topology]
@@ -59,14 +59,14 @@ test('Fences: a replica accepts requests only from its own and adjacent stages',
   assert.equal(epochs.length, stages.length + 1)
   for (const [own, replica] of epochs.entries()) {
     for (const [other, request] of epochs.entries()) {
-      const outcome = fenceOf(epochsAt(replica, partition), epochsAt(request, partition))
+      const outcome = checkEpochs(epochsAt(replica, partition), epochsAt(request, partition))
       const wanted = Math.abs(own - other) <= 1 ? 'accepted' : other < own ? 'requestBehind' : 'replicaBehind'
       assert.equal(outcome, wanted, `replica at ${own}, request at ${other}`)
     }
   }
 })
 
-test('Fences: if a request is accepted, read and write majorities overlap', () => {
+test('checkEpochs(): if a request is accepted, read and write majorities overlap', () => {
   const random = new SeededRandom('fences')
   const majority = (list: readonly string[]): number => Math.floor(list.length / 2) + 1
   /** Whether every majority of one list meets every majority of the other. */
@@ -78,7 +78,7 @@ test('Fences: if a request is accepted, read and write majorities overlap', () =
     for (const [own, replica] of epochs.entries()) {
       for (const request of epochs.slice(Math.max(0, own - 12), own)) {
         for (const index of replica.partitions.keys()) {
-          if (fenceOf(epochsAt(replica, index), epochsAt(request, index)) !== 'accepted') continue
+          if (checkEpochs(epochsAt(replica, index), epochsAt(request, index)) !== 'accepted') continue
           pairs++
           const sides = [replica.partitions[index]!, request.partitions[index]!] as const
           for (const [reader, writer] of [sides, sides.toReversed() as [PartitionState, PartitionState]]) {

@@ -58,7 +58,7 @@ test('Topology bytes: a topology matches its golden encoding', () => {
     '03 a000000000000000 c800 01 63', // a0 is to have weight 2 and zone c
     '00 a200000000000000 6400 0000000000000000 0b 6e6f64652d323a37303731 00', // a2 is to join
     '01 a100000000000000 01', // a1 is to leave, and is down
-    '49 00 02 0100 03 02', // writeBothReadOld: 0 to 1 0, since 3, fence 1
+    '49 00 02 0100 03 02', // writeBothReadOld: 0 to 1 0, since 3, minEpoch 1
     '48 00 02 0001 01 00', // stable, planned: 0 to 0 1, since 1
   ]
   assert.equal(encodeTopology(goldenTopology()).toHex(), hex.join('').replaceAll(' ', ''))

@@ -210,7 +210,7 @@ test('Topology: the dead half of a two-node cluster is removed only by force', (
     const one = stepped(two, (before) => forceRemove(before, idOf(node)))
     assert.ok(isAtRest(one))
     assert.deepEqual(one.voters, [idOf(1 - node)])
-    assert.ok(one.partitions.every(({ old, fence }) => old.length === 1 && fence === one.epoch))
+    assert.ok(one.partitions.every(({ old, minEpoch }) => old.length === 1 && minEpoch === one.epoch))
   }
   assert.equal(codeOf(changeMembers(clusterOf(3), [leaveOf(1, true)])), 'accepted', 'Two other replicas have all data')
   assert.equal(codeOf(forceRemove(created(), idOf(0))), 'LAST_MEMBER')
@@ -364,7 +364,7 @@ test('Topology: the invariant checks detect invalid topologies and steps', () =>
     withPartition({ new: partition.new.slice(1) }),
     withPartition({ new: [partition.new[0]!, partition.new[0]!, partition.new[1]!] }),
     withPartition({ new: [idOf(6), ...partition.new.slice(1)] }),
-    withPartition({ fence: partition.since + 1 }),
+    withPartition({ minEpoch: partition.since + 1 }),
     { ...moving, batch: 0 },
     { ...moving, voters: [idOf(0), idOf(1)] },
     { ...moving, voters: [idOf(3)] },

@@ -57,7 +57,7 @@ function rig(self: string, replicas: readonly string[] = ['a', 'b', 'c'], pendin
       isSuspect: () => false,
       isAlive: () => true,
       changedAt: () => 1,
-      epochsAt: () => ({ epoch: 1, fence: 0 }),
+      epochsAt: () => ({ epoch: 1, minEpoch: 0 }),
       accepts: () => true,
       holds: () => true,
     }),
@@ -146,7 +146,7 @@ test('Quorums: writes that wait for a hung replica retain only their own memory'
     for (const bytes of sent.splice(0)) {
       const { requestId } = decodePeerMessage(bytes)!
       const isSilent = index % waitingOfEach === 0 && targets[0] === 'c'
-      const answer = { requestId, epoch: 1, fence: 0, timeoutMs: 0, failure: undefined, isDurable: true, credit: 0 }
+      const answer = { requestId, epoch: 1, minEpoch: 0, timeoutMs: 0, failure: undefined, isDurable: true, credit: 0 }
       if (!isSilent) calls.receive(targets[0]!, { ...answer, type: 'writeReply' })
       targets.shift()
     }
@@ -228,7 +228,7 @@ test('Quorums: a late, stale replica counts for a read only after it was repaire
     /** Returns the header of an answer to the latest message to a node. */
     const headOf = (node: string) => {
       const { requestId } = decodePeerMessage(sent[targets.lastIndexOf(node)]!)!
-      return { requestId, epoch: 1, fence: 0, timeoutMs: 0 }
+      return { requestId, epoch: 1, minEpoch: 0, timeoutMs: 0 }
     }
     const tell = (node: string, set: VersionSet, isWhole: boolean): void => {
       const found = { failure: undefined, life: 1, isDurable: true, digest: digest(set, actors) }

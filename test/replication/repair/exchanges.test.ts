@@ -89,7 +89,7 @@ class Rig {
       isSuspect: () => false,
       isAlive: (node) => this.alive.has(node),
       changedAt: () => 1,
-      epochsAt: () => ({ epoch: this.epoch, fence: 1 }),
+      epochsAt: () => ({ epoch: this.epoch, minEpoch: 1 }),
       accepts: () => true,
       holds: () => true,
     }),
@@ -130,7 +130,7 @@ class Rig {
     this.#answers.push(() => {
       this.underWay.splice(this.underWay.indexOf(message.partition), 1)
       const failure = this.failing.has(name) ? ({ code: 'OVERLOADED', outcome: 'none' } as const) : undefined
-      const head = { requestId: message.requestId, epoch: 1, fence: 0, timeoutMs: 0, life: 1, isResyncing: false }
+      const head = { requestId: message.requestId, epoch: 1, minEpoch: 0, timeoutMs: 0, life: 1, isResyncing: false }
       this.calls.receive(to, { type: 'compareReply', ...head, failure, clock: noClock, attested, answer: lanes })
     })
     return true

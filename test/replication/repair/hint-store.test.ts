@@ -113,7 +113,7 @@ class HintRig {
         isSuspect: () => false,
         isAlive: (node) => this.alive.has(node),
         changedAt: () => 1,
-        epochsAt: () => ({ epoch: this.epoch, fence: this.epoch }),
+        epochsAt: () => ({ epoch: this.epoch, minEpoch: this.epoch }),
         accepts: () => true,
         holds: () => true,
       }),
@@ -168,7 +168,7 @@ class HintRig {
   answer({ to, message }: Sent, code?: 'OVERLOADED' | 'WRONG_EPOCH'): void {
     const failure = code === undefined ? undefined : ({ code, outcome: 'none' } as const)
     const { requestId } = message
-    const head = { requestId, epoch: 1, fence: 0, timeoutMs: 0 }
+    const head = { requestId, epoch: 1, minEpoch: 0, timeoutMs: 0 }
     this.calls.receive(to, { type: 'writeReply', ...head, failure, isDurable: true, credit: this.credit })
     this.rig.settle()
   }
@@ -273,7 +273,7 @@ test('HintStore: keeps a write that arrives while an earlier hint for its key is
   const written = {
     type: 'writeReply',
     epoch: 1,
-    fence: 0,
+    minEpoch: 0,
     timeoutMs: 0,
     failure: undefined,
     isDurable: true,

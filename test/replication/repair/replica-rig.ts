@@ -24,7 +24,7 @@ export class ReplicaRig {
   place(old: readonly string[], stage: PartitionState['stage'] = 'stable', added = old): void {
     const { epoch } = this
     const ring = { epoch, members: this.#members, counts: [5] }
-    this.replica.adopt({ stage, old, new: added, since: epoch, fence: epoch }, ring)
+    this.replica.adopt({ stage, old, new: added, since: epoch, minEpoch: epoch }, ring)
   }
 
   /** Starts to remove a member from the cluster. */

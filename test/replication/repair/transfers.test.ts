@@ -23,9 +23,9 @@ const keys = Array.from({ length: 1000 }, (_, index) => `{moved}${String(index).
 const set = Uint8Array.of(1, 2, 3)
 
 function topologyAt(stage: Stage, since: number): Topology {
-  const settled: PartitionState = { stage: 'stable', old: owners, new: owners, since: 1, fence: 1 }
+  const settled: PartitionState = { stage: 'stable', old: owners, new: owners, since: 1, minEpoch: 1 }
   const partitions = Array.from({ length: Limits.partitions }, () => settled)
-  partitions[partition] = { stage, old: owners, new: ['n0', 'n1', self], since, fence: 1 }
+  partitions[partition] = { stage, old: owners, new: ['n0', 'n1', self], since, minEpoch: 1 }
   return { partitions, epoch: since } as unknown as Topology
 }
 
@@ -76,7 +76,7 @@ class Rig {
         isAlive: (node) => this.alive.has(node),
         isSuspect: () => false,
         changedAt: () => 1,
-        epochsAt: () => ({ epoch: 5, fence: 1 }),
+        epochsAt: () => ({ epoch: 5, minEpoch: 1 }),
         accepts: () => true,
         holds: () => true,
       }),
@@ -94,7 +94,7 @@ class Rig {
   }
 
   #answer(to: string, { requestId, after, limit }: ListMessage): void {
-    const head = { type: 'listReply', requestId, epoch: 5, fence: 0, timeoutMs: 0, isDurable: true } as const
+    const head = { type: 'listReply', requestId, epoch: 5, minEpoch: 0, timeoutMs: 0, isDurable: true } as const
     if (this.failing.has(to)) {
       const failure = { code: 'NOT_READY', outcome: 'none' } as const
       this.calls.receive(to, { ...head, failure, covered: 0, end: undefined, entries: new Uint8Array(0) })

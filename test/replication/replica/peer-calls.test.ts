@@ -7,7 +7,7 @@ import { RecentIds, RepeatedRequests } from '../../../src/replication/replica/re
 import type { Throttle } from '../../../src/replication/replica/replica.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 
-const standing = { epoch: 1, fence: 1 }
+const standing = { epoch: 1, minEpoch: 1 }
 const key = Uint8Array.of(1)
 const read = { type: 'read', ...standing, timeoutMs: 100, bucketId: 1, key, wantsSet: true } as const
 const forward = {
@@ -51,7 +51,7 @@ class Rig {
   /** Answers the latest request as the node `from`, as if it had been a read. */
   answer(from: string): boolean {
     const { requestId } = this.sent.at(-1)!
-    const head = { requestId, epoch: 1, fence: 0, timeoutMs: 0 }
+    const head = { requestId, epoch: 1, minEpoch: 0, timeoutMs: 0 }
     const found = { failure: undefined, life: 1, isDurable: true, digest: { low: 0, high: 0 }, set: undefined }
     return this.calls.receive(from, { type: 'readReply', ...head, ...found })
   }

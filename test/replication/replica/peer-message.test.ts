@@ -22,7 +22,7 @@ const key = fc.uint8Array({ minLength: 1, maxLength: 40 })
 const node = fc.constantFrom('a', '00000000000000ff', 'node-7')
 const durability = fc.constantFrom('sync', 'interval', 'os')
 const digest = fc.record({ low: u32, high: u32 })
-const head = { requestId: u32, epoch: u32, fence: u32, timeoutMs: u32 }
+const head = { requestId: u32, epoch: u32, minEpoch: u32, timeoutMs: u32 }
 const purpose = fc.constantFrom('handoff', 'repair')
 const dots = fc.array(fc.record({ high: u32, low: u32, counter: fc.integer({ min: 1, max: counterMax }) }), {
   maxLength: dotsPerKeyMax,
@@ -53,7 +53,7 @@ const arbitraryMessage = fc
     fc.record({ ...head, purpose, type: fc.constant('read'), bucketId, key, wantsSet: fc.boolean() }),
     fc.record(
       { ...head, type: fc.constant('read'), bucketId, key, wantsSet: fc.boolean(), dots },
-      { requiredKeys: ['requestId', 'epoch', 'fence', 'timeoutMs', 'type', 'bucketId', 'key', 'wantsSet'] },
+      { requiredKeys: ['requestId', 'epoch', 'minEpoch', 'timeoutMs', 'type', 'bucketId', 'key', 'wantsSet'] },
     ),
     fc.record({
       ...head,
@@ -108,7 +108,7 @@ const arbitraryMessage = fc
     fc.record({
       ...head,
       type: fc.constant('forwardReply'),
-      fence: fc.constant(0),
+      minEpoch: fc.constant(0),
       place: fc.nat(0xffff),
       failure,
       set: fc.option(bytes, { nil: undefined }),
@@ -196,7 +196,7 @@ test('decodePeerMessage() never throws on damaged bytes, and accepted messages c
   )
 })
 
-const standing = { epoch: 1, fence: 1 }
+const standing = { epoch: 1, minEpoch: 1 }
 const readWithoutKey = { type: 'read', requestId: 1, ...standing, timeoutMs: 1, bucketId: 1, wantsSet: true } as const
 
 test('decodePeerMessage() refuses false lengths before it allocates memory', () => {
@@ -257,7 +257,7 @@ test('decodePeerMessage() decodes unknown error codes as INTERNAL', () => {
     type: 'writeReply',
     requestId: 1,
     epoch: 1,
-    fence: 1,
+    minEpoch: 1,
     timeoutMs: 0,
     failure: { code: 'TIMEOUT', outcome: 'unknown' },
     isDurable: false,
@@ -271,7 +271,7 @@ test('decodePeerMessage() decodes unknown error codes as INTERNAL', () => {
 
 test('encodePeerMessage() is the protocol between nodes: its bytes never change', () => {
   const hexOf = (message: PeerMessage): string => Buffer.from(encodePeerMessage(message)).toString('hex')
-  const common = { requestId: 0x0102_0304, epoch: 5, fence: 4, timeoutMs: 6 }
+  const common = { requestId: 0x0102_0304, epoch: 5, minEpoch: 4, timeoutMs: 6 }
   const start = '03TT0000 04030201 05000000 04000000 06000000'
   const expected = (type: string, rest: string): string => (start.replace('TT', type) + rest).replaceAll(' ', '')
   assert.equal(
@@ -377,14 +377,14 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
 })
 
 test('encodePeerMessage() puts the position of a forwarded write at offset 12', () => {
-  const head = { requestId: 1, epoch: 2, fence: 0, timeoutMs: 0, failure: undefined, place: 3, set: undefined }
+  const head = { requestId: 1, epoch: 2, minEpoch: 0, timeoutMs: 0, failure: undefined, place: 3, set: undefined }
   const receipt = { sloppy: false, isDurable: true, repaired: 0, replicas: 1, acks: [] }
   const bytes = encodePeerMessage({ type: 'forwardReply', ...head, ...receipt })
   assert.equal(bytes.subarray(0, 20).toHex(), '03060000 01000000 02000000 03000000 00000000'.replaceAll(' ', ''))
 })
 
 test("decodePeerMessage() takes no message about a bucket that is another node's own", () => {
-  const head = { requestId: 1, epoch: 1, fence: 1, timeoutMs: 1000, key: bytesOf('key') }
+  const head = { requestId: 1, epoch: 1, minEpoch: 1, timeoutMs: 1000, key: bytesOf('key') }
   const isTaken = (bucketId: number): readonly boolean[] => {
     const write = { lastWriteWins: false, durability: 'sync', set: emptySet, hintFor: undefined } as const
     const nothing = { context: undefined, ifMatch: undefined, ifNoneMatch: false, ttlMs: undefined } as const

@@ -229,7 +229,7 @@ test('Lists: an epoch mismatch is retried, and malformed answers of replicas are
     type: 'list',
     requestId: 5,
     epoch: 0,
-    fence: 0,
+    minEpoch: 0,
     timeoutMs: 1000,
     partitions: [partitionOfKey(Buffer.from('key7'))],
     bucketId: 1,
@@ -249,7 +249,7 @@ test('Lists: an epoch mismatch is retried, and malformed answers of replicas are
     return answer
   }
   assert.equal(ask(question).failure?.code, 'WRONG_EPOCH')
-  const told = ask({ ...question, epoch: 1, fence: 1 })
+  const told = ask({ ...question, epoch: 1, minEpoch: 1 })
   assert.deepEqual([told.failure, told.end], [undefined, undefined])
   assert.ok(told.entries.length > 0)
 

@@ -1167,7 +1167,7 @@ function topologyOf(names: readonly string[], bucket: Bucket, zoneOf: (name: str
     partitions: Array.from({ length: Limits.partitions }, (_, partition) => {
       const copies = Math.min(bucket.n, members.length)
       const list = Array.from({ length: copies }, (_, place) => members[(partition + place) % names.length]!.nodeId)
-      return { stage: 'stable', old: list, new: list, since: 1, fence: 1 }
+      return { stage: 'stable', old: list, new: list, since: 1, minEpoch: 1 }
     }),
     changes: [],
   }
