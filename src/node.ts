@@ -27,13 +27,13 @@ import { Quorums } from './replication/coordinator/quorums.ts'
 import { Exchanges } from './replication/repair/exchanges.ts'
 import { HintStore } from './replication/repair/hint-store.ts'
 import { LocalHints } from './replication/repair/local-hints.ts'
-import { LostPartitions } from './replication/repair/lost-partitions.ts'
 import type { NodeReport } from './replication/repair/node-report.ts'
 import { OversizedKeys } from './replication/repair/oversized-keys.ts'
 import { PartitionKeeper } from './replication/repair/partition-keeper.ts'
 import { RepairBudget } from './replication/repair/repair-budget.ts'
 import { RepairLedger } from './replication/repair/repair-ledger.ts'
 import { Reports } from './replication/repair/reports.ts'
+import { ResyncList } from './replication/repair/resync-list.ts'
 import { RollbackCheck } from './replication/repair/rollback-check.ts'
 import { Transfers } from './replication/repair/transfers.ts'
 import { type PartitionRepairStatus, WorkReporter } from './replication/repair/work-report.ts'
@@ -146,7 +146,7 @@ export class Node {
   readonly membership: Membership
   readonly chain: Chain
   readonly keeper: PartitionKeeper
-  readonly #lost: LostPartitions
+  readonly #resyncList: ResyncList
   readonly #work: WorkReporter
   #isFounding = false
   readonly #options: NodeOptions
@@ -212,7 +212,7 @@ export class Node {
     this.calls = new PeerCalls({ clock, random, send })
     this.localShards = new LocalShards({
       ...options,
-      isLost: (partition) => this.keeper.isLost(partition),
+      isResyncPending: (partition) => this.keeper.isResyncPending(partition),
       refused: (partition) => this.exchanges.repairFirst(partition),
     })
     const replicas = new Replicas({
@@ -254,11 +254,11 @@ export class Node {
       localShards: this.localShards,
       quorums: this.quorums,
     })
-    this.#lost = new LostPartitions(catalog)
+    this.#resyncList = new ResyncList(catalog)
     this.keeper = new PartitionKeeper({
       self: nodeId,
       localShards: this.localShards,
-      lost: this.#lost,
+      resyncList: this.#resyncList,
       isAlive: (other) => routing().isAlive(other),
       exchangedIn: (partition, peer, isGiven) => this.repairs.exchangedIn(partition, peer, isGiven),
       repairFirst: (partition) => this.exchanges.repairFirst(partition),
@@ -273,7 +273,7 @@ export class Node {
       partitions: this.keeper,
       muchDiffers: (partition) => {
         const { since } = this.#routing!.topology.partitions[partition]!
-        if (this.#lost.has(partition)) this.transfers.fill(partition, since)
+        if (this.#resyncList.has(partition)) this.transfers.fill(partition, since)
       },
     })
     const { localShards, hints, hintCredit: credit } = this
@@ -354,7 +354,7 @@ export class Node {
     else if (options.founds !== undefined) this.#found(options.founds)
     else if (options.isClusterNew === true) this.chain.follow(options.seeds)
     // The cluster may already count on data of this node. All of that is lost.
-    else this.#lost.addAll(() => this.chain.follow(options.seeds))
+    else this.#resyncList.addAll(() => this.chain.follow(options.seeds))
     const others = [...this.#peers.members.values()].filter((address) => address !== options.address)
     this.membership.join([...new Set([...others, ...options.seeds])], nowMs)
   }
@@ -369,7 +369,7 @@ export class Node {
     const { partitions = [] } = this.chain.topology ?? {}
     return partitions.some(
       (state, partition) =>
-        (this.#lost.has(partition) || this.localShards.isResyncing(partition)) &&
+        (this.#resyncList.has(partition) || this.localShards.isResyncing(partition)) &&
         replicasOf(state, 'stability').includes(this.#options.nodeId),
     )
   }
@@ -379,7 +379,7 @@ export class Node {
     this.#options.rolledBack?.()
     this.chain.renewAcceptor()
     // Serve nothing until the loss is in the catalog. Otherwise a restart would forget it.
-    this.#lost.addAll(() => {
+    this.#resyncList.addAll(() => {
       stored()
       this.#begin()
     })
@@ -509,7 +509,7 @@ export class Node {
     const { board, nodeId } = this.#options
     const { topology } = this
     if (topology === undefined) return
-    this.#isAllShown = board.show(topology, nodeId, (partition) => !this.keeper.isLost(partition))
+    this.#isAllShown = board.show(topology, nodeId, (partition) => !this.keeper.isResyncPending(partition))
   }
 
   #receiveData(from: Peer, bytes: Uint8Array, ageMs: number): void {
@@ -583,7 +583,7 @@ export class Node {
   tick(): void {
     const nowMs = this.#options.clock.monotonicMs()
     this.membership.tick(nowMs)
-    this.#lost.tick()
+    this.#resyncList.tick()
     this.#rollback.tick()
     if (this.#isChecking) {
       this.localShards.tick()

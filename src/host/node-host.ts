@@ -16,7 +16,7 @@ import { SunwiseError } from '../base/errors.ts'
 import { shardOfPartition } from '../cluster/slots.ts'
 import { type Config, shardHeapBytesMax } from '../config.ts'
 import type { Catalog } from '../env.ts'
-import { lostPartitions } from '../replication/repair/lost-partitions.ts'
+import { readResyncList } from '../replication/repair/resync-list.ts'
 import { ReplicaBoard } from '../replication/replica/replica-board.ts'
 import type { BucketProperties } from '../replication/requests.ts'
 import type { ActorId } from '../storage/log/log-control.ts'
@@ -533,7 +533,7 @@ export class NodeHost {
         scrubBytesPerSecond: config.scrubBytesPerSecond / this.shards,
         syncedEnd: this.#record.cleanEnds(this.#logRow.generation)?.[shard.shard],
         tables: this.#tablesOf(shard.shard),
-        lost: lostPartitions(this.#catalog).filter((each) => shardOfPartition(each, this.shards) === shard.shard),
+        resyncList: readResyncList(this.#catalog).filter((each) => shardOfPartition(each, this.shards) === shard.shard),
         http,
       },
     }

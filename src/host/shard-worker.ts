@@ -90,7 +90,7 @@ const shard = new Shard(
     syncedEnd: own.syncedEnd,
     partitionOfSlot,
     isRetiredBucket: (bucketId) => isRetired(buckets, bucketId),
-    lost: own.lost,
+    resyncList: own.resyncList,
     tables: {
       directory: tablesDirectory,
       jobs,

@@ -325,7 +325,7 @@ export function partitionsCommandSize(partitions: number): number {
 
 /**
  * Encodes a track or drop command. `areEmpty`: the partitions are new to this replica, which has no
- * data for them. `areLost`: the replica lost its data for them.
+ * data for them. `needResync`: the replica lost its data for them.
  */
 export function encodePartitionsCommand(
   { u8, i32, start }: FrameTarget,
@@ -333,10 +333,10 @@ export function encodePartitionsCommand(
   requestId: number,
   partitions: readonly number[],
   areEmpty: boolean,
-  areLost: boolean,
+  needResync: boolean,
 ): void {
   const word = start >>> 2
-  i32[word] = kind | ((areLost ? 2 : areEmpty ? 1 : 0) << 8)
+  i32[word] = kind | ((needResync ? 2 : areEmpty ? 1 : 0) << 8)
   i32[word + 1] = requestId
   i32[word + 2] = partitions.length
   for (const [index, partition] of partitions.entries()) {

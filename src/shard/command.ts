@@ -52,15 +52,15 @@
  *     leafKeys    u16 x leaves
  *                 -> u16 number of leaves that fit in the answer, then for each of their keys
  *                    { u16 leaf, u16 keyBytes, u32 bucketId, u32 digestLow, u32 digestHigh, key }
- *     joinClock   u32 number of the fence when the comparison began | the other replica's clock
- *                 -> empty; NOT_READY if that number has changed
- *     fence       empty, or u32 number of the fence whose refill is complete
- *                 -> u32 number of the fence, or 0 (storage/partitions/held-partitions.ts)
+ *     joinClock   u32 resync generation when the comparison began | the other replica's clock
+ *                 -> empty; NOT_READY if that generation has changed
+ *     resync      empty, or u32 generation of the resync that is complete
+ *                 -> u32 resync generation, or 0 (storage/partitions/held-partitions.ts)
  *     joinStable  the writes known to be on every replica, or empty
  *                 -> this replica's clock and its stable writes (versions/stability.ts)
  *     trace       u8 count
  *                 -> u8 Trace x count, for this partition and those after it
- *     isWhole     u8 LossStep to take first
+ *     isWhole     u8 ResyncStep to take first
  *                 -> u8 1 if all lost data is back, durably
  *     counters    u32 actorLow, u32 actorHigh, u16 count
  *                 -> u64 x count: the actor's highest counter seen in this partition and in those
@@ -173,7 +173,7 @@ export const CompareVerb = {
   leafKeys: 3,
   joinClock: 4,
   joinStable: 5,
-  fence: 6,
+  resync: 6,
   trace: 7,
   isWhole: 8,
   counters: 9,
@@ -186,10 +186,10 @@ export const CompareVerb = {
 export const Trace = { alone: 0, untouched: 1, touched: 2 } as const
 
 /**
- * `lift`: lift the fence without a refill. `salvage`: remove the damaged blocks. `discard`: also
+ * `end`: end the resync without exchanges. `salvage`: remove the damaged blocks. `discard`: also
  * remove tables that could not be opened.
  */
-export const LossStep = { none: 0, lift: 1, salvage: 2, discard: 3 } as const
+export const ResyncStep = { none: 0, end: 1, salvage: 2, discard: 3 } as const
 
 export const writeCommandBytes = 52
 export const listCommandBytes = 32

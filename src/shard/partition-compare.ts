@@ -13,7 +13,7 @@ import { type HashTree, treeLeaves, treeNodes } from '../versions/hash-tree.ts'
 import { type ClockFault, PartitionClock } from '../versions/partition-clock.ts'
 import { decodeStable, encodeAttested, encodeStable } from '../versions/stability.ts'
 import type { ActorTable } from '../versions/version-set.ts'
-import { CompareVerb, LossStep, Trace } from './command.ts'
+import { CompareVerb, ResyncStep, Trace } from './command.ts'
 import { LeafQuestions } from './leaf-questions.ts'
 
 const nothing = new Uint8Array(0)
@@ -70,8 +70,8 @@ export class PartitionCompare {
         return this.#leafKeys(partition, payload, done)
       case CompareVerb.joinClock:
         return this.#join(partition, payload)
-      case CompareVerb.fence:
-        return this.#fence(partition, payload)
+      case CompareVerb.resync:
+        return this.#resync(partition, payload)
       case CompareVerb.joinStable:
         return this.#joinStable(partition, clock, payload)
       default:
@@ -115,7 +115,7 @@ export class PartitionCompare {
   #join(partition: number, payload: Uint8Array): Uint8Array {
     const reader = new ByteReader(payload)
     const generation = reader.u32()
-    if (generation !== this.#store.partitions.fenceOf(partition)) {
+    if (generation !== this.#store.partitions.resyncGeneration(partition)) {
       throw new SunwiseError('NOT_READY', `Partition ${partition} has lost data since it was compared`)
     }
     if (!this.#store.partitions.joinClock(partition, this.#decoded(reader.raw(reader.remaining)))) {
@@ -124,11 +124,11 @@ export class PartitionCompare {
     return nothing
   }
 
-  #fence(partition: number, payload: Uint8Array): Uint8Array {
+  #resync(partition: number, payload: Uint8Array): Uint8Array {
     const { partitions } = this.#store
-    if (payload.length === 4) partitions.noteRefilled(partition, new ByteReader(payload).u32())
+    if (payload.length === 4) partitions.completeResync(partition, new ByteReader(payload).u32())
     const answer = new ByteWriter(4)
-    answer.u32(partitions.fenceOf(partition))
+    answer.u32(partitions.resyncGeneration(partition))
     return answer.toBytes()
   }
 
@@ -150,9 +150,9 @@ export class PartitionCompare {
   }
 
   #isWhole(partition: number, payload: Uint8Array): Uint8Array {
-    if (payload[0] === LossStep.lift) this.#store.partitions.lift(partition)
-    if (payload[0] === LossStep.salvage) this.#store.partitions.salvage(partition)
-    if (payload[0] === LossStep.discard) this.#store.partitions.salvage(partition, true)
+    if (payload[0] === ResyncStep.end) this.#store.partitions.endResync(partition)
+    if (payload[0] === ResyncStep.salvage) this.#store.partitions.salvage(partition)
+    if (payload[0] === ResyncStep.discard) this.#store.partitions.salvage(partition, true)
     return Uint8Array.of(this.#store.partitions.isWhole(partition) ? 1 : 0)
   }
 
@@ -164,7 +164,7 @@ export class PartitionCompare {
     }
     // Attest only synced writes, because other replicas then discard the tombstones among them. A
     // replica that lost data cannot attest anything.
-    const mayAttest = this.#store.isDurable && this.#store.partitions.fenceOf(partition) === 0
+    const mayAttest = this.#store.isDurable && this.#store.partitions.resyncGeneration(partition) === 0
     const attested = mayAttest ? clock.encode(this.#actors) : nothing
     const stable = encodeStable(this.#store.partitions.trees.stableOf(partition), this.#actors)
     return encodeAttested(attested, Math.max(0, Math.floor(this.#epochMs())), stable)

@@ -77,7 +77,7 @@ export type StoreOptions = {
   /** Whether a bucket was deleted. Its records are dropped when the store comes across them. */
   readonly isRetiredBucket: (bucketId: number) => boolean
   /** Partitions that may lack data that other nodes have: see held-partitions.ts. */
-  readonly lost?: readonly number[]
+  readonly resyncList?: readonly number[]
   /**
    * Tables hold the data that does not fit into memory. Without them the store is limited to
    * memory.
@@ -321,7 +321,7 @@ export class Store {
         if (this.tables !== undefined) this.#flusher = new Flusher(this, this.tables)
         this.room.begin({ log: this.#log, tables: this.tables, flusher: this.#flusher })
         this.partitions.noteDamage()
-        for (const partition of this.options.lost ?? []) this.partitions.noteLost(partition)
+        for (const partition of this.options.resyncList ?? []) this.partitions.ensureResync(partition)
         progress(records)
         this.#log.prepare()
         done(undefined, log)

@@ -2,10 +2,10 @@
 import { ByteReader } from '../../src/base/bytes.ts'
 import { majorityOf } from '../../src/cluster/topology/paxos.ts'
 import { NodeRecord } from '../../src/host/directory/node-record.ts'
-import { LostPartitions } from '../../src/replication/repair/lost-partitions.ts'
 import { PartitionKeeper } from '../../src/replication/repair/partition-keeper.ts'
 import { PartitionReplica } from '../../src/replication/repair/partition-replica.ts'
 import { RepairLedger } from '../../src/replication/repair/repair-ledger.ts'
+import { ResyncList } from '../../src/replication/repair/resync-list.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import { encodePeerMessage } from '../../src/replication/replica/peer-message.ts'
 import { ReplicaServer } from '../../src/replication/replica/replica-server.ts'
@@ -125,7 +125,7 @@ export const bugs: readonly Bug[] = [
     name: 'attests a damaged partition',
     plant() {
       const asking = during(PartitionCompare, 'ask')
-      stubIf(() => asking()?.[0] === CompareVerb.joinStable, HeldPartitions, 'fenceOf', 0)
+      stubIf(() => asking()?.[0] === CompareVerb.joinStable, HeldPartitions, 'resyncGeneration', 0)
     },
     test: damageAlone,
   },
@@ -146,7 +146,7 @@ export const bugs: readonly Bug[] = [
     name: 'ends a resync after one of two peers',
     plant: () =>
       wrap(PartitionReplica, 'canSpare', function () {
-        return this.others.some((peer) => this.isRefilledFrom(peer))
+        return this.others.some((peer) => this.hasResyncedFrom(peer))
       }),
     test: damageAlone,
   },
@@ -162,7 +162,7 @@ export const bugs: readonly Bug[] = [
         localShards: overriding(localShards, {
           compare: (verb, partition, payload, timeoutMs, done) =>
             localShards.compare(verb, partition, payload, timeoutMs, (error, bytes) =>
-              done(error, verb === CompareVerb.fence ? bytes?.map(() => 0) : bytes),
+              done(error, verb === CompareVerb.resync ? bytes?.map(() => 0) : bytes),
             ),
         }),
       })),
@@ -172,7 +172,7 @@ export const bugs: readonly Bug[] = [
     name: 'joins a clock despite damage since the comparison',
     plant() {
       const asking = during(PartitionCompare, 'ask')
-      wrap(HeldPartitions, 'fenceOf', (original, partition) => {
+      wrap(HeldPartitions, 'resyncGeneration', (original, partition) => {
         const asked = asking()
         return asked?.[0] === CompareVerb.joinClock ? new ByteReader(asked[2]).u32() : original(partition)
       })
@@ -216,7 +216,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'answers reads from an old disk image',
-    plant: () => withOptions(Store, () => ({ lost: [] })),
+    plant: () => withOptions(Store, () => ({ resyncList: [] })),
     test: lossTest('restoring an old disk image does not bring back deleted values'),
   },
   {
@@ -230,10 +230,10 @@ export const bugs: readonly Bug[] = [
   {
     name: 'forgets a loss in a restart',
     plant: () =>
-      withOptions(PartitionKeeper, ({ localShards, lost }) => ({
+      withOptions(PartitionKeeper, ({ localShards, resyncList }) => ({
         localShards: overriding(localShards, {
           track(partitions, ...rest) {
-            for (const partition of partitions) lost.delete(partition)
+            for (const partition of partitions) resyncList.delete(partition)
             localShards.track(partitions, ...rest)
           },
         }),
@@ -242,7 +242,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'treats a lost partition as empty',
-    plant: () => stubIf(during(PartitionKeeper, 'adopt'), LostPartitions, 'has', false),
+    plant: () => stubIf(during(PartitionKeeper, 'adopt'), ResyncList, 'has', false),
     test: lossTest('a read never returns nothing because a replica lost its disk'),
   },
   {
@@ -255,12 +255,12 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'ignores further damage',
-    plant: () => stubIf(during(HeldPartitions, 'noteSalvaged'), HeldPartitions, 'fence', undefined),
-    test: damageTest('damage to a write from after the fence is not mistaken for a delete'),
+    plant: () => stubIf(during(HeldPartitions, 'noteSalvaged'), HeldPartitions, 'startResync', undefined),
+    test: damageTest('damage to a write during a resync is not mistaken for a delete'),
   },
   {
     name: 'forgets damage before the resync',
-    plant: () => wrap(LostPartitions, 'add', () => true),
+    plant: () => wrap(ResyncList, 'add', () => true),
     test: damageRestarted,
   },
   {
@@ -269,7 +269,7 @@ export const bugs: readonly Bug[] = [
       wrapFunction(compact, (original, input, ...rest) =>
         original({ ...input, skipsDamageIn: [...input.replicated.keys()] }, ...rest),
       ),
-    test: damageTest('damage in a partition without a fence is not skipped by a salvage'),
+    test: damageTest('damage in a partition that is not resyncing is not skipped by a salvage'),
   },
   {
     name: 'confirms partition clocks before they are logged',
@@ -284,7 +284,7 @@ export const bugs: readonly Bug[] = [
     plant: () =>
       wrap(PartitionReplica, 'adopt', function (original, place, ring) {
         original(place, ring)
-        if (this.firstClock === 'lost' && place.old.length === 1) this.firstClock = 'all'
+        if (this.firstClock === 'resync' && place.old.length === 1) this.firstClock = 'all'
       }),
     test: {
       file: 'test/sim/ring/shard-loss.test.ts',

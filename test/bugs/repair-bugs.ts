@@ -4,10 +4,10 @@ import { Exchanges } from '../../src/replication/repair/exchanges.ts'
 import { HintLoader } from '../../src/replication/repair/hint-loader.ts'
 import { HintStore } from '../../src/replication/repair/hint-store.ts'
 import { LocalHints } from '../../src/replication/repair/local-hints.ts'
-import { LostPartitions } from '../../src/replication/repair/lost-partitions.ts'
 import { PeerProgress } from '../../src/replication/repair/peer-progress.ts'
 import { RepairBudget } from '../../src/replication/repair/repair-budget.ts'
 import { RepairLedger } from '../../src/replication/repair/repair-ledger.ts'
+import { ResyncList } from '../../src/replication/repair/resync-list.ts'
 import { RollbackCheck } from '../../src/replication/repair/rollback-check.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import { PeerCalls } from '../../src/replication/replica/peer-calls.ts'
@@ -38,7 +38,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'serves from files that it knows to be old',
-    plant: () => wrap(LostPartitions, 'addAll', (_, done) => done()),
+    plant: () => wrap(ResyncList, 'addAll', (_, done) => done()),
     test: restoredDisks('reads miss nothing while one node is rolled back again and again'),
   },
   {

@@ -8,7 +8,8 @@
  *    partition's position (Karger et al., 1997; Dynamo, 2007). The walk takes distinct nodes,
  *    distinct zones first. It skips nodes that have their share (bounded loads: Mirrokni, Thorup,
  *    Zadimoghaddam, 2018).
- * 3. Refill: a node that was already in most of the incomplete lists may still be below its share.
+ * 3. Backfill: a node that was already in most of the incomplete lists may still be below its
+ * share.
  *    It gets replicas that the walk has just placed, and that move in any case. They are passed on
  *    along a chain of nodes (an augmenting path, as in bipartite matching).
  * 4. Level: nodes below their share take replicas from the nodes furthest above theirs. At the end
@@ -65,7 +66,7 @@ export function place(
   const placing = new Placing(sorted, copies, partitions)
   placing.keep(before)
   placing.walk()
-  placing.refill()
+  placing.backfill()
   placing.level()
   placing.order()
   return placing.lists
@@ -158,13 +159,13 @@ class Placing {
    * Reassigns replicas that must move anyway to nodes that are at least one replica below their
    * share. On a new ring `level` does this.
    */
-  refill(): void {
-    const refilled = [...this.lists.keys()].filter((partition) => {
+  backfill(): void {
+    const backfilled = [...this.lists.keys()].filter((partition) => {
       const kept = this.#kept[partition]!
       return kept > 0 && kept < this.lists[partition]!.length
     })
     for (const nodeId of this.#loads.keys()) {
-      while (this.#excess(nodeId) <= -1 && this.#refillOne(nodeId, refilled));
+      while (this.#excess(nodeId) <= -1 && this.#backfillOne(nodeId, backfilled));
     }
   }
 
@@ -172,11 +173,11 @@ class Placing {
    * Gives `nodeId` a replica along the shortest chain to a node above its share. Each node in the
    * chain takes over one replica from the next. Returns false if that fails.
    */
-  #refillOne(nodeId: string, refilled: readonly number[]): boolean {
+  #backfillOne(nodeId: string, backfilled: readonly number[]): boolean {
     const met = new Set([nodeId])
     const ends: Link[] = [{ from: nodeId, to: nodeId, partition: -1, before: undefined }]
     for (const end of ends) {
-      for (const partition of refilled) {
+      for (const partition of backfilled) {
         const list = this.lists[partition]!
         if (list.includes(end.from)) continue
         for (const from of list.slice(this.#kept[partition]!)) {

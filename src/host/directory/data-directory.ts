@@ -8,7 +8,7 @@ import { statSync } from 'node:fs'
 import { join } from 'node:path'
 import { SunwiseError } from '../../base/errors.ts'
 import type { Config } from '../../config.ts'
-import { allLostEdit } from '../../replication/repair/lost-partitions.ts'
+import { resyncAllEdit } from '../../replication/repair/resync-list.ts'
 import { strayFiles } from '../../storage/tables/table-catalog.ts'
 import { segmentBytesOf } from '../memory-plan.ts'
 import type { HostCatalog } from '../os/catalog.ts'
@@ -114,7 +114,7 @@ export async function loadActor(record: NodeRecord, directory: string, salvage: 
   // A copy may be old and lack writes that other nodes have seen. Only inodes reveal a copy: the
   // device number and birth time can also change for other reasons.
   const isCopy = present?.inode !== place.inode || present.catalogInode !== place.catalogInode
-  await record.putActor(actor, isCopy && record.isMember ? [allLostEdit()] : [])
+  await record.putActor(actor, isCopy && record.isMember ? [resyncAllEdit()] : [])
   return actor
 }
 

@@ -20,7 +20,7 @@
  *   bucketId      { next }
  *   joining       {}   present once the node was configured to join a cluster
  *   member        {}   present once the node was a member of its cluster
- *   lost          partitions that may lack data: replication/repair/lost-partitions.ts
+ *   lost          partitions that may lack data: replication/repair/resync-list.ts
  *   runs          this node's latest runs: replication/repair/run-history.ts
  *   progress      what it has seen of other members: replication/repair/peer-progress.ts
  *   topology/     the topology chain of a member: cluster/topology/chain-store.ts

@@ -75,7 +75,7 @@ function waitingResyncs({ topology: { members }, reports, isAlive }: ClusterWork
     `serves no reads of the partitions that it must still compare with ${down.join(', ')}: ` +
     'start each, or remove a lost node with "sunwise cluster remove NODE --force"'
   return members
-    .filter(({ nodeId }) => (reports.get(nodeId)?.lost.left ?? 0) > 0)
+    .filter(({ nodeId }) => (reports.get(nodeId)?.resync.left ?? 0) > 0)
     .map(({ nodeId, name }) => ({ nodeId, name, problem: 'resyncWaits', why }))
 }
 
@@ -149,7 +149,7 @@ export function repairDocument(work: ClusterWork): Record<string, unknown> {
   return {
     ...headOf(work),
     pairs,
-    resyncing: [...work.reports.values()].reduce((sum, { lost }) => sum + lost.left, 0),
+    resyncing: [...work.reports.values()].reduce((sum, { resync }) => sum + resync.left, 0),
     oldestEqualMs: equalMs.length === 0 ? null : Math.min(...equalMs),
     run: runOf(work) ?? null,
     worst: worstOf(worst, worstMax),
@@ -253,9 +253,9 @@ function repairTask(work: ClusterWork): Task | undefined {
 function resyncTasks({ reports, isAlive, epochMs, topology }: ClusterWork): readonly Task[] {
   const silent = topology.members.filter(({ nodeId }) => !isAlive(nodeId))
   return [...reports]
-    .filter(([, { lost }]) => lost.left > 0)
-    .map(([nodeId, { lost }]) => ({
-      ...progressOf([lost], epochMs),
+    .filter(([, { resync }]) => resync.left > 0)
+    .map(([nodeId, { resync }]) => ({
+      ...progressOf([resync], epochMs),
       task: 'resync',
       about: `${memberLabel(topology.members, nodeId)} may lack data and is comparing its partitions with the other replicas`,
       unit: 'partitions',

@@ -67,7 +67,7 @@ export type ShardSeed = {
     readonly damaged: DamageById
   }
   /** Partitions of this shard that may lack writes known to other nodes. */
-  readonly lost: readonly number[]
+  readonly resyncList: readonly number[]
   readonly http: HttpSeed | undefined
 }
 

@@ -109,13 +109,13 @@ export class PriorReads {
   #readReplaced(bucket: Bucket, request: Dependent, level: QuorumLevel, deadlineMs: number, done: Done): void {
     const { clock, replicas, reads } = this.#options
     const nowMs = clock.monotonicMs()
-    // After a data loss, the read must not wait for this replica to be refilled.
-    const isLost = replicas.own.isResyncing(partitionOfKey(request.key))
+    // After a data loss, the read must not wait for this replica to resync.
+    const isResyncing = replicas.own.isResyncing(partitionOfKey(request.key))
     const r = request.r ?? bucket.r
     const read: Callback<Found> = (error, found) => {
       if (found !== undefined) this.#merge(bucket, request, found.set, deadlineMs, done)
       // After a loss, any other replica may have the versions.
-      else if ((isLost || r === 'one' || r === 1) && level !== 1)
+      else if ((isResyncing || r === 'one' || r === 1) && level !== 1)
         this.#readReplaced(bucket, request, 1, deadlineMs, done)
       // The delete would miss versions that this node lacks. With "last write wins" its timestamp
       // still deletes them.
@@ -125,7 +125,7 @@ export class PriorReads {
       else done(undefined)
     }
     // Leave half of the time for the write itself.
-    reads.read(bucket, request.key, level, (nowMs + deadlineMs) / 2, read, { isPatient: !isLost })
+    reads.read(bucket, request.key, level, (nowMs + deadlineMs) / 2, read, { isPatient: !isResyncing })
   }
 
   #merge(bucket: Bucket, request: Dependent, set: VersionSet, deadlineMs: number, done: Done): void {

@@ -45,7 +45,7 @@ export type ExchangeOptions = {
   /** Number of keys that all exchanges of this node are repairing. */
   readonly underWay: { keys: number }
   /** Called when this node has lost data of the partition, before anything is compared. */
-  readonly lost: (exchange: ReplicaExchange) => void
+  readonly resyncing: (exchange: ReplicaExchange) => void
   /** Called once, when the exchange has ended. */
   readonly ended: (exchange: ReplicaExchange) => void
 }
@@ -141,11 +141,11 @@ export class ReplicaExchange {
    * comparison.
    */
   begin(): void {
-    this.#options.localShards.compare(CompareVerb.fence, this.partition, nothing, answerMs, (_error, bytes) => {
+    this.#options.localShards.compare(CompareVerb.resync, this.partition, nothing, answerMs, (_error, bytes) => {
       if (this.#isEnded) return
       if (bytes === undefined) return this.cut()
       this.generation = new ByteReader(bytes).u32()
-      if (this.generation > 0) this.#options.lost(this)
+      if (this.generation > 0) this.#options.resyncing(this)
     })
     this.#noteStable()
   }
@@ -234,7 +234,7 @@ export class ReplicaExchange {
    * Leaves the remaining differences to the next exchange. It starts at once and finds fewer.
    *
    * If one side is full, the next exchange would find the same differences again. In that case, an
-   * exchange for a move or a refill continues until the other side has everything.
+   * exchange for a move or a resync continues until the other side has everything.
    */
   #advance(): void {
     const next = this.#nodesLeft.pop()

@@ -18,9 +18,9 @@
  * were replaced before they were sent, or their messages were lost and their keys repaired. The
  * step is skipped if anything was left out.
  *
- * A fenced replica (partition-replica.ts) is compared with all other replicas at once. It may lack
- * acknowledged writes, so an exchange with it proves nothing to a healthy peer: no move counts it,
- * and no mark is cleared.
+ * A resyncing replica (partition-replica.ts) is compared with all other replicas at once. It may
+ * lack acknowledged writes, so an exchange with it proves nothing to a healthy peer: no move counts
+ * it, and no mark is cleared.
  *
  * If the peer restarts or loses data, the exchange ends, because the peer's clock is no longer
  * valid. If this node loses data, the clock is not joined.
@@ -136,7 +136,7 @@ export class Exchanges {
       actors: this.#actors,
       attested: this.#attested,
       underWay: { keys: 0 },
-      lost: (exchange) => this.#beginRefill(exchange),
+      resyncing: (exchange) => this.#beginResync(exchange),
       ended: (exchange) => this.#ended(exchange),
     }
     // Wait at first: a starting node has more urgent work, as do peers that start with it.
@@ -289,22 +289,22 @@ export class Exchanges {
   }
 
   /**
-   * Compares a partition that lost data with each replica that has not refilled it yet. Called when
-   * a request needs the partition. Checks the current replicas, because they may have changed, and
-   * nothing else compares a partition without keys.
+   * Compares a partition that lost data with each replica that it has not resynced from yet. Called
+   * when a request needs the partition. Checks the current replicas, because they may have changed,
+   * and nothing else compares a partition without keys.
    */
   repairFirst(partition: number): void {
     const { ledger, partitions } = this.#options
-    if (this.#endRefill(partition)) return
+    if (this.#endResync(partition)) return
     for (const other of partitions.othersOf(partition)) {
-      if (this.comparedWith(partition) === other || partitions.replicaOf(partition).isRefilledFrom(other)) continue
+      if (this.comparedWith(partition) === other || partitions.replicaOf(partition).hasResyncedFrom(other)) continue
       if (ledger.statusOf(partition, other).state !== 'marked') ledger.mark(partition, other)
     }
   }
 
   /** Marks all other replicas for comparison, so that they restore the lost data. */
-  #beginRefill({ partition, peer, generation }: ReplicaExchange): void {
-    if (!this.#options.partitions.replicaOf(partition).beginRefill(generation)) return
+  #beginResync({ partition, peer, generation }: ReplicaExchange): void {
+    if (!this.#options.partitions.replicaOf(partition).beginResync(generation)) return
     for (const other of this.#options.partitions.othersOf(partition)) {
       if (other !== peer) this.#options.ledger.mark(partition, other)
     }
@@ -314,19 +314,19 @@ export class Exchanges {
     if (generation === 0) return
     const source = { epoch: begun.epoch, isWhole: !isPeerResyncing }
     this.#options.partitions.replicaOf(partition).noteSource(generation, peer, source)
-    this.#endRefill(partition)
+    this.#endResync(partition)
   }
 
-  /** Tells the shard to lift the fence if the refill is complete. Returns whether it is. */
-  #endRefill(partition: number): boolean {
+  /** Tells the shard to end the resync if it is complete. Returns whether it is. */
+  #endResync(partition: number): boolean {
     const own = this.#options.partitions.replicaOf(partition)
-    const generation = own.fenceToLift
+    const generation = own.completedResync
     if (generation === undefined) return false
     const writer = new ByteWriter(4)
     writer.u32(generation)
-    // If the shard does not receive this, the next exchange restarts the refill.
-    this.#options.localShards.compare(CompareVerb.fence, partition, writer.toBytes(), answerMs, () =>
-      own.endRefill(generation),
+    // If the shard does not receive this, the next exchange restarts the resync.
+    this.#options.localShards.compare(CompareVerb.resync, partition, writer.toBytes(), answerMs, () =>
+      own.endResync(generation),
     )
     return true
   }

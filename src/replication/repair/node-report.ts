@@ -9,7 +9,7 @@
  *   report     u32 epoch   u64 bytes of data   u64 free bytes of the disk
  *              u8 problems, a bit for each of `nodeProblems`, then these parts:
  *   left over  partitions that the node no longer holds and still hands over: progress
- *   lost       partitions that lost data and were not compared with all replicas since: progress
+ *   resync     partitions that lost data and were not compared with all replicas since: progress
  *   waits      what the moves that this node drives wait for:
  *              u8 count, then each: u64 node   u8 reason
  *   transfers  u8 count, then each:
@@ -99,7 +99,7 @@ export type NodeReport = {
   readonly diskFreeBytes: number
   readonly problems: readonly NodeProblem[]
   readonly leftOver: Progress
-  readonly lost: Progress
+  readonly resync: Progress
   readonly waits: readonly MoveWait[]
   readonly transfers: readonly Transfer[]
   readonly hints: readonly HintReport[]
@@ -153,7 +153,7 @@ function writeReport(writer: ByteWriter, report: NodeReport): void {
   writer.u64(report.diskFreeBytes)
   writer.u8(report.problems.reduce((bits, problem) => bits | (1 << nodeProblems.indexOf(problem)), 0))
   writeProgress(writer, report.leftOver)
-  writeProgress(writer, report.lost)
+  writeProgress(writer, report.resync)
   writeList(writer, report.waits, ({ nodeId, reason }) => {
     writeId(writer, nodeId)
     writer.u8(waitReasons.indexOf(reason))
@@ -191,7 +191,7 @@ function readReport(reader: ByteReader): NodeReport | undefined {
   const diskFreeBytes = reader.u64()
   const problemBits = reader.u8()
   const leftOver = readProgress(reader)
-  const lost = readProgress(reader)
+  const resync = readProgress(reader)
   const waits = readList(reader, () => {
     const nodeId = readId(reader)
     const reason = waitReasons[reader.u8()]
@@ -223,7 +223,7 @@ function readReport(reader: ByteReader): NodeReport | undefined {
     diskFreeBytes,
     problems: nodeProblems.filter((_, index) => (problemBits & (1 << index)) !== 0),
     leftOver,
-    lost,
+    resync,
     waits,
     transfers,
     hints,

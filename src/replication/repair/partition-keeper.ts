@@ -10,18 +10,18 @@
 import type { MoveProgress } from '../../cluster/topology/moves.ts'
 import { replicaCountsOf, type Topology } from '../../cluster/topology/topology.ts'
 import { Limits } from '../../config.ts'
-import { CompareVerb, LossStep, Trace } from '../../shard/command.ts'
+import { CompareVerb, ResyncStep, Trace } from '../../shard/command.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
 import type { ComparedPartitions } from './exchanges.ts'
-import type { LostPartitions } from './lost-partitions.ts'
 import { PartitionReplica, type ReplicaFacts, type WantedPartition } from './partition-replica.ts'
+import type { ResyncList } from './resync-list.ts'
 
 export type PartitionKeeperOptions = Pick<ReplicaFacts, 'self' | 'isAlive' | 'exchangedIn'> & {
   readonly localShards: Pick<
     LocalShards,
     'track' | 'drop' | 'underWay' | 'compare' | 'neighboursOf' | 'isTouched' | 'touch' | 'isResyncing' | 'isDamaged'
   >
-  readonly lost: LostPartitions
+  readonly resyncList: ResyncList
   /** Called when a partition that lost data should be compared first. */
   readonly repairFirst: (partition: number) => void
   /** Whether the partition is being compared with a peer. */
@@ -33,8 +33,8 @@ export type PartitionKeeperOptions = Pick<ReplicaFacts, 'self' | 'isAlive' | 'ex
 }
 
 const answerMs = 1000
-/** Maximum number of refills that begin per tick. */
-const refillsPerTick = 2
+/** Maximum number of resyncs that begin per tick. */
+const resyncsPerTick = 2
 /** Ticks after which a node that knows of no other member counts as the only one. */
 const ticksAlone = 400
 /** Partitions checked per tick, for lost data and for data of earlier runs. */
@@ -57,8 +57,8 @@ export class PartitionKeeper implements ComparedPartitions {
   readonly #asked = new Set<number>()
   /** The next partition to check for data after a start. */
   #nextLook = 0
-  /** Position in `held` of the next replica to check for a fence. */
-  #nextRefill = 0
+  /** Position in `held` of the next replica to check for a resync. */
+  #nextResync = 0
   #ticks = 0
 
   /** The replicas that this node shares with other nodes, and these nodes. */
@@ -71,8 +71,8 @@ export class PartitionKeeper implements ComparedPartitions {
     this.#options = options
     const facts: ReplicaFacts = {
       ...options,
-      isListedLost: (partition) => options.lost.has(partition),
-      isFenced: (partition) => options.localShards.isResyncing(partition),
+      isOnResyncList: (partition) => options.resyncList.has(partition),
+      isResyncing: (partition) => options.localShards.isResyncing(partition),
     }
     this.#replicas = Array.from({ length: Limits.partitions }, (_, partition) => new PartitionReplica(partition, facts))
   }
@@ -117,8 +117,8 @@ export class PartitionKeeper implements ComparedPartitions {
   }
 
   /** Whether a partition lost its data here and its shard does not know this yet. */
-  isLost(partition: number): boolean {
-    return this.replicaOf(partition).firstClock === 'lost'
+  isResyncPending(partition: number): boolean {
+    return this.replicaOf(partition).firstClock === 'resync'
   }
 
   othersOf(partition: number): readonly string[] {
@@ -156,9 +156,9 @@ export class PartitionKeeper implements ComparedPartitions {
     return numbersOf(this.#leftOver)
   }
 
-  /** Number of held partitions that lost data and are not refilled yet. */
+  /** Number of held partitions that lost data and are still resyncing. */
   get resyncing(): number {
-    return this.held.filter(({ isFenced }) => isFenced).length
+    return this.held.filter(({ isResyncing }) => isResyncing).length
   }
 
   /** Whether all partitions were checked for data since the start. */
@@ -185,9 +185,9 @@ export class PartitionKeeper implements ComparedPartitions {
       if (this.#before.size === 0) this.epoch = this.#topology.epoch
       this.#look()
       this.#checkNext()
-      this.#forgetLost()
+      this.#pruneResyncList()
     }
-    this.#refillNext()
+    this.#resyncNext()
     this.#drop()
   }
 
@@ -203,7 +203,7 @@ export class PartitionKeeper implements ComparedPartitions {
       this.#select()
     }
     this.#isTracking = true
-    this.#options.localShards.track(numbersOf(group), firstClock !== 'all', answerMs, done, firstClock === 'lost')
+    this.#options.localShards.track(numbersOf(group), firstClock !== 'all', answerMs, done, firstClock === 'resync')
   }
 
   /** After a start, finds the partitions that have data here, including those no longer held. */
@@ -234,21 +234,21 @@ export class PartitionKeeper implements ComparedPartitions {
     const { partition, isHeld } = each
     if (trace === Trace.alone) return isHeld ? localShards.touch(partition) : undefined
     if (trace === Trace.untouched) return
-    if (isHeld && each.isFenced) repairFirst(partition)
+    if (isHeld && each.isResyncing) repairFirst(partition)
     localShards.touch(partition)
     each.noteClock()
   }
 
   /**
-   * Starts to refill fenced replicas round-robin, even if no request needs them. This is urgent:
-   * the next node to fail may hold the last copy of a write.
+   * Starts the exchanges of resyncing replicas round-robin, even if no request needs them. This is
+   * urgent: the next node to fail may hold the last copy of a write.
    */
-  #refillNext(): void {
+  #resyncNext(): void {
     let begun = 0
     const looks = Math.min(looksPerTick, this.held.length)
-    for (let passed = 0; passed < looks && begun < refillsPerTick; passed++) {
-      const each = this.held[this.#nextRefill++ % this.held.length]!
-      if (!each.isFenced) continue
+    for (let passed = 0; passed < looks && begun < resyncsPerTick; passed++) {
+      const each = this.held[this.#nextResync++ % this.held.length]!
+      if (!each.isResyncing) continue
       this.#options.repairFirst(each.partition)
       begun++
     }
@@ -256,7 +256,7 @@ export class PartitionKeeper implements ComparedPartitions {
 
   /** Checks the next replicas for damage, and for losses that no other node can restore. */
   #checkNext(): void {
-    const { localShards, lost } = this.#options
+    const { localShards, resyncList } = this.#options
     // A node started from old files may not know of other members. After `ticksAlone` ticks, it
     // would have learned of them.
     const isSure = this.#ticks > ticksAlone
@@ -265,39 +265,41 @@ export class PartitionKeeper implements ComparedPartitions {
       const each = this.replicaOf(partition)
       if (localShards.isDamaged(partition) && each.maySalvage) {
         // The salvage erases all signs of the damage, so a restart must find the loss in the list.
-        if (lost.add(partition)) this.#ask(partition, each.mayDiscard ? LossStep.discard : LossStep.salvage, false)
+        if (resyncList.add(partition))
+          this.#ask(partition, each.mayDiscard ? ResyncStep.discard : ResyncStep.salvage, false)
       } else if (each.isAlone) {
-        if (each.isFencedWithoutSource || (isSure && lost.has(partition))) this.#ask(partition, LossStep.lift, isSure)
-      } else if (each.isFencedWithoutSource && this.hasLooked) this.#ask(partition, LossStep.lift, false)
+        if (each.isResyncingWithoutSource || (isSure && resyncList.has(partition)))
+          this.#ask(partition, ResyncStep.end, isSure)
+      } else if (each.isResyncingWithoutSource && this.hasLooked) this.#ask(partition, ResyncStep.end, false)
     }
   }
 
-  /** Removes partitions from the lost list when their data is back, or when a move fills them. */
-  #forgetLost(): void {
-    const { lost, localShards } = this.#options
-    for (const partition of lost.all) {
+  /** Removes partitions from the resync list when their data is back, or when a move fills them. */
+  #pruneResyncList(): void {
+    const { resyncList, localShards } = this.#options
+    for (const partition of resyncList.all) {
       if (this.#asked.size >= looksPerTick) return
       const each = this.replicaOf(partition)
-      if (each.isTracked && !each.isFenced && !localShards.isDamaged(partition))
-        this.#ask(partition, LossStep.none, true)
+      if (each.isTracked && !each.isResyncing && !localShards.isDamaged(partition))
+        this.#ask(partition, ResyncStep.none, true)
     }
   }
 
   /** Sends one query per partition at a time, so that a stale reply cannot clear a newer loss. */
   #ask(partition: number, step: number, mayForget: boolean): void {
-    const { lost, localShards } = this.#options
+    const { resyncList, localShards } = this.#options
     if (this.#asked.has(partition)) return
     this.#asked.add(partition)
     localShards.compare(CompareVerb.isWhole, partition, Uint8Array.of(step), answerMs, (_error, isWhole) => {
       this.#asked.delete(partition)
-      if (mayForget && isWhole?.[0] === 1 && !this.isLost(partition)) lost.delete(partition)
+      if (mayForget && isWhole?.[0] === 1 && !this.isResyncPending(partition)) resyncList.delete(partition)
     })
   }
 
   /** Drops data that was handed over. Repeats each batch until its drop is on stable storage. */
   #drop(): void {
     if (this.#isDropping || this.#leftOver.length === 0) return
-    const { localShards, lost, isCompared, forget } = this.#options
+    const { localShards, resyncList, isCompared, forget } = this.#options
     const gone = this.#leftOver.filter(({ state }) => state === 'gone')
     for (const each of gone.length === 0 ? this.#leftOver : []) {
       // A running exchange would treat the missing data as deleted.
@@ -311,7 +313,7 @@ export class PartitionKeeper implements ComparedPartitions {
       this.#isDropping = false
       if (error !== undefined) return
       for (const each of gone) {
-        if (each.state === 'gone') lost.delete(each.partition)
+        if (each.state === 'gone') resyncList.delete(each.partition)
         each.noteDropped()
       }
       this.#select()

@@ -10,15 +10,15 @@
  *
  *   state     reads            its clock counts   its data
  *   empty     no               no                 none, except hints
- *   filling   unless fenced    unless fenced      is completed from the other replicas
+ *   filling   not in resync    not in resync      is completed from the other replicas
  *   whole     yes              yes                is compared with the other replicas in turn
  *   leaving   no               no                 is handed over to the new replicas
  *   gone      no               no                 is being deleted
  *
  * A replica fills for one of two reasons. If it is new, the topology keeps readers away until the
- * move has filled it. If it lost data, readers still come, so it is fenced: it answers only repair
- * requests, attests no writes, and does not count toward a move. The shard holds the fence, because
- * it must empty the clock in the same step (storage/partitions/held-partitions.ts).
+ * move has filled it. If it lost data, readers still come, so it resyncs: it answers only repair
+ * requests, attests no writes, and does not count toward a move. The shard starts the resync,
+ * because it must empty the clock in the same step (storage/partitions/held-partitions.ts).
  *
  * Once a merge has removed damaged blocks, the damage is handled like any other loss: see
  * `maySalvage`. docs/design/partitions.md gives the reasons.
@@ -33,8 +33,8 @@ export type ReplicaState = 'empty' | 'filling' | 'whole' | 'leaving' | 'gone'
 
 type ReplicaEvent =
   | 'assigned' // The topology gives the partition to this node.
-  | 'filled' // The replica is among the readers and is not fenced.
-  | 'lost' // The replica was fenced, or is new to the partition again.
+  | 'filled' // The replica is among the readers and is not resyncing.
+  | 'lost' // The replica began a resync, or is new to the partition again.
   | 'unassigned' // The topology takes the partition away.
   | 'withdrawn' // The same, before the shard is known to have a clock for it.
   | 'found' // The shard may have data of a partition that this node does not hold.
@@ -52,10 +52,10 @@ const transitions: Record<ReplicaState, Partial<Record<ReplicaEvent, ReplicaStat
 /** What the rest of the node knows. */
 export type ReplicaFacts = {
   readonly self: string
-  /** Whether the catalog lists the partition as lost (lost-partitions.ts). */
-  readonly isListedLost: (partition: number) => boolean
-  /** Whether the shard has fenced the partition. */
-  readonly isFenced: (partition: number) => boolean
+  /** Whether the catalog lists the partition for a resync (resync-list.ts). */
+  readonly isOnResyncList: (partition: number) => boolean
+  /** Whether the shard is resyncing the partition. */
+  readonly isResyncing: (partition: number) => boolean
   readonly isAlive: (node: string) => boolean
   /**
    * Returns the epoch in which the last complete exchange with a peer began, or 0. With `isGiven`,
@@ -67,8 +67,10 @@ export type ReplicaFacts = {
 /** The part of a topology that concerns every replica. `counts` are the buckets' replica counts. */
 export type Ring = Pick<Topology, 'epoch' | 'members'> & { readonly counts: readonly number[] }
 
-/** How a clock starts: it covers all data here, covers nothing, or covers nothing and is fenced. */
-export type FirstClock = 'all' | 'nothing' | 'lost'
+/**
+ * How a clock starts: it covers all data here, covers nothing, or covers nothing and is resyncing.
+ */
+export type FirstClock = 'all' | 'nothing' | 'resync'
 
 /** Exchanges that a move or hand-over waits for. Only those since epoch `since` count. */
 export type WantedPartition = {
@@ -92,8 +94,8 @@ export class PartitionReplica {
   #isNew = false
   /** Whether the shard keeps a clock. `stale`: it did, but needs a new track command. */
   #tracked: 'no' | 'yes' | 'stale' = 'no'
-  /** The number of the shard's fence, and the exchanges since it was set, by peer. */
-  #refill: { readonly generation: number; readonly sources: Map<string, Source> } | undefined
+  /** The generation of the resync, and the exchanges since it began, by peer. */
+  #resync: { readonly generation: number; readonly sources: Map<string, Source> } | undefined
 
   /** The other nodes that hold the partition. Empty if this node does not hold it. */
   others: readonly string[] = []
@@ -110,10 +112,12 @@ export class PartitionReplica {
     this.#facts = facts
   }
 
-  /** The current state. Checks the fence first, because the shard sets it from another thread. */
+  /**
+   * The current state. Checks for a resync first, because the shard starts it from another thread.
+   */
   get state(): ReplicaState {
     if (!this.isHeld) return this.#state
-    const lacksData = this.#isNew || this.isFenced
+    const lacksData = this.#isNew || this.isResyncing
     if (this.#state === 'whole' && lacksData) this.#on('lost')
     if (this.#state === 'filling' && !lacksData) this.#on('filled')
     return this.#state
@@ -132,8 +136,8 @@ export class PartitionReplica {
   }
 
   /** Whether the replica may lack writes that it acknowledged. A missing key proves nothing. */
-  get isFenced(): boolean {
-    return this.firstClock === 'lost' || this.#facts.isFenced(this.partition)
+  get isResyncing(): boolean {
+    return this.firstClock === 'resync' || this.#facts.isResyncing(this.partition)
   }
 
   #on(event: ReplicaEvent): void {
@@ -164,12 +168,12 @@ export class PartitionReplica {
   }
 
   #chooseFirstClock(): FirstClock {
-    const { self, isListedLost } = this.#facts
+    const { self, isOnResyncList } = this.#facts
     const { old } = this.#place
     // A node outside the read set is filled before it is read from. A sole reader has no replica to
     // restore data from.
     const readers = readSet(this.#place)
-    if (isListedLost(this.partition) && readers.length > 1 && readers.includes(self)) return 'lost'
+    if (isOnResyncList(this.partition) && readers.length > 1 && readers.includes(self)) return 'resync'
     // The only replica has everything ever written to the partition.
     return old.length === 1 && old[0] === self ? 'all' : 'nothing'
   }
@@ -187,10 +191,10 @@ export class PartitionReplica {
   /** Notes that the shard has a clock: one from a track command, or one from an earlier run. */
   noteClock(started?: FirstClock): void {
     if (this.#state === 'gone') return
-    // The loss became known after the shard was asked, so the shard has set no fence yet.
-    const needsFence = this.firstClock === 'lost' && started !== 'lost'
-    this.#tracked = needsFence ? 'stale' : 'yes'
-    if (!needsFence) this.firstClock = undefined
+    // The loss became known after the shard was asked, so the shard has started no resync yet.
+    const needsResync = this.firstClock === 'resync' && started !== 'resync'
+    this.#tracked = needsResync ? 'stale' : 'yes'
+    if (!needsResync) this.firstClock = undefined
     if (this.isHeld) return
     this.#on('found')
     this.#handOverSince(this.#ring.epoch)
@@ -214,7 +218,7 @@ export class PartitionReplica {
 
   /**
    * Whether tables that cannot be opened or read may be removed. They may become readable again, so
-   * they stay while the refill would wait for a dead node anyway.
+   * they stay while the resync would wait for a dead node anyway.
    */
   get mayDiscard(): boolean {
     return this.others.every((other) => this.#facts.isAlive(other) || this.#isGoing(other))
@@ -226,55 +230,57 @@ export class PartitionReplica {
     )
   }
 
-  /** Whether the replica is fenced although no other node will refill it. */
-  get isFencedWithoutSource(): boolean {
-    return (this.isAlone || this.#state === 'empty') && this.isFenced
+  /** Whether the replica is resyncing although no other node has data for it. */
+  get isResyncingWithoutSource(): boolean {
+    return (this.isAlone || this.#state === 'empty') && this.isResyncing
   }
 
-  /** Notes the number of the shard's fence. Returns true if it is new: the refill starts over. */
-  beginRefill(generation: number): boolean {
-    if (this.#refill?.generation === generation) return false
-    this.#refill = { generation, sources: new Map() }
+  /**
+   * Notes the generation of the shard's resync. Returns true if it is new: the resync starts over.
+   */
+  beginResync(generation: number): boolean {
+    if (this.#resync?.generation === generation) return false
+    this.#resync = { generation, sources: new Map() }
     return true
   }
 
   /**
-   * Notes an exchange that brought all data of a peer here. A fenced peer counts too. Otherwise two
-   * fenced replicas would wait for each other forever.
+   * Notes an exchange that brought all data of a peer here. A resyncing peer counts too. Otherwise
+   * two resyncing replicas would wait for each other forever.
    */
   noteSource(generation: number, peer: string, source: Source): void {
-    if (this.#refill?.generation === generation) this.#refill.sources.set(peer, source)
+    if (this.#resync?.generation === generation) this.#resync.sources.set(peer, source)
   }
 
   /** Ignores exchanges from before the replicas last changed: a new replica had no data then. */
-  isRefilledFrom(peer: string): boolean {
-    const source = this.#refill?.sources.get(peer)
+  hasResyncedFrom(peer: string): boolean {
+    const source = this.#resync?.sources.get(peer)
     return source !== undefined && source.epoch >= this.#place.since
   }
 
   /**
-   * The number of the fence that may be lifted now, if any. Lifting it requires an exchange with
+   * Generation of the resync that is complete, if any. That requires an exchange with
    * every other replica, since each may have the only other copy of a write.
    */
-  get fenceToLift(): number | undefined {
-    if (this.#refill === undefined || this.others.length === 0) return undefined
-    const isDone = this.others.every((other) => this.isRefilledFrom(other) || this.canSpare(other))
-    return isDone ? this.#refill.generation : undefined
+  get completedResync(): number | undefined {
+    if (this.#resync === undefined || this.others.length === 0) return undefined
+    const isDone = this.others.every((other) => this.hasResyncedFrom(other) || this.canSpare(other))
+    return isDone ? this.#resync.generation : undefined
   }
 
-  endRefill(generation: number): void {
-    if (this.#refill?.generation === generation) this.#refill = undefined
+  endResync(generation: number): void {
+    if (this.#resync?.generation === generation) this.#resync = undefined
   }
 
   /**
-   * Whether the refill can skip a node. The node must be dead and being removed, and every majority
-   * that contains it must also contain a whole replica that refilled this one. Without this rule
-   * the dead node could never be replaced: its replacement waits for whole replicas.
+   * Whether the resync can skip a node. The node must be dead and being removed, and every majority
+   * that contains it must also contain a whole replica that this one resynced from. Without this
+   * rule the dead node could never be replaced: its replacement waits for whole replicas.
    */
   canSpare(dead: string): boolean {
     const { counts } = this.#ring
     if (!this.#isGoing(dead) || this.#facts.isAlive(dead)) return false
-    const isWhole = (peer: string): boolean => this.isRefilledFrom(peer) && this.#refill!.sources.get(peer)!.isWhole
+    const isWhole = (peer: string): boolean => this.hasResyncedFrom(peer) && this.#resync!.sources.get(peer)!.isWhole
     return counts
       .flatMap((count) => [this.#place.old.slice(0, count), this.#place.new.slice(0, count)])
       .filter((group) => group.includes(dead))

@@ -59,7 +59,7 @@ export class WorkReporter {
 
   #noteBacklog(): void {
     const { keeper, hints } = this.#options
-    const counts = { leftOver: keeper.leftOver.length, lost: keeper.resyncing, hints: hints.counts() }
+    const counts = { leftOver: keeper.leftOver.length, resync: keeper.resyncing, hints: hints.counts() }
     this.#backlog.note(counts, this.#options.clock.epochMs())
   }
 
@@ -104,7 +104,7 @@ export class WorkReporter {
       diskFreeBytes,
       problems: this.#options.problems?.() ?? [],
       leftOver: this.#backlog.leftOver,
-      lost: this.#backlog.lost,
+      resync: this.#backlog.resync,
       // Only the node that drives the moves receives the others' progress.
       waits: told.size === 0 ? [] : waitsOf(topology, told, isAlive),
       transfers: transfersOf(topology, self, (partition, peer) => ledger.statusOf(partition, peer)),
@@ -133,7 +133,7 @@ export class RepairProgress {
   /** Partitions that this node no longer owns but still has data of. */
   leftOver: Progress = nothingLeft
   /** Partitions that lost data here and have not been compared with all other replicas since. */
-  lost: Progress = nothingLeft
+  resync: Progress = nothingLeft
   #hints: ReadonlyMap<string, Progress> = new Map()
 
   /** Undelivered hints, by target node. */
@@ -142,11 +142,11 @@ export class RepairProgress {
   }
 
   note(
-    { leftOver, lost, hints }: { readonly leftOver: number; readonly lost: number; readonly hints: HintCounts },
+    { leftOver, resync, hints }: { readonly leftOver: number; readonly resync: number; readonly hints: HintCounts },
     nowMs: number,
   ): void {
     this.leftOver = progressed(this.leftOver, leftOver, nowMs)
-    this.lost = progressed(this.lost, lost, nowMs)
+    this.resync = progressed(this.resync, resync, nowMs)
     const known = this.#hints
     this.#hints = new Map(
       hints.flatMap(([target, count]) =>

@@ -57,10 +57,11 @@ export type LocalShardsOptions = {
   /**
    * Whether a partition lost its data here and its shard does not know this yet. Default: none did.
    */
-  readonly isLost?: (partition: number) => boolean
+  readonly isResyncPending?: (partition: number) => boolean
   /**
-   * Whether the node is in no cluster. Its shards still fence damaged partitions if it was restored
-   * from a member's backup. No replica refills them, so requests ignore the fences. Default: false.
+   * Whether the node is in no cluster. Its shards still start a resync of damaged partitions if it
+   * was restored from a member's backup. No replica can complete it, so requests ignore it.
+   * Default: false.
    */
   readonly isStandalone?: boolean
   /** Called when a request is refused because the partition must be compared first. */
@@ -327,7 +328,7 @@ export class LocalShards {
   /** Whether a partition lost data that is not restored yet. A missing key then proves nothing. */
   isResyncing(partition: number): boolean {
     if (this.#options.isStandalone === true) return false
-    if (this.#options.isLost?.(partition) === true) return true
+    if (this.#options.isResyncPending?.(partition) === true) return true
     const reader = this.#options.readerOf(shardOfPartition(partition, this.#options.shards.count))
     return reader.isResyncing?.(partition) === true
   }
@@ -413,16 +414,16 @@ export class LocalShards {
 
   /**
    * Tells the shards that these partitions have replicas on other nodes. `areEmpty`: this node has
-   * no data for them. `areLost`: it had data and lost it. Calls `done` once every shard knows.
+   * no data for them. `needResync`: it had data and lost it. Calls `done` once every shard knows.
    */
   track(
     partitions: readonly number[],
     areEmpty: boolean,
     timeoutMs: number,
     done: (error: SunwiseError | undefined) => void,
-    areLost = false,
+    needResync = false,
   ): void {
-    this.#sendToShards(FrameKind.track, partitions, areEmpty, areLost, timeoutMs, done)
+    this.#sendToShards(FrameKind.track, partitions, areEmpty, needResync, timeoutMs, done)
   }
 
   /**
@@ -437,7 +438,7 @@ export class LocalShards {
     kind: typeof FrameKind.track | typeof FrameKind.drop,
     partitions: readonly number[],
     areEmpty: boolean,
-    areLost: boolean,
+    needResync: boolean,
     timeoutMs: number,
     done: (error: SunwiseError | undefined) => void,
   ): void {
@@ -458,7 +459,7 @@ export class LocalShards {
           partition: group[0]!,
           bytes: partitionsCommandSize(group.length),
           isRead: false,
-          encode: (target, requestId) => encodePartitionsCommand(target, kind, requestId, group, areEmpty, areLost),
+          encode: (target, requestId) => encodePartitionsCommand(target, kind, requestId, group, areEmpty, needResync),
           decode: mergedIn,
         },
         timeoutMs,

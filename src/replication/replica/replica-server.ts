@@ -222,7 +222,7 @@ export class ReplicaServer {
     const { localShards, dropsOf } = this.#options
     const life = this.#options.life()
     const drops = dropsOf(partition)
-    localShards.compare(CompareVerb.fence, partition, nothing, timeoutMs, (error, bytes) => {
+    localShards.compare(CompareVerb.resync, partition, nothing, timeoutMs, (error, bytes) => {
       if (bytes === undefined) done(error, undefined)
       else if (this.#options.life() !== life || dropsOf(partition) !== drops) done(notCompared(partition), undefined)
       else done(undefined, (life + Math.imul(drops, 0x9e37_79b1) + new ByteReader(bytes).u32()) >>> 0)

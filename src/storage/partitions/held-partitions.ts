@@ -1,11 +1,11 @@
 /**
- * A shard's side of replicated partitions: their clocks, hash trees, fences and drops. It carries
+ * A shard's side of replicated partitions: their clocks, hash trees, resyncs and drops. It carries
  * out what the state machine decides (replication/repair/partition-replica.ts). Facts that must
  * survive a crash are written to the log before the shard acts on them.
  *
- * The shard takes one step by itself: it fences a partition that may have lost data. That empties
- * the clock, so that missing data never looks deleted. A fence is only in memory. Each start sets
- * it again for partitions that the catalog lists as damaged or lost.
+ * The shard takes one step by itself: it starts a resync of a partition that may have lost data.
+ * That empties the clock, so that missing data never looks deleted. A resync is only in memory.
+ * Each start begins it again for partitions that the catalog lists as damaged or to resync.
  */
 
 import type { SunwiseError } from '../../base/errors.ts'
@@ -45,9 +45,11 @@ export class HeldPartitions {
   readonly trees: PartitionTrees
   readonly dropped: DroppedPartitions
   readonly salvageable = new Set<number>()
-  /** Each partition's fence number. It tells exchanges from before a loss from those after it. */
-  readonly #fences = new Map<number, number>()
-  /** Partitions that had writes before a fence emptied their clocks. */
+  /**
+   * Each partition's resync generation. It tells exchanges from before a loss from those after it.
+   */
+  readonly #resyncGenerations = new Map<number, number>()
+  /** Partitions that had writes before a resync emptied their clocks. */
   readonly #hadWrites = new Set<number>()
   /** Actions that undo the partition changes in the open log group, in case it is not written. */
   readonly #undo: (() => void)[] = []
@@ -88,14 +90,14 @@ export class HeldPartitions {
   /**
    * Tracks partitions that have replicas on other nodes from now on. Their clocks are written to
    * the log before any version from those nodes. `areEmpty`: this replica is new to them and has no
-   * data. `areLost`: it had data, and may have lost some. Returns false if the log has no room or
-   * if data of a dropped partition is left. Nothing is tracked then: try again later.
+   * data. `needResync`: it had data, and may have lost some. Returns false if the log has no room
+   * or if data of a dropped partition is left. Nothing is tracked then: try again later.
    */
-  track(partitions: readonly number[], areEmpty: boolean, areLost = false): boolean {
+  track(partitions: readonly number[], areEmpty: boolean, needResync = false): boolean {
     const fresh = partitions.filter((partition) => this.clocks.clockOf(partition) === undefined)
     // If the node finds that its files are stale, partitions that were already tracked are lost
     // too.
-    if (areLost) for (const partition of partitions) if (!fresh.includes(partition)) this.noteLost(partition)
+    if (needResync) for (const partition of partitions) if (!fresh.includes(partition)) this.ensureResync(partition)
     if (fresh.length === 0) return true
     if (!fresh.every((partition) => !this.dropped.has(partition) || this.#mayReturn(partition))) return false
     const clocks = fresh
@@ -122,7 +124,7 @@ export class HeldPartitions {
         if (isBack) this.dropped.leaveGone(partition)
       })
     }
-    for (const partition of fresh) if (areLost || this.#damaged.has(partition)) this.fence(partition)
+    for (const partition of fresh) if (needResync || this.#damaged.has(partition)) this.startResync(partition)
     return true
   }
 
@@ -183,9 +185,9 @@ export class HeldPartitions {
     return this.dropped.has(partition)
   }
 
-  /** Returns the number of a partition's fence, or 0 if it has none. */
-  fenceOf(partition: number): number {
-    return this.#fences.get(partition) ?? 0
+  /** Returns the generation of a partition's resync, or 0 if it has none. */
+  resyncGeneration(partition: number): number {
+    return this.#resyncGenerations.get(partition) ?? 0
   }
 
   /**
@@ -197,8 +199,8 @@ export class HeldPartitions {
     return this.#store.tables?.reads.hasBlocksOf(partition) === true
   }
 
-  /** Fences a tracked partition under a new number, and empties its clock. */
-  fence(partition: number): void {
+  /** Starts a resync of a tracked partition in a new generation, and empties its clock. */
+  startResync(partition: number): void {
     if (this.clocks.clockOf(partition) === undefined) return
     if (this.hasWrites(partition)) this.#hadWrites.add(partition)
     this.clocks.reset(partition)
@@ -206,29 +208,30 @@ export class HeldPartitions {
     this.trees.drop(partition)
     if (this.clocks.isReset(partition)) this.wantsActor = true
     // The log position only grows, even over restarts.
-    this.#fences.set(partition, (this.#store.log.position + ++this.#resets) % 0x7fff_ffff || 1)
+    this.#resyncGenerations.set(partition, (this.#store.log.position + ++this.#resets) % 0x7fff_ffff || 1)
     this.#marks.setResyncing(partition, true)
   }
 
-  /** Fences a partition that may have lost data, unless it is fenced already. */
-  noteLost(partition: number): void {
-    if (!this.#fences.has(partition)) this.fence(partition)
+  /** Starts a resync of a partition that may have lost data, unless one is in progress. */
+  ensureResync(partition: number): void {
+    if (!this.#resyncGenerations.has(partition)) this.startResync(partition)
   }
 
-  /** Lifts the fence with this number, unless a salvage may still remove data. */
-  noteRefilled(partition: number, generation: number): void {
-    if (generation !== this.fenceOf(partition) || this.#damaged.has(partition) || this.#mayLose(partition)) return
-    this.lift(partition)
+  /** Ends the resync of this generation, unless a salvage may still remove data. */
+  completeResync(partition: number, generation: number): void {
+    if (generation !== this.resyncGeneration(partition) || this.#damaged.has(partition) || this.#mayLose(partition))
+      return
+    this.endResync(partition)
   }
 
-  /** Lifts any fence. Reads of keys in blocks that are still damaged continue to fail. */
-  lift(partition: number): void {
+  /** Ends any resync. Reads of keys in blocks that are still damaged continue to fail. */
+  endResync(partition: number): void {
     this.salvageable.delete(partition)
-    this.#fences.delete(partition)
+    this.#resyncGenerations.delete(partition)
     this.#marks.setResyncing(partition, false)
   }
 
-  /** Fences the partitions that were found damaged since the last call. */
+  /** Starts a resync of the partitions that were found damaged since the last call. */
   noteDamage(): void {
     const { tables } = this.#store
     if (tables === undefined || tables.damageVersion === this.#damageVersionSeen) return
@@ -236,7 +239,7 @@ export class HeldPartitions {
     const before = this.#damaged
     this.#damaged = new Set(tables.damagedPartitions())
     for (const partition of this.#damaged) {
-      if (!before.has(partition)) this.fence(partition)
+      if (!before.has(partition)) this.startResync(partition)
       this.#marks.setDamaged(partition, true)
     }
     for (const partition of before) {
@@ -247,12 +250,13 @@ export class HeldPartitions {
   }
 
   /**
-   * Lets a merge remove the damaged blocks of a partition. The catalog must list it as lost. Call
-   * this again until the damage is gone. A table that cannot be opened or read needs `mayDiscard`.
+   * Lets a merge remove the damaged blocks of a partition. The catalog must list it for a resync.
+   * Call this again until the damage is gone. A table that cannot be opened or read needs
+   * `mayDiscard`.
    */
   salvage(partition: number, mayDiscard = false): void {
     if (!this.#damaged.has(partition)) return
-    this.noteLost(partition)
+    this.ensureResync(partition)
     if (!mayDiscard && this.#store.tables!.hasUnreadable(partition)) return
     // Wait for a new actor. A write of the old one would replace its lost versions of the key.
     if (!this.clocks.isReset(partition)) this.salvageable.add(partition)
@@ -263,9 +267,9 @@ export class HeldPartitions {
     this.salvageable.clear()
   }
 
-  /** Fences again, because the removed blocks may have held writes from after the first fence. */
+  /** Restarts the resync, because the removed blocks may have held writes from after its start. */
   noteSalvaged(partitions: readonly number[]): void {
-    for (const partition of partitions) this.fence(partition)
+    for (const partition of partitions) this.startResync(partition)
     this.noteDamage()
   }
 
@@ -301,7 +305,7 @@ export class HeldPartitions {
     const clock = this.clocks.clockOf(partition)
     if (this.#mayLose(partition)) return false
     if (clock === undefined) return true
-    if (this.#fences.has(partition) || this.clocks.isReset(partition)) return false
+    if (this.#resyncGenerations.has(partition) || this.clocks.isReset(partition)) return false
     const replacedAt = this.#replacedClocks.get(partition)
     if (replacedAt === undefined) {
       if (this.#logClock(partition, clock, true)) this.#replacedClocks.set(partition, this.#store.log.position)

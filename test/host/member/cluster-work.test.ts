@@ -33,26 +33,28 @@ test('Tasks refer to a node by name, or by id if it has no name', () => {
 test('A cluster is at rest only if all members report the same epoch, no task and no problem', () => {
   const topology = create({ clusterId: '00000000000000aa', member: { ...memberOf('1'), name: 'db1' } }) as Topology
   const { nodeId } = memberOf('1')
-  const documentOf = (report: { epoch?: number; problems?: NodeProblem[]; lost?: typeof nothingLeft } | undefined) => {
+  const documentOf = (
+    report: { epoch?: number; problems?: NodeProblem[]; resync?: typeof nothingLeft } | undefined,
+  ) => {
     const repair = repairReportOf([], undefined, () => true)
-    const idle = { epoch: 1, dataBytes: 0, diskFreeBytes: 0, problems: [], leftOver: nothingLeft, lost: nothingLeft }
+    const idle = { epoch: 1, dataBytes: 0, diskFreeBytes: 0, problems: [], leftOver: nothingLeft, resync: nothingLeft }
     const whole = { ...idle, waits: [], transfers: [], hints: [], repair, ...report }
     const reports = new Map(report === undefined ? [] : [[nodeId, whole]])
     return tasksDocument({ topology, reports, moves: new MoveWatch(), isAlive: () => true, epochMs: 1000, nowMs: 0 })
   }
   assert.equal(documentOf({})['isAtRest'], true)
-  const lost = { total: 10, left: 5, sinceMs: 0 }
-  for (const report of [undefined, { epoch: 2 }, { lost }, { problems: ['starting' as const] }])
+  const resync = { total: 10, left: 5, sinceMs: 0 }
+  for (const report of [undefined, { epoch: 2 }, { resync }, { problems: ['starting' as const] }])
     assert.equal(documentOf(report)['isAtRest'], false, JSON.stringify(report))
 
   type Tasks = readonly { readonly etaMs: number | null; readonly waitsOn: readonly { readonly why: string }[] }[]
-  assert.equal((documentOf({ lost })['tasks'] as Tasks)[0]!.etaMs, 1000)
+  assert.equal((documentOf({ resync })['tasks'] as Tasks)[0]!.etaMs, 1000)
   for (const [problem, why] of [
     ['diskFull', /full disk/],
     ['memoryFull', /--memory/],
     ['keyTooLarge', /--value-max/],
   ] as const) {
-    const [task] = documentOf({ lost, problems: [problem] })['tasks'] as Tasks
+    const [task] = documentOf({ resync, problems: [problem] })['tasks'] as Tasks
     assert.equal(task!.etaMs, null)
     assert.match(task!.waitsOn[0]!.why, why)
   }

@@ -48,7 +48,7 @@ function childrenOf(tree: HashTree, numbers: Uint8Array): Uint8Array {
 const shards: Pick<LocalShards, 'isResyncing' | 'compare' | 'read' | 'merge'> = {
   isResyncing: () => false,
   compare: (verb, _partition, payload, _timeoutMs, done) => {
-    if (verb === CompareVerb.fence) return done(undefined, new Uint8Array(4))
+    if (verb === CompareVerb.resync) return done(undefined, new Uint8Array(4))
     if (verb === CompareVerb.joinStable) return done(undefined, attested)
     if (verb === CompareVerb.leafKeys) return done(undefined, keysOf(0))
     done(undefined, verb === CompareVerb.children ? childrenOf(ownTree, payload) : clock)
@@ -84,7 +84,7 @@ class Rig {
       actors,
       attested: new Map(),
       underWay: this.#underWay,
-      lost: () => assert.fail('Nothing was lost'),
+      resyncing: () => assert.fail('Nothing was lost'),
       ended: (each) => this.ended.push(each),
     })
     exchange.begin()

@@ -50,7 +50,7 @@ class Rig {
   alone: number[] = []
   readonly filling = new Set<number>()
   /** Partitions that lost data on this node, with their generations. */
-  readonly lost = new Map<number, number>()
+  readonly resyncs = new Map<number, number>()
   epoch = 1
   /** Partition and peer of each exchange that began. */
   begun: string[] = []
@@ -73,10 +73,10 @@ class Rig {
     ),
     localShards: {
       compare: (verb, partition, payload, _timeoutMs, done) => {
-        if (verb !== CompareVerb.fence) return done(undefined, answerTo(verb))
+        if (verb !== CompareVerb.resync) return done(undefined, answerTo(verb))
         const generation = Buffer.alloc(4)
-        generation.writeUInt32LE(this.lost.get(partition) ?? 0)
-        if (payload.length > 0 && generation.equals(payload)) this.lost.delete(partition)
+        generation.writeUInt32LE(this.resyncs.get(partition) ?? 0)
+        if (payload.length > 0 && generation.equals(payload)) this.resyncs.delete(partition)
         done(undefined, generation)
       },
     },
@@ -271,36 +271,36 @@ test('Exchanges: a replica that lost data is complete after comparison with all 
   /** Peers request the missing data until this node has it. */
   const passAsked = (): string[] =>
     Array.from({ length: 10 }, () => {
-      if (rig.lost.has(untouched)) rig.exchanges.repairFirst(untouched)
+      if (rig.resyncs.has(untouched)) rig.exchanges.repairFirst(untouched)
       return rig.pass(200)
     }).flat()
   rig.alive.add('n3')
-  rig.lost.set(untouched, 7)
+  rig.resyncs.set(untouched, 7)
   rig.alive.delete('n2')
   hold(['n1', 'n2'])
   assert.deepEqual(passAsked(), ['2 n1'])
   hold(['n1', 'n2', 'n3'])
   rig.alive.add('n2')
   assert.deepEqual(passAsked().sort(), ['2 n2', '2 n3'])
-  assert.equal(rig.lost.size, 0)
+  assert.equal(rig.resyncs.size, 0)
 
   // The node that was not compared yet is no longer a replica.
-  rig.lost.set(untouched, 8)
+  rig.resyncs.set(untouched, 8)
   rig.alive.delete('n3')
   assert.deepEqual(passAsked().sort(), ['2 n1', '2 n2'])
-  assert.equal(rig.lost.size, 1)
+  assert.equal(rig.resyncs.size, 1)
   hold(['n1', 'n2'])
   assert.deepEqual(passAsked(), [])
-  assert.equal(rig.lost.size, 0)
+  assert.equal(rig.resyncs.size, 0)
 
   // A lost node is being replaced, which needs this replica to be complete.
-  rig.lost.set(untouched, 9)
+  rig.resyncs.set(untouched, 9)
   hold(['n1', 'n2', 'n3'])
   assert.deepEqual(passAsked().sort(), ['2 n1', '2 n2'])
-  assert.equal(rig.lost.size, 1)
+  assert.equal(rig.resyncs.size, 1)
   rig.own.remove('n3')
   assert.deepEqual(passAsked(), [])
-  assert.equal(rig.lost.size, 0)
+  assert.equal(rig.resyncs.size, 0)
 })
 
 test('Exchanges: compares for a move with as many peers as needed, and skips failing ones', () => {

@@ -21,8 +21,8 @@ const steps = {
   },
   'a drop': (rig) => rig.replica.noteDropped(),
   'data of an earlier run': (rig) => rig.replica.noteClock(),
-  'a fence': (rig) => {
-    rig.isFenced = true
+  'a resync': (rig) => {
+    rig.isResyncing = true
   },
 } satisfies Record<string, (rig: ReplicaRig) => void>
 
@@ -42,7 +42,7 @@ for (const [step, expected] of [
   ['a hand-over', 'empty filling whole gone gone'],
   ['a drop', 'empty filling whole leaving empty'],
   ['data of an earlier run', 'leaving filling whole leaving gone'],
-  ['a fence', 'empty filling filling leaving gone'],
+  ['a resync', 'empty filling filling leaving gone'],
 ] as const) {
   test(`PartitionReplica: the transition from each state after ${step}`, () => {
     const rigs = states.map(rigIn)
@@ -79,35 +79,35 @@ test('PartitionReplica: a sole holder starts a clock over all its data when a no
   assert.equal(rig.replica.firstClock, 'all')
 })
 
-test('PartitionReplica: a late answer of the shard does not lift the fence of a newer loss', () => {
+test('PartitionReplica: a late answer of the shard does not end the resync of a newer loss', () => {
   const rig = rigIn('empty')
-  rig.isListedLost = true
+  rig.isOnResyncList = true
   rig.place(here)
   rig.replica.noteClock('nothing')
-  assert.ok(rig.replica.isFenced)
+  assert.ok(rig.replica.isResyncing)
 })
 
-test('PartitionReplica: a refill needs every other replica, since the latest loss and move', () => {
+test('PartitionReplica: a resync needs every other replica, since the latest loss and move', () => {
   const rig = rigIn('whole')
   const { replica } = rig
-  replica.beginRefill(7)
+  replica.beginResync(7)
   replica.noteSource(7, 'n1', whole)
-  replica.beginRefill(8)
+  replica.beginResync(8)
   replica.noteSource(7, 'n1', whole)
   replica.noteSource(8, 'n2', whole)
-  assert.equal(replica.fenceToLift, undefined)
+  assert.equal(replica.completedResync, undefined)
   replica.noteSource(8, 'n1', { epoch: 1, isWhole: false })
-  assert.equal(replica.fenceToLift, 8)
+  assert.equal(replica.completedResync, 8)
   rig.epoch = 2
   rig.place(here)
-  assert.equal(replica.fenceToLift, undefined)
+  assert.equal(replica.completedResync, undefined)
 })
 
-test('PartitionReplica: a refill waits for a removed node that may have the last copy', () => {
+test('PartitionReplica: a resync waits for a removed node that may have the last copy', () => {
   const rig = rigIn('whole')
   rig.alive.delete('n2')
   rig.remove('n2')
-  rig.replica.beginRefill(7)
+  rig.replica.beginResync(7)
   rig.replica.noteSource(7, 'n1', whole)
-  assert.equal(rig.replica.fenceToLift, undefined)
+  assert.equal(rig.replica.completedResync, undefined)
 })

@@ -9,13 +9,13 @@ export class ReplicaRig {
   /** Epoch of the last exchange that gave each peer all data. */
   readonly given = new Map<string, number>()
   readonly #members: Member[] = []
-  isListedLost = false
-  isFenced = false
+  isOnResyncList = false
+  isResyncing = false
   epoch = 1
   readonly replica = new PartitionReplica(2, {
     self: 'n0',
-    isListedLost: () => this.isListedLost,
-    isFenced: () => this.isFenced,
+    isOnResyncList: () => this.isOnResyncList,
+    isResyncing: () => this.isResyncing,
     isAlive: (node) => this.alive.has(node),
     exchangedIn: (_partition, peer, isGiven) => (isGiven ? (this.given.get(peer) ?? 0) : 0),
   })

@@ -30,7 +30,7 @@ class Rig {
         diskFreeBytes: 0,
         problems: [],
         leftOver: nothingLeft,
-        lost: nothingLeft,
+        resync: nothingLeft,
         waits: [],
         transfers: [],
         hints: [],

@@ -5,13 +5,13 @@ import { nothingLeft, RepairProgress } from '../../../src/replication/repair/wor
 
 test('A backlog tracks progress per target since its last increase', () => {
   const backlog = new RepairProgress()
-  backlog.note({ leftOver: 0, lost: 0, hints: [['a', 0]] }, 1_000)
+  backlog.note({ leftOver: 0, resync: 0, hints: [['a', 0]] }, 1_000)
   assert.deepEqual([backlog.leftOver, backlog.hints.size], [nothingLeft, 0])
 
   backlog.note(
     {
       leftOver: 12,
-      lost: 12,
+      resync: 12,
       hints: [
         ['a', 40],
         ['b', 3],
@@ -22,7 +22,7 @@ test('A backlog tracks progress per target since its last increase', () => {
   backlog.note(
     {
       leftOver: 12,
-      lost: 12,
+      resync: 12,
       hints: [
         ['a', 90],
         ['b', 3],
@@ -36,11 +36,11 @@ test('A backlog tracks progress per target since its last increase', () => {
     b: { total: 3, left: 3, sinceMs: 2_000 },
   })
 
-  backlog.note({ leftOver: 5, lost: 5, hints: [['a', 30]] }, 4_000)
+  backlog.note({ leftOver: 5, resync: 5, hints: [['a', 30]] }, 4_000)
   assert.deepEqual(backlog.leftOver, { total: 12, left: 5, sinceMs: 2_000 })
-  assert.deepEqual(backlog.lost, backlog.leftOver)
+  assert.deepEqual(backlog.resync, backlog.leftOver)
   assert.deepEqual(Object.fromEntries(backlog.hints), { a: { total: 90, left: 30, sinceMs: 3_000 } })
 
-  backlog.note({ leftOver: 0, lost: 0, hints: [] }, 5_000)
+  backlog.note({ leftOver: 0, resync: 0, hints: [] }, 5_000)
   assert.deepEqual([backlog.leftOver, backlog.hints.size], [nothingLeft, 0])
 })

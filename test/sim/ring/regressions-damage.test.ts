@@ -275,7 +275,7 @@ test('Regression: damage is remembered across restarts until it is repaired', ()
     sim.pass(60_000)
     const refused = keys.filter((key) => refuses(client, bad, key))
     assert.ok(refused.length > 0, `The replica still refuses reads after ${start} more starts`)
-    assert.ok(refused.every((key) => bad.lostNoted.includes(partitionOf(key))))
+    assert.ok(refused.every((key) => bad.resyncList.includes(partitionOf(key))))
     bad.kill()
     bad.start()
     sim.passUntilNoticed()
@@ -285,7 +285,7 @@ test('Regression: damage is remembered across restarts until it is repaired', ()
 /** Waits until a node has recovered what it lost, without any reads. */
 function passUntilResynced({ sim }: RingClient, node: SimNode): void {
   const { partitions } = node.shard.store
-  const isWhole = (): boolean => keys.every((key) => partitions.fenceOf(partitionOf(key)) === 0)
+  const isWhole = (): boolean => keys.every((key) => partitions.resyncGeneration(partitionOf(key)) === 0)
   sim.pass(2000)
   assert.ok(sim.passUntil(isWhole, 60_000), `${node.name} has finished its resync`)
 }
@@ -299,7 +299,7 @@ test('Regression: damage is repaired although the node restarts during the resyn
   sim.passUntilNoticed()
   sim.pass(20_000)
   assert.ok(
-    bad.lostNoted.length > 0 && keys.some((key) => refuses(client, bad, key)),
+    bad.resyncList.length > 0 && keys.some((key) => refuses(client, bad, key)),
     'The replica waits for the second peer',
   )
   bad.kill()
@@ -445,7 +445,7 @@ test('Regression: damage that is removed right before a power cut does not delet
   assertAllHeld(client)
 })
 
-test('Regression: damage in a partition without a fence is not skipped by a salvage', () => {
+test('Regression: damage in a partition that is not resyncing is not skipped by a salvage', () => {
   const { client, sim, bad } = filled('damage between damage')
   const [low, between, , high] = keys.slice(0, 4).sort((a, b) => partitionOf(a) - partitionOf(b))
   bad.kill()
@@ -457,7 +457,7 @@ test('Regression: damage in a partition without a fence is not skipped by a salv
   assertAllHeld(client)
 })
 
-test('Regression: damage to a write from after the fence is not mistaken for a delete', (t) => {
+test('Regression: damage to a write during a resync is not mistaken for a delete', (t) => {
   const { client, sim, first, bad } = filled('damage after the fence')
   bad.kill()
   assert.ok(damageValue(bad, keys[0]!))

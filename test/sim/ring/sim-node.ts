@@ -14,7 +14,7 @@ import { type Durability, Limits } from '../../../src/config.ts'
 import { zstd } from '../../../src/host/os/native-codes.ts'
 import { Node } from '../../../src/node.ts'
 import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
-import { allLostEdit, lostPartitions } from '../../../src/replication/repair/lost-partitions.ts'
+import { readResyncList, resyncAllEdit } from '../../../src/replication/repair/resync-list.ts'
 import { LocalShards } from '../../../src/replication/replica/local-shards.ts'
 import type { Peer } from '../../../src/replication/replica/peer-network.ts'
 import { ReplicaBoard } from '../../../src/replication/replica/replica-board.ts'
@@ -205,9 +205,9 @@ export class SimNode {
     return this.#catalog.scan('damaged/').length
   }
 
-  /** Partitions that the catalog lists as lost. */
-  get lostNoted(): readonly number[] {
-    return lostPartitions(this.#catalog)
+  /** Partitions that the catalog lists for a resync. */
+  get resyncList(): readonly number[] {
+    return readResyncList(this.#catalog)
   }
 
   get shard(): Shard {
@@ -330,7 +330,7 @@ export class SimNode {
         syncIntervalMs: this.#options.syncIntervalMs,
         partitionOfSlot,
         isRetiredBucket: (bucketId) => isRetired(this.#buckets, bucketId),
-        lost: lostPartitions(this.#catalog),
+        resyncList: readResyncList(this.#catalog),
         tables: this.#tables(),
       },
       this.clock,
@@ -625,7 +625,7 @@ export class SimNode {
   moveDirectory(): void {
     this.#actor = this.#newActor()
     this.#place = `${this.starts}`
-    this.#catalog.commit([allLostEdit()], () => {})
+    this.#catalog.commit([resyncAllEdit()], () => {})
   }
 
   /** Flips some bits of a file. Returns false if all files are empty. */

@@ -2,11 +2,11 @@
  * The durable list of partitions in which this node may lack writes that it once acknowledged. A
  * node that starts with no files, or with files other than those of its last run, lists all
  * partitions. A damaged partition is listed before its bad blocks are removed. A partition leaves
- * the list once it is refilled (partition-replica.ts), has no other replicas, or is filled by a
+ * the list once it has resynced (partition-replica.ts), has no other replicas, or is filled by a
  * move.
  *
  *   catalog row `lost`: u8 version (1) | one bit per partition, lowest bit of the first byte first
- *   No row: no partition is lost.
+ *   No row: the list is empty.
  *
  * The row is committed before anything that depends on it, because nodes and shards read it when
  * they start (storage/partitions/held-partitions.ts).
@@ -19,10 +19,10 @@ const rowKey = 'lost'
 const version = 1
 const rowBytes = 1 + Limits.partitions / 8
 
-export class LostPartitions {
+export class ResyncList {
   readonly #catalog: Catalog
-  readonly #lost: Set<number>
-  /** Lost partitions that the catalog may not list yet. */
+  readonly #partitions: Set<number>
+  /** Partitions that the catalog may not list yet. */
   readonly #unsaved = new Set<number>()
   #isSaving = false
   #isChanged = false
@@ -31,28 +31,28 @@ export class LostPartitions {
   /** @throws CATALOG_CORRUPT */
   constructor(catalog: Catalog) {
     this.#catalog = catalog
-    this.#lost = new Set(lostPartitions(catalog))
+    this.#partitions = new Set(readResyncList(catalog))
   }
 
   has(partition: number): boolean {
-    return this.#lost.has(partition)
+    return this.#partitions.has(partition)
   }
 
   /** In any order. Partitions may be deleted during the iteration. */
   get all(): Iterable<number> {
-    return this.#lost
+    return this.#partitions
   }
 
-  /** Marks a partition as lost. Returns whether the catalog has stored this already. */
+  /** Adds a partition. Returns whether the catalog has stored this already. */
   add(partition: number): boolean {
-    if (this.#lost.has(partition)) return !this.#unsaved.has(partition)
-    this.#lost.add(partition)
+    if (this.#partitions.has(partition)) return !this.#unsaved.has(partition)
+    this.#partitions.add(partition)
     this.#unsaved.add(partition)
     this.#isChanged = true
     return false
   }
 
-  /** Marks all partitions as lost. `done` runs once the catalog has stored this. */
+  /** Adds all partitions. `done` runs once the catalog has stored this. */
   addAll(done: () => void): void {
     for (let partition = 0; partition < Limits.partitions; partition++) this.add(partition)
     this.#noted = done
@@ -61,12 +61,12 @@ export class LostPartitions {
   }
 
   delete(partition: number): void {
-    if (this.#lost.delete(partition)) this.#isChanged = true
+    if (this.#partitions.delete(partition)) this.#isChanged = true
   }
 
   /**
    * Stores changes in the catalog, one commit at a time. Until a deletion is stored, a restart
-   * treats the partition as lost again. Call this every 20 to 100 ms.
+   * resyncs the partition again. Call this every 20 to 100 ms.
    */
   tick(): void {
     if (this.#isChanged && !this.#isSaving) this.#save()
@@ -75,8 +75,8 @@ export class LostPartitions {
   #save(): void {
     this.#isSaving = true
     this.#isChanged = false
-    const saved = [...this.#unsaved].filter((partition) => this.#lost.has(partition))
-    this.#catalog.commit([lostEdit(this.#lost)], (error) => {
+    const saved = [...this.#unsaved].filter((partition) => this.#partitions.has(partition))
+    this.#catalog.commit([resyncListEdit(this.#partitions)], (error) => {
       this.#isSaving = false
       if (error !== undefined) this.#isChanged = true
       else for (const partition of saved) this.#unsaved.delete(partition)
@@ -90,7 +90,7 @@ export class LostPartitions {
 }
 
 /** Returns the partitions in the catalog's row. @throws CATALOG_CORRUPT */
-export function lostPartitions(catalog: Catalog): number[] {
+export function readResyncList(catalog: Catalog): number[] {
   const row = catalog.get(rowKey)
   if (row === undefined) return []
   if (row.length !== rowBytes || row[0] !== version) {
@@ -104,7 +104,7 @@ export function lostPartitions(catalog: Catalog): number[] {
 }
 
 /** Returns the edit that stores these partitions in the row. */
-export function lostEdit(partitions: ReadonlySet<number>): CatalogEdit {
+export function resyncListEdit(partitions: ReadonlySet<number>): CatalogEdit {
   if (partitions.size === 0) return { op: 'delete', key: rowKey }
   const value = new Uint8Array(rowBytes)
   value[0] = version
@@ -113,9 +113,9 @@ export function lostEdit(partitions: ReadonlySet<number>): CatalogEdit {
 }
 
 /**
- * Returns the edit that marks all partitions as lost. Commit it atomically with the edit that
+ * Returns the edit that lists all partitions. Commit it atomically with the edit that
  * records the change of files.
  */
-export function allLostEdit(): CatalogEdit {
-  return lostEdit(new Set(Array.from({ length: Limits.partitions }, (_, partition) => partition)))
+export function resyncAllEdit(): CatalogEdit {
+  return resyncListEdit(new Set(Array.from({ length: Limits.partitions }, (_, partition) => partition)))
 }
