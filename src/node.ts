@@ -13,12 +13,12 @@ import { decodeAdmission, encodeAdmission } from './cluster/membership/admission
 import { Membership, type MembershipParameters } from './cluster/membership/membership.ts'
 import { type BarredVoters, barredError, barredVotersOf } from './cluster/topology/barred-voters.ts'
 import { bucketInForce } from './cluster/topology/buckets.ts'
-import { Chain } from './cluster/topology/chain.ts'
-import { CatalogChainStore } from './cluster/topology/chain-store.ts'
 import { MoveDriver, type MoveParameters } from './cluster/topology/move-driver.ts'
 import type { ChangeDone, TopologyChange } from './cluster/topology/proposals.ts'
 import { replicasOf } from './cluster/topology/replica-sets.ts'
 import { isRetiredBucket, type Topology } from './cluster/topology/topology.ts'
+import { TopologyLog } from './cluster/topology/topology-log.ts'
+import { CatalogTopologyLogStore } from './cluster/topology/topology-log-store.ts'
 import { type Durability, Limits } from './config.ts'
 import type { Catalog, Clock, Network, Random, Shards } from './env.ts'
 import { CatchUp } from './replication/coordinator/catch-up.ts'
@@ -144,7 +144,7 @@ export class Node {
   readonly repairBudget: RepairBudget
   readonly hintCredit: HintCredit
   readonly membership: Membership
-  readonly chain: Chain
+  readonly topologyLog: TopologyLog
   readonly keeper: PartitionKeeper
   readonly #resyncList: ResyncList
   readonly #work: WorkReporter
@@ -307,8 +307,8 @@ export class Node {
       },
       rolledBack: (stored) => this.#rolledBack(stored),
     })
-    const store = new CatalogChainStore(catalog)
-    this.chain = new Chain({
+    const store = new CatalogTopologyLogStore(catalog)
+    this.topologyLog = new TopologyLog({
       nodeId,
       random,
       nowMs,
@@ -322,17 +322,17 @@ export class Node {
       remembersVotes: (voters) => this.#rollback.remembersVotes(voters),
       stored: store.read(),
       ...(options.place === undefined ? {} : { place: options.place }),
-      send: (address, bytes) => this.#peers.sendTo(address, Channel.chain, bytes, 'stream'),
+      send: (address, bytes) => this.#peers.sendTo(address, Channel.topologyLog, bytes, 'stream'),
       addressOf: (other) => this.membership.addressOf(other),
       changed: (topology, before) => this.#adopt(topology, before),
       forked: (epoch, other) => options.forked?.(epoch, other),
     })
     this.#moves = new MoveDriver({
       nodeId,
-      topology: () => this.chain.topology,
+      topology: () => this.topologyLog.topology,
       progress: () => this.keeper.progress,
       isAlive: (other) => this.membership.isAlive(other),
-      change: (apply, done) => this.chain.change(apply, done),
+      change: (apply, done) => this.topologyLog.change(apply, done),
       send: (to, bytes) => this.#peers.send(to, Channel.moves, bytes),
       ...(options.moves === undefined ? {} : { parameters: options.moves }),
     })
@@ -350,23 +350,23 @@ export class Node {
       repair: () => this.#work.repairAll(),
       send: (to, bytes) => this.#peers.send(to, Channel.reports, bytes),
     })
-    if (this.chain.topology !== undefined) this.#noteMembers(this.chain.topology)
+    if (this.topologyLog.topology !== undefined) this.#noteMembers(this.topologyLog.topology)
     else if (options.founds !== undefined) this.#found(options.founds)
-    else if (options.isClusterNew === true) this.chain.follow(options.seeds)
+    else if (options.isClusterNew === true) this.topologyLog.follow(options.seeds)
     // The cluster may already count on data of this node. All of that is lost.
-    else this.#resyncList.addAll(() => this.chain.follow(options.seeds))
+    else this.#resyncList.addAll(() => this.topologyLog.follow(options.seeds))
     const others = [...this.#peers.members.values()].filter((address) => address !== options.address)
     this.membership.join([...new Set([...others, ...options.seeds])], nowMs)
   }
 
   /** Whether the stored topology is on hold until the rollback check has a verdict. */
   get #isChecking(): boolean {
-    return this.#routing === undefined && this.chain.topology !== undefined
+    return this.#routing === undefined && this.topologyLog.topology !== undefined
   }
 
   /** Whether this node lost data that other replicas have not restored yet. */
   #lacksData(): boolean {
-    const { partitions = [] } = this.chain.topology ?? {}
+    const { partitions = [] } = this.topologyLog.topology ?? {}
     return partitions.some(
       (state, partition) =>
         (this.#resyncList.has(partition) || this.localShards.isResyncing(partition)) &&
@@ -377,7 +377,7 @@ export class Node {
   /** Treats all data and all votes as incomplete. Calls `stored` once the catalog says so. */
   #rolledBack(stored: () => void): void {
     this.#options.rolledBack?.()
-    this.chain.renewAcceptor()
+    this.topologyLog.renewAcceptor()
     // Serve nothing until the loss is in the catalog. Otherwise a restart would forget it.
     this.#resyncList.addAll(() => {
       stored()
@@ -390,7 +390,7 @@ export class Node {
 
   /** Starts to use the topology of an earlier run. */
   #begin(): void {
-    if (this.#isChecking) this.#adopt(this.chain.topology!, undefined)
+    if (this.#isChecking) this.#adopt(this.topologyLog.topology!, undefined)
   }
 
   /**
@@ -405,13 +405,13 @@ export class Node {
     const barred = this.barredVoters
     const nowMs = this.#options.clock.monotonicMs()
     const mayWait = barred?.down.length === 0 && nowMs < (this.#barredSinceMs ?? nowMs) + barredWaitMs
-    if (barred === undefined || mayWait) this.chain.change(apply, done)
+    if (barred === undefined || mayWait) this.topologyLog.change(apply, done)
     else done({ type: 'failed', error: barredError(barred) })
   }
 
   /** The barred voters, if they keep the cluster from changing. */
   get barredVoters(): BarredVoters | undefined {
-    const { topology, barred } = this.chain
+    const { topology, barred } = this.topologyLog
     return topology && barredVotersOf(topology, barred, (nodeId) => this.isAlive(nodeId))
   }
 
@@ -431,8 +431,8 @@ export class Node {
     switch (bytes[0]) {
       case Channel.membership:
         return this.membership.receive(from.address, body, nowMs)
-      case Channel.chain:
-        return this.#isChecking ? undefined : this.chain.receive(from.address, body, nowMs)
+      case Channel.topologyLog:
+        return this.#isChecking ? undefined : this.topologyLog.receive(from.address, body, nowMs)
       case Channel.moves:
         return this.#moves.receive(from.nodeId, body)
       case Channel.clock:
@@ -522,12 +522,12 @@ export class Node {
     this.#rollback.peers.notePosition(from.nodeId, progress.u32(), progress.u64())
     // The sender may have been told that nothing was done, so a later copy must not be applied.
     if (message.type === 'forward' && this.#repeated.isRepeated(from.nodeId, message.requestId)) return
-    const epoch = this.chain.topology?.epoch
+    const epoch = this.topologyLog.topology?.epoch
     if (epoch === undefined) return
     this.#peers.remember(from)
     // A sender with a newer epoch has the topology that this node lacks.
     const isAhead = message.epoch > epoch
-    if (isAhead && !this.#isChecking) this.chain.noteEpoch(message.epoch, from.address)
+    if (isAhead && !this.#isChecking) this.topologyLog.noteEpoch(message.epoch, from.address)
     // In that topology the sender may be a member that knows of a rollback, and the bucket of a
     // forwarded write may have other settings.
     const needsEpoch =
@@ -591,7 +591,7 @@ export class Node {
       this.hints.load()
       return
     }
-    this.chain.tick(nowMs)
+    this.topologyLog.tick(nowMs)
     this.#barredSinceMs = this.barredVoters && (this.#barredSinceMs ?? nowMs)
     if (this.#routing === undefined) {
       const { founds } = this.#options
@@ -616,7 +616,7 @@ export class Node {
   /** Creates the cluster. `tick` retries if this fails, for example because the disk is full. */
   #found(topology: Topology): void {
     this.#isFounding = true
-    this.chain.found(topology, () => {
+    this.topologyLog.found(topology, () => {
       this.#isFounding = false
     })
   }

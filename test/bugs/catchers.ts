@@ -24,9 +24,14 @@ export const tableFaults = (name: string) => ({
   name: `Tables: ${name}`,
 })
 export const syncedLater = modelTest('syncs that end later change nothing')
-export const chainTest = (name: string) => ({ file: 'test/cluster/topology/chain.test.ts', name: `Chain: ${name}` })
-export const chainLives = chainTest('nodes agree on every epoch and apply changes once, despite faults and crashes')
-export const chainCrashes = chainTest('a cluster grows and shrinks despite a crash at any message or save')
+export const topologyLogTest = (name: string) => ({
+  file: 'test/cluster/topology/topology-log.test.ts',
+  name: `TopologyLog: ${name}`,
+})
+export const topologyLogAgrees = topologyLogTest(
+  'nodes agree on every epoch and apply changes once, despite faults and crashes',
+)
+export const topologyLogCrashes = topologyLogTest('a cluster grows and shrinks despite a crash at any message or save')
 export const ioError = faultTest('an i/o error of any call loses nothing that was promised (sync)')
 export const diskFull = faultTest(
   'a disk that stays full serves reads, and takes writes when there is room again (sync)',

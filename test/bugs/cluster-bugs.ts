@@ -1,8 +1,6 @@
-/** Deliberate bugs in membership, the chain of epochs, and moves. */
+/** Deliberate bugs in membership, the topology log, and moves. */
 
 import { Membership } from '../../src/cluster/membership/membership.ts'
-import { Chain } from '../../src/cluster/topology/chain.ts'
-import { ChainVoter } from '../../src/cluster/topology/chain-voter.ts'
 import { commitStaged } from '../../src/cluster/topology/change-plan.ts'
 import { MoveDriver } from '../../src/cluster/topology/move-driver.ts'
 import { advanceMoves, canBeTakenBack, stageOfMoves, workOf } from '../../src/cluster/topology/moves.ts'
@@ -10,43 +8,52 @@ import { majorityOf, Proposer } from '../../src/cluster/topology/paxos.ts'
 import { Proposals } from '../../src/cluster/topology/proposals.ts'
 import { ackGroups, checkEpochs } from '../../src/cluster/topology/replica-sets.ts'
 import { stages } from '../../src/cluster/topology/topology.ts'
+import { TopologyLog } from '../../src/cluster/topology/topology-log.ts'
+import { TopologyLogVoter } from '../../src/cluster/topology/topology-log-voter.ts'
 import { forceRemove } from '../../src/cluster/topology/transitions.ts'
 import { Limits } from '../../src/config.ts'
 import type { Bug } from './bug.ts'
-import { bucketsTest, chainCrashes, chainLives, chainTest, topologyCase, topologyRegression } from './catchers.ts'
+import {
+  bucketsTest,
+  topologyCase,
+  topologyLogAgrees,
+  topologyLogCrashes,
+  topologyLogTest,
+  topologyRegression,
+} from './catchers.ts'
 import { withOptions, wrap, wrapFunction } from './inject.ts'
 
 export const bugs: readonly Bug[] = [
   {
     name: 'answers a vote before it is durable',
     plant: () =>
-      withOptions(ChainVoter, (store) => ({
+      withOptions(TopologyLogVoter, (store) => ({
         save(rows, done) {
           store.save(rows, () => {})
           done(undefined)
         },
       })),
-    test: chainLives,
+    test: topologyLogAgrees,
   },
   {
     name: 'answers a repeated vote too early',
     hasSwitch: true,
-    test: chainLives,
+    test: topologyLogAgrees,
   },
   {
     name: 'forgets its vote in a restart',
-    plant: () => withOptions(Chain, ({ stored }) => ({ stored: { ...stored, vote: undefined } })),
-    test: chainCrashes,
+    plant: () => withOptions(TopologyLog, ({ stored }) => ({ stored: { ...stored, vote: undefined } })),
+    test: topologyLogCrashes,
   },
   {
     name: 'lets the new voters decide',
     hasSwitch: true,
-    test: chainCrashes,
+    test: topologyLogCrashes,
   },
   {
     name: 'reuses a ballot after a restart',
     plant: () => withOptions(Proposals, () => ({ counter: 0 })),
-    test: chainLives,
+    test: topologyLogAgrees,
   },
   {
     name: 'repeats a change that is already decided',
@@ -54,12 +61,12 @@ export const bugs: readonly Bug[] = [
       wrap(Proposals, 'conclude', (original, topology) =>
         original({ ...topology, changes: topology.changes.map(() => '') }),
       ),
-    test: chainLives,
+    test: topologyLogAgrees,
   },
   {
     name: 'uses an epoch before it is stored',
     hasSwitch: true,
-    test: chainLives,
+    test: topologyLogAgrees,
   },
   {
     name: 'skips a stage of a move',
@@ -72,7 +79,7 @@ export const bugs: readonly Bug[] = [
         )
         return original({ ...topology, partitions }, { ...step, from })
       }),
-    test: chainCrashes,
+    test: topologyLogCrashes,
   },
   {
     name: 'takes back moves that serve reads',
@@ -128,8 +135,8 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'asks voters at their old addresses',
-    plant: () => withOptions(Chain, () => ({ addressOf: () => undefined })),
-    test: chainTest('messages go to the current addresses of members that have moved'),
+    plant: () => withOptions(TopologyLog, () => ({ addressOf: () => undefined })),
+    test: topologyLogTest('messages go to the current addresses of members that have moved'),
   },
   {
     name: 'ignores buckets with fewer replicas in a move',
@@ -140,7 +147,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'votes after losing its votes',
     hasSwitch: true,
-    test: chainTest('a voter that lost its disk votes again only after an epoch names its new id'),
+    test: topologyLogTest('a voter that lost its disk votes again only after an epoch names its new id'),
   },
   {
     name: 'counts a unanimous vote without the members that are not voters',
@@ -152,18 +159,18 @@ export const bugs: readonly Bug[] = [
             acceptors,
           ),
       })),
-    test: chainTest('barred voters decide nothing while a member that may know more is down'),
+    test: topologyLogTest('barred voters decide nothing while a member that may know more is down'),
   },
   {
     name: 'trusts an old copy of its votes',
-    plant: () => withOptions(Chain, () => ({ place: '' })),
-    test: chainTest('a voter restored from an earlier copy does not vote under its old id'),
+    plant: () => withOptions(TopologyLog, () => ({ place: '' })),
+    test: topologyLogTest('a voter restored from an earlier copy does not vote under its old id'),
   },
   {
     name: 'names ballots by node id, which survives a lost disk',
     plant() {
       let latest = ''
-      withOptions(Chain, ({ nodeId }) => {
+      withOptions(TopologyLog, ({ nodeId }) => {
         latest = nodeId
         return {}
       })
@@ -172,7 +179,7 @@ export const bugs: readonly Bug[] = [
         return { acceptor: () => nodeId }
       })
     },
-    test: chainTest('a node that lost its disk does not reuse its ballots'),
+    test: topologyLogTest('a node that lost its disk does not reuse its ballots'),
   },
   {
     name: 'fills a new replica from only one old replica',
@@ -197,7 +204,8 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'asks for the ring after every message of a later epoch',
-    plant: () => withOptions(Chain, ({ parameters }) => ({ parameters: { ...parameters, questionIntervalMs: 0 } })),
+    plant: () =>
+      withOptions(TopologyLog, ({ parameters }) => ({ parameters: { ...parameters, questionIntervalMs: 0 } })),
     test: topologyRegression('all fetch the ring at once. Nodes catch up within 10 s with few messages'),
   },
   {

@@ -131,7 +131,7 @@ class Scenario {
         this.#ring.pass(1000)
         // A member serves once the others have reported its latest writes, or have not answered in
         // time.
-        if (this.#node(first).node.chain.topology !== undefined)
+        if (this.#node(first).node.topologyLog.topology !== undefined)
           this.#ring.passUntil(() => this.#node(first).node.topology !== undefined, 1000)
         return []
       case 'pause':

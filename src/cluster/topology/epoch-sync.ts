@@ -1,7 +1,7 @@
 /**
  * Makes a change of the topology take effect on every member before its caller gets a response.
- * The chain only decides an epoch and sends it. A member has *applied* it when all its threads use
- * it.
+ * The topology log only decides an epoch and sends it. A member has *applied* it when all its
+ * threads use it.
  *
  *   waiting      the node that made a change asks all members for their applied epoch, until each
  *                has the change or is down, at most for `waitMs`. It names the other members
@@ -37,7 +37,7 @@ export type EpochSyncOptions = {
   readonly isAlive: (nodeId: string) => boolean
   readonly isSuspect: (nodeId: string) => boolean
   readonly send: (nodeId: string, bytes: Uint8Array) => void
-  /** Called with the epoch of each message, so that the chain can fetch a later one. */
+  /** Called with the epoch of each message, so that the topology log can fetch a later one. */
   readonly noteEpoch: (epoch: number, nodeId: string) => void
 }
 

@@ -57,7 +57,7 @@ export type MoveDriverOptions = {
   /** Returns this node's progress. */
   readonly progress: () => MoveProgress
   readonly isAlive: (nodeId: string) => boolean
-  /** Proposes a change to the chain. */
+  /** Proposes a change to the topology log. */
   readonly change: (apply: TopologyChange, done: ChangeDone) => void
   readonly send: (nodeId: string, bytes: Uint8Array) => void
   readonly parameters?: Partial<MoveParameters>

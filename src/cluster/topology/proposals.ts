@@ -1,6 +1,6 @@
 /**
- * The changes that this node wants to make in the chain. They wait in a queue. The first one is
- * proposed for the epoch after the current one.
+ * The changes that this node wants to make in the topology log. They wait in a queue. The first one
+ * is proposed for the epoch after the current one.
  *
  *   ballot     stored before it is used, because after a restart it must not be reused for another
  *              value
@@ -18,11 +18,11 @@ import { SunwiseError } from '../../base/errors.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import { Limits } from '../../config.ts'
 import type { Random } from '../../env.ts'
-import type { ChainReply, ChainRequest } from './chain-messages.ts'
-import { type ChainStore, encodeCounter } from './chain-store.ts'
 import { Proposer } from './paxos.ts'
 import { isRefusal, type Refusal, signed, type Topology } from './topology.ts'
 import { decodeTopology, encodeTopology } from './topology-bytes.ts'
+import type { TopologyLogReply, TopologyLogRequest } from './topology-log-messages.ts'
+import { encodeCounter, type TopologyLogStore } from './topology-log-store.ts'
 
 export type ProposalParameters = {
   /**
@@ -46,8 +46,8 @@ export type TopologyChange = (topology: Topology) => Topology | Refusal
 
 export type ChangeOutcome =
   /**
-   * The change is in the chain, in the latest epoch or an earlier one. `topology` is the latest
-   * that this node has.
+   * The change is in the topology log, in the latest epoch or an earlier one. `topology` is the
+   * latest that this node has.
    */
   | { readonly type: 'decided'; readonly topology: Topology }
   | { readonly type: 'refused'; readonly refusal: Refusal }
@@ -66,7 +66,7 @@ export type ProposalsOptions = {
    */
   readonly acceptor: () => string
   readonly random: Random
-  readonly store: ChainStore
+  readonly store: TopologyLogStore
   readonly parameters: ProposalParameters
   /** The highest counter of any ballot that this node has used. */
   readonly counter: number
@@ -76,7 +76,7 @@ export type ProposalsOptions = {
    */
   present(): Topology | undefined
   /** Sends a request about the epoch after `before` to the members that vote on it. */
-  ask(before: Topology, request: ChainRequest): void
+  ask(before: Topology, request: TopologyLogRequest): void
   /** Returns whether the votes of these acceptors decide the epoch after `before`. */
   isQuorum(before: Topology, acceptors: ReadonlySet<string>): boolean
   /** Called when a quorum has accepted this value as the next epoch. */
@@ -156,7 +156,7 @@ export class Proposals {
   }
 
   /** Takes an acceptor's reply, and ignores stale ones. */
-  receive(acceptor: string, epoch: number, reply: ChainReply, nowMs: number): void {
+  receive(acceptor: string, epoch: number, reply: TopologyLogReply, nowMs: number): void {
     this.#nowMs = nowMs
     const proposal = this.#proposal
     if (proposal?.epoch !== epoch || proposal.isStoring) return

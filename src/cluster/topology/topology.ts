@@ -1,7 +1,7 @@
 /**
  * What the cluster agrees on in one epoch: its members, its buckets, and which nodes hold which
- * partitions. No node computes this for itself. The members decide it together (chain.ts). The
- * result of placement.ts is recorded here and stands until a later epoch changes it.
+ * partitions. No node computes this for itself. The members decide it together (topology-log.ts).
+ * The result of placement.ts is recorded here and stands until a later epoch changes it.
  *
  * A partition has two lists of replicas, `old` and `new`. They are equal unless the partition
  * moves. If they differ in a stable partition, a move is planned. Each stage of a move is an epoch
@@ -51,8 +51,8 @@ export type TopologyMember = {
   /** The leaving member whose replicas it takes over. */
   readonly replaces: string | undefined
   /**
-   * The id under which it votes and proposes (chain.ts): sixteen digits. A member that may have
-   * forgotten its votes takes a new one. Undefined: it has not announced one yet.
+   * The id under which it votes and proposes (topology-log.ts): sixteen digits. A member that may
+   * have forgotten its votes takes a new one. Undefined: it has not announced one yet.
    */
   readonly acceptor: string | undefined
 }

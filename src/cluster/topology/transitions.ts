@@ -1,7 +1,7 @@
 /**
  * Changes of members and buckets, as pure functions. Each takes a topology and returns the next
  * one, or a refusal. If another change is decided first, the function is applied again to the new
- * topology. So two concurrent changes can both succeed (chain.ts).
+ * topology. So two concurrent changes can both succeed (topology-log.ts).
  *
  * A change of members moves no data. It plans the moves, and moves.ts carries them out. If members
  * join or leave during moves, the plan is updated when the moves have ended.

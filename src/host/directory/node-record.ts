@@ -23,7 +23,7 @@
  *   lost          partitions that may lack data: replication/repair/resync-list.ts
  *   runs          this node's latest runs: replication/repair/run-history.ts
  *   progress      what it has seen of other members: replication/repair/peer-progress.ts
- *   topology/     the topology chain of a member: cluster/topology/chain-store.ts
+ *   topology/     the topology log of a member: cluster/topology/topology-log-store.ts
  */
 import { SunwiseError } from '../../base/errors.ts'
 import type { BucketSet } from '../../cluster/topology/buckets.ts'

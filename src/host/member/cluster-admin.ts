@@ -132,7 +132,7 @@ export class ClusterAdmin {
       if (mode !== 'preview') return this.#forceRemove(node, intent.nodeId, changed)
       return done(undefined, forcePlanDocument(topology, intent.nodeId, isAlive))
     }
-    const own = { ...this.#options.self(), acceptor: node.chain.acceptor }
+    const own = { ...this.#options.self(), acceptor: node.topologyLog.acceptor }
     const context = { own, isAlive }
     const resolve = (before: Topology): MemberChange | Refusal => memberChangeOf(before, intent, context)
     if (mode === 'preview') {
@@ -151,14 +151,14 @@ export class ClusterAdmin {
   #forceRemove(node: Node, nodeId: string, done: ChangeDone): void {
     const apply: TopologyChange = (before) => forceRemove(before, nodeId)
     const { voters } = node.topology!
-    const { barred } = node.chain
+    const { barred } = node.topologyLog
     const able = voters.filter((voter) => voter !== nodeId && node.isAlive(voter) && !barred.includes(voter))
-    if (able.length < majorityOf(voters.length)) node.chain.force(apply, done)
+    if (able.length < majorityOf(voters.length)) node.topologyLog.force(apply, done)
     else node.change(apply, done)
   }
 
-  #recover({ barredVoters, chain }: Node, done: ChangeDone): void {
-    if (barredVoters?.canRecover === true) return chain.recover(done)
+  #recover({ barredVoters, topologyLog }: Node, done: ChangeDone): void {
+    if (barredVoters?.canRecover === true) return topologyLog.recover(done)
     const needless = 'Nothing to recover: no barred voter keeps the cluster from changing. See "sunwise cluster status"'
     done({ type: 'failed', error: barredVoters ? barredError(barredVoters) : new SunwiseError('CONFLICT', needless) })
   }

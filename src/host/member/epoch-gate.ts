@@ -46,7 +46,7 @@ export class EpochGate {
       isAlive: (nodeId) => node.membership.isAlive(nodeId),
       isSuspect: (nodeId) => node.membership.isSuspect(nodeId),
       send: (nodeId, bytes) => options.send(addressOf(nodeId), framed(Channel.epochs, bytes)),
-      noteEpoch: (epoch, nodeId) => node.chain.noteEpoch(epoch, addressOf(nodeId)),
+      noteEpoch: (epoch, nodeId) => node.topologyLog.noteEpoch(epoch, addressOf(nodeId)),
     })
   }
 

@@ -202,7 +202,7 @@ export class OwnStanding {
     this.#note(nowMs, `waiting for ${join.join(', ')} to let this node join the cluster`)
     const { name } = wanted
     const named = name === undefined || isStaged ? {} : { name }
-    const change = this.#joining(node, { ...self(), ...named, acceptor: node.chain.acceptor })
+    const change = this.#joining(node, { ...self(), ...named, acceptor: node.topologyLog.acceptor })
     this.#change(node, (before) => (isStaged ? stage(before, change) : changeMembers(before, [change])), nowMs)
   }
 
@@ -334,7 +334,7 @@ export class OwnStanding {
       const latest = Math.max(...[...reports.values()].map((report) => report.epoch))
       this.#othersEpoch = latest
       const ahead = members.find(({ nodeId }) => reports.get(nodeId)?.epoch === latest)
-      if (ahead !== undefined) node.chain.noteEpoch(latest, ahead.address)
+      if (ahead !== undefined) node.topologyLog.noteEpoch(latest, ahead.address)
     })
     return false
   }

@@ -5,7 +5,7 @@
  *
  *   1 data         replication/replica/peer-message.ts
  *   2 membership   cluster/membership/messages.ts
- *   3 chain        cluster/topology/chain-messages.ts
+ *   3 topologyLog  cluster/topology/topology-log-messages.ts
  *   4 moves        cluster/topology/move-driver.ts
  *   5 admission    cluster/membership/admission.ts; from nodes that have not joined yet
  *   6 clock        cluster/clock-watch.ts
@@ -38,7 +38,7 @@ export type Respond = (bytes: Uint8Array) => boolean
 export const Channel = {
   data: 1,
   membership: 2,
-  chain: 3,
+  topologyLog: 3,
   moves: 4,
   admission: 5,
   clock: 6,

@@ -14,7 +14,7 @@ test('Every member acts on a change of buckets once it has returned (slow)', asy
   const twoShards = { shards: 2, memoryBytes: 192 * 2 ** 20 }
   await rig.found(names, { c: twoShards })
   await until('all vote', async () => (await rig.read<{ voters: [] }>('a', '/v1/cluster')).voters.length > 2)
-  rig.peers.delayMsOf = (to, bytes) => (to === 'c:1' && bytes[0] === Channel.chain ? 150 : 0)
+  rig.peers.delayMsOf = (to, bytes) => (to === 'c:1' && bytes[0] === Channel.topologyLog ? 150 : 0)
   const change = async (method: string, bucket: string, properties?: object): Promise<void> => {
     const reply = await rig.ask('a', method, `/v1/buckets/${bucket}`, properties && JSON.stringify(properties))
     assert.ok(reply.status < 300, reply.body.toString())

@@ -10,7 +10,7 @@ import { crc32 } from 'node:zlib'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { connect } from '../../../src/client/connect.ts'
 import { decodeAdmission } from '../../../src/cluster/membership/admission.ts'
-import { encodeChainMessage } from '../../../src/cluster/topology/chain-messages.ts'
+import { encodeTopologyLogMessage } from '../../../src/cluster/topology/topology-log-messages.ts'
 import type { OpenPeers } from '../../../src/host/member/cluster-member.ts'
 import { tcpPeers } from '../../../src/host/member/tcp-peers.ts'
 import { HostCatalog } from '../../../src/host/os/catalog.ts'
@@ -686,9 +686,9 @@ test('A member logs once that another node has a different topology of the same 
     lost: () => {},
     foundOtherCluster: () => {},
   })
-  const have = encodeChainMessage({ type: 'have', clusterId, sender, acceptor: sender, epoch, digest: sender })
-  const chainChannel = 3
-  for (let times = 0; times < 3; times++) other.send('forked:1', Buffer.of(chainChannel, ...have), 'stream')
+  const have = encodeTopologyLogMessage({ type: 'have', clusterId, sender, acceptor: sender, epoch, digest: sender })
+  const topologyLogChannel = 3
+  for (let times = 0; times < 3; times++) other.send('forked:1', Buffer.of(topologyLogChannel, ...have), 'stream')
   await until('it is told', async () => log.some((line) => line.includes(sender)))
   await ask(server, 'GET', '/v1/cluster')
   const told = log.filter((line) => line.includes(sender))

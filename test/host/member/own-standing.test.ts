@@ -59,7 +59,7 @@ function joining(
     found.changes++
     if (refusal !== undefined) done({ type: 'refused', refusal })
   }
-  const node = { topology, chain: { acceptor: '07' }, isAlive: () => false, change }
+  const node = { topology, topologyLog: { acceptor: '07' }, isAlive: () => false, change }
   const ticksMs = refusal === undefined ? [20_000] : [20_000, 22_000, 24_000]
   for (const nowMs of ticksMs) standing.tick(node as unknown as Node, nowMs)
   return found
@@ -82,7 +82,7 @@ test('A node suggests founding a cluster only after a listed node answered and b
   standing.tick(undefined, 5_000)
   isAnswered = true
   standing.tick(undefined, 15_000)
-  const node = { topology: founded, chain: { acceptor: '07' }, change: () => {} }
+  const node = { topology: founded, topologyLog: { acceptor: '07' }, change: () => {} }
   standing.tick(node as unknown as Node, 25_000)
   assert.equal(said.length, 3, said.join('\n'))
   assert.match(said[0]!, /^waiting for a cluster of 10\.0\.0\.1:7071: no other node answers yet/)

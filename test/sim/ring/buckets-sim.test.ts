@@ -40,7 +40,7 @@ function create(client: RingClient, at: SimNode, properties: BucketProperties = 
 
 /** Withholds new epochs from a node until the returned function is called. */
 function keepUninformed({ sim }: RingClient, { name }: SimNode): () => void {
-  return tap(sim, ({ channel, to }) => channel !== Channel.chain || to !== name)
+  return tap(sim, ({ channel, to }) => channel !== Channel.topologyLog || to !== name)
 }
 
 test('Buckets: comparing with a replica that does not know a new bucket loses no data', () => {

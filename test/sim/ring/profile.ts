@@ -45,7 +45,7 @@ const outages = {
 /**
  * Draws the run of a seed. Each run has few kinds of faults, which strike often: many kinds would
  * hide each other's damage. Runs whose members change lose no disks. Voters that lose their disks
- * during a change are tested in test/cluster/topology/chain.test.ts.
+ * during a change are tested in test/cluster/topology/topology-log.test.ts.
  */
 export function profileOf(seed: string, operations: number): RingSimOptions {
   const random = new SeededRandom(`profile ${seed}`)

@@ -5,11 +5,11 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { forcedEpochStep } from '../../../src/cluster/topology/chain.ts'
-import { decodeChainMessage } from '../../../src/cluster/topology/chain-messages.ts'
 import { stageOfMoves } from '../../../src/cluster/topology/moves.ts'
 import type { ChangeOutcome, TopologyChange } from '../../../src/cluster/topology/proposals.ts'
 import { encodeTopology } from '../../../src/cluster/topology/topology-bytes.ts'
+import { forcedEpochStep } from '../../../src/cluster/topology/topology-log.ts'
+import { decodeTopologyLogMessage } from '../../../src/cluster/topology/topology-log-messages.ts'
 import { changeMembers, forceRemove, type MemberChange, putBucket } from '../../../src/cluster/topology/transitions.ts'
 import { decodeDatagram, encodeDatagram } from '../../../src/host/peer/datagram.ts'
 import { encodeFrame, FrameDecoder, FrameType } from '../../../src/host/peer/frame.ts'
@@ -189,7 +189,7 @@ function replacedBehind(seed: string) {
   let isHeld = true
   let isStopped = false
   tap(sim, ({ channel, to }) => {
-    if (channel === Channel.chain && to === unaware.name) return !isHeld
+    if (channel === Channel.topologyLog && to === unaware.name) return !isHeld
     return !(channel === Channel.moves && isStopped)
   })
   const replaced = ([leaver, joiner]: readonly [string, string]): MemberChange => ({
@@ -329,8 +329,8 @@ test('Regression: reconfiguration in a partition. Where a majority is gone, chan
   assert.equal(sim.topology.epoch, 1)
   for (const gone of [second!, third!]) {
     let forced: ChangeOutcome | undefined
-    last!.act(({ chain }) =>
-      chain.force(
+    last!.act(({ topologyLog }) =>
+      topologyLog.force(
         (topology) => forceRemove(topology, gone.nodeId),
         (outcome) => {
           forced = outcome
@@ -533,8 +533,8 @@ function fetchRing(seed: string): { readonly wholes: number; readonly topologies
   // Only messages about epochs are withheld from the other side. Requests pass, and each reveals
   // that there is a newer epoch.
   const end = tap(sim, ({ channel, body, from, to }) => {
-    if (channel !== Channel.chain) return true
-    const { type } = decodeChainMessage(body)!
+    if (channel !== Channel.topologyLog) return true
+    const { type } = decodeTopologyLogMessage(body)!
     if (type === 'have') askedAtMs.get(from)?.push(sim.events.nowMs)
     if (isHeld) return isLeft(from) === isLeft(to)
     bytes += body.length
@@ -637,8 +637,8 @@ function halfDecided(seed: string, hearers: readonly string[], hearsAnswers: boo
   const [first, ...others] = sim.nodes
   const watch = new EpochWatch(sim)
   const end = tap(sim, ({ channel, body, from, to }) => {
-    if (channel !== Channel.chain) return true
-    const message = decodeChainMessage(body)!
+    if (channel !== Channel.topologyLog) return true
+    const message = decodeTopologyLogMessage(body)!
     if (message.type === 'request' && message.request.type === 'accept') return hearers.includes(to)
     if (message.type === 'reply' && message.reply.type === 'accepted') return hearsAnswers
     return message.type !== 'whole' && message.type !== 'delta' && !(message.type === 'have' && from === first!.name)

@@ -174,7 +174,7 @@ test('Restored disks: the voters regain their votes after every disk was moved',
   sim.start()
   sim.passUntilNoticed()
   assert.equal(createBucket(sim, trio[1]).type, 'decided')
-  assert.ok(sim.passUntil(() => sim.nodes.every(({ node }) => node.chain.barred.length === 0), 20_000))
+  assert.ok(sim.passUntil(() => sim.nodes.every(({ node }) => node.topologyLog.barred.length === 0), 20_000))
   assert.deepEqual(client.values(trio[2], key, 'all'), ['value'])
   trio[0].kill()
   assert.equal(createBucket(sim, trio[2]).type, 'decided')
@@ -212,13 +212,13 @@ test('Restored disks: while a member is down, a change fails at once and names t
   assert.ok(outcome.type === 'failed' && outcome.error.outcome === 'none')
   const advice = `: ${first.nodeId}, ${second.nodeId}. Start ${third.nodeId}, or run "sunwise cluster recover"`
   assert.ok(outcome.error.message.includes(advice), outcome.error.message)
-  second.act(({ chain }) => chain.recover(() => {}))
+  second.act(({ topologyLog }) => topologyLog.recover(() => {}))
   sim.pass(500)
   assert.equal(first.node.barredVoters, undefined)
   assert.equal(createBucket(sim, first).type, 'decided')
   third.start()
   sim.pass(10_000)
-  assert.deepEqual([third.node.chain.barred, third.node.topology!.voters.length], [[], 3])
+  assert.deepEqual([third.node.topologyLog.barred, third.node.topology!.voters.length], [[], 3])
 })
 
 /** Runs random clients and faults. Returns the number of rollbacks that nodes noticed. */

@@ -408,7 +408,7 @@ export class RingSim {
   /** Describes a joining node like its own request would, including the id under which it votes. */
   #joiner(name: string): NewMember {
     const joiner = this.#byName.get(name)!
-    const acceptor = joiner.isUp ? joiner.node.chain.acceptor : undefined
+    const acceptor = joiner.isUp ? joiner.node.topologyLog.acceptor : undefined
     return { nodeId: idOf(name), address: name, zone: this.#zoneOf(name), acceptor }
   }
 
@@ -845,7 +845,7 @@ export class RingSim {
 
   #passUntilMoved(): void {
     const endMs = this.events.nowMs + movesMs
-    const isChanging = (): boolean => this.nodes.some((each) => each.isUp && each.node.chain.changesPending > 0)
+    const isChanging = (): boolean => this.nodes.some((each) => each.isUp && each.node.topologyLog.changesPending > 0)
     while (isChanging() || !this.isAtRest) {
       assert.ok(this.events.nowMs < endMs, `The moves under way do not end: ${this.explain()}`)
       this.pass(quietStepMs)
@@ -1017,7 +1017,8 @@ export class RingSim {
 
   /** Checks that barred voters regain their votes without an operator. */
   #passUntilAllVote(): void {
-    const doAllVote = (): boolean => this.isAtRest && this.nodes.every(({ node }) => node.chain.barred.length === 0)
+    const doAllVote = (): boolean =>
+      this.isAtRest && this.nodes.every(({ node }) => node.topologyLog.barred.length === 0)
     assert.ok(this.passUntil(doAllVote, phaseTwoMs), `Voters stay barred: ${this.explain()}`)
   }
 

@@ -3,7 +3,7 @@ import { dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
 import type { RingSim } from './ring-sim.ts'
 
 /** First byte of a message between nodes (src/replication/replica/peer-network.ts). */
-export const Channel = { data: 1, membership: 2, chain: 3, moves: 4 } as const
+export const Channel = { data: 1, membership: 2, topologyLog: 3, moves: 4 } as const
 
 export type Passing = {
   readonly from: string
@@ -39,12 +39,12 @@ export class EpochWatch {
   /** Checks all nodes now. Returns the first disagreement, or undefined. */
   look(): string | undefined {
     for (const each of this.#sim.nodes) {
-      const chain = each.isUp ? each.node.chain : undefined
-      const epoch = chain?.topology?.epoch
+      const topologyLog = each.isUp ? each.node.topologyLog : undefined
+      const epoch = topologyLog?.topology?.epoch
       if (epoch === undefined) continue
       const before = this.#digests.get(epoch)
-      if (before !== undefined && before !== chain!.digest) return `${each.name} has another epoch ${epoch}`
-      this.#digests.set(epoch, chain!.digest)
+      if (before !== undefined && before !== topologyLog!.digest) return `${each.name} has another epoch ${epoch}`
+      this.#digests.set(epoch, topologyLog!.digest)
     }
     return undefined
   }

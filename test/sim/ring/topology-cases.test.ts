@@ -211,7 +211,7 @@ test('Topology cases: writes from a coordinator that is one stage behind survive
   const keys = keysOf(200)
   for (const key of keys) client.put(behind, key, 'early', { w: 'all' })
   let isHeld = true
-  const end = tap(sim, ({ channel, to }) => !(isHeld && channel === Channel.chain && to === behind.name))
+  const end = tap(sim, ({ channel, to }) => !(isHeld && channel === Channel.topologyLog && to === behind.name))
   change(client, sim.nodes[0]!, replace('n2', 'n3'))
   until(client, 'writeBothReadOld')
   // Let all other nodes reach this stage.

@@ -1,16 +1,16 @@
 /**
- * Tests the binary format of chain messages and rows: fixed bytes, one encoding for each value,
- * malformed input refused.
+ * Tests the binary format of topology log messages and rows: fixed bytes, one encoding for each
+ * value, malformed input refused.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { noId } from '../../../src/base/hex-id.ts'
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'
 import {
-  type ChainMessage,
-  decodeChainMessage,
-  encodeChainMessage,
-} from '../../../src/cluster/topology/chain-messages.ts'
+  decodeTopologyLogMessage,
+  encodeTopologyLogMessage,
+  type TopologyLogMessage,
+} from '../../../src/cluster/topology/topology-log-messages.ts'
 import {
   decodeAcceptor,
   decodeCounter,
@@ -19,7 +19,7 @@ import {
   encodeCounter,
   encodeVote,
   type StoredVote,
-} from '../../../src/cluster/topology/chain-store.ts'
+} from '../../../src/cluster/topology/topology-log-store.ts'
 import { Limits } from '../../../src/config.ts'
 import { fuzz } from '../../fuzz/fuzzing.ts'
 
@@ -31,7 +31,7 @@ const head = (type: string): string => `02 ${type} c8c7c6c5c4c3c2c1 a00000000000
 const ballotHex = '0201000000000000 a100000000000000'
 const higherHex = '0301000000000000 a200000000000000'
 
-const examples: readonly (readonly [ChainMessage, string])[] = [
+const examples: readonly (readonly [TopologyLogMessage, string])[] = [
   [{ ...common, type: 'have', epoch: 5, digest: '1122334455667788' }, `${head('00')} 05000000 8877665544332211`],
   [
     { ...common, clusterId: noId, type: 'have', epoch: 0, digest: noId },
@@ -72,15 +72,15 @@ const votes: readonly (readonly [StoredVote, string])[] = [
 
 const hexOf = (text: string): string => text.replaceAll(' ', '')
 
-test('Chain messages: the encoding of each type is fixed', () => {
+test('Topology log messages: the encoding of each type is fixed', () => {
   for (const [message, hex] of examples) {
-    const bytes = encodeChainMessage(message)
+    const bytes = encodeTopologyLogMessage(message)
     assert.equal(bytes.toHex(), hexOf(hex))
-    assert.deepEqual(decodeChainMessage(bytes), message)
+    assert.deepEqual(decodeTopologyLogMessage(bytes), message)
   }
 })
 
-test('Chain rows: the encoding of votes, counters and acceptors is fixed', () => {
+test('Topology log rows: the encoding of votes, counters and acceptors is fixed', () => {
   for (const [vote, hex] of votes) {
     assert.equal(encodeVote(vote).toHex(), hexOf(hex))
     assert.deepEqual(decodeVote(encodeVote(vote)), vote)
@@ -92,21 +92,24 @@ test('Chain rows: the encoding of votes, counters and acceptors is fixed', () =>
   assert.deepEqual(decodeAcceptor(encodeAcceptor(acceptor)), acceptor)
 })
 
-test('Chain messages: truncated, extended and oversized messages are refused', () => {
+test('Topology log messages: truncated, extended and oversized messages are refused', () => {
   const check = (bytes: Uint8Array, decode: (bytes: Uint8Array) => unknown): void => {
     for (let end = 0; end < bytes.length; end++) assert.equal(decode(bytes.subarray(0, end)), undefined)
     assert.equal(decode(new Uint8Array([...bytes, 0])), undefined)
     assert.equal(decode(bytes.with(0, 3)), undefined, 'Another version')
   }
-  for (const [message] of examples) check(encodeChainMessage(message), decodeChainMessage)
+  for (const [message] of examples) check(encodeTopologyLogMessage(message), decodeTopologyLogMessage)
   for (const [vote] of votes) check(encodeVote(vote), decodeVote)
   check(encodeCounter(5), decodeCounter)
   check(encodeAcceptor({ id: common.sender, place: 'here' }), decodeAcceptor)
   const long = new Uint8Array(Limits.topologyBytesMax + 1)
-  assert.equal(decodeChainMessage(encodeChainMessage({ ...common, type: 'whole', value: long })), undefined)
+  assert.equal(decodeTopologyLogMessage(encodeTopologyLogMessage({ ...common, type: 'whole', value: long })), undefined)
   const far = { counter: 2 ** 48, proposer: ballot.proposer }
   const request = { type: 'prepare', ballot: far } as const
-  assert.equal(decodeChainMessage(encodeChainMessage({ ...common, type: 'request', epoch: 1, request })), undefined)
+  assert.equal(
+    decodeTopologyLogMessage(encodeTopologyLogMessage({ ...common, type: 'request', epoch: 1, request })),
+    undefined,
+  )
 })
 
 /** Returns a fuzz check: input that can be decoded must encode to the same bytes. */
@@ -119,9 +122,9 @@ function oneForm<Value>(decode: (bytes: Uint8Array) => Value | undefined, encode
   }
 }
 
-fuzz('a message of the chain has one form in bytes, and others are refused', () => ({
-  inputs: examples.map(([message]) => encodeChainMessage(message)),
-  look: oneForm(decodeChainMessage, encodeChainMessage),
+fuzz('a message of the topology log has one form in bytes, and others are refused', () => ({
+  inputs: examples.map(([message]) => encodeTopologyLogMessage(message)),
+  look: oneForm(decodeTopologyLogMessage, encodeTopologyLogMessage),
 }))
 
 fuzz('a stored vote has one form in bytes, and others are refused', () => ({

@@ -1,5 +1,5 @@
 /**
- * The durable state of the chain, as four catalog rows:
+ * The durable state of the topology log, as four catalog rows:
  *
  *   topology  the latest decided epoch that the node knows, as in topology-bytes.ts
  *   vote      its vote on the next epoch. A flag of 1 means that the part after it is present:
@@ -18,20 +18,20 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.ts'
 import { noId, readId, writeId } from '../../base/hex-id.ts'
 import type { Catalog, Done } from '../../env.ts'
-import { readAccepted, readBallot, writeAccepted, writeBallot } from './chain-messages.ts'
 import type { VoterState } from './paxos.ts'
+import { readAccepted, readBallot, writeAccepted, writeBallot } from './topology-log-messages.ts'
 
-export type ChainRowName = 'topology' | 'vote' | 'ballot' | 'acceptor'
+export type TopologyLogRowName = 'topology' | 'vote' | 'ballot' | 'acceptor'
 
-export type ChainRows = { readonly [Name in ChainRowName]?: Uint8Array | undefined }
+export type TopologyLogRows = { readonly [Name in TopologyLogRowName]?: Uint8Array | undefined }
 
-/** The part of the catalog that the chain uses. */
-export type ChainStore = {
+/** The part of the catalog that the topology log uses. */
+export type TopologyLogStore = {
   /**
    * Replaces these rows, all or none. `done` is called once they are durable. Saves apply in the
    * order of their calls. After an error the rows may or may not have been replaced.
    */
-  save(rows: ChainRows, done: Done): void
+  save(rows: TopologyLogRows, done: Done): void
 }
 
 /** `place` identifies the data directory in which the id was generated. */
@@ -98,10 +98,10 @@ export function decodeAcceptor(bytes: Uint8Array): StoredAcceptor | undefined {
 }
 
 const prefix = 'topology/'
-const names: readonly ChainRowName[] = ['topology', 'vote', 'ballot', 'acceptor']
+const names: readonly TopologyLogRowName[] = ['topology', 'vote', 'ballot', 'acceptor']
 
-/** Stores the chain's rows in the node's catalog, under `topology/`. */
-export class CatalogChainStore implements ChainStore {
+/** Stores the topology log's rows in the node's catalog, under `topology/`. */
+export class CatalogTopologyLogStore implements TopologyLogStore {
   readonly #catalog: Catalog
 
   constructor(catalog: Catalog) {
@@ -109,11 +109,11 @@ export class CatalogChainStore implements ChainStore {
   }
 
   /** Returns the stored rows. @throws CATALOG_CORRUPT, DISK_FAILED */
-  read(): ChainRows {
+  read(): TopologyLogRows {
     return Object.fromEntries(names.map((name) => [name, this.#catalog.get(prefix + name)]))
   }
 
-  save(rows: ChainRows, done: Done): void {
+  save(rows: TopologyLogRows, done: Done): void {
     const edits = names.flatMap((name) => {
       const value = rows[name]
       return value === undefined ? [] : [{ op: 'put' as const, key: prefix + name, value }]

@@ -1,9 +1,9 @@
 /**
- * One node's copy of the chain of epochs: the latest decided topology that it knows, its vote on
+ * One node's copy of the topology log: the latest decided topology that it knows, its vote on
  * the next one, and the changes that it proposes.
  *
  *   deciding     epoch e+1 is one instance of Paxos (paxos.ts) among the voters that epoch e
- *                names. Proposers and voters must have stored epoch e (chain-voter.ts). The
+ *                names. Proposers and voters must have stored epoch e (topology-log-voter.ts). The
  *                proposer that sees a majority of acceptances adopts the epoch and sends it to all
  *                members
  *   changes      a change is a pure function of the topology. If another epoch is decided first,
@@ -12,7 +12,7 @@
  *                even if another node completes its proposal (proposals.ts)
  *   catching up  `have` says which epoch a node has. A node with a later epoch answers with the
  *                difference, or with the whole topology. Each node regularly sends `have` to a
- *                random member, so that lost messages do no lasting harm. A node without a chain
+ *                random member, so that lost messages do no lasting harm. A node without a topology
  *                adopts the first one that it receives, if it has seed addresses (`follow`)
  *   forgetting   votes and ballots are binding only while the node remembers them. So a node's
  *                stored votes have a random id, the acceptor id. The topology records it, and the
@@ -25,7 +25,7 @@
  *                still learn. This is how a cluster goes on after all its disks were copied
  *   force        an operator can create an epoch without the voters, if they are lost or barred.
  *                Its number is a million higher, so that no epoch that the voters still decide can
- *                be mistaken for its successor. Where the two chains meet, the forced one wins
+ *                be mistaken for its successor. Where the two topology logs meet, the forced one wins
  *
  * The object has no thread, clock, disk or socket of its own: `receive` and `tick` drive it, `send`
  * transmits its messages, `store` makes its state durable. Nothing is adopted, sent or answered
@@ -37,23 +37,6 @@ import { noId } from '../../base/hex-id.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import { Limits } from '../../config.ts'
 import type { Random } from '../../env.ts'
-import {
-  type ChainContent,
-  type ChainMessage,
-  type ChainReply,
-  type ChainRequest,
-  decodeChainMessage,
-  encodeChainMessage,
-} from './chain-messages.ts'
-import {
-  type ChainRows,
-  type ChainStore,
-  decodeAcceptor,
-  decodeCounter,
-  decodeVote,
-  encodeAcceptor,
-} from './chain-store.ts'
-import { ChainVoter } from './chain-voter.ts'
 import { majorityOf } from './paxos.ts'
 import {
   type ChangeDone,
@@ -66,16 +49,33 @@ import {
 } from './proposals.ts'
 import { isRefusal, nextOf, signed, type Topology, type TopologyMember, votersOf } from './topology.ts'
 import { applyDelta, decodeTopology, deltaHead, digestOf, encodeDelta, encodeTopology } from './topology-bytes.ts'
+import {
+  decodeTopologyLogMessage,
+  encodeTopologyLogMessage,
+  type TopologyLogContent,
+  type TopologyLogMessage,
+  type TopologyLogReply,
+  type TopologyLogRequest,
+} from './topology-log-messages.ts'
+import {
+  decodeAcceptor,
+  decodeCounter,
+  decodeVote,
+  encodeAcceptor,
+  type TopologyLogRows,
+  type TopologyLogStore,
+} from './topology-log-store.ts'
+import { TopologyLogVoter } from './topology-log-voter.ts'
 import { nameAcceptor, withAcceptor } from './transitions.ts'
 
-export type ChainParameters = ProposalParameters & {
+export type TopologyLogParameters = ProposalParameters & {
   /** How often this node tells some member which epoch it has. */
   readonly syncIntervalMs: number
   /** Minimum time between two requests for epochs that `noteEpoch` reports. */
   readonly questionIntervalMs: number
 }
 
-export const chainDefaults: ChainParameters = {
+export const topologyLogDefaults: TopologyLogParameters = {
   resendMs: 200,
   resendsMax: 4,
   backoffMs: 50,
@@ -97,19 +97,19 @@ export const forcedEpochStep = 1_000_000
  */
 const unanimityIntervals = 3
 
-export type ChainOptions = {
+export type TopologyLogOptions = {
   readonly nodeId: string
   readonly random: Random
   readonly nowMs: number
-  readonly store: ChainStore
+  readonly store: TopologyLogStore
   /** What the store holds. */
-  readonly stored: ChainRows
+  readonly stored: TopologyLogRows
   /**
    * Identifies the data directory. Rows written in another directory are a copy, which may be
    * stale. Default: the directory never changes.
    */
   readonly place?: string
-  readonly parameters?: Partial<ChainParameters>
+  readonly parameters?: Partial<TopologyLogParameters>
   /** Sends bytes to an address. They may be lost. */
   send(address: string, bytes: Uint8Array): void
   /**
@@ -135,16 +135,16 @@ type PastEpoch = { readonly topology: Topology; readonly digest: string }
 
 type Epoch = PastEpoch & { readonly bytes: Uint8Array }
 
-export class Chain {
-  readonly #options: ChainOptions
-  readonly #parameters: ChainParameters
+export class TopologyLog {
+  readonly #options: TopologyLogOptions
+  readonly #parameters: TopologyLogParameters
   #nowMs: number
   #epoch: Epoch | undefined
   /** Earlier epochs, the latest last. */
   #history: PastEpoch[] = []
   /** The epoch that is being stored, or 0. */
   #adopting = 0
-  #voter: ChainVoter | undefined
+  #voter: TopologyLogVoter | undefined
   #acceptor: string
   #isAcceptorDurable: boolean
   #isNaming = false
@@ -159,10 +159,10 @@ export class Chain {
   #nextQuestionMs = 0
 
   /** @throws CATALOG_CORRUPT if a stored row is malformed */
-  constructor(options: ChainOptions) {
+  constructor(options: TopologyLogOptions) {
     const { stored, nowMs, store } = options
     this.#options = options
-    this.#parameters = { ...chainDefaults, ...options.parameters }
+    this.#parameters = { ...topologyLogDefaults, ...options.parameters }
     this.#nowMs = nowMs
     this.#nextSyncMs = nowMs
     this.#nextNamingMs = nowMs
@@ -186,7 +186,7 @@ export class Chain {
     if (stored.topology === undefined) return
     const topology = rowOf('topology', decodeTopology(stored.topology))
     this.#epoch = epochOf(topology, stored.topology)
-    this.#voter = new ChainVoter(store, topology.epoch + 1, vote)
+    this.#voter = new TopologyLogVoter(store, topology.epoch + 1, vote)
   }
 
   /** The latest epoch that this node has, or undefined. */
@@ -217,9 +217,9 @@ export class Chain {
   }
 
   /**
-   * Starts a chain. If the topology does not name this node's acceptor, it is added. The other
-   * members add theirs once they receive the topology. If all members start with the same topology,
-   * it must name all acceptors.
+   * Starts a topology log. If the topology does not name this node's acceptor, it is added. The
+   * other members add theirs once they receive the topology. If all members start with the same
+   * topology, it must name all acceptors.
    */
   found(topology: Topology, done: (error: SunwiseError | undefined) => void): void {
     assert(this.#epoch === undefined && this.#adopting === 0, 'A node that has a cluster must not found another')
@@ -230,7 +230,7 @@ export class Chain {
     this.#adopt(founded, encodeTopology(founded), done)
   }
 
-  /** Asks the seeds for their chain, and adopts the first one that arrives. */
+  /** Asks the seeds for their topology log, and adopts the first one that arrives. */
   follow(seeds: readonly string[]): void {
     this.#seeds = seeds
     this.#nextSyncMs = this.#nowMs
@@ -308,7 +308,7 @@ export class Chain {
    */
   receive(from: string, bytes: Uint8Array, nowMs: number): void {
     this.#nowMs = nowMs
-    const message = decodeChainMessage(bytes)
+    const message = decodeTopologyLogMessage(bytes)
     if (message === undefined || message.sender === this.#options.nodeId) return
     if (this.#epoch === undefined) return this.#onFirstMessage(from, message)
     const { clusterId } = this.#epoch.topology
@@ -331,11 +331,14 @@ export class Chain {
 
   // Catching up.
 
-  /** Handles a message before this node has a chain. Adopts one only after `follow` gave seeds. */
-  #onFirstMessage(from: string, message: ChainMessage): void {
+  /**
+   * Handles a message before this node has a topology log. Adopts one only after `follow` gave
+   * seeds.
+   */
+  #onFirstMessage(from: string, message: TopologyLogMessage): void {
     if (this.#seeds.length === 0) return
     if (message.type !== 'whole') {
-      // Do not answer a node that has no chain either: the two would ask each other forever.
+      // Do not answer a node that has no topology log either: the two would ask each other forever.
       if (message.type !== 'have' || message.epoch > 0) this.#sendHave(from)
       return
     }
@@ -392,7 +395,8 @@ export class Chain {
     }
     this.#epoch = epochOf(topology, bytes)
     for (const [nodeId, acceptor] of this.#unnamed) this.#noteAcceptor(nodeId, acceptor)
-    if (this.#voter === undefined) this.#voter = new ChainVoter(this.#options.store, topology.epoch + 1, undefined)
+    if (this.#voter === undefined)
+      this.#voter = new TopologyLogVoter(this.#options.store, topology.epoch + 1, undefined)
     else this.#voter.moveTo(topology.epoch + 1)
     this.#options.changed?.(topology, before?.topology)
     this.#proposals.conclude(topology)
@@ -417,7 +421,7 @@ export class Chain {
   }
 
   /** Returns the difference to an earlier epoch, or the whole topology if that is smaller. */
-  #updateSince(since: number): ChainContent {
+  #updateSince(since: number): TopologyLogContent {
     const { topology, bytes, digest } = this.#epoch!
     const known = this.#history.find((epoch) => epoch.topology.epoch === since)
     const delta = known === undefined ? undefined : encodeDelta(known.topology, known.digest, topology, digest)
@@ -436,7 +440,7 @@ export class Chain {
 
   // Voting.
 
-  #onRequest(from: string, epoch: number, request: ChainRequest): void {
+  #onRequest(from: string, epoch: number, request: TopologyLogRequest): void {
     const { topology } = this.#epoch!
     if (epoch <= topology.epoch) return this.#sendUpdate(from, epoch - 1)
     // This node lags behind. It asks for the epochs that it lacks, and the proposer will ask again.
@@ -444,7 +448,7 @@ export class Chain {
     this.#vote(epoch, request, (reply) => this.#send(from, { type: 'reply', epoch, reply }))
   }
 
-  #vote(epoch: number, request: ChainRequest, answer: (reply: ChainReply) => void): void {
+  #vote(epoch: number, request: TopologyLogRequest, answer: (reply: TopologyLogReply) => void): void {
     const { topology } = this.#epoch!
     if (this.#voter!.epoch !== epoch || this.#adopting !== 0) return
     if (this.#options.remembersVotes?.(topology.voters) === false) return
@@ -507,7 +511,7 @@ export class Chain {
   // Proposing.
 
   /** Asks the voters. If any of them is barred, asks all members, since unanimity may be needed. */
-  #ask({ epoch: before, members, voters }: Topology, request: ChainRequest): void {
+  #ask({ epoch: before, members, voters }: Topology, request: TopologyLogRequest): void {
     const { nodeId } = this.#options
     const epoch = before + 1
     const asked = this.barred.length > 0 ? members : members.filter((member) => voters.includes(member.nodeId))
@@ -545,10 +549,10 @@ export class Chain {
     return this.#options.addressOf?.(nodeId) ?? address
   }
 
-  #send(address: string, content: ChainContent): void {
+  #send(address: string, content: TopologyLogContent): void {
     const clusterId = this.#epoch?.topology.clusterId ?? noId
     const { nodeId: sender, send } = this.#options
-    send(address, encodeChainMessage({ ...content, clusterId, sender, acceptor: this.#acceptor }))
+    send(address, encodeTopologyLogMessage({ ...content, clusterId, sender, acceptor: this.#acceptor }))
   }
 }
 
@@ -560,7 +564,7 @@ function epochOf(topology: Topology, bytes: Uint8Array): Epoch {
  * Returns the acceptor that the stored votes and ballots belong to, or undefined if they are lost
  * or a copy. @throws CATALOG_CORRUPT
  */
-function rememberedAcceptor({ stored, place = '' }: ChainOptions): string | undefined {
+function rememberedAcceptor({ stored, place = '' }: TopologyLogOptions): string | undefined {
   if (stored.acceptor === undefined) return undefined
   const acceptor = rowOf('acceptor', decodeAcceptor(stored.acceptor))
   return acceptor.place === place ? acceptor.id : undefined

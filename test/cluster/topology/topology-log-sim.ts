@@ -1,23 +1,14 @@
 /**
- * Simulates nodes with a chain each, over a simulated network and simulated catalogs. Messages are
- * lost, duplicated, delayed and reordered. Links are cut. Saves take time and fail. Nodes crash at
- * any point and restart with their durable state. A seed determines all events.
+ * Simulates nodes with a topology log each, over a simulated network and simulated catalogs.
+ * Messages are lost, duplicated, delayed and reordered. Links are cut. Saves take time and fail.
+ * Nodes crash at any point and restart with their durable state. A seed determines all events.
  *
- * `EpochBook` is independent of the code of the chain. It watches every save and every epoch that a
- * node adopts, and throws at the first violation.
+ * `EpochBook` is independent of the code of the topology log. It watches every save and every epoch
+ * that a node adopts, and throws at the first violation.
  */
 import assert from 'node:assert/strict'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { Chain, type ChainParameters } from '../../../src/cluster/topology/chain.ts'
-import { type ChainMessage, decodeChainMessage } from '../../../src/cluster/topology/chain-messages.ts'
-import {
-  type ChainRows,
-  decodeAcceptor,
-  decodeCounter,
-  decodeVote,
-  encodeAcceptor,
-} from '../../../src/cluster/topology/chain-store.ts'
 import { invariantsOf, stepInvariantsOf } from '../../../src/cluster/topology/invariants.ts'
 import { type Ballot, compareBallots } from '../../../src/cluster/topology/paxos.ts'
 import type { ChangeOutcome } from '../../../src/cluster/topology/proposals.ts'
@@ -28,6 +19,18 @@ import {
   digestOfBytes,
   encodeTopology,
 } from '../../../src/cluster/topology/topology-bytes.ts'
+import { TopologyLog, type TopologyLogParameters } from '../../../src/cluster/topology/topology-log.ts'
+import {
+  decodeTopologyLogMessage,
+  type TopologyLogMessage,
+} from '../../../src/cluster/topology/topology-log-messages.ts'
+import {
+  decodeAcceptor,
+  decodeCounter,
+  decodeVote,
+  encodeAcceptor,
+  type TopologyLogRows,
+} from '../../../src/cluster/topology/topology-log-store.ts'
 import { putBucket } from '../../../src/cluster/topology/transitions.ts'
 import { acceptorOf, addressOf, type Change, clusterOf, created, idOf, withAcceptors } from './topology-rig.ts'
 
@@ -35,7 +38,7 @@ const tickMs = 50
 
 /** `acceptor`: the node's acceptor id at the time of the call. */
 type Save = {
-  readonly rows: ChainRows
+  readonly rows: TopologyLogRows
   readonly acceptor: string | undefined
   readonly done: (error: SunwiseError | undefined) => void
 }
@@ -44,11 +47,11 @@ export type SimNode = {
   readonly index: number
   readonly nodeId: string
   readonly address: string
-  chain: Chain
+  topologyLog: TopologyLog
   isUp: boolean
   /** Counts crashes. Events of an earlier life are dropped. */
   life: number
-  durable: ChainRows
+  durable: TopologyLogRows
   /** Identifies the disk. Changes when the disk is replaced. */
   place: string
   /** Pending saves, in call order. */
@@ -66,7 +69,7 @@ export type SimFaults = {
 
 export const noFaults: SimFaults = { lossOneIn: 0, doubleOneIn: 0, lateOneIn: 0, saveErrorOneIn: 0 }
 
-export class ChainSim {
+export class TopologyLogSim {
   readonly random: SeededRandom
   readonly nodes: SimNode[] = []
   readonly book = new EpochBook()
@@ -79,14 +82,14 @@ export class ChainSim {
   /** Called before each of these events, with the affected node. */
   beforeHappening: (node: SimNode) => void = () => {}
   /** Called with every message that is sent. */
-  sent: (node: SimNode, message: ChainMessage) => void = () => {}
+  sent: (node: SimNode, message: TopologyLogMessage) => void = () => {}
   forks = 0
-  readonly #parameters: Partial<ChainParameters>
+  readonly #parameters: Partial<TopologyLogParameters>
   /** The life in which each ballot was used. */
   readonly #ballots = new Map<string, number>()
   readonly #events = new Map<number, (() => void)[]>()
 
-  constructor(seed: number | string, parameters: Partial<ChainParameters> = {}) {
+  constructor(seed: number | string, parameters: Partial<TopologyLogParameters> = {}) {
     this.random = new SeededRandom(seed)
     this.#parameters = parameters
   }
@@ -96,9 +99,9 @@ export class ChainSim {
     for (let index = 0; index < count; index++) this.#add(index)
     const first = withAcceptors(created(partitions))
     this.book.found(first)
-    this.nodes[0]!.chain.found(first, () => {})
+    this.nodes[0]!.topologyLog.found(first, () => {})
     this.run(100)
-    for (const { chain } of this.nodes.slice(1)) chain.follow(this.#addresses())
+    for (const { topologyLog } of this.nodes.slice(1)) topologyLog.follow(this.#addresses())
   }
 
   /** Starts `count` nodes that are all voters or members from the beginning. */
@@ -112,12 +115,12 @@ export class ChainSim {
     return this.nodes.map(({ address }) => address)
   }
 
-  #add(index: number, durable: ChainRows = {}): void {
+  #add(index: number, durable: TopologyLogRows = {}): void {
     const node: SimNode = {
       index,
       nodeId: idOf(index),
       address: addressOf(index),
-      chain: undefined as never,
+      topologyLog: undefined as never,
       isUp: true,
       life: 0,
       place: '',
@@ -129,7 +132,7 @@ export class ChainSim {
   }
 
   #begin(node: SimNode): void {
-    node.chain = new Chain({
+    node.topologyLog = new TopologyLog({
       nodeId: node.nodeId,
       random: this.random.fork(node.nodeId),
       nowMs: this.nowMs,
@@ -157,7 +160,7 @@ export class ChainSim {
   }
 
   /** Replaces the disk with an empty one or with an earlier copy. The node can detect both. */
-  wipe(node: SimNode, earlier: ChainRows = {}): void {
+  wipe(node: SimNode, earlier: TopologyLogRows = {}): void {
     if (node.isUp) this.crash(node)
     node.durable = earlier
     node.place += '+'
@@ -187,7 +190,7 @@ export class ChainSim {
   restart(node: SimNode): void {
     node.isUp = true
     this.#begin(node)
-    if (node.durable.topology === undefined) node.chain.follow(this.#addresses())
+    if (node.durable.topology === undefined) node.topologyLog.follow(this.#addresses())
   }
 
   restartLater(node: SimNode, delayMs: number): void {
@@ -204,7 +207,7 @@ export class ChainSim {
       this.#events.delete(this.nowMs)
       if (events !== undefined) for (const event of events) event()
       for (const node of this.nodes) {
-        if (node.isUp && this.nowMs % tickMs === (node.index * 7) % tickMs) node.chain.tick(this.nowMs)
+        if (node.isUp && this.nowMs % tickMs === (node.index * 7) % tickMs) node.topologyLog.tick(this.nowMs)
       }
       each?.()
     }
@@ -225,7 +228,7 @@ export class ChainSim {
     const name = `mark-${this.marks.size}`
     this.marks.set(name, undefined)
     const { life } = node
-    node.chain.change(
+    node.topologyLog.change(
       (before) => putBucket(before, name, { n: 1 }),
       (outcome) => {
         assert.equal(this.marks.get(name), undefined, `${name} is answered twice`)
@@ -237,7 +240,7 @@ export class ChainSim {
   }
 
   change(node: SimNode, apply: Change): void {
-    node.chain.change(apply, () => {})
+    node.topologyLog.change(apply, () => {})
   }
 
   /** Forces an epoch, which `node` decides alone. */
@@ -247,19 +250,21 @@ export class ChainSim {
       answer = outcome
     }
     this.book.isForced = true
-    if (apply === 'recover') node.chain.recover(done)
-    else node.chain.force(apply, done)
+    if (apply === 'recover') node.topologyLog.recover(done)
+    else node.topologyLog.force(apply, done)
     this.run(50)
     this.book.isForced = false
     return answer
   }
 
-  /** Checks that the marks match their outcomes, and that every node is on the decided chain. */
+  /**
+   * Checks that the marks match their outcomes, and that every node is on the decided topology log.
+   */
   checkEnd(): void {
     assert.equal(this.forks, 0, 'A node saw two topologies with the same epoch')
     this.book.checkMarks(this.marks)
-    for (const { nodeId, chain } of this.nodes) {
-      const { topology } = chain
+    for (const { nodeId, topologyLog } of this.nodes) {
+      const { topology } = topologyLog
       if (topology !== undefined) this.book.adopted(nodeId, topology)
     }
   }
@@ -267,7 +272,7 @@ export class ChainSim {
   /** Whether all running nodes have the latest epoch. */
   get isConverged(): boolean {
     const latest = this.book.latest.epoch
-    return this.nodes.every(({ isUp, chain }) => !isUp || chain.topology?.epoch === latest)
+    return this.nodes.every(({ isUp, topologyLog }) => !isUp || topologyLog.topology?.epoch === latest)
   }
 
   #at(delayMs: number, event: () => void): void {
@@ -297,7 +302,7 @@ export class ChainSim {
       const delayMs = isOne(lateOneIn) ? this.random.between(100, 3000) : this.random.between(1, 20)
       this.#at(delayMs, () => {
         if (!this.reaches(from.index, to.index)) return
-        this.#happen(to, undefined, () => to.chain.receive(from.address, copy, this.nowMs))
+        this.#happen(to, undefined, () => to.topologyLog.receive(from.address, copy, this.nowMs))
       })
     }
   }
@@ -305,7 +310,7 @@ export class ChainSim {
   /** Checks that a node sends no state before it is durable. */
   #checkSent(node: SimNode, bytes: Uint8Array): void {
     const { nodeId, durable } = node
-    const message = decodeChainMessage(bytes)!
+    const message = decodeTopologyLogMessage(bytes)!
     this.sent(node, message)
     if (message.type === 'request') {
       const { ballot } = message.request
@@ -333,9 +338,9 @@ export class ChainSim {
     assert.ok(isAccepted, `${nodeId} reports its accepted value for ${epoch} before it is stored`)
   }
 
-  #save(node: SimNode, rows: ChainRows, done: Save['done']): void {
+  #save(node: SimNode, rows: TopologyLogRows, done: Save['done']): void {
     const { life } = node
-    node.saves.push({ rows, acceptor: rows.vote && node.chain.acceptor, done })
+    node.saves.push({ rows, acceptor: rows.vote && node.topologyLog.acceptor, done })
     this.#at(this.random.between(1, 15), () => {
       if (node.life !== life) return
       // Saves complete in call order, whichever save this event belongs to.
@@ -433,7 +438,7 @@ export class EpochBook {
     if (before !== undefined) {
       assert.deepEqual(stepInvariantsOf(before, topology), [], `epoch ${epoch}`)
       const author = topology.changes.at(-1)!
-      assert.equal(this.#authors.get(author), undefined, `The change of epoch ${epoch} is in the chain already`)
+      assert.equal(this.#authors.get(author), undefined, `The change of epoch ${epoch} is in the topology log already`)
       this.#authors.set(author, epoch)
     }
     this.epochs.set(epoch, topology)
@@ -441,7 +446,7 @@ export class EpochBook {
     this.latest = topology
   }
 
-  /** Checks that decided marks are in the chain once, and refused marks not at all. */
+  /** Checks that decided marks are in the topology log once, and refused marks not at all. */
   checkMarks(marks: ReadonlyMap<string, ChangeOutcome | undefined>): void {
     const made = new Map<string, number>()
     for (const [epoch, topology] of this.epochs) {
@@ -451,10 +456,10 @@ export class EpochBook {
     for (const [name, outcome] of marks) {
       const times = made.get(name) ?? 0
       assert.ok(times <= 1, `${name} is made ${times} times`)
-      if (outcome?.type === 'decided') assert.equal(times, 1, `${name} was answered, and is not in the chain`)
+      if (outcome?.type === 'decided') assert.equal(times, 1, `${name} was answered, and is not in the topology log`)
       const isSurelyNot =
         outcome?.type === 'refused' || (outcome?.type === 'failed' && outcome.error.outcome === 'none')
-      if (isSurelyNot) assert.equal(times, 0, `${name} was refused, and is in the chain`)
+      if (isSurelyNot) assert.equal(times, 0, `${name} was refused, and is in the topology log`)
     }
   }
 }

@@ -1,8 +1,8 @@
 /**
- * Messages about the chain of epochs. Numbers are little-endian.
+ * Messages about the topology log. Numbers are little-endian.
  *
  *   0 u8 version (2)  1 u8 type  2 u64 cluster, 0 if unknown  10 u64 sender
- *   18 u64 the sender's acceptor id (chain.ts)  then by type:
+ *   18 u64 the sender's acceptor id (topology-log.ts)  then by type:
  *     have      u32 epoch  u64 digest         what the sender has; 0 and 0 for nothing
  *     whole     value                         a topology
  *     delta     value                         what has changed since an earlier topology
@@ -22,19 +22,19 @@ import { noId, readId, writeId } from '../../base/hex-id.ts'
 import { Limits } from '../../config.ts'
 import type { Accepted, Ballot, PaxosReply, PaxosRequest } from './paxos.ts'
 
-export const chainVersion = 2
+export const topologyLogVersion = 2
 
 /** The values of Paxos are encoded topologies. */
-export type ChainRequest = PaxosRequest<Uint8Array>
-export type ChainReply = PaxosReply<Uint8Array>
+export type TopologyLogRequest = PaxosRequest<Uint8Array>
+export type TopologyLogReply = PaxosReply<Uint8Array>
 
-export type ChainContent =
+export type TopologyLogContent =
   | { readonly type: 'have'; readonly epoch: number; readonly digest: string }
   | { readonly type: 'whole' | 'delta'; readonly value: Uint8Array }
-  | { readonly type: 'request'; readonly epoch: number; readonly request: ChainRequest }
-  | { readonly type: 'reply'; readonly epoch: number; readonly reply: ChainReply }
+  | { readonly type: 'request'; readonly epoch: number; readonly request: TopologyLogRequest }
+  | { readonly type: 'reply'; readonly epoch: number; readonly reply: TopologyLogReply }
 
-export type ChainMessage = ChainContent & {
+export type TopologyLogMessage = TopologyLogContent & {
   readonly clusterId: string
   readonly sender: string
   readonly acceptor: string
@@ -43,9 +43,9 @@ export type ChainMessage = ChainContent & {
 const types = ['have', 'whole', 'delta', 'prepare', 'promised', 'accept', 'accepted', 'refused'] as const
 const counterMax = 2 ** 48 - 1
 
-export function encodeChainMessage(message: ChainMessage): Uint8Array {
+export function encodeTopologyLogMessage(message: TopologyLogMessage): Uint8Array {
   const writer = new ByteWriter('value' in message ? message.value.length + 40 : 256)
-  writer.u8(chainVersion)
+  writer.u8(topologyLogVersion)
   writer.u8(types.indexOf(typeOf(message)))
   writeId(writer, message.clusterId)
   writeId(writer, message.sender)
@@ -66,12 +66,12 @@ export function encodeChainMessage(message: ChainMessage): Uint8Array {
   return writer.toBytes()
 }
 
-function typeOf(message: ChainMessage): (typeof types)[number] {
+function typeOf(message: TopologyLogMessage): (typeof types)[number] {
   if (message.type === 'request') return message.request.type
   return message.type === 'reply' ? message.reply.type : message.type
 }
 
-function writeVoting(writer: ByteWriter, voting: ChainRequest | ChainReply): void {
+function writeVoting(writer: ByteWriter, voting: TopologyLogRequest | TopologyLogReply): void {
   writeBallot(writer, voting.ballot)
   if (voting.type === 'accept') writer.bytes(voting.value)
   if (voting.type === 'refused') writeBallot(writer, voting.promised)
@@ -79,9 +79,9 @@ function writeVoting(writer: ByteWriter, voting: ChainRequest | ChainReply): voi
 }
 
 /** Returns the message, or undefined for malformed bytes. */
-export function decodeChainMessage(bytes: Uint8Array): ChainMessage | undefined {
+export function decodeTopologyLogMessage(bytes: Uint8Array): TopologyLogMessage | undefined {
   const reader = new ByteReader(bytes)
-  if (reader.u8() !== chainVersion) return undefined
+  if (reader.u8() !== topologyLogVersion) return undefined
   const type = types[reader.u8()]
   const clusterId = readId(reader)
   const sender = readId(reader)
@@ -92,7 +92,7 @@ export function decodeChainMessage(bytes: Uint8Array): ChainMessage | undefined 
   return { ...content, clusterId, sender, acceptor }
 }
 
-function readContent(reader: ByteReader, type: (typeof types)[number]): ChainContent | undefined {
+function readContent(reader: ByteReader, type: (typeof types)[number]): TopologyLogContent | undefined {
   if (type === 'whole' || type === 'delta') {
     const value = readValue(reader)
     return value === undefined ? undefined : { type, value }

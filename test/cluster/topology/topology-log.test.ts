@@ -1,30 +1,37 @@
 /**
- * Tests the chain of epochs under network faults, disk faults and crashes. Nodes agree on one value
+ * Tests the topology log under network faults, disk faults and crashes. Nodes agree on one value
  * for each epoch, and each change is made once.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { Chain, forcedEpochStep } from '../../../src/cluster/topology/chain.ts'
-import { encodeChainMessage } from '../../../src/cluster/topology/chain-messages.ts'
 import { isAtRest } from '../../../src/cluster/topology/invariants.ts'
 import { encodeTopology } from '../../../src/cluster/topology/topology-bytes.ts'
+import { forcedEpochStep, TopologyLog } from '../../../src/cluster/topology/topology-log.ts'
+import { encodeTopologyLogMessage } from '../../../src/cluster/topology/topology-log-messages.ts'
 import { changeMembers, forceRemove, putBucket } from '../../../src/cluster/topology/transitions.ts'
 import { Limits } from '../../../src/config.ts'
 import { scale, seed } from '../../tier.ts'
-import { ChainSim, noFaults, type SimNode } from './chain-sim.ts'
+import { noFaults, type SimNode, TopologyLogSim } from './topology-log-sim.ts'
 import { addressOf, clusterId, clusterOf, drawnChange, idOf, joinOf, nextMove, stepped } from './topology-rig.ts'
 
 const seconds = 1000
 
 /** Makes planned moves on random running nodes until `isDone`. Calls `ask` if no move is left. */
-function drive(sim: ChainSim, isDone: () => boolean, ask: (node: SimNode) => void, limitMs = 120 * seconds): boolean {
+function drive(
+  sim: TopologyLogSim,
+  isDone: () => boolean,
+  ask: (node: SimNode) => void,
+  limitMs = 120 * seconds,
+): boolean {
   const tookMs = sim.runUntil(() => {
     if (isDone()) return true
-    const up = sim.nodes.filter(({ isUp, chain }) => isUp && chain.topology !== undefined && chain.changesPending === 0)
+    const up = sim.nodes.filter(
+      ({ isUp, topologyLog }) => isUp && topologyLog.topology !== undefined && topologyLog.changesPending === 0,
+    )
     if (up.length === 0) return false
     const node = sim.random.pick(up)
-    const move = nextMove(node.chain.topology!)
+    const move = nextMove(node.topologyLog.topology!)
     if (move !== undefined) sim.change(node, move)
     else ask(node)
     return false
@@ -33,7 +40,7 @@ function drive(sim: ChainSim, isDone: () => boolean, ask: (node: SimNode) => voi
 }
 
 /** 1 -> 2 -> 3 -> 2 -> 1 members. */
-function growAndShrink(sim: ChainSim): void {
+function growAndShrink(sim: TopologyLogSim): void {
   const [first, second, third] = [0, 1, 2].map(idOf) as [string, string, string]
   for (const [members, apply] of [
     [[first, second], joinOf(1)],
@@ -52,14 +59,14 @@ function growAndShrink(sim: ChainSim): void {
   sim.checkEnd()
 }
 
-test('Chain: a cluster grows and shrinks despite a crash at any message or save (slow)', (t) => {
-  const whole = new ChainSim('grow')
+test('TopologyLog: a cluster grows and shrinks despite a crash at any message or save (slow)', (t) => {
+  const whole = new TopologyLogSim('grow')
   whole.start(3, 2)
   growAndShrink(whole)
   const steps = whole.happenings
   let crashes = 0
   for (let step = 0; step < steps; step++) {
-    const sim = new ChainSim('grow')
+    const sim = new TopologyLogSim('grow')
     sim.start(3, 2)
     try {
       sim.beforeHappening = (node) => {
@@ -81,7 +88,7 @@ test('Chain: a cluster grows and shrinks despite a crash at any message or save 
 function run(seed: string): { readonly epochs: number; readonly messages: number; readonly wiped: number } {
   const draw = new SeededRandom(seed)
   // With a short timeout, nodes give up before they learn the outcome of their change.
-  const sim = new ChainSim(seed, { changeTimeoutMs: draw.pick([300, 3000, 30_000]) })
+  const sim = new TopologyLogSim(seed, { changeTimeoutMs: draw.pick([300, 3000, 30_000]) })
   const { random } = sim
   if (draw.chance(1, 2)) sim.start(random.between(1, 7))
   else sim.startAtRest(random.between(3, 6))
@@ -140,9 +147,9 @@ function run(seed: string): { readonly epochs: number; readonly messages: number
       const isOneWay = random.chance(1, 4)
       sim.reaches = (from, to) => ((sides >>> from) & 1) === ((sides >>> to) & 1) || (isOneWay && from < to)
     }
-    if (node.chain.topology === undefined) continue
+    if (node.topologyLog.topology === undefined) continue
     if (random.chance(1, 3)) sim.mark(node)
-    else sim.change(node, drawnChange(node.chain.topology, random, sim.nodes.length))
+    else sim.change(node, drawnChange(node.topologyLog.topology, random, sim.nodes.length))
   }
   for (const node of sim.nodes) if (!node.isUp) sim.restart(node)
   heal(sim)
@@ -150,15 +157,18 @@ function run(seed: string): { readonly epochs: number; readonly messages: number
   return { epochs: sim.book.latest.epoch, messages: sim.happenings, wiped }
 }
 
-/** Ends all faults and starts all nodes. Each node then gets a change decided and the whole chain. */
-function heal(sim: ChainSim): void {
+/**
+ * Ends all faults and starts all nodes. Each node then gets a change decided and the whole topology
+ * log.
+ */
+function heal(sim: TopologyLogSim): void {
   sim.faults = { ...noFaults }
   sim.reaches = () => true
   sim.beforeHappening = () => {}
   for (const node of sim.nodes) if (!node.isUp) sim.restart(node)
-  const haveChain = (): boolean => sim.nodes.every(({ chain }) => chain.topology !== undefined)
-  assert.ok(sim.runUntil(haveChain, 10 * seconds) !== undefined, 'All nodes have a topology')
-  const isQuiet = (): boolean => sim.nodes.every(({ chain }) => chain.changesPending === 0)
+  const haveTopologyLog = (): boolean => sim.nodes.every(({ topologyLog }) => topologyLog.topology !== undefined)
+  assert.ok(sim.runUntil(haveTopologyLog, 10 * seconds) !== undefined, 'All nodes have a topology')
+  const isQuiet = (): boolean => sim.nodes.every(({ topologyLog }) => topologyLog.changesPending === 0)
   assert.ok(sim.runUntil(isQuiet, 40 * seconds) !== undefined, 'No change is pending')
   // The next change completes a change that a majority accepted without any node learning of it.
   const last = sim.nodes.map((node) => sim.mark(node))
@@ -173,7 +183,7 @@ function heal(sim: ChainSim): void {
   assert.ok(sim.runUntil(() => sim.isConverged, 10 * seconds) !== undefined, 'All nodes learn the new topology')
 }
 
-test('Chain: nodes agree on every epoch and apply changes once, despite faults and crashes', (t) => {
+test('TopologyLog: nodes agree on every epoch and apply changes once, despite faults and crashes', (t) => {
   let epochs = 0
   let messages = 0
   let wiped = 0
@@ -195,8 +205,8 @@ test('Chain: nodes agree on every epoch and apply changes once, despite faults a
 })
 
 /** Returns three voters. A majority accepted a change of the first, which cannot learn of it. */
-function unheard(changeTimeoutMs: number): { readonly sim: ChainSim; readonly name: string } {
-  const sim = new ChainSim('unheard', { changeTimeoutMs })
+function unheard(changeTimeoutMs: number): { readonly sim: TopologyLogSim; readonly name: string } {
+  const sim = new TopologyLogSim('unheard', { changeTimeoutMs })
   sim.startAtRest(3)
   const { epoch } = sim.book.latest
   const name = sim.mark(sim.nodes[0]!)
@@ -205,9 +215,9 @@ function unheard(changeTimeoutMs: number): { readonly sim: ChainSim; readonly na
   return { sim, name }
 }
 
-test('Chain: a change that times out reports correctly whether it may still be decided', () => {
+test('TopologyLog: a change that times out reports correctly whether it may still be decided', () => {
   const { sim, name } = unheard(2 * seconds)
-  const alone = new ChainSim('alone', { changeTimeoutMs: 2 * seconds })
+  const alone = new TopologyLogSim('alone', { changeTimeoutMs: 2 * seconds })
   alone.startAtRest(3)
   alone.reaches = () => false
   const lonely = alone.mark(alone.nodes[0]!)
@@ -224,7 +234,7 @@ test('Chain: a change that times out reports correctly whether it may still be d
   }
 })
 
-test('Chain: a change that a majority accepted is kept, and its proposer learns the outcome', () => {
+test('TopologyLog: a change that a majority accepted is kept, and its proposer learns the outcome', () => {
   const { sim, name } = unheard(60 * seconds)
   sim.mark(sim.nodes[1]!)
   sim.run(3 * seconds)
@@ -234,7 +244,7 @@ test('Chain: a change that a majority accepted is kept, and its proposer learns 
   sim.checkEnd()
 })
 
-test('Chain: a node that cannot learn the fate of its change reports unknown and does not retry', () => {
+test('TopologyLog: a node that cannot learn the fate of its change reports unknown and does not retry', () => {
   const { sim, name } = unheard(60 * seconds)
   const forced = sim.force(sim.nodes[1]!, (before) => putBucket(before, 'forced', {}))
   assert.equal(forced?.type, 'decided')
@@ -249,8 +259,8 @@ test('Chain: a node that cannot learn the fate of its change reports unknown and
   )
 })
 
-test('Chain: a forced epoch removes a voter and discards what that voter decided alone', () => {
-  const sim = new ChainSim('halves', { changeTimeoutMs: 2 * seconds })
+test('TopologyLog: a forced epoch removes a voter and discards what that voter decided alone', () => {
+  const sim = new TopologyLogSim('halves', { changeTimeoutMs: 2 * seconds })
   sim.startAtRest(2)
   const [voter, other] = [sim.nodes[0]!, sim.nodes[1]!]
   sim.reaches = () => false
@@ -260,21 +270,21 @@ test('Chain: a forced epoch removes a voter and discards what that voter decided
   const { epoch } = sim.book.latest
   const outcome = sim.force(other, (before) => forceRemove(before, voter.nodeId))
   assert.equal(outcome?.type, 'decided')
-  assert.equal(other.chain.topology!.epoch, epoch + forcedEpochStep)
-  assert.deepEqual(other.chain.topology!.voters, [other.nodeId])
+  assert.equal(other.topologyLog.topology!.epoch, epoch + forcedEpochStep)
+  assert.deepEqual(other.topologyLog.topology!.voters, [other.nodeId])
   // The removed voter was not dead.
   const lost = sim.mark(voter)
   sim.run(1 * seconds)
   assert.equal(sim.marks.get(lost)?.type, 'decided')
   sim.reaches = () => true
   sim.mark(other)
-  assert.ok(sim.runUntil(() => voter.chain.topology!.epoch > epoch + forcedEpochStep, 10 * seconds) !== undefined)
-  assert.equal(voter.chain.digest, other.chain.digest)
-  assert.ok(!voter.chain.topology!.members.some(({ nodeId }) => nodeId === voter.nodeId))
+  assert.ok(sim.runUntil(() => voter.topologyLog.topology!.epoch > epoch + forcedEpochStep, 10 * seconds) !== undefined)
+  assert.equal(voter.topologyLog.digest, other.topologyLog.digest)
+  assert.ok(!voter.topologyLog.topology!.members.some(({ nodeId }) => nodeId === voter.nodeId))
 })
 
-test('Chain: a lagging node receives a delta or the whole topology, whichever is smaller', () => {
-  const sim = new ChainSim('lag')
+test('TopologyLog: a lagging node receives a delta or the whole topology, whichever is smaller', () => {
+  const sim = new TopologyLogSim('lag')
   sim.startAtRest(3)
   const lagging = sim.nodes[2]!
   const news: string[] = []
@@ -299,28 +309,28 @@ test('Chain: a lagging node receives a delta or the whole topology, whichever is
   sim.checkEnd()
 })
 
-test('Chain: messages of another cluster and malformed messages are ignored', () => {
-  const sim = new ChainSim('strange messages')
+test('TopologyLog: messages of another cluster and malformed messages are ignored', () => {
+  const sim = new TopologyLogSim('strange messages')
   sim.startAtRest(3)
   const [node] = sim.nodes as [SimNode]
-  const { digest } = node.chain
+  const { digest } = node.topologyLog
   const other = encodeTopology({ ...sim.book.latest, clusterId: '00000000000000ff', epoch: 1000 })
   const own = encodeTopology({ ...sim.book.latest, epoch: 1000 })
   const tell = (clusterId: string, value: Uint8Array): void => {
     const message = { clusterId, sender: idOf(1), acceptor: idOf(1), type: 'whole', value } as const
-    node.chain.receive(addressOf(1), encodeChainMessage(message), sim.nowMs)
+    node.topologyLog.receive(addressOf(1), encodeTopologyLogMessage(message), sim.nowMs)
   }
   tell('00000000000000ff', other)
   tell(clusterId, other)
   tell('00000000000000ff', own)
   tell(clusterId, own.subarray(1))
-  node.chain.receive(addressOf(1), new Uint8Array([1, 2, 3]), sim.nowMs)
+  node.topologyLog.receive(addressOf(1), new Uint8Array([1, 2, 3]), sim.nowMs)
   sim.run(2 * seconds)
-  assert.equal(node.chain.digest, digest)
+  assert.equal(node.topologyLog.digest, digest)
 })
 
-test('Chain: a ballot is not used again after a restart', () => {
-  const sim = new ChainSim('ballots')
+test('TopologyLog: a ballot is not used again after a restart', () => {
+  const sim = new TopologyLogSim('ballots')
   sim.startAtRest(3)
   sim.reaches = () => false
   const [node] = sim.nodes as [SimNode]
@@ -344,7 +354,7 @@ test('Chain: a ballot is not used again after a restart', () => {
  * accept a change of the first. The change is decided, but no node learns of it. Then the second
  * loses its data, and the third proposes another change to it.
  */
-function forgotten(lose: (sim: ChainSim, voter: SimNode) => void): void {
+function forgotten(lose: (sim: TopologyLogSim, voter: SimNode) => void): void {
   const { sim, name } = unheard(60 * seconds)
   const [first, second, third] = sim.nodes as [SimNode, SimNode, SimNode]
   lose(sim, second)
@@ -355,14 +365,14 @@ function forgotten(lose: (sim: ChainSim, voter: SimNode) => void): void {
   const other = sim.mark(third)
   sim.run(10 * seconds)
   assert.equal(sim.marks.get(other), undefined, 'A voter that lost its state does not count for a majority')
-  assert.equal(second.chain.topology!.epoch, epoch - 1, 'The node has the epoch before the one that admits it')
+  assert.equal(second.topologyLog.topology!.epoch, epoch - 1, 'The node has the epoch before the one that admits it')
   assert.equal(sim.book.latest.epoch, epoch)
   sim.reaches = () => true
   assert.ok(sim.runUntil(() => sim.marks.get(other)?.type === 'decided', 20 * seconds) !== undefined)
   assert.equal(sim.marks.get(name)?.type, 'decided')
   // The second votes again, also without the first.
   const isNamed = (): boolean =>
-    sim.book.latest.members.some(({ acceptor }) => acceptor === second.chain.acceptor) && sim.isConverged
+    sim.book.latest.members.some(({ acceptor }) => acceptor === second.topologyLog.acceptor) && sim.isConverged
   assert.ok(sim.runUntil(isNamed, 20 * seconds) !== undefined, 'The node regains its vote')
   assert.ok(sim.book.latest.voters.includes(second.nodeId))
   sim.crash(first)
@@ -373,14 +383,14 @@ function forgotten(lose: (sim: ChainSim, voter: SimNode) => void): void {
   sim.checkEnd()
 }
 
-test('Chain: a voter that lost its disk votes again only after an epoch names its new id', () => {
+test('TopologyLog: a voter that lost its disk votes again only after an epoch names its new id', () => {
   forgotten((sim, voter) => {
     sim.reaches = () => false
     sim.wipe(voter)
   })
 })
 
-test('Chain: a voter restored from an earlier copy does not vote under its old id', () => {
+test('TopologyLog: a voter restored from an earlier copy does not vote under its old id', () => {
   const before = { topology: encodeTopology(clusterOf(3)), acceptor: new Uint8Array() }
   forgotten((sim, voter) => {
     const { topology, acceptor } = voter.durable
@@ -389,8 +399,8 @@ test('Chain: a voter restored from an earlier copy does not vote under its old i
   })
 })
 
-test('Chain: a node that lost its disk does not reuse its ballots', () => {
-  const sim = new ChainSim('lost ballots')
+test('TopologyLog: a node that lost its disk does not reuse its ballots', () => {
+  const sim = new TopologyLogSim('lost ballots')
   sim.startAtRest(3)
   const [node, , third] = sim.nodes as [SimNode, SimNode, SimNode]
   const used: string[][] = [[]]
@@ -416,21 +426,21 @@ test('Chain: a node that lost its disk does not reuse its ballots', () => {
     after.filter((ballot) => before.includes(ballot)),
     [],
   )
-  assert.ok(third.chain.topology !== undefined)
+  assert.ok(third.topologyLog.topology !== undefined)
   heal(sim)
   sim.checkEnd()
 })
 
 /** Returns whether all nodes have the latest epoch, and it names the acceptor ids of all members. */
-function areAllNamed({ isConverged, book, nodes }: ChainSim): boolean {
-  const used = nodes.map(({ chain }) => chain.acceptor)
+function areAllNamed({ isConverged, book, nodes }: TopologyLogSim): boolean {
+  const used = nodes.map(({ topologyLog }) => topologyLog.acceptor)
   return isConverged && book.latest.members.every(({ acceptor }) => used.includes(acceptor!))
 }
 
-test('Chain: voters regain their votes after all disks were restored from different times', () => {
+test('TopologyLog: voters regain their votes after all disks were restored from different times', () => {
   for (let index = 0; index < Math.ceil(12 * scale); index++) {
     const name = `restored ${seed} ${index}`
-    const sim = new ChainSim(name)
+    const sim = new TopologyLogSim(name)
     sim.startAtRest(1 + (index % 6))
     // The snapshots are taken in the middle of changes. One node has a current disk.
     const images = sim.random.shuffle([...sim.nodes]).map((node, position) => {
@@ -449,8 +459,8 @@ test('Chain: voters regain their votes after all disks were restored from differ
 })
 
 /** Returns four members, of which all three voters were restored from before the latest change. */
-function restoredVoters(): { readonly sim: ChainSim; readonly witness: SimNode; readonly name: string } {
-  const sim = new ChainSim('restored voters', { changeTimeoutMs: 3 * seconds })
+function restoredVoters(): { readonly sim: TopologyLogSim; readonly witness: SimNode; readonly name: string } {
+  const sim = new TopologyLogSim('restored voters', { changeTimeoutMs: 3 * seconds })
   sim.startAtRest(4)
   const images = sim.nodes.map(({ durable }) => durable)
   const name = sim.mark(sim.nodes[0]!)
@@ -462,36 +472,36 @@ function restoredVoters(): { readonly sim: ChainSim; readonly witness: SimNode; 
   return { sim, witness, name }
 }
 
-test('Chain: barred voters decide nothing while a member that may know more is down', () => {
+test('TopologyLog: barred voters decide nothing while a member that may know more is down', () => {
   const { sim, witness, name } = restoredVoters()
   const refused = sim.mark(sim.nodes[0]!)
   sim.run(20 * seconds)
   const answer = sim.marks.get(refused)
   assert.ok(answer?.type === 'failed' && answer.error.outcome === 'none')
-  for (const { chain } of sim.nodes.slice(0, 3)) assert.deepEqual(chain.barred, [0, 1, 2].map(idOf))
+  for (const { topologyLog } of sim.nodes.slice(0, 3)) assert.deepEqual(topologyLog.barred, [0, 1, 2].map(idOf))
   sim.restart(witness)
   assert.ok(sim.runUntil(() => areAllNamed(sim), 30 * seconds) !== undefined)
   assert.ok(sim.book.latest.buckets.some((bucket) => bucket.name === name))
-  for (const { chain } of sim.nodes) assert.deepEqual(chain.barred, [])
+  for (const { topologyLog } of sim.nodes) assert.deepEqual(topologyLog.barred, [])
   sim.checkEnd()
 })
 
-test('Chain: recover() gives barred voters their votes back and keeps all members', () => {
+test('TopologyLog: recover() gives barred voters their votes back and keeps all members', () => {
   const { sim, witness } = restoredVoters()
-  const lostId = witness.chain.topology!.buckets.at(-1)!.id
+  const lostId = witness.topologyLog.topology!.buckets.at(-1)!.id
   sim.run(5 * seconds)
   assert.equal(sim.force(sim.nodes[1]!, 'recover')?.type, 'decided')
   const name = sim.mark(sim.nodes[2]!)
   assert.ok(sim.runUntil(() => sim.marks.get(name)?.type === 'decided', 3 * seconds) !== undefined)
   sim.restart(witness)
   assert.ok(sim.runUntil(() => areAllNamed(sim), 10 * seconds) !== undefined)
-  const { members, voters, buckets } = witness.chain.topology!
+  const { members, voters, buckets } = witness.topologyLog.topology!
   assert.deepEqual([members.length, voters.length], [4, 3])
   assert.ok(!buckets.some(({ id }) => id === lostId), 'The id of a discarded bucket is not used again')
 })
 
-test('Chain: restored voters wait for a later epoch from a node that they do not know', () => {
-  const sim = new ChainSim('grown')
+test('TopologyLog: restored voters wait for a later epoch from a node that they do not know', () => {
+  const sim = new TopologyLogSim('grown')
   sim.start(2)
   const [first, second] = sim.nodes as [SimNode, SimNode]
   const image = first.durable
@@ -503,12 +513,12 @@ test('Chain: restored voters wait for a later epoch from a node that they do not
   sim.run(1 * seconds)
   sim.reaches = () => true
   assert.ok(sim.runUntil(() => areAllNamed(sim), 30 * seconds) !== undefined)
-  assert.equal(first.chain.digest, second.chain.digest)
+  assert.equal(first.topologyLog.digest, second.topologyLog.digest)
   sim.checkEnd()
 })
 
-test('Chain: a sole member restored from a copy can decide changes without help', () => {
-  const sim = new ChainSim('copied')
+test('TopologyLog: a sole member restored from a copy can decide changes without help', () => {
+  const sim = new TopologyLogSim('copied')
   sim.startAtRest(1)
   const [node] = sim.nodes as [SimNode]
   sim.wipe(node, node.durable)
@@ -518,41 +528,41 @@ test('Chain: a sole member restored from a copy can decide changes without help'
   sim.checkEnd()
 })
 
-test('Chain: a fork of the chain is detected, and both sides adopt the later epoch', () => {
+test('TopologyLog: a fork is detected, and both sides adopt the later epoch', () => {
   const forks: number[] = []
-  const chains = [0, 1].map((node) => {
+  const topologyLogs = [0, 1].map((node) => {
     const topology = stepped(clusterOf(2), (before) => putBucket(before, `of-${node}`, {}))
-    return new Chain({
+    return new TopologyLog({
       nodeId: idOf(node),
       random: new SeededRandom(node),
       nowMs: 0,
       store: { save: (_, done) => done(undefined) },
       stored: { topology: encodeTopology(topology) },
-      send: (_, bytes) => chains[1 - node]!.receive(addressOf(node), bytes, 0),
+      send: (_, bytes) => topologyLogs[1 - node]!.receive(addressOf(node), bytes, 0),
       forked: (epoch) => forks.push(epoch),
     })
   })
-  chains[0]!.tick(10_000)
-  const { epoch } = chains[0]!.topology!
+  topologyLogs[0]!.tick(10_000)
+  const { epoch } = topologyLogs[0]!.topology!
   assert.deepEqual(forks, [epoch])
-  chains[0]!.force(
+  topologyLogs[0]!.force(
     (before) => putBucket(before, 'later', {}),
     () => {},
   )
   assert.notEqual(
-    chains[1]!.digest,
-    chains[0]!.digest,
+    topologyLogs[1]!.digest,
+    topologyLogs[0]!.digest,
     'The node gets the whole topology, since a delta does not apply',
   )
-  chains[1]!.tick(10_000)
-  assert.equal(chains[1]!.digest, chains[0]!.digest)
+  topologyLogs[1]!.tick(10_000)
+  assert.equal(topologyLogs[1]!.digest, topologyLogs[0]!.digest)
 })
 
-test('Chain: a node that forces an epoch is a voter in it, even if it was joining or leaving', () => {
+test('TopologyLog: a node that forces an epoch is a voter in it, even if it was joining or leaving', () => {
   const joining = stepped(clusterOf(3), (before) => changeMembers(before, [joinOf(3)]))
   const leaving = stepped(clusterOf(4), (before) => changeMembers(before, [{ type: 'leave', nodeId: idOf(3) }]))
   for (const topology of [joining, leaving]) {
-    const chain = new Chain({
+    const topologyLog = new TopologyLog({
       nodeId: idOf(3),
       random: new SeededRandom('forced'),
       nowMs: 0,
@@ -561,21 +571,21 @@ test('Chain: a node that forces an epoch is a voter in it, even if it was joinin
       send: () => {},
     })
     let outcome: string | undefined
-    chain.force(
+    topologyLog.force(
       (before) => forceRemove(before, idOf(0)),
       ({ type }) => {
         outcome = type
       },
     )
     assert.equal(outcome, 'decided')
-    assert.deepEqual(chain.topology!.voters, [idOf(3)])
-    assert.equal(chain.topology!.members.find(({ nodeId }) => nodeId === idOf(3))!.acceptor, chain.acceptor)
+    assert.deepEqual(topologyLog.topology!.voters, [idOf(3)])
+    assert.equal(topologyLog.topology!.members.find(({ nodeId }) => nodeId === idOf(3))!.acceptor, topologyLog.acceptor)
   }
 })
 
-test('Chain: messages go to the current addresses of members that have moved', () => {
+test('TopologyLog: messages go to the current addresses of members that have moved', () => {
   const sent = new Set<string>()
-  const chain = new Chain({
+  const topologyLog = new TopologyLog({
     nodeId: idOf(0),
     random: new SeededRandom('moved'),
     nowMs: 0,
@@ -584,31 +594,31 @@ test('Chain: messages go to the current addresses of members that have moved', (
     send: (address) => sent.add(address),
     addressOf: (nodeId) => (nodeId === idOf(1) ? 'moved:7071' : undefined),
   })
-  chain.change(
+  topologyLog.change(
     (before) => putBucket(before, 'new', {}),
     () => {},
   )
-  for (let nowMs = 0; nowMs < 10_000; nowMs += 100) chain.tick(nowMs)
+  for (let nowMs = 0; nowMs < 10_000; nowMs += 100) topologyLog.tick(nowMs)
   assert.deepEqual([...sent].sort(), ['moved:7071', addressOf(2)])
 })
 
-test('Chain: a node without a cluster refuses changes and follows only the given addresses', () => {
-  const sim = new ChainSim('stranger')
+test('TopologyLog: a node without a cluster refuses changes and follows only the given addresses', () => {
+  const sim = new TopologyLogSim('stranger')
   sim.start(2)
   const [, second] = sim.nodes as [SimNode, SimNode]
   const name = sim.mark(second)
   const answer = sim.marks.get(name)
   assert.ok(answer?.type === 'failed' && answer.error.code === 'NOT_READY')
-  second.chain.follow([])
+  second.topologyLog.follow([])
   sim.run(5 * seconds)
-  assert.equal(second.chain.topology, undefined)
-  second.chain.follow([sim.nodes[0]!.address])
+  assert.equal(second.topologyLog.topology, undefined)
+  second.topologyLog.follow([sim.nodes[0]!.address])
   sim.run(5 * seconds)
-  assert.equal(second.chain.digest, sim.nodes[0]!.chain.digest)
+  assert.equal(second.topologyLog.digest, sim.nodes[0]!.topologyLog.digest)
 })
 
-test('Chain: at most 64 changes can be pending', () => {
-  const sim = new ChainSim('many')
+test('TopologyLog: at most 64 changes can be pending', () => {
+  const sim = new TopologyLogSim('many')
   sim.startAtRest(3)
   const [node] = sim.nodes as [SimNode]
   const names = Array.from({ length: Limits.topologyChangesPendingMax }, () => sim.mark(node))
@@ -619,11 +629,11 @@ test('Chain: at most 64 changes can be pending', () => {
   sim.checkEnd()
 })
 
-test('Chain: a malformed stored row is CATALOG_CORRUPT', () => {
+test('TopologyLog: a malformed stored row is CATALOG_CORRUPT', () => {
   const options = { nodeId: idOf(0), random: new SeededRandom(1), nowMs: 0, store: { save: () => {} }, send: () => {} }
   for (const row of ['topology', 'vote', 'ballot', 'acceptor'] as const) {
     for (const bytes of [new Uint8Array(0), new Uint8Array(9).fill(7)]) {
-      assert.throws(() => new Chain({ ...options, stored: { [row]: bytes } }), { code: 'CATALOG_CORRUPT' })
+      assert.throws(() => new TopologyLog({ ...options, stored: { [row]: bytes } }), { code: 'CATALOG_CORRUPT' })
     }
   }
 })

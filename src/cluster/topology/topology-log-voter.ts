@@ -8,9 +8,9 @@
  */
 
 import { plantedBug } from '../../base/planted-bug.ts'
-import type { ChainReply, ChainRequest } from './chain-messages.ts'
-import { type ChainStore, encodeVote, type StoredVote } from './chain-store.ts'
 import { newVoter, type VoterState, vote } from './paxos.ts'
+import type { TopologyLogReply, TopologyLogRequest } from './topology-log-messages.ts'
+import { encodeVote, type StoredVote, type TopologyLogStore } from './topology-log-store.ts'
 
 /**
  * Maximum number of votes that are being stored. Further requests are dropped; the proposer repeats
@@ -18,8 +18,8 @@ import { newVoter, type VoterState, vote } from './paxos.ts'
  */
 const savesMax = 64
 
-export class ChainVoter {
-  readonly #store: ChainStore
+export class TopologyLogVoter {
+  readonly #store: TopologyLogStore
   #epoch: number
   #state: VoterState<Uint8Array> = newVoter()
   /** The state that is known to be stored. */
@@ -27,7 +27,7 @@ export class ChainVoter {
   #saves = 0
 
   /** Votes on `epoch`. A stored vote on an earlier epoch is ignored. */
-  constructor(store: ChainStore, epoch: number, stored: StoredVote | undefined) {
+  constructor(store: TopologyLogStore, epoch: number, stored: StoredVote | undefined) {
     this.#store = store
     this.#epoch = epoch
     if (stored?.epoch !== epoch) return
@@ -47,7 +47,7 @@ export class ChainVoter {
   }
 
   /** Answers a request about the current epoch. Does not answer if the vote cannot be stored. */
-  ask(request: ChainRequest, answer: (reply: ChainReply) => void): void {
+  ask(request: TopologyLogRequest, answer: (reply: TopologyLogReply) => void): void {
     const { state, reply } = vote(this.#state, request)
     BUG: if (plantedBug === 'answers a repeated vote too early' && state === this.#state) return answer(reply)
     if (reply.type === 'refused' || state === this.#durable) return answer(reply)
