@@ -30,7 +30,7 @@ function readyLine(context: CommandContext, server: RunningServer, directory: st
       http,
       ...server.address,
       nodeId,
-      ...(peerAddress === undefined ? {} : { peer: peerAddress, standing: server.standing }),
+      ...(peerAddress === undefined ? {} : { peer: peerAddress, memberStatus: server.memberStatus }),
       shards,
       recoveredRecords,
       dataDir: directory,
@@ -39,7 +39,7 @@ function readyLine(context: CommandContext, server: RunningServer, directory: st
   }
   const peer = peerAddress === undefined ? {} : { peer: peerAddress }
   // A removed member serves requests but has no data. The operator must know.
-  const member = server.standing === 'removed' ? { member: 'removed' } : {}
+  const member = server.memberStatus === 'removed' ? { member: 'removed' } : {}
   const words = { http, data: directory, node: nodeId, ...peer, ...member, shards, recovered: recoveredRecords, pid }
   const pairs = Object.entries(words).map(([name, value]) => `${name}=${value}`)
   return `sunwise ${version} ready ${pairs.join(' ')}`

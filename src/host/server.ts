@@ -9,7 +9,7 @@ import { probeBind } from '../server/http/address.ts'
 import { HttpCounters } from '../server/http/counters.ts'
 import { httpLimitsOf } from '../server/http/front.ts'
 import type { ClusterMember, ClusterMemberOptions, OpenPeers } from './member/cluster-member.ts'
-import type { Standing } from './member/member-board.ts'
+import type { MemberStatus } from './member/member-board.ts'
 import { initCommandOf } from './member/no-cluster.ts'
 import { configOf } from './node-config.ts'
 import { NodeHost } from './node-host.ts'
@@ -83,7 +83,7 @@ export type RunningServer = {
    * The node's membership, `removed` after an operator removed it. Undefined if the node serves
    * alone.
    */
-  readonly standing: Standing | undefined
+  readonly memberStatus: MemberStatus | undefined
   /**
    * Refuses new requests. Settles when the requests in progress have ended, at the latest after
    * `graceMs`.
@@ -143,8 +143,8 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
     recoveredRecords: node.recoveredRecords,
     peerAddress: member?.address,
     joined: member?.joined ?? Promise.resolve(),
-    get standing() {
-      return member?.standing
+    get memberStatus() {
+      return member?.memberStatus
     },
     drain: async (graceMs) => {
       await Promise.all([member?.drain(graceMs), node.drain(graceMs)])

@@ -12,7 +12,7 @@ import {
 import { warmUp } from '../server/http/warm-up.ts'
 import { ControlWord } from '../storage/shard-memory.ts'
 import { diskFullWarning } from '../storage/space/disk-keeper.ts'
-import { clockWarning, MemberBoard, oversizedWarning, type Standing } from './member/member-board.ts'
+import { clockWarning, MemberBoard, type MemberStatus, oversizedWarning } from './member/member-board.ts'
 import { initCommandOf, waitsForCluster } from './member/no-cluster.ts'
 import { renderProcessMetrics, renderShardMetrics } from './metrics.ts'
 import { DescriptorGuard } from './os/system-shortage.ts'
@@ -36,7 +36,7 @@ export type ThreadHttpOptions = {
 const warmUpPollMs = 50
 
 /** Why a node should get no requests, by its membership state. */
-const standingProblems: Readonly<Record<Exclude<Standing, 'noCluster'>, string | undefined>> = {
+const statusProblems: Readonly<Record<Exclude<MemberStatus, 'noCluster'>, string | undefined>> = {
   waiting: 'the node is not yet a member of its cluster',
   member: undefined,
   removed: 'the node is no longer a member of its cluster',
@@ -52,8 +52,8 @@ export async function startThreadHttp(
   if (board !== undefined) runtime.buckets.isCurrent = () => runtime.clock.monotonicMs() < board.currentUntilMs
   const unready = (): string[] => {
     const down = runtime.readers.flatMap((reader, shard) => (reader.isUp ? [] : [`shard ${shard} is recovering`]))
-    const standing = board?.standing ?? 'member'
-    const problem = standing === 'noCluster' ? waitsForCluster(initCommandOf(where)) : standingProblems[standing]
+    const memberStatus = board?.memberStatus ?? 'member'
+    const problem = memberStatus === 'noCluster' ? waitsForCluster(initCommandOf(where)) : statusProblems[memberStatus]
     return problem === undefined ? down : [...down, problem]
   }
   const warnings = (): string[] => [

@@ -471,7 +471,7 @@ function fakeStart(fake: Fake, place: Partial<RunningServer> = {}): Machinery {
         recoveredRecords: 7,
         peerAddress: undefined,
         joined: Promise.resolve(),
-        standing: undefined,
+        memberStatus: undefined,
         drain: async (graceMs) => {
           fake.calls.push(`drain ${graceMs}`)
           await new Promise<void>((resolve) => {
@@ -558,14 +558,14 @@ test('start reports that the node was removed from its cluster', async () => {
     '0.5',
     '--staged',
   ]
-  for (const [standing, output, expected] of [
+  for (const [memberStatus, output, expected] of [
     ['removed', 'text', / node=n1 peer=a:7071 member=removed shards=2 /],
-    ['removed', 'json', /"peer":"a:7071","standing":"removed"/],
+    ['removed', 'json', /"peer":"a:7071","memberStatus":"removed"/],
     ['member', 'text', / node=n1 peer=a:7071 shards=2 /],
   ] as const) {
     const fake = { calls: [] as string[], release: () => {} } as Fake
     const terminal = new FakeTerminal()
-    const machinery = fakeStart(fake, { standing, peerAddress: 'a:7071' })
+    const machinery = fakeStart(fake, { memberStatus, peerAddress: 'a:7071' })
     const running = runCommandLine([...words, '-o', output], terminal, machinery)
     await until('the command says that it is ready', () => terminal.output !== '')
     assert.match(terminal.output, expected)

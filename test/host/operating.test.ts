@@ -117,7 +117,7 @@ test('A node joins by plan and commit, is removed by force, and rejoins only on 
   assert.match(await sunwise(a, 'cluster status'), /at rest {2}1 planned/, 'Nothing moves')
   await sunwise(a, 'cluster commit')
   await b.joined
-  assert.equal(b.standing, 'member')
+  assert.equal(b.memberStatus, 'member')
   await atRest(a, 2)
   assert.equal(await isReady(b), true)
 
@@ -138,16 +138,16 @@ test('A node joins by plan and commit, is removed by force, and rejoins only on 
 
   const again = await cluster.start('b', ['a:1'])
   await again.joined
-  assert.equal(again.standing, 'removed')
+  assert.equal(again.memberStatus, 'removed')
   assert.ok(cluster.log.some((line) => line.startsWith('b: this node is no longer a member of its cluster')))
   assert.equal(await isReady(again), false)
   // The node holds no replicas and forwards requests.
   assert.equal((await askAt(again.address.port, false, 'GET', pathOf('key 7'))).body.toString(), 'value 7')
   await seesAll(again)
   await sunwise(again, 'cluster add')
-  await until('b is a member again', () => again.standing === 'member')
+  await until('b is a member again', () => again.memberStatus === 'member')
   await sunwise(a, 'cluster leave b:1')
-  await until('b knows that it has left', () => again.standing === 'removed')
+  await until('b knows that it has left', () => again.memberStatus === 'removed')
   await atRest(a, 1)
   assert.equal((await askAt(a.address.port, false, 'GET', pathOf('key 9'))).body.toString(), 'value 9')
 })
@@ -189,7 +189,7 @@ test('Three nodes report tasks, repair on demand, change weights and zones, and 
   assert.match(await sunwise(a, 'cluster replace rb:1 ra:1 --yes', 4), /Node \w+ is not waiting to join/)
   await sunwise(a, 'cluster replace rb:1 rd:1 --yes')
   await sunwise(a, 'cluster stay rb:1 --yes')
-  await until('d is not taken', () => d.standing === 'removed')
+  await until('d is not taken', () => d.memberStatus === 'removed')
   await cluster.stop('rd')
   await atRest(a, 3)
   assert.deepEqual(await placeOf(b.nodeId), ['three', 2, 'normal'])

@@ -276,7 +276,7 @@ function topologyOf(
 
 /**
  * Releases without member names reject this bit. No member gets a name while such a node is in the
- * cluster (own-standing.ts).
+ * cluster (member-lifecycle.ts).
  */
 const hasNameBit = 1 << 7
 

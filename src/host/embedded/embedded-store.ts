@@ -252,7 +252,7 @@ export class EmbeddedStore {
   async leave(): Promise<void> {
     const intent = { type: 'leave', nodeId: this.nodeId } as const
     await this.#ofMember((member, done) => member.change({ type: 'member', intent, mode: 'now' }, done))
-    while (this.#board!.standing !== 'removed') {
+    while (this.#board!.memberStatus !== 'removed') {
       if (this.#failure !== undefined) throw this.#failure
       await new Promise((resolve) => setTimeout(resolve, leavingMs))
     }

@@ -14,7 +14,7 @@
  *                            planned one (change-plan.ts). Alternatively `sunwise cluster init`
  *                            founds a cluster of all waiting nodes.
  *
- * own-standing.ts handles what happens to the membership after that.
+ * member-lifecycle.ts handles what happens to the membership after that.
  */
 import { setTimeout as delay } from 'node:timers/promises'
 import { assert } from '../../base/assert.ts'
@@ -52,9 +52,9 @@ import { ClusterAdmin } from './cluster-admin.ts'
 import { isAtRest } from './cluster-report.ts'
 import { problemTexts } from './cluster-work.ts'
 import { EpochGate } from './epoch-gate.ts'
-import { clockWarning, MemberBoard, type PeerTraffic, type Standing } from './member-board.ts'
+import { clockWarning, MemberBoard, type MemberStatus, type PeerTraffic } from './member-board.ts'
+import { MemberLifecycle, type WantedPlace } from './member-lifecycle.ts'
 import { waitsForCluster } from './no-cluster.ts'
-import { OwnStanding, type WantedPlace } from './own-standing.ts'
 
 /** Exchanges messages with other nodes. */
 export type Peers = Network & {
@@ -150,7 +150,7 @@ export class ClusterMember {
   readonly #admin: ClusterAdmin
   /** Set if this thread listens for HTTP. */
   #http: HttpServer | undefined
-  readonly #standing: OwnStanding
+  readonly #lifecycle: MemberLifecycle
   #buckets: Topology['buckets'] | undefined
   /** Resolves when the catalog has `#buckets` and all threads use them. */
   #bucketsAdopted: Promise<void> = Promise.resolve()
@@ -197,7 +197,7 @@ export class ClusterMember {
         foundOtherCluster: (address) => member.#noteOtherCluster(address),
       })
       // Check before other nodes learn this address and send requests to it.
-      if (stored !== undefined) await member.#standing.refuseTwin(member.#standing.ownIn(stored)?.address)
+      if (stored !== undefined) await member.#lifecycle.refuseTwin(member.#lifecycle.ownIn(stored)?.address)
       member.#begin(stored)
       return member
     } catch (error) {
@@ -241,7 +241,7 @@ export class ClusterMember {
       this.#loop.schedule,
     )
     this.#runtime.connect(seed)
-    this.#standing = new OwnStanding({
+    this.#lifecycle = new MemberLifecycle({
       wanted: options,
       self: () => this.#self(),
       clock,
@@ -250,8 +250,8 @@ export class ClusterMember {
       hasTwinAt: (address) => this.#peers!.hasTwinAt(address),
       initCommand: options.initCommand,
       canFound: () => !host.isJoining && this.#reachesSeed,
-      changed: (standing) => {
-        this.#board.standing = standing
+      changed: (memberStatus) => {
+        this.#board.memberStatus = memberStatus
         this.#joined()
       },
       fail: (error) => this.#fail(error),
@@ -275,7 +275,7 @@ export class ClusterMember {
 
   /** What the node waits for until `joined` resolves, with advice. */
   get waitsFor(): string {
-    return this.#standing.waitsFor ?? 'waiting for the other members to answer'
+    return this.#lifecycle.waitsFor ?? 'waiting for the other members to answer'
   }
 
   get topology(): Topology | undefined {
@@ -285,8 +285,8 @@ export class ClusterMember {
   /**
    * The node's membership, once `joined` has resolved. `removed` if an operator removed the node.
    */
-  get standing(): Standing {
-    return this.#standing.now
+  get memberStatus(): MemberStatus {
+    return this.#lifecycle.status
   }
 
   /** Address where other nodes reach this one. */
@@ -358,7 +358,7 @@ export class ClusterMember {
     const pending = (): number => (this.#node?.quorums.pendingCount ?? 0) + (this.#gate?.heldCount ?? 0)
     while (pending() > 0 && performance.now() < endMs) await delay(1)
     this.#isClosed = true
-    this.#standing.close()
+    this.#lifecycle.close()
     clearTimeout(this.#timer)
     this.#loop.stop()
     this.#options.host.replicaBoard.hide()
@@ -387,7 +387,7 @@ export class ClusterMember {
           (error: unknown) => this.#fail(error),
         )
       })
-      this.#board.standing = 'noCluster'
+      this.#board.memberStatus = 'noCluster'
       return
     }
     this.#startNode(stored === undefined ? this.#founded() : undefined)
@@ -405,7 +405,7 @@ export class ClusterMember {
    */
   #enter({ clusterId, clusterKey }: ClusterIdentity, founds: Topology | undefined, isClusterNew = false): void {
     this.#peers?.setCluster(clusterId, clusterKey)
-    this.#board.standing = 'waiting'
+    this.#board.memberStatus = 'waiting'
     this.#startNode(founds, isClusterNew)
   }
 
@@ -533,7 +533,7 @@ export class ClusterMember {
   #problems(): readonly NodeProblem[] {
     const { host, name } = this.#options
     const node = this.#node!
-    const own = this.#standing.ownIn(node.topology!)
+    const own = this.#lifecycle.ownIn(node.topology!)
     const isShown = (word: number, value: number): boolean =>
       host.memories.some(({ control }) => Atomics.load(new Int32Array(control), word) === value)
     const has: Readonly<Record<NodeProblem, boolean>> = {
@@ -577,7 +577,7 @@ export class ClusterMember {
   #adopt(topology: Topology): void {
     this.#isMoving = !isAtRest(topology)
     this.#moves.adopt(topology, this.#runtime.clock.monotonicMs())
-    this.#standing.adopt(topology)
+    this.#lifecycle.adopt(topology)
     if (topology.buckets !== this.#buckets) {
       this.#buckets = topology.buckets
       this.#bucketsAdopted = this.#options.host.buckets.adopt(topology)
@@ -636,7 +636,7 @@ export class ClusterMember {
     // Both are undefined until `#begin`. Before that, `start` reads certificates and checks that no
     // process with this node's id runs at its old address.
     if ((this.#admission ?? this.#node) !== undefined && this.#gate?.isCatchingUp !== true)
-      this.#standing.tick(this.#node, nowMs)
+      this.#lifecycle.tick(this.#node, nowMs)
     if (nowMs >= this.#nextBoardMs && this.#node?.topology !== undefined) {
       this.#nextBoardMs = nowMs + boardMs
       this.#board.update(this.#node, this.#peers!.traffic())

@@ -3,7 +3,7 @@
  * and the cluster metrics for `/metrics`. Only the node thread writes. Readers never wait for it.
  * While it is busy, they get slightly stale values.
  *
- * The array holds 64-bit floats: the membership state (`Standing`), the clock correction,
+ * The array holds 64-bit floats: the membership state (`MemberStatus`), the clock correction,
  * `currentUntilMs`, then the gauges in the order of their table. On 64-bit machines a number is
  * never half written. The warning about barred voters follows as text.
  */
@@ -19,8 +19,8 @@ import type { PeerCounters } from '../peer/peer-counters.ts'
  * Whether the node is a member of its cluster: not yet, now, or no longer. `noCluster`: it knows no
  * cluster yet.
  */
-export const standings = ['waiting', 'member', 'removed', 'noCluster'] as const
-export type Standing = (typeof standings)[number]
+export const memberStatuses = ['waiting', 'member', 'removed', 'noCluster'] as const
+export type MemberStatus = (typeof memberStatuses)[number]
 
 /** Traffic with other nodes. */
 export type PeerTraffic = {
@@ -289,12 +289,12 @@ export class MemberBoard {
     this.#barredWarning.write(warning ?? '')
   }
 
-  get standing(): Standing {
-    return standings[this.#values[0]!]!
+  get memberStatus(): MemberStatus {
+    return memberStatuses[this.#values[0]!]!
   }
 
-  set standing(standing: Standing) {
-    this.#values[0] = standings.indexOf(standing)
+  set memberStatus(memberStatus: MemberStatus) {
+    this.#values[0] = memberStatuses.indexOf(memberStatus)
   }
 
   /** See `ClockWatch.correctionMs`. */

@@ -7,12 +7,12 @@ import { RecentIds, RepeatedRequests } from '../../../src/replication/replica/re
 import type { Throttle } from '../../../src/replication/replica/replica.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 
-const standing = { epoch: 1, minEpoch: 1 }
+const epochs = { epoch: 1, minEpoch: 1 }
 const key = Uint8Array.of(1)
-const read = { type: 'read', ...standing, timeoutMs: 100, bucketId: 1, key, wantsSet: true } as const
+const read = { type: 'read', ...epochs, timeoutMs: 100, bucketId: 1, key, wantsSet: true } as const
 const forward = {
   type: 'forward',
-  ...standing,
+  ...epochs,
   timeoutMs: 100,
   operation: 'put',
   bucketId: 1,

@@ -196,8 +196,8 @@ test('decodePeerMessage() never throws on damaged bytes, and accepted messages c
   )
 })
 
-const standing = { epoch: 1, minEpoch: 1 }
-const readWithoutKey = { type: 'read', requestId: 1, ...standing, timeoutMs: 1, bucketId: 1, wantsSet: true } as const
+const epochs = { epoch: 1, minEpoch: 1 }
+const readWithoutKey = { type: 'read', requestId: 1, ...epochs, timeoutMs: 1, bucketId: 1, wantsSet: true } as const
 
 test('decodePeerMessage() refuses false lengths before it allocates memory', () => {
   const encoded = encodePeerMessage({ ...readWithoutKey, key: Uint8Array.of(1) })
@@ -213,7 +213,7 @@ test('decodePeerMessage() refuses empty and oversized keys', () => {
 
 test('decodePeerMessage() refuses oversized comparisons and invalid hint targets', () => {
   const isTaken = (message: PeerMessage): boolean => decodePeerMessage(encodePeerMessage(message)) !== undefined
-  const head = { requestId: 1, ...standing, timeoutMs: 1 } as const
+  const head = { requestId: 1, ...epochs, timeoutMs: 1 } as const
   const compare = {
     type: 'compare',
     ...head,
@@ -239,7 +239,7 @@ test('decodePeerMessage() refuses oversized comparisons and invalid hint targets
 })
 
 test('decodePeerMessage() refuses list requests with invalid limits, partitions or keys', () => {
-  const list = { type: 'list', requestId: 1, ...standing, timeoutMs: 1, bucketId: 1, withValues: true } as const
+  const list = { type: 'list', requestId: 1, ...epochs, timeoutMs: 1, bucketId: 1, withValues: true } as const
   const usual = { ...list, partitions: [0, 1], limit: 1, bytesMax: 1, prefix: new Uint8Array(0), after: undefined }
   const isTaken = (message: PeerMessage): boolean => decodePeerMessage(encodePeerMessage(message)) !== undefined
   assert.ok(isTaken(usual))
@@ -402,7 +402,7 @@ test("decodePeerMessage() takes no message about a bucket that is another node's
 })
 
 test('A forwarded put carries its time of expiry and its read level', () => {
-  const head = { ...standing, type: 'forward', requestId: 1, timeoutMs: 1, bucketId: 1, operation: 'put' } as const
+  const head = { ...epochs, type: 'forward', requestId: 1, timeoutMs: 1, bucketId: 1, operation: 'put' } as const
   const value = { key: Uint8Array.of(1), value: Uint8Array.of(2), contentType: '', expiresAtMs: 1_790_000_000_000 }
   const nothing = { context: undefined, ifMatch: undefined, ifNoneMatch: false, ttlMs: undefined }
   const forward = { ...head, ...value, ...nothing, durability: undefined, sloppy: undefined, level: undefined }
@@ -412,7 +412,7 @@ test('A forwarded put carries its time of expiry and its read level', () => {
 
 test('decodePeerMessage() refuses a forwarded request with level 0', () => {
   const forward = {
-    ...standing,
+    ...epochs,
     type: 'forward',
     requestId: 1,
     timeoutMs: 1,

@@ -451,10 +451,10 @@ export class RingSim {
       const { epoch: goesBy, isDone } = keeper.progress
       return `${each.name} at ${topology?.epoch} goes by ${goesBy}${isDone ? ', done' : ''}, ${keeper.leftOver.length} left over`
     })
-    const standings = members.map(({ nodeId, state }) => `${nameOf(nodeId)} ${state}`)
+    const states = members.map(({ nodeId, state }) => `${nameOf(nodeId)} ${state}`)
     return [
       `epoch ${epoch}, ${stageOfMoves(this.topology)} in batch ${batch}, ${movesLeft(this.topology)} moves left`,
-      `members ${standings.join(', ')}; voters ${voters.map(nameOf).join(', ')}`,
+      `members ${states.join(', ')}; voters ${voters.map(nameOf).join(', ')}`,
       ...nodes,
     ].join('; ')
   }

@@ -3,7 +3,11 @@ import { test } from 'node:test'
 import type { TopologyChange } from '../../../src/cluster/topology/proposals.ts'
 import type { Refusal, Topology } from '../../../src/cluster/topology/topology.ts'
 import { create, type NewMember } from '../../../src/cluster/topology/transitions.ts'
-import { OwnStanding, type OwnStandingOptions, type WantedPlace } from '../../../src/host/member/own-standing.ts'
+import {
+  MemberLifecycle,
+  type MemberLifecycleOptions,
+  type WantedPlace,
+} from '../../../src/host/member/member-lifecycle.ts'
 import type { Node } from '../../../src/node.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 
@@ -24,10 +28,10 @@ function epochsAt(
   address: string,
   place: Partial<WantedPlace>,
   said: string[],
-  replaced: Partial<OwnStandingOptions> = {},
-): OwnStanding {
+  replaced: Partial<MemberLifecycleOptions> = {},
+): MemberLifecycle {
   const clock = new SimClock()
-  return new OwnStanding({
+  return new MemberLifecycle({
     wanted: { join: ['10.0.0.1:7071'], zone: '', ...place },
     self: () => memberOf('000000000000000c', address),
     clock,
@@ -54,36 +58,36 @@ function joining(
   refusal?: Refusal,
 ): { changes: number; said: string[] } {
   const found = { changes: 0, said: [] as string[] }
-  const standing = epochsAt(address, place, found.said)
+  const lifecycle = epochsAt(address, place, found.said)
   const change: Node['change'] = (_, done) => {
     found.changes++
     if (refusal !== undefined) done({ type: 'refused', refusal })
   }
   const node = { topology, topologyLog: { acceptor: '07' }, isAlive: () => false, change }
   const ticksMs = refusal === undefined ? [20_000] : [20_000, 22_000, 24_000]
-  for (const nowMs of ticksMs) standing.tick(node as unknown as Node, nowMs)
+  for (const nowMs of ticksMs) lifecycle.tick(node as unknown as Node, nowMs)
   return found
 }
 
 test('A node outside any cluster logs how to found one after 5 seconds and then repeatedly', () => {
   const said: string[] = []
-  const standing = epochsAt('10.0.0.3:7071', {}, said)
-  for (let nowMs = 0; nowMs < 15_000; nowMs += 100) standing.tick(undefined, nowMs)
+  const lifecycle = epochsAt('10.0.0.3:7071', {}, said)
+  for (let nowMs = 0; nowMs < 15_000; nowMs += 100) lifecycle.tick(undefined, nowMs)
   assert.equal(said.length, 1, said.join('\n'))
   assert.match(said[0]!, /^waiting for a cluster of 10\.0\.0\.1:7071.*: sunwise cluster init$/)
-  standing.tick(undefined, 15_000)
+  lifecycle.tick(undefined, 15_000)
   assert.equal(said.length, 2)
 })
 
 test('A node suggests founding a cluster only after a listed node answered and before it joins', () => {
   const said: string[] = []
   let isAnswered = false
-  const standing = epochsAt('10.0.0.3:7071', {}, said, { canFound: () => isAnswered })
-  standing.tick(undefined, 5_000)
+  const lifecycle = epochsAt('10.0.0.3:7071', {}, said, { canFound: () => isAnswered })
+  lifecycle.tick(undefined, 5_000)
   isAnswered = true
-  standing.tick(undefined, 15_000)
+  lifecycle.tick(undefined, 15_000)
   const node = { topology: founded, topologyLog: { acceptor: '07' }, change: () => {} }
-  standing.tick(node as unknown as Node, 25_000)
+  lifecycle.tick(node as unknown as Node, 25_000)
   assert.equal(said.length, 3, said.join('\n'))
   assert.match(said[0]!, /^waiting for a cluster of 10\.0\.0\.1:7071: no other node answers yet/)
   assert.match(said[1]!, /sunwise cluster init$/)
@@ -137,10 +141,10 @@ test('A member adopts its name, and fails if the name is taken', () => {
     const fail = (error: unknown): void => {
       outcome = String(error)
     }
-    const standing = epochsAt(own.address, { name }, [], { fail })
+    const lifecycle = epochsAt(own.address, { name }, [], { fail })
     const reports = { gather: () => {} }
     const node = { topology: { ...founded, members }, isAlive: () => true, reports, change }
-    standing.tick(node as unknown as Node, 0)
+    lifecycle.tick(node as unknown as Node, 0)
     return outcome
   }
   assert.equal(named('db2'), 'is db2')

@@ -24,7 +24,7 @@ import {
 import { changeMembers, type MemberChange, type NewMember } from '../../cluster/topology/transitions.ts'
 import type { Clock } from '../../env.ts'
 import type { Node } from '../../node.ts'
-import type { Standing } from './member-board.ts'
+import type { MemberStatus } from './member-board.ts'
 import { waitsForAnswer, waitsForCluster } from './no-cluster.ts'
 
 /** The operator's settings for this node's place in the cluster. */
@@ -48,7 +48,7 @@ export type WantedPlace = {
   readonly replaces?: string | undefined
 }
 
-export type OwnStandingOptions = {
+export type MemberLifecycleOptions = {
   readonly wanted: WantedPlace
   /** This node as the topology should describe it. */
   readonly self: () => NewMember
@@ -64,7 +64,7 @@ export type OwnStandingOptions = {
   /** Whether an operator can found a cluster at this node now. */
   readonly canFound: () => boolean
   /** Called when the membership state changes. */
-  readonly changed: (standing: Standing) => void
+  readonly changed: (memberStatus: MemberStatus) => void
   /** Called when the node must stop. */
   readonly fail: (error: unknown) => void
   readonly log: (line: string) => void
@@ -88,9 +88,9 @@ const reachMs = 5_000
  */
 type OtherMember = { readonly nodeId: string; readonly shares: string; readonly otherwise: string }
 
-export class OwnStanding {
-  readonly #options: OwnStandingOptions
-  #now: Standing = 'waiting'
+export class MemberLifecycle {
+  readonly #options: MemberLifecycleOptions
+  #status: MemberStatus = 'waiting'
   #wasMember: boolean
   /** This node's join has appeared in the staged changes. */
   #isPlanned = false
@@ -115,14 +115,14 @@ export class OwnStanding {
   waitsFor: string | undefined
   #isClosed = false
 
-  constructor(options: OwnStandingOptions) {
+  constructor(options: MemberLifecycleOptions) {
     this.#options = options
     this.#wasMember = options.wasMember
     this.#nextNoteMs = options.clock.monotonicMs() + firstNoteMs
   }
 
-  get now(): Standing {
-    return this.#now
+  get status(): MemberStatus {
+    return this.#status
   }
 
   /** Stops making changes. */
@@ -134,7 +134,7 @@ export class OwnStanding {
   adopt(topology: Topology): void {
     // A process on a copy of the data directory may have changed the address.
     this.#isSettled = false
-    if (this.#now === 'member' && this.ownIn(topology) === undefined) this.#beRemoved()
+    if (this.#status === 'member' && this.ownIn(topology) === undefined) this.#beRemoved()
   }
 
   /**
@@ -142,7 +142,7 @@ export class OwnStanding {
    * admitted this node.
    */
   tick(node: Node | undefined, nowMs: number): void {
-    if (this.#now === 'member' && this.#isSettled) return
+    if (this.#status === 'member' && this.#isSettled) return
     const { wanted, canFound, initCommand } = this.#options
     const { join } = wanted
     if (node === undefined) {
@@ -152,7 +152,7 @@ export class OwnStanding {
     if (topology === undefined) return
     const own = this.ownIn(topology)
     if (own !== undefined) return this.#enter(node, own, nowMs)
-    if (this.#now === 'removed') return this.#isEmpty ? undefined : this.#handOver(node, nowMs)
+    if (this.#status === 'removed') return this.#isEmpty ? undefined : this.#handOver(node, nowMs)
     if (join.length === 0 || this.#wasMember) return this.#beRemoved()
     this.#join(node, topology, nowMs)
   }
@@ -267,7 +267,7 @@ export class OwnStanding {
     // topology follows once they answer.
     if (hasMoved) void this.#changeAddress(node, own, nowMs)
     else if (name !== undefined && !this.#isSettled) this.#takeName(node, name, nowMs)
-    if (this.#now === 'member') return
+    if (this.#status === 'member') return
     this.#admittedMs ??= nowMs
     const canServe = this.#isCurrent(node) && quorumsMissing(node.topology!, (nodeId) => node.isAlive(nodeId)) === 0
     if (!canServe && nowMs < this.#admittedMs + reachMs) return
@@ -280,7 +280,7 @@ export class OwnStanding {
       this.#wasMember = true
       noteMember().catch((error: unknown) => log(`cannot record that this node is a member: ${error}`))
     }
-    this.#stand('member')
+    this.#setStatus('member')
   }
 
   /**
@@ -359,7 +359,7 @@ export class OwnStanding {
     this.#isEmpty = false
     const hint = 'keep it running until it reports that it has handed over all data'
     this.#options.log(`this node is no longer a member of its cluster and only forwards requests; ${hint}`)
-    this.#stand('removed')
+    this.#setStatus('removed')
   }
 
   /**
@@ -379,9 +379,9 @@ export class OwnStanding {
     this.#options.log(`this node has handed over all data: ${hint}`)
   }
 
-  #stand(standing: Standing): void {
-    this.#now = standing
-    this.#options.changed(standing)
+  #setStatus(memberStatus: MemberStatus): void {
+    this.#status = memberStatus
+    this.#options.changed(memberStatus)
   }
 
   /** Logs what the node waits for, at a limited rate. */
