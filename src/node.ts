@@ -50,9 +50,9 @@ import {
   type Respond,
 } from './replication/replica/peer-network.ts'
 import { RepeatedRequests } from './replication/replica/repeated-requests.ts'
-import type { ReplicaBoard } from './replication/replica/replica-board.ts'
 import { ReplicaServer } from './replication/replica/replica-server.ts'
 import { Replicas } from './replication/replica/replicas.ts'
+import type { SharedRouting } from './replication/replica/shared-routing.ts'
 import { TopologyRouting } from './replication/replica/topology-routing.ts'
 import type { Bucket } from './replication/requests.ts'
 import type { ActorId } from './storage/log/log-control.ts'
@@ -114,7 +114,7 @@ export type NodeOptions = {
   /** Returns the problems that this node reports to operators. Default: none. */
   readonly problems?: () => NodeReport['problems']
   /** Shows all threads of this node which requests need no other node. */
-  readonly board: ReplicaBoard
+  readonly sharedRouting: SharedRouting
   /** Allocates memory for values and contexts of answers. Default: a new array for each. */
   readonly allocate?: Allocate
   /** Whether this node is about to learn of changes that it missed. Default: false. */
@@ -164,8 +164,8 @@ export class Node {
   #routing: TopologyRouting | undefined
   readonly #peers: PeerNetwork
   #buckets: ReadonlyMap<number, Bucket> = new Map()
-  /** Whether the board shows all partitions that this node may answer from. */
-  #isAllShown = true
+  /** Whether the shared routing has all partitions that this node may answer from. */
+  #isAllPublished = true
   /** Since when barred voters block changes. Undefined: they do not. */
   #barredSinceMs: number | undefined
   /** Number of messages from peers that could not be decoded. */
@@ -173,9 +173,9 @@ export class Node {
 
   /** @throws CATALOG_CORRUPT, DISK_FAILED */
   constructor(options: NodeOptions) {
-    const { nodeId, clock, random, catalog, board } = options
+    const { nodeId, clock, random, catalog, sharedRouting } = options
     this.#options = options
-    board.clusterKey = options.clusterKey
+    sharedRouting.clusterKey = options.clusterKey
     const nowMs = clock.monotonicMs()
     this.#peers = new PeerNetwork({
       ...options,
@@ -500,16 +500,20 @@ export class Node {
   }
 
   #retrack(): void {
-    this.#options.board.hide()
+    this.#options.sharedRouting.clear()
     this.keeper.retrack()
-    this.#showReplicas()
+    this.#publishRouting()
   }
 
-  #showReplicas(): void {
-    const { board, nodeId } = this.#options
+  #publishRouting(): void {
+    const { sharedRouting, nodeId } = this.#options
     const { topology } = this
     if (topology === undefined) return
-    this.#isAllShown = board.show(topology, nodeId, (partition) => !this.keeper.isResyncPending(partition))
+    this.#isAllPublished = sharedRouting.publish(
+      topology,
+      nodeId,
+      (partition) => !this.keeper.isResyncPending(partition),
+    )
   }
 
   #receiveData(from: Peer, bytes: Uint8Array, ageMs: number): void {
@@ -604,7 +608,7 @@ export class Node {
     this.repairBudget.tick()
     this.hints.tick()
     this.keeper.tick()
-    if (!this.#isAllShown) this.#showReplicas()
+    if (!this.#isAllPublished) this.#publishRouting()
     this.transfers.tick(this.keeper.epoch === this.#routing.epoch)
     this.exchanges.tick()
     this.#moves.tick(nowMs)
@@ -628,16 +632,16 @@ export class Node {
 
   /** Switches to another topology. */
   #adopt(topology: Topology, before: Topology | undefined): void {
-    const { valueBytesMax = Limits.valueBytesDefault, board } = this.#options
+    const { valueBytesMax = Limits.valueBytesDefault, sharedRouting } = this.#options
     // No thread may answer under the old epoch once this node acts under the new one.
-    board.hide()
+    sharedRouting.clear()
     if (topology.buckets !== before?.buckets)
       this.#buckets = new Map(topology.buckets.map((bucket) => [bucket.id, bucketInForce(bucket, valueBytesMax)]))
     this.#routing = new TopologyRouting(topology, this.#options.nodeId, this.membership)
     this.#noteMembers(topology)
     this.keeper.adopt(topology)
     this.transfers.adopt(topology)
-    this.#showReplicas()
+    this.#publishRouting()
     for (const { nodeId } of before?.members ?? []) {
       if (!this.#peers.members.has(nodeId) && nodeId !== this.#options.nodeId) this.membership.forget(nodeId)
     }

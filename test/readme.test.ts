@@ -301,7 +301,7 @@ test('Every command, script, flag, variable and metric that the pages name exist
     'SUNWISE_TEST_SCALE',
   ]
   for (const [variable] of text.matchAll(/SUNWISE_[A-Z_]+/g)) assert.ok(variables.includes(variable), variable)
-  const sources = ['host/metrics.ts', 'host/member/member-board.ts', 'server/http/counters.ts'].map((name) =>
+  const sources = ['host/metrics.ts', 'host/member/shared-status.ts', 'server/http/counters.ts'].map((name) =>
     readFileSync(join(root, 'src', name), 'utf8'),
   )
   for (const [metric] of text.matchAll(/\bsunwise_[a-z_]+/g)) {

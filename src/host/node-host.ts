@@ -17,7 +17,7 @@ import { shardOfPartition } from '../cluster/slots.ts'
 import { type Config, shardHeapBytesMax } from '../config.ts'
 import type { Catalog } from '../env.ts'
 import { readResyncList } from '../replication/repair/resync-list.ts'
-import { ReplicaBoard } from '../replication/replica/replica-board.ts'
+import { SharedRouting } from '../replication/replica/shared-routing.ts'
 import type { BucketProperties } from '../replication/requests.ts'
 import type { ActorId } from '../storage/log/log-control.ts'
 import { segmentsOnDisk } from '../storage/log/log-recovery.ts'
@@ -48,7 +48,7 @@ import { logDirectoryOf, partitionsOf, tablesDirectory } from './directory/resha
 import { RunActor } from './directory/run-actor.ts'
 import { checkTableMemory } from './directory/table-memory-check.ts'
 import { salvageTables } from './directory/table-salvage.ts'
-import { MemberBoard } from './member/member-board.ts'
+import { SharedStatus } from './member/shared-status.ts'
 import { mergeThreads, shardBudgetOf, youngHeapMiB } from './memory-plan.ts'
 import { HostCatalog } from './os/catalog.ts'
 import { catalogFileName } from './os/catalog-file.ts'
@@ -167,9 +167,9 @@ export class NodeHost {
     this.buckets = new BucketRegistry(record, options.config.valueBytesMax, (buckets) =>
       this.#bucketBroadcast.tell(buckets, this.buckets.stored.nextBucketId),
     )
-    const board = MemberBoard.create()
-    const replicas = new SharedArrayBuffer(ReplicaBoard.bytes)
-    this.#member = options.isMember === true ? { board, replicas } : undefined
+    const status = SharedStatus.create()
+    const replicas = new SharedArrayBuffer(SharedRouting.bytes)
+    this.#member = options.isMember === true ? { status, replicas } : undefined
   }
 
   /**
@@ -366,14 +366,14 @@ export class NodeHost {
     throw new SunwiseError('CONFLICT', `Cannot ${what}: this node was started without --peer or --join`)
   }
 
-  /** Where the member publishes its state for the workers (member-board.ts). */
-  get memberBoard(): SharedArrayBuffer {
-    return this.#member!.board
+  /** Where the member publishes its state for the workers (shared-status.ts). */
+  get statusMemory(): SharedArrayBuffer {
+    return this.#member!.status
   }
 
   /** Where the member publishes which reads the workers may answer themselves. */
-  get replicaBoard(): ReplicaBoard {
-    return new ReplicaBoard(this.#member!.replicas)
+  get sharedRouting(): SharedRouting {
+    return new SharedRouting(this.#member!.replicas)
   }
 
   /** Whether the node was ever a member. If it no longer is, it was removed from its cluster. */

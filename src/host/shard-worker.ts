@@ -16,7 +16,7 @@ import { ControlWord, ShardState } from '../storage/shard-memory.ts'
 import { TableRows } from '../storage/tables/table-rows.ts'
 import { ShardDisk } from './directory/log-files.ts'
 import { partitionsOf, tablesDirectory } from './directory/reshard.ts'
-import { MemberBoard } from './member/member-board.ts'
+import { SharedStatus } from './member/shared-status.ts'
 import { GroupPace } from './os/group-pace.ts'
 import { nativeCrc32, zstd } from './os/native-codes.ts'
 import { HostRandom } from './os/random.ts'
@@ -61,8 +61,8 @@ Atomics.store(control, ControlWord.runDelayFile, runDelayFile())
 // HTTP responses need Buffers. Small ones come from Node's pool.
 const runtime = new ThreadRuntime(seed, post, Buffer.allocUnsafe)
 if (seed.member !== undefined) {
-  const board = new MemberBoard(seed.member.board)
-  runtime.clock.follow(() => board.clockCorrectionMs)
+  const sharedStatus = new SharedStatus(seed.member.status)
+  runtime.clock.follow(() => sharedStatus.clockCorrectionMs)
 }
 let buckets = knownBuckets(seed)
 const controls = seed.memories.map((shared) => new Int32Array(shared.control))
@@ -209,7 +209,7 @@ async function listen(
       http,
       listener: own.shard,
       runtime,
-      memberBoard: seed.member?.board,
+      statusMemory: seed.member?.status,
       controls: () => controls,
       report: (message) => post({ type: 'problem', error: { code: 'INTERNAL', message } }),
     },

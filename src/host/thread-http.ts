@@ -12,8 +12,8 @@ import {
 import { warmUp } from '../server/http/warm-up.ts'
 import { ControlWord } from '../storage/shard-memory.ts'
 import { diskFullWarning } from '../storage/space/disk-keeper.ts'
-import { clockWarning, MemberBoard, type MemberStatus, oversizedWarning } from './member/member-board.ts'
 import { initCommandOf, waitsForCluster } from './member/no-cluster.ts'
+import { clockWarning, type MemberStatus, oversizedWarning, SharedStatus } from './member/shared-status.ts'
 import { renderProcessMetrics, renderShardMetrics } from './metrics.ts'
 import { DescriptorGuard } from './os/system-shortage.ts'
 import type { HttpSeed } from './threads/messages.ts'
@@ -26,7 +26,7 @@ export type ThreadHttpOptions = {
   readonly listener: number
   readonly runtime: ThreadRuntime
   /** Shows the state of a cluster member. Undefined if the node is in no cluster. */
-  readonly memberBoard: SharedArrayBuffer | undefined
+  readonly statusMemory: SharedArrayBuffer | undefined
   /** Control words of all shards. */
   readonly controls: () => readonly Int32Array[]
   /** Writes a line to the operator's log. */
@@ -44,24 +44,25 @@ const statusProblems: Readonly<Record<Exclude<MemberStatus, 'noCluster'>, string
 
 /** Starts listening. Rejects with a coded error such as ADDRESS_IN_USE. */
 export async function startThreadHttp(
-  { http, listener, runtime, memberBoard, controls, report }: ThreadHttpOptions,
+  { http, listener, runtime, statusMemory, controls, report }: ThreadHttpOptions,
   where: ListenOptions,
 ): Promise<{ readonly server: HttpServer; readonly address: ListenAddress }> {
   const counters = http.counters.map((buffer) => new HttpCounters(buffer))
-  const board = memberBoard && new MemberBoard(memberBoard)
-  if (board !== undefined) runtime.buckets.isCurrent = () => runtime.clock.monotonicMs() < board.currentUntilMs
+  const sharedStatus = statusMemory && new SharedStatus(statusMemory)
+  if (sharedStatus !== undefined)
+    runtime.buckets.isCurrent = () => runtime.clock.monotonicMs() < sharedStatus.currentUntilMs
   const unready = (): string[] => {
     const down = runtime.readers.flatMap((reader, shard) => (reader.isUp ? [] : [`shard ${shard} is recovering`]))
-    const memberStatus = board?.memberStatus ?? 'member'
+    const memberStatus = sharedStatus?.memberStatus ?? 'member'
     const problem = memberStatus === 'noCluster' ? waitsForCluster(initCommandOf(where)) : statusProblems[memberStatus]
     return problem === undefined ? down : [...down, problem]
   }
   const warnings = (): string[] => [
     ...diskWarnings(controls()),
-    ...quorumWarnings(board?.quorumsMissing ?? 0),
-    ...(board?.hasOversizedKeys === true ? [oversizedWarning] : []),
-    ...clockWarnings(board?.clockOffsetMs ?? 0),
-    ...[board?.barredWarning].filter((warning) => warning !== undefined),
+    ...quorumWarnings(sharedStatus?.quorumsMissing ?? 0),
+    ...(sharedStatus?.hasOversizedKeys === true ? [oversizedWarning] : []),
+    ...clockWarnings(sharedStatus?.clockOffsetMs ?? 0),
+    ...[sharedStatus?.barredWarning].filter((warning) => warning !== undefined),
   ]
   let hasWarmUpTime = http.warmUpMs > 0
   const isWarmingUp = (): boolean => hasWarmUpTime && server.awaitsFirstClient
@@ -80,7 +81,10 @@ export async function startThreadHttp(
     requestIdPrefix: `${http.nodeId.slice(0, 4)}${listener.toString(36)}${Math.floor(Math.random() * 46656).toString(36)}-`,
     health: { liveProblems: () => [], readyProblems, readyWarnings: warnings },
     metrics: () =>
-      renderShardMetrics(controls()) + renderHttpMetrics(counters) + (board?.render() ?? '') + renderProcessMetrics(),
+      renderShardMetrics(controls()) +
+      renderHttpMetrics(counters) +
+      (sharedStatus?.render() ?? '') +
+      renderProcessMetrics(),
     version,
     nodeId: http.nodeId,
     allowedHosts: http.allowedHosts,
@@ -101,7 +105,7 @@ export async function startThreadHttp(
     // A restarted node checks whether it can keep its actor. A write meanwhile forces a new one.
     const isActorSure = (control: Int32Array): boolean => Atomics.load(control, ControlWord.actorInDoubt) === 0
     // Even a write that fails its precondition stores a hint for each replica that is down.
-    const mayWrite = (): boolean => controls().every(isActorSure) && (board?.areAllAlive ?? true)
+    const mayWrite = (): boolean => controls().every(isActorSure) && (sharedStatus?.areAllAlive ?? true)
     if (isWarmingUp()) await warmUp(options, { isOver: () => !isWarmingUp(), mayWrite })
   }
   if (hasWarmUpTime) warmUpWhenReady().catch((error: unknown) => report(`The warm-up was skipped: ${String(error)}`))

@@ -12,10 +12,10 @@ import { bucketNotHere, isTransientForRead, quorumNotMet } from '../../src/repli
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import { PeerCalls } from '../../src/replication/replica/peer-calls.ts'
 import { RepeatedRequests } from '../../src/replication/replica/repeated-requests.ts'
-import { ReplicaBoard } from '../../src/replication/replica/replica-board.ts'
 import { mergePages } from '../../src/replication/replica/replica-pages.ts'
 import { ReplicaServer } from '../../src/replication/replica/replica-server.ts'
 import { readWithSeen } from '../../src/replication/replica/seen-dots.ts'
+import { SharedRouting } from '../../src/replication/replica/shared-routing.ts'
 import { TopologyRouting } from '../../src/replication/replica/topology-routing.ts'
 import { ShardReader } from '../../src/storage/shard-reader.ts'
 import { contextHasDot, contextTimeOf } from '../../src/versions/context.ts'
@@ -44,8 +44,8 @@ export const bugs: readonly Bug[] = [
   {
     name: 'lets workers read partitions that moved away',
     plant() {
-      const shown = new WeakMap<ReplicaBoard, number[]>()
-      wrap(ReplicaBoard, 'at', function (original, partition) {
+      const shown = new WeakMap<SharedRouting, number[]>()
+      wrap(SharedRouting, 'at', function (original, partition) {
         const words = shown.get(this) ?? []
         shown.set(this, words)
         words[partition] = original(partition) || (words[partition] ?? 0)
@@ -56,12 +56,12 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'lets workers read a lost partition before its shard knows of the loss',
-    plant: () => wrap(ReplicaBoard, 'show', (original, topology, self) => original(topology, self, () => true)),
+    plant: () => wrap(SharedRouting, 'publish', (original, topology, self) => original(topology, self, () => true)),
     test: ownReadsOfLosses,
   },
   {
     name: 'signs contexts on workers with the wrong key',
-    plant: () => wrapGetter(ReplicaBoard, 'clusterKey', (key) => new Uint8Array(key.length)),
+    plant: () => wrapGetter(SharedRouting, 'clusterKey', (key) => new Uint8Array(key.length)),
     test: {
       file: 'test/host/member/cluster-member.test.ts',
       name: 'Workers serve r=1 reads while node threads are stuck, with contexts valid on all nodes',
@@ -343,7 +343,7 @@ export const bugs: readonly Bug[] = [
     plant() {
       const reading = during(Coordinator, 'get')
       const firstSeen = new WeakMap<object, number>()
-      wrap(ReplicaBoard, 'at', (original, partition) => {
+      wrap(SharedRouting, 'at', (original, partition) => {
         const read = reading() ?? {}
         if (!firstSeen.has(read)) firstSeen.set(read, original(partition))
         return firstSeen.get(read)!

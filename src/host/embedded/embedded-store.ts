@@ -11,10 +11,10 @@ import type { ClusterRequests } from '../../cluster/admin-requests.ts'
 import { type Config, Limits } from '../../config.ts'
 import { LocalReads } from '../../replication/coordinator/local-reads.ts'
 import { MemberReads } from '../../replication/coordinator/member-reads.ts'
-import { ReplicaBoard } from '../../replication/replica/replica-board.ts'
+import { SharedRouting } from '../../replication/replica/shared-routing.ts'
 import type { Callback, DataRequests } from '../../replication/requests.ts'
 import type { ShardReader } from '../../storage/shard-reader.ts'
-import { MemberBoard } from '../member/member-board.ts'
+import { SharedStatus } from '../member/shared-status.ts'
 import { requestCollection } from '../os/garbage.ts'
 import type { PinnedDirectory } from '../os/pinned-directory.ts'
 import type { ErrorMessage, FromThread } from '../threads/messages.ts'
@@ -65,7 +65,7 @@ export class EmbeddedStore {
   readonly directory: PinnedDirectory
   readonly recoveredRecords: number
   readonly #worker: Worker
-  readonly #board: MemberBoard | undefined
+  readonly #sharedStatus: SharedStatus | undefined
   readonly #timer: NodeJS.Timeout
   #isTimerHeld = false
   #isPublishDue = false
@@ -168,15 +168,16 @@ export class EmbeddedStore {
       pause: () => Atomics.wait(pauseWord, 0, 0, pauseMs),
     })
     if (member !== undefined) {
-      const board = new ReplicaBoard(member.replicas)
+      const sharedRouting = new SharedRouting(member.replicas)
       const replicasOf = (bucketId: number): number | undefined => buckets.withId(bucketId)?.n
-      const readsOf = (reads: SynchronousReads) => new MemberReads({ reads, board, shards, readerOf, replicasOf })
+      const readsOf = (reads: SynchronousReads) =>
+        new MemberReads({ reads, sharedRouting, shards, readerOf, replicasOf })
       promptReads = readsOf(promptReads)
       reads = readsOf(reads)
-      const memberBoard = new MemberBoard(member.board)
-      this.#board = memberBoard
-      clock.follow(() => memberBoard.clockCorrectionMs)
-      buckets.isCurrent = () => clock.monotonicMs() < memberBoard.currentUntilMs
+      const sharedStatus = new SharedStatus(member.status)
+      this.#sharedStatus = sharedStatus
+      clock.follow(() => sharedStatus.clockCorrectionMs)
+      buckets.isCurrent = () => clock.monotonicMs() < sharedStatus.currentUntilMs
     }
     const loop = new ThreadLoop(links, bell, () => (links.drain(() => true, iterationMsMax) > 0 ? 'worked' : 'idle'))
     this.#attached = { runtime, reads, promptReads, loop }
@@ -252,7 +253,7 @@ export class EmbeddedStore {
   async leave(): Promise<void> {
     const intent = { type: 'leave', nodeId: this.nodeId } as const
     await this.#ofMember((member, done) => member.change({ type: 'member', intent, mode: 'now' }, done))
-    while (this.#board!.memberStatus !== 'removed') {
+    while (this.#sharedStatus!.memberStatus !== 'removed') {
       if (this.#failure !== undefined) throw this.#failure
       await new Promise((resolve) => setTimeout(resolve, leavingMs))
     }

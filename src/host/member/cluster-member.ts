@@ -52,9 +52,9 @@ import { ClusterAdmin } from './cluster-admin.ts'
 import { isAtRest } from './cluster-report.ts'
 import { problemTexts } from './cluster-work.ts'
 import { EpochGate } from './epoch-gate.ts'
-import { clockWarning, MemberBoard, type MemberStatus, type PeerTraffic } from './member-board.ts'
 import { MemberLifecycle, type WantedPlace } from './member-lifecycle.ts'
 import { waitsForCluster } from './no-cluster.ts'
+import { clockWarning, type MemberStatus, type PeerTraffic, SharedStatus } from './shared-status.ts'
 
 /** Exchanges messages with other nodes. */
 export type Peers = Network & {
@@ -122,7 +122,7 @@ const moveAskIntervalMs = 50
 /** Pause between two exchanges with other replicas, in milliseconds. */
 const exchangeRestMsDefault = 100
 /** Interval for updating the metrics in shared memory. */
-const boardMs = 250
+const statusIntervalMs = 250
 
 const rollbackWarning =
   'another member has seen a later state of this node, so its disk was restored from a snapshot. ' +
@@ -144,8 +144,8 @@ export class ClusterMember {
   #loggedProblems: readonly NodeProblem[] = []
   /** Latest epoch for which another node had a different topology. */
   #forkedEpoch: number | undefined
-  readonly #board: MemberBoard
-  #nextBoardMs = 0
+  readonly #sharedStatus: SharedStatus
+  #nextStatusMs = 0
   readonly #moves = new MoveWatch()
   readonly #admin: ClusterAdmin
   /** Set if this thread listens for HTTP. */
@@ -211,7 +211,7 @@ export class ClusterMember {
     const { host } = options
     // Read now, so that a damaged catalog makes the start fail.
     const { wasMember } = host
-    this.#board = new MemberBoard(host.memberBoard)
+    this.#sharedStatus = new SharedStatus(host.statusMemory)
     this.joined = new Promise((resolve, reject) => {
       this.#joined = resolve
       this.#failed = reject
@@ -225,7 +225,7 @@ export class ClusterMember {
       endingOnBugs(this.#run),
     )
     const { links, bell, clock } = this.#runtime
-    clock.follow(() => this.#board.clockCorrectionMs)
+    clock.follow(() => this.#sharedStatus.clockCorrectionMs)
     const { nodeId } = host.identity
     this.#admin = new ClusterAdmin({
       nodeId,
@@ -251,7 +251,7 @@ export class ClusterMember {
       initCommand: options.initCommand,
       canFound: () => !host.isJoining && this.#reachesSeed,
       changed: (memberStatus) => {
-        this.#board.memberStatus = memberStatus
+        this.#sharedStatus.memberStatus = memberStatus
         this.#joined()
       },
       fail: (error) => this.#fail(error),
@@ -319,12 +319,12 @@ export class ClusterMember {
    */
   async listen(host: string, port: number): Promise<void> {
     const { host: node } = this.#options
-    const { http, memberBoard } = node
+    const { http, statusMemory } = node
     assert(http !== undefined, 'The node must serve HTTP')
     const controls = (): readonly Int32Array[] => node.memories.map(({ control }) => new Int32Array(control))
     const { startThreadHttp } = await import('../thread-http.ts')
     const { server } = await startThreadHttp(
-      { http, listener: 0, runtime: this.#runtime, memberBoard, controls, report: this.#options.log },
+      { http, listener: 0, runtime: this.#runtime, statusMemory, controls, report: this.#options.log },
       { host, port },
     )
     this.#http = server
@@ -361,7 +361,7 @@ export class ClusterMember {
     this.#lifecycle.close()
     clearTimeout(this.#timer)
     this.#loop.stop()
-    this.#options.host.replicaBoard.hide()
+    this.#options.host.sharedRouting.clear()
     this.#node?.stop()
     this.#node = undefined
     this.#gate = undefined
@@ -387,7 +387,7 @@ export class ClusterMember {
           (error: unknown) => this.#fail(error),
         )
       })
-      this.#board.memberStatus = 'noCluster'
+      this.#sharedStatus.memberStatus = 'noCluster'
       return
     }
     this.#startNode(stored === undefined ? this.#founded() : undefined)
@@ -405,7 +405,7 @@ export class ClusterMember {
    */
   #enter({ clusterId, clusterKey }: ClusterIdentity, founds: Topology | undefined, isClusterNew = false): void {
     this.#peers?.setCluster(clusterId, clusterKey)
-    this.#board.memberStatus = 'waiting'
+    this.#sharedStatus.memberStatus = 'waiting'
     this.#startNode(founds, isClusterNew)
   }
 
@@ -512,7 +512,7 @@ export class ClusterMember {
       seeds: this.#seeds,
       storage: () => storageOf(host),
       problems: () => this.#problems(),
-      board: host.replicaBoard,
+      sharedRouting: host.sharedRouting,
       allocate: Buffer.allocUnsafe,
       isCatchingUp: () => this.#gateOf()?.isCatchingUp === true,
       adopted: (topology) => this.#adopt(topology),
@@ -556,8 +556,8 @@ export class ClusterMember {
 
   /** Publishes and logs each change in the warning about barred voters. */
   #noteBarred({ barredVoters }: Node): void {
-    if (barredVoters?.why === this.#board.barredWarning) return
-    this.#board.barredWarning = barredVoters?.why
+    if (barredVoters?.why === this.#sharedStatus.barredWarning) return
+    this.#sharedStatus.barredWarning = barredVoters?.why
     this.#options.log(barredVoters?.why ?? 'the cluster can be changed again')
   }
 
@@ -632,14 +632,14 @@ export class ClusterMember {
     this.#admission?.tick(nowMs)
     this.#node?.tick()
     this.#gateOf()?.tick(nowMs)
-    this.#board.currentUntilMs = this.#gate?.sync.currentUntilMs ?? 0
+    this.#sharedStatus.currentUntilMs = this.#gate?.sync.currentUntilMs ?? 0
     // Both are undefined until `#begin`. Before that, `start` reads certificates and checks that no
     // process with this node's id runs at its old address.
     if ((this.#admission ?? this.#node) !== undefined && this.#gate?.isCatchingUp !== true)
       this.#lifecycle.tick(this.#node, nowMs)
-    if (nowMs >= this.#nextBoardMs && this.#node?.topology !== undefined) {
-      this.#nextBoardMs = nowMs + boardMs
-      this.#board.update(this.#node, this.#peers!.traffic())
+    if (nowMs >= this.#nextStatusMs && this.#node?.topology !== undefined) {
+      this.#nextStatusMs = nowMs + statusIntervalMs
+      this.#sharedStatus.update(this.#node, this.#peers!.traffic())
       this.#noteClock(this.#node)
       this.#logProblems()
       this.#noteBarred(this.#node)

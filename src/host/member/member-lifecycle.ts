@@ -24,8 +24,8 @@ import {
 import { changeMembers, type MemberChange, type NewMember } from '../../cluster/topology/transitions.ts'
 import type { Clock } from '../../env.ts'
 import type { Node } from '../../node.ts'
-import type { MemberStatus } from './member-board.ts'
 import { waitsForAnswer, waitsForCluster } from './no-cluster.ts'
+import type { MemberStatus } from './shared-status.ts'
 
 /** The operator's settings for this node's place in the cluster. */
 export type WantedPlace = {

@@ -30,7 +30,7 @@ export class HostClock implements Clock {
   #aheadMs: (() => number) | undefined
 
   /**
-   * `aheadMs` returns how many milliseconds the other members are ahead (member-board.ts), or NaN
+   * `aheadMs` returns how many milliseconds the other members are ahead (shared-status.ts), or NaN
    * until one of them has reported its time.
    */
   follow(aheadMs: () => number): void {

@@ -74,8 +74,8 @@ export type ShardSeed = {
 /** Shared memory in which the node thread shows the state of the cluster to all workers. */
 export type MemberSeed = {
   readonly nodeId: string
-  /** Formats: member-board.ts and replication/replica/replica-board.ts. */
-  readonly board: SharedArrayBuffer
+  /** Formats: shared-status.ts and replication/replica/shared-routing.ts. */
+  readonly status: SharedArrayBuffer
   readonly replicas: SharedArrayBuffer
 }
 

@@ -8,7 +8,7 @@ import { Coordinator } from '../../replication/coordinator/coordinator.ts'
 import type { Quorums } from '../../replication/coordinator/quorums.ts'
 import { ringOfOne } from '../../replication/coordinator/ring-of-one.ts'
 import { LocalShards } from '../../replication/replica/local-shards.ts'
-import { ReplicaBoard } from '../../replication/replica/replica-board.ts'
+import { SharedRouting } from '../../replication/replica/shared-routing.ts'
 import type { Coordinate } from '../../replication/requests.ts'
 import { FrameKind } from '../../shard/command.ts'
 import { ResidentReader } from '../../storage/memory/resident-reader.ts'
@@ -84,8 +84,8 @@ export class ThreadRuntime {
     }
     if (askNode === undefined) this.#toNode = new RequestLink(links, clock)
     const ask = askNode ?? this.#toNode!.ask
-    const board = new ReplicaBoard(member.replicas)
-    this.coordinator = new Coordinator({ ...own, member: member.nodeId, board, nodeThread: ask as Coordinate })
+    const sharedRouting = new SharedRouting(member.replicas)
+    this.coordinator = new Coordinator({ ...own, member: member.nodeId, sharedRouting, nodeThread: ask as Coordinate })
     this.cluster = {
       question: (question, done) => ask({ op: 'question', question }, done),
       change: (change, done) => ask({ op: 'change', change }, done),

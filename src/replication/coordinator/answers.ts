@@ -22,7 +22,7 @@ import {
   type VersionSet,
   winnerFirst,
 } from '../../versions/version-set.ts'
-import { epochShown, type ReplicaBoard, replicasShown } from '../replica/replica-board.ts'
+import { epochInRoute, replicasInRoute, type SharedRouting } from '../replica/shared-routing.ts'
 import type { Bucket, ListedKey, ListPage, ReadAnswer, Receipt, StoredValue, WriteAnswer } from '../requests.ts'
 import type { FoundPage } from './quorum-list.ts'
 import type { Found } from './quorum-read.ts'
@@ -32,7 +32,7 @@ import type { WriteResult } from './quorum-write.ts'
 type AnswersOptions = {
   readonly member: string | undefined
   readonly clock: Clock
-  readonly board: Pick<ReplicaBoard, 'clusterKey'>
+  readonly sharedRouting: Pick<SharedRouting, 'clusterKey'>
   readonly allocate?: Allocate | undefined
 }
 
@@ -52,12 +52,13 @@ export class Answers {
 
   /** Created on first use, because a joining node learns the cluster's key after its start. */
   get #mac(): SipHash {
-    this.#knownMac ??= new SipHash(this.#options.board.clusterKey)
+    this.#knownMac ??= new SipHash(this.#options.sharedRouting.clusterKey)
     return this.#knownMac
   }
 
   /**
-   * Returns the answer to a read of shared memory. `shown` is the partition's replica board entry.
+   * Returns the answer to a read of shared memory. `shown` is the partition's word in the shared
+   * routing.
    */
   ofOwnReplica(
     bucket: Bucket,
@@ -142,7 +143,7 @@ export class Answers {
 
   /** Returns the receipt for an answer of this node alone, in a bucket with `n` replicas. */
   ownReceipt(shown: number, n: number, durable: boolean, siblings: number): Receipt {
-    return this.#receipt(epochShown(shown), replicasShown(shown, n), durable, siblings)
+    return this.#receipt(epochInRoute(shown), replicasInRoute(shown, n), durable, siblings)
   }
 
   #receipt(epoch: number, replicas: number, durable: boolean, siblings: number): Receipt {

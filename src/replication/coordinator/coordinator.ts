@@ -6,7 +6,7 @@
  *   own shard       a write to a partition that only this node holds (sole-write.ts)
  *   quorums         everything else (quorums.ts)
  *
- * The replica board says which partitions allow the first two paths. In a cluster only the node
+ * The shared routing says which partitions allow the first two paths. In a cluster only the node
  * thread has a `Quorums`, and other threads forward the remaining requests to it. A node outside a
  * cluster is a ring of one (ring-of-one.ts), and each serving thread has its own `Quorums`.
  *
@@ -21,7 +21,7 @@ import type { Allocate } from '../../storage/record.ts'
 import { checkBatch, checkList, checkRead, checkTimeout, checkWrite, parseETags } from '../checks.ts'
 import { acksNeeded, checkLevel, decodedSet, isTransient } from '../quorum.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
-import { isSoleHolder, type ReplicaBoard, replicasShown } from '../replica/replica-board.ts'
+import { isSoleHolder, replicasInRoute, type SharedRouting } from '../replica/shared-routing.ts'
 import type {
   BatchOperation,
   BatchOptions,
@@ -51,7 +51,7 @@ export type CoordinatorOptions = {
   readonly member: string | undefined
   readonly clock: Clock
   readonly localShards: LocalShards
-  readonly board: ReplicaBoard
+  readonly sharedRouting: SharedRouting
   /** Durability for buckets that set none. */
   readonly durability: Durability
   /** Allocates memory for values and contexts of answers. Default: a new array for each. */
@@ -99,9 +99,9 @@ export class Coordinator implements DataRequests {
     const { op, bucket, key, value, options } = write
     const problem = checkWrite(bucket, key, value, options)
     if (problem !== undefined) return done(problem, undefined)
-    const { board, member, localShards } = this.#options
+    const { sharedRouting, member, localShards } = this.#options
     const slot = slotOfKey(key, 0, key.length)
-    const shown = board.at(partitionOfSlot(slot))
+    const shown = sharedRouting.at(partitionOfSlot(slot))
     if (member === undefined) return this.#writeAlone(write, slot, shown, done)
     // A member that was started from old files may wrongly believe that it is alone. So writes that
     // need a tombstone, a timestamp or a session token always use quorums.
@@ -141,7 +141,7 @@ export class Coordinator implements DataRequests {
     })
   }
 
-  /** Writes to a partition that no other node holds. `shown` is its replica board entry. */
+  /** Writes to a partition that no other node holds. `shown` is its word in the shared routing. */
   #writeAlone(write: Write, slot: number, shown: number, done: Callback<WriteAnswer>): void {
     const { op, bucket, key, value, options } = write
     const { localShards, member, clock, durability } = this.#options
@@ -191,18 +191,18 @@ export class Coordinator implements DataRequests {
 
   /** Reads shared memory. Returns undefined if the read needs another replica or another thread. */
   #readHere(bucket: Bucket, key: Uint8Array, options: ReadOptions): ReadAnswer | undefined {
-    const { board, localShards } = this.#options
+    const { sharedRouting, localShards } = this.#options
     const partition = partitionOfKey(key)
-    const shown = board.at(partition)
+    const shown = sharedRouting.at(partition)
     if (!this.#mayReadHere(shown, bucket, options)) return undefined
     const set = localShards.readNow(partition, bucket.id, key, this.#answers.allocate)
-    // The board changes before a partition is dropped.
-    if (set === undefined || board.at(partition) !== shown) return undefined
+    // The shared routing changes before a partition is dropped.
+    if (set === undefined || sharedRouting.at(partition) !== shown) return undefined
     return this.#answers.ofOwnReplica(bucket, key, partition, set, localShards.readerOf(partition), shown)
   }
 
   #mayReadHere(shown: number, bucket: Bucket, { r, session }: ReadOptions): boolean {
-    const replicas = replicasShown(shown, bucket.n)
+    const replicas = replicasInRoute(shown, bucket.n)
     return (
       replicas > 0 &&
       acksNeeded(r ?? bucket.r, replicas) === 1 &&
@@ -235,9 +235,9 @@ export class Coordinator implements DataRequests {
   ): void {
     const problem = checkBatch(operations.length) ?? checkTimeout(options.timeoutMs)
     if (problem !== undefined) return done(problem, undefined)
-    const { board, clock, member, nodeThread } = this.#options
+    const { sharedRouting, clock, member, nodeThread } = this.#options
     const isHere = ({ op, key }: BatchOperation): boolean =>
-      op === 'get' && this.#mayReadHere(board.at(partitionOfKey(key)), bucket, options)
+      op === 'get' && this.#mayReadHere(sharedRouting.at(partitionOfKey(key)), bucket, options)
     if (nodeThread !== undefined && !operations.every(isHere)) {
       return nodeThread({ op: 'batch', bucketId: bucket.id, operations, options }, done)
     }
@@ -257,12 +257,12 @@ export class Coordinator implements DataRequests {
   #getAfterWrites(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadAnswer>): void {
     const problem = checkRead(bucket, key, options) ?? checkLevel(options.r ?? bucket.r, bucket.n, 1, 'r')
     if (problem !== undefined) return done(problem, undefined)
-    const { localShards, board, quorums } = this.#options
+    const { localShards, sharedRouting, quorums } = this.#options
     const ownKey = briefCopyOf(key)
     localShards.readInShard(bucket.id, key, true, options.timeoutMs ?? Limits.timeoutMsDefault, (error, held) => {
       const set = error ?? decodedSet(held!.set, quorums!.actors)
       if (set instanceof SunwiseError) return done(set, undefined)
-      const receipt = this.#answers.ownReceipt(board.at(partitionOfKey(ownKey)), 1, held!.isDurable, 0)
+      const receipt = this.#answers.ownReceipt(sharedRouting.at(partitionOfKey(ownKey)), 1, held!.isDurable, 0)
       done(undefined, this.#answers.ofFound(bucket.id, ownKey, { set, receipt }, quorums!.actors))
     })
   }

@@ -1,17 +1,17 @@
 /**
  * Synchronous reads in an application that is a cluster member. They read this node's own replica,
- * as R=1 does, if the node thread shows that it may answer (replica-board.ts) and the partition is
- * complete. Other keys need the asynchronous read, which asks other nodes.
+ * as R=1 does, if the node thread has published that it may answer (shared-routing.ts) and the
+ * partition is complete. Other keys need the asynchronous read, which asks other nodes.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { partitionOfSlot, shardOfPartition, slotOfKey } from '../../cluster/slots.ts'
 import type { KeyReader } from '../../storage/shard-reader.ts'
-import { type ReplicaBoard, replicasShown } from '../replica/replica-board.ts'
+import { replicasInRoute, type SharedRouting } from '../replica/shared-routing.ts'
 import type { LocalReads } from './local-reads.ts'
 
 export type MemberReadsOptions = {
   readonly reads: Pick<LocalReads, 'get' | 'getInto'>
-  readonly board: Pick<ReplicaBoard, 'at'>
+  readonly sharedRouting: Pick<SharedRouting, 'at'>
   readonly shards: number
   readonly readerOf: (shard: number) => KeyReader
   /** Returns the number of replicas of a bucket. Undefined: no bucket has this id. */
@@ -31,7 +31,7 @@ export class MemberReads {
     for (;;) {
       const shown = this.#shownOf(bucketId, partition)
       const value = this.#options.reads.get(bucketId, key, keyStart, keyEnd)
-      if (this.#options.board.at(partition) === shown) return value
+      if (this.#options.sharedRouting.at(partition) === shown) return value
     }
   }
 
@@ -41,18 +41,18 @@ export class MemberReads {
     for (;;) {
       const shown = this.#shownOf(bucketId, partition)
       const result = this.#options.reads.getInto(bucketId, key, keyStart, keyEnd, into)
-      if (this.#options.board.at(partition) === shown) return result
+      if (this.#options.sharedRouting.at(partition) === shown) return result
     }
   }
 
   /**
-   * Returns the board's word for a partition that this node may answer from. If the word differs
+   * Returns the routing word for a partition that this node may answer from. If the word differs
    * after the read, the data may have been dropped meanwhile, and the caller repeats the read.
    */
   #shownOf(bucketId: number, partition: number): number {
-    const { board, replicasOf, readerOf, shards } = this.#options
-    const shown = board.at(partition)
-    const isHere = replicasShown(shown, replicasOf(bucketId) ?? 0) > 0
+    const { sharedRouting, replicasOf, readerOf, shards } = this.#options
+    const shown = sharedRouting.at(partition)
+    const isHere = replicasInRoute(shown, replicasOf(bucketId) ?? 0) > 0
     if (!isHere || readerOf(shardOfPartition(partition, shards)).isResyncing?.(partition) === true) throw notHere()
     return shown
   }

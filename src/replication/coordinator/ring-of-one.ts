@@ -3,8 +3,8 @@ import { assert } from '../../base/assert.ts'
 import { SeededRandom } from '../../base/seeded-random.ts'
 import { Limits } from '../../config.ts'
 import { OwnReplica, type OwnReplicaOptions } from '../replica/own-replica.ts'
-import { ReplicaBoard } from '../replica/replica-board.ts'
 import type { Routing } from '../replica/routing.ts'
+import { SharedRouting } from '../replica/shared-routing.ts'
 import { Quorums, type QuorumsOptions } from './quorums.ts'
 
 const self = 'this node'
@@ -33,7 +33,7 @@ export function ringOfOne(
   options: Pick<QuorumsOptions, 'clock' | 'clusterKey' | 'durability'> & Pick<OwnReplicaOptions, 'localShards'>,
 ): {
   readonly member: undefined
-  readonly board: ReplicaBoard
+  readonly sharedRouting: SharedRouting
   readonly quorums: Quorums
 } {
   const random = new SeededRandom(0)
@@ -51,5 +51,5 @@ export function ringOfOne(
     isBehind: () => false,
     isClockSkewed: () => false,
   })
-  return { member: undefined, board: ReplicaBoard.ofOne(options.clusterKey, epoch), quorums }
+  return { member: undefined, sharedRouting: SharedRouting.ofOne(options.clusterKey, epoch), quorums }
 }

@@ -18,7 +18,7 @@ import type { Answers } from './answers.ts'
 export class SoleWrite implements SummaryReader {
   readonly kind = 'summary'
   readonly answers: Answers
-  /** The partition's word on the replica board. */
+  /** The partition's word in the shared routing. */
   readonly shown: number
   readonly bucketId: number
   readonly key: Uint8Array

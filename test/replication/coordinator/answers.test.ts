@@ -5,7 +5,11 @@ import { Answers } from '../../../src/replication/coordinator/answers.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 
 test('A read of a key that 500 actors wrote returns a bounded context that covers its value', () => {
-  const answers = new Answers({ member: undefined, clock: new SimClock(), board: { clusterKey: new Uint8Array(16) } })
+  const answers = new Answers({
+    member: undefined,
+    clock: new SimClock(),
+    sharedRouting: { clusterKey: new Uint8Array(16) },
+  })
   const key = Uint8Array.of(1)
   const vector = Array.from({ length: 500 }, (_, actor) => ({ actor, counter: 9 }))
   const version = { actor: 3, counter: 9, tombstone: false, expiresAtMs: 0, timestamp: 0, contentType: '', value: key }

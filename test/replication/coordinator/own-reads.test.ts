@@ -6,7 +6,7 @@ import type { Topology } from '../../../src/cluster/topology/topology.ts'
 import { create } from '../../../src/cluster/topology/transitions.ts'
 import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
 import { LocalShards, type LocalShardsOptions } from '../../../src/replication/replica/local-shards.ts'
-import { epochShown, ReplicaBoard, replicasShown } from '../../../src/replication/replica/replica-board.ts'
+import { epochInRoute, replicasInRoute, SharedRouting } from '../../../src/replication/replica/shared-routing.ts'
 import type { BatchOperation, Bucket, DataRequest, ReadAnswer, ReadOptions } from '../../../src/replication/requests.ts'
 import { ReadResult } from '../../../src/storage/memory/resident-reader.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
@@ -24,7 +24,7 @@ function topologyOf(epoch: number, replicas: readonly string[]): Topology {
 }
 
 class Rig {
-  readonly board = new ReplicaBoard(new SharedArrayBuffer(ReplicaBoard.bytes))
+  readonly sharedRouting = new SharedRouting(new SharedArrayBuffer(SharedRouting.bytes))
   readonly reader = {
     isUp: true,
     neededBytes: 0,
@@ -56,15 +56,15 @@ class Rig {
       member: self,
       clock: options.clock,
       localShards: new LocalShards(options),
-      board: this.board,
+      sharedRouting: this.sharedRouting,
       durability: 'sync',
       nodeThread: (request) => this.sent.push(request),
     })
-    this.show(epoch, replicas)
+    this.publish(epoch, replicas)
   }
 
-  show(epoch: number, replicas: readonly string[]): boolean {
-    return this.board.show(topologyOf(epoch, replicas), self, () => true)
+  publish(epoch: number, replicas: readonly string[]): boolean {
+    return this.sharedRouting.publish(topologyOf(epoch, replicas), self, () => true)
   }
 
   read(options: ReadOptions = { r: 1 }, bucket = bucketOf({ n: 3 })): ReadAnswer | undefined {
@@ -94,7 +94,7 @@ test('A worker answers r=one reads with a receipt of epoch, replicas and durabil
   assert.equal(rig.read()?.receipt, rig.read()?.receipt, 'The receipt object is reused')
   rig.reader.mayHoldUnsynced = false
   assert.equal(rig.read()?.receipt.durable, true)
-  rig.show(8, [self])
+  rig.publish(8, [self])
   for (const r of ['one', 'quorum', 'all', 1] as const) {
     const { epoch, replicas } = rig.read({ r })!.receipt
     assert.deepEqual([epoch, replicas], [8, 1])
@@ -128,19 +128,19 @@ test('A worker does not answer from partitions that are incomplete, moved away o
   assert.equal(rig.read(), undefined)
   rig.isResyncing = false
   assert.ok(rig.read())
-  rig.show(8, [second, third])
+  rig.publish(8, [second, third])
   assert.equal(rig.read(), undefined, 'A partition that moved away is not read locally')
-  rig.show(9, [self, second, third])
+  rig.publish(9, [self, second, third])
   const { reads } = rig
-  rig.whileReading = () => rig.board.hide()
+  rig.whileReading = () => rig.sharedRouting.clear()
   assert.equal(rig.read(), undefined, 'A partition that may have been dropped during the read gives no result')
   assert.equal(rig.reads, reads + 1)
   rig.whileReading = () => {}
   assert.equal(rig.read(), undefined)
-  const shown = rig.board.show(topologyOf(10, [self]), self, (each) => each !== partition)
+  const shown = rig.sharedRouting.publish(topologyOf(10, [self]), self, (each) => each !== partition)
   assert.equal(shown, false)
   assert.equal(rig.read(), undefined, 'A replica that may lack writes is not read locally')
-  assert.notEqual(rig.board.at(partition ^ 1), 0)
+  assert.notEqual(rig.sharedRouting.at(partition ^ 1), 0)
 })
 
 test('A worker sends a batch whole to the node thread, unless this replica can answer all of it', () => {
@@ -158,18 +158,22 @@ test('A worker sends a batch whole to the node thread, unless this replica can a
   assert.equal(isHere(one, [get, get], { timeoutMs: 5 }), true)
   assert.equal(isHere(one, [get, { op: 'delete', key }], {}), false)
   assert.equal(isHere(bucketOf({ n: 3 }), [get], {}), false)
-  rig.board.hide()
+  rig.sharedRouting.clear()
   assert.equal(isHere(one, [get], {}), false)
 })
 
-test('ReplicaBoard shows epochs up to the largest that fits, and nothing beyond', () => {
-  const { board } = new Rig()
+test('SharedRouting publishes epochs up to the largest that fits, and nothing beyond', () => {
+  const { sharedRouting } = new Rig()
   const last = 2 ** 25 - 1
-  board.show(topologyOf(last, [second, third, self]), self, () => true)
+  sharedRouting.publish(topologyOf(last, [second, third, self]), self, () => true)
   assert.deepEqual(
-    [epochShown(board.at(0)), replicasShown(board.at(0), 3), replicasShown(board.at(0), 2)],
+    [
+      epochInRoute(sharedRouting.at(0)),
+      replicasInRoute(sharedRouting.at(0), 3),
+      replicasInRoute(sharedRouting.at(0), 2),
+    ],
     [last, 3, 0],
   )
-  board.show(topologyOf(last + 1, [self]), self, () => true)
-  assert.equal(board.at(0), 0)
+  sharedRouting.publish(topologyOf(last + 1, [self]), self, () => true)
+  assert.equal(sharedRouting.at(0), 0)
 })

@@ -14,7 +14,7 @@ import { Quorums } from '../../../src/replication/coordinator/quorums.ts'
 import type { LocalShards } from '../../../src/replication/replica/local-shards.ts'
 import { PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
 import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
-import { ReplicaBoard } from '../../../src/replication/replica/replica-board.ts'
+import { SharedRouting } from '../../../src/replication/replica/shared-routing.ts'
 import type { Receipt } from '../../../src/replication/requests.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { encodeSet } from '../../../src/versions/set-codec.ts'
@@ -67,12 +67,12 @@ function rig(self: string, replicas: readonly string[] = ['a', 'b', 'c'], pendin
     isBehind: () => false,
     pendingBytesMax,
   })
-  // The board is empty, so every request needs the quorums.
+  // The shared routing is empty, so every request needs the quorums.
   const coordinator = new Coordinator({
     member: self,
     clock,
     localShards: {} as LocalShards,
-    board: new ReplicaBoard(),
+    sharedRouting: new SharedRouting(),
     durability: 'sync',
     quorums,
   })

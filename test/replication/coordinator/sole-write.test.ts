@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { changeMembers, type MemberChange } from '../../../src/cluster/topology/transitions.ts'
 import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
-import { ReplicaBoard } from '../../../src/replication/replica/replica-board.ts'
+import { SharedRouting } from '../../../src/replication/replica/shared-routing.ts'
 import type { Callback } from '../../../src/replication/requests.ts'
 import { askForChange, RingClient } from '../../sim/ring/ring-client.ts'
 import { idOf, RingSim } from '../../sim/ring/ring-sim.ts'
@@ -11,15 +11,16 @@ import { idOf, RingSim } from '../../sim/ring/ring-sim.ts'
 test('Sole writes: a thread that has not noticed a new member loses no write', () => {
   const { sim } = new RingClient(new RingSim({ seed: 'sole', nodes: 2, members: 1, operations: 0, faults: [] })).start()
   const [founder, other] = [sim.nodes[0]!, sim.nodes[1]!]
-  // This board is never updated. So each write is as late as that of a thread that was paused.
-  const board = new ReplicaBoard()
-  board.show(founder.node.topology!, founder.nodeId, () => true)
+  // This shared routing is never updated. So each write is as late as that of a thread that was
+  // paused.
+  const sharedRouting = new SharedRouting()
+  sharedRouting.publish(founder.node.topology!, founder.nodeId, () => true)
   let replicated = 0
   const worker = new Coordinator({
     member: founder.nodeId,
     clock: founder.clock,
     localShards: founder.node.localShards,
-    board,
+    sharedRouting,
     durability: 'sync',
     nodeThread: (request, done) => {
       replicated++

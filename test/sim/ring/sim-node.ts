@@ -17,7 +17,7 @@ import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts
 import { readResyncList, resyncAllEdit } from '../../../src/replication/repair/resync-list.ts'
 import { LocalShards } from '../../../src/replication/replica/local-shards.ts'
 import type { Peer } from '../../../src/replication/replica/peer-network.ts'
-import { ReplicaBoard } from '../../../src/replication/replica/replica-board.ts'
+import { SharedRouting } from '../../../src/replication/replica/shared-routing.ts'
 import { FrameKind } from '../../../src/shard/command.ts'
 import { Shard } from '../../../src/shard/shard.ts'
 import { isRetired, type KnownBuckets, retiresMore } from '../../../src/storage/known-buckets.ts'
@@ -243,7 +243,7 @@ export class SimNode {
       // Evaluated for each frame, since tests change it.
       refusalOneIn: () => this.refusalOneIn,
     })
-    const board = new ReplicaBoard(new SharedArrayBuffer(ReplicaBoard.bytes))
+    const sharedRouting = new SharedRouting(new SharedArrayBuffer(SharedRouting.bytes))
     const common = {
       clock: this.clock,
       shards: links.door(0),
@@ -272,7 +272,7 @@ export class SimNode {
       exchangeRestMs: this.exchangeRestMs,
       repairBytesPerSecond: this.#options.repairBytesPerSecond,
       hintBytesMax: this.#options.hintBytesMax,
-      board,
+      sharedRouting,
       sessionBytesMax: this.#options.sessionBytesMax,
       adopted: ({ buckets, nextBucketId }) =>
         this.#adoptBuckets({ live: new Set(buckets.map(({ id }) => id)), below: nextBucketId }),
@@ -282,7 +282,7 @@ export class SimNode {
       worker ??= new Coordinator({
         ...common,
         member: this.nodeId,
-        board,
+        sharedRouting,
         localShards: new LocalShards(common),
         nodeThread: () => {},
       })

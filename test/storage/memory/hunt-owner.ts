@@ -18,7 +18,15 @@ import { ControlWord, createShardMemory, type ShardMemory, ShardState } from '..
 import { Store } from '../../../src/storage/store.ts'
 import { logSecret } from '../seal.ts'
 import { type HuntReport, type HuntRound, hashSeed } from './hunt-reader.ts'
-import { fillValue, type HuntBoard, HuntFlag, isDeletion, keyName, valueBytesMax, valueBytesOf } from './hunt-values.ts'
+import {
+  fillValue,
+  HuntFlag,
+  type HuntShared,
+  isDeletion,
+  keyName,
+  valueBytesMax,
+  valueBytesOf,
+} from './hunt-values.ts'
 import type { ReaderFaults } from './hunted-reader.ts'
 import { workedMs } from './worked-ms.ts'
 
@@ -80,7 +88,7 @@ function shapeOf(kind: 'narrow' | 'growing', random: SeededRandom): Shape {
 /** A store, and the shared memory that readers check it with. */
 class HuntedStore {
   readonly memory: ShardMemory
-  readonly board: HuntBoard
+  readonly shared: HuntShared
   readonly shape: Shape
   readonly store: Store
   readonly #random: SeededRandom
@@ -102,14 +110,14 @@ class HuntedStore {
     const { segmentBytes, segments, keys } = shape
     const budgetBytes = segments * segmentBytes + (shape.growth > 100 ? 512 * 1024 : 16 * 1024)
     this.memory = createShardMemory({ segmentBytes, segments: segments + 1, chunksMax: 4096, budgetBytes })
-    this.board = {
+    this.shared = {
       staged: new SharedArrayBuffer(keys * 4),
       published: new SharedArrayBuffer(keys * 4),
       flags: new SharedArrayBuffer(64),
     }
-    this.#staged = new Int32Array(this.board.staged)
-    this.#published = new Int32Array(this.board.published)
-    this.#flags = new Int32Array(this.board.flags)
+    this.#staged = new Int32Array(this.shared.staged)
+    this.#published = new Int32Array(this.shared.published)
+    this.#flags = new Int32Array(this.shared.flags)
     this.#names = Array.from({ length: keys }, (_, key) => new TextEncoder().encode(keyName(key, shape.tags, round)))
     this.store = new Store(
       {
@@ -299,14 +307,14 @@ export async function hunt({ seed, durationMs, faults }: HuntOptions): Promise<H
       const round = ++sum.rounds
       const shape = shapeOf(round % 2 === 0 ? 'growing' : 'narrow', random)
       const hunted = new HuntedStore(shape, round, random)
-      const { memory, board } = hunted
+      const { memory, shared } = hunted
       const answers = workers.map((worker) => next<HuntReport>(worker))
       for (const worker of workers) {
         const told: HuntRound = {
           round,
           seed: random.u32(),
           memory,
-          board,
+          shared,
           keys: shape.keys,
           tags: shape.tags,
           bucketId,

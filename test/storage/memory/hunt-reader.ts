@@ -15,7 +15,7 @@ import {
   recordKeyBytes,
 } from '../../../src/storage/record.ts'
 import type { ShardMemory } from '../../../src/storage/shard-memory.ts'
-import { type HuntBoard, HuntFlag, keyName, lastDeletion, valueBytesMax, versionOfValue } from './hunt-values.ts'
+import { HuntFlag, type HuntShared, keyName, lastDeletion, valueBytesMax, versionOfValue } from './hunt-values.ts'
 import { HuntedReader, type ReaderFaults } from './hunted-reader.ts'
 
 /** Sent to a reader at the start of a round. */
@@ -23,7 +23,7 @@ export type HuntRound = {
   readonly round: number
   readonly seed: number
   readonly memory: ShardMemory
-  readonly board: HuntBoard
+  readonly shared: HuntShared
   readonly keys: number
   readonly tags: number
   readonly bucketId: number
@@ -46,13 +46,13 @@ if (parentPort !== null) {
   const port = parentPort
   const faults = workerData as ReaderFaults
 
-  const run = ({ round, seed, memory, board, keys, tags, bucketId }: HuntRound): HuntReport => {
+  const run = ({ round, seed, memory, shared, keys, tags, bucketId }: HuntRound): HuntReport => {
     const random = new SeededRandom(seed)
     const hunted = new HuntedReader(memory, faults)
     const { reader } = hunted
-    const staged = new Int32Array(board.staged)
-    const published = new Int32Array(board.published)
-    const flags = new Int32Array(board.flags)
+    const staged = new Int32Array(shared.staged)
+    const published = new Int32Array(shared.published)
+    const flags = new Int32Array(shared.flags)
     const hash = new KeyHash(hashSeed)
     const names = Array.from({ length: keys }, (_, key) => new TextEncoder().encode(keyName(key, tags, round)))
     const hashes = new Uint32Array(keys)

@@ -15,7 +15,7 @@ const transientOf12 = 4
 /** Every fourth version of a transient key is a deletion. */
 const deletionPeriod = 4
 
-/** Words of `HuntBoard.flags`. */
+/** Words of `HuntShared.flags`. */
 export const HuntFlag = {
   /** 1: readers end their round. */
   stop: 0,
@@ -26,7 +26,7 @@ export const HuntFlag = {
 } as const
 
 /** Shared memory of one round, besides that of the shard. All are `Int32Array` words. */
-export type HuntBoard = {
+export type HuntShared = {
   readonly staged: SharedArrayBuffer
   readonly published: SharedArrayBuffer
   readonly flags: SharedArrayBuffer

@@ -27,7 +27,7 @@ const transients = 3000
 const readers = 3
 const noBytes = new Uint8Array(0)
 
-type Board = { readonly memory: ShardMemory; readonly flags: SharedArrayBuffer; readonly faults: ReaderFaults }
+type Shared = { readonly memory: ShardMemory; readonly flags: SharedArrayBuffer; readonly faults: ReaderFaults }
 
 /** Indices into `flags`: the owner has finished, and a reader saw a wrong result. */
 const Flag = { stop: 0, wrong: 1 } as const
@@ -57,9 +57,9 @@ const nameOf = (kind: string, index: number): Uint8Array => new TextEncoder().en
 export async function huntShrinks(durationMs: number, faults: ReaderFaults): Promise<ShrinkHunt> {
   const owner = new Owner()
   const flags = new SharedArrayBuffer(8)
-  const board: Board = { memory: owner.memory, flags, faults }
+  const shared: Shared = { memory: owner.memory, flags, faults }
   const words = new Int32Array(flags)
-  const workers = Array.from({ length: readers }, () => new Worker(new URL(import.meta.url), { workerData: board }))
+  const workers = Array.from({ length: readers }, () => new Worker(new URL(import.meta.url), { workerData: shared }))
   try {
     await Promise.all(workers.map((worker) => answerOf(worker)))
     const reports = workers.map((worker) => answerOf<ShrinkReport>(worker))
@@ -146,9 +146,9 @@ class Owner {
   }
 }
 
-if (!isMainThread && parentPort !== null && (workerData as Board | null)?.flags !== undefined) {
+if (!isMainThread && parentPort !== null && (workerData as Shared | null)?.flags !== undefined) {
   const port = parentPort
-  const { memory, flags, faults } = workerData as Board
+  const { memory, flags, faults } = workerData as Shared
   const words = new Int32Array(flags)
   const hunted = new HuntedReader(memory, faults)
   const { reader } = hunted

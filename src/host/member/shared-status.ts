@@ -261,17 +261,17 @@ export function clockWarning(offsetMs: number): string {
   return `this machine's clock is ${seconds} s ${way} those of the other nodes: correct it. Until then, other replicas stamp its writes that expire or go to an lww bucket. Such a write fails if none of them has a correct clock`
 }
 
-export class MemberBoard {
+export class SharedStatus {
   readonly #values: Float64Array
   readonly #barredWarning: SharedText
 
   /**
-   * Allocates the memory of a board. The node has not compared its clock yet, so the correction is
+   * Allocates the memory. The node has not compared its clock yet, so the correction is
    * NaN.
    */
   static create(): SharedArrayBuffer {
     const memory = new SharedArrayBuffer(8 * valueCount + warningBytesMax)
-    new MemberBoard(memory).clockCorrectionMs = Number.NaN
+    new SharedStatus(memory).clockCorrectionMs = Number.NaN
     return memory
   }
 

@@ -1,9 +1,9 @@
 /**
  * Tells every thread of this node which partitions it may read or write without other nodes. The
- * node thread writes the board to shared memory, according to the topology. Readers never wait for
- * it: they ask the node thread about partitions that are not shown.
+ * node thread writes the routing to shared memory, according to the topology. Readers never wait
+ * for it: they ask the node thread about partitions that are not published.
  *
- *   0 u8[16] key of the cluster, for contexts: written before any partition is shown
+ *   0 u8[16] key of the cluster, for contexts: written before any partition is published
  *  16 u32 for each partition, 0: ask the node thread
  *       bits 0-2   place of this node among the replicas that serve reads, from 1 on
  *       bits 3-5   number of these replicas
@@ -28,24 +28,27 @@ const epochShift = 2 * countBits + 1
 const epochBits = 32 - epochShift
 const firstEpoch = 1
 
-export class ReplicaBoard {
+export class SharedRouting {
   static readonly bytes = keyBytes + 4 * Limits.partitions
   readonly #key: Uint8Array
-  readonly #shown: Uint32Array
-  /** The word of all partitions if the board never changes, otherwise 0. Saves atomic loads. */
+  readonly #words: Uint32Array
+  /**
+   * The word of all partitions if the shared routing never changes, otherwise 0. Saves atomic
+   * loads.
+   */
   #fixed = 0
 
-  constructor(memory = new SharedArrayBuffer(ReplicaBoard.bytes)) {
+  constructor(memory = new SharedArrayBuffer(SharedRouting.bytes)) {
     this.#key = new Uint8Array(memory, 0, keyBytes)
-    this.#shown = new Uint32Array(memory, keyBytes)
+    this.#words = new Uint32Array(memory, keyBytes)
   }
 
-  /** Returns the board of a node that is in no cluster. */
-  static ofOne(clusterKey: Uint8Array, epoch: number): ReplicaBoard {
-    const board = new ReplicaBoard()
-    board.clusterKey = clusterKey
-    board.#fixed = wordOf(epoch, true, 1, 1)
-    return board
+  /** Returns the shared routing of a node that is in no cluster. */
+  static ofOne(clusterKey: Uint8Array, epoch: number): SharedRouting {
+    const sharedRouting = new SharedRouting()
+    sharedRouting.clusterKey = clusterKey
+    sharedRouting.#fixed = wordOf(epoch, true, 1, 1)
+    return sharedRouting
   }
 
   /** A copy of the cluster's key. */
@@ -57,29 +60,29 @@ export class ReplicaBoard {
     this.#key.set(key)
   }
 
-  /** Returns the word of a partition. 0: it is not shown. */
+  /** Returns the word of a partition. 0: it is not published. */
   at(partition: number): number {
-    return this.#fixed || Atomics.load(this.#shown, partition)
+    return this.#fixed || Atomics.load(this.#words, partition)
   }
 
-  /** Clears the board. Readers ask the node thread about every partition. */
-  hide(): void {
-    for (let partition = 0; partition < Limits.partitions; partition++) Atomics.store(this.#shown, partition, 0)
+  /** Clears the shared routing. Readers ask the node thread about every partition. */
+  clear(): void {
+    for (let partition = 0; partition < Limits.partitions; partition++) Atomics.store(this.#words, partition, 0)
   }
 
   /**
-   * Shows the partitions that this node may serve reads for. Returns false if it left out some that
-   * the node holds, because they are not complete.
+   * Publishes the partitions that this node may serve reads for. Returns false if it left out some
+   * that the node holds, because they are not complete.
    */
-  show({ epoch, partitions, members }: Topology, self: string, isWhole: (partition: number) => boolean): boolean {
+  publish({ epoch, partitions, members }: Topology, self: string, isWhole: (partition: number) => boolean): boolean {
     let isAll = true
     for (const [partition, state] of partitions.entries()) {
       const readers = readSet(state)
       const place = 1 + readers.indexOf(self)
-      const isShown = place > 0 && epoch < 2 ** epochBits && isWhole(partition)
-      if (place > 0 && !isShown) isAll = false
+      const isPublished = place > 0 && epoch < 2 ** epochBits && isWhole(partition)
+      if (place > 0 && !isPublished) isAll = false
       const isSole = members.length === 1 && readers.length === 1 && state.since === firstEpoch
-      Atomics.store(this.#shown, partition, isShown ? wordOf(epoch, isSole, readers.length, place) : 0)
+      Atomics.store(this.#words, partition, isPublished ? wordOf(epoch, isSole, readers.length, place) : 0)
     }
     return isAll
   }
@@ -89,11 +92,11 @@ export class ReplicaBoard {
  * Returns how many replicas serve reads of a bucket with `n` replicas, or 0 if this node is not one
  * of them.
  */
-export function replicasShown(word: number, n: number): number {
+export function replicasInRoute(word: number, n: number): number {
   return (word & countMask) <= n ? Math.min(n, (word >>> countBits) & countMask) : 0
 }
 
-export function epochShown(word: number): number {
+export function epochInRoute(word: number): number {
   return word >>> epochShift
 }
 
