@@ -152,7 +152,7 @@ export class Node {
   readonly #options: NodeOptions
   readonly #server: ReplicaServer
   /** Changes when data may have been lost here, which invalidates this node's earlier replies. */
-  #life: number
+  #bootId: number
   readonly clockWatch: ClockWatch
   readonly #catchUp: CatchUp
   /** Detects duplicates of writes that other nodes forwarded to this one. */
@@ -279,10 +279,10 @@ export class Node {
     const { localShards, hints, hintCredit: credit } = this
     const repairFirst = (partition: number): void => this.exchanges.repairFirst(partition)
     const dropsOf = (partition: number): number => this.keeper.dropsOf(partition)
-    this.#life = random.u32()
-    const life = (): number => this.#life
+    this.#bootId = random.u32()
+    const bootId = (): number => this.#bootId
     const coordinate = this.quorums.coordinate.bind(this.quorums)
-    this.#server = new ReplicaServer({ ...common, coordinate, life, localShards, credit, repairFirst, dropsOf })
+    this.#server = new ReplicaServer({ ...common, coordinate, bootId, localShards, credit, repairFirst, dropsOf })
     const liveBuckets = (): Iterable<Bucket> => this.#buckets.values()
     this.transfers = new Transfers({ ...common, buckets: liveBuckets })
     this.#rollback = new RollbackCheck({
@@ -485,7 +485,7 @@ export class Node {
 
   /** Withdraws what this node reported about its data, because some may be lost. */
   #doubt(): void {
-    this.#life = this.#options.random.u32()
+    this.#bootId = this.#options.random.u32()
     this.exchanges.cut()
     this.repairs.doubt()
     this.#catchUp.markUncertain()

@@ -21,7 +21,7 @@ export const bugs: readonly Bug[] = [
       ),
     test: {
       file: 'test/process/incarnation.test.ts',
-      name: 'Node: after a life of os, then kill, its actor is new',
+      name: 'Node: after a run with os, then kill, its actor is new',
     },
   },
   {

@@ -1,4 +1,4 @@
-/** Deliberate bugs in the life of a partition replica: moves, drops, loss and damage. */
+/** Deliberate bugs in the lifecycle of a partition replica: moves, drops, loss and damage. */
 import { ByteReader } from '../../src/base/bytes.ts'
 import { majorityOf } from '../../src/cluster/topology/paxos.ts'
 import { NodeRecord } from '../../src/host/directory/node-record.ts'

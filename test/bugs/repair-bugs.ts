@@ -182,7 +182,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'continues exchanges across the restart of a shard',
     plant() {
-      withOptions(ReplicaServer, () => ({ life: () => 0 }))
+      withOptions(ReplicaServer, () => ({ bootId: () => 0 }))
       wrap(Exchanges, 'cut', () => {})
     },
     test: {

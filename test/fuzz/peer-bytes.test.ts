@@ -205,7 +205,15 @@ fuzz('messages about keys of any bytes are read as they would be written, or not
   const messages: readonly PeerMessage[] = [
     { ...head, type: 'read', bucketId: 1, key, wantsSet: true },
     { ...head, type: 'writeReply', failure: { code: 'OVERLOADED', outcome: 'none' }, isDurable: true, credit: 3 },
-    { ...head, type: 'readReply', failure: undefined, life: 5, isDurable: true, digest: { low: 1, high: 2 }, set: key },
+    {
+      ...head,
+      type: 'readReply',
+      failure: undefined,
+      bootId: 5,
+      isDurable: true,
+      digest: { low: 1, high: 2 },
+      set: key,
+    },
   ]
   return {
     inputs: messages.map(encodePeerMessage),

@@ -78,7 +78,7 @@ async function readBackAroundFault(server: ServerProcess, witness: Witness): Pro
   return server.isGone ? [] : await readBack(server, witness)
 }
 
-async function lifeWithFault(scenario: Scenario, nth: number, code: string): Promise<string> {
+async function runWithFault(scenario: Scenario, nth: number, code: string): Promise<string> {
   const what = `${scenario.name}, call ${nth} failing with ${code} (seed ${seed})`
   const data = join(root, 'data')
   rmSync(data, { recursive: true, force: true })
@@ -148,7 +148,7 @@ test('One failed file system call loses no acknowledged write and never ends the
     const all = Array.from({ length: calls }, (_, index) => index + 1)
     const chosen = scale >= allFrom ? all : random.shuffle(all).slice(0, runsOfScenario)
     for (const [index, nth] of chosen.entries()) {
-      const site = await lifeWithFault(scenario, nth, index % 2 === 0 ? 'EIO' : 'ENOSPC')
+      const site = await runWithFault(scenario, nth, index % 2 === 0 ? 'EIO' : 'ENOSPC')
       sites.set(site, (sites.get(site) ?? 0) + 1)
     }
   }

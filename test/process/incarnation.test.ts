@@ -24,7 +24,7 @@ async function actorOf(server: ServerProcess, query = ''): Promise<string> {
   return Buffer.from(String(reply.headers['sunwise-context']), 'base64url').subarray(5, 13).toString('hex')
 }
 
-type Life = { readonly durability: string; readonly query?: string; readonly ending: 'stop' | 'kill' }
+type Run = { readonly durability: string; readonly query?: string; readonly ending: 'stop' | 'kill' }
 
 for (const { durability, query, ending, isKept } of [
   { durability: 'sync', ending: 'stop', isKept: true },
@@ -34,9 +34,9 @@ for (const { durability, query, ending, isKept } of [
   { durability: 'interval', ending: 'kill', isKept: false },
   { durability: 'sync', query: '?durability=os', ending: 'stop', isKept: true },
   { durability: 'sync', query: '?durability=os', ending: 'kill', isKept: false },
-] satisfies (Life & { readonly isKept: boolean })[]) {
-  const life = `${durability}${query === undefined ? '' : ` with ${query}`}, then ${ending}`
-  test(`Node: after a life of ${life}, its actor is ${isKept ? 'kept' : 'new'} (slow)`, {
+] satisfies (Run & { readonly isKept: boolean })[]) {
+  const mode = `${durability}${query === undefined ? '' : ` with ${query}`}, then ${ending}`
+  test(`Node: after a run with ${mode}, its actor is ${isKept ? 'kept' : 'new'} (slow)`, {
     timeout: 120_000,
   }, async () => {
     const directory = newDirectory()

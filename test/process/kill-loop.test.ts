@@ -26,7 +26,7 @@ const durabilities = ['sync', 'interval', 'os'] as const
 const project = join(import.meta.dirname, '..', '..')
 
 /** Minimum number of acknowledged writes between two kills, even on a slow machine. */
-const writesOfLifeMin = 60
+const writesPerRunMin = 60
 
 /** Waits for a condition that the load causes. Fails if the server ends. */
 function underLoad(server: ServerProcess, what: string, holds: () => boolean): Promise<void> {
@@ -68,7 +68,7 @@ test(`Server: ${kills} kills under load lose nothing acknowledged and revive not
       wrong.push(...(await readBack(server, witness)))
       assert.deepEqual(wrong, [], `After kill ${kill}; the directory ${directory} is kept`)
       const load = startLoad(server, witness, 8)
-      const enough = witness.acknowledgedWrites + writesOfLifeMin
+      const enough = witness.acknowledgedWrites + writesPerRunMin
       await underLoad(server, `${enough} writes are acknowledged`, () => witness.acknowledgedWrites >= enough)
       await sleep(randomInt(500))
       await server.kill()
@@ -92,7 +92,7 @@ test(`Server: ${kills} kills under load lose nothing acknowledged and revive not
     if (source !== undefined) appendToLedger({ ...source, ...facts })
   }
   assert.ok(
-    witness.acknowledgedWrites >= writesOfLifeMin * kills,
+    witness.acknowledgedWrites >= writesPerRunMin * kills,
     `Only ${witness.acknowledgedWrites} writes were acknowledged`,
   )
   assert.ok(witness.unknownWrites > 0, 'No kill interrupted a write')

@@ -105,8 +105,8 @@ class Soak {
         this.#random.pick(durabilities),
       )
       await this.#look(server, 400)
-      const lifeMs = Math.min(byMs - performance.now(), this.#random.between(3000, 20_000))
-      await this.#load(server, Math.max(1000, lifeMs), this.#random.chance(2, 3))
+      const uptimeMs = Math.min(byMs - performance.now(), this.#random.between(3000, 20_000))
+      await this.#load(server, Math.max(1000, uptimeMs), this.#random.chance(2, 3))
     }
     if (this.wrong.length > 0) return
     await using last = await this.#start(this.#plan.shardsMax, 'sync')
@@ -191,8 +191,8 @@ class Soak {
     )
   }
 
-  /** Runs mixed load for `lifeMs`, then kills or stops the server under load. */
-  async #load(server: ServerProcess, lifeMs: number, isKill: boolean): Promise<void> {
+  /** Runs mixed load for `uptimeMs`, then kills or stops the server under load. */
+  async #load(server: ServerProcess, uptimeMs: number, isKill: boolean): Promise<void> {
     let isStopped = false
     const before = this.witness.acknowledgedWrites
     const random = this.#random.fork(`life ${this.facts.lives}`)
@@ -201,7 +201,7 @@ class Soak {
       while (!isStopped && !server.isGone && this.wrong.length === 0) await this.#operate(server, client, own)
     }
     const running = Array.from({ length: clients }, (_, client) => run(client))
-    await Promise.race([sleep(lifeMs), server.exited])
+    await Promise.race([sleep(uptimeMs), server.exited])
     if (server.isGone) this.#note(`The server ended under load: ${server.said.slice(-2000)}`)
     // A kill interrupts requests. A clean stop answers them and refuses new ones.
     await this.#end(server, isKill)
@@ -209,7 +209,7 @@ class Soak {
     await Promise.all(running)
     const writes = this.witness.acknowledgedWrites - before
     this.say(
-      `${isKill ? 'killed' : 'stopped'} after ${Math.round(lifeMs / 1000)} s: ${writes} writes; disk ${Math.round(this.#diskBytes() / MiB)} MiB`,
+      `${isKill ? 'killed' : 'stopped'} after ${Math.round(uptimeMs / 1000)} s: ${writes} writes; disk ${Math.round(this.#diskBytes() / MiB)} MiB`,
     )
   }
 

@@ -165,10 +165,10 @@ export class TortureClients {
   ): Promise<void> {
     const { history, nowMs, facts } = this.#options
     const context = known?.context
-    const lifeMs = kind === 'put' ? ttlMs : undefined
+    const lifetimeMs = kind === 'put' ? ttlMs : undefined
     const seen = context === undefined ? undefined : history.coveredBy(known!.values)
-    const write = history.begin({ space: defaultSpace, key, kind, seen, ttlMs: lifeMs, beganMs: nowMs() })
-    const path = `${pathOf(key)}&w=${level}${lifeMs === undefined ? '' : `&ttl=${lifeMs}ms`}`
+    const write = history.begin({ space: defaultSpace, key, kind, seen, ttlMs: lifetimeMs, beganMs: nowMs() })
+    const path = `${pathOf(key)}&w=${level}${lifetimeMs === undefined ? '' : `&ttl=${lifetimeMs}ms`}`
     const headers = { ...headersOf(session), ...(context === undefined ? {} : { 'sunwise-context': context }) }
     const body = kind === 'put' ? textOf(write.id, `client ${client} through ${at.name}`) : undefined
     facts.writes++

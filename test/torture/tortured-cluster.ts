@@ -33,7 +33,7 @@ export class TorturedNode {
   /** True while a fault affects the node. */
   isBusy = false
   clockOffsetMs = 0
-  lives = 0
+  boots = 0
   readonly flags: readonly string[]
   readonly root: string
   readonly httpPort: number
@@ -134,14 +134,14 @@ export class TorturedCluster implements AsyncDisposable {
       ...(program === undefined ? {} : { program }),
       env: faults,
     })
-    const life = ++node.lives
+    const boot = ++node.boots
     node.server = server
     server.exited.then(({ code, signal, said }) => {
       if (node.server === server) {
         node.server = undefined
         this.#note(`${node.name} ended by itself (${signal ?? `code ${code}`})`)
       }
-      appendFileSync(join(node.root, 'log'), `--- life ${life}, ${signal ?? `code ${code}`}\n${said}`)
+      appendFileSync(join(node.root, 'log'), `--- boot ${boot}, ${signal ?? `code ${code}`}\n${said}`)
     })
     const isReady = await server
       .isReady(startMsMax)

@@ -100,7 +100,7 @@ export class ReplicaExchange {
    * Identifies the peer's run and its data losses when it sent the clock. If this changes, the peer
    * may have lost data that the clock covers.
    */
-  #life: number | undefined
+  #bootId: number | undefined
   #keysLeft: KeyDifference[] = []
   /** Differing tree nodes that did not fit in one request. Each list is from one level. */
   #nodesLeft: (readonly number[])[] = []
@@ -268,9 +268,9 @@ export class ReplicaExchange {
       if (this.#isEnded) return
       if (answer === undefined) return this.cut()
       theirs = answer.answer
-      if (!wantsClock) return answer.life === this.#life ? settle() : this.cut()
+      if (!wantsClock) return answer.bootId === this.#bootId ? settle() : this.cut()
       this.#clock = answer.clock
-      this.#life = answer.life
+      this.#bootId = answer.bootId
       this.isPeerResyncing = answer.isResyncing
       this.#stable = nothing
       const told = decodeAttested(answer.attested, actors.indexOf)
@@ -362,7 +362,7 @@ export class ReplicaExchange {
     // If the peer has seen a version but no longer stores it, the version was deleted there.
     if (!difference.isThere) return pull(emptySet)
     peer.read(read, this.#call, (_error, reply) => {
-      if (reply?.set === undefined || reply.life !== this.#life) done(false, false)
+      if (reply?.set === undefined || reply.bootId !== this.#bootId) done(false, false)
       else pull(reply.set)
     })
   }

@@ -20,7 +20,7 @@
  *      in any other answer: 0, or 0xffff if the key has other live values here, which the write
  *      did not replace
  * 4 readReply
- *   20 failure | u32 life | u8 flags: 1 the set, 2 durable, 4 dots | u32 digestLow
+ *   20 failure | u32 bootId | u8 flags: 1 the set, 2 durable, 4 dots | u32 digestLow
  *      | u32 digestHigh | (1) set | (4) u16 bits (seen-dots.ts)
  * 5 forward   coordinate this write
  *   20 u32 bucketId   24 u8 operation: 1 put, 2 delete; plus 4 if expiresAtMs follows
@@ -40,7 +40,7 @@
  *   20 u16 partition   22 u8 wants: 1 clock, 2 children, 4 keys of leaves   23 u8 0
  *   24 numbers of nodes or leaves, u16 each | what the sender knows to be stable
  * 8 compareReply, in the shard's format (shard/command.ts)
- *   20 failure | u32 life | u8 1: the replica lost data and has not recovered it
+ *   20 failure | u32 bootId | u8 1: the replica lost data and has not recovered it
  *      | clock | attested | answer
  *
  * 9 list      return the next keys of these partitions
@@ -53,7 +53,7 @@
  *      The last covered partition is covered up to the end, all others completely. Sets have
  *      values only on request. A failure is that of the first partition.
  *
- * `life` is a random number for each start of a node. In answers to repairs, it also changes when
+ * `bootId` is a random number for each start of a node. In answers to repairs, it also changes when
  * the partition loses data or is dropped. After a change, data that the node reported earlier may
  * be gone.
  *
@@ -148,7 +148,7 @@ export type WriteReplyMessage = Head & {
 export type ReadReplyMessage = Head & {
   readonly type: 'readReply'
   readonly failure: PeerFailure | undefined
-  readonly life: number
+  readonly bootId: number
   readonly isDurable: boolean
   readonly digest: Digest
   readonly set: Uint8Array | undefined
@@ -203,7 +203,7 @@ export type CompareMessage = Head & {
 export type CompareReplyMessage = Head & {
   readonly type: 'compareReply'
   readonly failure: PeerFailure | undefined
-  readonly life: number
+  readonly bootId: number
   /** The replica lost data, so it may lack keys that it once acknowledged. */
   readonly isResyncing: boolean
   readonly clock: Uint8Array
@@ -309,7 +309,7 @@ export function failedReply({ type, requestId }: RequestMessage, epoch: number, 
     case 'write':
       return { ...head, type: 'writeReply', credit: 0 }
     case 'read':
-      return { ...head, type: 'readReply', life: 0, digest: { low: 0, high: 0 }, set: undefined }
+      return { ...head, type: 'readReply', bootId: 0, digest: { low: 0, high: 0 }, set: undefined }
     case 'forward':
       return {
         ...head,
@@ -325,7 +325,7 @@ export function failedReply({ type, requestId }: RequestMessage, epoch: number, 
       return {
         ...head,
         type: 'compareReply',
-        life: 0,
+        bootId: 0,
         isResyncing: false,
         clock: nothing,
         attested: nothing,
@@ -389,7 +389,7 @@ export function encodeNumbered(
       break
     case 'readReply':
       writeFailure(writer, message.failure)
-      writer.u32(message.life)
+      writer.u32(message.bootId)
       writer.u8(
         (message.set === undefined ? 0 : 1) | (message.isDurable ? 2 : 0) | (message.seen === undefined ? 0 : 4),
       )
@@ -410,7 +410,7 @@ export function encodeNumbered(
       break
     case 'compareReply':
       writeFailure(writer, message.failure)
-      writer.u32(message.life)
+      writer.u32(message.bootId)
       writer.u8(message.isResyncing ? 1 : 0)
       writer.bytes(message.clock)
       writer.bytes(message.attested)
@@ -524,7 +524,7 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
     }
     case PeerMessageType.readReply: {
       const failure = readFailure(reader)
-      const life = reader.u32()
+      const bootId = reader.u32()
       const flags = reader.u8()
       if (failure === null || flags > 7) return undefined
       const digest = { low: reader.u32(), high: reader.u32() }
@@ -537,7 +537,7 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
         timeoutMs,
         type: 'readReply',
         failure,
-        life,
+        bootId,
         isDurable,
         digest,
         set,
@@ -561,10 +561,10 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
     case PeerMessageType.compareReply: {
       const failure = readFailure(reader)
       if (failure === null) return undefined
-      const life = reader.u32()
+      const bootId = reader.u32()
       const flags = reader.u8()
       if (flags > 1) return undefined
-      const reply = { failure, life, isResyncing: flags === 1, clock: reader.view() }
+      const reply = { failure, bootId, isResyncing: flags === 1, clock: reader.view() }
       return { ...head, type: 'compareReply', ...reply, attested: reader.view(), answer: reader.view() }
     }
     case PeerMessageType.list: {

@@ -36,7 +36,7 @@ export type ReplicaServerOptions = {
   readonly coordinate: (bucket: Bucket, message: ForwardMessage, ageMs: number, done: Callback<Coordinated>) => void
   readonly bucketOf: (id: number) => Bucket | undefined
   /** Returns a random number that changes with each start of the node. */
-  readonly life: () => number
+  readonly bootId: () => number
   readonly replicas: Pick<Replicas, 'own'>
   readonly localShards: Pick<LocalShards, 'compare'>
   /** Limits the hints that this node accepts from others. */
@@ -128,8 +128,8 @@ export class ReplicaServer {
       if (set instanceof SunwiseError) {
         return this.#fail(from, message, new SunwiseError(set.code, set.message, { outcome: 'none' }))
       }
-      const reply: Callback<number> = (failed, life) => {
-        if (life === undefined) return this.#fail(from, message, failed!)
+      const reply: Callback<number> = (failed, bootId) => {
+        if (bootId === undefined) return this.#fail(from, message, failed!)
         this.#reply(from, {
           type: 'readReply',
           requestId,
@@ -137,15 +137,15 @@ export class ReplicaServer {
           minEpoch: 0,
           timeoutMs: 0,
           failure: undefined,
-          life,
+          bootId,
           isDurable: held.isDurable,
           digest: digest(set, this.#actors),
           set: wantsSet ? held.set : undefined,
           seen: held.seen,
         })
       }
-      if (call.purpose === 'repair') this.#lifeOf(partition, call.timeoutMs, reply)
-      else reply(undefined, this.#options.life())
+      if (call.purpose === 'repair') this.#bootIdOf(partition, call.timeoutMs, reply)
+      else reply(undefined, this.#options.bootId())
     })
   }
 
@@ -187,7 +187,7 @@ export class ReplicaServer {
 
   /**
    * Fails if data was lost between reading the clock and the tree, because the peer would treat the
-   * missing keys as deleted. If data is lost later, the next reply has another `life`.
+   * missing keys as deleted. If data is lost later, the next reply has another `bootId`.
    */
   #compare(from: string, message: CompareMessage, call: Call): void {
     const { partition, wantsClock, timeoutMs } = message
@@ -195,37 +195,38 @@ export class ReplicaServer {
     const refusal = this.#refusal(message, partition)
     if (refusal !== undefined) return this.#fail(from, message, refusal)
     if (own.isResyncing(partition)) this.#options.repairFirst(partition)
-    // The shard replies in order. If this call fails, `before` differs from every life.
+    // The shard replies in order. If this call fails, `before` differs from every boot id.
     let before: number | undefined
     if (wantsClock) {
-      this.#lifeOf(partition, timeoutMs, (_error, life) => {
-        before = life
+      this.#bootIdOf(partition, timeoutMs, (_error, bootId) => {
+        before = bootId
       })
     }
     own.compare(message, call, (error, tree) => {
       if (tree === undefined) return this.#fail(from, message, error!)
-      this.#lifeOf(partition, timeoutMs, (failed, life) => {
-        if (life === undefined) this.#fail(from, message, failed!)
-        else if (wantsClock && life !== before) this.#fail(from, message, notCompared(partition))
-        else this.#reply(from, { ...this.#headOf(message), type: 'compareReply', ...tree, life })
+      this.#bootIdOf(partition, timeoutMs, (failed, bootId) => {
+        if (bootId === undefined) this.#fail(from, message, failed!)
+        else if (wantsClock && bootId !== before) this.#fail(from, message, notCompared(partition))
+        else this.#reply(from, { ...this.#headOf(message), type: 'compareReply', ...tree, bootId })
       })
     })
   }
 
   /**
-   * Computes `life` from three inputs: the current run of this node and its shards, the data loss
+   * Computes `bootId` from three inputs: the current run of this node and its shards, the data loss
    * that the partition is recovering from, and how often it was dropped. Each of these may have
    * removed data. Fails with NOT_READY if one changes during the query, because the shard's next
    * answers may predate the change.
    */
-  #lifeOf(partition: number, timeoutMs: number, done: Callback<number>): void {
+  #bootIdOf(partition: number, timeoutMs: number, done: Callback<number>): void {
     const { localShards, dropsOf } = this.#options
-    const life = this.#options.life()
+    const bootId = this.#options.bootId()
     const drops = dropsOf(partition)
     localShards.compare(CompareVerb.resync, partition, nothing, timeoutMs, (error, bytes) => {
       if (bytes === undefined) done(error, undefined)
-      else if (this.#options.life() !== life || dropsOf(partition) !== drops) done(notCompared(partition), undefined)
-      else done(undefined, (life + Math.imul(drops, 0x9e37_79b1) + new ByteReader(bytes).u32()) >>> 0)
+      else if (this.#options.bootId() !== bootId || dropsOf(partition) !== drops)
+        done(notCompared(partition), undefined)
+      else done(undefined, (bootId + Math.imul(drops, 0x9e37_79b1) + new ByteReader(bytes).u32()) >>> 0)
     })
   }
 

@@ -66,7 +66,7 @@ export type ReadReply = {
   /** One bit for each of the request's `dots` that the replica has seen (seen-dots.ts). */
   readonly seen?: number | undefined
   /** Set by other nodes. Changes when the node may have lost data (peer-message.ts). */
-  readonly life?: number
+  readonly bootId?: number
 }
 
 export type MergeRequest = ReplicaKey & {
@@ -103,7 +103,7 @@ export type CompareReply = {
   /** The replica lost data, so it may lack keys that it acknowledged. */
   readonly isResyncing: boolean
   /** See `ReadReply`. */
-  readonly life?: number
+  readonly bootId?: number
 }
 
 /** Keeps hints for an unreachable replica and delivers them when it answers again. */

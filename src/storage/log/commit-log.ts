@@ -3,7 +3,7 @@
  * The caller encodes records straight into the arena. A commit is one write of the new bytes, and
  * one sync if requested.
  *
- * Life of a segment:
+ * Lifecycle of a segment:
  *
  *   spare      its file is prepared, its arena segment is free
  *   active     records are appended to it

@@ -49,8 +49,8 @@ export type SimNode = {
   readonly address: string
   topologyLog: TopologyLog
   isUp: boolean
-  /** Counts crashes. Events of an earlier life are dropped. */
-  life: number
+  /** Counts crashes. Events of an earlier boot are dropped. */
+  boot: number
   durable: TopologyLogRows
   /** Identifies the disk. Changes when the disk is replaced. */
   place: string
@@ -85,7 +85,7 @@ export class TopologyLogSim {
   sent: (node: SimNode, message: TopologyLogMessage) => void = () => {}
   forks = 0
   readonly #parameters: Partial<TopologyLogParameters>
-  /** The life in which each ballot was used. */
+  /** The boot in which each ballot was used. */
   readonly #ballots = new Map<string, number>()
   readonly #events = new Map<number, (() => void)[]>()
 
@@ -122,7 +122,7 @@ export class TopologyLogSim {
       address: addressOf(index),
       topologyLog: undefined as never,
       isUp: true,
-      life: 0,
+      boot: 0,
       place: '',
       durable: { ...durable, acceptor: encodeAcceptor({ id: acceptorOf(index), place: '' }) },
       saves: [],
@@ -153,7 +153,7 @@ export class TopologyLogSim {
 
   crash(node: SimNode): void {
     node.isUp = false
-    node.life++
+    node.boot++
     // Some of the pending saves became durable, in call order.
     const kept = this.random.below(node.saves.length + 1)
     for (const save of node.saves.splice(0).slice(0, kept)) this.#keep(node, save)
@@ -227,12 +227,12 @@ export class TopologyLogSim {
   mark(node: SimNode): string {
     const name = `mark-${this.marks.size}`
     this.marks.set(name, undefined)
-    const { life } = node
+    const { boot } = node
     node.topologyLog.change(
       (before) => putBucket(before, name, { n: 1 }),
       (outcome) => {
         assert.equal(this.marks.get(name), undefined, `${name} is answered twice`)
-        assert.equal(node.life, life, 'A node responded after its crash')
+        assert.equal(node.boot, boot, 'A node responded after its crash')
         this.marks.set(name, outcome)
       },
     )
@@ -283,8 +283,8 @@ export class TopologyLogSim {
   }
 
   /** Calls `event` unless the node has crashed by then. */
-  #happen(node: SimNode, life: number | undefined, event: () => void): void {
-    if (!node.isUp || (life !== undefined && node.life !== life)) return
+  #happen(node: SimNode, boot: number | undefined, event: () => void): void {
+    if (!node.isUp || (boot !== undefined && node.boot !== boot)) return
     this.happenings++
     this.beforeHappening(node)
     if (node.isUp) event()
@@ -316,9 +316,9 @@ export class TopologyLogSim {
       const { ballot } = message.request
       const counter = durable.ballot === undefined ? 0 : decodeCounter(durable.ballot)!
       assert.ok(counter >= ballot.counter, `${nodeId} uses ballot ${ballot.counter} before it is stored`)
-      const life = this.#ballots.get(`${ballot.proposer} ${ballot.counter}`) ?? node.life
-      assert.equal(life, node.life, `${nodeId} uses ballot ${ballot.counter} again after a restart`)
-      this.#ballots.set(`${ballot.proposer} ${ballot.counter}`, life)
+      const boot = this.#ballots.get(`${ballot.proposer} ${ballot.counter}`) ?? node.boot
+      assert.equal(boot, node.boot, `${nodeId} uses ballot ${ballot.counter} again after a restart`)
+      this.#ballots.set(`${ballot.proposer} ${ballot.counter}`, boot)
       if (message.request.type === 'accept') this.book.proposed(message.epoch, ballot, message.request.value)
     }
     if (message.type !== 'reply' || message.reply.type === 'refused') return
@@ -339,12 +339,12 @@ export class TopologyLogSim {
   }
 
   #save(node: SimNode, rows: TopologyLogRows, done: Save['done']): void {
-    const { life } = node
+    const { boot } = node
     node.saves.push({ rows, acceptor: rows.vote && node.topologyLog.acceptor, done })
     this.#at(this.random.between(1, 15), () => {
-      if (node.life !== life) return
+      if (node.boot !== boot) return
       // Saves complete in call order, whichever save this event belongs to.
-      this.#happen(node, life, () => this.#saved(node))
+      this.#happen(node, boot, () => this.#saved(node))
     })
   }
 

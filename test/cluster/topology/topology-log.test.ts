@@ -339,7 +339,7 @@ test('TopologyLog: a ballot is not used again after a restart', () => {
     if (index === 0 && message.type === 'request') counters.push(message.request.ballot.counter)
   }
   let highest = 0
-  for (let life = 0; life < 5; life++) {
+  for (let boot = 0; boot < 5; boot++) {
     sim.mark(node)
     sim.run(3 * seconds)
     assert.ok(counters.length > 0 && Math.min(...counters) > highest, `${counters} after ${highest}`)

@@ -231,7 +231,7 @@ test('Quorums: a late, stale replica counts for a read only after it was repaire
       return { requestId, epoch: 1, minEpoch: 0, timeoutMs: 0 }
     }
     const tell = (node: string, set: VersionSet, isWhole: boolean): void => {
-      const found = { failure: undefined, life: 1, isDurable: true, digest: digest(set, actors) }
+      const found = { failure: undefined, bootId: 1, isDurable: true, digest: digest(set, actors) }
       const message = { ...headOf(node), ...found, set: isWhole ? encodeSet(set, actors) : undefined }
       calls.receive(node, { type: 'readReply', ...message })
     }

@@ -94,12 +94,12 @@ class Rig {
   readonly #peer: Replica = {
     read: ({ partition }, _call, done) => {
       if (this.isGone) return done(gone, undefined)
-      this.reads.push({ partition, answer: () => done(undefined, { life: 1, isDurable: true, set: emptySet }) })
+      this.reads.push({ partition, answer: () => done(undefined, { bootId: 1, isDurable: true, set: emptySet }) })
       this.mostReads = Math.max(this.mostReads, this.reads.length)
     },
     compare: ({ of, numbers }, _call, done) => {
       const answer = of === 'children' ? childrenOf(theirTree, numbers) : keysOf(this.keys)
-      done(undefined, { life: 1, isResyncing: false, clock, attested, answer })
+      done(undefined, { bootId: 1, isResyncing: false, clock, attested, answer })
     },
     merge: () => assert.fail('This node has nothing to send'),
     page: () => assert.fail('An exchange reads no pages'),

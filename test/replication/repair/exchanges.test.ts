@@ -31,7 +31,7 @@ function answerTo(verb: number): Uint8Array {
   return verb === CompareVerb.children ? lanes : noClock
 }
 
-let lives = 0
+let boots = 0
 
 class Rig {
   readonly clock = new SimClock()
@@ -60,7 +60,7 @@ class Rig {
   mostUnderWay = 0
   readonly calls = new PeerCalls({
     clock: this.clock,
-    random: new SeededRandom(`life ${lives++}`),
+    random: new SeededRandom(`life ${boots++}`),
     send: (to, bytes) => this.#send(to, decodePeerMessage(bytes) as CompareMessage),
   })
   readonly exchanges = new Exchanges({
@@ -130,7 +130,7 @@ class Rig {
     this.#answers.push(() => {
       this.underWay.splice(this.underWay.indexOf(message.partition), 1)
       const failure = this.failing.has(name) ? ({ code: 'OVERLOADED', outcome: 'none' } as const) : undefined
-      const head = { requestId: message.requestId, epoch: 1, minEpoch: 0, timeoutMs: 0, life: 1, isResyncing: false }
+      const head = { requestId: message.requestId, epoch: 1, minEpoch: 0, timeoutMs: 0, bootId: 1, isResyncing: false }
       this.calls.receive(to, { type: 'compareReply', ...head, failure, clock: noClock, attested, answer: lanes })
     })
     return true

@@ -52,7 +52,7 @@ class Rig {
   answer(from: string): boolean {
     const { requestId } = this.sent.at(-1)!
     const head = { requestId, epoch: 1, minEpoch: 0, timeoutMs: 0 }
-    const found = { failure: undefined, life: 1, isDurable: true, digest: { low: 0, high: 0 }, set: undefined }
+    const found = { failure: undefined, bootId: 1, isDurable: true, digest: { low: 0, high: 0 }, set: undefined }
     return this.calls.receive(from, { type: 'readReply', ...head, ...found })
   }
 }

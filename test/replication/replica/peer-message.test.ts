@@ -74,7 +74,7 @@ const arbitraryMessage = fc
       ...head,
       type: fc.constant('readReply'),
       failure,
-      life: u32,
+      bootId: u32,
       isDurable: fc.boolean(),
       digest,
       set: fc.option(bytes, { nil: undefined }),
@@ -83,7 +83,7 @@ const arbitraryMessage = fc
       ...head,
       type: fc.constant('readReply'),
       failure: fc.constant(undefined),
-      life: u32,
+      bootId: u32,
       isDurable: fc.boolean(),
       digest,
       set: fc.option(bytes, { nil: undefined }),
@@ -131,7 +131,7 @@ const arbitraryMessage = fc
       ...head,
       type: fc.constant('compareReply'),
       failure,
-      life: u32,
+      bootId: u32,
       isResyncing: fc.boolean(),
       clock: bytes,
       attested: bytes,
@@ -305,7 +305,7 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
     hexOf({ ...common, type: 'read', bucketId: 7, key: Uint8Array.of(0xaa), wantsSet: false, dots }),
     expected('02', '07000000 02 00 0000 01000000 aa 01 01000000 02000000 03000000 0100'),
   )
-  const found = { ...common, type: 'readReply', failure: undefined, life: 8, isDurable: true } as const
+  const found = { ...common, type: 'readReply', failure: undefined, bootId: 8, isDurable: true } as const
   assert.equal(
     hexOf({ ...found, digest: { low: 1, high: 2 }, set: undefined, seen: 0x8001 }),
     expected('04', '00 08000000 06 01000000 02000000 0180'),
@@ -328,7 +328,7 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
       ...common,
       type: 'readReply',
       failure: undefined,
-      life: 3,
+      bootId: 3,
       isDurable: true,
       digest: { low: 1, high: 2 },
       set: undefined,
@@ -349,7 +349,7 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
   )
   const bytes = { clock: Uint8Array.of(0xaa), attested: Uint8Array.of(0xbb), answer: Uint8Array.of(0xcc) }
   assert.equal(
-    hexOf({ ...common, type: 'compareReply', failure: undefined, life: 3, isResyncing: true, ...bytes }),
+    hexOf({ ...common, type: 'compareReply', failure: undefined, bootId: 3, isResyncing: true, ...bytes }),
     expected('08', '00 03000000 01 01000000 aa 01000000 bb 01000000 cc'),
   )
   const place = { partitions: [9, 0x102], bucketId: 7, limit: 2, bytesMax: 0x100, prefix: Uint8Array.of(0xaa) }

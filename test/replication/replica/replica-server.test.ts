@@ -12,7 +12,7 @@ import { replicasOf } from '../replicas-double.ts'
 
 class Rig {
   drops = 0
-  life = 1
+  bootId = 1
   /** Unanswered requests to the shard. */
   readonly questions: (() => void)[] = []
   readonly said: CompareReplyMessage[] = []
@@ -23,7 +23,7 @@ class Rig {
     },
   }
   readonly #replica = new ReplicaServer({
-    life: () => this.life,
+    bootId: () => this.bootId,
     dropsOf: () => this.drops,
     repairFirst: () => {},
     isRetiredBucket: () => false,
@@ -59,7 +59,7 @@ test('ReplicaServer answers a comparison after a second check with the shard', (
 
 test('ReplicaServer fails a comparison if its partition is dropped or its shard restarts', () => {
   // Otherwise, the peer would treat missing keys as deleted.
-  for (const change of ['drops', 'life'] as const) {
+  for (const change of ['drops', 'bootId'] as const) {
     for (let answers = 0; answers < 5; answers++) {
       const rig = new Rig()
       rig.ask()

@@ -294,7 +294,7 @@ export class Workload {
     const ttlMs = kind === 'put' ? this.#drawTtl() : undefined
     const w = this.#drawLevel(space)
     const context = guard === undefined ? known?.context : undefined
-    const lifeMs = kind === 'put' ? (ttlMs ?? bucket.ttlMs) : undefined
+    const lifetimeMs = kind === 'put' ? (ttlMs ?? bucket.ttlMs) : undefined
     const write = history.begin(
       {
         space,
@@ -302,7 +302,7 @@ export class Workload {
         kind,
         seen: this.#covered(guard, context, known),
         previous: context === undefined ? undefined : known?.own,
-        ttlMs: lifeMs === Infinity ? undefined : lifeMs,
+        ttlMs: lifetimeMs === Infinity ? undefined : lifetimeMs,
         beganMs: events.nowMs,
       },
       timeoutMs,
