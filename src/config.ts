@@ -356,7 +356,7 @@ export const Limits = {
   /** Peer connections after the handshake: two per member. Further ones are refused. */
   peerConnectionsMax: 2048,
   /** Peer connections before the end of the handshake. At the limit, the oldest is closed. */
-  peerStrangersMax: 256,
+  peerUnidentifiedMax: 256,
   /** Time limit for each side of the handshake. After it, the connection is closed. */
   peerHandshakeMs: 5_000,
   /**

@@ -218,7 +218,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   peerReceiveBytesAllMax: undefined,
   peerAddressesMax: undefined,
   peerConnectionsMax: undefined,
-  peerStrangersMax: undefined,
+  peerUnidentifiedMax: undefined,
   peerHandshakeMs: undefined,
   peerRedialMs: undefined,
   peerPingMs: undefined,

@@ -157,9 +157,9 @@ test('dev --nodes: all nodes stop together and restart with the same data and po
 
 test('dev --nodes: a taken port is replaced, a third node joins, and a killed node is restarted (slow)', async () => {
   const kept = decodePeerPorts(readFileSync(join(directory, 'dev.json'), 'utf8'))
-  const stranger = createServer().listen(kept[0]!, '127.0.0.1')
-  await within('the port is taken', once(stranger, 'listening'))
-  using _stranger = { [Symbol.dispose]: () => stranger.close() }
+  const otherServer = createServer().listen(kept[0]!, '127.0.0.1')
+  await within('the port is taken', once(otherServer, 'listening'))
+  using _otherServer = { [Symbol.dispose]: () => otherServer.close() }
   await using dev = await Dev.start(3)
   const ports = peersOf(dev).map((peer) => Number(peer.split(':')[1]))
   assert.notEqual(ports[0], kept[0])

@@ -155,7 +155,7 @@ type Probe = {
 type Relay = { readonly requester: string; readonly sequence: number; nackAtMs: number; endMs: number }
 
 /** Number of probe intervals between attempts to contact an expected but unknown member. */
-const strangerProbes = 5
+const probesPerUnknownPull = 5
 const relaysMax = 1024
 /** Maximum number of members that a random choice examines. */
 const looksMax = 32
@@ -181,7 +181,7 @@ export class Membership {
   #nextLostMs: number
   #nextGossipMs: number
   #nextPushPullMs: number
-  #nextStrangerMs: number
+  #nextUnknownPullMs: number
   #lastTickMs: number
   #seeds: readonly string[] = []
   #isLeaving = false
@@ -200,7 +200,7 @@ export class Membership {
     this.#nextLostMs = nowMs + this.#below(this.#parameters.probeIntervalMs)
     this.#nextGossipMs = nowMs + this.#below(this.#parameters.gossipIntervalMs)
     this.#nextPushPullMs = nowMs + this.#below(this.#parameters.pushPullIntervalMs)
-    this.#nextStrangerMs = nowMs + strangerProbes * this.#parameters.probeIntervalMs
+    this.#nextUnknownPullMs = nowMs + probesPerUnknownPull * this.#parameters.probeIntervalMs
     this.#announce(this.#self, nodeId)
   }
 
@@ -284,9 +284,9 @@ export class Membership {
       this.#nextGossipMs = nowMs + this.#parameters.gossipIntervalMs
       this.#gossip(nowMs)
     }
-    if (nowMs >= this.#nextStrangerMs) {
-      this.#nextStrangerMs = nowMs + strangerProbes * this.#parameters.probeIntervalMs
-      this.#askStranger()
+    if (nowMs >= this.#nextUnknownPullMs) {
+      this.#nextUnknownPullMs = nowMs + probesPerUnknownPull * this.#parameters.probeIntervalMs
+      this.#pullFromUnknownMember()
     }
     if (nowMs >= this.#nextPushPullMs) {
       this.#forgetGone(nowMs)
@@ -583,9 +583,9 @@ export class Membership {
    * Contacts an expected member that is unknown. Nodes that started on different sides of a network
    * partition do not know each other, so the pings to dead members would never connect them.
    */
-  #askStranger(): void {
-    const strangers = [...(this.#options.expected?.() ?? [])].filter(([nodeId]) => !this.#members.has(nodeId))
-    if (strangers.length > 0) this.#pull(strangers[this.#below(strangers.length)]![1])
+  #pullFromUnknownMember(): void {
+    const unknown = [...(this.#options.expected?.() ?? [])].filter(([nodeId]) => !this.#members.has(nodeId))
+    if (unknown.length > 0) this.#pull(unknown[this.#below(unknown.length)]![1])
   }
 
   #pull(address: string): void {

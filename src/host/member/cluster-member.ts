@@ -137,7 +137,7 @@ export class ClusterMember {
   #admission: Admission | undefined
   #node: Node | undefined
   /** The `--join` addresses where nodes of another cluster answer. */
-  readonly #strangers = new Set<string>()
+  readonly #seedsWithoutCluster = new Set<string>()
   /** Last logged warning about uneven load. */
   #unevenness: string | undefined
   #isClockSkewed = false
@@ -436,8 +436,8 @@ export class ClusterMember {
   #noteOtherCluster(address: string): void {
     const { join, host } = this.#options
     if (this.#admission === undefined || this.#node === undefined || !join.includes(address)) return
-    this.#strangers.add(address)
-    if (!join.every((seed) => seed === this.#peers!.address || this.#strangers.has(seed))) return
+    this.#seedsWithoutCluster.add(address)
+    if (!join.every((seed) => seed === this.#peers!.address || this.#seedsWithoutCluster.has(seed))) return
     this.#admission = undefined
     const message = `Cannot join ${join.join(', ')}: the data directory belongs to cluster ${host.identity.clusterId}, but those nodes belong to another`
     this.#fail(new SunwiseError('DIRECTORY_UNUSABLE', message))

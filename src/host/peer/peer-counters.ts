@@ -9,7 +9,7 @@ export type PeerProblem =
   | 'handshakeTimeout'
   | 'silent'
   | 'dead'
-  | 'strangers'
+  | 'unidentified'
   | 'replaced'
   | 'overstays'
   | 'tls'

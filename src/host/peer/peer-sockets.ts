@@ -146,7 +146,7 @@ export class PeerSockets {
   #awaitProof(socket: Socket): void {
     const end = endOf(socket)
     const [oldest] = this.#unproven
-    if (oldest !== undefined && (this.#unproven.size >= Limits.peerStrangersMax || this.isTooMany(socket))) {
+    if (oldest !== undefined && (this.#unproven.size >= Limits.peerUnidentifiedMax || this.isTooMany(socket))) {
       this.#unproven.delete(oldest[0])
       oldest[1].destroy()
     }

@@ -109,7 +109,7 @@ export class PeerTransport implements Network {
   /**
    * Incoming connections: unidentified ones, oldest first, and identified ones by node and lane.
    */
-  readonly #strangers = new Set<PeerInlet>()
+  readonly #unidentified = new Set<PeerInlet>()
   readonly #inlets = new Map<string, PeerInlet>()
   /** Incoming connections that are ending, whose peers have already opened new ones. */
   readonly #leaving = new Set<PeerInlet>()
@@ -356,20 +356,23 @@ export class PeerTransport implements Network {
   }
 
   #allInlets(): readonly PeerInlet[] {
-    return [...this.#strangers, ...this.#inlets.values(), ...this.#leaving]
+    return [...this.#unidentified, ...this.#inlets.values(), ...this.#leaving]
   }
 
   #accept(socket: Socket): void {
     if (this.#isClosing) return void socket.destroy()
     const inlet = new PeerInlet(this.#context, socket, (which, hello) => this.#admit(which, hello))
-    const [oldest] = this.#strangers
-    if (oldest !== undefined && (this.#strangers.size >= Limits.peerStrangersMax || this.#sockets.isTooMany(socket))) {
-      this.#strangers.delete(oldest)
-      oldest.close('strangers')
+    const [oldest] = this.#unidentified
+    if (
+      oldest !== undefined &&
+      (this.#unidentified.size >= Limits.peerUnidentifiedMax || this.#sockets.isTooMany(socket))
+    ) {
+      this.#unidentified.delete(oldest)
+      oldest.close('unidentified')
     }
-    this.#strangers.add(inlet)
+    this.#unidentified.add(inlet)
     socket.once('close', () => {
-      this.#strangers.delete(inlet)
+      this.#unidentified.delete(inlet)
       this.#leaving.delete(inlet)
       const { peer } = inlet
       if (peer !== undefined && this.#inlets.get(placeOf(peer)) === inlet) this.#inlets.delete(placeOf(peer))
@@ -385,7 +388,7 @@ export class PeerTransport implements Network {
     const place = placeOf(hello)
     const before = this.#inlets.get(place)
     if (before === undefined && this.#inlets.size >= Limits.peerConnectionsMax) return 'full'
-    this.#strangers.delete(inlet)
+    this.#unidentified.delete(inlet)
     this.#inlets.set(place, inlet)
     if (before?.isLeft === true && this.#leaving.size < Limits.peerConnectionsMax) {
       this.#leaving.add(before)

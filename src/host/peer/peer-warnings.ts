@@ -51,7 +51,7 @@ const problemTexts: { readonly [Problem in PeerProblem]: string } = {
   silent:
     'it closed the connection without a reason. It may be stopping, or only one of the two nodes has certificates; check its log',
   dead: 'it stopped responding',
-  strangers: 'too many connections were waiting for a handshake',
+  unidentified: 'too many connections were waiting for a handshake',
   replaced: 'it has connected again',
   overstays: 'it kept using a connection that this node has closed',
   tls: 'one of the two nodes has no certificate that the other trusts',

@@ -50,13 +50,13 @@ export const Channel = {
 /** Offset of the body in a data message. */
 export const dataBodyStart = 13
 /** Maximum number of non-members whose addresses are remembered for answers. */
-const strangersMax = 64
+const nonMembersMax = 64
 
 export class PeerNetwork {
   readonly #options: PeerNetworkOptions
   #members: ReadonlyMap<string, string> = new Map()
   /** Addresses of non-members, least recent first. */
-  readonly #strangers = new Map<string, string>()
+  readonly #nonMembers = new Map<string, string>()
 
   constructor(options: PeerNetworkOptions) {
     this.#options = options
@@ -79,9 +79,9 @@ export class PeerNetwork {
   /** Remembers a sender's address, so that it gets replies before it is known as a member. */
   remember({ nodeId, address }: Peer): void {
     if (this.#members.has(nodeId)) return
-    this.#strangers.delete(nodeId)
-    this.#strangers.set(nodeId, address)
-    if (this.#strangers.size > strangersMax) this.#strangers.delete(this.#strangers.keys().next().value!)
+    this.#nonMembers.delete(nodeId)
+    this.#nonMembers.set(nodeId, address)
+    if (this.#nonMembers.size > nonMembersMax) this.#nonMembers.delete(this.#nonMembers.keys().next().value!)
   }
 
   /** Returns the id of the member at an address. */
@@ -106,7 +106,7 @@ export class PeerNetwork {
   #addressOf(nodeId: string): string | undefined {
     const agreed = this.#members.get(nodeId)
     // The address that a member announces is newer than the agreed one.
-    return agreed === undefined ? this.#strangers.get(nodeId) : (this.#options.announcedAddressOf(nodeId) ?? agreed)
+    return agreed === undefined ? this.#nonMembers.get(nodeId) : (this.#options.announcedAddressOf(nodeId) ?? agreed)
   }
 }
 

@@ -44,7 +44,7 @@ function problemOf(
   for (const [partition, list] of placement.entries()) {
     if (list.length !== wanted) return `partition ${partition} has ${list.length} replicas instead of ${wanted}`
     if (new Set(list).size !== list.length) return `partition ${partition} has a node twice`
-    if (!list.every((nodeId) => byId.has(nodeId))) return `partition ${partition} has a stranger`
+    if (!list.every((nodeId) => byId.has(nodeId))) return `partition ${partition} has a non-member`
     const zones = new Map<string, number>()
     for (const nodeId of list) {
       const { zone } = byId.get(nodeId)!

@@ -535,11 +535,13 @@ test('Members with certificates admit only nodes certified by the same authority
   await using started = new Started()
   const first = await begin({ started, peers: certified(authority) }, 'certified a', [])
   await first.joined
-  const stranger = await begin({ started, peers: certified(new Authority('other')) }, 'stranger', [first.peerAddress!])
+  const untrusted = await begin({ started, peers: certified(new Authority('other')) }, 'untrusted', [
+    first.peerAddress!,
+  ])
   const second = await begin({ started, peers: certified(authority) }, 'certified b', [first.peerAddress!])
   await second.joined
   await until('both hold it', async () => (await ask(second, 'PUT', `${pathOf('two')}?w=2`, 'x')).status === 204)
-  assert.equal(problemOf(await ask(stranger, 'GET', pathOf('two'))).code, 'NOT_READY')
+  assert.equal(problemOf(await ask(untrusted, 'GET', pathOf('two'))).code, 'NOT_READY')
   assert.ok(log.some((line) => /no certificate that the other trusts/.test(line)))
 })
 

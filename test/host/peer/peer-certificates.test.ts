@@ -1,4 +1,4 @@
-/** Nodes authenticate each other with certificates and refuse strangers. */
+/** Nodes authenticate each other with certificates and refuse untrusted peers. */
 import assert from 'node:assert/strict'
 import { X509Certificate } from 'node:crypto'
 import { chmodSync, readFileSync } from 'node:fs'
@@ -18,7 +18,7 @@ import { Authority, writeCertificates } from './certificates.ts'
 import { clusterId, idOf, listening, openPeer, type PeerRig, textOf } from './peer-rig.ts'
 
 const cluster = new Authority('cluster')
-const stranger = new Authority('stranger')
+const untrusted = new Authority('untrusted')
 
 async function open(t: TestContext, node: number, options: Partial<PeerTransportOptions>): Promise<PeerRig> {
   const rig = await openPeer({ nodeId: idOf(node), ...options })
@@ -81,7 +81,7 @@ test('PeerTransport.listen() refuses unusable certificates and says why', async 
   }
   await refused({ ...good, key: join(directory, 'none') }, /Cannot read ".*none": ENOENT/)
   await refused({ ...good, certificate: good.key }, /is not signed by/)
-  const other = writeCertificates(join(directory, 'other'), stranger.issue(), [cluster])
+  const other = writeCertificates(join(directory, 'other'), untrusted.issue(), [cluster])
   await refused(other, /is not signed by/)
   await refused({ ...good, key: other.key }, /key values mismatch/)
   await refused(
@@ -97,7 +97,7 @@ test('PeerTransport: only nodes with a certificate of the cluster are heard, eac
   const directory = temporaryDirectory(t)
   let made = 0
   const certify = (authority: Authority, ...rest: Parameters<Authority['issue']>): CertificateFiles =>
-    writeCertificates(join(directory, String(made++)), authority.issue(...rest), [cluster, stranger])
+    writeCertificates(join(directory, String(made++)), authority.issue(...rest), [cluster, untrusted])
   const member = writeCertificates(join(directory, 'member'), cluster.issue([idOf(1)]), [cluster])
   const a = await open(t, 1, { certificates: member })
   const { address, counters } = a.transport
@@ -109,7 +109,7 @@ test('PeerTransport: only nodes with a certificate of the cluster are heard, eac
     await until('it hears of it', () => rig.warnings.length > 0)
     return rig
   }
-  await hasNoWay({ certificates: certify(stranger) }, 'tls')
+  await hasNoWay({ certificates: certify(untrusted) }, 'tls')
   await hasNoWay({ certificates: certify(cluster, [], [], Date.now() - 86_400_000) }, 'tls')
   const clear = await hasNoWay({}, 'tls')
   assert.match(clear.warnings[0]!, /only one of the two nodes has certificates/)
@@ -205,7 +205,7 @@ test('PeerTransport keeps its certificates if new ones are invalid, and warns be
   const clock = new SimClock({ epochMs: Date.now() })
   const certificates = writeCertificates(directory, cluster.issue([], [], Date.now() + 3 * 86_400_000), [cluster])
   const a = await open(t, 1, { clock, certificates })
-  writeCertificates(directory, stranger.issue(), [cluster])
+  writeCertificates(directory, untrusted.issue(), [cluster])
   clock.advance(Limits.peerCertificatesMs + 1)
   await until('it says so', () => a.warnings.some((text) => /the previous certificates stay in use/.test(text)))
   assert.ok(a.warnings.some((text) => /The certificate of this node expires at/.test(text)))
@@ -218,7 +218,7 @@ test('PeerTransport: unauthenticated connections are limited and yield to member
   const directory = temporaryDirectory(t)
   const filesOf = (node: number) => writeCertificates(join(directory, String(node)), cluster.issue(), [cluster])
   const a = await open(t, 1, { certificates: filesOf(1) })
-  const sockets = Array.from({ length: Limits.peerStrangersMax + 1 }, () => connect(a.transport.port, '127.0.0.1'))
+  const sockets = Array.from({ length: Limits.peerUnidentifiedMax + 1 }, () => connect(a.transport.port, '127.0.0.1'))
   t.after(() => {
     for (const socket of sockets) socket.destroy()
   })

@@ -12,7 +12,7 @@ import { encodeFrame, FrameType, protocolVersions } from '../../../src/host/peer
 import { encodeWelcome } from '../../../src/host/peer/handshake.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { until } from '../../support/wait.ts'
-import { clusterId, helloFrame, idOf, listening, pair, stranger, textOf, ways } from './peer-rig.ts'
+import { clusterId, helloFrame, idOf, listening, pair, rawConnection, textOf, ways } from './peer-rig.ts'
 
 for (const [way, optionsOf] of ways) {
   test(`PeerTransport ${way}: who is alive is heard past all that waits to be sent`, async (t) => {
@@ -81,7 +81,7 @@ test('PeerTransport: a peer that stops reading uses bounded memory and is declar
 test('PeerTransport: a peer that stalls within a frame is closed after a timeout', async (t) => {
   const clock = new SimClock()
   const [, b] = await pair(t, [{}, { clock }])
-  const { socket, closed, came } = await stranger(t, b.transport.port)
+  const { socket, closed, came } = await rawConnection(t, b.transport.port)
   socket.write(helloFrame())
   await until('it is welcome', () => came.length === 1)
   socket.write(encodeFrame(protocolVersions.highest, FrameType.messages, new Uint8Array(1000)).subarray(0, 500))

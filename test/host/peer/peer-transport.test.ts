@@ -7,7 +7,7 @@ import { MemoryBudget } from '../../../src/host/peer/memory-budget.ts'
 import { networkSuite } from '../../conformance/network-suite.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { until } from '../../support/wait.ts'
-import { clusterId, helloFrame, idOf, openPeer, type PeerRig, pair, stranger, textOf, ways } from './peer-rig.ts'
+import { clusterId, helloFrame, idOf, openPeer, type PeerRig, pair, rawConnection, textOf, ways } from './peer-rig.ts'
 
 for (const [way, optionsOf] of ways) {
   networkSuite(`PeerTransport ${way}`, async (t) => {
@@ -161,7 +161,7 @@ test('PeerTransport: invalid bytes close their connection and leave others open'
   ] as const
   for (const [trouble, bytes] of cases) {
     const before = counters.problems('in', trouble)
-    const { socket, closed } = await stranger(t, port)
+    const { socket, closed } = await rawConnection(t, port)
     socket.write(bytes)
     await until(`${trouble}: the connection is closed`, closed)
     assert.equal(counters.problems('in', trouble), before + 1, trouble)
@@ -216,7 +216,7 @@ test('PeerTransport: an answer uses the connection of the request, not the adver
 
 test('PeerTransport: a peer with unsupported versions is told the supported ones', async (t) => {
   const [, b] = await pair(t)
-  const { socket, closed, came } = await stranger(t, b.transport.port)
+  const { socket, closed, came } = await rawConnection(t, b.transport.port)
   socket.write(helloFrame({ versions: { lowest: 7, highest: 9 } }))
   await until('the connection is closed', closed)
   let refused: unknown
@@ -232,15 +232,15 @@ test('PeerTransport: slow and surplus handshakes are closed', async (t) => {
   const clock = new SimClock()
   const [, b] = await pair(t, [{}, { clock }])
   const { counters } = b.transport
-  const slow = await stranger(t, b.transport.port)
+  const slow = await rawConnection(t, b.transport.port)
   slow.socket.write(helloFrame().subarray(0, 30))
   await until('it has begun', () => counters.bytesReceived === 30)
   clock.advance(Limits.peerHandshakeMs + 1)
   b.transport.tick()
   await until('it is closed', slow.closed)
   assert.equal(counters.problems('in', 'handshakeTimeout'), 1)
-  const first = await stranger(t, b.transport.port)
-  for (let more = 0; more < Limits.peerStrangersMax; more++) await stranger(t, b.transport.port)
+  const first = await rawConnection(t, b.transport.port)
+  for (let more = 0; more < Limits.peerUnidentifiedMax; more++) await rawConnection(t, b.transport.port)
   await until('the oldest is closed', first.closed)
 })
 
@@ -248,7 +248,7 @@ test('PeerTransport: a refused peer that keeps sending is closed by a timer or b
   const [, b] = await pair(t)
   t.mock.timers.enable({ apis: ['setTimeout'] })
   const refusedOne = async () => {
-    const one = await stranger(t, b.transport.port, true)
+    const one = await rawConnection(t, b.transport.port, true)
     one.socket.write(helloFrame({ versions: { lowest: 9, highest: 9 } }))
     await until('it knows', () => one.came.length === 1)
     const talk = setInterval(() => one.socket.write('x'), Limits.lingerMs / 10)
@@ -259,19 +259,19 @@ test('PeerTransport: a refused peer that keeps sending is closed by a timer or b
   t.mock.timers.tick(Limits.lingerMs)
   await until('its time is over', first.closed)
   const second = await refusedOne()
-  for (let more = 0; more < Limits.peerStrangersMax; more++) await stranger(t, b.transport.port)
+  for (let more = 0; more < Limits.peerUnidentifiedMax; more++) await rawConnection(t, b.transport.port)
   await until('the oldest is closed', second.closed)
 })
 
 test('PeerTransport: a peer that reconnects replaces its old connection', async (t) => {
   const [, b] = await pair(t)
-  const one = await stranger(t, b.transport.port)
+  const one = await rawConnection(t, b.transport.port)
   one.socket.write(helloFrame())
   await until('it is welcome', () => one.came.length === 1)
-  const other = await stranger(t, b.transport.port)
+  const other = await rawConnection(t, b.transport.port)
   other.socket.write(helloFrame())
   await until('the first one is closed', () => other.came.length === 1 && one.closed())
-  const light = await stranger(t, b.transport.port)
+  const light = await rawConnection(t, b.transport.port)
   light.socket.write(helloFrame({ lane: 'light' }))
   await until('the light one stands beside it', () => light.came.length === 1)
   assert.ok(!other.closed())
