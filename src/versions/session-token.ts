@@ -158,14 +158,14 @@ export function joinSessions(a: Session, b: Session): Session {
   const keys: SeenKey[] = []
   const take = (key: SeenKey | undefined, other: Session, isJoined: boolean): void => {
     if (key === undefined) return
-    const twin = other.keys.find(({ hash }) => isSame(hash, key.hash))
-    if (twin === undefined) keys.push({ ...key, mayBeMore: key.mayBeMore || other.dropped !== 'nothing' })
+    const match = other.keys.find(({ hash }) => isSame(hash, key.hash))
+    if (match === undefined) keys.push({ ...key, mayBeMore: key.mayBeMore || other.dropped !== 'nothing' })
     else if (!isJoined) {
       keys.push({
         hash: key.hash,
-        dots: joinDots(key.dots, twin.dots),
-        isOnMajority: key.isOnMajority && twin.isOnMajority,
-        mayBeMore: key.mayBeMore || twin.mayBeMore,
+        dots: joinDots(key.dots, match.dots),
+        isOnMajority: key.isOnMajority && match.isOnMajority,
+        mayBeMore: key.mayBeMore || match.mayBeMore,
       })
     }
   }

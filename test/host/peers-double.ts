@@ -43,7 +43,7 @@ export class PeersDouble {
           return true
         },
         protocolWith: () => undefined,
-        hasTwinAt: async () => false,
+        hasDuplicateAt: async () => false,
         traffic: () => ({ connected: 0, queueBytes: 0, counters: new PeerCounters() }),
         setCluster: () => {},
         close: async () => {

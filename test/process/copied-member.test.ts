@@ -81,13 +81,13 @@ test('A copy of a live member exits with an error, but a copy of a stopped membe
   await until('nothing moves', async () => (await clusterAt(second)).isAtRest)
 
   copy('second', 'copy')
-  await using twin = spawn('copy', seeds)
+  await using duplicate = spawn('copy', seeds)
   let written = 0
   await until('it has ended, and requests go on', async () => {
     await serves(second, `key ${written++}`)
-    return twin.isGone && written >= 100
+    return duplicate.isGone && written >= 100
   })
-  const { code, said } = await twin.end()
+  const { code, said } = await duplicate.end()
   assert.equal(code, 1, said)
   assert.match(said, new RegExp(`node id ${nodeId} is in use by a member that answers at ${address}`))
   assert.match(said, /DIRECTORY_UNUSABLE/)

@@ -70,7 +70,7 @@ export type Peers = Network & {
    * Returns whether another process with this node's id answers at an address. False after some
    * seconds without an answer.
    */
-  hasTwinAt(address: string): Promise<boolean>
+  hasDuplicateAt(address: string): Promise<boolean>
   /** Called when the node has joined a cluster. It then refuses nodes of other clusters. */
   setCluster(clusterId: string, clusterKey: Uint8Array): void
   close(): Promise<void>
@@ -197,7 +197,7 @@ export class ClusterMember {
         foundOtherCluster: (address) => member.#noteOtherCluster(address),
       })
       // Check before other nodes learn this address and send requests to it.
-      if (stored !== undefined) await member.#lifecycle.refuseTwin(member.#lifecycle.ownIn(stored)?.address)
+      if (stored !== undefined) await member.#lifecycle.refuseDuplicateNode(member.#lifecycle.ownIn(stored)?.address)
       member.#begin(stored)
       return member
     } catch (error) {
@@ -247,7 +247,7 @@ export class ClusterMember {
       clock,
       wasMember,
       noteMember: () => host.noteMember(),
-      hasTwinAt: (address) => this.#peers!.hasTwinAt(address),
+      hasDuplicateAt: (address) => this.#peers!.hasDuplicateAt(address),
       initCommand: options.initCommand,
       canFound: () => !host.isJoining && this.#reachesSeed,
       changed: (memberStatus) => {

@@ -58,7 +58,7 @@ export type MemberLifecycleOptions = {
   /** Records durably that the node was a member. */
   readonly noteMember: () => Promise<void>
   /** Whether another process with this node's id answers at an address. */
-  readonly hasTwinAt: (address: string) => Promise<boolean>
+  readonly hasDuplicateAt: (address: string) => Promise<boolean>
   /** The command that founds a cluster at this node. */
   readonly initCommand: string
   /** Whether an operator can found a cluster at this node now. */
@@ -166,9 +166,9 @@ export class MemberLifecycle {
    * Checks that no other process uses this node's id at `known`, its address in the topology.
    * @throws DIRECTORY_UNUSABLE if one does
    */
-  async refuseTwin(known: string | undefined): Promise<void> {
+  async refuseDuplicateNode(known: string | undefined): Promise<void> {
     const { nodeId, address } = this.#options.self()
-    if (known === undefined || known === address || !(await this.#options.hasTwinAt(known))) return
+    if (known === undefined || known === address || !(await this.#options.hasDuplicateAt(known))) return
     const cause = `the node id ${nodeId} is in use by a member that answers at ${known}, so one of the two directories is a copy`
     const advice = `To add a node, start with an empty directory and --join. Add --replaces ${nodeId} to replace that member. To use this directory, stop that member first`
     throw new SunwiseError('DIRECTORY_UNUSABLE', `Cannot start as a member: ${cause}. ${advice}`)
@@ -291,7 +291,7 @@ export class MemberLifecycle {
     if (this.#isChangeUnderWay || nowMs < this.#nextChangeMs) return
     this.#isChangeUnderWay = true
     try {
-      await this.refuseTwin(known)
+      await this.refuseDuplicateNode(known)
     } catch (error) {
       this.#options.fail(error)
       return

@@ -56,7 +56,7 @@ export function tcpPeers(options: TcpPeersOptions): OpenPeers {
         return { connected, queueBytes, counters: transport.counters }
       },
       protocolWith: (address) => transport.protocolWith(address),
-      hasTwinAt: (address) => transport.hasTwinAt(address),
+      hasDuplicateAt: (address) => transport.hasDuplicateAt(address),
       setCluster: (clusterId, clusterKey) => transport.setCluster(clusterId, clusterKey),
       close: () => transport.close(),
     }

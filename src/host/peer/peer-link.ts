@@ -81,8 +81,10 @@ export class PeerLink {
   #progressMs = 0
   #usedMs: number
   #whenDrained: (() => void) | undefined
-  /** Callbacks of `findTwin`, and the value of `counters.selfGreetings` at the last hello. */
-  #askers: ((isTwin: boolean) => void)[] = []
+  /**
+   * Callbacks of `findDuplicateNode`, and the value of `counters.selfGreetings` at the last hello.
+   */
+  #askers: ((isDuplicate: boolean) => void)[] = []
   #selfGreetings = 0
   /** Id of the node at the other end, from its welcome. */
   peerNodeId: string | undefined
@@ -182,7 +184,7 @@ export class PeerLink {
    * Finds out whether another process with this node's id answers at the address. Also tries during
    * a backoff.
    */
-  findTwin(done: (isTwin: boolean) => void): void {
+  findDuplicateNode(done: (isDuplicate: boolean) => void): void {
     this.#askers.push(done)
     this.#restUntilMs = 0
     const isOnItsWay = this.#state === 'dialing' || this.#state === 'greeting'
@@ -447,8 +449,8 @@ export class PeerLink {
     this.#decoder.end()
   }
 
-  #notifyWaiters(isTwin: boolean): void {
-    for (const done of this.#askers.splice(0)) done(isTwin)
+  #notifyWaiters(isDuplicate: boolean): void {
+    for (const done of this.#askers.splice(0)) done(isDuplicate)
   }
 
   #notifyDrained(): void {

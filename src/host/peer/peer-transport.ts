@@ -261,11 +261,11 @@ export class PeerTransport implements Network {
    * Returns whether another process with this node's id answers at an address. One of the two then
    * runs on a copy of the other's directory.
    */
-  hasTwinAt(address: string): Promise<boolean> {
+  hasDuplicateAt(address: string): Promise<boolean> {
     return new Promise((resolve) => {
       const links = this.#isClosing ? undefined : this.#linksOf(address)
       if (links === undefined) resolve(false)
-      else links.bulk.findTwin(resolve)
+      else links.bulk.findDuplicateNode(resolve)
     })
   }
 

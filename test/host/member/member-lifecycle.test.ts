@@ -39,7 +39,7 @@ function epochsAt(
     noteMember: () => Promise.resolve(),
     initCommand: 'sunwise cluster init',
     canFound: () => true,
-    hasTwinAt: () => Promise.resolve(false),
+    hasDuplicateAt: () => Promise.resolve(false),
     changed: () => {},
     fail: (error) => assert.fail(String(error)),
     log: (line) => said.push(line),
