@@ -24,13 +24,13 @@ import { datagramHeadBytes } from './datagram.ts'
 import { DatagramPort } from './datagram-port.ts'
 import { protocolVersions } from './frame.ts'
 import type { HandshakeRefusal, Hello, Lane, Versions } from './handshake.ts'
+import { InboundConnection } from './inbound-connection.ts'
 import { MemoryBudget } from './memory-budget.ts'
 import { NameLookup } from './name-lookup.ts'
 import { formatPeerAddress, parsePeerAddress } from './peer-address.ts'
 import { PeerCertificates } from './peer-certificates.ts'
 import type { PeerContext } from './peer-context.ts'
 import { PeerCounters } from './peer-counters.ts'
-import { PeerInlet } from './peer-inlet.ts'
 import { PeerLink } from './peer-link.ts'
 import { PeerSockets } from './peer-sockets.ts'
 import { PeerWarnings } from './peer-warnings.ts'
@@ -109,10 +109,10 @@ export class PeerTransport implements Network {
   /**
    * Incoming connections: unidentified ones, oldest first, and identified ones by node and lane.
    */
-  readonly #unidentified = new Set<PeerInlet>()
-  readonly #inlets = new Map<string, PeerInlet>()
+  readonly #unidentified = new Set<InboundConnection>()
+  readonly #inbound = new Map<string, InboundConnection>()
   /** Incoming connections that are ending, whose peers have already opened new ones. */
-  readonly #leaving = new Set<PeerInlet>()
+  readonly #leaving = new Set<InboundConnection>()
   readonly #sockets: PeerSockets
   readonly #certificates: PeerCertificates | undefined
   readonly #warnings: PeerWarnings
@@ -230,8 +230,8 @@ export class PeerTransport implements Network {
     this.#clusterId = clusterId
     this.#datagrams?.setKey(clusterKey)
     const isOther = (id: string | undefined): boolean => id !== undefined && id !== clusterId
-    for (const inlet of [...this.#inlets.values(), ...this.#leaving])
-      if (isOther(inlet.peer?.clusterId)) inlet.close('cluster')
+    for (const connection of [...this.#inbound.values(), ...this.#leaving])
+      if (isOther(connection.peer?.clusterId)) connection.close('cluster')
     for (const { bulk, light } of this.#links.values()) {
       for (const link of [bulk, light]) if (link?.isUp === true && isOther(link.peerClusterId)) link.close()
     }
@@ -276,7 +276,7 @@ export class PeerTransport implements Network {
       bulk.tick(nowMs)
       light?.tick(nowMs)
     }
-    for (const inlet of this.#allInlets()) inlet.tick(nowMs)
+    for (const connection of this.#allInbound()) connection.tick(nowMs)
     if (this.#certificates === undefined || nowMs < this.#nextCertificatesMs) return
     this.#nextCertificatesMs = nowMs + Limits.peerCertificatesMs
     this.#renew(this.#certificates)
@@ -293,7 +293,7 @@ export class PeerTransport implements Network {
     await within(graceMs, Promise.all(links.map((link) => new Promise<void>((resolve) => link.drained(resolve)))))
     for (const link of links) link.end()
     const closed = this.#sockets.closed()
-    for (const inlet of this.#allInlets()) inlet.close()
+    for (const connection of this.#allInbound()) connection.close()
     await within(Math.min(graceMs, 200), closed)
     for (const link of links) link.close()
     clearInterval(this.#timer)
@@ -342,7 +342,7 @@ export class PeerTransport implements Network {
           bulk.renew()
           light?.renew()
         }
-        for (const inlet of this.#inlets.values()) inlet.renew()
+        for (const connection of this.#inbound.values()) connection.renew()
       }
     } catch (error) {
       this.#warnings.say(`${error instanceof Error ? error.message : error}; the previous certificates stay in use`)
@@ -355,13 +355,13 @@ export class PeerTransport implements Network {
       )
   }
 
-  #allInlets(): readonly PeerInlet[] {
-    return [...this.#unidentified, ...this.#inlets.values(), ...this.#leaving]
+  #allInbound(): readonly InboundConnection[] {
+    return [...this.#unidentified, ...this.#inbound.values(), ...this.#leaving]
   }
 
   #accept(socket: Socket): void {
     if (this.#isClosing) return void socket.destroy()
-    const inlet = new PeerInlet(this.#context, socket, (which, hello) => this.#admit(which, hello))
+    const connection = new InboundConnection(this.#context, socket, (which, hello) => this.#admit(which, hello))
     const [oldest] = this.#unidentified
     if (
       oldest !== undefined &&
@@ -370,12 +370,12 @@ export class PeerTransport implements Network {
       this.#unidentified.delete(oldest)
       oldest.close('unidentified')
     }
-    this.#unidentified.add(inlet)
+    this.#unidentified.add(connection)
     socket.once('close', () => {
-      this.#unidentified.delete(inlet)
-      this.#leaving.delete(inlet)
-      const { peer } = inlet
-      if (peer !== undefined && this.#inlets.get(placeOf(peer)) === inlet) this.#inlets.delete(placeOf(peer))
+      this.#unidentified.delete(connection)
+      this.#leaving.delete(connection)
+      const { peer } = connection
+      if (peer !== undefined && this.#inbound.get(placeOf(peer)) === connection) this.#inbound.delete(placeOf(peer))
     })
   }
 
@@ -383,16 +383,16 @@ export class PeerTransport implements Network {
    * Decides whether to admit a peer that has identified itself. A peer that connects again has lost
    * its previous connection, even if this side has not noticed.
    */
-  #admit(inlet: PeerInlet, hello: Hello): HandshakeRefusal | undefined {
+  #admit(connection: InboundConnection, hello: Hello): HandshakeRefusal | undefined {
     if (this.#isClosing) return 'closing'
     const place = placeOf(hello)
-    const before = this.#inlets.get(place)
-    if (before === undefined && this.#inlets.size >= Limits.peerConnectionsMax) return 'full'
-    this.#unidentified.delete(inlet)
-    this.#inlets.set(place, inlet)
+    const before = this.#inbound.get(place)
+    if (before === undefined && this.#inbound.size >= Limits.peerConnectionsMax) return 'full'
+    this.#unidentified.delete(connection)
+    this.#inbound.set(place, connection)
     if (before?.isLeft === true && this.#leaving.size < Limits.peerConnectionsMax) {
       this.#leaving.add(before)
-      inlet.follow(before)
+      connection.follow(before)
     } else before?.close('replaced')
     // If another node had this address before, messages for the new node must not go to the old
     // one.

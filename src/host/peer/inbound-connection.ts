@@ -44,10 +44,10 @@ const aheadMsMax = 100
  */
 const clockBaseMs = 2 ** 40
 
-export class PeerInlet {
+export class InboundConnection {
   readonly #context: PeerContext
   readonly #socket: Socket
-  readonly #admit: (inlet: PeerInlet, hello: Hello) => HandshakeRefusal | undefined
+  readonly #admit: (connection: InboundConnection, hello: Hello) => HandshakeRefusal | undefined
   readonly #decoder: FrameDecoder
   readonly #messages: MessageReader
   readonly #openedMs: number
@@ -64,7 +64,7 @@ export class PeerInlet {
   constructor(
     context: PeerContext,
     socket: Socket,
-    admit: (inlet: PeerInlet, hello: Hello) => HandshakeRefusal | undefined,
+    admit: (connection: InboundConnection, hello: Hello) => HandshakeRefusal | undefined,
   ) {
     this.#context = context
     this.#socket = socket
@@ -108,7 +108,7 @@ export class PeerInlet {
    * Pauses reading until the previous connection has ended, so that all messages arrive in the
    * order in which they were sent.
    */
-  follow(before: PeerInlet): void {
+  follow(before: InboundConnection): void {
     this.#isHeld = true
     this.#socket.pause()
     before.#socket.once('close', () => {
