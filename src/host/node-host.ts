@@ -62,10 +62,10 @@ import { JobPool } from './threads/job-pool.ts'
 import type {
   AdminRequest,
   FromThread,
-  HttpSeed,
-  MemberSeed,
-  ShardSeed,
-  ThreadSeed,
+  HttpInit,
+  MemberInit,
+  ShardInit,
+  ThreadInit,
   ToThread,
   WorkerData,
 } from './threads/messages.ts'
@@ -75,7 +75,7 @@ import { applicationThread, type Link, threadOfShard } from './threads/thread-li
 
 export type NodeHostOptions = {
   readonly config: Config
-  readonly http: Omit<HttpSeed, 'nodeId' | 'counters'> | undefined
+  readonly http: Omit<HttpInit, 'nodeId' | 'counters'> | undefined
   /**
    * The node thread listens for HTTP (cluster-member.ts) instead of the workers. Default: false.
    */
@@ -127,7 +127,7 @@ export class NodeHost {
   })
   readonly #bucketBroadcast = new BucketBroadcast(this.#workers.all, (message) => this.#workers.broadcast(message))
   /** Shared memory of a cluster member, the same for all workers. */
-  readonly #member: Omit<MemberSeed, 'nodeId'> | undefined
+  readonly #member: Omit<MemberInit, 'nodeId'> | undefined
   /** Resolves when all commits of table rows so far have ended. */
   #tablesCommitted: Promise<void> = Promise.resolve()
   #control: ControlSocket | undefined
@@ -252,7 +252,7 @@ export class NodeHost {
   }
 
   /** HTTP settings for the threads that listen. */
-  get http(): HttpSeed | undefined {
+  get http(): HttpInit | undefined {
     const { http } = this.#options
     return http && { ...http, nodeId: this.identity.nodeId, counters: this.#httpCounters }
   }
@@ -271,10 +271,10 @@ export class NodeHost {
   /**
    * Connects the front end and returns what its thread needs. `mailbox` gets all later messages.
    */
-  attachFrontEnd(mailbox: Mailbox): { readonly seed: ThreadSeed; readonly transfer: readonly BellPort[] } {
+  attachFrontEnd(mailbox: Mailbox): { readonly init: ThreadInit; readonly transfer: readonly BellPort[] } {
     assert(this.#options.frontEnd, 'The node must have been started with a front end')
     const links = this.#workers.attachFrontEnd(mailbox)
-    return { seed: this.#seed(frontEndThread, links), transfer: links.map((link) => link.port!) }
+    return { init: this.#init(frontEndThread, links), transfer: links.map((link) => link.port!) }
   }
 
   /**
@@ -282,13 +282,13 @@ export class NodeHost {
    * which is the front end.
    */
   attachApplication(mailbox: Mailbox): {
-    readonly seed: ThreadSeed
+    readonly init: ThreadInit
     readonly transfer: readonly BellPort[]
   } {
     assert(this.#member !== undefined, 'The node must be a member')
     this.#applicationBuckets = this.#bucketBroadcast.version
     const application = this.#workers.attachApplication(mailbox)
-    return { seed: this.#seed(applicationThread, [application]), transfer: [application.port!] }
+    return { init: this.#init(applicationThread, [application]), transfer: [application.port!] }
   }
 
   /** Notes that the application uses this version of the bucket table. */
@@ -497,7 +497,7 @@ export class NodeHost {
     return shardBudgetOf(this.#options.config, this.#options.frontEnd)
   }
 
-  #seed(thread: number, links: readonly Link[]): ThreadSeed {
+  #init(thread: number, links: readonly Link[]): ThreadInit {
     return {
       thread,
       shards: this.shards,
@@ -517,7 +517,7 @@ export class NodeHost {
     const { config } = this.#options
     const http = this.#options.listensItself === true ? undefined : this.http
     const data: WorkerData = {
-      seed: this.#seed(threadOfShard(shard.shard), links),
+      init: this.#init(threadOfShard(shard.shard), links),
       shard: {
         shard: shard.shard,
         directory: this.directory,
@@ -541,7 +541,7 @@ export class NodeHost {
     return this.#threads.start(data, links)
   }
 
-  #tablesOf(shard: number): ShardSeed['tables'] {
+  #tablesOf(shard: number): ShardInit['tables'] {
     const { rows, facts, ...others } = loadTables(this.#catalog, shard, partitionsOf(shard, this.shards))
     return { rows: rows.rows, facts: [...facts.values()], ...others }
   }

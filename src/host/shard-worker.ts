@@ -24,8 +24,8 @@ import { runDelayFile } from './os/run-delay.ts'
 import type {
   ErrorMessage,
   FromThread,
-  HttpSeed,
-  ThreadSeed,
+  HttpInit,
+  ThreadInit,
   ToThread,
   WorkerData,
   WorkerStart,
@@ -41,7 +41,7 @@ const restingTickMs = 100
 assert(parentPort !== null, 'A shard worker must run in a worker thread')
 const port = parentPort
 // See shard-threads.ts.
-const [{ seed, shard: own }] = (await once((workerData as WorkerStart).data, 'message')) as [WorkerData]
+const [{ init, shard: own }] = (await once((workerData as WorkerStart).data, 'message')) as [WorkerData]
 const post = (message: FromThread): void => port.postMessage(message)
 const describe = (error: unknown): ErrorMessage =>
   error instanceof SunwiseError
@@ -51,21 +51,21 @@ const describe = (error: unknown): ErrorMessage =>
 /** Loads while the log is read. Embedded stores do not load it. */
 const threadHttp = own.http === undefined ? undefined : import('./thread-http.ts')
 
-function knownBuckets(told: Pick<ThreadSeed, 'buckets' | 'bucketsBelow'>): KnownBuckets {
+function knownBuckets(told: Pick<ThreadInit, 'buckets' | 'bucketsBelow'>): KnownBuckets {
   return { live: new Set(told.buckets.map((bucket) => bucket.id as number)), below: told.bucketsBelow }
 }
 
-const memory = seed.memories[own.shard]!
+const memory = init.memories[own.shard]!
 const control = new Int32Array(memory.control)
 Atomics.store(control, ControlWord.runDelayFile, runDelayFile())
 // HTTP responses need Buffers. Small ones come from Node's pool.
-const runtime = new ThreadRuntime(seed, post, Buffer.allocUnsafe)
-if (seed.member !== undefined) {
-  const sharedStatus = new SharedStatus(seed.member.status)
+const runtime = new ThreadRuntime(init, post, Buffer.allocUnsafe)
+if (init.member !== undefined) {
+  const sharedStatus = new SharedStatus(init.member.status)
   runtime.clock.follow(() => sharedStatus.clockCorrectionMs)
 }
-let buckets = knownBuckets(seed)
-const controls = seed.memories.map((shared) => new Int32Array(shared.control))
+let buckets = knownBuckets(init)
+const controls = init.memories.map((shared) => new Int32Array(shared.control))
 let httpServer: HttpServer | undefined
 let closing: (() => void) | undefined
 /** A new actor that arrived during recovery. */
@@ -81,11 +81,11 @@ const shard = new Shard(
     memoryBytes: own.memoryBytes,
     crc32: nativeCrc32,
     logSecret: own.logSecret,
-    hashSeed: seed.hashSeed,
+    hashSeed: init.hashSeed,
     shard: own.shard,
-    shards: seed.shards,
+    shards: init.shards,
     actor: own.actor,
-    preallocate: seed.durability === 'sync',
+    preallocate: init.durability === 'sync',
     syncIntervalMs: own.syncIntervalMs,
     syncedEnd: own.syncedEnd,
     partitionOfSlot,
@@ -97,13 +97,13 @@ const shard = new Shard(
       idleThreads: () => own.mergeThreads - controls.reduce((sum, each) => sum + each[ControlWord.merges]!, 0),
       random: new HostRandom(),
       codec: zstd,
-      rows: TableRows.from(partitionsOf(own.shard, seed.shards), own.tables.rows),
+      rows: TableRows.from(partitionsOf(own.shard, init.shards), own.tables.rows),
       facts: new Map(own.tables.facts.map((facts) => [facts.tableId, facts])),
       flushedThrough: own.tables.flushedThrough,
       damaged: own.tables.damaged,
       scrubBytesPerSecond: own.scrubBytesPerSecond,
       commit: (edits, unnamed, done) => jobs.commit(edits, unnamed, done),
-      reader: seed.thread,
+      reader: init.thread,
       pace: runtime.readPace,
       compresses: own.compression === 'zstd',
       buckets: () => buckets,
@@ -122,7 +122,7 @@ const shard = new Shard(
     failed: (error) => post({ type: 'failed', error: describe(error) }),
   },
 )
-shard.unsyncedNoted = seed.unsyncedNoted
+shard.unsyncedNoted = init.unsyncedNoted
 
 const pace = new GroupPace()
 /** Whether recovery has ended. Before that the shard takes no commands. */
@@ -149,7 +149,7 @@ runtime.links.handle(
   runtime.receiveReply,
   loop.schedule,
 )
-runtime.connect(seed)
+runtime.connect(init)
 
 function beginService(): void {
   isServing = true
@@ -200,7 +200,7 @@ shard.store.recover(
 
 /** Starts the HTTP listener. */
 async function listen(
-  http: HttpSeed,
+  http: HttpInit,
   where: ListenOptions,
 ): Promise<{ readonly server: HttpServer; readonly address: ListenAddress }> {
   const { startThreadHttp } = await threadHttp!
@@ -209,7 +209,7 @@ async function listen(
       http,
       listener: own.shard,
       runtime,
-      statusMemory: seed.member?.status,
+      statusMemory: init.member?.status,
       controls: () => controls,
       report: (message) => post({ type: 'problem', error: { code: 'INTERNAL', message } }),
     },

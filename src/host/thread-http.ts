@@ -16,12 +16,12 @@ import { initCommandOf, waitsForCluster } from './member/no-cluster.ts'
 import { clockWarning, type MemberStatus, oversizedWarning, SharedStatus } from './member/shared-status.ts'
 import { renderProcessMetrics, renderShardMetrics } from './metrics.ts'
 import { DescriptorGuard } from './os/system-shortage.ts'
-import type { HttpSeed } from './threads/messages.ts'
+import type { HttpInit } from './threads/messages.ts'
 import type { ThreadRuntime } from './threads/thread-runtime.ts'
 import { version } from './version.ts'
 
 export type ThreadHttpOptions = {
-  readonly http: HttpSeed
+  readonly http: HttpInit
   /** Number of this listener within the node. */
   readonly listener: number
   readonly runtime: ThreadRuntime

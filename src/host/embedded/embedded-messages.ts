@@ -2,7 +2,7 @@
 import type { Config } from '../../config.ts'
 import type { TcpPeersOptions } from '../member/tcp-peers.ts'
 import type { PinnedDirectory } from '../os/pinned-directory.ts'
-import type { AdminRequest, ErrorMessage, ThreadSeed, ToThread } from '../threads/messages.ts'
+import type { AdminRequest, ErrorMessage, ThreadInit, ToThread } from '../threads/messages.ts'
 
 /** How the store takes part in a cluster. */
 export type EmbeddedMember = {
@@ -28,7 +28,7 @@ export type EmbeddedData = {
 
 /** Initial data for the application's thread. */
 export type Started = {
-  readonly seed: ThreadSeed
+  readonly init: ThreadInit
   readonly directory: PinnedDirectory
   readonly nodeId: string
   readonly recoveredRecords: number

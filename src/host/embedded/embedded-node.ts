@@ -57,9 +57,9 @@ function end({ node, member }: Running): Promise<void> {
 
 function postStarted({ node, member }: Running): void {
   const mailbox: Mailbox = { post: (message, ports) => port.postMessage(message, [...ports]) }
-  const { seed, transfer } = member === undefined ? node.attachFrontEnd(mailbox) : node.attachApplication(mailbox)
+  const { init, transfer } = member === undefined ? node.attachFrontEnd(mailbox) : node.attachApplication(mailbox)
   const { identity, recoveredRecords, directory } = node
-  const started: Started = { seed, directory, nodeId: identity.nodeId, recoveredRecords, peerAddress: member?.address }
+  const started: Started = { init, directory, nodeId: identity.nodeId, recoveredRecords, peerAddress: member?.address }
   port.postMessage({ type: 'started', ...started }, [...transfer])
 }
 

@@ -149,16 +149,16 @@ export class EmbeddedStore {
     this.directory = started.directory
     this.nodeId = started.nodeId
     this.recoveredRecords = started.recoveredRecords
-    const { seed } = started
+    const { init } = started
     this.peerAddress = started.peerAddress
     const pool = new BytePool()
     const runtime = new ThreadRuntime(
-      seed,
+      init,
       (message) => this.#ask(message),
       (bytes) => pool.allocate(bytes),
     )
     const { links, bell, buckets, readers, clock } = runtime
-    const { shards, hashSeed, member } = seed
+    const { shards, hashSeed, member } = init
     const common = { shards, hashSeed, epochMs: () => clock.epochMs() }
     const readerOf = (shard: number): ShardReader => readers[shard]!
     let promptReads: SynchronousReads = new LocalReads({ ...common, readerOf })
@@ -186,7 +186,7 @@ export class EmbeddedStore {
       this.runtime.receiveReply,
       () => this.#onSend(),
     )
-    this.runtime.connect(seed)
+    this.runtime.connect(init)
     bell.unref()
     this.#timer = setInterval(() => this.#tick(), tickMs)
     this.#timer.unref()

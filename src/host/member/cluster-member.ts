@@ -217,9 +217,9 @@ export class ClusterMember {
       this.#failed = reject
     })
     this.joined.catch(() => {})
-    const { seed } = host.attachFrontEnd({ post: (message) => this.#receiveHost(message) })
+    const { init } = host.attachFrontEnd({ post: (message) => this.#receiveHost(message) })
     this.#runtime = new ThreadRuntime(
-      seed,
+      init,
       (message) => this.#answerAdmin(message),
       Buffer.allocUnsafe,
       endingOnBugs(this.#run),
@@ -240,7 +240,7 @@ export class ClusterMember {
       (u8, i32, start) => this.#node?.receiveReply(u8, i32, start),
       this.#loop.schedule,
     )
-    this.#runtime.connect(seed)
+    this.#runtime.connect(init)
     this.#lifecycle = new MemberLifecycle({
       wanted: options,
       self: () => this.#self(),

@@ -21,7 +21,7 @@ import type { Link } from './thread-links.ts'
 export type ErrorMessage = { readonly code: ErrorCode; readonly message: string }
 
 /** Initial data of every thread that serves requests. */
-export type ThreadSeed = {
+export type ThreadInit = {
   readonly thread: number
   readonly shards: number
   readonly memories: readonly ShardMemory[]
@@ -35,11 +35,11 @@ export type ThreadSeed = {
   /** Upper bound of all bucket ids assigned so far (exclusive). */
   readonly bucketsBelow: number
   /** Undefined if the node is in no cluster. */
-  readonly member: MemberSeed | undefined
+  readonly member: MemberInit | undefined
 }
 
 /** Additional initial data of a shard worker. */
-export type ShardSeed = {
+export type ShardInit = {
   readonly shard: number
   readonly directory: PinnedDirectory
   /** This shard's log directory, relative to the data directory. */
@@ -68,11 +68,11 @@ export type ShardSeed = {
   }
   /** Partitions of this shard that may lack writes known to other nodes. */
   readonly resyncList: readonly number[]
-  readonly http: HttpSeed | undefined
+  readonly http: HttpInit | undefined
 }
 
 /** Shared memory in which the node thread shows the state of the cluster to all workers. */
-export type MemberSeed = {
+export type MemberInit = {
   readonly nodeId: string
   /** Formats: shared-status.ts and replication/replica/shared-routing.ts. */
   readonly status: SharedArrayBuffer
@@ -80,7 +80,7 @@ export type MemberSeed = {
 }
 
 /** HTTP settings of a worker. */
-export type HttpSeed = {
+export type HttpInit = {
   readonly nodeId: string
   readonly limits: HttpLimits
   readonly allowedHosts: readonly string[]
@@ -93,7 +93,7 @@ export type HttpSeed = {
 
 /** What the thread of a shard is created with. Its `WorkerData` comes later, through `data`. */
 export type WorkerStart = { readonly shard: number; readonly data: MessagePort }
-export type WorkerData = { readonly seed: ThreadSeed; readonly shard: ShardSeed }
+export type WorkerData = { readonly init: ThreadInit; readonly shard: ShardInit }
 
 export type ToThread =
   | { readonly type: 'connect'; readonly link: Link }

@@ -23,7 +23,7 @@ import { HostDisk } from '../os/disk.ts'
 import { nativeCrc32, zstd } from '../os/native-codes.ts'
 import { BucketTable } from './bucket-table.ts'
 import { Doorbell } from './doorbell.ts'
-import type { FromThread, ThreadSeed, ToThread } from './messages.ts'
+import type { FromThread, ThreadInit, ToThread } from './messages.ts'
 import { type AskNode, RequestLink } from './request-link.ts'
 import { ThreadLinks, threadOfShard } from './thread-links.ts'
 
@@ -63,16 +63,16 @@ export class ThreadRuntime {
    * `allocate` provides the memory for values and contexts in results. The node thread of a cluster
    * member passes `askNode`, because it needs no link to itself.
    */
-  constructor(seed: ThreadSeed, post: (message: FromThread) => void, allocate: Allocate, askNode?: AskNode) {
-    this.#thread = seed.thread
-    this.#memories = [...seed.memories]
-    this.readers = seed.memories.map((memory) => this.#readerOf(memory, this.readPace))
-    this.links = new ThreadLinks(seed.shards, this.bell, (shard) => this.readers[shard]!.isUp)
-    this.buckets = new BucketTable(seed.buckets, post)
+  constructor(init: ThreadInit, post: (message: FromThread) => void, allocate: Allocate, askNode?: AskNode) {
+    this.#thread = init.thread
+    this.#memories = [...init.memories]
+    this.readers = init.memories.map((memory) => this.#readerOf(memory, this.readPace))
+    this.links = new ThreadLinks(init.shards, this.bell, (shard) => this.readers[shard]!.isUp)
+    this.buckets = new BucketTable(init.buckets, post)
     const { clock, links } = this
-    const { member, hashSeed, clusterKey, durability } = seed
+    const { member, hashSeed, clusterKey, durability } = init
     // On the node thread the rings belong to the `Node`, which gets all their replies.
-    const shards = askNode === undefined ? links : new ThreadLinks(seed.shards, this.bell, () => false)
+    const shards = askNode === undefined ? links : new ThreadLinks(init.shards, this.bell, () => false)
     const readerOf = (shard: number): ShardReader => this.readers[shard]!
     this.localShards = new LocalShards({ clock, shards, hashSeed, readerOf, isStandalone: member === undefined })
     const own = { clock, localShards: this.localShards, durability, allocate }
@@ -143,8 +143,8 @@ export class ThreadRuntime {
   }
 
   /** Connects the links. Call this after the thread's loop has set the bell's callback. */
-  connect(seed: ThreadSeed): void {
-    for (const link of seed.links) this.links.connect(link)
+  connect(init: ThreadInit): void {
+    for (const link of init.links) this.links.connect(link)
   }
 
   /** Handles messages that are the same for every thread. Returns false for all others. */

@@ -184,7 +184,7 @@ test('close() releases the shared memory, even if the application keeps the stor
   const opening = open(options())
   let memory: WeakRef<SharedArrayBuffer> | undefined
   made.at(-1)!.on('message', (message: FromNode) => {
-    if (message.type === 'started') memory = new WeakRef(message.seed.memories[0]!.arena.slabs[0]!)
+    if (message.type === 'started') memory = new WeakRef(message.init.memories[0]!.arena.slabs[0]!)
   })
   const store = await opening
   await store.put('key', 'value')

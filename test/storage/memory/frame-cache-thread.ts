@@ -15,7 +15,7 @@ export function wordOf(owner: number, piece: number, index: number): number {
   return Math.imul(owner * 1000 + piece, 0x9e3779b1) + index
 }
 
-export type CacheSeed = {
+export type CacheThreadInit = {
   readonly memory: FrameCacheMemory
   readonly seed: number
   /**
@@ -32,7 +32,7 @@ export type CacheReport = {
   readonly wrong: readonly string[]
 }
 
-function run({ memory, seed, stop }: CacheSeed): CacheReport {
+function run({ memory, seed, stop }: CacheThreadInit): CacheReport {
   const cache = new FrameCache(memory)
   const random = new SeededRandom(seed)
   const stopped = new Int32Array(stop)
@@ -65,6 +65,6 @@ function run({ memory, seed, stop }: CacheSeed): CacheReport {
   return { hits, misses, torn, wrong }
 }
 
-if (parentPort !== null && (workerData as CacheSeed | null)?.memory !== undefined) {
-  parentPort.postMessage(run(workerData as CacheSeed))
+if (parentPort !== null && (workerData as CacheThreadInit | null)?.memory !== undefined) {
+  parentPort.postMessage(run(workerData as CacheThreadInit))
 }

@@ -5,7 +5,7 @@ import { Worker } from 'node:worker_threads'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { createFrameCacheMemory, FrameCache } from '../../../src/storage/memory/frame-cache.ts'
 import { scale } from '../../tier.ts'
-import { type CacheReport, type CacheSeed, pieceWords, wordOf } from './frame-cache-thread.ts'
+import { type CacheReport, type CacheThreadInit, pieceWords, wordOf } from './frame-cache-thread.ts'
 
 const frameBytes = 256
 
@@ -115,7 +115,7 @@ test('FrameCache never returns torn or wrong pieces to concurrent threads', {
   const stop = new SharedArrayBuffer(16)
   const words = new Int32Array(stop)
   const threads = [1, 2, 3].map((seed) => {
-    const data: CacheSeed = { memory, seed, stop }
+    const data: CacheThreadInit = { memory, seed, stop }
     const worker = new Worker(new URL('./frame-cache-thread.ts', import.meta.url), { workerData: data })
     return new Promise<CacheReport>((resolve, reject) => {
       worker.once('message', resolve)

@@ -14,7 +14,7 @@ export const keysOfTable: readonly Uint8Array[] = Array.from({ length: 200 }, (_
   Buffer.from(`key ${String(index).padStart(4, '0')}`),
 )
 
-export type ReaderSeed = {
+export type ReaderThreadInit = {
   readonly memory: TableMemory
   readonly reader: number
   /**
@@ -27,7 +27,7 @@ export type ReaderSeed = {
 
 export type ReaderReport = { readonly finds: number; readonly wrong: readonly string[] }
 
-function read({ memory, reader, stop, tables }: ReaderSeed): ReaderReport {
+function read({ memory, reader, stop, tables }: ReaderThreadInit): ReaderReport {
   const finder = new TableFinder({ disk: new HostDisk('/'), memory, crc32: nativeCrc32, codec: undefined, reader })
   const stopped = new Int32Array(stop)
   const wrong: string[] = []
@@ -50,6 +50,6 @@ function read({ memory, reader, stop, tables }: ReaderSeed): ReaderReport {
   return { finds, wrong }
 }
 
-if (parentPort !== null && (workerData as ReaderSeed | null)?.memory !== undefined) {
-  parentPort.postMessage(read(workerData as ReaderSeed))
+if (parentPort !== null && (workerData as ReaderThreadInit | null)?.memory !== undefined) {
+  parentPort.postMessage(read(workerData as ReaderThreadInit))
 }

@@ -24,7 +24,7 @@ import {
 import { hasCode } from '../../support/errors.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { scale } from '../../tier.ts'
-import { keysOfTable, partitionOfTables, type ReaderReport, type ReaderSeed } from './table-reader-thread.ts'
+import { keysOfTable, partitionOfTables, type ReaderReport, type ReaderThreadInit } from './table-reader-thread.ts'
 import { actors, recordOf, valueSet } from './table-rig.ts'
 
 const directory = temporaryDirectory()
@@ -182,8 +182,8 @@ test('TableFinder on other threads finds every key while tables are replaced', {
   const stop = new SharedArrayBuffer(12)
   const words = new Int32Array(stop)
   const readers = [1, 2].map((reader) => {
-    const seed: ReaderSeed = { memory, reader, stop, tables: tableCount }
-    const worker = new Worker(new URL('./table-reader-thread.ts', import.meta.url), { workerData: seed })
+    const init: ReaderThreadInit = { memory, reader, stop, tables: tableCount }
+    const worker = new Worker(new URL('./table-reader-thread.ts', import.meta.url), { workerData: init })
     return new Promise<ReaderReport>((resolve, reject) => {
       worker.once('message', resolve)
       worker.once('error', reject)
