@@ -9,7 +9,7 @@ import type { BackupProgress } from '../host/backup/backup.ts'
 import { type CommandContext, integerFrom, parsedOption } from './command-context.ts'
 import { devNodeDirectories } from './dev-ports.ts'
 import type { ExitCode } from './failure.ts'
-import { Progress, type ProgressState } from './progress.ts'
+import { ProgressBar, type ProgressState } from './progress.ts'
 import { formatBytes, formatCount, formatDuration } from './quantity.ts'
 import { note, print } from './terminal.ts'
 
@@ -30,7 +30,7 @@ async function followed<Result>(
     failures: 0,
     elapsedMs: performance.now() - started,
   })
-  const progress = new Progress(terminal, state)
+  const progress = new ProgressBar(terminal, state)
   try {
     const result = await work((next) => {
       present = next

@@ -8,7 +8,7 @@ import { open, rename, unlink } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { type CommandContext, clientOf, textOption } from './command-context.ts'
 import { exportLine } from './import-record.ts'
-import { Progress, type ProgressState } from './progress.ts'
+import { ProgressBar, type ProgressState } from './progress.ts'
 import { formatBytes, formatCount, formatDuration } from './quantity.ts'
 import { note, print } from './terminal.ts'
 
@@ -52,7 +52,7 @@ export async function exportCommand(context: CommandContext, file: string): Prom
   let withSiblings = 0
   await using client = clientOf(context)
   const sink = await openSink(context, file)
-  const progress = new Progress(
+  const progress = new ProgressBar(
     terminal,
     (): ProgressState => ({
       label: 'export',

@@ -12,7 +12,7 @@ import { type ExitCode, exitCodeOf, reportFailure } from './failure.ts'
 import { parseImportRecord } from './import-record.ts'
 import { ImportSplitter, type Piece } from './import-splitter.ts'
 import { Importer } from './importer.ts'
-import { Progress, type ProgressState } from './progress.ts'
+import { ProgressBar, type ProgressState } from './progress.ts'
 import { formatBytes, formatCount, formatDuration } from './quantity.ts'
 import { note, print } from './terminal.ts'
 
@@ -54,7 +54,7 @@ export async function importCommand(context: CommandContext, file: string): Prom
       if (error !== undefined) showProblem(`record ${formatCount(ordinal)}: ${error.message} (${error.code})`)
     },
   })
-  const progress = new Progress(
+  const progress = new ProgressBar(
     terminal,
     (): ProgressState => ({
       label: 'import',

@@ -64,7 +64,7 @@ const REDRAW_MS = 100
 const LINE_MS = 10_000
 
 /** Shows the progress until `stop`. */
-export class Progress {
+export class ProgressBar {
   readonly #terminal: Terminal
   readonly #state: () => ProgressState
   readonly #timer: NodeJS.Timeout

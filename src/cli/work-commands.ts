@@ -2,7 +2,7 @@
 import { SunwiseError } from '../base/errors.ts'
 import { type CommandContext, clientOf } from './command-context.ts'
 import { problemsText, type Row, rowsOf, show } from './document.ts'
-import { Progress, type ProgressState } from './progress.ts'
+import { ProgressBar, type ProgressState } from './progress.ts'
 import { formatCount, formatDuration } from './quantity.ts'
 import { note } from './terminal.ts'
 import { textTable } from './text-table.ts'
@@ -88,7 +88,7 @@ export async function repairCommand(context: CommandContext): Promise<void> {
     }
   }
   if (options['wait'] !== false) {
-    const progress = new Progress(terminal, state)
+    const progress = new ProgressBar(terminal, state)
     try {
       let heardAllMs = startedMs
       let progressed = { done: 0, atMs: startedMs }

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { PassThrough } from 'node:stream'
 import { mock, test } from 'node:test'
-import { Progress, type ProgressState, renderBar, renderProgress } from '../../src/cli/progress.ts'
+import { ProgressBar, type ProgressState, renderBar, renderProgress } from '../../src/cli/progress.ts'
 import { fc } from '../support/property.ts'
 import { FakeTerminal } from './fake-terminal.ts'
 
@@ -67,10 +67,10 @@ test('renderBar() fills in eighths and keeps its width', () => {
   assert.equal(renderBar(0.5, 1), '▕▌▏')
 })
 
-test('Progress redraws one line on a terminal and clears it at the end', () => {
+test('ProgressBar redraws one line on a terminal and clears it at the end', () => {
   mock.timers.enable({ apis: ['setInterval'] })
   const terminal = new FakeTerminal({ isTTY: true, columns: 100 })
-  const progress = new Progress(terminal, () => state)
+  const progress = new ProgressBar(terminal, () => state)
   mock.timers.tick(100)
   progress.note('a problem')
   mock.timers.tick(100)
@@ -81,10 +81,10 @@ test('Progress redraws one line on a terminal and clears it at the end', () => {
   mock.timers.reset()
 })
 
-test('Progress writes a plain line every ten seconds without a terminal', () => {
+test('ProgressBar writes a plain line every ten seconds without a terminal', () => {
   mock.timers.enable({ apis: ['setInterval'] })
   const terminal = new FakeTerminal()
-  const progress = new Progress(terminal, () => state)
+  const progress = new ProgressBar(terminal, () => state)
   mock.timers.tick(9_999)
   assert.equal(terminal.errorText, '')
   mock.timers.tick(10_001)
@@ -93,11 +93,11 @@ test('Progress writes a plain line every ten seconds without a terminal', () => 
   mock.timers.reset()
 })
 
-test('Progress does not buffer output when stderr is not read', () => {
+test('ProgressBar does not buffer output when stderr is not read', () => {
   mock.timers.enable({ apis: ['setInterval'] })
   const stderr = new PassThrough({ highWaterMark: 16 })
   const terminal = new FakeTerminal({}, stderr)
-  const progress = new Progress(terminal, () => state)
+  const progress = new ProgressBar(terminal, () => state)
   for (let redraw = 0; redraw < 100; redraw++) mock.timers.tick(10_000)
   progress.stop()
   assert.ok(stderr.writableLength + stderr.readableLength < 500)

@@ -1,6 +1,6 @@
 import { parseArgs } from 'node:util'
 import { Importer } from '../../src/cli/importer.ts'
-import { Progress } from '../../src/cli/progress.ts'
+import { ProgressBar } from '../../src/cli/progress.ts'
 import { formatCount, formatDuration } from '../../src/cli/quantity.ts'
 import type { Terminal } from '../../src/cli/terminal.ts'
 import { HttpClient } from '../../src/client/http-client.ts'
@@ -109,7 +109,7 @@ async function importRows(
   const progress =
     options.terminal === undefined
       ? undefined
-      : new Progress(options.terminal, () => ({
+      : new ProgressBar(options.terminal, () => ({
           label: 'import',
           count: importer.counts.stored,
           unit: 'records',

@@ -6,7 +6,13 @@
 import { durationMsOf } from '../../cluster/topology/move-driver.ts'
 import { type MoveWait, type MoveWatch, stageOfMoves, type WaitReason } from '../../cluster/topology/moves.ts'
 import { memberLabel, type Topology } from '../../cluster/topology/topology.ts'
-import type { NodeProblem, NodeReport, Progress, RepairPair, RepairRun } from '../../replication/repair/node-report.ts'
+import type {
+  NodeProblem,
+  NodeReport,
+  RepairPair,
+  RepairRun,
+  TaskProgress,
+} from '../../replication/repair/node-report.ts'
 import { repairStates } from '../../replication/repair/repair-ledger.ts'
 import type { GatheredReports } from '../../replication/repair/reports.ts'
 import { worstOf } from '../../replication/repair/work-report.ts'
@@ -291,8 +297,8 @@ function leftOverTasks({ reports, epochMs, topology }: ClusterWork): readonly Ta
 }
 
 /** Returns the progress of work that several nodes share. */
-function progressOf(parts: readonly Progress[], nowMs: number): Pace & { readonly beganMs: number } {
-  const sumOf = (read: (part: Progress) => number): number => parts.reduce((sum, part) => sum + read(part), 0)
+function progressOf(parts: readonly TaskProgress[], nowMs: number): Pace & { readonly beganMs: number } {
+  const sumOf = (read: (part: TaskProgress) => number): number => parts.reduce((sum, part) => sum + read(part), 0)
   const beganMs = Math.min(...parts.map(({ sinceMs }) => sinceMs))
   const total = sumOf((part) => part.total)
   return { ...paceOf(total - sumOf(({ left }) => left), total, nowMs - beganMs), beganMs }

@@ -31,7 +31,7 @@ import { type MoveWait, waitReasons } from '../../cluster/topology/moves.ts'
 import { type RepairState, repairStates } from './repair-ledger.ts'
 
 /** The size of a backlog when it last grew, and how much of it is left. */
-export type Progress = {
+export type TaskProgress = {
   readonly total: number
   readonly left: number
   /** Wall-clock time of the last increase. */
@@ -54,7 +54,7 @@ export type Transfer = {
 }
 
 /** Writes that this node keeps for another one. */
-export type HintReport = Progress & { readonly target: string }
+export type HintReport = TaskProgress & { readonly target: string }
 
 /** The repair state of a partition with one peer. */
 export type RepairPair = {
@@ -98,8 +98,8 @@ export type NodeReport = {
   readonly dataBytes: number
   readonly diskFreeBytes: number
   readonly problems: readonly NodeProblem[]
-  readonly leftOver: Progress
-  readonly resync: Progress
+  readonly leftOver: TaskProgress
+  readonly resync: TaskProgress
   readonly waits: readonly MoveWait[]
   readonly transfers: readonly Transfer[]
   readonly hints: readonly HintReport[]
@@ -231,13 +231,13 @@ function readReport(reader: ByteReader): NodeReport | undefined {
   }
 }
 
-function writeProgress(writer: ByteWriter, { left, total, sinceMs }: Progress): void {
+function writeProgress(writer: ByteWriter, { left, total, sinceMs }: TaskProgress): void {
   writer.u32(left)
   writer.u32(total)
   writer.u64(sinceMs)
 }
 
-function readProgress(reader: ByteReader): Progress {
+function readProgress(reader: ByteReader): TaskProgress {
   return { left: reader.u32(), total: reader.u32(), sinceMs: reader.u64() }
 }
 

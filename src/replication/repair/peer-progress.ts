@@ -11,7 +11,7 @@ import { ByteReader, ByteWriter } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { readId, writeId } from '../../base/hex-id.ts'
 import type { Catalog } from '../../env.ts'
-import { noProgress, type Progress, readProgress, writeProgress } from './run-history.ts'
+import { noRunProgress, type RunProgress, readRunProgress, writeRunProgress } from './run-history.ts'
 
 const rowKey = 'progress'
 const version = 1
@@ -20,7 +20,7 @@ export const saveIntervalMs = 250
 
 export class PeerProgress {
   readonly #catalog: Catalog
-  readonly #seen = new Map<string, { -readonly [Field in keyof Progress]: number }>()
+  readonly #seen = new Map<string, { -readonly [Field in keyof RunProgress]: number }>()
   #isChanged = false
   #isSaving = false
   #nextSaveMs = 0
@@ -32,13 +32,13 @@ export class PeerProgress {
     if (row === undefined) return
     const reader = new ByteReader(row)
     const isKnown = reader.u8() === version
-    while (!reader.failed && reader.remaining > 0) this.#seen.set(readId(reader), readProgress(reader))
+    while (!reader.failed && reader.remaining > 0) this.#seen.set(readId(reader), readRunProgress(reader))
     if (isKnown && !reader.failed) return
     throw new SunwiseError('CATALOG_CORRUPT', `Cannot read row "${rowKey}" of the catalog; restore a backup`)
   }
 
-  of(nodeId: string): Progress {
-    return this.#seen.get(nodeId) ?? noProgress
+  of(nodeId: string): RunProgress {
+    return this.#seen.get(nodeId) ?? noRunProgress
   }
 
   /** Notes a later generation of a member. Another run replaces all that was seen before. */
@@ -78,7 +78,7 @@ export class PeerProgress {
     writer.u8(version)
     for (const [nodeId, progress] of this.#seen) {
       writeId(writer, nodeId)
-      writeProgress(writer, progress)
+      writeRunProgress(writer, progress)
     }
     this.#catalog.commit([{ op: 'put', key: rowKey, value: writer.toBytes() }], (error) => {
       this.#isSaving = false

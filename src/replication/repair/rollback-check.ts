@@ -35,7 +35,7 @@ import type { PeerCalls, SideCalls } from '../replica/peer-calls.ts'
 import type { HintStore } from './hint-store.ts'
 import { PeerProgress } from './peer-progress.ts'
 import { type Announcement, type Counters, decodeRollbackMessage, encodeRollbackMessage } from './rollback-messages.ts'
-import { type Progress, RunHistory } from './run-history.ts'
+import { RunHistory, type RunProgress } from './run-history.ts'
 
 export type RollbackVerdict = 'old' | 'current' | 'unknown'
 
@@ -251,7 +251,7 @@ export class RollbackCheck {
   }
 
   /** Compares what a member has seen of this node with the history. */
-  #check(from: string, seen: Progress): void {
+  #check(from: string, seen: RunProgress): void {
     const isOfThisRun = seen.run === this.run
     if (!isOfThisRun) this.#generationSeen = Math.max(this.#generationSeen, seen.generation)
     if (!this.#history.includes(seen)) this.#concludeOld()

@@ -12,7 +12,7 @@
  */
 import { ByteReader, ByteWriter } from '../../base/bytes.ts'
 import type { ActorId } from '../../storage/log/log-control.ts'
-import { type Progress, readProgress, writeProgress } from './run-history.ts'
+import { type RunProgress, readRunProgress, writeRunProgress } from './run-history.ts'
 
 export type Counters = readonly (readonly [partition: number, counter: number])[]
 
@@ -22,7 +22,7 @@ export type RollbackMessage =
   | { readonly type: 'ask'; readonly question: number; readonly actor: ActorId }
   | { readonly type: 'tell'; readonly question: number; readonly counters: Counters }
   | ({ readonly type: 'announce' } & Announcement)
-  | { readonly type: 'seen'; readonly run: number; readonly progress: Progress }
+  | { readonly type: 'seen'; readonly run: number; readonly progress: RunProgress }
 
 const version = 2
 const types = ['ask', 'tell', 'announce', 'seen'] as const
@@ -48,7 +48,7 @@ export function encodeRollbackMessage(message: RollbackMessage): Uint8Array {
       writer.u8(message.isChecked ? 1 : 0)
       break
     case 'seen':
-      writeProgress(writer, message.progress)
+      writeRunProgress(writer, message.progress)
   }
   return writer.toBytes()
 }
@@ -65,7 +65,7 @@ function readMessage(reader: ByteReader, type: RollbackMessage['type']): Rollbac
   const first = reader.u32()
   if (type === 'ask') return { type, question: first, actor: { low: reader.u32(), high: reader.u32() } }
   if (type === 'announce') return { type, run: first, generation: reader.u32(), isChecked: reader.u8() === 1 }
-  if (type === 'seen') return { type, run: first, progress: readProgress(reader) }
+  if (type === 'seen') return { type, run: first, progress: readRunProgress(reader) }
   const counters: [number, number][] = []
   while (!reader.failed && reader.remaining > 0) counters.push([reader.u16(), reader.u64()])
   return { type, question: first, counters }

@@ -13,7 +13,7 @@ import { Limits } from '../../config.ts'
 import type { Catalog, Done } from '../../env.ts'
 
 /** How far a node got in one run. */
-export type Progress = {
+export type RunProgress = {
   /** Random id of the run, never 0. Runs that start from the same snapshot have different ids. */
   readonly run: number
   /** Grows with each start and each vote of the node. */
@@ -22,18 +22,18 @@ export type Progress = {
   readonly position: number
 }
 
-export const noProgress: Progress = { run: 0, generation: 0, position: 0 }
+export const noRunProgress: RunProgress = { run: 0, generation: 0, position: 0 }
 
 const rowKey = 'runs'
 const version = 1
 
-export function writeProgress(writer: ByteWriter, { run, generation, position }: Progress): void {
+export function writeRunProgress(writer: ByteWriter, { run, generation, position }: RunProgress): void {
   writer.u32(run)
   writer.u32(generation)
   writer.u64(position)
 }
 
-export function readProgress(reader: ByteReader): Progress {
+export function readRunProgress(reader: ByteReader): RunProgress {
   return { run: reader.u32(), generation: reader.u32(), position: reader.u64() }
 }
 
@@ -41,7 +41,7 @@ export class RunHistory {
   readonly #catalog: Catalog
   /** Id of the current run. */
   readonly run: number
-  #earlier: readonly Progress[]
+  #earlier: readonly RunProgress[]
   #generation: number
   /**
    * The latest generation of this run that is durable, or 0. Only this one may be sent: after a
@@ -64,7 +64,7 @@ export class RunHistory {
   }
 
   /** Returns whether the files contain everything that another member has seen of this node. */
-  includes({ run, generation, position }: Progress): boolean {
+  includes({ run, generation, position }: RunProgress): boolean {
     if (run === 0 || run === this.run) return true
     const known = this.#earlier.find((earlier) => earlier.run === run)
     if (known !== undefined) return generation <= known.generation && position <= known.position
@@ -79,7 +79,7 @@ export class RunHistory {
     const writer = new ByteWriter()
     writer.u8(version)
     const runs = [...this.#earlier, { run: this.run, generation, position: 0 }]
-    for (const progress of runs.slice(-Limits.runHistoryMax)) writeProgress(writer, progress)
+    for (const progress of runs.slice(-Limits.runHistoryMax)) writeRunProgress(writer, progress)
     this.#catalog.commit([{ op: 'put', key: rowKey, value: writer.toBytes() }], (error) => {
       if (error === undefined) this.storedGeneration = generation
       done(error)
@@ -87,13 +87,13 @@ export class RunHistory {
   }
 }
 
-function storedRuns(catalog: Catalog): Progress[] {
+function storedRuns(catalog: Catalog): RunProgress[] {
   const row = catalog.get(rowKey)
   if (row === undefined) return []
   const reader = new ByteReader(row)
   const isKnown = reader.u8() === version
-  const runs: Progress[] = []
-  while (!reader.failed && reader.remaining > 0) runs.push(readProgress(reader))
+  const runs: RunProgress[] = []
+  while (!reader.failed && reader.remaining > 0) runs.push(readRunProgress(reader))
   if (isKnown && !reader.failed) return runs
   throw new SunwiseError('CATALOG_CORRUPT', `Cannot read row "${rowKey}" of the catalog; restore a backup`)
 }

@@ -8,10 +8,10 @@ import type { Exchanges } from './exchanges.ts'
 import type { HintStore } from './hint-store.ts'
 import {
   type NodeReport,
-  type Progress,
   type RepairPair,
   type RepairReport,
   reportEntriesMax,
+  type TaskProgress,
   type Transfer,
 } from './node-report.ts'
 import type { PartitionKeeper } from './partition-keeper.ts'
@@ -114,10 +114,10 @@ export class WorkReporter {
   }
 }
 
-export const nothingLeft: Progress = { total: 0, left: 0, sinceMs: 0 }
+export const nothingLeft: TaskProgress = { total: 0, left: 0, sinceMs: 0 }
 
 /** Returns the updated progress, given that `left` items remain. */
-export function progressed(before: Progress, left: number, nowMs: number): Progress {
+export function progressed(before: TaskProgress, left: number, nowMs: number): TaskProgress {
   if (left === 0) return nothingLeft
   return left > before.left ? { total: left, left, sinceMs: nowMs } : { ...before, left }
 }
@@ -131,13 +131,13 @@ type HintCounts = readonly (readonly [target: string, count: number])[]
  */
 export class RepairProgress {
   /** Partitions that this node no longer owns but still has data of. */
-  leftOver: Progress = nothingLeft
+  leftOver: TaskProgress = nothingLeft
   /** Partitions that lost data here and have not been compared with all other replicas since. */
-  resync: Progress = nothingLeft
-  #hints: ReadonlyMap<string, Progress> = new Map()
+  resync: TaskProgress = nothingLeft
+  #hints: ReadonlyMap<string, TaskProgress> = new Map()
 
   /** Undelivered hints, by target node. */
-  get hints(): ReadonlyMap<string, Progress> {
+  get hints(): ReadonlyMap<string, TaskProgress> {
     return this.#hints
   }
 
