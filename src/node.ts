@@ -238,8 +238,8 @@ export class Node {
       partners: () => this.keeper.partners,
       isAlive: (other) => this.membership.isAlive(other),
       pendingNow: () => {
-        const marked = this.repairs.peersThatMissed()
-        return (other) => this.hints.hasPendingFor(other) || marked.has(other)
+        const dirty = this.repairs.peersThatMissed()
+        return (other) => this.hints.hasPendingFor(other) || dirty.has(other)
       },
       isCompared: (partition, other, sinceMs) => this.repairs.hasReceivedSince(partition, other, sinceMs),
       clock,

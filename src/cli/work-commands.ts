@@ -123,13 +123,13 @@ export async function repairCommand(context: CommandContext): Promise<void> {
 }
 
 function repairText(document: Row): string {
-  const { unknown, equal, behind, marked } = document['pairs'] as Readonly<Record<string, number>>
-  const pairs = `pairs of replicas: ${equal} equal, ${behind} behind, ${marked} to be compared, ${unknown} not yet known\n`
+  const { unknown, equal, behind, dirty } = document['pairs'] as Readonly<Record<string, number>>
+  const pairs = `pairs of replicas: ${equal} equal, ${behind} behind, ${dirty} to be compared, ${unknown} not yet known\n`
   const worst = rowsOf(document, 'worst').map(({ nodeId, partition, peer, state }) => [
     String(partition),
     String(nodeId),
     String(peer),
-    state === 'marked' ? 'to be compared' : String(state),
+    state === 'dirty' ? 'to be compared' : String(state),
   ])
   return `${pairs}${worst.length === 0 ? '' : textTable(['partition', 'node', 'against', 'state'], worst)}`
 }

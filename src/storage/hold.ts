@@ -26,7 +26,7 @@ export type HeldSegment = {
   /** Length of the log in this file. Later data may follow. */
   readonly bytes: number
   /**
-   * The first bytes of a file without a live segment: a retired one, or one never used. Its marks
+   * The first bytes of a file without a live segment: a retired one, or one never used. Its markers
    * tell recovery so. `bytes` is then the length of `head`. Undefined for a live segment.
    */
   readonly head: Uint8Array | undefined
@@ -43,7 +43,7 @@ export type HeldShard = {
   readonly flushedThrough: number
 }
 
-/** Bytes to copy from a file without a live segment. Both retirement marks lie within them. */
+/** Bytes to copy from a file without a live segment. Both retirement markers lie within them. */
 const heldHeadBytes = 1024
 
 /** The part of the store that a hold uses. */

@@ -27,7 +27,7 @@ export type KeyReader = Pick<
   | 'readRecord'
   | 'readValue'
 > & {
-  /** See PartitionMarks. */
+  /** See PartitionFlags. */
   isResyncing?(partition: number): boolean
   isDamaged?(partition: number): boolean
 }
@@ -70,11 +70,11 @@ export class ShardReader implements KeyReader {
   }
 
   isResyncing(partition: number): boolean {
-    return this.#finder.marks.isResyncing(partition)
+    return this.#finder.flags.isResyncing(partition)
   }
 
   isDamaged(partition: number): boolean {
-    return this.#finder.marks.isDamaged(partition)
+    return this.#finder.flags.isDamaged(partition)
   }
 
   get actors(): ActorTable {

@@ -308,7 +308,7 @@ export class Store {
           endSequence: log!.endSequence,
           endBytes: log!.endBytes,
           retired: log!.retired,
-          // A restored log may lack the marks of flushed segments. Their sequences must not be
+          // A restored log may lack the markers of flushed segments. Their sequences must not be
           // reused.
           sequenceMax: Math.max(log!.sequenceMax, this.tables?.flushedThrough ?? 0),
           preallocate: this.options.preallocate,

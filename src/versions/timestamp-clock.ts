@@ -5,20 +5,20 @@
  * earlier versions of the key may have been deleted and forgotten. If a late copy of them arrives
  * from another node, the newer write must win, even if this host's clock was set back.
  *
- *   mark  the highest time assigned or seen. It never goes back. After a restart it starts where
- *         `begin` says (storage/log/reserved-times.ts stores that)
- *   host  the highest time that this host's own clock has given a write
+ *   highWater  the highest time assigned or seen. It never goes back. After a restart it starts
+ *              where `begin` says (storage/log/reserved-times.ts stores that)
+ *   host       the highest time that this host's own clock has given a write
  *
  * Times of other nodes count only up to `aheadMsMax` above this host's. So one clock that is far
  * off does not drag the others along. A key that was given such a time keeps it, and later writes
  * to the key go above it. Other keys are not affected.
  *
- * Writes to different keys may have the same time. So the mark does not run ahead of the clock,
+ * Writes to different keys may have the same time. So `highWater` does not run ahead of the clock,
  * however many writes there are per millisecond.
  */
 export class TimestampClock {
   readonly #aheadMsMax: number
-  #mark = 0
+  #highWater = 0
   #hostMs = 0
 
   /** `aheadMsMax`: how many milliseconds the times of other nodes may be ahead of this host's. */
@@ -27,15 +27,15 @@ export class TimestampClock {
   }
 
   /** No write gets a time before this one. 0: no time was assigned or seen yet. */
-  get mark(): number {
-    return this.#mark
+  get highWater(): number {
+    return this.#highWater
   }
 
   /** Starts above `through`, the highest time that an earlier run may have assigned. */
   begin(through: number): void {
-    if (through <= 0 || through < this.#mark) return
-    this.#mark = through + 1
-    this.#hostMs = this.#mark
+    if (through <= 0 || through < this.#highWater) return
+    this.#highWater = through + 1
+    this.#hostMs = this.#highWater
   }
 
   /**
@@ -45,16 +45,16 @@ export class TimestampClock {
   next(nowMs: number, wanted: number, latest: number): number {
     const now = Math.floor(nowMs)
     if (now > this.#hostMs) this.#hostMs = now
-    const timestamp = Math.max(now, this.#mark, wanted, latest + 1)
-    // A time of mark + 1 is an overwrite on this host. It advances the mark even if the host's
+    const timestamp = Math.max(now, this.#highWater, wanted, latest + 1)
+    // A time of highWater + 1 is an overwrite on this host. It advances highWater even if the host's
     // clock is far behind.
-    if (timestamp <= this.#hostMs + this.#aheadMsMax || timestamp === this.#mark + 1) this.#mark = timestamp
+    if (timestamp <= this.#hostMs + this.#aheadMsMax || timestamp === this.#highWater + 1) this.#highWater = timestamp
     return timestamp
   }
 
   /** Notes that another replica gave `timestamp` to a write. */
   see(nowMs: number, timestamp: number): void {
-    if (timestamp <= this.#mark || timestamp > Math.max(Math.floor(nowMs), this.#hostMs) + this.#aheadMsMax) return
-    this.#mark = timestamp
+    if (timestamp <= this.#highWater || timestamp > Math.max(Math.floor(nowMs), this.#hostMs) + this.#aheadMsMax) return
+    this.#highWater = timestamp
   }
 }

@@ -3,7 +3,7 @@
 import { SunwiseError } from '../../src/base/errors.ts'
 import type { Disk, DiskFile, Done } from '../../src/env.ts'
 import { CommitLog } from '../../src/storage/log/commit-log.ts'
-import { endsInMark, isGroup, retiredSynced } from '../../src/storage/log/log-group.ts'
+import { endsInMarker, isGroup, retiredSynced } from '../../src/storage/log/log-group.ts'
 import { recoverLog } from '../../src/storage/log/log-recovery.ts'
 import { PartitionClocks } from '../../src/storage/log/partition-clocks.ts'
 import { ReservedTimes } from '../../src/storage/log/reserved-times.ts'
@@ -151,8 +151,8 @@ export const bugs: readonly Bug[] = [
     test: retirement('all of whose records were overwritten'),
   },
   {
-    name: 'mistakes a mark under a torn first group for damage',
-    plant: () => wrapFunction(endsInMark, () => false),
+    name: 'mistakes a marker under a torn first group for damage',
+    plant: () => wrapFunction(endsInMarker, () => false),
     test: {
       file: 'test/storage/store-retirement.test.ts',
       name: 'Store: a log opens after a power cut tears the first groups in a reused segment file',
@@ -163,7 +163,7 @@ export const bugs: readonly Bug[] = [
     plant: () => wrapFunction(retiredSynced, () => ({ sequence: 0, bytes: 0 })),
     test: {
       file: 'test/storage/store-retirement.test.ts',
-      name: 'Store: detects lost copies of live records by the mark of their retired segment',
+      name: 'Store: detects lost copies of live records by the marker of their retired segment',
     },
   },
   {
@@ -183,11 +183,11 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
-    name: 'overwrites the last retirement mark too early',
+    name: 'overwrites the last retirement marker too early',
     hasSwitch: true,
     test: {
       file: 'test/storage/store-retirement.test.ts',
-      name: 'CommitLog: the last retirement mark stays until newer data is synced',
+      name: 'CommitLog: the last retirement marker stays until newer data is synced',
     },
   },
   {

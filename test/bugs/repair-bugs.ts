@@ -121,18 +121,18 @@ export const bugs: readonly Bug[] = [
     test: regression('a very late hint to a replica that lost its disk does not undo a delete'),
   },
   {
-    name: 'gives marked pairs no priority',
-    plant: () => withOptions(Exchanges, ({ ledger }) => ({ ledger: overriding(ledger, { markCount: 0 }) })),
-    test: exchangesTest('retries a marked pair until it succeeds without blocking the others'),
+    name: 'gives dirty pairs no priority',
+    plant: () => withOptions(Exchanges, ({ ledger }) => ({ ledger: overriding(ledger, { dirtyCount: 0 }) })),
+    test: exchangesTest('retries a dirty pair until it succeeds without blocking the others'),
   },
   {
     name: 'starves routine exchanges',
     hasSwitch: true,
-    test: exchangesTest('pairs for moves, marked pairs and all others take turns'),
+    test: exchangesTest('pairs for moves, dirty pairs and all others take turns'),
   },
   {
-    name: 'drops a hint for lack of room without marking the pair',
-    plant: () => stubIf(during(HintStore, 'missed'), RepairLedger, 'mark', undefined),
+    name: 'drops a hint for lack of room without marking the pair dirty',
+    plant: () => stubIf(during(HintStore, 'missed'), RepairLedger, 'markDirty', undefined),
     test: hintStoreTest("beyond its bytes a replica's hint is dropped and counted, a fallback's refused"),
     foundBySeed: 1_000_119,
   },
@@ -152,12 +152,12 @@ export const bugs: readonly Bug[] = [
     test: ledgerTest('a peer that missed a write is behind until a later exchange succeeds'),
   },
   {
-    name: 'clears a mark that is newer than the exchange',
+    name: 'clears a dirty flag that is newer than the exchange',
     plant: () =>
       wrap(RepairLedger, 'equal', (original, begun, keys) =>
         original({ ...begun, number: Number.POSITIVE_INFINITY }, keys),
       ),
-    test: ledgerTest('a mark survives exchanges that fail or started before it'),
+    test: ledgerTest('a dirty flag survives exchanges that fail or started before it'),
   },
   {
     name: 'exceeds the repair budget',

@@ -54,7 +54,7 @@ const explained = {
   ],
 }
 const risks = [{ risk: 'TOO_FEW_NODES', why: '2 of 3 nodes would be left' }]
-const pairs = { equal: 4, behind: 1, marked: 0, unknown: 0 }
+const pairs = { equal: 4, behind: 1, dirty: 0, unknown: 0 }
 
 type Documents = Readonly<Record<string, unknown>>
 const documents: Documents = {

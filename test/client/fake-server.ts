@@ -98,11 +98,11 @@ export class FakeServer {
     request.on('data', (chunk: Buffer) => chunks.push(chunk))
     request.on('end', async () => {
       const target = request.url ?? '/'
-      const mark = target.indexOf('?')
+      const questionMark = target.indexOf('?')
       const received: FakeRequest = {
         method: request.method ?? '',
-        path: mark === -1 ? target : target.slice(0, mark),
-        query: new URLSearchParams(mark === -1 ? '' : target.slice(mark + 1)),
+        path: questionMark === -1 ? target : target.slice(0, questionMark),
+        query: new URLSearchParams(questionMark === -1 ? '' : target.slice(questionMark + 1)),
         headers: request.headers,
         body: Buffer.concat(chunks),
       }

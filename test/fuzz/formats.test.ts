@@ -24,8 +24,8 @@ import {
   isGroup,
   retiredSequence,
   retiredSynced,
-  retirementMark,
-  retirementMarkBytes,
+  retirementMarker,
+  retirementMarkerBytes,
   sealGroup,
 } from '../../src/storage/log/log-group.ts'
 import { recordHeaderBytes } from '../../src/storage/record.ts'
@@ -171,22 +171,22 @@ fuzz('a log group is whole as it was sealed, or none', () => {
   }
 })
 
-fuzz('a retirement mark stands as it was written, or not at all', () => {
+fuzz('a retirement marker stands as it was written, or not at all', () => {
   const inputs = [1, 77, 0x7fff_ffff].map((sequence) =>
-    retirementMark(sequence, { sequence: sequence + 1, bytes: 4096 }, seal),
+    retirementMarker(sequence, { sequence: sequence + 1, bytes: 4096 }, seal),
   )
   const copy = new Uint8Array(8192)
   const i32 = new Int32Array(copy.buffer)
   return {
     inputs,
     look: (input) => {
-      copy.fill(0, 0, retirementMarkBytes)
+      copy.fill(0, 0, retirementMarkerBytes)
       copy.set(input)
       const sequence = retiredSequence(copy, i32, 0, seal)
       if (sequence < 0) return false
       assert.ok(
-        equal(copy.subarray(0, retirementMarkBytes), retirementMark(sequence, retiredSynced(i32, 0), seal)),
-        'It is the mark of its sequence',
+        equal(copy.subarray(0, retirementMarkerBytes), retirementMarker(sequence, retiredSynced(i32, 0), seal)),
+        'It is the marker of its sequence',
       )
       return true
     },

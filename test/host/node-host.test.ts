@@ -63,7 +63,7 @@ test('NodeHost.start() creates a private directory and starts all shards', async
   await node.close()
 })
 
-test('NodeHost keeps its identity and actor across clean stops and clears its unsynced mark', async () => {
+test('NodeHost keeps its identity and actor across clean stops and clears its unsynced flag', async () => {
   const directory = newDirectory()
   const first = await start(directory, { durability: 'os' })
   const { nodeId } = first.identity

@@ -9,8 +9,8 @@ import {
   groupMagic,
   groupSequence,
   type LogPosition,
-  retirementMark,
-  secondMarkOffset,
+  retirementMarker,
+  secondMarkerOffset,
 } from '../../src/storage/log/log-group.ts'
 import { type RecoveredLog, recoverLog } from '../../src/storage/log/log-recovery.ts'
 import { Arena, createArenaMemory, slabWordMask, wordsPerSlabBits } from '../../src/storage/memory/arena.ts'
@@ -95,7 +95,7 @@ function diskOf(images: ReadonlyMap<string, Uint8Array>): SimDisk {
   return disk
 }
 
-test('Store: detects lost copies of live records by the mark of their retired segment', () => {
+test('Store: detects lost copies of live records by the marker of their retired segment', () => {
   const disk = new SimDisk({ random: new SeededRandom(7) })
   disk.makeDirectoryNow(logDirectory)
   const rig = new StoreRig(disk, options).open()
@@ -117,7 +117,7 @@ test('Store: detects lost copies of live records by the mark of their retired se
   assert.equal(readLog(diskOf(images)).error?.code, 'LOG_CORRUPT')
 })
 
-test('CommitLog: the last retirement mark stays until newer data is synced', () => {
+test('CommitLog: the last retirement marker stays until newer data is synced', () => {
   const disk = new SimDisk({ random: new SeededRandom(3) })
   disk.makeDirectoryNow(logDirectory)
   const rig = new StoreRig(disk, options).open()
@@ -198,7 +198,7 @@ test('Store: a log opens after a power cut tears the first groups in a reused se
   const disk = new SimDisk({ random: new SeededRandom(5) })
   disk.makeDirectoryNow(logDirectory)
   let rig = new StoreRig(disk, options).open()
-  const isMarked = (image: Uint8Array | undefined): boolean => image?.subarray(0, 4).toHex() === '53575231'
+  const hasMarker = (image: Uint8Array | undefined): boolean => image?.subarray(0, 4).toHex() === '53575231'
   const synced = new Map<string, number>()
   const syncEvery = 9
   let version = 0
@@ -214,7 +214,7 @@ test('Store: a log opens after a power cut tears the first groups in a reused se
     return { before, after: imagesOf(disk) }
   }
   let cuts = 0
-  let unmarked = 0
+  let withoutMarker = 0
   for (let taken = 0; taken < 6; ) {
     assert.ok(version < 2000, 'Retired files are reused')
     if (version % 5 === 0) {
@@ -230,14 +230,14 @@ test('Store: a log opens after a power cut tears the first groups in a reused se
     const { syncs } = rig.store.log
     const kept = new Map(synced)
     const { before, after } = putNext()
-    const path = [...before.keys()].find((name) => isMarked(before.get(name)) && !isMarked(after.get(name)))
+    const path = [...before.keys()].find((name) => hasMarker(before.get(name)) && !hasMarker(after.get(name)))
     if (path === undefined || rig.store.log.syncs > syncs) continue
     taken++
     const later = [after]
     for (let next = putNext().after; rig.store.log.syncs === syncs; next = putNext().after) later.push(next)
     const groupEnd = after.get(path)!.findLastIndex((byte, index) => byte !== before.get(path)![index]) + 1
     for (const behind of [before, ...later]) {
-      if (!isMarked(behind.get(path)!.subarray(sectorBytes))) unmarked++
+      if (!hasMarker(behind.get(path)!.subarray(sectorBytes))) withoutMarker++
       for (let cut = 0; cut <= Math.min(groupEnd, sectorBytes); cut += cut < 40 ? 1 : 23) {
         const image = behind.get(path)!.slice()
         image.set(before.get(path)!.subarray(0, sectorBytes))
@@ -249,11 +249,11 @@ test('Store: a log opens after a power cut tears the first groups in a reused se
     }
   }
   assert.ok(cuts > 6 * 2 * 50, `${cuts} cuts`)
-  assert.ok(unmarked > 4, 'The second mark was overwritten, too')
+  assert.ok(withoutMarker > 4, 'The second marker was overwritten, too')
 })
 
 test('Store: the segment of the last clean stop may be retired, but not missing', () => {
-  for (const isMarkedTwice of [false, true]) {
+  for (const hasBothMarkers of [false, true]) {
     const disk = new SimDisk({ random: new SeededRandom(6) })
     disk.makeDirectoryNow(logDirectory)
     const rig = new StoreRig(disk, options).open()
@@ -264,9 +264,9 @@ test('Store: the segment of the last clean stop may be retired, but not missing'
       end = position
     })
     const [path, image] = [...imagesOf(disk)].find(([, bytes]) => bytes.some((byte) => byte !== 0))!
-    const mark = retirementMark(end!.sequence, { sequence: 0, bytes: 0 }, seal)
-    image.set(mark, 0)
-    if (isMarkedTwice) image.set(mark, secondMarkOffset)
+    const marker = retirementMarker(end!.sequence, { sequence: 0, bytes: 0 }, seal)
+    image.set(marker, 0)
+    if (hasBothMarkers) image.set(marker, secondMarkerOffset)
     const open = (images: Map<string, Uint8Array>, syncedEnd: LogPosition) =>
       readLog(diskOf(images), { syncedEnd }).error
     assert.equal(open(new Map([[path, image]]), end!), undefined)

@@ -125,10 +125,10 @@ const gauges: readonly Gauge[] = [
     read: ({ node }) => node.exchanges.keysRepaired,
   },
   {
-    name: 'sunwise_repair_pairs_marked',
+    name: 'sunwise_repair_pairs_dirty',
     help: 'Partitions waiting for a priority comparison with another replica',
     type: 'gauge',
-    read: ({ node }) => node.repairs.markCount,
+    read: ({ node }) => node.repairs.dirtyCount,
   },
   ...repairKinds.map(
     (kind): Gauge => ({

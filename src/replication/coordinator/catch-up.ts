@@ -3,8 +3,8 @@
  * without a context replaces all current versions. A coordinator that may lack some of them reads
  * them from other replicas first (prior-reads.ts).
  *
- * When a node misses a write, a peer stores a hint or marks the partition for an exchange. Each
- * node therefore tells its peers whether it keeps hints or marks for them. It does so when that
+ * When a node misses a write, a peer stores a hint or marks the partition dirty. Each
+ * node therefore tells its peers whether it keeps hints or dirty flags for them. It does so when that
  * changes and when they ask, which they do every second. A node that hears nothing from a live peer
  * may be cut off from that peer alone.
  *
@@ -17,8 +17,8 @@
  * comparisons since this node was last cut off count. This also ends the uncertainty.
  *
  * Successive writers can still leave siblings around a failover, for two reasons. This node notices
- * a lost connection between two nodes only after some seconds (`validMs`). And a mark that replaced
- * a dropped hint is lost when its node restarts.
+ * a lost connection between two nodes only after some seconds (`validMs`). And a dropped hint only
+ * sets a dirty flag in memory, which a restart clears.
  *
  * Messages: u8 version, u8 type (1 ask, 2 kept, 3 nothing). They announce a state, so they have
  * no request ids or deadlines. `receive` and `tick` drive the class.

@@ -20,12 +20,12 @@
  *
  * A resyncing replica (partition-replica.ts) is compared with all other replicas at once. It may
  * lack acknowledged writes, so an exchange with it proves nothing to a healthy peer: no move counts
- * it, and no mark is cleared.
+ * it, and no dirty flag is cleared.
  *
  * If the peer restarts or loses data, the exchange ends, because the peer's clock is no longer
  * valid. If this node loses data, the clock is not joined.
  *
- * Marked pairs (repair-ledger.ts) and those that a move waits for start at once. Several run
+ * Dirty pairs (repair-ledger.ts) and those that a move waits for start at once. Several run
  * concurrently, since each mostly waits for threads and peers. The other pairs get routine
  * exchanges: round-robin, one at a time, with pauses. A node runs at most one exchange per
  * partition. Otherwise keys that one repairs while the other reads the tree would look like
@@ -92,9 +92,9 @@ export type ComparedPartitions = {
 
 /** Enough concurrent exchanges to hide the waiting times of each. */
 const exchangesMax = 8
-/** One in this many exchanges is a routine one, however many pairs are marked or wanted. */
+/** One in this many exchanges is a routine one, however many pairs are dirty or wanted. */
 const routineEvery = 8
-/** Retry delays for marked and wanted pairs: after none could begin, and after one failed. */
+/** Retry delays for dirty and wanted pairs: after none could begin, and after one failed. */
 const urgentRestMs = 100
 const failedRestMs = 1000
 
@@ -190,7 +190,7 @@ export class Exchanges {
   }
 
   /**
-   * Begins one exchange. Alternates between marked and wanted pairs. Begins a routine exchange if
+   * Begins one exchange. Alternates between dirty and wanted pairs. Begins a routine exchange if
    * there are none, and once every `routineEvery` exchanges. Returns false if none can begin now.
    */
   #beginNext(nowMs: number): boolean {
@@ -198,8 +198,8 @@ export class Exchanges {
     BUG: if (plantedBug === 'starves routine exchanges' && this.#begun % routineEvery === 0) this.#begun++
     if (isDue && this.#begun % routineEvery === 0 && this.#beginRoutine()) return true
     if (nowMs >= this.#nextUrgentMs) {
-      const isMarkFirst = this.#begun % 2 === 0
-      if (isMarkFirst ? this.#beginMarked() || this.#beginWanted() : this.#beginWanted() || this.#beginMarked())
+      const isDirtyFirst = this.#begun % 2 === 0
+      if (isDirtyFirst ? this.#beginDirty() || this.#beginWanted() : this.#beginWanted() || this.#beginDirty())
         return true
       this.#nextUrgentMs = nowMs + urgentRestMs
     }
@@ -230,18 +230,18 @@ export class Exchanges {
     return false
   }
 
-  /** Begins an exchange for a marked pair. Returns false if none can begin. */
-  #beginMarked(): boolean {
+  /** Begins an exchange for a dirty pair. Returns false if none can begin. */
+  #beginDirty(): boolean {
     const { ledger, partitions, routing } = this.#options
-    let left = ledger.markCount
-    for (const mark of ledger.marks) {
+    let left = ledger.dirtyCount
+    for (const pair of ledger.dirtyPairs) {
       if (left-- === 0) break
-      const { partition, peer } = mark
+      const { partition, peer } = pair
       // Keep its place. Otherwise other pairs of the partition might always come first.
       if (this.#underWay.has(partition)) continue
       const isHeld = partitions.othersOf(partition).includes(peer)
       // A peer that no longer holds the partition hands over its data, which includes a comparison.
-      ledger.passOver(mark, isHeld)
+      ledger.passOver(pair, isHeld)
       if (!isHeld || partitions.isBusy(partition) || !routing().isAlive(peer)) continue
       this.#begin(partition, peer, true)
       return true
@@ -298,15 +298,15 @@ export class Exchanges {
     if (this.#endResync(partition)) return
     for (const other of partitions.othersOf(partition)) {
       if (this.comparedWith(partition) === other || partitions.replicaOf(partition).hasResyncedFrom(other)) continue
-      if (ledger.statusOf(partition, other).state !== 'marked') ledger.mark(partition, other)
+      if (ledger.statusOf(partition, other).state !== 'dirty') ledger.markDirty(partition, other)
     }
   }
 
-  /** Marks all other replicas for comparison, so that they restore the lost data. */
+  /** Marks all other replicas dirty, so that they restore the lost data. */
   #beginResync({ partition, peer, generation }: ReplicaExchange): void {
     if (!this.#options.partitions.replicaOf(partition).beginResync(generation)) return
     for (const other of this.#options.partitions.othersOf(partition)) {
-      if (other !== peer) this.#options.ledger.mark(partition, other)
+      if (other !== peer) this.#options.ledger.markDirty(partition, other)
     }
   }
 
@@ -360,7 +360,7 @@ export class Exchanges {
     }
     // Continue after a cut. The repaired keys no longer differ.
     const goesOn = isCut && repaired > 0
-    if (goesOn || (isPartial && generation > 0)) ledger.mark(partition, peer)
+    if (goesOn || (isPartial && generation > 0)) ledger.markDirty(partition, peer)
     if (goesOn) this.#options.muchDiffers(partition)
     else this.#nextUrgentMs = nowMs + (isPartial ? failedRestMs : urgentRestMs)
   }

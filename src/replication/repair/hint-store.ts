@@ -16,9 +16,9 @@
  * target.
  *
  * Memory is limited to `bytesMax`. Beyond that, a replica's own hint is dropped and its partition
- * is marked, so that it is soon compared with the target (repair-ledger.ts). A fallback's hint is
+ * is marked dirty, so that it is soon compared with the target (repair-ledger.ts). A fallback's hint is
  * refused, because it would count as an acknowledgement. After a restart, hints are loaded as room
- * allows (hint-loader.ts). Marks do not survive a restart, but all partitions are compared again
+ * allows (hint-loader.ts). Dirty flags do not survive a restart, but all partitions are compared again
  * then.
  *
  * A hint older than `ageMsMax` is dropped once a replica has its data. A replica's own hint already
@@ -53,8 +53,8 @@ export type HintStoreOptions = {
   readonly clock: Clock
   readonly localHints: LocalHints
   readonly routing: () => Routing
-  /** Records what targets miss, and marks partitions whose hints were dropped. */
-  readonly ledger: Pick<RepairLedger, 'missed' | 'mark'>
+  /** Records what targets miss, and marks partitions dirty whose hints were dropped. */
+  readonly ledger: Pick<RepairLedger, 'missed' | 'markDirty'>
   readonly budget: Pick<RepairBudget, 'throttle'>
   readonly bucketOf: (id: number) => Bucket | undefined
   /** Whether a bucket with this id existed and was deleted. */
@@ -195,7 +195,7 @@ export class HintStore implements HintKeeper {
     const hint = this.#put(present, { target, bucketId, key }, 0)
     if (hint === undefined) {
       this.counters.droppedFull++
-      this.#options.ledger.mark(partition, target)
+      this.#options.ledger.markDirty(partition, target)
     } else if (!hint.isKeeping || !hint.isWaiting) this.#keep(hint)
   }
 
@@ -266,7 +266,7 @@ export class HintStore implements HintKeeper {
     this.counters.droppedOld++
     // The ledger does not know the hints of earlier runs.
     this.#options.ledger.missed(partitionOfKey(key), target)
-    this.#options.ledger.mark(partitionOfKey(key), target)
+    this.#options.ledger.markDirty(partitionOfKey(key), target)
   }
 
   /** Loads hints of earlier runs without delivering any. */

@@ -15,7 +15,7 @@
  *   transfers  u8 count, then each:
  *              u16 partition   u8 1: hands over   u8 compared   u8 needed   u32 keys
  *   hints      u8 count, then each: u64 target   progress
- *   repair     pairs by state: u32 unknown   u32 equal   u32 behind   u32 marked
+ *   repair     pairs by state: u32 unknown   u32 equal   u32 behind   u32 dirty
  *              u64 oldest time at which a pair was last equal, or 0
  *              latest run: u64 start, or 0   u32 pairs   u32 compared   u32 blocked
  *   worst      u8 count, then each:
@@ -204,7 +204,7 @@ function readReport(reader: ByteReader): NodeReport | undefined {
     return { partition, isHandingOver, compared, needed: reader.u8(), keys: reader.u32() }
   })
   const hints = readList(reader, () => ({ target: readId(reader), ...readProgress(reader) }))
-  const pairs = { unknown: reader.u32(), equal: reader.u32(), behind: reader.u32(), marked: reader.u32() }
+  const pairs = { unknown: reader.u32(), equal: reader.u32(), behind: reader.u32(), dirty: reader.u32() }
   const oldestEqualMs = reader.u64() || undefined
   const latest = { beganMs: reader.u64(), pairs: reader.u32(), done: reader.u32(), blocked: reader.u32() }
   const worst = readList(reader, () => {

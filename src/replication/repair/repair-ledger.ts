@@ -7,16 +7,16 @@
  *           it, and the peer has missed no write that this node coordinated since.
  * behind    The peer has missed a write since that exchange began. `equalAsOfMs` still holds, and
  *           later writes have hints.
- * marked    A hint was dropped, or an exchange found more than it could repair. Only another
- *           exchange can settle this. Marked pairs are compared first.
+ * dirty     A hint was dropped, or an exchange found more than it could repair. Only another
+ *           exchange can settle this. Dirty pairs are compared first.
  *
- * Only a complete exchange that began after a mark removes it. So failed exchanges do no harm.
+ * Only a complete exchange that began after a pair became dirty clears the flag. So failed exchanges do no harm.
  *
  * Deterministic except for its clock. It has at most one entry for each partition and peer.
  */
 import type { Clock } from '../../env.ts'
 
-export const repairStates = ['unknown', 'equal', 'behind', 'marked'] as const
+export const repairStates = ['unknown', 'equal', 'behind', 'dirty'] as const
 export type RepairState = (typeof repairStates)[number]
 
 /** The state of a partition on this node and one peer. */
@@ -46,11 +46,11 @@ type Entry = {
   givenIn: number
   keysRepaired: number
   /**
-   * Sequence numbers of the last missed write and of the last mark. 0: none since the last complete
+   * Sequence numbers of the last missed write and of the last `markDirty`. 0: none since the last complete
    * exchange.
    */
   missed: number
-  marked: number
+  dirtiedAt: number
 }
 
 /** An exchange that has begun. */
@@ -63,15 +63,15 @@ export type Begun = {
   readonly monotonicMs: number
 }
 
-export type Mark = { readonly partition: number; readonly peer: string }
+export type DirtyPair = { readonly partition: number; readonly peer: string }
 
 const unknown: RepairStatus = { state: 'unknown', equalAsOfMs: undefined, epoch: 0, keysRepaired: 0 }
 
 export class RepairLedger {
   readonly #clock: Clock
   readonly #entries = new Map<string, Entry>()
-  readonly #marks = new Map<string, Mark>()
-  /** Last sequence number. It orders missed writes, marks and exchanges. */
+  readonly #dirtyPairs = new Map<string, DirtyPair>()
+  /** Last sequence number. It orders missed writes, dirty flags and exchanges. */
   #number = 0
 
   constructor(clock: Clock) {
@@ -79,18 +79,18 @@ export class RepairLedger {
   }
 
   /** Pairs to compare first. The least recently tried pair comes first. */
-  get marks(): Iterable<Mark> {
-    return this.#marks.values()
+  get dirtyPairs(): Iterable<DirtyPair> {
+    return this.#dirtyPairs.values()
   }
 
-  get markCount(): number {
-    return this.#marks.size
+  get dirtyCount(): number {
+    return this.#dirtyPairs.size
   }
 
-  /** Returns the peers that missed writes and have a mark, because there may be no hint. */
+  /** Returns the peers that missed writes and are dirty, because there may be no hint. */
   peersThatMissed(): ReadonlySet<string> {
     const peers = new Set<string>()
-    for (const [name, { peer }] of this.#marks) if (this.#entryOf(name).missed > 0) peers.add(peer)
+    for (const [name, { peer }] of this.#dirtyPairs) if (this.#entryOf(name).missed > 0) peers.add(peer)
     return peers
   }
 
@@ -102,21 +102,21 @@ export class RepairLedger {
   /**
    * Marks a pair for comparison, for example because a peer missed a write and there is no hint.
    */
-  mark(partition: number, peer: string): void {
+  markDirty(partition: number, peer: string): void {
     const name = nameOf(partition, peer)
-    this.#entryOf(name).marked = ++this.#number
-    if (!this.#marks.has(name)) this.#marks.set(name, { partition, peer })
+    this.#entryOf(name).dirtiedAt = ++this.#number
+    if (!this.#dirtyPairs.has(name)) this.#dirtyPairs.set(name, { partition, peer })
   }
 
   /**
-   * Moves a mark behind the others, because the pair cannot be compared now. Removes it if `isKept`
+   * Moves a dirty pair behind the others, because the pair cannot be compared now. Removes it if `isKept`
    * is false, because the pair no longer exists.
    */
-  passOver({ partition, peer }: Mark, isKept: boolean): void {
+  passOver({ partition, peer }: DirtyPair, isKept: boolean): void {
     const name = nameOf(partition, peer)
-    const mark = this.#marks.get(name)
-    this.#marks.delete(name)
-    if (isKept && mark !== undefined) this.#marks.set(name, mark)
+    const pair = this.#dirtyPairs.get(name)
+    this.#dirtyPairs.delete(name)
+    if (isKept && pair !== undefined) this.#dirtyPairs.set(name, pair)
     else if (!isKept) this.#entries.delete(name)
   }
 
@@ -124,7 +124,7 @@ export class RepairLedger {
   forget(partition: number): void {
     const prefix = nameOf(partition, '')
     for (const name of this.#entries.keys()) if (name.startsWith(prefix)) this.#entries.delete(name)
-    for (const name of this.#marks.keys()) if (name.startsWith(prefix)) this.#marks.delete(name)
+    for (const name of this.#dirtyPairs.keys()) if (name.startsWith(prefix)) this.#dirtyPairs.delete(name)
   }
 
   /** Discards all proofs, because this node may have lost data of any partition. */
@@ -176,9 +176,9 @@ export class RepairLedger {
     entry.givenIn = epoch
     entry.keysRepaired = keysRepaired
     if (entry.missed < number) entry.missed = 0
-    if (entry.marked >= number) return
-    entry.marked = 0
-    this.#marks.delete(name)
+    if (entry.dirtiedAt >= number) return
+    entry.dirtiedAt = 0
+    this.#dirtyPairs.delete(name)
   }
 
   /**
@@ -192,9 +192,9 @@ export class RepairLedger {
   statusOf(partition: number, peer: string): RepairStatus {
     const entry = this.#entries.get(nameOf(partition, peer))
     if (entry === undefined) return unknown
-    const { equalAsOfMs, epoch, keysRepaired, missed, marked } = entry
+    const { equalAsOfMs, epoch, keysRepaired, missed, dirtiedAt } = entry
     const proved = equalAsOfMs === undefined ? 'unknown' : 'equal'
-    const state = marked > 0 ? 'marked' : missed > 0 ? 'behind' : proved
+    const state = dirtiedAt > 0 ? 'dirty' : missed > 0 ? 'behind' : proved
     return { state, equalAsOfMs, epoch, keysRepaired }
   }
 
@@ -209,7 +209,7 @@ export class RepairLedger {
         givenIn: 0,
         keysRepaired: 0,
         missed: 0,
-        marked: 0,
+        dirtiedAt: 0,
       }
       this.#entries.set(name, entry)
     }

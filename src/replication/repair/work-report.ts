@@ -88,7 +88,7 @@ export class WorkReporter {
   repairAll(): void {
     const { keeper, ledger } = this.#options
     this.#repairBeganMs = this.#options.clock.epochMs()
-    for (const { partition, others } of keeper.held) for (const peer of others) ledger.mark(partition, peer)
+    for (const { partition, others } of keeper.held) for (const peer of others) ledger.markDirty(partition, peer)
   }
 
   report(): NodeReport {
@@ -157,7 +157,7 @@ export class RepairProgress {
 }
 
 /** Order of pairs in a report, worst first. */
-const badness: Readonly<Record<RepairState, number>> = { marked: 0, unknown: 1, behind: 2, equal: 3 }
+const badness: Readonly<Record<RepairState, number>> = { dirty: 0, unknown: 1, behind: 2, equal: 3 }
 
 /** `beganMs`: wall-clock time when the last comparison of everything began. Undefined: never. */
 export function repairReportOf(
@@ -165,7 +165,7 @@ export function repairReportOf(
   beganMs: number | undefined,
   isAlive: (nodeId: string) => boolean,
 ): RepairReport {
-  const pairs = { unknown: 0, equal: 0, behind: 0, marked: 0 }
+  const pairs = { unknown: 0, equal: 0, behind: 0, dirty: 0 }
   const worst: RepairPair[] = []
   let oldestEqualMs: number | undefined
   let count = 0
@@ -176,7 +176,7 @@ export function repairReportOf(
     count++
     pairs[state]++
     if (equalAsOfMs !== undefined) oldestEqualMs = Math.min(oldestEqualMs ?? equalAsOfMs, equalAsOfMs)
-    if (beganMs !== undefined && equalAsOfMs !== undefined && equalAsOfMs >= beganMs && state !== 'marked') done++
+    if (beganMs !== undefined && equalAsOfMs !== undefined && equalAsOfMs >= beganMs && state !== 'dirty') done++
     else if (!isAlive(peer)) blocked++
     if (state !== 'equal') worst.push(status)
   }

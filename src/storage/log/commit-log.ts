@@ -8,7 +8,7 @@
  *   spare      its file is prepared, its arena segment is free
  *   active     records are appended to it
  *   full       it holds data, but takes no more
- *   retired    its retirement mark is durable; it can become a spare again
+ *   retired    its retirement marker is durable; it can become a spare again
  *
  * The next spare is prepared while the active segment fills, so opening it needs no I/O on the
  * serving thread. After a restart, old segments are never appended to.
@@ -30,10 +30,10 @@ import {
   groupHeaderBytes,
   type LogPosition,
   type LogSeal,
-  retirementMark,
-  retirementMarkBytes,
+  retirementMarker,
+  retirementMarkerBytes,
   sealGroup,
-  secondMarkOffset,
+  secondMarkerOffset,
 } from './log-group.ts'
 
 export type CommitLogOptions = {
@@ -49,7 +49,7 @@ export type CommitLogOptions = {
   readonly endBytes: number
   /** Highest sequence ever used in the directory. */
   readonly sequenceMax: number
-  /** The newest segment with a retirement mark that recovery found. */
+  /** The newest segment with a retirement marker that recovery found. */
   readonly retired: RetiredSegment | undefined
   /**
    * Whether segment files are filled with zeros before use, so that syncs update no metadata. The
@@ -91,7 +91,7 @@ export class CommitLog {
   readonly #free: number[] = []
   #freedInHold: number[] = []
   /**
-   * The last segment that was retired. Until a later segment is synced, only its marks prove that
+   * The last segment that was retired. Until a later segment is synced, only its markers prove that
    * it was retired, so its file must not be overwritten.
    */
   #retired: RetiredSegment | undefined
@@ -425,11 +425,11 @@ export class CommitLog {
   }
 
   /**
-   * Takes a free segment. Avoids the one whose retirement marks are still needed, if there is
+   * Takes a free segment. Avoids the one whose retirement markers are still needed, if there is
    * another.
    */
   #takeFree(): number {
-    BUG: if (plantedBug === 'overwrites the last retirement mark too early') this.#retired = undefined
+    BUG: if (plantedBug === 'overwrites the last retirement marker too early') this.#retired = undefined
     const retired = this.#retired
     const isNeeded = retired !== undefined && this.#syncedSequence <= retired.sequence
     // On a full disk, only segments whose files exist can be used.
@@ -445,7 +445,7 @@ export class CommitLog {
 
   /**
    * Retires the oldest segment. Its live data must already be durable elsewhere. Writes the first
-   * retirement mark, syncs it, then the second. Then increments the segment's generation and frees
+   * retirement marker, syncs it, then the second. Then increments the segment's generation and frees
    * it. Segments are retired one at a time, in order, so that no old data outlives newer data.
    * DISK_FULL and OVERLOADED leave everything unchanged.
    */
@@ -469,10 +469,10 @@ export class CommitLog {
       this.#retiring = false
       done(error)
     }
-    const mark = retirementMark(live.sequence, this.syncedEnd, this.#options.seal)
-    this.#mark(live, mark, 0, (failed) => {
+    const marker = retirementMarker(live.sequence, this.syncedEnd, this.#options.seal)
+    this.#writeMarker(live, marker, 0, (failed) => {
       if (failed !== undefined) return end(failed)
-      this.#mark(live, mark, secondMarkOffset, (error) => {
+      this.#writeMarker(live, marker, secondMarkerOffset, (error) => {
         if (error !== undefined) return end(error)
         live.file!.close()
         this.#live.shift()
@@ -489,11 +489,16 @@ export class CommitLog {
     })
   }
 
-  /** Writes a retirement mark and syncs it. */
-  #mark(live: LiveSegment, mark: Uint8Array, offset: number, done: (error: SunwiseError | undefined) => void): void {
+  /** Writes a retirement marker and syncs it. */
+  #writeMarker(
+    live: LiveSegment,
+    marker: Uint8Array,
+    offset: number,
+    done: (error: SunwiseError | undefined) => void,
+  ): void {
     try {
       live.file ??= this.#options.disk.openNow(`${this.#options.directory}/${segmentFileName(live.segment)}`)
-      live.file.writeNow(mark, 0, retirementMarkBytes, offset)
+      live.file.writeNow(marker, 0, retirementMarkerBytes, offset)
     } catch (error) {
       return done(this.#noteWriteError(error))
     }

@@ -15,7 +15,7 @@
  *     32 records
  *
  * The first group of a segment starts with control records (log-control.ts). When the data of a
- * segment is no longer needed, a retirement mark is written over its first group. Once that mark is
+ * segment is no longer needed, a retirement marker is written over its first group. Once that marker is
  * on stable storage, a second one is written at offset 512:
  *
  *      0 u32 magic             0x31525753, "SWR1"
@@ -25,19 +25,19 @@
  *     16 u32 syncedSequence    what replaced its records is on stable storage,
  *     20 u32 syncedBytes       before byte syncedBytes of segment syncedSequence
  *
- * The first mark retires the segment even if it is torn, since it is only written when nothing in
+ * The first marker retires the segment even if it is torn, since it is only written when nothing in
  * the segment is needed. The file is then reused, and a power cut may tear the first group of the
  * next segment. Recovery must still see that the old segment was retired:
  * - If the write ended within the second magic or before it, part of the magic remains in the place
  *   of groupNumber, which is 0 in a first group.
- * - If it ended later, the header names the newer segment, or the mark at offset 512 is intact,
+ * - If it ended later, the header names the newer segment, or the marker at offset 512 is intact,
  *   since it is in another sector.
  *
  * **The secret** is random for each data directory, and stored in its catalog. Files are reused
  * without being cleared. When recovery looks for groups after the end of the log, it may read old
  * values. Without the secret, a client could store values that contain forged groups.
  *
- * Damage before the greatest synced position in any valid header or mark is corruption. After that
+ * Damage before the greatest synced position in any valid header or marker is corruption. After that
  * position, the log ends at the first bad group, even if valid groups follow, because the kernel
  * writes unsynced pages in any order.
  */
@@ -49,7 +49,7 @@ export type LogPosition = { readonly sequence: number; readonly bytes: number }
 /** Two 32-bit words that clients must not learn. */
 export type LogSecret = { readonly low: number; readonly high: number }
 
-/** Seals the groups and marks of one log, and identifies them later. */
+/** Seals the groups and markers of one log, and identifies them later. */
 export type LogSeal = LogSecret & { readonly crc32: Crc32 }
 
 /** Version of the format of records, groups and control records. Stored in every segment head. */
@@ -57,9 +57,9 @@ export const logFormatVersion = 3
 export const groupMagic = 0x31475753
 export const retiredMagic = 0x31525753
 export const groupHeaderBytes = 32
-export const retirementMarkBytes = 24
-/** Offset of the second retirement mark. */
-export const secondMarkOffset = 512
+export const retirementMarkerBytes = 24
+/** Offset of the second retirement marker. */
+export const secondMarkerOffset = 512
 
 /** Writes the header of a group whose records are already in place. `start` is its first byte. */
 export function sealGroup(
@@ -151,45 +151,45 @@ export function groupSyncedBytes(i32: Int32Array, start: number): number {
 }
 
 /**
- * Returns the retirement mark of a segment. The records that replaced its data lie before `synced`,
+ * Returns the retirement marker of a segment. The records that replaced its data lie before `synced`,
  * on stable storage.
  */
-export function retirementMark(sequence: number, synced: LogPosition, seal: LogSeal): Uint8Array {
-  const mark = new Uint8Array(retirementMarkBytes)
-  const words = new Int32Array(mark.buffer)
+export function retirementMarker(sequence: number, synced: LogPosition, seal: LogSeal): Uint8Array {
+  const marker = new Uint8Array(retirementMarkerBytes)
+  const words = new Int32Array(marker.buffer)
   words[0] = retiredMagic
   words[2] = sequence
   words[3] = retiredMagic
   words[4] = synced.sequence
   words[5] = synced.bytes
-  words[1] = seal.crc32(mark, 8, retirementMarkBytes) ^ seal.low
-  return mark
+  words[1] = seal.crc32(marker, 8, retirementMarkerBytes) ^ seal.low
+  return marker
 }
 
 /**
  * Returns the sequence of the retired segment whose file starts at `start`, or -1 without a valid
- * mark.
+ * marker.
  */
 export function retiredSequence(u8: Uint8Array, i32: Int32Array, start: number, seal: LogSeal): number {
   const word = start >>> 2
-  // The 32-bit checksum alone accepts some bytes that were never written as a mark, such as a
+  // The 32-bit checksum alone accepts some bytes that were never written as a marker, such as a
   // magic, eight 0xff bytes, and zeros.
   if (i32[word] !== retiredMagic || i32[word + 3] !== retiredMagic) return -1
-  if (i32[word + 1] !== ((seal.crc32(u8, start + 8, start + retirementMarkBytes) ^ seal.low) | 0)) return -1
+  if (i32[word + 1] !== ((seal.crc32(u8, start + 8, start + retirementMarkerBytes) ^ seal.low) | 0)) return -1
   return i32[word + 2]! >>> 0
 }
 
-/** Returns the log's synced position at the time the valid mark at `start` was written. */
+/** Returns the log's synced position at the time the valid marker at `start` was written. */
 export function retiredSynced(i32: Int32Array, start: number): LogPosition {
   const word = start >>> 2
   return { sequence: i32[word + 4]! >>> 0, bytes: i32[word + 5]! >>> 0 }
 }
 
 /**
- * Whether the first group at `start`, whose checksum is wrong, still contains part of a mark. A
- * torn write leaves the mark's second magic, or its upper bytes, where the group number 0 belongs.
+ * Whether the first group at `start`, whose checksum is wrong, still contains part of a marker. A
+ * torn write leaves the marker's second magic, or its upper bytes, where the group number 0 belongs.
  */
-export function endsInMark(i32: Int32Array, start: number): boolean {
+export function endsInMarker(i32: Int32Array, start: number): boolean {
   const number = i32[(start >>> 2) + 3]!
   return [0, 8, 16, 24].some((bits) => number === (retiredMagic >>> bits) << bits)
 }

@@ -3,7 +3,7 @@
  * and visits the records, oldest first.
  *
  * The result is a prefix of what was written. At the first bad group there are two cases:
- * - No valid header or mark says that this place was on stable storage. It is a torn tail, and the
+ * - No valid header or marker says that this place was on stable storage. It is a torn tail, and the
  *   log ends here. Everything after it is dropped, including later segments, and marked as retired
  *   so that it never comes back.
  * - Otherwise it is damage. Recovery stops with LOG_CORRUPT, names the file and offset, and changes
@@ -20,7 +20,7 @@ import { ControlKind, controlKind, decodeSegmentHead, isControl, type SegmentHea
 import {
   cancelGroup,
   claimedSequence,
-  endsInMark,
+  endsInMarker,
   groupBytes,
   groupHeaderBytes,
   groupMagic,
@@ -36,9 +36,9 @@ import {
   retiredMagic,
   retiredSequence,
   retiredSynced,
-  retirementMark,
-  retirementMarkBytes,
-  secondMarkOffset,
+  retirementMarker,
+  retirementMarkerBytes,
+  secondMarkerOffset,
 } from './log-group.ts'
 
 /** A damaged range that salvage skipped. */
@@ -51,13 +51,13 @@ export type RecoveredLog = {
   readonly segments: readonly { readonly segment: number; readonly sequence: number; readonly bytes: number }[]
   readonly endSequence: number
   readonly endBytes: number
-  /** The highest sequence in any group or mark, torn ones included. New segments get higher ones. */
+  /** The highest sequence in any group or marker, torn ones included. New segments get higher ones. */
   readonly sequenceMax: number
   readonly records: number
   readonly bytes: number
   /** Bytes dropped as a torn tail, including later segments. */
   readonly droppedBytes: number
-  /** The newest segment with a retirement mark. */
+  /** The newest segment with a retirement marker. */
   readonly retired: RetiredSegment | undefined
   /** Empty without `salvage`. */
   readonly damages: readonly LogDamage[]
@@ -95,20 +95,20 @@ type LoadedFile = {
   logBytes: number
   /** Highest sequence found anywhere in the file. */
   sequenceSeen: number
-  /** Sequence of its retirement mark, or -1. */
+  /** Sequence of its retirement marker, or -1. */
   retired: number
-  /** Sequence of its second retirement mark, or -1. */
+  /** Sequence of its second retirement marker, or -1. */
   retiredBefore: number
   /**
    * Sequence in its first header, whether or not the checksum is right. -1 if there is no header.
-   * Infinite if the header contains the rest of a mark: a newer segment began here.
+   * Infinite if the header contains the rest of a marker: a newer segment began here.
    */
   claimed: number
-  /** Whether it starts with a torn mark or a torn group. */
+  /** Whether it starts with a torn marker or a torn group. */
   isTorn: boolean
 }
 
-/** A torn group or mark is ignored if its sequence exceeds all valid ones by more than this. */
+/** A torn group or marker is ignored if its sequence exceeds all valid ones by more than this. */
 const sequenceLeadMax = 65_536
 
 const isBefore = (a: LogPosition, b: LogPosition): boolean =>
@@ -214,7 +214,7 @@ class Recovery {
   }
 
   /**
-   * Returns the highest sequence that was used, even if only a torn group or mark remains of it. No
+   * Returns the highest sequence that was used, even if only a torn group or marker remains of it. No
    * new segment may get that sequence: when the old file is reused, a write may happen to complete
    * the torn group.
    */
@@ -261,7 +261,7 @@ class Recovery {
   }
 
   /**
-   * Marks a dropped file, completes a torn mark, cancels a torn first group, or writes the unsynced
+   * Retires a dropped file, completes a torn marker, cancels a torn first group, or writes the unsynced
    * part of a file again. Returns whether the file needs a sync.
    *
    * A sync alone is not enough. After a failed sync, the page cache may hold data that is not on
@@ -273,24 +273,25 @@ class Recovery {
     const u8 = arena.u8[slab]!
     const start = arena.startOfSegment(loaded.segment)
     let from = 0
-    let to = retirementMarkBytes
-    const mark = (sequence: number): void => u8.set(retirementMark(sequence, { sequence: 0, bytes: 0 }, seal), start)
+    let to = retirementMarkerBytes
+    const marker = (sequence: number): void =>
+      u8.set(retirementMarker(sequence, { sequence: 0, bytes: 0 }, seal), start)
     if (this.#dropped.includes(loaded)) {
-      mark(Math.max(loaded.sequence, loaded.sequenceSeen))
+      marker(Math.max(loaded.sequence, loaded.sequenceSeen))
     } else if (this.#kept.includes(loaded)) {
       const { sequence, bytes } = this.#synced
       to = loaded.logBytes
       from = loaded.sequence > sequence ? 0 : loaded.sequence === sequence ? bytes : to
     } else if (loaded.isTorn && loaded.retired >= 0) {
-      // A sequence beyond the highest is damage. The groups after the mark have the right one.
-      mark(loaded.retired <= this.#sequenceMax ? loaded.retired : loaded.sequenceSeen)
+      // A sequence beyond the highest is damage. The groups after the marker have the right one.
+      marker(loaded.retired <= this.#sequenceMax ? loaded.retired : loaded.sequenceSeen)
     } else if (loaded.isTorn) {
       BUG: if (plantedBug === 'lets a later write complete a torn segment') return false
       cancelGroup(arena.i32[slab]!, start)
     } else {
-      // Only the second mark proves that the first was synced. The file must not be reused before that.
-      const hasUnsyncedMark = loaded.retired >= 0 && loaded.retiredBefore !== loaded.retired
-      if (!hasUnsyncedMark) return false
+      // Only the second marker proves that the first was synced. The file must not be reused before that.
+      const hasUnsyncedMarker = loaded.retired >= 0 && loaded.retiredBefore !== loaded.retired
+      if (!hasUnsyncedMarker) return false
     }
     if (from < to) loaded.file.writeNow(u8, start + from, start + to, from)
     return true
@@ -342,10 +343,10 @@ class Recovery {
       }
       this.#files.push(loaded)
       if (bytes < groupHeaderBytes) continue
-      // If the first group is damaged, this mark may show that an earlier segment of the file was
+      // If the first group is damaged, this marker may show that an earlier segment of the file was
       // retired. Otherwise these bytes are data.
-      const hasSecondMark = bytes >= secondMarkOffset + retirementMarkBytes
-      loaded.retiredBefore = hasSecondMark ? retiredSequence(u8, i32, start + secondMarkOffset, seal) : -1
+      const hasSecondMarker = bytes >= secondMarkerOffset + retirementMarkerBytes
+      loaded.retiredBefore = hasSecondMarker ? retiredSequence(u8, i32, start + secondMarkerOffset, seal) : -1
       const retired = retiredSequence(u8, i32, start, seal)
       if (retired >= 0) {
         this.#note(retiredSynced(i32, start))
@@ -354,14 +355,14 @@ class Recovery {
         continue
       }
       if (i32[start >>> 2] === retiredMagic) {
-        // A torn mark. The group header that it overwrote has the same sequence in the same place.
+        // A torn marker. The group header that it overwrote has the same sequence in the same place.
         this.#scan(loaded, 0, -1)
         loaded.retired = groupSequence(i32, start)
         loaded.isTorn = true
         continue
       }
       if (i32[start >>> 2] === groupMagic) {
-        loaded.claimed = endsInMark(i32, start) ? Number.POSITIVE_INFINITY : claimedSequence(i32, start)
+        loaded.claimed = endsInMarker(i32, start) ? Number.POSITIVE_INFINITY : claimedSequence(i32, start)
       }
       this.#readHead(loaded, u8, i32, start)
       loaded.isTorn = loaded.claimed >= 0 && loaded.head === undefined
@@ -490,7 +491,7 @@ class Recovery {
     return chain
   }
 
-  /** Whether the segment has a retirement mark: neither its data nor anything older is needed. */
+  /** Whether the segment has a retirement marker: neither its data nor anything older is needed. */
   #isRetired(sequence: number): boolean {
     BUG: if (plantedBug === 'refuses a fully retired log' && sequence === this.#synced.sequence) return false
     return this.#files.some(
@@ -512,7 +513,7 @@ class Recovery {
   }
 
   /**
-   * Whether a missing segment was retired. Either its mark still exists, or a newer segment began in
+   * Whether a missing segment was retired. Either its marker still exists, or a newer segment began in
    * its file. Only durably retired segments are ever overwritten.
    */
   #wasRetired(sequence: number, newest: LoadedFile): boolean {
@@ -523,7 +524,7 @@ class Recovery {
     if (headed.some((loaded) => loaded.sequence >= oldestSequence && loaded.sequence < sequence)) return false
     if (this.#isRetired(sequence)) return true
     const headless = this.#files.filter(({ head }) => head === undefined)
-    // If a mark is newer than the newest segment, an earlier recovery wrote it over a segment that
+    // If a marker is newer than the newest segment, an earlier recovery wrote it over a segment that
     // it dropped.
     const isTaken = (loaded: LoadedFile): boolean =>
       loaded.retired > newest.sequence || (loaded.claimed > newest.sequence && !this.#isFirstGroupOf(loaded, sequence))

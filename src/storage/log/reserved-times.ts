@@ -49,8 +49,8 @@ export class ReservedTimes {
    * already has.
    */
   get wanted(): number | undefined {
-    const { mark } = this.#clock
-    return mark <= this.#reserved ? undefined : mark + Limits.clockOffsetMsMax
+    const { highWater } = this.#clock
+    return highWater <= this.#reserved ? undefined : highWater + Limits.clockOffsetMsMax
   }
 
   /** Notes a reservation in the open group. */

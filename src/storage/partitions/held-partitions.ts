@@ -16,7 +16,7 @@ import type { LogActors } from '../log/log-actors.ts'
 import { encodeDropped, encodeTrackedClocks } from '../log/log-control.ts'
 import { PartitionClocks, type ReplicatedPartitions } from '../log/partition-clocks.ts'
 import type { ShardMemory } from '../shard-memory.ts'
-import { PartitionMarks } from '../tables/partition-marks.ts'
+import { PartitionFlags } from '../tables/partition-flags.ts'
 import type { Tables } from '../tables/tables.ts'
 import { DroppedPartitions, type DroppedStore } from './dropped-partitions.ts'
 import type { PartitionPasses } from './partition-passes.ts'
@@ -39,7 +39,7 @@ export type HoldingStore = DroppedStore & {
 
 export class HeldPartitions {
   readonly #store: HoldingStore
-  readonly #marks: PartitionMarks
+  readonly #flags: PartitionFlags
   readonly clocks = new PartitionClocks()
   /** Hash trees of partitions, and what is stable in each partition. */
   readonly trees: PartitionTrees
@@ -73,7 +73,7 @@ export class HeldPartitions {
     const { memory, tables } = store.options
     this.trees = new PartitionTrees(store.passes, store.summand, (error) => tables?.report(error))
     this.dropped = new DroppedPartitions(store)
-    this.#marks = new PartitionMarks(memory.tables.control)
+    this.#flags = new PartitionFlags(memory.tables.control)
   }
 
   /** The open group was written. */
@@ -209,7 +209,7 @@ export class HeldPartitions {
     if (this.clocks.isReset(partition)) this.wantsActor = true
     // The log position only grows, even over restarts.
     this.#resyncGenerations.set(partition, (this.#store.log.position + ++this.#resets) % 0x7fff_ffff || 1)
-    this.#marks.setResyncing(partition, true)
+    this.#flags.setResyncing(partition, true)
   }
 
   /** Starts a resync of a partition that may have lost data, unless one is in progress. */
@@ -228,7 +228,7 @@ export class HeldPartitions {
   endResync(partition: number): void {
     this.salvageable.delete(partition)
     this.#resyncGenerations.delete(partition)
-    this.#marks.setResyncing(partition, false)
+    this.#flags.setResyncing(partition, false)
   }
 
   /** Starts a resync of the partitions that were found damaged since the last call. */
@@ -240,12 +240,12 @@ export class HeldPartitions {
     this.#damaged = new Set(tables.damagedPartitions())
     for (const partition of this.#damaged) {
       if (!before.has(partition)) this.startResync(partition)
-      this.#marks.setDamaged(partition, true)
+      this.#flags.setDamaged(partition, true)
     }
     for (const partition of before) {
       if (this.#damaged.has(partition)) continue
       this.salvageable.delete(partition)
-      this.#marks.setDamaged(partition, false)
+      this.#flags.setDamaged(partition, false)
     }
   }
 

@@ -305,7 +305,7 @@ export class Flusher {
     }
     if (!this.#store.hasSuccessor()) return
     log.retireOldest((error) => {
-      // The next step retries if the mark could not be written yet. Any other error has failed the
+      // The next step retries if the marker could not be written yet. Any other error has failed the
       // log.
       if (error === undefined) this.#retire()
     })

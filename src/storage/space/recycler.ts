@@ -258,7 +258,7 @@ export class Recycler {
     this.#countPass()
     log.retireOldest((error) => {
       if (error === undefined) this.segments++
-      // If there was no room for the mark, the segment stays and is recycled again later.
+      // If there was no room for the marker, the segment stays and is recycled again later.
       else if (log.failure !== undefined) this.#store.failAll(error)
     })
   }

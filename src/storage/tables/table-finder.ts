@@ -31,7 +31,7 @@ import {
   translateActors,
 } from '../record.ts'
 import { filterSeed } from './bloom-filter.ts'
-import { PartitionMarks } from './partition-marks.ts'
+import { PartitionFlags } from './partition-flags.ts'
 import type { ReadPacing } from './read-pace.ts'
 import {
   type BlockCodec,
@@ -102,7 +102,7 @@ export class TableFinder {
   readonly #blocks: FrameCache
   readonly #records: FrameCache
   /** Flags of the shard's partitions. */
-  readonly marks: PartitionMarks
+  readonly flags: PartitionFlags
   // Allocated at the first use: jobs that only test filters create many finders.
   #buffer = new Uint8Array(0)
   #words = new Int32Array(this.#buffer.buffer)
@@ -136,7 +136,7 @@ export class TableFinder {
     this.#metaI32 = metas.map((slab) => new Int32Array(slab))
     this.#blocks = new FrameCache(options.memory.blocks)
     this.#records = new FrameCache(options.memory.records)
-    this.marks = new PartitionMarks(control)
+    this.flags = new PartitionFlags(control)
   }
 
   /** Whether the shard has no tables. */

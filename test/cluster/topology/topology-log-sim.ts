@@ -12,25 +12,11 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { invariantsOf, stepInvariantsOf } from '../../../src/cluster/topology/invariants.ts'
 import { type Ballot, compareBallots } from '../../../src/cluster/topology/paxos.ts'
 import type { ChangeOutcome } from '../../../src/cluster/topology/proposals.ts'
-import type { Topology } from '../../../src/cluster/topology/topology.ts'
-import {
-  decodeTopology,
-  digestOf,
-  digestOfBytes,
-  encodeTopology,
-} from '../../../src/cluster/topology/topology-bytes.ts'
+import { decodeTopology, digestOf, digestOfBytes, encodeTopology } from '../../../src/cluster/topology/topology-bytes.ts'
+import { decodeTopologyLogMessage, type TopologyLogMessage } from '../../../src/cluster/topology/topology-log-messages.ts'
+import { decodeAcceptor, decodeCounter, decodeVote, encodeAcceptor, type TopologyLogRows } from '../../../src/cluster/topology/topology-log-store.ts'
 import { TopologyLog, type TopologyLogParameters } from '../../../src/cluster/topology/topology-log.ts'
-import {
-  decodeTopologyLogMessage,
-  type TopologyLogMessage,
-} from '../../../src/cluster/topology/topology-log-messages.ts'
-import {
-  decodeAcceptor,
-  decodeCounter,
-  decodeVote,
-  encodeAcceptor,
-  type TopologyLogRows,
-} from '../../../src/cluster/topology/topology-log-store.ts'
+import type { Topology } from '../../../src/cluster/topology/topology.ts'
 import { putBucket } from '../../../src/cluster/topology/transitions.ts'
 import { acceptorOf, addressOf, type Change, clusterOf, created, idOf, withAcceptors } from './topology-rig.ts'
 
@@ -73,7 +59,7 @@ export class TopologyLogSim {
   readonly random: SeededRandom
   readonly nodes: SimNode[] = []
   readonly book = new EpochBook()
-  readonly marks = new Map<string, ChangeOutcome | undefined>()
+  readonly namedOutcomes = new Map<string, ChangeOutcome | undefined>()
   faults: SimFaults = { ...noFaults }
   reaches: (from: number, to: number) => boolean = () => true
   nowMs = 0
@@ -224,16 +210,16 @@ export class TopologyLogSim {
   }
 
   /** Makes a change that can be verified later: it creates a bucket with a unique name. */
-  mark(node: SimNode): string {
-    const name = `mark-${this.marks.size}`
-    this.marks.set(name, undefined)
+  proposeNamed(node: SimNode): string {
+    const name = `mark-${this.namedOutcomes.size}`
+    this.namedOutcomes.set(name, undefined)
     const { boot } = node
     node.topologyLog.change(
       (before) => putBucket(before, name, { n: 1 }),
       (outcome) => {
-        assert.equal(this.marks.get(name), undefined, `${name} is answered twice`)
+        assert.equal(this.namedOutcomes.get(name), undefined, `${name} is answered twice`)
         assert.equal(node.boot, boot, 'A node responded after its crash')
-        this.marks.set(name, outcome)
+        this.namedOutcomes.set(name, outcome)
       },
     )
     return name
@@ -258,11 +244,11 @@ export class TopologyLogSim {
   }
 
   /**
-   * Checks that the marks match their outcomes, and that every node is on the decided topology log.
+   * Checks that the proposals match their outcomes, and that every node is on the decided topology log.
    */
   checkEnd(): void {
     assert.equal(this.forks, 0, 'A node saw two topologies with the same epoch')
-    this.book.checkMarks(this.marks)
+    this.book.checkOutcomes(this.namedOutcomes)
     for (const { nodeId, topologyLog } of this.nodes) {
       const { topology } = topologyLog
       if (topology !== undefined) this.book.adopted(nodeId, topology)
@@ -446,14 +432,14 @@ export class EpochBook {
     this.latest = topology
   }
 
-  /** Checks that decided marks are in the topology log once, and refused marks not at all. */
-  checkMarks(marks: ReadonlyMap<string, ChangeOutcome | undefined>): void {
+  /** Checks that decided proposals are in the topology log once, and refused proposals not at all. */
+  checkOutcomes(namedOutcomes: ReadonlyMap<string, ChangeOutcome | undefined>): void {
     const made = new Map<string, number>()
     for (const [epoch, topology] of this.epochs) {
       const before = new Set(this.epochs.get(epoch - 1)?.buckets.map(({ id }) => id) ?? [])
       for (const { id, name } of topology.buckets) if (!before.has(id)) made.set(name, (made.get(name) ?? 0) + 1)
     }
-    for (const [name, outcome] of marks) {
+    for (const [name, outcome] of namedOutcomes) {
       const times = made.get(name) ?? 0
       assert.ok(times <= 1, `${name} is made ${times} times`)
       if (outcome?.type === 'decided') assert.equal(times, 1, `${name} was answered, and is not in the topology log`)

@@ -3,17 +3,17 @@
  * for each epoch, and each change is made once.
  */
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { isAtRest } from '../../../src/cluster/topology/invariants.ts'
 import { encodeTopology } from '../../../src/cluster/topology/topology-bytes.ts'
-import { forcedEpochStep, TopologyLog } from '../../../src/cluster/topology/topology-log.ts'
 import { encodeTopologyLogMessage } from '../../../src/cluster/topology/topology-log-messages.ts'
+import { forcedEpochStep, TopologyLog } from '../../../src/cluster/topology/topology-log.ts'
 import { changeMembers, forceRemove, putBucket } from '../../../src/cluster/topology/transitions.ts'
 import { Limits } from '../../../src/config.ts'
 import { scale, seed } from '../../tier.ts'
 import { noFaults, type SimNode, TopologyLogSim } from './topology-log-sim.ts'
 import { addressOf, clusterId, clusterOf, drawnChange, idOf, joinOf, nextMove, stepped } from './topology-rig.ts'
+import { test } from 'node:test'
 
 const seconds = 1000
 
@@ -148,7 +148,7 @@ function run(seed: string): { readonly epochs: number; readonly messages: number
       sim.reaches = (from, to) => ((sides >>> from) & 1) === ((sides >>> to) & 1) || (isOneWay && from < to)
     }
     if (node.topologyLog.topology === undefined) continue
-    if (random.chance(1, 3)) sim.mark(node)
+    if (random.chance(1, 3)) sim.proposeNamed(node)
     else sim.change(node, drawnChange(node.topologyLog.topology, random, sim.nodes.length))
   }
   for (const node of sim.nodes) if (!node.isUp) sim.restart(node)
@@ -171,13 +171,13 @@ function heal(sim: TopologyLogSim): void {
   const isQuiet = (): boolean => sim.nodes.every(({ topologyLog }) => topologyLog.changesPending === 0)
   assert.ok(sim.runUntil(isQuiet, 40 * seconds) !== undefined, 'No change is pending')
   // The next change completes a change that a majority accepted without any node learning of it.
-  const last = sim.nodes.map((node) => sim.mark(node))
+  const last = sim.nodes.map((node) => sim.proposeNamed(node))
   const areDecided = (): boolean => {
     for (const [index, name] of last.entries()) {
       // Retries changes that timed out.
-      if (sim.marks.get(name)?.type === 'failed') last[index] = sim.mark(sim.nodes[index]!)
+      if (sim.namedOutcomes.get(name)?.type === 'failed') last[index] = sim.proposeNamed(sim.nodes[index]!)
     }
-    return last.every((name) => sim.marks.get(name)?.type === 'decided')
+    return last.every((name) => sim.namedOutcomes.get(name)?.type === 'decided')
   }
   assert.ok(sim.runUntil(areDecided, 10 * seconds) !== undefined, 'Every node can change the cluster again')
   assert.ok(sim.runUntil(() => sim.isConverged, 10 * seconds) !== undefined, 'All nodes learn the new topology')
@@ -209,7 +209,7 @@ function unheard(changeTimeoutMs: number): { readonly sim: TopologyLogSim; reado
   const sim = new TopologyLogSim('unheard', { changeTimeoutMs })
   sim.startAtRest(3)
   const { epoch } = sim.book.latest
-  const name = sim.mark(sim.nodes[0]!)
+  const name = sim.proposeNamed(sim.nodes[0]!)
   while (sim.book.latest.epoch === epoch) sim.run(1)
   sim.reaches = (_, to) => to !== 0
   return { sim, name }
@@ -220,13 +220,13 @@ test('TopologyLog: a change that times out reports correctly whether it may stil
   const alone = new TopologyLogSim('alone', { changeTimeoutMs: 2 * seconds })
   alone.startAtRest(3)
   alone.reaches = () => false
-  const lonely = alone.mark(alone.nodes[0]!)
-  for (const [each, mark, outcome] of [
+  const lonely = alone.proposeNamed(alone.nodes[0]!)
+  for (const [each, proposal, outcome] of [
     [sim, name, 'unknown'],
     [alone, lonely, 'none'],
   ] as const) {
     each.run(3 * seconds)
-    const answer = each.marks.get(mark)
+    const answer = each.namedOutcomes.get(proposal)
     assert.ok(answer?.type === 'failed' && answer.error.code === 'TIMEOUT' && answer.error.outcome === outcome)
     each.reaches = () => true
     heal(each)
@@ -236,10 +236,10 @@ test('TopologyLog: a change that times out reports correctly whether it may stil
 
 test('TopologyLog: a change that a majority accepted is kept, and its proposer learns the outcome', () => {
   const { sim, name } = unheard(60 * seconds)
-  sim.mark(sim.nodes[1]!)
+  sim.proposeNamed(sim.nodes[1]!)
   sim.run(3 * seconds)
   sim.reaches = () => true
-  assert.ok(sim.runUntil(() => sim.marks.get(name)?.type === 'decided', 5 * seconds) !== undefined)
+  assert.ok(sim.runUntil(() => sim.namedOutcomes.get(name)?.type === 'decided', 5 * seconds) !== undefined)
   heal(sim)
   sim.checkEnd()
 })
@@ -250,7 +250,7 @@ test('TopologyLog: a node that cannot learn the fate of its change reports unkno
   assert.equal(forced?.type, 'decided')
   sim.reaches = () => true
   sim.run(5 * seconds)
-  const answer = sim.marks.get(name)
+  const answer = sim.namedOutcomes.get(name)
   assert.ok(answer?.type === 'failed' && answer.error.outcome === 'unknown')
   heal(sim)
   assert.ok(
@@ -264,20 +264,20 @@ test('TopologyLog: a forced epoch removes a voter and discards what that voter d
   sim.startAtRest(2)
   const [voter, other] = [sim.nodes[0]!, sim.nodes[1]!]
   sim.reaches = () => false
-  const inVain = sim.mark(other)
+  const inVain = sim.proposeNamed(other)
   sim.run(3 * seconds)
-  assert.equal(sim.marks.get(inVain)?.type, 'failed')
+  assert.equal(sim.namedOutcomes.get(inVain)?.type, 'failed')
   const { epoch } = sim.book.latest
   const outcome = sim.force(other, (before) => forceRemove(before, voter.nodeId))
   assert.equal(outcome?.type, 'decided')
   assert.equal(other.topologyLog.topology!.epoch, epoch + forcedEpochStep)
   assert.deepEqual(other.topologyLog.topology!.voters, [other.nodeId])
   // The removed voter was not dead.
-  const lost = sim.mark(voter)
+  const lost = sim.proposeNamed(voter)
   sim.run(1 * seconds)
-  assert.equal(sim.marks.get(lost)?.type, 'decided')
+  assert.equal(sim.namedOutcomes.get(lost)?.type, 'decided')
   sim.reaches = () => true
-  sim.mark(other)
+  sim.proposeNamed(other)
   assert.ok(sim.runUntil(() => voter.topologyLog.topology!.epoch > epoch + forcedEpochStep, 10 * seconds) !== undefined)
   assert.equal(voter.topologyLog.digest, other.topologyLog.digest)
   assert.ok(!voter.topologyLog.topology!.members.some(({ nodeId }) => nodeId === voter.nodeId))
@@ -296,9 +296,9 @@ test('TopologyLog: a lagging node receives a delta or the whole topology, whiche
     [Limits.topologyHistoryMax + 10, 'whole'],
   ] as const) {
     sim.crash(lagging)
-    for (let mark = 0; mark < count; mark++) {
-      const name = sim.mark(sim.nodes[0]!)
-      assert.ok(sim.runUntil(() => sim.marks.get(name) !== undefined, 5 * seconds) !== undefined)
+    for (let proposal = 0; proposal < count; proposal++) {
+      const name = sim.proposeNamed(sim.nodes[0]!)
+      assert.ok(sim.runUntil(() => sim.namedOutcomes.get(name) !== undefined, 5 * seconds) !== undefined)
     }
     sim.run(1 * seconds)
     news.length = 0
@@ -340,7 +340,7 @@ test('TopologyLog: a ballot is not used again after a restart', () => {
   }
   let highest = 0
   for (let boot = 0; boot < 5; boot++) {
-    sim.mark(node)
+    sim.proposeNamed(node)
     sim.run(3 * seconds)
     assert.ok(counters.length > 0 && Math.min(...counters) > highest, `${counters} after ${highest}`)
     highest = Math.max(...counters.splice(0))
@@ -362,22 +362,22 @@ function forgotten(lose: (sim: TopologyLogSim, voter: SimNode) => void): void {
   sim.reaches = (from, to) => from !== 0 && to !== 0
   sim.restart(second)
   const { epoch } = sim.book.latest
-  const other = sim.mark(third)
+  const other = sim.proposeNamed(third)
   sim.run(10 * seconds)
-  assert.equal(sim.marks.get(other), undefined, 'A voter that lost its state does not count for a majority')
+  assert.equal(sim.namedOutcomes.get(other), undefined, 'A voter that lost its state does not count for a majority')
   assert.equal(second.topologyLog.topology!.epoch, epoch - 1, 'The node has the epoch before the one that admits it')
   assert.equal(sim.book.latest.epoch, epoch)
   sim.reaches = () => true
-  assert.ok(sim.runUntil(() => sim.marks.get(other)?.type === 'decided', 20 * seconds) !== undefined)
-  assert.equal(sim.marks.get(name)?.type, 'decided')
+  assert.ok(sim.runUntil(() => sim.namedOutcomes.get(other)?.type === 'decided', 20 * seconds) !== undefined)
+  assert.equal(sim.namedOutcomes.get(name)?.type, 'decided')
   // The second votes again, also without the first.
   const isNamed = (): boolean =>
     sim.book.latest.members.some(({ acceptor }) => acceptor === second.topologyLog.acceptor) && sim.isConverged
   assert.ok(sim.runUntil(isNamed, 20 * seconds) !== undefined, 'The node regains its vote')
   assert.ok(sim.book.latest.voters.includes(second.nodeId))
   sim.crash(first)
-  const without = sim.mark(third)
-  assert.ok(sim.runUntil(() => sim.marks.get(without)?.type === 'decided', 10 * seconds) !== undefined)
+  const without = sim.proposeNamed(third)
+  assert.ok(sim.runUntil(() => sim.namedOutcomes.get(without)?.type === 'decided', 10 * seconds) !== undefined)
   sim.restart(first)
   heal(sim)
   sim.checkEnd()
@@ -411,14 +411,14 @@ test('TopologyLog: a node that lost its disk does not reuse its ballots', () => 
   }
   // At first, no node replies. Then only one does, and it sends the decided epochs.
   sim.reaches = () => false
-  sim.mark(node)
+  sim.proposeNamed(node)
   sim.run(2 * seconds)
   sim.wipe(node)
   sim.reaches = (from, to) => from + to !== 1
   sim.restart(node)
   used.push([])
   sim.run(5 * seconds)
-  sim.mark(node)
+  sim.proposeNamed(node)
   sim.run(5 * seconds)
   const [before, after] = used as [string[], string[]]
   assert.ok(before.length > 0 && after.length > 0)
@@ -444,7 +444,7 @@ test('TopologyLog: voters regain their votes after all disks were restored from 
     sim.startAtRest(1 + (index % 6))
     // The snapshots are taken in the middle of changes. One node has a current disk.
     const images = sim.random.shuffle([...sim.nodes]).map((node, position) => {
-      sim.mark(sim.random.pick(sim.nodes))
+      sim.proposeNamed(sim.random.pick(sim.nodes))
       sim.run(sim.random.below(150))
       if (position === sim.nodes.length - 1) sim.run(5 * seconds)
       return [node, node.durable] as const
@@ -463,7 +463,7 @@ function restoredVoters(): { readonly sim: TopologyLogSim; readonly witness: Sim
   const sim = new TopologyLogSim('restored voters', { changeTimeoutMs: 3 * seconds })
   sim.startAtRest(4)
   const images = sim.nodes.map(({ durable }) => durable)
-  const name = sim.mark(sim.nodes[0]!)
+  const name = sim.proposeNamed(sim.nodes[0]!)
   sim.run(2 * seconds)
   const witness = sim.nodes[3]!
   sim.crash(witness)
@@ -474,9 +474,9 @@ function restoredVoters(): { readonly sim: TopologyLogSim; readonly witness: Sim
 
 test('TopologyLog: barred voters decide nothing while a member that may know more is down', () => {
   const { sim, witness, name } = restoredVoters()
-  const refused = sim.mark(sim.nodes[0]!)
+  const refused = sim.proposeNamed(sim.nodes[0]!)
   sim.run(20 * seconds)
-  const answer = sim.marks.get(refused)
+  const answer = sim.namedOutcomes.get(refused)
   assert.ok(answer?.type === 'failed' && answer.error.outcome === 'none')
   for (const { topologyLog } of sim.nodes.slice(0, 3)) assert.deepEqual(topologyLog.barred, [0, 1, 2].map(idOf))
   sim.restart(witness)
@@ -491,8 +491,8 @@ test('TopologyLog: recover() gives barred voters their votes back and keeps all 
   const lostId = witness.topologyLog.topology!.buckets.at(-1)!.id
   sim.run(5 * seconds)
   assert.equal(sim.force(sim.nodes[1]!, 'recover')?.type, 'decided')
-  const name = sim.mark(sim.nodes[2]!)
-  assert.ok(sim.runUntil(() => sim.marks.get(name)?.type === 'decided', 3 * seconds) !== undefined)
+  const name = sim.proposeNamed(sim.nodes[2]!)
+  assert.ok(sim.runUntil(() => sim.namedOutcomes.get(name)?.type === 'decided', 3 * seconds) !== undefined)
   sim.restart(witness)
   assert.ok(sim.runUntil(() => areAllNamed(sim), 10 * seconds) !== undefined)
   const { members, voters, buckets } = witness.topologyLog.topology!
@@ -523,8 +523,8 @@ test('TopologyLog: a sole member restored from a copy can decide changes without
   const [node] = sim.nodes as [SimNode]
   sim.wipe(node, node.durable)
   sim.restart(node)
-  const name = sim.mark(node)
-  assert.ok(sim.runUntil(() => sim.marks.get(name)?.type === 'decided', 10 * seconds) !== undefined)
+  const name = sim.proposeNamed(node)
+  assert.ok(sim.runUntil(() => sim.namedOutcomes.get(name)?.type === 'decided', 10 * seconds) !== undefined)
   sim.checkEnd()
 })
 
@@ -606,8 +606,8 @@ test('TopologyLog: a node without a cluster refuses changes and follows only the
   const sim = new TopologyLogSim('stranger')
   sim.start(2)
   const [, second] = sim.nodes as [SimNode, SimNode]
-  const name = sim.mark(second)
-  const answer = sim.marks.get(name)
+  const name = sim.proposeNamed(second)
+  const answer = sim.namedOutcomes.get(name)
   assert.ok(answer?.type === 'failed' && answer.error.code === 'NOT_READY')
   second.topologyLog.follow([])
   sim.run(5 * seconds)
@@ -621,10 +621,13 @@ test('TopologyLog: at most 64 changes can be pending', () => {
   const sim = new TopologyLogSim('many')
   sim.startAtRest(3)
   const [node] = sim.nodes as [SimNode]
-  const names = Array.from({ length: Limits.topologyChangesPendingMax }, () => sim.mark(node))
-  const answer = sim.marks.get(sim.mark(node))
+  const names = Array.from({ length: Limits.topologyChangesPendingMax }, () => sim.proposeNamed(node))
+  const answer = sim.namedOutcomes.get(sim.proposeNamed(node))
   assert.ok(answer?.type === 'failed' && answer.error.code === 'OVERLOADED')
-  const tookMs = sim.runUntil(() => names.every((name) => sim.marks.get(name)?.type === 'decided'), 60 * seconds)
+  const tookMs = sim.runUntil(
+    () => names.every((name) => sim.namedOutcomes.get(name)?.type === 'decided'),
+    60 * seconds,
+  )
   assert.ok(tookMs !== undefined)
   sim.checkEnd()
 })

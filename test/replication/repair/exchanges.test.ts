@@ -175,25 +175,25 @@ test('Exchanges: compares partitions that may have data in turn, at intervals, w
   assert.deepEqual([...new Set(rig.pass(3000))].sort(), ['1 n2', '3 n2'])
 })
 
-test('Exchanges: retries a marked pair until it succeeds without blocking the others', () => {
+test('Exchanges: retries a dirty pair until it succeeds without blocking the others', () => {
   const rig = new Rig()
   rig.pass(500)
   rig.failing.add('3 n2')
-  rig.ledger.mark(3, 'n2')
+  rig.ledger.markDirty(3, 'n2')
   const begun = rig.pass(10_000)
-  const marked = begun.filter((name) => name === '3 n2').length
-  assert.ok(marked >= 7 && marked <= 16, `${marked} tries`)
+  const dirty = begun.filter((name) => name === '3 n2').length
+  assert.ok(dirty >= 7 && dirty <= 16, `${dirty} tries`)
   assert.ok(begun.filter((name) => name === '1 n1').length >= 3, 'A silent peer does not delay other exchanges')
-  assert.equal(rig.ledger.statusOf(3, 'n2').state, 'marked')
+  assert.equal(rig.ledger.statusOf(3, 'n2').state, 'dirty')
   rig.failing.clear()
   rig.pass(2000)
   assert.equal(rig.ledger.statusOf(3, 'n2').state, 'equal')
-  rig.ledger.mark(9, 'n1')
+  rig.ledger.markDirty(9, 'n1')
   rig.pass(500)
-  assert.equal(rig.ledger.markCount, 0, 'Partitions of other nodes are not compared')
+  assert.equal(rig.ledger.dirtyCount, 0, 'Partitions of other nodes are not compared')
 })
 
-test('Exchanges: pairs for moves, marked pairs and all others take turns', () => {
+test('Exchanges: pairs for moves, dirty pairs and all others take turns', () => {
   const rig = new Rig()
   rig.pass(500)
   rig.epoch = 5
@@ -206,13 +206,13 @@ test('Exchanges: pairs for moves, marked pairs and all others take turns', () =>
     isHandingOver: false,
   }))
   rig.held.push(...partitions(600).map((partition) => ({ partition, others: ['n2'] })))
-  for (const partition of partitions(600)) rig.ledger.mark(partition, 'n2')
+  for (const partition of partitions(600)) rig.ledger.markDirty(partition, 'n2')
   const begun = rig.pass(60_000)
   const count = (least: number, end: number): number =>
     begun.slice(0, 2 * many).filter((name) => Number.parseInt(name, 10) >= least && Number.parseInt(name, 10) < end)
       .length
   assert.ok(count(100, 600) >= many / 3, `${count(100, 600)} of moves`)
-  assert.ok(count(600, 1000) >= many / 3, `${count(600, 1000)} marked`)
+  assert.ok(count(600, 1000) >= many / 3, `${count(600, 1000)} dirty`)
   assert.ok(count(0, 100) >= 2, `${count(0, 100)} in turn`)
   for (const { partition } of rig.wanted) assert.equal(rig.ledger.statusOf(partition, 'n1').epoch, 5)
   assert.ok(!rig.pass(1000).some((name) => name.startsWith('10')), 'Once is enough')

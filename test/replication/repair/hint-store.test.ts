@@ -331,11 +331,11 @@ test("HintStore: beyond its bytes a replica's hint is dropped and counted, a fal
   const { droppedFull, kept } = node.hints.counters
   assert.deepEqual([node.hints.count, droppedFull], [kept, 20 - kept])
   assert.ok(droppedFull > 0)
-  const { marked, behind } = Object.groupBy(
+  const { dirty, behind } = Object.groupBy(
     Array.from({ length: 20 }, (_, index) => node.ledger.statusOf(partitionOfKey(bytesOf(`k${index}`)), 'n1').state),
     (state) => state,
   )
-  assert.deepEqual([marked?.length, behind?.length], [droppedFull, kept], 'A dropped hint makes its partition dirty')
+  assert.deepEqual([dirty?.length, behind?.length], [droppedFull, kept], 'A dropped hint makes its partition dirty')
   const said = node.keep('n1', 'a', setOf('one', 1))
   assert.equal((said as SunwiseError).code, 'OVERLOADED')
   assert.equal((said as SunwiseError).outcome, 'none')
@@ -398,7 +398,7 @@ test('HintStore: keeps an old hint that only a fallback has until one owner acce
   node.answer(sent!)
   assert.equal(node.hints.count, 0)
   assert.equal(node.hints.counters.droppedOld, 1)
-  assert.equal(node.ledger.statusOf(partitionOfKey(bytesOf('a')), 'n1').state, 'marked')
+  assert.equal(node.ledger.statusOf(partitionOfKey(bytesOf('a')), 'n1').state, 'dirty')
 })
 
 test('HintStore: keeps the only copy of a write when its key is missed again after a restart', () => {

@@ -25,7 +25,7 @@ const quiet: NodeReport = {
   transfers: [],
   hints: [],
   repair: {
-    pairs: { unknown: 0, equal: 0, behind: 0, marked: 0 },
+    pairs: { unknown: 0, equal: 0, behind: 0, dirty: 0 },
     oldestEqualMs: undefined,
     run: undefined,
     worst: [],
@@ -42,10 +42,10 @@ const busy: NodeReport = {
   transfers: [{ partition: 300, isHandingOver: true, compared: 1, needed: 2, keys: 9 }],
   hints: [{ target: b, left: 4, total: 13, sinceMs: 3 }],
   repair: {
-    pairs: { unknown: 1, equal: 2, behind: 3, marked: 4 },
+    pairs: { unknown: 1, equal: 2, behind: 3, dirty: 4 },
     oldestEqualMs: 6,
     run: { beganMs: 8, pairs: 10, done: 6, blocked: 1 },
-    worst: [{ partition: 2, peer: a, state: 'marked', equalAsOfMs: undefined, isUnderWay: true }],
+    worst: [{ partition: 2, peer: a, state: 'dirty', equalAsOfMs: undefined, isUnderWay: true }],
   },
 }
 const messages: readonly ReportMessage[] = [

@@ -53,36 +53,36 @@ test('RepairLedger: a write missed during the first exchange still counts after 
   assert.equal(state(), 'behind')
 })
 
-test('RepairLedger: a mark survives exchanges that fail or started before it', () => {
+test('RepairLedger: a dirty flag survives exchanges that fail or started before it', () => {
   const { ledger, state } = rig()
   const before = ledger.begin(partition, peer, 1)
-  ledger.mark(partition, peer)
-  ledger.mark(8, peer)
+  ledger.markDirty(partition, peer)
+  ledger.markDirty(8, peer)
   ledger.equal(before, 0)
-  assert.equal(state(), 'marked')
+  assert.equal(state(), 'dirty')
   assert.deepEqual(
-    [...ledger.marks],
+    [...ledger.dirtyPairs],
     [
       { partition, peer },
       { partition: 8, peer },
     ],
   )
   ledger.passOver({ partition, peer }, true)
-  assert.deepEqual([...ledger.marks][0], { partition: 8, peer }, 'A failed repair moves to the end of the queue')
-  assert.equal(state(), 'marked')
+  assert.deepEqual([...ledger.dirtyPairs][0], { partition: 8, peer }, 'A failed repair moves to the end of the queue')
+  assert.equal(state(), 'dirty')
   ledger.equal(ledger.begin(partition, peer, 1), 5)
   assert.equal(state(), 'equal')
-  assert.equal(ledger.markCount, 1)
+  assert.equal(ledger.dirtyCount, 1)
   ledger.passOver({ partition: 8, peer }, false)
-  assert.equal(ledger.markCount, 0)
+  assert.equal(ledger.dirtyCount, 0)
 })
 
-test('RepairLedger: peersThatMissed() leaves out pairs that are marked only for comparison', () => {
+test('RepairLedger: peersThatMissed() leaves out pairs that are dirty without a missed write', () => {
   const { ledger } = rig()
-  ledger.mark(partition, peer)
+  ledger.markDirty(partition, peer)
   assert.deepEqual([...ledger.peersThatMissed()], [])
   ledger.missed(partition, peer)
-  ledger.mark(partition, 'n2')
+  ledger.markDirty(partition, 'n2')
   assert.deepEqual([...ledger.peersThatMissed()], [peer])
   ledger.equal(ledger.begin(partition, peer, 1), 0)
   assert.deepEqual([...ledger.peersThatMissed()], [])

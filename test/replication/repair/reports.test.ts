@@ -94,17 +94,17 @@ test('repairReportOf() counts pairs by state and lists the worst first', () => {
     { ...pair, state: 'equal', equalAsOfMs: 50 },
     { ...pair, state: 'behind', equalAsOfMs: 90 },
     { ...pair, state: 'behind', equalAsOfMs: 40 },
-    { ...pair, state: 'marked', equalAsOfMs: 80 },
+    { ...pair, state: 'dirty', equalAsOfMs: 80 },
     { ...pair, state: 'unknown', equalAsOfMs: undefined, peer: nodes[2] },
   ] as const
   const { pairs, oldestEqualMs, run, worst } = repairReportOf(statuses, 45, (nodeId) => nodeId !== nodes[2])
-  assert.deepEqual(pairs, { unknown: 1, equal: 1, behind: 2, marked: 1 })
+  assert.deepEqual(pairs, { unknown: 1, equal: 1, behind: 2, dirty: 1 })
   assert.equal(oldestEqualMs, 40)
   assert.deepEqual(run, { beganMs: 45, pairs: 5, done: 2, blocked: 1 })
   assert.deepEqual(
     worst.map(({ state, equalAsOfMs }) => [state, equalAsOfMs]),
     [
-      ['marked', 80],
+      ['dirty', 80],
       ['unknown', undefined],
       ['behind', 40],
       ['behind', 90],

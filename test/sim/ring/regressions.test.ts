@@ -399,7 +399,7 @@ test('Regression: a repair run includes a node that has only just started', () =
     'Every node sends a report',
   )
   assert.equal(late!.node.keeper.hasLooked, false, 'The node has not checked its partitions yet')
-  const isThrough = ({ repairs, keeper }: SimNode['node']): boolean => keeper.hasLooked && repairs.markCount === 0
+  const isThrough = ({ repairs, keeper }: SimNode['node']): boolean => keeper.hasLooked && repairs.dirtyCount === 0
   assert.ok(sim.passUntil(() => sim.nodes.every(({ node }) => isThrough(node)), 60_000))
   for (const { name, node } of sim.nodes) {
     const statuses = node.repairStatus()
@@ -422,9 +422,9 @@ test('Regression: hint storm. Hints are handed over slowly, and exchanges repair
   const dropped = sumOf(client, ({ hints }) => hints.counters.droppedFull)
   assert.ok(kept > 50 && dropped > 50, `${kept} kept, ${dropped} dropped`)
   assert.ok(sumOf(client, ({ hints }) => hints.bytes) <= 2 * 60_000)
-  assert.ok(sumOf(client, ({ repairs }) => repairs.markCount) > 0)
-  const marked = sim.nodes[0]!.node.repairStatus().filter(({ peer }) => peer === sleeper.nodeId)
-  assert.ok(marked.some(({ state }) => state === 'marked'))
+  assert.ok(sumOf(client, ({ repairs }) => repairs.dirtyCount) > 0)
+  const dirty = sim.nodes[0]!.node.repairStatus().filter(({ peer }) => peer === sleeper.nodeId)
+  assert.ok(dirty.some(({ state }) => state === 'dirty'))
   const most = watchHintsTo(client, sleeper)
   start(client, sleeper)
   sim.pass(20_000)
@@ -435,9 +435,9 @@ test('Regression: hint storm. Hints are handed over slowly, and exchanges repair
     0,
   )
   assert.equal(
-    sumOf(client, ({ repairs }) => repairs.markCount),
+    sumOf(client, ({ repairs }) => repairs.dirtyCount),
     0,
-    'Marked partitions were compared',
+    'Dirty partitions were compared',
   )
   for (const each of keys) assert.equal(client.held(sleeper, each), each)
 })

@@ -110,7 +110,7 @@ export class RingClient {
     // Comparisons with a node that is down stay pending.
     const isLeft = ({ peer }: { peer: string }): boolean => up().some(({ nodeId }) => nodeId === peer)
     const isSettled = (): boolean =>
-      up().every(({ node }) => node.hints.count === 0 && ![...node.repairs.marks].some(isLeft))
+      up().every(({ node }) => node.hints.count === 0 && ![...node.repairs.dirtyPairs].some(isLeft))
     assert.ok(sim.passUntil(isSettled, limitMs), 'All hints are delivered and all dirty partitions repaired')
     for (let before = -1; ; ) {
       const repaired = up().reduce((sum, { node }) => sum + node.exchanges.differing, 0)

@@ -890,7 +890,7 @@ export class RingSim {
       this.#isNoticed &&
       this.nodes.every(
         ({ node: { quorums, hints, repairs } }) =>
-          quorums.pendingCount === 0 && hints.count === 0 && !hints.isLoading && repairs.markCount === 0,
+          quorums.pendingCount === 0 && hints.count === 0 && !hints.isLoading && repairs.dirtyCount === 0,
       )
     // By then each waiting request has an answer or has failed, and all messages have arrived.
     do this.pass(quietStepMs)
@@ -898,7 +898,7 @@ export class RingSim {
   }
 
   /**
-   * Whether only hints, and marks for hints that did not fit, could repair replicas. False if
+   * Whether only hints, and dirty flags for hints that did not fit, could repair replicas. False if
    * partitions move: a hint names only a key, and its node may have dropped the value before the
    * target is reachable.
    */

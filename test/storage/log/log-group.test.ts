@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { crc32 } from '../../../src/base/crc32.ts'
 import {
-  endsInMark,
+  endsInMarker,
   groupBytes,
   groupHeaderBytes,
   groupNumber,
@@ -14,8 +14,8 @@ import {
   retiredMagic,
   retiredSequence,
   retiredSynced,
-  retirementMark,
-  retirementMarkBytes,
+  retirementMarker,
+  retirementMarkerBytes,
   sealGroup,
 } from '../../../src/storage/log/log-group.ts'
 import { seal } from '../seal.ts'
@@ -55,8 +55,8 @@ test('LogGroup: a group has exactly these bytes', () => {
   assert.deepEqual(u8.subarray(end), new Uint8Array(64 - end).fill(0xcc))
 })
 
-test('LogGroup: a retirement mark has exactly these bytes', () => {
-  assert.equal(retirementMark(0x89ab_cdef, synced, seal).toHex(), '53575231ca4c1cf3efcdab8953575231fdffffff00000040')
+test('LogGroup: a retirement marker has exactly these bytes', () => {
+  assert.equal(retirementMarker(0x89ab_cdef, synced, seal).toHex(), '53575231ca4c1cf3efcdab8953575231fdffffff00000040')
 })
 
 test('LogGroup: header fields of a sealed group are read as unsigned numbers', () => {
@@ -79,16 +79,16 @@ test('LogGroup: any flipped bit in a group is detected', () => {
   assert.ok(isGroup(u8, i32, start, end, seal))
 })
 
-test('LogGroup: rejects groups with another secret, and marks if its low word differs', () => {
+test('LogGroup: rejects groups with another secret, and markers if its low word differs', () => {
   const { u8, i32, end } = sealed()
-  const mark = retirementMark(5, synced, seal)
+  const marker = retirementMarker(5, synced, seal)
   for (const other of [
     { ...seal, low: 0 },
     { ...seal, high: 0 },
     { ...seal, low: seal.low ^ 1 },
   ]) {
     assert.equal(isGroup(u8, i32, start, end, other), false)
-    const isForged = retiredSequence(mark, new Int32Array(mark.buffer), 0, other) >= 0
+    const isForged = retiredSequence(marker, new Int32Array(marker.buffer), 0, other) >= 0
     assert.equal(isForged, other.low === seal.low)
   }
 })
@@ -103,10 +103,10 @@ test('LogGroup: groups that are truncated or have an invalid length are rejected
   }
 })
 
-test('LogGroup: a retirement mark can be read, and any flipped bit in it is detected', () => {
-  const u8 = new Uint8Array(16 + retirementMarkBytes)
+test('LogGroup: a retirement marker can be read, and any flipped bit in it is detected', () => {
+  const u8 = new Uint8Array(16 + retirementMarkerBytes)
   const i32 = new Int32Array(u8.buffer)
-  u8.set(retirementMark(0xffff_fffe, synced, seal), 16)
+  u8.set(retirementMarker(0xffff_fffe, synced, seal), 16)
   assert.equal(retiredSequence(u8, i32, 16, seal), 0xffff_fffe)
   assert.deepEqual(retiredSynced(i32, 16), synced)
   assert.equal(retiredSequence(u8, i32, 0, seal), -1)
@@ -117,29 +117,29 @@ test('LogGroup: a retirement mark can be read, and any flipped bit in it is dete
   }
 })
 
-test('LogGroup: a retirement mark invalidates the group that it overwrites', () => {
+test('LogGroup: a retirement marker invalidates the group that it overwrites', () => {
   const { u8, i32, end } = sealed()
   assert.equal(retiredSequence(u8, i32, start, seal), -1)
-  u8.set(retirementMark(groupSequence(i32, start), synced, seal), start)
+  u8.set(retirementMarker(groupSequence(i32, start), synced, seal), start)
   assert.equal(isGroup(u8, i32, start, end, seal), false)
   assert.equal(retiredSequence(u8, i32, start, seal), 0xf000_0001)
 })
 
-test('LogGroup: a matching checksum alone does not make a retirement mark', () => {
+test('LogGroup: a matching checksum alone does not make a retirement marker', () => {
   const words = new Int32Array([retiredMagic, -1, -1, 0, 0, 0])
   const u8 = new Uint8Array(words.buffer)
   assert.equal(words[1]! >>> 0, crc32(u8, 8, 24), 'The checksum holds')
   assert.equal(retiredSequence(u8, words, 0, seal), -1)
 })
 
-test('LogGroup: endsInMark() detects a mark that a torn first group partly overwrote', () => {
+test('LogGroup: endsInMarker() detects a marker that a torn first group partly overwrote', () => {
   const { u8, i32 } = sealed()
   i32[start / 4 + 3] = 0
-  assert.equal(endsInMark(i32, start), false)
+  assert.equal(endsInMarker(i32, start), false)
   const header = u8.slice(start, start + 16)
   for (let cut = 0; cut <= 16; cut++) {
-    u8.set(retirementMark(0x0102_0304, synced, seal), start)
+    u8.set(retirementMarker(0x0102_0304, synced, seal), start)
     u8.set(header.subarray(0, cut), start)
-    assert.equal(endsInMark(i32, start), cut < 16, `torn at ${cut}`)
+    assert.equal(endsInMarker(i32, start), cut < 16, `torn at ${cut}`)
   }
 })

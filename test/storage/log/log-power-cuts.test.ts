@@ -93,7 +93,7 @@ class LogHistory {
 
   #interruptRetirement({ store: { log } }: StoreRig): void {
     this.#retiring = log.oldest!.sequence
-    // A retirement writes and syncs two marks.
+    // A retirement writes and syncs two markers.
     this.#disk.crashAtChange(this.#random.between(1, 4))
     untilCrash(() => log.retireOldest(() => {}))
   }

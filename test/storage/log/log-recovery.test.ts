@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { retirementMark, sealGroup, secondMarkOffset } from '../../../src/storage/log/log-group.ts'
+import { retirementMarker, sealGroup, secondMarkerOffset } from '../../../src/storage/log/log-group.ts'
 import { Arena, createArenaMemory } from '../../../src/storage/memory/arena.ts'
 import { SimDisk, type SimDiskImage } from '../../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
@@ -459,14 +459,14 @@ test('Log recovery: a dropped segment does not hide that the oldest synced file 
   assertCorrupt(readLog(disk), `${logDirectory} (segment 1)`, 0, 'without the oldest file')
 })
 
-test('Log recovery: a retirement mark that was not synced before a kill survives a later power cut', () => {
+test('Log recovery: a retirement marker that was not synced before a kill survives a later power cut', () => {
   const { disk, groups } = sampleLog('each')
   const { path, sequence } = groups[0]!
-  const mark = retirementMark(sequence, syncedOf(groups), seal)
-  disk.openNow(path).writeNow(mark, 0, mark.length, 0)
+  const marker = retirementMarker(sequence, syncedOf(groups), seal)
+  disk.openNow(path).writeNow(marker, 0, marker.length, 0)
   disk.kill(new SeededRandom(1))
   assert.equal(readLog(disk, { readOnly: false }).error, undefined)
-  assert.deepEqual(disk.durableBytesOf(path).subarray(0, mark.length), mark)
+  assert.deepEqual(disk.durableBytesOf(path).subarray(0, marker.length), marker)
 })
 
 /**
@@ -521,41 +521,45 @@ test('Log recovery: if it cannot write or sync a file, it fails, and the next st
   }
 })
 
-test('Log recovery: the sequence in the torn mark of a dropped segment is not used again', () => {
+test('Log recovery: the sequence in the torn marker of a dropped segment is not used again', () => {
   const { disk, torn, complete } = logWithTornSegment()
   complete()
-  smash(disk, torn.path, 0, retirementMark(torn.sequence, { sequence: 0, bytes: 0 }, seal).subarray(0, 12))
+  smash(disk, torn.path, 0, retirementMarker(torn.sequence, { sequence: 0, bytes: 0 }, seal).subarray(0, 12))
   for (let start = 0; start < 2; start++) {
     assert.equal(readLog(disk, { readOnly: false }).log!.sequenceMax, torn.sequence)
   }
 })
 
-test('Log recovery: a mark with a damaged sequence is written again with the right one', () => {
+test('Log recovery: a marker with a damaged sequence is written again with the right one', () => {
   const { disk, paths } = partlySyncedLog({ segments: 3, syncedUntil: 4 })
   const path = paths.get(1)!
-  const mark = retirementMark(1, { sequence: 0, bytes: 0 }, seal)
-  for (const at of [0, secondMarkOffset]) smash(disk, path, at, mark)
-  // Adds 2 ** 30 to the sequence of the first mark.
+  const marker = retirementMarker(1, { sequence: 0, bytes: 0 }, seal)
+  for (const at of [0, secondMarkerOffset]) smash(disk, path, at, marker)
+  // Adds 2 ** 30 to the sequence of the first marker.
   disk.flipBit(path, 11, 6)
   assert.equal(readLog(disk, { readOnly: false }).log!.sequenceMax, 3)
-  assert.deepEqual(disk.durableBytesOf(path).subarray(0, mark.length), mark)
+  assert.deepEqual(disk.durableBytesOf(path).subarray(0, marker.length), marker)
 })
 
-test('Log recovery: a torn mark, and then a torn first group in the same file, lose nothing', () => {
+test('Log recovery: a torn marker, and then a torn first group in the same file, lose nothing', () => {
   const { disk, groups, image, written } = sampleLog('each')
   const { path, sequence } = groups[0]!
   const live = written.slice(groups.find((each) => each.sequence > sequence)!.firstRecord)
-  const mark = retirementMark(sequence, syncedOf(groups), seal)
+  const marker = retirementMarker(sequence, syncedOf(groups), seal)
   const group = new Uint8Array(64)
   sealGroup(group, new Int32Array(group.buffer), 0, group.length, groups.at(-1)!.sequence + 1, 0, 0, 0, seal)
-  for (const markBytes of [3, 4, 8, 12, 15, 20]) {
+  for (const markerBytes of [3, 4, 8, 12, 15, 20]) {
     for (const headerBytes of [3, 4, 8, 9, 12, 16, 24]) {
       disk.restore(image)
-      smash(disk, path, 0, mark.subarray(0, markBytes))
+      smash(disk, path, 0, marker.subarray(0, markerBytes))
       assert.deepEqual(valuesOf(readLog(disk, { readOnly: false })), live)
       disk.crash(new SeededRandom(1))
       smash(disk, path, 0, group.subarray(0, headerBytes))
-      assert.deepEqual(valuesOf(readLog(disk)), live, `${markBytes} bytes of the mark, ${headerBytes} of the header`)
+      assert.deepEqual(
+        valuesOf(readLog(disk)),
+        live,
+        `${markerBytes} bytes of the marker, ${headerBytes} of the header`,
+      )
     }
   }
 })
@@ -577,7 +581,7 @@ test('Commit log: if the first segment cannot be synced when it is full, the log
   )
 })
 
-test('Log recovery: salvage does not mark a segment that it keeps', () => {
+test('Log recovery: salvage does not retire a segment that it keeps', () => {
   const { disk, paths } = partlySyncedLog({ segments: 6, syncedUntil: 4 })
   disk.truncate(paths.get(5)!, 0)
   disk.flipBit(paths.get(2)!, 40, 0)
@@ -591,10 +595,10 @@ test('Log recovery: a torn first group is ignored if all older segments were ret
   const newest = Math.max(...paths.keys())
   for (const [sequence, path] of paths) {
     if (sequence === 1) continue
-    for (const at of [0, secondMarkOffset])
-      smash(disk, path, at, retirementMark(sequence, { sequence: 0, bytes: 0 }, seal))
+    for (const at of [0, secondMarkerOffset])
+      smash(disk, path, at, retirementMarker(sequence, { sequence: 0, bytes: 0 }, seal))
   }
-  // The group extends past the second mark. Only its header and some of its sectors were written.
+  // The group extends past the second marker. Only its header and some of its sectors were written.
   const torn = (sequence: number): Uint8Array => {
     const group = new Uint8Array(1024)
     sealGroup(group, new Int32Array(group.buffer), 0, 2048, sequence, 0, 0, 0, { ...seal, crc32: () => 7 })

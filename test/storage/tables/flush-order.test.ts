@@ -195,7 +195,7 @@ test('Store: a flush that starts during a retirement leaves the retiring segment
     run.step()
     if (!store.log.retiring) run.stepDisk()
   }
-  // The list ends and frees this memory, so a flush pays off. The marks of the retired segment are
+  // The list ends and frees this memory, so a flush pays off. The markers of the retired segment are
   // not written yet.
   store.room.listBytes = 0
   run.step()

@@ -4,7 +4,7 @@
  */
 import { ViewWord } from './table-view.ts'
 
-export class PartitionMarks {
+export class PartitionFlags {
   readonly #control: Int32Array
 
   /** `control` belongs to the shard's TableMemory. */
