@@ -32,7 +32,7 @@ export type ThreadTimes = { readonly kind: string; readonly microsByPlace: Reado
 const rowsMax = 8
 const idle = '(idle)'
 const kinds = [
-  ['merging and flushing', 'src/host/threads/job-worker.ts'],
+  ['compaction and flushes', 'src/host/threads/job-worker.ts'],
   ['shard', 'src/shard/shard.ts'],
   ['node', 'src/host/node-host.ts'],
   ['application', 'src/index.ts'],

@@ -194,7 +194,7 @@ export const Limits = {
   /** Size of the ring between two threads. Messages larger than a quarter of it are split. */
   ringBytes: 1 * MiB,
   /**
-   * Size of the buffers that a job thread keeps between jobs: what a merge of many tables needs.
+   * Size of the buffers that a job thread keeps between jobs: what a compaction of many tables needs.
    * They count towards the memory budget and never take more than `jobMemoryShare` of it.
    */
   jobMemoryBytes: 16 * MiB,
@@ -251,14 +251,14 @@ export const Limits = {
   catalogCommitsPendingMax: 1024,
   /**
    * Maximum size of the reserve file. It is released when the disk is full, so that flushes and
-   * merges can go on. If the remaining free space is smaller than the reserve, writes that grow the
+   * compactions can go on. If the remaining free space is smaller than the reserve, writes that grow the
    * data get 507 DISK_FULL. The file is smaller if the memory budget or the disk is small.
    */
   diskReserveBytesMax: 128 * MiB,
   diskReserveMemoryShare: 1 / 8,
   diskReserveDiskShare: 1 / 32,
   /**
-   * Share of the disk that must be free in addition: a merge writes whole partitions, and there are
+   * Share of the disk that must be free in addition: a compaction writes whole partitions, and there are
    * 1024 of them.
    */
   diskSlackShare: 1 / 256,
@@ -433,7 +433,7 @@ export type Config = {
   readonly syncIntervalMs: number
   readonly valueBytesMax: number
   /**
-   * Compression of tables that are written by merges from now on. Existing tables stay readable.
+   * Compression of tables that are written by compactions from now on. Existing tables stay readable.
    */
   readonly compression: Compression
   /**

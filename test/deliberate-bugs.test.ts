@@ -12,7 +12,7 @@
  * The random sweep must also find a bug that has `foundBySeed`. Changes of the code shift such
  * seeds. SUNWISE_TEST_SEED starts the sweep elsewhere, and the report shows the failing seed.
  *
- * Broken readers and merges have their own tests: storage/memory/resident-reader-threads.test.ts
+ * Broken readers and compactions have their own tests: storage/memory/resident-reader-threads.test.ts
  * and versions/causal-histories.test.ts.
  */
 import assert from 'node:assert/strict'
@@ -58,7 +58,7 @@ const sampleNames = [
   'loses a key when a leaf splits',
   'retires a segment before its table is committed',
   'ignores the checksum of a block',
-  'keeps the oldest record of a key in a merge',
+  'keeps the oldest record of a key in a compaction',
   'leaves replaced records in the tree',
   'misses changes behind a running pass',
   'accepts a context without authenticating it',

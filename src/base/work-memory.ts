@@ -1,5 +1,5 @@
 /**
- * Recycles buffers for jobs that need many of them, such as merging and writing tables. If each job
+ * Recycles buffers for jobs that need many of them, such as compacting and writing tables. If each job
  * allocated its own, they would stay in memory long after the job, because the garbage collector
  * counts only their small wrappers. Recycled buffers cost no more than the largest job needs, and
  * their pages are faulted in only once.

@@ -64,13 +64,13 @@ function leastSegmentBytes({ valueBytesMax }: Pick<Config, 'valueBytesMax'>): nu
 
 /** Maximum number of threads in all job pools of a process. */
 export function jobThreads(): number {
-  return 1 + mergeThreads()
+  return 1 + compactionThreads()
 }
 
 /**
- * Number of threads that merge and check tables: half of the CPUs, because the others serve
+ * Number of threads that compact and check tables: half of the CPUs, because the others serve
  * requests.
  */
-export function mergeThreads(): number {
+export function compactionThreads(): number {
   return Math.max(1, Math.floor(availableParallelism() / 2))
 }

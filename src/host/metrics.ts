@@ -118,7 +118,7 @@ const perShard: readonly Gauge[] = [
   },
   {
     name: 'sunwise_shard_compaction_debt_permille',
-    help: 'Merge backlog; writes stall at 1000',
+    help: 'Compaction backlog; writes stall at 1000',
     type: 'gauge',
     word: ControlWord.debtPermille,
   },
@@ -135,10 +135,10 @@ const perShard: readonly Gauge[] = [
     word: ControlWord.tablesDamaged,
   },
   {
-    name: 'sunwise_shard_merges_over_limit',
-    help: 'Merges skipped because the result would exceed the maximum table size',
+    name: 'sunwise_shard_compactions_over_limit',
+    help: 'Compactions skipped because the result would exceed the maximum table size',
     type: 'gauge',
-    word: ControlWord.mergesOverLimit,
+    word: ControlWord.compactionsOverLimit,
   },
   {
     name: 'sunwise_shard_tables_checked_bytes_total',
@@ -173,7 +173,7 @@ const perShard: readonly Gauge[] = [
   },
   {
     name: 'sunwise_shard_compactions_total',
-    help: 'Merges of SSTables',
+    help: 'Compactions of SSTables',
     type: 'counter',
     word: ControlWord.compactions,
   },
@@ -186,7 +186,7 @@ const perShard: readonly Gauge[] = [
   },
   {
     name: 'sunwise_shard_compacted_bytes_total',
-    help: 'Bytes of SSTables written by merges',
+    help: 'Bytes of SSTables written by compactions',
     type: 'counter',
     word: ControlWord.compactedKiB,
     scale: 1024,
@@ -213,7 +213,7 @@ const perNode: readonly Gauge[] = [
   },
   {
     name: 'sunwise_disk_reserve_bytes',
-    help: 'Bytes on the disk that are kept for flushes and merges on a full disk',
+    help: 'Bytes on the disk that are kept for flushes and compactions on a full disk',
     type: 'gauge',
     word: ControlWord.diskReserveKiB,
     scale: 1024,

@@ -94,7 +94,8 @@ const shard = new Shard(
     tables: {
       directory: tablesDirectory,
       jobs,
-      idleThreads: () => own.mergeThreads - controls.reduce((sum, each) => sum + each[ControlWord.merges]!, 0),
+      idleThreads: () =>
+        own.compactionThreads - controls.reduce((sum, each) => sum + each[ControlWord.runningCompactions]!, 0),
       random: new HostRandom(),
       codec: zstd,
       rows: TableRows.from(partitionsOf(own.shard, init.shards), own.tables.rows),

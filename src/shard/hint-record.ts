@@ -16,7 +16,7 @@
  * the counter 0, which no write has. So they use up no dot, clocks
  * (storage/log/partition-clocks.ts) and hash trees ignore them, and peers cannot name the bucket. A
  * delivered hint gets a tombstone of the same kind, which is removed like one in an unreplicated
- * partition: with its segment, or by a merge that includes all older tables. The shard merges hints
+ * partition: with its segment, or by a compaction that includes all older tables. The shard merges hints
  * for the same key and target, because only the shard sees all of them.
  */
 import { equalBytes } from '../base/bytes.ts'

@@ -23,7 +23,7 @@ import {
   recordKeyBytes,
   simpleExpiry,
 } from '../storage/record.ts'
-import { Merge } from '../storage/tables/merge.ts'
+import { MergingIterator } from '../storage/tables/merging-iterator.ts'
 import type { PageReads } from '../storage/tables/page-reads.ts'
 import { compareRecordKey } from '../storage/tables/sstable.ts'
 import type { Tables } from '../storage/tables/tables.ts'
@@ -99,7 +99,7 @@ export class KeyLister {
    */
   smallest(partition: number, range: KeyRange, order?: KeyOrder, reads?: PageReads): KeyPage | undefined {
     const inputs = this.#tables?.reads.sourcesOf(partition, range.bucketId, firstKeyOf(range), reads) ?? []
-    const tables = inputs.length === 0 ? undefined : new Merge({ ...neverDrops, inputs })
+    const tables = inputs.length === 0 ? undefined : new MergingIterator({ ...neverDrops, inputs })
     if (reads?.isCut === true) return undefined
     // Dead records in memory hide records in tables.
     const withDead = range.withDead || tables !== undefined
@@ -212,7 +212,7 @@ function isLiveRecord(u8: Uint8Array, i32: Int32Array, at: number, nowMs: number
  */
 function mergePage(
   resident: Resident,
-  tables: Merge | undefined,
+  tables: MergingIterator | undefined,
   range: KeyRange,
   reads: PageReads | undefined,
   copies: RecordCopies,
@@ -262,7 +262,7 @@ export function keyOf({ u8, at }: Pick<ListedRecord, 'u8' | 'at'>): Uint8Array {
 }
 
 /** Advances to the next record in the range. Returns false if there is none. */
-function nextWithin(tables: Merge, range: KeyRange): boolean {
+function nextWithin(tables: MergingIterator, range: KeyRange): boolean {
   while (tables.next()) {
     const { u8, i32, at } = tables
     if (isWithin(u8, i32, at, range)) return true
@@ -275,7 +275,7 @@ function nextWithin(tables: Merge, range: KeyRange): boolean {
 }
 
 /** Returns a copy of the record's header and key. */
-function headOf({ u8, at }: Merge): Pick<ListedRecord, 'u8' | 'at'> {
+function headOf({ u8, at }: MergingIterator): Pick<ListedRecord, 'u8' | 'at'> {
   return { u8: u8.slice(at, at + recordHeaderBytes + recordKeyBytes(u8, at)), at: 0 }
 }
 
@@ -285,7 +285,7 @@ class RecordCopies {
   #i32 = new Int32Array(0)
   #end = 0
 
-  copyOf({ i32, at }: Merge): ListedRecord {
+  copyOf({ i32, at }: MergingIterator): ListedRecord {
     const bytes = recordBytesAt(i32, at)
     if (this.#end + bytes > this.#u8.length) {
       this.#u8 = new Uint8Array(Math.max(copiesBytes, bytes))

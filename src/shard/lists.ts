@@ -37,7 +37,7 @@ export type ListsOptions = {
 /** Maximum records checked per iteration. Remaining lists wait for the next iteration. */
 const visitsMax = 6000
 /** Maximum records checked per partition if tables are read too, which is slower. */
-const mergesMax = 2000
+const partitionVisitsMax = 2000
 const partitionsMax = 256
 /** Cost of visiting an empty partition, in records. */
 const visitsPerPartition = 20
@@ -185,7 +185,7 @@ export class Lists {
         nowMs,
         withDead: isMerged,
         limit: room + 1,
-        visitsMax: Math.max(1, Math.min(mergesMax, visitsMax - visited)),
+        visitsMax: Math.max(1, Math.min(partitionVisitsMax, visitsMax - visited)),
         bytesMax: wanted.bytesMax,
       }
       const first = firstKeyOf(range)

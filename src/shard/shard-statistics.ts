@@ -38,7 +38,7 @@ export function publishStatistics(control: Int32Array, store: Store, counts: Sha
   if (tables !== undefined) {
     control[ControlWord.tables] = tables.tableCount
     control[ControlWord.tablesDamaged] = tables.damagedTables
-    control[ControlWord.mergesOverLimit] = tables.mergesOverLimit
+    control[ControlWord.compactionsOverLimit] = tables.compactionsOverLimit
     control[ControlWord.checkedKiB] = Math.floor(tables.scrubber.bytesChecked / 1024)
     control[ControlWord.scrubPasses] = tables.scrubPasses
     control[ControlWord.tableKiB] = Math.floor(tables.fileBytes / 1024)

@@ -279,7 +279,7 @@ export function recordBytesOf(set: VersionSet, keyBytes: number): number {
 
 /**
  * Encodes a version set, in the simple form if possible. Allocates, so it is meant for siblings,
- * merges and tests. Returns the record's size in bytes.
+ * compactions and tests. Returns the record's size in bytes.
  */
 export function encodeRecord(
   u8: Uint8Array,

@@ -31,7 +31,7 @@ export const ControlWord = {
   diskVersion: 4,
   diskFreeKiB: 5,
   diskReserveKiB: 6,
-  /** 1: merges must fit into the space that is left. */
+  /** 1: compactions must fit into the space that is left. */
   diskScarce: 7,
   /**
    * 1: the files of this shard may be older than what the node last wrote, so the next write needs
@@ -78,7 +78,7 @@ export const ControlWord = {
   compactions: 84,
   flushedKiB: 85,
   compactedKiB: 86,
-  /** How far merging is behind, in thousandths. At 0 it keeps up, at 1000 writers stop. */
+  /** How far compaction is behind, in thousandths. At 0 it keeps up, at 1000 writers stop. */
   debtPermille: 87,
   /** Memory that table caches may use. */
   tableCacheKiB: 88,
@@ -97,13 +97,13 @@ export const ControlWord = {
   tablesDamaged: 100,
   checkedKiB: 101,
   scrubPasses: 102,
-  /** Merges postponed because their output would exceed the maximum table size. */
-  mergesOverLimit: 104,
+  /** Compactions postponed because their output would exceed the maximum table size. */
+  compactionsOverLimit: 104,
   /** Hash trees compared with their data, and how many of them differed. */
   treeChecks: 105,
   treeDifferences: 106,
-  /** Merges of the shard's tables in progress. */
-  merges: 107,
+  /** Compactions of the shard's tables in progress. */
+  runningCompactions: 107,
   /**
    * Log positions (commit-log.ts), each a 64-bit float in two words: where recovery found the end,
    * and up to where records are on stable storage.

@@ -18,7 +18,7 @@ import { HeldPartitions } from '../../src/storage/partitions/held-partitions.ts'
 import { PartitionTrees } from '../../src/storage/partitions/partition-trees.ts'
 import { Store } from '../../src/storage/store.ts'
 import { compact } from '../../src/storage/tables/compaction.ts'
-import { MergeSchedule } from '../../src/storage/tables/merge-schedule.ts'
+import { CompactionScheduler } from '../../src/storage/tables/compaction-scheduler.ts'
 import { damageKey } from '../../src/storage/tables/table-health.ts'
 import type { Bug } from './bug.ts'
 import {
@@ -73,11 +73,12 @@ export const bugs: readonly Bug[] = [
     test: droppedTest('Store.drop(): a partition leaves memory for good; hints of its keys and other partitions stay'),
   },
   {
-    name: 'merges through damaged blocks',
-    plant: () => wrap(MergeSchedule, 'pick', (original, scene, ...rest) => original({ ...scene, walls: [] }, ...rest)),
+    name: 'compacts through damaged blocks',
+    plant: () =>
+      wrap(CompactionScheduler, 'pick', (original, scene, ...rest) => original({ ...scene, walls: [] }, ...rest)),
     test: {
       file: 'test/storage/tables/table-damage.test.ts',
-      name: 'Tables: a damaged block does not stop flushes, merges of newer runs, or access to other keys',
+      name: 'Tables: a damaged block does not stop flushes, compactions of newer runs, or access to other keys',
     },
   },
   {

@@ -1,4 +1,4 @@
-/** Deliberate bugs in tables, flushes, merges and disk space. */
+/** Deliberate bugs in tables, flushes, compactions and disk space. */
 
 import { SunwiseError } from '../../src/base/errors.ts'
 import { Limits } from '../../src/config.ts'
@@ -11,9 +11,9 @@ import { Store } from '../../src/storage/store.ts'
 import { addToFilter } from '../../src/storage/tables/bloom-filter.ts'
 import { compact } from '../../src/storage/tables/compaction.ts'
 import { pickCompaction } from '../../src/storage/tables/compaction-policy.ts'
+import { CompactionScheduler } from '../../src/storage/tables/compaction-scheduler.ts'
 import { flush } from '../../src/storage/tables/flush.ts'
-import { Merge } from '../../src/storage/tables/merge.ts'
-import { MergeSchedule } from '../../src/storage/tables/merge-schedule.ts'
+import { MergingIterator } from '../../src/storage/tables/merging-iterator.ts'
 import { isBlock } from '../../src/storage/tables/sstable.ts'
 import { TableWriter } from '../../src/storage/tables/sstable-writer.ts'
 import { flushedEdit, strayFiles } from '../../src/storage/tables/table-catalog.ts'
@@ -31,18 +31,18 @@ export const bugs: readonly Bug[] = [
       })),
     test: {
       file: 'test/storage/space/disk-full-recovery.test.ts',
-      name: '2 shards fill a disk of 4096 KiB with a reserve of 128: growth is refused, deletes succeed, merges make room, writes are accepted again',
+      name: '2 shards fill a disk of 4096 KiB with a reserve of 128: growth is refused, deletes succeed, compactions make room, writes are accepted again',
     },
   },
   {
     name: 'rewrites a table of tombstones forever',
     plant: () =>
-      wrap(MergeSchedule, 'ended', (original, merge, ...rest) =>
-        original(Object.assign(merge, { inputBytes: Number.POSITIVE_INFINITY }), ...rest),
+      wrap(CompactionScheduler, 'ended', (original, compaction, ...rest) =>
+        original(Object.assign(compaction, { inputBytes: Number.POSITIVE_INFINITY }), ...rest),
       ),
     test: {
-      file: 'test/storage/tables/merge-schedule.test.ts',
-      name: 'MergeSchedule: does not rewrite a table again if the last rewrite removed no tombstones',
+      file: 'test/storage/tables/compaction-scheduler.test.ts',
+      name: 'CompactionScheduler: does not rewrite a table again if the last rewrite removed no tombstones',
     },
   },
   {
@@ -58,7 +58,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'drops keys from tables before their deletes are synced',
     plant: () => wrap(Store, 'whenSynced', (_, done) => done(undefined)),
-    test: fullDisk('A merge that drops keys deleted in memory commits only once those deletes are synced'),
+    test: fullDisk('A compaction that drops keys deleted in memory commits only once those deletes are synced'),
   },
   {
     name: 'drops overwritten keys from tables',
@@ -80,7 +80,7 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
-    name: 'merges records from outside the runs of a table',
+    name: 'compacts records from outside the runs of a table',
     plant: () =>
       wrapFunction(compact, (original, input, ...rest) =>
         original(
@@ -91,11 +91,11 @@ export const bugs: readonly Bug[] = [
     test: beyondMemory,
   },
   {
-    name: 'keeps the oldest record of a key in a merge',
-    plant: () => withOptions(Merge, ({ inputs }) => ({ inputs: inputs.toReversed() })),
+    name: 'keeps the oldest record of a key in a compaction',
+    plant: () => withOptions(MergingIterator, ({ inputs }) => ({ inputs: inputs.toReversed() })),
     test: {
-      file: 'test/storage/tables/merge.test.ts',
-      name: 'Merge: gives the same result as merging whole version sets',
+      file: 'test/storage/tables/merging-iterator.test.ts',
+      name: 'MergingIterator: gives the same result as merging whole version sets',
     },
   },
   {
@@ -190,12 +190,12 @@ export const bugs: readonly Bug[] = [
     test: tableFaults('EIO of any commit of the catalog loses nothing'),
   },
   {
-    name: 'leaves the files of interrupted flushes and merges',
+    name: 'leaves the files of interrupted flushes and compactions',
     plant: () => wrapFunction(strayFiles, () => []),
     test: tableFaults('the end of the process at any call of the disk loses nothing'),
   },
   {
-    name: 'leaves the oldest run out of a merge',
+    name: 'leaves the oldest run out of a compaction',
     plant: () =>
       wrapFunction(compact, (original, input, ...rest) =>
         original({ ...input, runs: input.runs.slice(0, Math.max(1, input.runs.length - 1)) }, ...rest),
@@ -203,7 +203,7 @@ export const bugs: readonly Bug[] = [
     test: beyondMemory,
   },
   {
-    name: 'expires values early in a merge',
+    name: 'expires values early in a compaction',
     plant: () =>
       wrapFunction(compact, (original, input, ...rest) =>
         original({ ...input, nowMs: input.nowMs + 50_000, graceMs: 0 }, ...rest),
@@ -237,7 +237,7 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
-    name: 'merges the inputs of a running merge',
+    name: 'compacts the inputs of a running compaction',
     hasSwitch: true,
     test: beyondMemory,
   },
@@ -247,14 +247,18 @@ export const bugs: readonly Bug[] = [
     test: heldShards,
   },
   {
-    name: 'keeps retrying a merge that is too large for a table',
+    name: 'keeps retrying a compaction that is too large for a table',
     plant: () =>
-      wrap(MergeSchedule, 'failed', (original, merge, error, nowMs) =>
-        original(merge, error.code === 'TABLE_TOO_LARGE' ? new SunwiseError('INTERNAL', error.message) : error, nowMs),
+      wrap(CompactionScheduler, 'failed', (original, compaction, error, nowMs) =>
+        original(
+          compaction,
+          error.code === 'TABLE_TOO_LARGE' ? new SunwiseError('INTERNAL', error.message) : error,
+          nowMs,
+        ),
       ),
     test: {
       file: 'test/storage/tables/table-limit.test.ts',
-      name: 'Tables: a merge over the table size limit is reported once and retried a day later',
+      name: 'Tables: a compaction over the table size limit is reported once and retried a day later',
     },
   },
   {

@@ -98,7 +98,7 @@ test(`Server: ${kills} kills under load lose nothing acknowledged and revive not
   assert.ok(witness.unknownWrites > 0, 'No kill interrupted a write')
 })
 
-test(`Server: ${kills} kills while data goes to tables, and tables are merged, lose nothing and revive nothing (slow)`, {
+test(`Server: ${kills} kills while data goes to tables, and tables are compacted, lose nothing and revive nothing (slow)`, {
   timeout: 400_000 * scale,
 }, async (context) => {
   const directory = temporaryDirectory(context)

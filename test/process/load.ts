@@ -23,7 +23,7 @@ export type LoadShape = {
 
 /** Mostly small values; the large ones fill log segments, so that some are recycled. */
 const mixed: LoadShape = { clientKeys: 24, sizesMax: [10, 10, 10, 10, 3000, 3000, 3000, 3000, 3000, 300_000] }
-/** More live data than fits into a small memory, so that tables are written and merged. */
+/** More live data than fits into a small memory, so that tables are written and compacted. */
 export const bulky: LoadShape = { clientKeys: 150, sizesMax: [10, 3000, 300_000, 300_000] }
 let uniqueValues = 0
 

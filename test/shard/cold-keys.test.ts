@@ -75,7 +75,7 @@ class Run {
   slowPercent = 50
   /** One in `jobsEvery` steps runs a job. With a higher number, memory runs short. */
   jobsEvery = 4
-  mayMerge = true
+  mayCompact = true
   writes = 0
   judged = 0
   refused = 0
@@ -88,7 +88,7 @@ class Run {
     this.jobs = new SimJobs(this.disk, {
       flush: (input: never, world) => flush(input, world, tools),
       compact: (input: never, world) => {
-        if (!this.mayMerge) throw new SunwiseError('CLOSED', 'No merges in this run')
+        if (!this.mayCompact) throw new SunwiseError('CLOSED', 'No compactions in this run')
         return compact(input, world, tools)
       },
       check: (input: never, world) => checkTableFile(input, world, tools),
@@ -226,7 +226,7 @@ test('Shard: damage found by the slow read of a write starts a check of the tabl
   const { store } = run.rig.shards[0]!
   const tables = store.tables!
   run.slowPercent = 100
-  run.mayMerge = false
+  run.mayCompact = false
   const write = (index: number, options: { readonly ifNoneMatch?: '*' }): void => {
     const value = bytesOf(`${index} ${'v'.repeat(400)}`)
     run.batch(`{${index % 29}}key${index}`, [{ op: 'put', key: bytesOf(`{${index % 29}}key${index}`), value, options }])

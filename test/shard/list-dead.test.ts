@@ -24,9 +24,9 @@ test('A list over many deleted keys ends pages early, and its cursor leads to al
   const tools = { crc32, codec: undefined }
   const jobs = new SimJobs(disk, {
     flush: (input: never, world) => flush(input, world, tools),
-    // A merge would remove the deleted keys.
+    // A compaction would remove the deleted keys.
     compact: () => {
-      throw new SunwiseError('DISK_FULL', 'No room for a merge')
+      throw new SunwiseError('DISK_FULL', 'No room for a compaction')
     },
   })
   const clock = new SimClock()

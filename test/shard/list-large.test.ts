@@ -81,7 +81,7 @@ test('Lists of large hash tags miss no key and invent none while keys are writte
   let flushes = 0
   for (let seed = 1; seed <= 2 * scale; seed++) {
     const random = new SeededRandom(seed)
-    const rig = new ListRig({ seed, segments: random.pick([40, 60, 80]), mayMerge: random.chance(1, 2) })
+    const rig = new ListRig({ seed, segments: random.pick([40, 60, 80]), mayCompact: random.chance(1, 2) })
     const present = new Set<string>()
     const change = (count: number): void => {
       const names = Array.from({ length: count }, () =>
@@ -158,7 +158,7 @@ test('Lists are complete when some disk reads are slow', () => {
     const random = new SeededRandom(seed)
     const percent = random.below(101)
     const pace = { mayWait: () => !random.chance(percent, 100), begin: () => 0, end: () => false }
-    const rig = new ListRig({ seed, segments: 12, pace, mayMerge: true })
+    const rig = new ListRig({ seed, segments: 12, pace, mayCompact: true })
     const names = new Set<string>()
     for (let round = 0; round < 20; round++) {
       const some = Array.from({ length: 500 }, () => nameOf(`${random.below(3)}`, random.below(9000)))

@@ -38,7 +38,7 @@ export type ListRigOptions = {
   /** Memory for data, in segments of 64 KiB. */
   readonly segments: number
   readonly hasTables?: boolean
-  readonly mayMerge?: boolean
+  readonly mayCompact?: boolean
   readonly pace?: ReadPacing | undefined
 }
 
@@ -49,7 +49,7 @@ export class ListRig {
   readonly #jobs: SimJobs
   #rounds = 0
 
-  constructor({ seed, segments, hasTables = true, mayMerge = false, pace }: ListRigOptions) {
+  constructor({ seed, segments, hasTables = true, mayCompact = false, pace }: ListRigOptions) {
     this.random = new SeededRandom(seed)
     this.disk = new WatchedDisk({ random: this.random.fork('disk') })
     const catalog = new SimCatalog({ random: this.random.fork('catalog'), completions: 'immediate' })
@@ -57,7 +57,7 @@ export class ListRig {
     this.#jobs = new SimJobs(this.disk, {
       flush: (input: never, world) => flush(input, world, tools),
       compact: (input: never, world) => {
-        if (!mayMerge) throw new SunwiseError('DISK_FULL', 'No room for a merge')
+        if (!mayCompact) throw new SunwiseError('DISK_FULL', 'No room for a compaction')
         return compact(input, world, tools)
       },
     })

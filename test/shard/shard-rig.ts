@@ -68,8 +68,8 @@ export type ShardRigOptions = {
         readonly compresses?: boolean
         readonly scrubBytesPerSecond?: number
         readonly sliceBytesMin?: number
-        /** Merge threads for all shards. Default: 1. */
-        readonly mergeThreads?: number
+        /** Compaction threads for all shards. Default: 1. */
+        readonly compactionThreads?: number
       }
     | undefined
 }
@@ -209,7 +209,7 @@ export class ShardRig {
     const { disk, tables } = this.options
     if (tables === undefined) return undefined
     const { catalog, jobs, random, pace, compresses = false, scrubBytesPerSecond = 0, sliceBytesMin } = tables
-    const { mergeThreads = 1 } = tables
+    const { compactionThreads = 1 } = tables
     const range = {
       firstPartition: firstPartitionOfShard(shard, shards),
       endPartition: firstPartitionOfShard(shard + 1, shards),
@@ -227,7 +227,7 @@ export class ShardRig {
       compresses,
       scrubBytesPerSecond,
       sliceBytesMin,
-      idleThreads: () => mergeThreads - this.merges,
+      idleThreads: () => compactionThreads - this.runningCompactions,
       buckets: () => ({
         live: new Set([1, 7].filter((bucket) => !this.options.retiredBuckets?.has(bucket))),
         below: 8,
@@ -236,9 +236,9 @@ export class ShardRig {
     }
   }
 
-  /** Number of running merges in all shards. */
-  get merges(): number {
-    return this.memories.reduce((sum, { control }) => sum + new Int32Array(control)[ControlWord.merges]!, 0)
+  /** Number of running compactions in all shards. */
+  get runningCompactions(): number {
+    return this.memories.reduce((sum, { control }) => sum + new Int32Array(control)[ControlWord.runningCompactions]!, 0)
   }
 
   /**

@@ -4,12 +4,12 @@
  *   node test/soak/large.ts [--records N] [--memory MIB] [--seed S]
  *
  *   load      Writes records of 16 + 100 bytes in batches.
- *   settle    Waits until all merges are done.
+ *   settle    Waits until all compactions are done.
  *   reads     Reads random keys, existing and missing, and compares each value. Counts the file
  *             reads of this thread and those that the pool did for it.
- *   latency   Measures reads at half of the maximum load, first during flushes and merges, and then
- *             with as many writes to a few keys, which cause almost no flushes and merges. Most of
- *             both latencies is garbage collection of the writing thread. With merges, reads may
+ *   latency   Measures reads at half of the maximum load, first during flushes and compactions, and then
+ *             with as many writes to a few keys, which cause almost no flushes and compactions. Most of
+ *             both latencies is garbage collection of the writing thread. With compactions, reads may
  *             take at most three times as long.
  *   backup    Backs up the store while a writer overwrites the keys in order.
  *   restart   Opens the store again.
@@ -49,9 +49,9 @@ const putsPerMsMost = 50
 const load = 0.5
 const probeMs = 5_000
 const latencyMs = 20_000
-/** Number of keys that are written while there is nothing to merge. */
+/** Number of keys that are written while there is nothing to compact. */
 const hotKeys = 1000
-/** Maximum factor by which merges may slow down reads. */
+/** Maximum factor by which compactions may slow down reads. */
 const slowerMost = 3
 /**
  * How long clients write before the server is killed, and how many other keys are read after that.
@@ -84,7 +84,7 @@ function fillValue(into: Uint8Array, index: number, write: number): void {
   new DataView(into.buffer, into.byteOffset).setUint32(4, write)
 }
 
-/** Merges are done if they write nothing for `quietMs`. The test waits at most `settleMsMax`. */
+/** Compactions are done if they write nothing for `quietMs`. The test waits at most `settleMsMax`. */
 const quietMs = 2000
 const settleMsMax = 600_000
 let memories: readonly ShardMemory[] = []
@@ -204,13 +204,13 @@ class LargeStore {
     )
   }
 
-  /** Waits until merges are done. Returns the seconds that this took. */
+  /** Waits until compactions are done. Returns the seconds that this took. */
   async #settle(): Promise<number> {
     const begun = performance.now()
     const written = (): number => total(ControlWord.flushedKiB) + total(ControlWord.compactedKiB)
     for (let before = -1; written() !== before; ) {
       before = written()
-      if (performance.now() - begun > settleMsMax) this.#note(`Merges do not end within ${settleMsMax / 1000} s`)
+      if (performance.now() - begun > settleMsMax) this.#note(`Compactions do not end within ${settleMsMax / 1000} s`)
       if (this.wrong.length > 0) break
       await delay(quietMs)
     }
@@ -318,7 +318,7 @@ class LargeStore {
   }
 
   /**
-   * Measures read latency at half load, with and without flushes and merges. Writes store the
+   * Measures read latency at half load, with and without flushes and compactions. Writes store the
    * values that the keys already have.
    */
   async #measureLatency(store: LocalStore): Promise<void> {
@@ -337,30 +337,30 @@ class LargeStore {
     const steady = new SteadyLoad(read, put)
     const most = await steady.run({ durationMs: probeMs, putsPerMs: putsPerMsMost })
     const readsPerMs = (load * most.reads) / most.elapsedMs
-    const merges = total(ControlWord.compactions)
+    const compactions = total(ControlWord.compactions)
     const beside = await steady.run({ durationMs: latencyMs, putsPerMs: load * putsPerMsMost, readsPerMs })
     const p99Us = (): number => Math.round(steady.histogram.percentile(99) / 1000)
     this.facts['halfLoadReadsPerSecond'] = Math.round((1000 * beside.reads) / beside.elapsedMs)
     this.facts['halfLoadPutsPerSecond'] = Math.round((1000 * beside.puts) / beside.elapsedMs)
-    this.facts['halfLoadMerges'] = total(ControlWord.compactions) - merges
-    this.facts['mergingP99Us'] = p99Us()
+    this.facts['halfLoadCompactions'] = total(ControlWord.compactions) - compactions
+    this.facts['compactingP99Us'] = p99Us()
     await this.#settle()
     written = hotKeys
     // Flush earlier writes from memory first.
     await steady.run({ durationMs: latencyMs, putsPerMs: load * putsPerMsMost, readsPerMs })
     await this.#settle()
-    const mergesBefore = total(ControlWord.compactions)
+    const compactionsBefore = total(ControlWord.compactions)
     await steady.run({ durationMs: latencyMs, putsPerMs: load * putsPerMsMost, readsPerMs })
     this.facts['calmP99Us'] = p99Us()
-    this.facts['calmMerges'] = total(ControlWord.compactions) - mergesBefore
+    this.facts['calmCompactions'] = total(ControlWord.compactions) - compactionsBefore
     this.watchMemory()
-    const { halfLoadReadsPerSecond, halfLoadPutsPerSecond, halfLoadMerges } = this.facts
-    const { mergingP99Us = 0, calmP99Us = 0, calmMerges } = this.facts
+    const { halfLoadReadsPerSecond, halfLoadPutsPerSecond, halfLoadCompactions } = this.facts
+    const { compactingP99Us = 0, calmP99Us = 0, calmCompactions } = this.facts
     this.say(
-      `latency: p99 of ${halfLoadReadsPerSecond} reads a second beside ${halfLoadPutsPerSecond} puts a second ${mergingP99Us} us with ${halfLoadMerges} merges, ${calmP99Us} us with ${calmMerges}`,
+      `latency: p99 of ${halfLoadReadsPerSecond} reads a second beside ${halfLoadPutsPerSecond} puts a second ${compactingP99Us} us with ${halfLoadCompactions} compactions, ${calmP99Us} us with ${calmCompactions}`,
     )
-    if (mergingP99Us > slowerMost * calmP99Us) {
-      this.#note(`Merges make the p99 of reads ${(mergingP99Us / calmP99Us).toFixed(1)} times as long`)
+    if (compactingP99Us > slowerMost * calmP99Us) {
+      this.#note(`Compactions make the p99 of reads ${(compactingP99Us / calmP99Us).toFixed(1)} times as long`)
     }
   }
 

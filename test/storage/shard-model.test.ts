@@ -98,7 +98,7 @@ type Tally = Record<
   | 'flushes'
   | 'compactions'
   | 'loads'
-  | 'mergesAtOnce'
+  | 'compactionsAtOnce'
   | 'crashesInJobs'
   | 'faultsInJobs'
   | 'fullDisks'
@@ -134,7 +134,7 @@ class ModelRun {
     flushes: 0,
     compactions: 0,
     loads: 0,
-    mergesAtOnce: 0,
+    compactionsAtOnce: 0,
     crashesInJobs: 0,
     faultsInJobs: 0,
     fullDisks: 0,
@@ -175,12 +175,12 @@ class ModelRun {
     const pace = { mayWait: () => paceRandom.chance(1, 2), begin: () => 0, end: () => false }
     const tables = {
       catalog: this.catalog,
-      mergeThreads: this.random.between(1, 3),
+      compactionThreads: this.random.between(1, 3),
       jobs: this.jobs,
       random: this.random.fork('tables'),
       pace,
       compresses: this.options.shards > 1,
-      // Many small merges of parts of tables, as in a large store.
+      // Many small compactions of parts of tables, as in a large store.
       sliceBytesMin: this.options.completions === 'immediate' ? 0 : 8192,
     }
     const rig = new ShardRig({
@@ -253,7 +253,7 @@ class ModelRun {
   /** Runs messages and some disk operations. With `whole`, runs all of them. */
   iterate(whole: boolean): void {
     this.rig.iterate()
-    if (this.rig.merges > this.shards) this.tally.mergesAtOnce++
+    if (this.rig.runningCompactions > this.shards) this.tally.compactionsAtOnce++
     if (this.random.chance(1, whole ? 2 : 6)) this.jobs.runNext(this.random)
     if (this.options.completions === 'immediate') return
     for (let left = whole ? 1000 : this.random.below(3); left > 0 && this.disk.step(this.random); left--);
@@ -550,7 +550,7 @@ class ModelRun {
 
   /**
    * Reports the disk as full, or as having room again. While it is full, growth is refused and
-   * merges look into memory.
+   * compactions look into memory.
    */
   changeDisk(): void {
     const isFull = !this.isDiskFull
@@ -662,7 +662,7 @@ function runModel(name: string, runs: number, steps: number, options: Omit<RunOp
         'flushes',
         'compactions',
         'loads',
-        'mergesAtOnce',
+        'compactionsAtOnce',
         'crashesInJobs',
         'faultsInJobs',
         'fullDisks',

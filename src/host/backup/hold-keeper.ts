@@ -49,7 +49,7 @@ export class HoldKeeper implements Omit<ControlNode, 'changeCluster'> {
   }
 
   /**
-   * Called when the disk has become full. Merges free space only if the tables that they replace
+   * Called when the disk has become full. Compactions free space only if the tables that they replace
    * can be removed. A backup that begins later is allowed.
    */
   diskIsFull(): void {

@@ -1,8 +1,8 @@
 /**
  * Limits the speed of compaction and other background jobs, so that they give way to requests (like
  * SILK: Balmau et al., ATC 2019). While table reads are slow or shards are late for their iterations,
- * jobs slow down step by step. They speed up again when requests are undisturbed. Merge debt sets a
- * minimum rate, because postponed merging makes every read more expensive. Once the debt reaches
+ * jobs slow down step by step. They speed up again when requests are undisturbed. Compaction debt sets a
+ * minimum rate, because postponed compaction makes every read more expensive. Once the debt reaches
  * half of the level that stalls writers, jobs have no limit and do not pause between bursts
  * (job-worker.ts). Flushes have no limit, because writers wait for them.
  *
@@ -10,7 +10,7 @@
  */
 
 export type JobSignals = {
-  /** Largest merge debt of all shards. At 0 merging keeps up, at 1 writers stop. */
+  /** Largest compaction debt of all shards. At 0 compaction keeps up, at 1 writers stop. */
   readonly debt: number
   /** Number of slow table reads since the last call. */
   readonly slowReads: number

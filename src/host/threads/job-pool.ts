@@ -7,7 +7,7 @@ import type { Piscina } from 'piscina'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { Jobs } from '../../env.ts'
-import { mergeThreads } from '../memory-plan.ts'
+import { compactionThreads } from '../memory-plan.ts'
 import { isShortage } from '../os/system-shortage.ts'
 import type { JobRate } from './job-pace.ts'
 import { JobControl, type JobResult, type JobTask } from './job-task.ts'
@@ -42,7 +42,7 @@ export class JobPool implements Jobs {
       )
     }
     const isPaced = kind !== 'flush'
-    if (isPaced) this.#background ??= makePool(mergeThreads())
+    if (isPaced) this.#background ??= makePool(compactionThreads())
     else this.#urgent ??= makePool(1)
     const pool = isPaced ? this.#background! : this.#urgent!
     const task: JobTask = { kind, input, directory: this.#directory, control: this.#control, isPaced }

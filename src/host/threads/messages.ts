@@ -50,8 +50,8 @@ export type ShardInit = {
   readonly budgetBytes: number
   /** Memory of the whole node. */
   readonly memoryBytes: number
-  /** Number of threads that merge for all shards. */
-  readonly mergeThreads: number
+  /** Number of threads that compact for all shards. */
+  readonly compactionThreads: number
   readonly actor: { readonly low: number; readonly high: number }
   readonly syncIntervalMs: number
   readonly compression: Compression

@@ -20,7 +20,7 @@
  * requests, attests no writes, and does not count toward a move. The shard starts the resync,
  * because it must empty the clock in the same step (storage/partitions/held-partitions.ts).
  *
- * Once a merge has removed damaged blocks, the damage is handled like any other loss: see
+ * Once a compaction has removed damaged blocks, the damage is handled like any other loss: see
  * `maySalvage`. docs/design/partitions.md gives the reasons.
  */
 import { assert } from '../../base/assert.ts'

@@ -250,7 +250,7 @@ export class HeldPartitions {
   }
 
   /**
-   * Lets a merge remove the damaged blocks of a partition. The catalog must list it for a resync.
+   * Lets a compaction remove the damaged blocks of a partition. The catalog must list it for a resync.
    * Call this again until the damage is gone. A table that cannot be opened or read needs
    * `mayDiscard`.
    */

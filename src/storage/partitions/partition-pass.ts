@@ -20,7 +20,7 @@ import { type HashSeed, KeyHash } from '../../base/key-hash.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from '../memory/arena.ts'
 import type { HashIndex } from '../memory/hash-index.ts'
 import { recordBucket, recordBytesAt, recordHeaderBytes, recordKeyBytes } from '../record.ts'
-import { Merge } from '../tables/merge.ts'
+import { MergingIterator } from '../tables/merging-iterator.ts'
 import { compareRecordKey } from '../tables/sstable.ts'
 import type { Tables } from '../tables/tables.ts'
 
@@ -60,7 +60,7 @@ export class PartitionPass {
   #key: Uint8Array | undefined
   #bucketId = 0
   #isThrough = false
-  #merge: Merge | undefined
+  #iterator: MergingIterator | undefined
   #tablesVersion = -1
   #left = 0
 
@@ -89,7 +89,7 @@ export class PartitionPass {
     this.#key = undefined
     this.#bucketId = 0
     this.#isThrough = false
-    this.#merge = undefined
+    this.#iterator = undefined
   }
 
   /**
@@ -125,9 +125,9 @@ export class PartitionPass {
 
   #stepTables(): void {
     const { index } = this.#source
-    const merge = this.#openMerge()
-    while (merge.next()) {
-      const { u8, i32, at } = merge
+    const iterator = this.#openIterator()
+    while (iterator.next()) {
+      const { u8, i32, at } = iterator
       if (this.#isLookedAt(u8, i32, at)) continue
       const keyStart = at + recordHeaderBytes
       const keyBytes = recordKeyBytes(u8, at)
@@ -143,18 +143,18 @@ export class PartitionPass {
       return
     }
     this.#isThrough = true
-    this.#merge = undefined
+    this.#iterator = undefined
   }
 
   /** Opens the current tables at the position of the pass. */
-  #openMerge(): Merge {
+  #openIterator(): MergingIterator {
     const { tables } = this.#source
     const version = tables?.version ?? 0
-    if (this.#merge !== undefined && this.#tablesVersion === version) return this.#merge
+    if (this.#iterator !== undefined && this.#tablesVersion === version) return this.#iterator
     this.#tablesVersion = version
     const inputs = tables?.reads.sourcesOf(this.partition, this.#bucketId, this.#key ?? noKey) ?? []
-    this.#merge = new Merge({ ...neverDrops, inputs })
-    return this.#merge
+    this.#iterator = new MergingIterator({ ...neverDrops, inputs })
+    return this.#iterator
   }
 
   /**

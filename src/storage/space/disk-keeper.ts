@@ -80,7 +80,7 @@ export class DiskKeeper {
     return this.#space.isFull
   }
 
-  /** Whether merges must fit into the free space. */
+  /** Whether compactions must fit into the free space. */
   get isScarce(): boolean {
     return this.#space.isScarce(this.#freeBytes)
   }
@@ -216,7 +216,7 @@ export function writeDiskState(control: Int32Array, keeper: DiskKeeper): void {
   Atomics.store(control, ControlWord.diskVersion, version | 0)
 }
 
-/** Returns the size of the reserve: room for the largest flush, plus the same again for a merge. */
+/** Returns the size of the reserve: room for the largest flush, plus the same again for a compaction. */
 export function reserveBytesOf(flushBytes: number, memoryBytes: number): number {
   return Math.min(2 * flushBytes, Math.floor(memoryBytes * Limits.diskReserveMemoryShare), Limits.diskReserveBytesMax)
 }

@@ -3,7 +3,7 @@
  * errors in, a state and an action out.
  *
  *   roomy   data may grow. The reserve, a file of zeros, is on the disk.
- *   full    growth is refused. Deletes, flushes and merges, which make room, continue in the space
+ *   full    growth is refused. Deletes, flushes and compactions, which make room, continue in the space
  *           of the released reserve.
  *
  *   roomy -> full    fewer than `lowBytes` are available, before anything fails; or something
@@ -11,7 +11,7 @@
  *   full -> roomy    at least `highBytes` are available, and the reserve exists
  *
  * `lowBytes` is the size of the reserve plus a slack that grows with the disk. Partitions grow with
- * the disk too, and a merge writes a whole partition before its inputs are removed.
+ * the disk too, and a compaction writes a whole partition before its inputs are removed.
  *
  * The reserve grows with the data, up to `reserveBytes`. Available bytes do not include it: the
  * part that it lacks is subtracted from the free bytes.
@@ -33,7 +33,7 @@ const highShare = 1.5
 /** A node with less data has no reserve. */
 const dataBytesMin = 2 ** 20
 const holdMs = { first: 1_000, max: 30_000 } as const
-/** With less than this multiple of `lowBytes` free, a merge that does not fit is not started. */
+/** With less than this multiple of `lowBytes` free, a compaction that does not fit is not started. */
 const scarceFactor = 8
 /** A DISK_FULL within this time after growth resumed doubles the next wait. */
 const calmMs = 60_000
@@ -67,7 +67,7 @@ export class DiskSpace {
   }
 
   /**
-   * Whether a merge may only start if all of it fits into `freeBytes`. An unfinished merge would
+   * Whether a compaction may only start if all of it fits into `freeBytes`. An unfinished compaction would
    * take the room that deletes and other work need.
    */
   isScarce(freeBytes: number): boolean {
@@ -142,7 +142,7 @@ export class DiskSpace {
   }
 }
 
-/** Returns room to flush and to merge this much data. A power of 2, so that it rarely changes. */
+/** Returns room to flush and to compact this much data. A power of 2, so that it rarely changes. */
 function roomFor(dataBytes: number): number {
   return dataBytes < dataBytesMin ? 0 : 2 ** Math.ceil(Math.log2(2 * dataBytes))
 }

@@ -58,7 +58,7 @@ const freeSegmentsLeast = 1
  */
 const liveShareLeast = 0.5
 const chunksPerStep = 256
-/** On a full disk, a flush waits for this multiple of its size, because merges need room too. */
+/** On a full disk, a flush waits for this multiple of its size, because compactions need room too. */
 const flushRoomFactor = 3
 const retryMs = { first: 500, max: 10_000 } as const
 
@@ -237,7 +237,7 @@ export class Flusher {
     return this.#fitting(log.full.slice(0, most).map(({ segment }) => segment))
   }
 
-  /** Returns the first segments that fit on a full disk, with room left to merge them later. */
+  /** Returns the first segments that fit on a full disk, with room left to compact them later. */
   #fitting(segments: number[]): number[] {
     const roomBytes = this.#diskRoomBytes
     if (roomBytes === undefined) return segments
@@ -252,9 +252,9 @@ export class Flusher {
   #begin(): void {
     const { log } = this.#store
     const tables = this.#tables
-    // One more run would make reads too slow. Writers wait until some runs are merged.
+    // One more run would make reads too slow. Writers wait until some runs are compacted.
     if (tables.runs >= runsMax) return
-    // Leave the last free disk space to merges that free more.
+    // Leave the last free disk space to compactions that free more.
     if (tables.isMakingRoom) return
     const segments = this.#oldest()
     this.#isGone.fill(0)

@@ -61,7 +61,7 @@ const spareBytesMax = 20 * 1024 * 1024
 const spareShareLeast = 1 / 32
 const cachesGrowMs = 500
 /**
- * Writers are slowed down above this merge debt, or when less than `marginShare` of the segments is
+ * Writers are slowed down above this compaction debt, or when less than `marginShare` of the segments is
  * free.
  */
 const debtFree = 0.5
@@ -229,7 +229,7 @@ export class StoreRoom {
   // Filters and indexes of tables.
 
   /**
-   * Estimated bytes of table filters and indexes once flushes and merges have applied the deletes
+   * Estimated bytes of table filters and indexes once flushes and compactions have applied the deletes
    * in memory.
    */
   get #indexBytesWanted(): number {

@@ -1,47 +1,47 @@
 /**
- * Decides which runs of which partitions to merge next, and measures how far merging is behind. A
+ * Decides which runs of which partitions to compact next, and measures how far compaction is behind. A
  * pure function of the table rows, their facts and a little state.
  *
  * Young runs are tiered and the oldest is levelled (lazy levelling: Dayan, Idreos, "Dostoevsky",
  * SIGMOD 2018), without a configured fan-out. The policy bounds the cost of a read: the number of
  * runs in a partition. Within that bound it uses the binomial schedule, which writes the least
  * (Mathieu, Staelin, Young, Yousefi, "Bigtable Merge Compaction", 2014). With K runs allowed, C(K +
- * t, t) flushes merge no byte more than t times.
+ * t, t) flushes rewrite no byte more than t times.
  *
- * The schedule's rule for a stack with more than K runs: merge the newest runs that bring it back
+ * The schedule's rule for a stack with more than K runs: compact the newest runs that bring it back
  * to K. Include older runs as long as that does not raise the level of the result. The level of a
- * run is the number of merges that its most merged byte went through.
+ * run is the number of compactions that its most compacted byte went through.
  *
- * Each partition needs at most one of these merges, the first that applies:
+ * Each partition needs at most one of these compactions, the first that applies:
  *
- *   urgent     more than `runsWanted + runsLate` runs: merging is late. Merges as few of the newest
+ *   urgent     more than `runsWanted + runsLate` runs: compaction is late. Compacts as few of the newest
  *              runs as the schedule allows.
- *   crowded    more than `runsWanted` runs: the merge of the binomial schedule.
+ *   crowded    more than `runsWanted` runs: the compaction of the binomial schedule.
  *   dead       a large share of the stack is dead by estimate: overwritten, tombstones, expired, of
- *              deleted buckets, or deleted in memory if merges look there. Merges the whole stack.
+ *              deleted buckets, or deleted in memory if compactions look there. Compacts the whole stack.
  *
  * Only while the shard is idle:
  *
  *   settle     the newer runs together exceed `idleYoungShare` of the size of the run below them:
- *              merges them with it. A smaller dead share, or an incomplete run, merges the whole
+ *              compacts them with it. A smaller dead share, or an incomplete run, compacts the whole
  *              stack.
  *   rewrite    rewrites one run: the oldest if it has many tombstones or expired records, any run
  *              with many records of deleted buckets, or a table whose file is mostly waste.
  *
- * The most urgent partition goes first, together with neighbours that need the same merge, up to
- * `sliceBytesMax` of input. A large merge is therefore many small atomic ones. An urgent merge can
+ * The most urgent partition goes first, together with neighbours that need the same compaction, up to
+ * `sliceBytesMax` of input. A large compaction is therefore many small atomic ones. An urgent compaction can
  * run between them, and a crash loses one slice at most. In small partitions the estimates of dead
- * bytes vary a lot. Merges of whole stacks therefore include neighbours that need no merge, up to
+ * bytes vary a lot. Compactions of whole stacks therefore include neighbours that need no compaction, up to
  * `sliceBytesMin`.
  *
- * An idle store eventually stops merging. A merge of several runs leaves one run in each of its
- * partitions, and only a flush adds runs, so the number of merges is finite. A table that was just
+ * An idle store eventually stops compacting. A compaction of several runs leaves one run in each of its
+ * partitions, and only a flush adds runs, so the number of compactions is finite. A table that was just
  * rewritten does not trigger another rewrite: it has no waste, its tombstones count as held, and
- * nothing in it has expired. This does not depend on accurate estimates. It depends on merges that
+ * nothing in it has expired. This does not depend on accurate estimates. It depends on compactions that
  * report correct facts (`Compaction`), and on a caller that lists tables in `resting` after a
  * rewrite that saved nothing.
  *
- * Not here: merging, pacing, and which partitions are served by other nodes.
+ * Not here: compaction, pacing, and which partitions are served by other nodes.
  */
 import { assert } from '../../base/assert.ts'
 import { Limits } from '../../config.ts'
@@ -68,15 +68,15 @@ const GiB = 1024 * MiB
 export type CompactionParameters = {
   /** Maximum runs of a partition while compaction keeps up. */
   readonly runsWanted: number
-  /** With this many more runs merging is late: the cheapest merges go first. */
+  /** With this many more runs compaction is late: the cheapest compactions go first. */
   readonly runsLate: number
-  /** A stack with this share of dead bytes is merged whole, also while flushes go on. */
+  /** A stack with this share of dead bytes is compacted whole, also while flushes go on. */
   readonly deadShareMax: number
   /** The same threshold while the shard is idle. */
   readonly idleDeadShareMax: number
-  /** While idle, newer runs are merged with the next one once they reach this share of its size. */
+  /** While idle, newer runs are compacted with the next one once they reach this share of its size. */
   readonly idleYoungShare: number
-  /** Scales these thresholds and `rewriteShare` for neighbours, so they join a merge sooner. */
+  /** Scales these thresholds and `rewriteShare` for neighbours, so they join a compaction sooner. */
   readonly joinShare: number
   /** A run is rewritten if this share of its records can be dropped. */
   readonly rewriteShare: number
@@ -87,14 +87,14 @@ export type CompactionParameters = {
   readonly wasteShareMax: number
   readonly wasteBytesMin: number
   /**
-   * Below this input, `dead` and `settle` merges include neighbours that need no merge. The dead
+   * Below this input, `dead` and `settle` compactions include neighbours that need no compaction. The dead
    * share of a single partition is an estimate, which varies a lot if the partition has few
-   * records. Merging each partition alone would cut a shard into ever smaller tables.
+   * records. Compacting each partition alone would cut a shard into ever smaller tables.
    */
   readonly sliceBytesMin: number
-  /** Maximum input of one merge. Only a single larger partition exceeds it. */
+  /** Maximum input of one compaction. Only a single larger partition exceeds it. */
   readonly sliceBytesMax: number
-  /** Maximum output of one merge: its input without records deleted in memory. */
+  /** Maximum output of one compaction: its input without records deleted in memory. */
   readonly outputBytesMax: number
   /** `debt` is 1 with this many bytes in runs beyond `runsWanted`. */
   readonly pendingBytesMax: number
@@ -127,7 +127,7 @@ const runsStop = runsMax - 2
 /** Partitions in which a compaction is in progress. */
 export type BusyRange = PartitionRange & {
   /**
-   * Largest sequence of its inputs. Newer runs of these partitions may be merged meanwhile. If
+   * Largest sequence of its inputs. Newer runs of these partitions may be compacted meanwhile. If
    * undefined, the partitions are left alone.
    */
   readonly newestSequence?: number
@@ -136,7 +136,7 @@ export type BusyRange = PartitionRange & {
 export type CompactionState = {
   /** Compactions in progress. */
   readonly busy: readonly BusyRange[]
-  /** No flush for a while: the shard has time for merges that are only worthwhile when idle. */
+  /** No flush for a while: the shard has time for compactions that are only worthwhile when idle. */
   readonly isIdle: boolean
   /** Wall clock. Versions are removed `Limits.expiryGraceMs` after their expiry. */
   readonly nowMs: number
@@ -153,8 +153,8 @@ export type CompactionState = {
   /** Known buckets: records of deleted ones may be dropped. Undefined if no bucket was deleted. */
   readonly buckets?: KnownBuckets | undefined
   /**
-   * Returns the number of records in a partition's tables that are deleted in memory, if merges
-   * look there. It must not count records that a merge has already left out, or merging never
+   * Returns the number of records in a partition's tables that are deleted in memory, if compactions
+   * look there. It must not count records that a compaction has already left out, or compaction never
    * stops.
    */
   readonly hiddenRecords?: ((partition: number) => number) | undefined
@@ -164,11 +164,11 @@ export type CompactionState = {
 export type CompactionReason = 'urgent' | 'crowded' | 'dead' | 'settle' | 'rewrite' | 'salvage' | 'drop'
 
 /**
- * One merge. Writes the newest record of each key in `inputs` to tables within [firstPartition,
+ * One compaction. Writes the newest record of each key in `inputs` to tables within [firstPartition,
  * endPartition), cut between partitions. There may be no output. Each output gets one row with
  * `outputSequence` and `outputLevel`. The catalog edit removes exactly `inputs`.
  *
- * The outputs' facts must report what the merge saw. With `isLast` they have no expired versions,
+ * The outputs' facts must report what the compaction saw. With `isLast` they have no expired versions,
  * and `heldTombstones` equals `tombstones`. `deadBytes` comes from `deadBytesAfter`.
  */
 export type Compaction = PartitionRange & {
@@ -190,7 +190,7 @@ export type Compaction = PartitionRange & {
   readonly isComplete: boolean
 }
 
-/** A merge that a partition needs: rows `newest` to `oldest` of its stack. */
+/** A compaction that a partition needs: rows `newest` to `oldest` of its stack. */
 type Candidate = {
   readonly reason: CompactionReason
   /** The greatest weight goes first. */
@@ -207,7 +207,7 @@ type Weighing = {
   readonly recordBytes: number
   /** Estimated dead bytes, in this table and older ones, per byte of records. */
   readonly deadPerByte: number
-  /** Share of records that belong to deleted buckets. Every merge drops them. */
+  /** Share of records that belong to deleted buckets. Every compaction drops them. */
   readonly retiredShare: number
   /** Share of records that a rewrite would drop if this is the oldest run. */
   readonly removableShare: number
@@ -218,7 +218,7 @@ type Weighing = {
 const weights = { urgent: 4000, crowded: 3000, dead: 2000, settle: 1000, rewrite: 0 } as const
 
 /**
- * Returns the most urgent merge, or undefined if none is needed. It never overlaps a merge in
+ * Returns the most urgent compaction, or undefined if none is needed. It never overlaps a compaction in
  * `state.busy`, so several can run at once. `facts` must include every table that a row names.
  * Costs O(partitions x rows of a stack).
  */
@@ -232,17 +232,17 @@ export function pickCompaction(
 }
 
 /**
- * Returns the merge of everything in a range, whatever the policy says. `salvage` replaces damaged
+ * Returns the compaction of everything in a range, whatever the policy says. `salvage` replaces damaged
  * tables, `drop` removes unwanted data.
  */
-export function mergeOfAll(
+export function fullCompaction(
   reason: 'salvage' | 'drop',
   rows: TableRows,
   facts: FactsById,
   range: PartitionRange,
 ): Compaction {
   const inputs = clip(rows.rows, range).sort((a, b) => b.sequence - a.sequence || a.firstPartition - b.firstPartition)
-  assert(inputs.length > 0, 'A merge must have input tables')
+  assert(inputs.length > 0, 'A compaction must have input tables')
   return {
     ...range,
     reason,
@@ -291,8 +291,8 @@ class Picking {
   }
 
   /**
-   * Returns the merge that a partition needs. `isJoining` lowers the thresholds, to join a
-   * neighbour's merge.
+   * Returns the compaction that a partition needs. `isJoining` lowers the thresholds, to join a
+   * neighbour's compaction.
    */
   #candidateOf(partition: number, isJoining: boolean): Candidate | undefined {
     const stack = this.#rows.rowsOf(partition)
@@ -309,7 +309,7 @@ class Picking {
     return this.#settling(stack, partition, ease) ?? this.#rewriting(stack, isJoining)
   }
 
-  /** Newest sequence being merged in a partition. Infinite: leave it alone. Undefined: no merge. */
+  /** Newest sequence being compacted in a partition. Infinite: leave it alone. Undefined: no compaction. */
   #busySequence(partition: number): number | undefined {
     let floor: number | undefined
     for (const { firstPartition, endPartition, newestSequence } of this.#state.busy) {
@@ -319,7 +319,7 @@ class Picking {
     return floor
   }
 
-  /** While older runs are being merged, merges only newer ones, and only if they are late. */
+  /** While older runs are being compacted, compacts only newer ones, and only if they are late. */
   #candidateAbove(stack: readonly TableRow[], floor: number): Candidate | undefined {
     const newer = stack.filter((row) => row.sequence > floor)
     return newer.length > this.#parameters.runsLate ? schedule(newer, 'urgent', 1) : undefined
@@ -384,7 +384,7 @@ class Picking {
   }
 
   /**
-   * Extends the merge `candidate` of `partition` to neighbours that need the same, within the size
+   * Extends the compaction `candidate` of `partition` to neighbours that need the same, within the size
    * limits.
    */
   #sliceAround(partition: number, candidate: Candidate): Compaction {
@@ -423,7 +423,7 @@ class Picking {
     let endPartition = partition + 1
     const before = (): number => this.#past(firstPartition - 1, -1)
     const behind = (): number => this.#past(endPartition, 1)
-    // Neighbours that need the merge go first. Others may have just been merged: they join only
+    // Neighbours that need the compaction go first. Others may have just been compacted: they join only
     // while the slice is small.
     for (let isGrowing = true; isGrowing; ) {
       for (let at = before(); joins(at); at = before()) firstPartition = at
@@ -455,8 +455,8 @@ class Picking {
   }
 
   /**
-   * Lets a neighbour that needs no merge join `candidate` with its whole stack. Only merges based
-   * on estimates do this. Merges based on the exact number of runs would just cost more.
+   * Lets a neighbour that needs no compaction join `candidate` with its whole stack. Only compactions based
+   * on estimates do this. Compactions based on the exact number of runs would just cost more.
    */
   #along(partition: number, candidate: Candidate, at: number): Candidate | undefined {
     if (
@@ -471,7 +471,7 @@ class Picking {
     return { ...candidate, oldest, level: Math.max(candidate.level, levelOf(other, oldest)) }
   }
 
-  /** Whether two merges can be combined: both merge the same rows, or both merge whole stacks. */
+  /** Whether two compactions can be combined: both compact the same rows, or both compact whole stacks. */
   #isAlike(partition: number, candidate: Candidate, at: number, other: Candidate): boolean {
     if (this.#busySequence(partition) !== this.#busySequence(at)) return false
     const stack = this.#rows.rowsOf(partition)
@@ -536,7 +536,7 @@ class Picking {
 }
 
 /**
- * Returns the merge of the binomial schedule: the rows from the newest to index `least`, and older
+ * Returns the compaction of the binomial schedule: the rows from the newest to index `least`, and older
  * ones that do not raise the level.
  */
 function schedule(stack: readonly TableRow[], reason: 'urgent' | 'crowded', least: number): Candidate {
@@ -546,7 +546,7 @@ function schedule(stack: readonly TableRow[], reason: 'urgent' | 'crowded', leas
   return { reason, weight: weights[reason] + stack.length, newest: 0, oldest, level: Math.min(level + 1, levelMax) }
 }
 
-/** The merge of a whole stack. The schedule did not ask for it, so the level does not grow. */
+/** The compaction of a whole stack. The schedule did not ask for it, so the level does not grow. */
 function whole(stack: readonly TableRow[], reason: 'dead' | 'settle'): Candidate {
   const oldest = stack.length - 1
   return { reason, weight: weights[reason], newest: 0, oldest, level: Math.max(1, levelOf(stack, oldest)) }
@@ -600,8 +600,8 @@ function bytesOfBands({ bandBytes }: TableFacts): number {
 }
 
 /**
- * Estimates `deadBytes` of each output of a merge, whose sizes are `outputBytes`. The total is what
- * the inputs replace in older tables, minus what the merge saved. It is divided by size.
+ * Estimates `deadBytes` of each output of a compaction, whose sizes are `outputBytes`. The total is what
+ * the inputs replace in older tables, minus what the compaction saved. It is divided by size.
  */
 export function deadBytesAfter(
   compaction: Compaction,
@@ -620,7 +620,7 @@ export function deadBytesAfter(
 }
 
 /**
- * Measures how far merging is behind, from 0 (not at all) to 1 (writers must wait for a merge).
+ * Measures how far compaction is behind, from 0 (not at all) to 1 (writers must wait for a compaction).
  * Slow writers down in proportion well before 1, so that it is never reached. It is the greatest of
  * three linear measures, each capped at 1:
  *

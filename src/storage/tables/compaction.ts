@@ -1,5 +1,5 @@
 /**
- * Merges parts of tables into new ones, as a job on a thread of the pool. Reads a range of
+ * Compacts parts of tables into new ones, as a job on a thread of the pool. Reads a range of
  * partitions of each input in order, and writes tables that end at partition borders.
  *
  * Nothing changes until the owner receives the answer and commits it to the catalog. If the job
@@ -16,7 +16,12 @@ import { ResidentReader } from '../memory/resident-reader.ts'
 import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 import type { ShardMemory } from '../shard-memory.ts'
 import { abandon, type StorageTools } from './flush.ts'
-import { type LateMergeInput, Merge, type MergeCounts, type MergeOptions } from './merge.ts'
+import {
+  type LateMergeInput,
+  type MergeCounts,
+  MergingIterator,
+  type MergingIteratorOptions,
+} from './merging-iterator.ts'
 import { SalvageReader } from './salvage-reader.ts'
 import { BucketSource } from './seeked-source.ts'
 import type { TableId } from './sstable.ts'
@@ -26,7 +31,7 @@ import { TableWriter, type WrittenTable } from './sstable-writer.ts'
 
 export type CompactionInput = {
   /**
-   * Newest first. A table can hold records outside its run. They were already merged into another
+   * Newest first. A table can hold records outside its run. They were already compacted into another
    * table, and must not be read again.
    */
   readonly runs: readonly {
@@ -43,7 +48,7 @@ export type CompactionInput = {
     readonly opened?: { readonly handle: number; readonly meta: Int32Array; readonly probePath: string } | undefined
   }[]
   readonly actors: readonly ActorId[]
-  /** Paths and ids for the output tables. The merge writes at most this many. */
+  /** Paths and ids for the output tables. The compaction writes at most this many. */
   readonly outputs: readonly { readonly path: string; readonly tableId: TableId }[]
   readonly directory: string
   /** A table ends at the first partition border after this many bytes. */
@@ -83,7 +88,7 @@ export type CompactionOutput = {
 const portionBytes = 256 * 1024
 
 /**
- * Runs the merge. On an error it removes its files, if the disk allows.
+ * Runs the compaction. On an error it removes its files, if the disk allows.
  * @throws DISK_FULL, DISK_FAILED, TABLE_CORRUPT, TABLE_TOO_LARGE, CLOSED
  */
 export function compact(input: CompactionInput, world: JobWorld, tools: StorageTools): CompactionOutput {
@@ -119,7 +124,7 @@ export function compact(input: CompactionInput, world: JobWorld, tools: StorageT
         },
       }
     })
-    const merge = new Merge({
+    const iterator = new MergingIterator({
       inputs,
       nowMs: input.nowMs,
       graceMs: input.graceMs,
@@ -135,9 +140,9 @@ export function compact(input: CompactionInput, world: JobWorld, tools: StorageT
       file = undefined
     }
     let partition = -1
-    while (merge.next()) {
-      const isBorder = merge.partition !== partition
-      partition = merge.partition
+    while (iterator.next()) {
+      const isBorder = iterator.partition !== partition
+      partition = iterator.partition
       const isLastName = outputs.length + 1 === input.outputs.length
       if (writer !== undefined && isBorder && !isLastName && writer.bytes >= input.tableBytesWanted) finish()
       if (writer === undefined) {
@@ -157,11 +162,11 @@ export function compact(input: CompactionInput, world: JobWorld, tools: StorageT
           memory,
         })
       }
-      writer.add(partition, merge.u8, merge.i32, merge.at)
+      writer.add(partition, iterator.u8, iterator.i32, iterator.at)
     }
     if (writer !== undefined) finish()
     disk.syncDirectoryNow(input.directory)
-    return { tables: outputs, counts: merge.counts }
+    return { tables: outputs, counts: iterator.counts }
   } catch (error) {
     if (file !== undefined) abandon(world, file, input.outputs[outputs.length]!.path)
     for (const { output } of outputs) abandon(world, { close: () => {} }, input.outputs[output]!.path)
@@ -180,7 +185,10 @@ export function compact(input: CompactionInput, world: JobWorld, tools: StorageT
  * into the new tables just after it, and so find nothing. That is a correct result if the write was
  * a delete, but not if it was an overwrite.
  */
-function deletedIn({ memory, hashSeed }: NonNullable<CompactionInput['deletions']>): MergeOptions['isDeletedSince'] {
+function deletedIn({
+  memory,
+  hashSeed,
+}: NonNullable<CompactionInput['deletions']>): MergingIteratorOptions['isDeletedSince'] {
   const hash = new KeyHash(hashSeed)
   const reader = new ResidentReader(memory, true)
   return (partition, u8, i32, at) => {

@@ -1,5 +1,5 @@
 /**
- * Estimates, per partition, how many records in tables are deleted in memory. A merge can drop them
+ * Estimates, per partition, how many records in tables are deleted in memory. A compaction can drop them
  * without a flush first (compaction.ts). That frees space on a full disk, and in an idle shard,
  * where no flush writes the tombstones to tables.
  *
@@ -51,7 +51,7 @@ export class MemoryDeletions {
     return this.#counts[partition]!
   }
 
-  /** Clears the counts of partitions whose deleted records were merged away. */
+  /** Clears the counts of partitions whose deleted records were compacted away. */
   forget({ firstPartition, endPartition }: PartitionRange): void {
     this.#counts.fill(0, firstPartition, endPartition)
   }

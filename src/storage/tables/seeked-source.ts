@@ -1,6 +1,6 @@
 /** Merge inputs that iterate over a part of a table. */
 import { recordBucket } from '../record.ts'
-import type { RecordSource } from './merge.ts'
+import type { RecordSource } from './merging-iterator.ts'
 import type { TableIterator } from './sstable-iterator.ts'
 
 const noKey = new Uint8Array(0)

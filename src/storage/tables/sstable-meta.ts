@@ -150,7 +150,7 @@ export function readTableMeta(
 
 /**
  * Reads the meta of a file without its filter. The filter is the largest part, and only lookups of
- * single keys need it. A merge holds the metas of many tables.
+ * single keys need it. A compaction holds the metas of many tables.
  *
  * @throws TABLE_CORRUPT, DISK_FAILED
  */

@@ -1,11 +1,11 @@
 /**
  * Tracks the damage of a shard's tables, and decides which table to check next. Suspect tables come
- * first: a merge or a read has found damage or an error in them. All others are checked once a day,
+ * first: a compaction or a read has found damage or an error in them. All others are checked once a day,
  * in random order and at a limited rate. The order is random because a restart forgets how far the
  * last pass got. So a node that restarts often still checks all of its tables eventually.
  *
  * Damage is recorded per table and partition, and survives restarts in the catalog. In a partition
- * with a damaged table, merges only use newer tables. This limits the number of runs, and older
+ * with a damaged table, compactions only use newer tables. This limits the number of runs, and older
  * values never appear in place of lost ones.
  *
  *   row `damaged/SHARD/TABLEID` of the catalog, JSON:
@@ -65,7 +65,7 @@ export class TableHealth {
     return this.#damage.size
   }
 
-  /** Whether some tables are suspect. Merges wait until it is known which of them are damaged. */
+  /** Whether some tables are suspect. Compactions wait until it is known which of them are damaged. */
   get hasSuspects(): boolean {
     return this.#suspects.size > 0
   }
@@ -88,7 +88,7 @@ export class TableHealth {
   }
 
   /**
-   * Notes that a merge found damage or an error in a table. Merges avoid known damage, so this
+   * Notes that a compaction found damage or an error in a table. Compactions avoid known damage, so this
    * damage is new.
    */
   noteNewDamage(tableId: string): void {
@@ -190,7 +190,7 @@ export class TableHealth {
     this.#rounds.delete(tableId)
   }
 
-  /** Returns the ranges in which merges may only use tables newer than the damaged one. */
+  /** Returns the ranges in which compactions may only use tables newer than the damaged one. */
   walls(rows: TableRows): BusyRange[] {
     if (this.#damage.size === 0) return []
     return rows.rows.flatMap((row) =>

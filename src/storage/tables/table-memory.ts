@@ -5,7 +5,7 @@
  *
  *   up to `indexBytesMax`        no restriction
  *   beyond                       writes that grow are refused; the rest is for the data already in
- *                                memory, for deletes and for merges
+ *                                memory, for deletes and for compactions
  *   up to `indexBytesReserved`   reserved address space; a start fails if its tables need more
  */
 import { Limits } from '../../config.ts'
@@ -38,7 +38,7 @@ export function indexBytesOf({ fileBytes, bandBytes }: Pick<TableFacts, 'fileByt
 }
 
 /**
- * Estimates the memory that filters and indexes will need once merges have dropped all dead
+ * Estimates the memory that filters and indexes will need once compactions have dropped all dead
  * records, in total and per record.
  */
 export function liveIndex(tables: Iterable<TableFacts>): { readonly bytes: number; readonly bytesOfRecord: number } {

@@ -1,10 +1,10 @@
 /**
- * Selects merges that rewrite all tables of some partitions to remove data. A `drop` merge removes
- * partitions that have moved to other nodes. A `salvage` merge removes damaged blocks and keeps
- * everything that is readable. No other merge runs meanwhile.
+ * Selects compactions that rewrite all tables of some partitions to remove data. A `drop` compaction removes
+ * partitions that have moved to other nodes. A `salvage` compaction removes damaged blocks and keeps
+ * everything that is readable. No other compaction runs meanwhile.
  */
-import { type Compaction, compactionDefaults, mergeOfAll } from './compaction-policy.ts'
-import { mergeRoomBytes } from './merge-room.ts'
+import { type Compaction, compactionDefaults, fullCompaction } from './compaction-policy.ts'
+import { compactionSpaceBytes } from './compaction-space.ts'
 import type { Damage, TableHealth } from './table-health.ts'
 import {
   type FactsById,
@@ -42,7 +42,7 @@ export type TableRewritesOptions = {
 
 /** Time that a salvage waits for more damaged partitions to become salvageable. */
 const restMs = 5_000
-/** Pause after a failed merge. */
+/** Pause after a failed compaction. */
 const retryMs = 10_000
 
 export class TableRewrites {
@@ -61,7 +61,7 @@ export class TableRewrites {
   }
 
   /**
-   * Returns the merge to run now, if any. When disk space is low, only one that needs at most
+   * Returns the compaction to run now, if any. When disk space is low, only one that needs at most
    * `roomBytes`.
    */
   next(monotonicMs: number, roomBytes: number | undefined): Compaction | undefined {
@@ -81,7 +81,7 @@ export class TableRewrites {
   }
 
   /**
-   * Returns the damage that is left in the merge's input tables, in partitions outside its range.
+   * Returns the damage that is left in the compaction's input tables, in partitions outside its range.
    */
   leftBehind(range: Compaction): { readonly tableId: string; readonly left: readonly Damage[] }[] {
     const { health, rows } = this.#options
@@ -101,8 +101,8 @@ export class TableRewrites {
   }
 
   /**
-   * Returns a merge that removes dropped partitions from the tables and keeps only their hints.
-   * Adjacent partitions are merged together.
+   * Returns a compaction that removes dropped partitions from the tables and keeps only their hints.
+   * Adjacent partitions are compacted together.
    */
   #dropping(): Compaction | undefined {
     const { rows, facts, hasAnyOf, partitions } = this.#options
@@ -114,14 +114,14 @@ export class TableRewrites {
       }
       let endPartition = partition + 1
       while (dropped.has(endPartition)) endPartition++
-      return mergeOfAll('drop', rows(), facts, { firstPartition: partition, endPartition })
+      return fullCompaction('drop', rows(), facts, { firstPartition: partition, endPartition })
     }
     return undefined
   }
 
   /**
-   * Returns a merge that rewrites salvageable partitions, including intact ones between them. While
-   * more become salvageable, it waits. Otherwise each would need its own merge.
+   * Returns a compaction that rewrites salvageable partitions, including intact ones between them. While
+   * more become salvageable, it waits. Otherwise each would need its own compaction.
    */
   #salvaging(monotonicMs: number, roomBytes: number | undefined): Compaction | undefined {
     const { salvageable } = this.#options.partitions
@@ -140,8 +140,8 @@ export class TableRewrites {
         if (bytes > compactionDefaults.sliceBytesMin) break
         if (damaged.has(next)) last = next
       }
-      const merge = mergeOfAll('salvage', rows, facts, { firstPartition: first, endPartition: last + 1 })
-      if (roomBytes === undefined || mergeRoomBytes(merge, rows, facts) <= roomBytes) return merge
+      const compaction = fullCompaction('salvage', rows, facts, { firstPartition: first, endPartition: last + 1 })
+      if (roomBytes === undefined || compactionSpaceBytes(compaction, rows, facts) <= roomBytes) return compaction
     }
     return undefined
   }

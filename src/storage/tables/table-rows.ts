@@ -4,14 +4,14 @@
  * A row assigns a table to the partitions [firstPartition, endPartition) of one shard. Its
  * `sequence` orders it in time: larger is newer. The stack of a partition is the list of rows that
  * cover it, newest first. A read goes down the stack and stops at the first hit. A table may have
- * several rows: in one shard, after a merge has replaced its middle, or in several, after the
+ * several rows: in one shard, after a compaction has replaced its middle, or in several, after the
  * number of threads has changed. Its file exists as long as any row names it.
  *
  * `TableRows` checks and keeps these invariants:
  *   - The rows of a stack have distinct sequences, so their order is always clear. All rows of a
  *     table in a shard have the same sequence and level.
  *   - An edit that removes nothing (a flush) adds the newest row of each of its partitions.
- *   - An edit that removes rows (a merge) replaces rows that are adjacent in age. No remaining row
+ *   - An edit that removes rows (a compaction) replaces rows that are adjacent in age. No remaining row
  *     may lie between the old and the new ones. Otherwise an old value could hide a newer one.
  *
  * Rows are values. `TableRows` is immutable: an edit creates a new one, so a reader can keep the
@@ -33,7 +33,7 @@
  *     48 bands x u48 bandBytes
  *      then u8 buckets, and for each: u32 bucketId, u32 records         (not in version 1)
  *
- * This module reads and writes no files and no catalog. compaction-policy.ts decides what to merge.
+ * This module reads and writes no files and no catalog. compaction-policy.ts decides what to compact.
  */
 import { assert } from '../../base/assert.ts'
 import { ByteReader, ByteWriter } from '../../base/bytes.ts'
@@ -59,7 +59,7 @@ export type PartitionRange = {
   readonly endPartition: number
 }
 
-/** Part of a table that an edit removes or a merge reads. */
+/** Part of a table that an edit removes or a compaction reads. */
 export type RowPart = PartitionRange & {
   /** 16 lower-case hexadecimal characters. */
   readonly tableId: string
@@ -67,10 +67,10 @@ export type RowPart = PartitionRange & {
 
 /** A table in the stacks of a range of partitions of one shard. */
 export type TableRow = RowPart & {
-  /** Larger is newer. The output of a merge takes the largest sequence of its inputs. */
+  /** Larger is newer. The output of a compaction takes the largest sequence of its inputs. */
   readonly sequence: number
   /**
-   * Highest number of merges that any part of the table has gone through: see compaction-policy.ts.
+   * Highest number of compactions that any part of the table has gone through: see compaction-policy.ts.
    * 0 after a flush.
    */
   readonly level: number
@@ -84,8 +84,8 @@ export type TableFacts = PartitionRange & {
   /** Number of records without a live version. */
   readonly tombstones: number
   /**
-   * Tombstones that a merge kept although nothing older was below them, because some replica may
-   * still lack them. Merging them again is useless until that changes.
+   * Tombstones that a compaction kept although nothing older was below them, because some replica may
+   * still lack them. Compacting them again is useless until that changes.
    */
   readonly heldTombstones: number
   /**
@@ -96,9 +96,9 @@ export type TableFacts = PartitionRange & {
   readonly earliestExpiryMs: number
   readonly medianExpiryMs: number
   /**
-   * Estimated bytes in older tables that this table's records replace or delete. A merge with those
+   * Estimated bytes in older tables that this table's records replace or delete. A compaction with those
    * tables would free them. If unknown, it is set to `fileBytes`, the maximum, which only causes
-   * some extra merges.
+   * some extra compactions.
    */
   readonly deadBytes: number
   /**
@@ -232,7 +232,7 @@ function compareRows(a: TableRow, b: TableRow): number {
 /**
  * The rows of one shard, which owns the partitions [firstPartition, endPartition). Immutable.
  * Creating one costs O(partitions x rows of a stack), about 0.1 ms for a thousand partitions. That
- * is little compared with the flush or merge before it.
+ * is little compared with the flush or compaction before it.
  */
 export class TableRows {
   readonly firstPartition: number
@@ -296,8 +296,8 @@ export class TableRows {
   }
 
   /**
-   * Returns why `edit` cannot be applied, or undefined if it can. Ask this after a merge during
-   * which the shard may have lost partitions. If the edit no longer fits, discard the merge's
+   * Returns why `edit` cannot be applied, or undefined if it can. Ask this after a compaction during
+   * which the shard may have lost partitions. If the edit no longer fits, discard the compaction's
    * output.
    */
   problemOf(edit: TableEdit): string | undefined {

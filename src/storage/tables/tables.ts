@@ -28,9 +28,9 @@ import type { ReplicatedPartitions } from '../log/partition-clocks.ts'
 import type { ShardMemory } from '../shard-memory.ts'
 import type { CompactionInput, CompactionOutput } from './compaction.ts'
 import { type Compaction, deadBytesAfter, debt } from './compaction-policy.ts'
+import { CompactionScheduler, type DiskRoom } from './compaction-scheduler.ts'
 import type { FlushInput, FlushOutput } from './flush.ts'
 import { type DeletionsSource, MemoryDeletions } from './memory-deletions.ts'
-import { type DiskRoom, MergeSchedule } from './merge-schedule.ts'
 import type { ReadPacing } from './read-pace.ts'
 import { Scrubber } from './scrubber.ts'
 import { type BlockCodec, tableIdOf, tableIdText } from './sstable.ts'
@@ -57,14 +57,14 @@ export type TablesOptions = {
   /** Existing directory that holds the tables of all shards. */
   readonly directory: string
   readonly jobs: Jobs
-  /** Number of threads free to start another merge. Without it a shard runs one merge at a time. */
+  /** Number of threads free to start another compaction. Without it a shard runs one compaction at a time. */
   readonly idleThreads?: (() => number) | undefined
   readonly random: Random
   readonly codec: BlockCodec | undefined
-  /** Whether merged tables are compressed. */
+  /** Whether compacted tables are compressed. */
   readonly compresses: boolean
   /**
-   * Input size below which neighbouring partitions are merged together: see compaction-policy.ts.
+   * Input size below which neighbouring partitions are compacted together: see compaction-policy.ts.
    */
   readonly sliceBytesMin?: number | undefined
   /** This shard's rows and facts in the catalog. */
@@ -143,7 +143,7 @@ export class Tables {
   #isCommitting = false
   #isClosed = false
   readonly #health: TableHealth
-  readonly #schedule: MergeSchedule
+  readonly #schedule: CompactionScheduler
   readonly #rewrites: TableRewrites
   #debt = 0
   #displacedBefore = 0
@@ -154,7 +154,7 @@ export class Tables {
   readonly #orphans = new Set<string>()
 
   /**
-   * Estimated memory for filters and indexes after merges have dropped all dead records, in total
+   * Estimated memory for filters and indexes after compactions have dropped all dead records, in total
    * and per record.
    */
   indexBytes = 0
@@ -168,7 +168,7 @@ export class Tables {
   version = 0
   /** How often the known damage has changed. */
   damageVersion = 0
-  /** Partitions whose damaged blocks the running merge leaves out. */
+  /** Partitions whose damaged blocks the running compaction leaves out. */
   salvaging: readonly number[] = []
 
   constructor(options: TablesOptions, store: TabledStore) {
@@ -186,7 +186,7 @@ export class Tables {
     this.#health = new TableHealth(damaged, scrubBytesPerSecond, random)
     const control = new Int32Array(memory.control)
     const stableMsOf = (partition: number): number | undefined => partitions.stableMsOf(partition)
-    this.#schedule = new MergeSchedule({ control, idleThreads, sliceBytesMin, buckets, deletions, stableMsOf })
+    this.#schedule = new CompactionScheduler({ control, idleThreads, sliceBytesMin, buckets, deletions, stableMsOf })
     this.#view = new TableView({
       disk,
       memory: memory.tables,
@@ -257,7 +257,7 @@ export class Tables {
     return this.#rows.runs
   }
 
-  /** How far merging is behind. 0: it keeps up. 1: writers must wait. */
+  /** How far compaction is behind. 0: it keeps up. 1: writers must wait. */
   get debt(): number {
     return this.#debt
   }
@@ -276,13 +276,13 @@ export class Tables {
   }
 
   /**
-   * Number of merges that are postponed because their output would exceed the maximum table size.
+   * Number of compactions that are postponed because their output would exceed the maximum table size.
    */
-  get mergesOverLimit(): number {
+  get compactionsOverLimit(): number {
     return this.#schedule.overLimit
   }
 
-  /** Number of times that a needed merge did not fit on the disk. */
+  /** Number of times that a needed compaction did not fit on the disk. */
   get spaceWants(): number {
     return this.#schedule.spaceWants
   }
@@ -378,29 +378,29 @@ export class Tables {
     this.#schedule.retrySpace()
   }
 
-  /** Whether merges may still free space on a full disk. Writes that need space wait for them. */
+  /** Whether compactions may still free space on a full disk. Writes that need space wait for them. */
   get isMakingRoom(): boolean {
     return this.#schedule.isMakingRoom
   }
 
   /**
-   * Removes old tables, checks for damage and starts merges, in small steps. Call it every 20 to
+   * Removes old tables, checks for damage and starts compactions, in small steps. Call it every 20 to
    * 100 ms.
    */
   step(monotonicMs: number, epochMs: number, removalMs: number, room: DiskRoom): void {
     this.#view.reclaim((table) => this.#closed(table))
     this.scrubber.step(monotonicMs)
-    const mayMerge = this.#schedule.look(monotonicMs, room)
-    if (this.#health.hasSuspects || !mayMerge) return
+    const mayCompact = this.#schedule.look(monotonicMs, room)
+    if (this.#health.hasSuspects || !mayCompact) return
     const whole = this.#rewrites.next(monotonicMs, room.isScarce ? room.roomBytes : undefined)
     if (whole !== undefined) {
-      // This merge covers all tables of its partitions, so merges in progress must end first.
+      // This compaction covers all tables of its partitions, so compactions in progress must end first.
       if (this.#schedule.isIdle) this.#compact(whole, monotonicMs, epochMs, removalMs)
       return
     }
     const walls = this.#health.walls(this.#rows)
-    const mergeInputs = { rows: this.#rows, facts: this.#facts, walls, debt: this.#debt }
-    const picked = this.#schedule.pick(mergeInputs, monotonicMs, epochMs, room, removalMs)
+    const candidates = { rows: this.#rows, facts: this.#facts, walls, debt: this.#debt }
+    const picked = this.#schedule.pick(candidates, monotonicMs, epochMs, room, removalMs)
     if (picked !== undefined) this.#compact(picked, monotonicMs, epochMs, removalMs)
   }
 
@@ -477,7 +477,7 @@ export class Tables {
         const sizes = tables.map(({ table }) => table.fileBytes)
         const deadBytes = deadBytesAfter(compaction, this.#facts, sizes)
         const add = tables.map(({ output, table }, index) =>
-          this.#merged(tableIdText(outputs[output]!.tableId), table, compaction, deadBytes[index]!),
+          this.#compacted(tableIdText(outputs[output]!.tableId), table, compaction, deadBytes[index]!),
         )
         const narrowed = isDrop || isSalvage ? this.#rewrites.leftBehind(compaction) : []
         const edits = narrowed.map(({ tableId, left }) => damageEdit(this.#shard, tableId, left))
@@ -502,14 +502,14 @@ export class Tables {
       if (this.#isClosed) return
       if (error !== undefined) return this.#compactionFailed(compaction, error, monotonicMs)
       this.#schedule.wrote()
-      const merged = output as CompactionOutput
-      if (merged.counts.hidden === 0) return commit(merged)
-      // The merge dropped records because memory has their tombstones. Those tombstones must be
-      // durable before the merge is committed.
+      const compacted = output as CompactionOutput
+      if (compacted.counts.hidden === 0) return commit(compacted)
+      // The compaction dropped records because memory has their tombstones. Those tombstones must be
+      // durable before the compaction is committed.
       this.#store.whenSynced((failure) => {
         if (this.#isClosed) return
-        if (failure === undefined) return commit(merged)
-        for (const { output } of merged.tables) this.#remove(outputs[output]!.path)
+        if (failure === undefined) return commit(compacted)
+        for (const { output } of compacted.tables) this.#remove(outputs[output]!.path)
         this.#compactionFailed(compaction, failure, monotonicMs)
       })
     })
@@ -519,7 +519,7 @@ export class Tables {
     this.#schedule.failed(compaction, error, monotonicMs)
     const { code } = error
     if (code === 'CLOSED') return
-    // Check which input is damaged, and where, before the next merge starts.
+    // Check which input is damaged, and where, before the next compaction starts.
     if (code === 'TABLE_CORRUPT' || code === 'DISK_FAILED') {
       for (const { tableId } of compaction.inputs) this.#health.noteNewDamage(tableId)
     }
@@ -536,7 +536,7 @@ export class Tables {
     return { row, facts: { ...table, tableId, heldTombstones: 0, deadBytes, isComplete: true } }
   }
 
-  #merged(
+  #compacted(
     tableId: string,
     table: WrittenTable,
     compaction: Compaction,

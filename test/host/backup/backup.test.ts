@@ -70,7 +70,7 @@ async function actorOf(directory: string): Promise<string> {
 const tablesOf = (backups: string): string[] => readdirSync(join(backups, 'tables')).sort()
 
 /**
- * Returns a table of an unused directory of which no part was merged into other tables, so that
+ * Returns a table of an unused directory of which no part was compacted into other tables, so that
  * damage anywhere in it matters.
  */
 async function wholeTableOf(directory: string): Promise<string> {
@@ -166,7 +166,7 @@ test('a second backup copies only new tables; the oldest beyond `keep` go, and w
   const second = await store.backup(backups, { keep: 2 })
   assert.ok(first.bytes > 4 * MiB && early.size > 0)
   assert.equal(first.bytesCopied, first.bytes)
-  // Tables merged between the two backups are new.
+  // Tables compacted between the two backups are new.
   const fresh = readManifest(backups, 2).files.filter(([path]) => !early.has(path.replace('tables/', '')))
   const freshBytes = fresh.reduce((sum, [, bytes]) => sum + bytes, 0)
   assert.ok(second.bytesCopied <= freshBytes, `${second.bytesCopied} bytes copied, of ${freshBytes} that are new`)
@@ -489,7 +489,7 @@ test('Store.backup() refuses a damaged table, and leaves earlier backups intact 
   const options = { dataDirectory: data, directory: backups, keep: 2, onProgress: nothing }
   const table = await wholeTableOf(data)
   const path = join(data, 'tables', table)
-  // A running store merges its tables and removes them, except damaged ones. So the table is
+  // A running store compacts its tables and removes them, except damaged ones. So the table is
   // damaged and repaired while the store is closed.
   await createBackup(options)
   unlinkSync(join(backups, 'tables', table))

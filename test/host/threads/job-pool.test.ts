@@ -41,7 +41,7 @@ function makeTable(low: number, records: number): string {
 }
 
 /**
- * Returns the input of a compaction that merges tables, newest first, into one with the id `low`.
+ * Returns the input of a compaction of tables, newest first, into one with the id `low`.
  */
 function compactionOf(lows: readonly number[], low: number): CompactionInput {
   const pathOf = (id: number): string => `tables/${tableIdText({ low: id, high: 1 })}.sst`
@@ -80,7 +80,7 @@ test('JobPool runs a compaction on its own thread and reports the tables written
   await pool.close()
 })
 
-test('JobPool compresses merged tables on request and merges compressed tables', async () => {
+test('JobPool compresses compacted tables on request and compacts compressed tables', async () => {
   const pool = new JobPool(directory)
   makeTable(11, 200)
   const packed = await run<CompactionOutput>(pool, 'compact', { ...compactionOf([11], 12), compresses: true })

@@ -29,7 +29,7 @@ test('Ring: while a replica is down, tables with expired data are not rewritten 
   assert.ok(tables!.tableCount > 0, 'The shard has tables')
   const before = tables!.compactions
   sim.pass(120_000)
-  const merges = tables!.compactions - before
-  assert.ok(merges <= 2, `${merges} merges in two minutes without a write`)
+  const compactions = tables!.compactions - before
+  assert.ok(compactions <= 2, `${compactions} compactions in two minutes without a write`)
   sim.dispose()
 })

@@ -377,7 +377,7 @@ test('Regression: damaged tables are replaced by clean ones, and the node works 
   assert.equal(bad.shard.store.tables!.damagedTables, 0)
 })
 
-for (const met of ['by the merge', 'by reads']) {
+for (const met of ['by the compaction', 'by reads']) {
   test(`Regression: new damage during a salvage is repaired too, if it is found ${met}`, () => {
     const { client, sim, first, second, bad } = filled('damage while mended')
     bad.kill()
@@ -386,7 +386,7 @@ for (const met of ['by the merge', 'by reads']) {
     const { salvageable } = bad.shard.store.partitions
     assert.ok(
       sim.passUntil(() => salvageable.size > 0, 300_000),
-      'The merge may begin',
+      'The compaction may begin',
     )
     assert.ok(bad.damageNoted > 0, 'The damage is still recorded')
     damage(bad, 2000, 1100, 0.6)

@@ -114,7 +114,7 @@ export type RingSimOptions = {
   readonly conflict?: 'siblings' | 'lww'
   /** Clients use hundreds of keys, with many times more data than fits into memory. */
   readonly hasManyKeys?: boolean
-  /** Lets small data be merged like large data (TablesOptions). */
+  /** Lets small data be compacted like large data (TablesOptions). */
   readonly sliceBytesMin?: number
   /** Keys that clients use. Default: some dozens in four partitions. */
   readonly keys?: readonly string[]
@@ -592,7 +592,7 @@ export class RingSim {
         this.#rot(node)
         break
       case 'damage':
-        // Reads, merges or the next start detect the damage.
+        // Reads, compactions or the next start detect the damage.
         if (node.damageTable() && random.chance(1, 2)) this.#stop(node, () => node.kill())
         break
       case 'diskFull':

@@ -7,7 +7,7 @@ import { isLeftOut } from '../../../src/storage/forgettable.ts'
 import { slabWordMask, wordsPerSlabBits } from '../../../src/storage/memory/arena.ts'
 import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../../../src/storage/record.ts'
 import type { Store } from '../../../src/storage/store.ts'
-import { Merge } from '../../../src/storage/tables/merge.ts'
+import { MergingIterator } from '../../../src/storage/tables/merging-iterator.ts'
 import { HashTree } from '../../../src/versions/hash-tree.ts'
 
 type RecordVisit = (u8: Uint8Array, i32: Int32Array, at: number) => void
@@ -34,9 +34,9 @@ export function visitPartition(
   const inputs = tables?.reads.sourcesOf(partition, 0, noKey) ?? []
   if (inputs.length === 0) return
   const hash = new KeyHash(hashSeed)
-  const merge = new Merge({ ...neverDrops, inputs })
-  while (merge.next()) {
-    const { u8, i32, at } = merge
+  const iterator = new MergingIterator({ ...neverDrops, inputs })
+  while (iterator.next()) {
+    const { u8, i32, at } = iterator
     const keyStart = at + recordHeaderBytes
     const keyBytes = recordKeyBytes(u8, at)
     const bucketId = recordBucket(i32, at)

@@ -11,7 +11,7 @@ const KiB = 1024
 const keyOf = (index: number): string => `{${index % 499}}key${index}`
 const textFor = (index: number, round = 0): string => `${index}.${round} `.padEnd(400 + ((index * 37) % 300), 'x')
 
-/** Puts keys until growth is refused even after merges. Returns all keys that were tried. */
+/** Puts keys until growth is refused even after compactions. Returns all keys that were tried. */
 function fill(rig: DiskFullRig, round = 0, valueBytes = 0): string[] {
   const keys: string[] = []
   for (let index = 0; ; index++) {
@@ -32,7 +32,7 @@ const disks = [
 ] as const
 for (const [shards, capacityKiB, reserveKiB] of disks) {
   const disk = `${capacityKiB} KiB with a reserve of ${reserveKiB}`
-  test(`${shards} shards fill a disk of ${disk}: growth is refused, deletes succeed, merges make room, writes are accepted again (slow)`, () => {
+  test(`${shards} shards fill a disk of ${disk}: growth is refused, deletes succeed, compactions make room, writes are accepted again (slow)`, () => {
     const rig = new DiskFullRig({
       seed: 1,
       shards,
@@ -97,7 +97,7 @@ test('Deletes release disk space within a minute, even if the node is idle and t
   rig.verify(keys)
 })
 
-test('A merge that drops keys deleted in memory commits only once those deletes are synced (slow)', () => {
+test('A compaction that drops keys deleted in memory commits only once those deletes are synced (slow)', () => {
   for (let seed = 1; seed <= 3; seed++) {
     const rig = new DiskFullRig({ seed, capacityBytes: 2048 * KiB, reserveBytes: 128 * KiB, budgetBytes: 320 * KiB })
     rig.pass(1000)
@@ -105,9 +105,9 @@ test('A merge that drops keys deleted in memory commits only once those deletes 
     const deleted = [...rig.held.keys()]
     for (const key of deleted) assert.equal(rig.delete(key, { durability: 'os' }), undefined)
     const tables = rig.rig.shards[0]!.store.tables!
-    const merges = tables.compactions
-    for (let steps = 0; tables.compactions === merges; steps++) {
-      assert.ok(steps < 100, 'Merges begin at once')
+    const compactionsBefore = tables.compactions
+    for (let steps = 0; tables.compactions === compactionsBefore; steps++) {
+      assert.ok(steps < 100, 'Compactions begin at once')
       rig.pass(20)
     }
     rig.crash()
@@ -116,7 +116,7 @@ test('A merge that drops keys deleted in memory commits only once those deletes 
   }
 })
 
-test('Merges on a full disk stop even if other programs use the space that they free (slow)', () => {
+test('Compactions on a full disk stop even if other programs use the space that they free (slow)', () => {
   const rig = new DiskFullRig({ seed: 4, capacityBytes: 6144 * KiB, reserveBytes: 128 * KiB, budgetBytes: 640 * KiB })
   rig.pass(1000)
   const small = Array.from({ length: 6000 }, (_, index) => `{t${index % 60}}s${index}`)
@@ -148,7 +148,7 @@ test('Merges on a full disk stop even if other programs use the space that they 
     return tables.compactions - before
   }
   passTicks(3000)
-  assert.equal(passTicks(500), 0, 'Nothing is left to merge')
+  assert.equal(passTicks(500), 0, 'Nothing is left to compact')
 })
 
 test('A disk too full for deletes refuses them, loses nothing, and recovers within 2 s', () => {

@@ -41,9 +41,9 @@ type LoadOptions = {
   readonly keys: number
   readonly flushBytes: number
   readonly parameters: CompactionParameters
-  /** Bytes that merges may write per flushed byte. */
+  /** Bytes that compactions may write per flushed byte. */
   readonly pace: number
-  /** Maximum number of concurrent merges. */
+  /** Maximum number of concurrent compactions. */
   readonly jobs: number
   /** Whether flushes report how many bytes they replace. Otherwise they report 0. */
   readonly knowsDead: boolean
@@ -53,8 +53,8 @@ type LoadOptions = {
 /** Costs of one phase of the load. */
 type Measures = {
   flushBytes: number
-  mergeBytes: number
-  merges: number
+  compactionBytes: number
+  compactions: number
   runsMost: number
   /** Average number of runs in the partitions that have any, summed over time. */
   runsTime: number
@@ -70,8 +70,8 @@ type Job = { readonly compaction: Compaction; readonly outputs: readonly Content
 
 /**
  * Simulates a shard under load, record by record. Rows and policy are real. Tables are sorted
- * arrays of keys. Merges write at a given pace beside the flushes. Time is measured in bytes that
- * merges could have written.
+ * arrays of keys. Compactions write at a given pace beside the flushes. Time is measured in bytes that
+ * compactions could have written.
  */
 class SimulatedShard {
   rows: TableRows
@@ -92,10 +92,10 @@ class SimulatedShard {
   }
 
   static #noMeasures(): Measures {
-    return { flushBytes: 0, mergeBytes: 0, merges: 0, runsMost: 0, runsTime: 0, time: 0, debtMost: 0 }
+    return { flushBytes: 0, compactionBytes: 0, compactions: 0, runsMost: 0, runsTime: 0, time: 0, debtMost: 0 }
   }
 
-  /** Writes or deletes all `keys` in order. After each flush, merges work at their pace. */
+  /** Writes or deletes all `keys` in order. After each flush, compactions work at their pace. */
   write(keys: Uint32Array, isDelete: boolean): void {
     const perFlush = Math.floor(this.#options.flushBytes / (isDelete ? tombstoneBytes : valueRecordBytes))
     for (let at = 0; at < keys.length; at += perFlush) {
@@ -104,11 +104,11 @@ class SimulatedShard {
     }
   }
 
-  /** Runs merges until none is left. Returns their number. */
+  /** Runs compactions until none is left. Returns their number. */
   settle(nowMs = 0): number {
-    const before = this.measures.merges
+    const before = this.measures.compactions
     this.#work(Number.POSITIVE_INFINITY, true, nowMs)
-    return this.measures.merges - before
+    return this.measures.compactions - before
   }
 
   takeMeasures(): Measures {
@@ -166,7 +166,7 @@ class SimulatedShard {
   }
 
   /**
-   * Runs merges until they have written `bytes`. In an idle shard, runs them until nothing is left.
+   * Runs compactions until they have written `bytes`. In an idle shard, runs them until nothing is left.
    */
   #work(bytes: number, isIdle = false, nowMs = 0): void {
     let left = bytes
@@ -227,9 +227,9 @@ class SimulatedShard {
     this.rows = this.rows.apply({ remove: compaction.inputs, add })
     for (const table of outputs) {
       this.#add(table)
-      this.measures.mergeBytes += table.facts.fileBytes
+      this.measures.compactionBytes += table.facts.fileBytes
     }
-    this.measures.merges++
+    this.measures.compactions++
     for (const tableId of tablesWithoutRows(this.facts.keys(), [this.rows])) {
       this.facts.delete(tableId)
       this.contents.delete(tableId)
@@ -350,7 +350,7 @@ type Phase = {
   readonly runsMost: number
   readonly runsMean: number
   readonly debtMost: number
-  /** Bytes that merges wrote after the load had ended, per flushed byte. */
+  /** Bytes that compactions wrote after the load had ended, per flushed byte. */
   readonly settling: number
   readonly fileBytes: number
   readonly liveBytes: number
@@ -365,11 +365,11 @@ function measure(shard: SimulatedShard, name: string, load: () => void, report: 
   const idle = shard.takeMeasures()
   assert.equal(shard.settle(), 0, 'A store at rest stays at rest')
   const phase: Phase = {
-    amplification: (busy.flushBytes + busy.mergeBytes) / busy.flushBytes,
+    amplification: (busy.flushBytes + busy.compactionBytes) / busy.flushBytes,
     runsMost: busy.runsMost,
     runsMean: busy.runsTime / busy.time,
     debtMost: busy.debtMost,
-    settling: idle.mergeBytes / busy.flushBytes,
+    settling: idle.compactionBytes / busy.flushBytes,
     fileBytes: shard.fileBytes,
     liveBytes: shard.liveBytes,
   }
@@ -378,7 +378,7 @@ function measure(shard: SimulatedShard, name: string, load: () => void, report: 
     `runs ${phase.runsMean.toFixed(2)} on average, ${phase.runsMost} at most`,
     `space ${phase.liveBytes === 0 ? 'all dead' : busySpace.toFixed(2)}, settled ${phase.liveBytes === 0 ? `${phase.fileBytes} B` : (phase.fileBytes / phase.liveBytes).toFixed(2)}`,
     `debt ${phase.debtMost.toFixed(2)}`,
-    `${busy.merges} and ${idle.merges} merges`,
+    `${busy.compactions} and ${idle.compactions} compactions`,
   ]
   report(`${name}: ${figures.join('; ')}`)
   return phase
@@ -487,18 +487,18 @@ function stackOf(levels: readonly number[], changes: Partial<TableFacts> = {}): 
   return shardOf(levels.map((level, index) => tableOf(rowOf(index + 1, level), 10, index === 0 ? {} : changes)))
 }
 
-test('CompactionPolicy: merges a stack with too many runs by the binomial schedule', () => {
+test('CompactionPolicy: compacts a stack with too many runs by the binomial schedule', () => {
   const cases: [number[], number[], number][] = [
-    // Levels, oldest first; merged tables, newest first; level of the result.
+    // Levels, oldest first; compacted tables, newest first; level of the result.
     [[0, 0, 0, 0, 0], [], 0],
     [[0, 0, 0, 0, 0, 0], [6, 5, 4, 3, 2, 1], 1],
     [[1, 0, 0, 0, 0, 0], [6, 5, 4, 3, 2], 1],
     [[1, 1, 1, 0, 0, 0], [6, 5, 4], 1],
     [[1, 1, 1, 1, 1, 0], [6, 5, 4, 3, 2, 1], 2],
     [[3, 2, 2, 1, 1, 0], [6, 5, 4], 2],
-    // Two runs too many: the merge takes enough of them.
+    // Two runs too many: the compaction takes enough of them.
     [[3, 2, 1, 1, 1, 0, 0], [7, 6, 5, 4, 3], 2],
-    // Far too many runs: the cheapest merge of the newest ones.
+    // Far too many runs: the cheapest compaction of the newest ones.
     [[3, 2, 1, 1, 1, 0, 0, 0, 0], [9, 8, 7, 6], 1],
   ]
   for (const [levels, inputs, level] of cases) {
@@ -515,7 +515,7 @@ test('CompactionPolicy: merges a stack with too many runs by the binomial schedu
   }
 })
 
-test('CompactionPolicy: slices merges at partition boundaries; a large partition is its own slice', () => {
+test('CompactionPolicy: slices compactions at partition boundaries; a large partition is its own slice', () => {
   const { rows, facts } = stackOf([0, 0, 0, 0, 0, 0])
   const slice = { ...small, sliceBytesMax: 300 }
   const first = pickCompaction(rows, facts, atWork, slice)!
@@ -525,12 +525,12 @@ test('CompactionPolicy: slices merges at partition boundaries; a large partition
   const alone = pickCompaction(rows, facts, atWork, { ...small, sliceBytesMax: 10 })!
   assert.deepEqual([alone.firstPartition, alone.endPartition], [0, 1])
   assert.ok(alone.inputs.every((row) => row.firstPartition === 0 && row.endPartition === 1))
-  // All partitions are being merged.
+  // All partitions are being compacted.
   assert.equal(pickCompaction(rows, facts, { ...atWork, busy: [{ firstPartition: 0, endPartition: 16 }] }), undefined)
 })
 
-test('CompactionPolicy: extends a small merge to neighbouring partitions that are not busy', () => {
-  // Only partitions 4 to 6 have enough dead data. Another merge uses partition 12.
+test('CompactionPolicy: extends a small compaction to neighbouring partitions that are not busy', () => {
+  // Only partitions 4 to 6 have enough dead data. Another compaction uses partition 12.
   const tables = [tableOf(rowOf(1, 1), 10), tableOf(rowOf(2, 0, 4, 7), 10, { deadBytes: 30 })]
   const { rows, facts } = shardOf(tables)
   const state = { ...atWork, busy: [{ firstPartition: 12, endPartition: 13 }] }
@@ -545,7 +545,7 @@ test('CompactionPolicy: extends a small merge to neighbouring partitions that ar
   assert.deepEqual(rangeFor(1000), [0, 12, 150])
 })
 
-test('CompactionPolicy: merges newer runs above a running merge once there are too many', () => {
+test('CompactionPolicy: compacts newer runs above a running compaction once there are too many', () => {
   const levels = [2, 1, 1, 0, 0, 0, 0]
   const { rows, facts } = stackOf(levels)
   const below = { firstPartition: 0, endPartition: 16, newestSequence: 3 }
@@ -553,7 +553,7 @@ test('CompactionPolicy: merges newer runs above a running merge once there are t
   assert.deepEqual([inputsOf(picked), picked.isLast, picked.outputSequence], [[7, 6, 5, 4], false, 7])
   assert.equal(pickCompaction(rows, facts, { ...atWork, busy: [{ ...below, newestSequence: 4 }] }), undefined)
   assert.equal(pickCompaction(rows, facts, { ...atWork, busy: [{ firstPartition: 0, endPartition: 16 }] }), undefined)
-  // Half of the partitions are free. One merge does not mix them with those above a running merge.
+  // Half of the partitions are free. One compaction does not mix them with those above a running compaction.
   const half = { ...below, endPartition: 8 }
   const above = pickCompaction(rows, facts, { ...atWork, busy: [half] })!
   assert.deepEqual([above.firstPartition, above.endPartition, inputsOf(above)], [0, 8, [7, 6, 5, 4]])
@@ -561,7 +561,7 @@ test('CompactionPolicy: merges newer runs above a running merge once there are t
   assert.deepEqual([beside.firstPartition, beside.endPartition], [8, 16])
 })
 
-test('CompactionPolicy: merges the whole stack once a quarter of it is dead', () => {
+test('CompactionPolicy: compacts the whole stack once a quarter of it is dead', () => {
   // Four runs of 160 bytes. `deadBytes` applies to each of the three newer ones.
   const dead = (deadBytes: number) => stackOf([3, 2, 1, 0], { deadBytes })
   const reason = (state: CompactionState, { rows, facts }: ReturnType<typeof stackOf>): string | undefined => {
@@ -580,7 +580,7 @@ test('CompactionPolicy: merges the whole stack once a quarter of it is dead', ()
   assert.equal(pickCompaction(alone.rows, alone.facts, idle), undefined)
 })
 
-test('CompactionPolicy: an idle shard merges runs unless each is over four times those above it', () => {
+test('CompactionPolicy: an idle shard compacts runs unless each is over four times those above it', () => {
   const stack = (bytes: readonly number[], changes: Partial<TableFacts> = {}) =>
     shardOf(bytes.map((each, index) => tableOf(rowOf(index + 1, 0), each, index === 0 ? {} : changes)))
   const picked = (tables: ReturnType<typeof shardOf>): number[] =>
@@ -590,14 +590,14 @@ test('CompactionPolicy: an idle shard merges runs unless each is over four times
   assert.deepEqual(picked(stack([1000, 100, 50])), [3, 2])
   assert.deepEqual(picked(stack([1000, 100, 20, 10])), [4, 3, 2])
   assert.deepEqual(picked(stack([1000])), [])
-  // If a tenth is dead, or a run is incomplete, the whole stack is merged.
+  // If a tenth is dead, or a run is incomplete, the whole stack is compacted.
   assert.deepEqual(picked(stack([1000, 100], { deadBytes: 1759 })), [])
   assert.deepEqual(picked(stack([1000, 100], { deadBytes: 1760 })), [2, 1])
   const shipped = stack([1000, 10], { isComplete: false })
   assert.deepEqual(picked(shipped), [2, 1])
   assert.equal(pickCompaction(shipped.rows, shipped.facts, idle)?.isComplete, true)
   assert.equal(pickCompaction(shipped.rows, shipped.facts, atWork), undefined)
-  // Merged without the oldest run, the result stays incomplete.
+  // Compacted without the oldest run, the result stays incomplete.
   const crowd = stackOf([1, 0, 0, 0, 0, 0], { isComplete: false })
   assert.equal(pickCompaction(crowd.rows, crowd.facts, atWork)?.isComplete, false)
 })
@@ -629,7 +629,7 @@ test('CompactionPolicy: when idle, rewrites an oldest run with many tombstones o
     [1],
     'all records expire at the same time',
   )
-  // In a newer run, expired records count as dead, and the whole stack is merged.
+  // In a newer run, expired records count as dead, and the whole stack is compacted.
   const { rows, facts } = stackOf([1, 0], { expiring: 16, earliestExpiryMs: 1000, medianExpiryMs: 5000 })
   assert.deepEqual(
     [4999, 9000].map((nowMs) => pickCompaction(rows, facts, { ...at(nowMs), isIdle: false })?.reason),
@@ -702,7 +702,7 @@ test('CompactionPolicy: counts keys deleted in memory as dead, and sizes slices 
   assert.deepEqual([half.endPartition, half.inputBytes, half.hiddenBytes], [2, 200, 100])
 })
 
-test('CompactionPolicy: a small store is merged once and then left alone', () => {
+test('CompactionPolicy: a small store is compacted once and then left alone', () => {
   const options = loadOptions({
     partitions: 16,
     keys: 1000,
@@ -719,7 +719,7 @@ test('CompactionPolicy: a small store is merged once and then left alone', () =>
   assert.equal(shard.rows.runs, 1)
 })
 
-test('CompactionPolicy.deadBytesAfter() subtracts the bytes that a merge saved', () => {
+test('CompactionPolicy.deadBytesAfter() subtracts the bytes that a compaction saved', () => {
   const { rows, facts } = stackOf([1, 1, 1, 0, 0, 0], { deadBytes: 100 })
   const picked = pickCompaction(rows, facts, atWork, { ...compactionDefaults, deadShareMax: 10 })!
   assert.deepEqual([inputsOf(picked), picked.inputBytes], [[6, 5, 4], 480])
@@ -811,7 +811,7 @@ class ModelShard {
   readonly #newest = new Map<string, number>()
   readonly #catalog = new Map<string, Uint8Array>()
   #running: Compaction[] = []
-  /** Merges that were running when the shard lost partitions. Their edits may no longer apply. */
+  /** Compactions that were running when the shard lost partitions. Their edits may no longer apply. */
   readonly #overtaken = new Set<Compaction>()
   #writes = 0
   #tables = 0
@@ -827,7 +827,7 @@ class ModelShard {
     this.check()
   }
 
-  /** Runs merges until the idle shard has none left. */
+  /** Runs compactions until the idle shard has none left. */
   settle(): void {
     while (this.#running.length > 0) this.#finish(this.#running.pop()!)
     let surplus = this.#surplusRuns
@@ -835,7 +835,7 @@ class ModelShard {
     while (this.#begin(true, false)) {
       const [compaction] = this.#running.splice(0)
       this.#finish(compaction!)
-      assert.ok(this.#surplusRuns <= surplus, 'Merging never adds a run to another')
+      assert.ok(this.#surplusRuns <= surplus, 'Compaction never adds a run to another')
       rewritesLeft = this.#surplusRuns < surplus ? this.#cells : rewritesLeft - 1
       assert.ok(rewritesLeft >= 0, 'A store at rest is not rewritten for ever')
       surplus = this.#surplusRuns
@@ -858,7 +858,7 @@ class ModelShard {
 
   /**
    * Counts the runs beyond the first of each partition. An empty partition may get a run, because a
-   * merge of its neighbours can cover it.
+   * compaction of its neighbours can cover it.
    */
   get #surplusRuns(): number {
     let surplus = 0
@@ -939,7 +939,7 @@ class ModelShard {
     this.#become(this.rows.apply(edit), outputs)
   }
 
-  /** Restarts the process. Running merges are lost, and the state is read from the catalog. */
+  /** Restarts the process. Running compactions are lost, and the state is read from the catalog. */
   #restart(): void {
     this.#running = []
     const rows: TableRow[] = []
@@ -1025,7 +1025,7 @@ const commandOf: fc.Arbitrary<Command> = fc.oneof(
   },
 )
 
-test('CompactionPolicy: the newest value is found after any flushes, merges, crashes and moves (slow)', () => {
+test('CompactionPolicy: the newest value is found after any flushes, compactions, crashes and moves (slow)', () => {
   fc.assert(
     fc.property(fc.array(commandOf, { maxLength: 80, size: 'max' }), (commands) => {
       const shard = new ModelShard()

@@ -1,5 +1,5 @@
 /**
- * Keys that are deleted in memory but still in tables: how they are counted, and how merges drop
+ * Keys that are deleted in memory but still in tables: how they are counted, and how compactions drop
  * them.
  */
 import assert from 'node:assert/strict'
@@ -45,7 +45,7 @@ test('compact() drops exactly the keys that are deleted in memory', () => {
   const disk = new SimDisk()
   disk.makeDirectoryNow('tables')
   const table = writeTable(entriesOf(rig), { disk, path: 'tables/old' })
-  const merge = (deletions: CompactionInput['deletions']): string[] => {
+  const compactWith = (deletions: CompactionInput['deletions']): string[] => {
     const input: CompactionInput = {
       runs: [
         { path: table.path, tableId, firstPartition: 0, endPartition: Limits.partitions, actorIndices: undefined },
@@ -69,10 +69,10 @@ test('compact() drops exactly the keys that are deleted in memory', () => {
     assert.equal(counts.hidden, deletions === undefined ? 0 : keys.filter((_, index) => isDeleted(index)).length)
     return readAll({ ...table, path: 'tables/new', written: tables[0]!.table }).map(({ key }) => textOf(key))
   }
-  assert.deepEqual(merge(undefined).sort(), [...keys].sort())
+  assert.deepEqual(compactWith(undefined).sort(), [...keys].sort())
   table.disk.removeNow('tables/new')
   const kept = keys.filter((_, index) => !isDeleted(index)).sort()
-  assert.deepEqual(merge({ memory: rig.memory, hashSeed: { low: 11, high: 22 } }).sort(), kept)
+  assert.deepEqual(compactWith({ memory: rig.memory, hashSeed: { low: 11, high: 22 } }).sort(), kept)
 })
 
 test('MemoryDeletions counts table keys deleted in memory in steps, and recounts after changes', () => {

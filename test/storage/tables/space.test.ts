@@ -1,6 +1,6 @@
 /**
- * Disk space of tables, compared with live data. A shard with real flushes and merges on a
- * simulated disk runs one kind of work, then rests until nothing is left to merge. Runs are
+ * Disk space of tables, compared with live data. A shard with real flushes and compactions on a
+ * simulated disk runs one kind of work, then rests until nothing is left to compact. Runs are
  * deterministic: the clock is simulated, and jobs run on request.
  *
  * The bound compares the size of files on disk with the records of live keys.
@@ -121,7 +121,7 @@ class SpaceRun {
     this.memoryBytesMost = Math.max(this.memoryBytesMost, this.rig.shards[0]!.store.tables!.bytesUsed)
   }
 
-  /** Runs merges until there is nothing to do for a minute. */
+  /** Runs compactions until there is nothing to do for a minute. */
   settle(): void {
     for (let quiet = 0, round = 0; quiet < 60; round++) {
       assert.ok(round < 20_000, 'A store without writes becomes idle')

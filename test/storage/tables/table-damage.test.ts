@@ -2,7 +2,7 @@
  * Damaged tables in a running store.
  *
  * A key that may be in a damaged block returns TABLE_CORRUPT, never an older value or "not found".
- * All other keys work as before. Writes, flushes and merges continue. The damage is recorded and
+ * All other keys work as before. Writes, flushes and compactions continue. The damage is recorded and
  * survives a restart.
  */
 import assert from 'node:assert/strict'
@@ -212,7 +212,7 @@ test('Tables: after a bit flip, each key returns its value or TABLE_CORRUPT, als
   assert.ok(detected > 0)
 })
 
-test('Tables: a damaged block does not stop flushes, merges of newer runs, or access to other keys', () => {
+test('Tables: a damaged block does not stop flushes, compactions of newer runs, or access to other keys', () => {
   const run = new DamageRun('wall', { tags: 6 })
   run.fill(300)
   run.damage(1 / 3)
@@ -254,7 +254,7 @@ test('Tables: damage found by a list request triggers a table check', () => {
   assert.equal(run.tables.damagedTables, 1)
 })
 
-test('Tables: merges continue after a second part of the same table is damaged', () => {
+test('Tables: compactions continue after a second part of the same table is damaged', () => {
   const run = new DamageRun('second', { tags: 6 })
   run.fill(300)
   run.damage(1 / 3)
@@ -279,7 +279,7 @@ test('Tables: merges continue after a second part of the same table is damaged',
   assert.ok(known[0]!.length > 1, 'Both damaged ranges are recorded')
 })
 
-test('Tables: a table that was missing at start is not used or merged before the next restart', () => {
+test('Tables: a table that was missing at start is not used or compacted before the next restart', () => {
   const run = new DamageRun('healed', { tags: 6 })
   run.fill(300)
   const path = run.paths[0]!
@@ -349,7 +349,7 @@ test('Tables: a table with read errors is retried, and marked as damaged only if
     const [tableId] = [...run.tables.snapshot.facts].map((facts) => facts.tableId)
     const path = `tables/${tableId}.sst`
     assert.ok(run.paths.includes(path))
-    // Writes enough new data to trigger a merge, which then fails.
+    // Writes enough new data to trigger a compaction, which then fails.
     run.disk.fail({ kind: 'read', error: 'EIO', path, nth: 1, times: isLasting ? 1_000_000 : 2 })
     for (let index = 0; index < 300; index++) {
       const { error } = run.rig.put(bytesOf(`{${index % 40}}other ${index}`), bytesOf('x'.repeat(300)), {

@@ -66,7 +66,7 @@ test('Tables: the fault-injection workload covers every kind of disk call in eve
   for (const what of wanted) assert.ok((counted().met.get(what) ?? 0) > 0, `The run has no "${what}"`)
   assert.ok(counted().bytesAcknowledged > budgetBytes, 'More was written than memory holds, so segments were retired')
   assert.ok(counted().tally.flushes >= 4 && counted().tally.compactions >= 1)
-  assert.ok(counted().tally.mergesAtOnce > 0, 'Two merges were under way at a time')
+  assert.ok(counted().tally.compactionsAtOnce > 0, 'Two compactions were under way at a time')
   assert.ok(counted().catalog.commits >= counted().tally.flushes + counted().tally.compactions)
 })
 

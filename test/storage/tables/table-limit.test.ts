@@ -1,5 +1,5 @@
 /**
- * Merges whose result would exceed the maximum table size. All keys are in one partition, and the
+ * Compactions whose result would exceed the maximum table size. All keys are in one partition, and the
  * limit is small. Disk and jobs are simulated.
  */
 import assert from 'node:assert/strict'
@@ -24,7 +24,7 @@ class LimitRun {
   readonly random = new SeededRandom('table limit')
   readonly disk = new SimDisk()
   readonly values = new Map<string, string>()
-  /** Inputs of the merges that exceeded the limit, in order of their attempts. */
+  /** Inputs of the compactions that exceeded the limit, in order of their attempts. */
   readonly refused: string[] = []
   /** Between the output sizes of four and six flushes. */
   tableBytesMax = 140_000
@@ -71,7 +71,7 @@ class LimitRun {
     this.jobs.runNext(this.random)
   }
 
-  /** Advances the clock until no merges are left. */
+  /** Advances the clock until no compactions are left. */
   rest(): void {
     for (let step = 0; step < 600; step++) this.pass(1_000)
   }
@@ -85,13 +85,13 @@ class LimitRun {
   }
 }
 
-test('Tables: a merge over the table size limit is reported once and retried a day later', () => {
+test('Tables: a compaction over the table size limit is reported once and retried a day later', () => {
   const run = new LimitRun()
   run.flush(6)
   run.rest()
   assert.ok(run.refused.length >= 1, 'The limit was reached')
-  assert.equal(new Set(run.refused).size, run.refused.length, 'No merge was tried twice')
-  assert.equal(run.tables.mergesOverLimit, run.refused.length)
+  assert.equal(new Set(run.refused).size, run.refused.length, 'No compaction was tried twice')
+  assert.equal(run.tables.compactionsOverLimit, run.refused.length)
   const reports = run.rig.reports.splice(0)
   assert.deepEqual(
     reports.map(({ code }) => code),
@@ -115,7 +115,7 @@ test('Tables: a merge over the table size limit is reported once and retried a d
   run.clock.advance(dayMs)
   run.tableBytesMax = 10_000_000
   run.rest()
-  assert.equal(run.tables.mergesOverLimit, 0)
+  assert.equal(run.tables.compactionsOverLimit, 0)
   assert.equal(run.tables.runs, 1)
   run.check()
 })

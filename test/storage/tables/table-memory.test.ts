@@ -71,7 +71,7 @@ class MemoryRun {
     this.jobs.runNext(this.random)
   }
 
-  /** Advances the clock until no merges are left. */
+  /** Advances the clock until no compactions are left. */
   rest(): void {
     for (let step = 0; step < 200; step++) this.pass(1_000)
   }
@@ -111,7 +111,7 @@ test('Store: writes fail with STORE_FULL when index memory is used up, until key
   assert.equal(error.outcome, 'none')
   assert.match(error.message, /: delete data, or start with --memory \d+mb$/)
   assert.ok(run.tables.flushes > 3)
-  // Merges replace many small filters with one. After them, waiting frees no more memory.
+  // Compactions replace many small filters with one. After them, waiting frees no more memory.
   run.rest()
   for (let round = 0; run.put(`{one}another ${round}`, 'v') === undefined; round++) {
     assert.ok(round < 10, 'The store stays full')
@@ -172,7 +172,7 @@ test('memoryMiBFor() returns enough memory for the indexes of the tables to grow
   }
 })
 
-test('liveIndex() excludes records that merges will drop', () => {
+test('liveIndex() excludes records that compactions will drop', () => {
   const facts = {
     ...quietFacts,
     tableId: '0'.repeat(16),

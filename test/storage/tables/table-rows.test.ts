@@ -83,7 +83,7 @@ test('TableRows: a flush adds the newest row to its partitions and leaves older 
   assert.deepEqual([...two.tableIds()], [idOf(1), idOf(2)])
 })
 
-test('TableRows: a merge replaces only its partition range and keeps the rest of its inputs', () => {
+test('TableRows: a compaction replaces only its partition range and keeps the rest of its inputs', () => {
   const before = threeFlushes()
   const output = rowOf(9, 2, 3, 5, 1)
   const inputs = clip([rowOf(2, 2, 0, 8), rowOf(1, 1, 0, 8)], { firstPartition: 3, endPartition: 5 })
@@ -119,7 +119,7 @@ test('TableRows: rejects edits that break the age order or name missing rows', (
   const cases: [string, TableEdit, RegExp][] = [
     ['a flush below another', flushOf(rowOf(9, 2, 0, 8)), /out of sequence with table/],
     [
-      'a merge around a row that stays',
+      'a compaction around a row that stays',
       { remove: [rowOf(1, 1, 0, 8), rowOf(3, 3, 0, 8)], add: [added(rowOf(9, 3, 0, 8))] },
       /out of sequence with table/,
     ],
@@ -179,7 +179,7 @@ test('TableRows: trim() keeps only the rows of partitions that the shard still o
   assert.deepEqual([trimmed.firstPartition, trimmed.endPartition], [2, 6])
   assert.deepEqual(tablesWithoutRows(rows.tableIds(), [trimmed]), [idOf(4)])
   assert.throws(() => trimmed.rowsOf(1), AssertionError)
-  // A merge from before the trim no longer finds its inputs.
+  // A compaction from before the trim no longer finds its inputs.
   const late = { remove: clip(rows.rows, { firstPartition: 1, endPartition: 3 }), add: [] }
   assert.equal(rows.problemOf(late), undefined)
   assert.match(trimmed.problemOf(late) ?? '', /has no rows/)

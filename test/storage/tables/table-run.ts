@@ -1,6 +1,6 @@
 /**
  * A workload for fault injection in tables (table-faults.test.ts, table-sweep.ts). It runs a node
- * with one shard on a simulated disk and catalog: it writes, flushes, merges, stops and restarts.
+ * with one shard on a simulated disk and catalog: it writes, flushes, compacts, stops and restarts.
  *
  * After a fault, the run checks that acknowledged values and deletes are kept, refused writes never
  * show, the disk has no files that the catalog does not name, and the store still works.
@@ -73,7 +73,7 @@ export class TableRun {
   bytesAcknowledged = 0
   /** The process crashes at this disk call. */
   crashAtCall = 0
-  readonly tally = { flushes: 0, compactions: 0, mergesAtOnce: 0, errors: 0, starts: 0 }
+  readonly tally = { flushes: 0, compactions: 0, compactionsAtOnce: 0, errors: 0, starts: 0 }
   #phase: Phase = 'start'
   #jobs: SimJobs | undefined
   #rig: ShardRig | undefined
@@ -195,7 +195,7 @@ export class TableRun {
     }
   }
 
-  /** Sends no requests, so that pending flushes and merges complete. */
+  /** Sends no requests, so that pending flushes and compactions complete. */
   rest(): void {
     for (let round = 0; round < 14; round++) {
       this.#tick(600)
@@ -255,7 +255,7 @@ export class TableRun {
         jobs: this.#jobs,
         random: this.random.fork(`tables${this.tally.starts}`),
         sliceBytesMin: segmentBytes,
-        mergeThreads: 2,
+        compactionThreads: 2,
       },
     })
     this.#rig.open()
@@ -297,7 +297,7 @@ export class TableRun {
 
   #carry(): void {
     this.rig.iterate()
-    if (this.rig.merges > 1) this.tally.mergesAtOnce++
+    if (this.rig.runningCompactions > 1) this.tally.compactionsAtOnce++
     this.#jobs!.runNext(this.random)
     for (const error of this.rig.reports.splice(0)) this.#allow(error)
     // A dead process sends no answers.

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
-import { type LateMergeInput, Merge, type MergeInput, type RecordSource } from '../../../src/storage/tables/merge.ts'
+import { type LateMergeInput, type MergeInput, type RecordSource, MergingIterator } from '../../../src/storage/tables/merging-iterator.ts'
 import { descends, expire, sync, type Vector, type VersionSet } from '../../../src/versions/version-set.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 import { compareEntries, type Entry, entryAt, recordOf, valueSet } from './table-rig.ts'
+import { test } from 'node:test'
 
 const nowMs = 1_800_000_000_000
 const graceMs = 60_000
@@ -53,7 +53,7 @@ function mergeAll(
   dropsTombstones: boolean,
   retired: readonly number[] = [],
   replicated: readonly number[] = [],
-): { entries: Entry[]; merge: Merge } {
+): { entries: Entry[]; iterator: MergingIterator } {
   const open = new Set<number>()
   const inputs = runs.map(({ entries, isComplete, indices }, age): MergeInput | LateMergeInput => {
     const input = { source: new ListSource(entries), isComplete, actorIndices: indices }
@@ -65,7 +65,7 @@ function mergeAll(
     return { fromPartition: entries[0]?.partition ?? 7, open: begin, close: () => assert.ok(open.delete(age)) }
   })
   const isRetiredBucket = (bucketId: number): boolean => retired.includes(bucketId)
-  const merge = new Merge({
+  const iterator = new MergingIterator({
     inputs,
     nowMs,
     graceMs,
@@ -74,16 +74,16 @@ function mergeAll(
     replicated: new Map(replicated.map((partition) => [partition, { vector: stable, expiredBeforeMs: 0 }])),
   })
   const entries: Entry[] = []
-  while (merge.next()) {
-    entries.push(entryAt(merge))
+  while (iterator.next()) {
+    entries.push(entryAt(iterator))
     for (const age of open) {
       const own = runs[age]!.entries
-      assert.ok(own[0]!.partition <= merge.partition, 'An input is opened only when its partition is reached')
-      assert.ok(own.at(-1)!.partition >= merge.partition, 'nor longer')
+      assert.ok(own[0]!.partition <= iterator.partition, 'An input is opened only when its partition is reached')
+      assert.ok(own.at(-1)!.partition >= iterator.partition, 'nor longer')
     }
   }
   assert.equal(open.size, 0, 'Every opened input is closed')
-  return { entries, merge }
+  return { entries, iterator }
 }
 
 const keyOf = (entry: Entry): string => `${entry.partition}/${entry.bucketId}/${Buffer.from(entry.key).toString('hex')}`
@@ -176,7 +176,7 @@ const run = fc.record({
   indices: fc.constantFrom(undefined, Uint16Array.of(0, 1, 2), Uint16Array.of(2, 0, 1), Uint16Array.of(7, 3, 300)),
 })
 
-test('Merge: gives the same result as merging whole version sets', () => {
+test('MergingIterator: gives the same result as merging whole version sets', () => {
   fc.assert(
     fc.property(
       fc.array(run, { minLength: 1, maxLength: 6 }),
@@ -184,11 +184,11 @@ test('Merge: gives the same result as merging whole version sets', () => {
       fc.constantFrom([], [2]),
       fc.subarray([0, 1, 2]),
       (runs, drops, retired, replicated) => {
-        const { entries, merge } = mergeAll(runs, drops, retired, replicated)
+        const { entries, iterator } = mergeAll(runs, drops, retired, replicated)
         assert.deepEqual(entries, model(runs, drops, retired, replicated))
-        assert.equal(merge.counts.records, entries.length)
+        assert.equal(iterator.counts.records, entries.length)
         const taken = runs.reduce((sum, { entries: own }) => sum + own.length, 0)
-        const { superseded, droppedTombstones, retired: gone } = merge.counts
+        const { superseded, droppedTombstones, retired: gone } = iterator.counts
         assert.equal(entries.length + superseded + droppedTombstones + gone, taken)
       },
     ),
@@ -196,17 +196,17 @@ test('Merge: gives the same result as merging whole version sets', () => {
   )
 })
 
-test('Merge: nothing in, nothing out', () => {
+test('MergingIterator: nothing in, nothing out', () => {
   assert.deepEqual(mergeAll([], true).entries, [])
   assert.deepEqual(mergeAll([{ entries: [], isComplete: true, indices: undefined }], true).entries, [])
 })
 
-test('Merge: a tombstone hides older records, and is dropped only together with them', () => {
+test('MergingIterator: a tombstone hides older records, and is dropped only together with them', () => {
   const key = bytesOf('k')
   const gone = { partition: 1, bucketId: 1, key, set: valueSet(new Uint8Array(0), { counter: 2, tombstone: true }) }
   const old = { partition: 1, bucketId: 1, key, set: valueSet(bytesOf('old')) }
   const runs = [gone, old].map((only) => ({ entries: [only], isComplete: true, indices: undefined }))
   assert.deepEqual(mergeAll(runs, false).entries, [gone])
   assert.deepEqual(mergeAll(runs, true).entries, [])
-  assert.equal(mergeAll(runs, true).merge.counts.droppedTombstones, 1)
+  assert.equal(mergeAll(runs, true).iterator.counts.droppedTombstones, 1)
 })

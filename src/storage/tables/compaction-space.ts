@@ -1,6 +1,6 @@
 /**
- * Estimates how much free disk space a merge needs: what it writes before its inputs are removed,
- * and what the merges that must follow add. A table that is merged slice by slice keeps its file
+ * Estimates how much free disk space a compaction needs: what it writes before its inputs are removed,
+ * and what the compactions that must follow add. A table that is compacted slice by slice keeps its file
  * until the last slice. Until then, the data that the slices kept exists twice on disk. If the
  * slices are expected to drop more than that, only this slice counts.
  *
@@ -13,12 +13,12 @@ import { type FactsById, rangeBytes, type TableFacts, type TableRows } from './t
 
 const hitShare = 0.5
 
-/** Returns the bytes that `compaction` and the merges after it may need at their peak. */
-export function mergeRoomBytes(compaction: Compaction, rows: TableRows, facts: FactsById): number {
+/** Returns the bytes that `compaction` and the compactions after it may need at their peak. */
+export function compactionSpaceBytes(compaction: Compaction, rows: TableRows, facts: FactsById): number {
   let liveBytes = 0
   let liveRecords = 0
   let tombstones = 0
-  /** Live bytes of tables that remain in use, inside and outside this merge's range. */
+  /** Live bytes of tables that remain in use, inside and outside this compaction's range. */
   let keptBytes = 0
   let restBytes = 0
   for (const { tableId } of new Map(compaction.inputs.map((row) => [row.tableId, row])).values()) {

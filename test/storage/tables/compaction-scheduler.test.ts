@@ -1,12 +1,12 @@
 /**
- * When merges start that depend on the progress of other replicas, with made-up facts. The policy
+ * When compactions start that depend on the progress of other replicas, with made-up facts. The policy
  * has its own tests.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControlWord } from '../../../src/storage/shard-memory.ts'
+import { CompactionScheduler } from '../../../src/storage/tables/compaction-scheduler.ts'
 import type { MemoryDeletions } from '../../../src/storage/tables/memory-deletions.ts'
-import { MergeSchedule } from '../../../src/storage/tables/merge-schedule.ts'
 import { type TableFacts, TableRows } from '../../../src/storage/tables/table-rows.ts'
 import { quietFacts } from './quiet-facts.ts'
 
@@ -23,12 +23,12 @@ class Scene {
   rows = TableRows.empty(partitions)
   /** The time up to which all replicas have all writes, by partition. */
   readonly stableMs: (number | undefined)[] = [0, 0, 0, 0]
-  readonly schedule: MergeSchedule
+  readonly schedule: CompactionScheduler
   nowMs = 1_000_000
 
   constructor() {
-    this.schedule = new MergeSchedule({
-      control: new Int32Array(ControlWord.merges + 1),
+    this.schedule = new CompactionScheduler({
+      control: new Int32Array(ControlWord.runningCompactions + 1),
       idleThreads: undefined,
       sliceBytesMin: 0,
       buckets: () => ({ live: new Set(), below: 0 }),
@@ -46,8 +46,8 @@ class Scene {
     this.facts.set(tableId, { ...quietFacts, ...partitions, ...sizes, tableId, tombstones, heldTombstones: tombstones })
   }
 
-  /** Returns the merge that is picked some time later. */
-  pick(): ReturnType<MergeSchedule['pick']> {
+  /** Returns the compaction that is picked some time later. */
+  pick(): ReturnType<CompactionScheduler['pick']> {
     this.nowMs += pickMs
     assert.ok(this.schedule.look(this.nowMs, room))
     const scene = { rows: this.rows, facts: this.facts, walls: [], debt: 0 }
@@ -55,7 +55,7 @@ class Scene {
   }
 }
 
-test('MergeSchedule: drops held tombstones once the replicas of all partitions have caught up', () => {
+test('CompactionScheduler: drops held tombstones once the replicas of all partitions have caught up', () => {
   const scene = new Scene()
   assert.equal(scene.pick(), undefined)
   scene.stableMs.fill(scene.nowMs + 1)
@@ -67,16 +67,16 @@ test('MergeSchedule: drops held tombstones once the replicas of all partitions h
   assert.equal(scene.pick(), undefined, 'Tombstones without other replicas cause no compaction')
 })
 
-test('MergeSchedule: does not rewrite a table again if the last rewrite removed no tombstones', () => {
+test('CompactionScheduler: does not rewrite a table again if the last rewrite removed no tombstones', () => {
   const scene = new Scene()
   assert.equal(scene.pick(), undefined)
   scene.stableMs.fill(scene.nowMs + 1)
-  const merge = scene.pick()!
+  const compaction = scene.pick()!
   const epochMs = scene.nowMs
-  scene.schedule.begin(merge)
+  scene.schedule.begin(compaction)
   const tableId = '0000000000000002'
   scene.write(tableId, 50)
-  scene.schedule.ended(merge, [{ tableId, fileBytes: merge.inputBytes }], scene.nowMs, epochMs)
+  scene.schedule.ended(compaction, [{ tableId, fileBytes: compaction.inputBytes }], scene.nowMs, epochMs)
   for (let round = 0; round < 1000; round++) {
     scene.stableMs.fill(scene.nowMs)
     assert.equal(scene.pick(), undefined)

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Compaction } from '../../../src/storage/tables/compaction-policy.ts'
-import { mergeRoomBytes } from '../../../src/storage/tables/merge-room.ts'
+import { compactionSpaceBytes } from '../../../src/storage/tables/compaction-space.ts'
 import { type TableFacts, type TableRow, TableRows } from '../../../src/storage/tables/table-rows.ts'
 import { quietFacts } from './quiet-facts.ts'
 
@@ -22,7 +22,7 @@ function factsOf(tableId: string, fileBytes: number, records: number, tombstones
 }
 
 /**
- * Returns the room that a merge of partitions [0, endPartition) needs. It merges a young table and
+ * Returns the room that a compaction of partitions [0, endPartition) needs. It compacts a young table and
  * an old one of 100,000 bytes in 100 records.
  */
 function room(young: TableFacts, endPartition: number, isLast = true, hiddenBytes = 0): number {
@@ -45,26 +45,26 @@ function room(young: TableFacts, endPartition: number, isLast = true, hiddenByte
     isComplete: true,
   }
   const facts = new Map([young, old].map((table) => [table.tableId, table]))
-  return mergeRoomBytes(compaction, TableRows.from(all, rows), facts)
+  return compactionSpaceBytes(compaction, TableRows.from(all, rows), facts)
 }
 
-test('mergeRoomBytes(): a merge of whole tables needs at most the size of its inputs', () => {
+test('compactionSpaceBytes(): a compaction of whole tables needs at most the size of its inputs', () => {
   assert.equal(room(factsOf(youngId, 20_000, 20, 0), 1024), 120_000)
 })
 
-test('mergeRoomBytes(): a slice needs room for its output and that of the slices after it', () => {
+test('compactionSpaceBytes(): a slice needs room for its output and that of the slices after it', () => {
   // A quarter is written now. The rest stays until the last slice.
   assert.equal(room(factsOf(youngId, 20_000, 20, 0), 256), 120_000)
 })
 
-test('mergeRoomBytes(): subtracts the records that tombstones are expected to remove', () => {
+test('compactionSpaceBytes(): subtracts the records that tombstones are expected to remove', () => {
   // 20 of 40 tombstones remove a record of 1000 bytes each. With the oldest table, all 40 are
   // dropped.
   assert.equal(room(factsOf(youngId, 4_000, 40, 40), 1024), 80_000)
   assert.equal(room(factsOf(youngId, 4_000, 40, 40), 1024, false), 84_000 - 800)
 })
 
-test('mergeRoomBytes(): never grows with more tombstones, and is never negative', () => {
+test('compactionSpaceBytes(): never grows with more tombstones, and is never negative', () => {
   const rooms = [0, 20, 40, 100, 1000].map((tombstones) => room(factsOf(youngId, 10_000, 1000, tombstones), 256))
   for (const [index, bytes] of rooms.entries()) {
     assert.ok(bytes >= 0, String(rooms))
@@ -73,7 +73,7 @@ test('mergeRoomBytes(): never grows with more tombstones, and is never negative'
   assert.equal(rooms.at(-1), 0)
 })
 
-test('mergeRoomBytes(): subtracts records that are deleted in memory', () => {
+test('compactionSpaceBytes(): subtracts records that are deleted in memory', () => {
   const young = factsOf(youngId, 20_000, 20, 0)
   assert.equal(room(young, 1024, true, 90_000), 30_000)
   assert.equal(room(young, 256, true, 15_000), 60_000, 'Half of a quarter, and half of the rest')

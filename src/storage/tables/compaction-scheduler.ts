@@ -1,17 +1,17 @@
 /**
- * Decides when a shard merges tables, and which. compaction-policy.ts finds worthwhile merges. This
- * class decides whether one may start now. It tracks the running and the postponed merges, and
+ * Decides when a shard compacts tables, and which. compaction-policy.ts finds worthwhile compactions. This
+ * class decides whether one may start now. It tracks the running and the postponed compactions, and
  * limits their size when disk space is low. It has no thread.
  *
- * After a failure, all merges pause, and they wait until suspect tables are checked. Single merges
+ * After a failure, all compactions pause, and they wait until suspect tables are checked. Single compactions
  * are postponed for three reasons:
  *
- *   too large    Even the smallest merge of the range does not fit on the disk. It waits for space.
+ *   too large    Even the smallest compaction of the range does not fit on the disk. It waits for space.
  *   over limit   The output would exceed the maximum table size. It waits a day, or for new inputs.
  *   resting      A rewrite of the table removed almost nothing. The next one waits ten minutes.
  *
- * A merge keeps tombstones that an absent replica still needs. Once all replicas have all writes
- * from before that merge, the table is rewritten without the tombstones.
+ * A compaction keeps tombstones that an absent replica still needs. Once all replicas have all writes
+ * from before that compaction, the table is rewritten without the tombstones.
  */
 import type { SunwiseError } from '../../base/errors.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
@@ -24,8 +24,8 @@ import {
   compactionDefaults,
   pickCompaction,
 } from './compaction-policy.ts'
+import { compactionSpaceBytes } from './compaction-space.ts'
 import type { MemoryDeletions } from './memory-deletions.ts'
-import { mergeRoomBytes } from './merge-room.ts'
 import { type FactsById, partitionsOf, type TableRow, type TableRows } from './table-rows.ts'
 
 /** A shard's view of the disk. */
@@ -36,13 +36,13 @@ export type DiskRoom = {
   readonly isFull: boolean
 }
 
-export type MergeScheduleOptions = {
-  /** The shard's control block. It shows how many merges are running. */
+export type CompactionSchedulerOptions = {
+  /** The shard's control block. It shows how many compactions are running. */
   readonly control: Int32Array
-  /** Number of threads free to start another merge. Without it a shard runs one merge at a time. */
+  /** Number of threads free to start another compaction. Without it a shard runs one compaction at a time. */
   readonly idleThreads: (() => number) | undefined
   /**
-   * Input size below which neighbouring partitions are merged together: see compaction-policy.ts.
+   * Input size below which neighbouring partitions are compacted together: see compaction-policy.ts.
    * Undefined: the default.
    */
   readonly sliceBytesMin: number | undefined
@@ -56,13 +56,13 @@ export type MergeScheduleOptions = {
   readonly stableMsOf: (partition: number) => number | undefined
 }
 
-/** What can be merged. */
-export type MergeInputs = {
+/** What can be compacted. */
+export type CompactionCandidates = {
   readonly rows: TableRows
   readonly facts: FactsById
-  /** Ranges with damaged tables, which merges must not cross. */
+  /** Ranges with damaged tables, which compactions must not cross. */
   readonly walls: readonly BusyRange[]
-  /** How far merging is behind. 0: it keeps up. 1: writers must wait. */
+  /** How far compaction is behind. 0: it keeps up. 1: writers must wait. */
   readonly debt: number
 }
 
@@ -73,66 +73,66 @@ const countPauseMs = { full: 1_000, atRest: 20_000 } as const
 /** Pause after a failed job. It doubles with each further failure. */
 const retryMs = { first: 1_000, max: 60_000 } as const
 const picksEveryMs = 5_000
-/** On a full disk, writes wait for space. So merges start at smaller shares of dead data. */
+/** On a full disk, writes wait for space. So compactions start at smaller shares of dead data. */
 const fullDisk = { deadShareMax: 0.05, idleDeadShareMax: 0.02, rewriteShare: 0.02 } as const
-/** Share of the free disk space that one merge may write. */
+/** Share of the free disk space that one compaction may write. */
 const sliceRoomShare = 1 / 4
-/** On a full disk, a merge that frees little may use this share of the free space. */
+/** On a full disk, a compaction that frees little may use this share of the free space. */
 const tidyRoomShare = 1 / 4
 const debtMuch = 0.5
 const picksPerStep = 8
-/** Maximum number of ranges remembered as too large. With more, merging waits for space. */
+/** Maximum number of ranges remembered as too large. With more, compaction waits for space. */
 const tooLargeMax = 64
 /**
- * Retry interval of merges whose output would exceed the maximum table size. Meanwhile values
+ * Retry interval of compactions whose output would exceed the maximum table size. Meanwhile values
  * expire and buckets are deleted.
  */
 const overLimitRestMs = 24 * 3_600_000
 /** If a rewrite leaves more than this share of a table, the next one waits `restingMs`. */
 const restingShare = 0.95
 const restingMs = 600_000
-/** Minimum input of a merge, in bytes. Smaller slices are not tried when space is short. */
+/** Minimum input of a compaction, in bytes. Smaller slices are not tried when space is short. */
 const sliceBytesLeast = 256 * 1024
 
-export class MergeSchedule {
-  readonly #options: MergeScheduleOptions
-  /** Running merges. No two overlap in both partitions and age, so they may end in any order. */
+export class CompactionScheduler {
+  readonly #options: CompactionSchedulerOptions
+  /** Running compactions. No two overlap in both partitions and age, so they may end in any order. */
   readonly #underWay = new Set<Compaction>()
   #lastFlushMs = Number.NEGATIVE_INFINITY
   #nextPickMs = 0
   #retryAtMs = 0
   #retryPauseMs: number = retryMs.first
-  /** Whether there may be something new to merge. */
+  /** Whether there may be something new to compact. */
   #mayHaveWork = true
   #isDiskFull = false
   #looksIntoMemory = false
   #isScarce = false
   #failedForSpace = false
-  /** Maximum input of one merge, in bytes. It shrinks after a merge has filled the disk. */
+  /** Maximum input of one compaction, in bytes. It shrinks after a compaction has filled the disk. */
   #sliceBytes = compactionDefaults.sliceBytesMax
   /**
-   * Ranges whose smallest merge did not fit on the disk. They are skipped until there may be space.
+   * Ranges whose smallest compaction did not fit on the disk. They are skipped until there may be space.
    */
   readonly #tooLarge: Compaction[] = []
   /**
-   * Merges whose output would exceed the maximum table size. While their inputs are unchanged, only
-   * newer runs of their partitions are merged. Each covers gigabytes, so there are few.
+   * Compactions whose output would exceed the maximum table size. While their inputs are unchanged, only
+   * newer runs of their partitions are compacted. Each covers gigabytes, so there are few.
    */
-  #overLimit: { readonly merge: Compaction; readonly againAtMs: number }[] = []
+  #overLimit: { readonly compaction: Compaction; readonly againAtMs: number }[] = []
   /** Tables whose rewrite removed almost nothing, and when they may be rewritten again. */
   readonly #resting = new Map<string, number>()
   /** Wall-clock time at which this process wrote each table. Infinite if the rewrite did not help. */
   readonly #writtenMs = new Map<string, number>()
   /** All other tables were written before this time. */
   #beganMs = Number.POSITIVE_INFINITY
-  /** Number of times that a needed merge did not fit on the disk. */
+  /** Number of times that a needed compaction did not fit on the disk. */
   spaceWants = 0
 
-  constructor(options: MergeScheduleOptions) {
+  constructor(options: CompactionSchedulerOptions) {
     this.#options = options
   }
 
-  /** Number of merges postponed because their output would exceed the maximum table size. */
+  /** Number of compactions postponed because their output would exceed the maximum table size. */
   get overLimit(): number {
     return this.#overLimit.length
   }
@@ -142,14 +142,14 @@ export class MergeSchedule {
   }
 
   /**
-   * Whether merges also drop records that are deleted in memory. They do on a full disk, and while
+   * Whether compactions also drop records that are deleted in memory. They do on a full disk, and while
    * the shard is idle and no flush writes the tombstones to tables.
    */
   get looksIntoMemory(): boolean {
     return this.#looksIntoMemory
   }
 
-  /** Whether merges may still free space on a full disk. Writes that need space wait for them. */
+  /** Whether compactions may still free space on a full disk. Writes that need space wait for them. */
   get isMakingRoom(): boolean {
     return this.#isDiskFull && (!this.isIdle || (this.#mayHaveWork && !this.#failedForSpace))
   }
@@ -163,7 +163,7 @@ export class MergeSchedule {
     this.#lastFlushMs = monotonicMs
   }
 
-  /** A flush changes what is dead, and therefore which merges fit. */
+  /** A flush changes what is dead, and therefore which compactions fit. */
   flushEnded(): void {
     this.#tooLarge.length = 0
   }
@@ -174,7 +174,7 @@ export class MergeSchedule {
     this.#writtenMs.delete(tableId)
   }
 
-  /** Retries merges that lacked disk space at the next `look`. */
+  /** Retries compactions that lacked disk space at the next `look`. */
   retrySpace(): void {
     if (!this.#failedForSpace) return
     this.#failedForSpace = false
@@ -184,7 +184,7 @@ export class MergeSchedule {
     this.#retryPauseMs = retryMs.first
   }
 
-  /** Notes the state of the disk. Returns whether another merge may start now. */
+  /** Notes the state of the disk. Returns whether another compaction may start now. */
   look(monotonicMs: number, { isScarce, isFull }: DiskRoom): boolean {
     const looksIntoMemory = isFull || this.#isAtRest(monotonicMs)
     if (looksIntoMemory) this.#handleDeletions(monotonicMs, isFull)
@@ -194,7 +194,7 @@ export class MergeSchedule {
     this.#isScarce = isScarce
     if (monotonicMs < this.#retryAtMs) return false
     if (this.isIdle) return true
-    // When disk space is low, only one merge runs. A `salvage` merge covers all tables of its
+    // When disk space is low, only one compaction runs. A `salvage` compaction covers all tables of its
     // partitions.
     if (isScarce || isFull || [...this.#underWay].some(({ reason }) => reason === 'salvage')) return false
     return (this.#options.idleThreads?.() ?? 0) > 0
@@ -204,7 +204,7 @@ export class MergeSchedule {
     return monotonicMs - this.#lastFlushMs > restMs
   }
 
-  /** Updates the counts of records deleted in memory. New counts may make new merges worthwhile. */
+  /** Updates the counts of records deleted in memory. New counts may make new compactions worthwhile. */
   #handleDeletions(monotonicMs: number, isFull: boolean): void {
     const { deletions } = this.#options
     if (!this.#looksIntoMemory || (isFull && !this.#isDiskFull)) {
@@ -217,12 +217,12 @@ export class MergeSchedule {
   }
 
   /**
-   * Returns the merge to start now, or undefined. Merges are limited to the free disk space, and
-   * when space is low they start only if they fit. On a full disk, merges that free space may use
+   * Returns the compaction to start now, or undefined. Compactions are limited to the free disk space, and
+   * when space is low they start only if they fit. On a full disk, compactions that free space may use
    * all of it, others only a part.
    */
   pick(
-    mergeInputs: MergeInputs,
+    candidates: CompactionCandidates,
     monotonicMs: number,
     epochMs: number,
     { roomBytes }: DiskRoom,
@@ -231,32 +231,32 @@ export class MergeSchedule {
     if (!this.#mayHaveWork && monotonicMs < this.#nextPickMs) return undefined
     this.#mayHaveWork = false
     this.#nextPickMs = monotonicMs + picksEveryMs
-    const { rows, facts, walls, debt } = mergeInputs
+    const { rows, facts, walls, debt } = candidates
     const [isDiskFull, isScarce] = [this.#isDiskFull, this.#isScarce]
     const parameters = this.#parameters(roomBytes)
     this.#beganMs = Math.min(this.#beganMs, epochMs)
     const state = { ...this.#state(monotonicMs, removalMs), released: this.#released(rows, facts) }
     this.#overLimit = this.#overLimit.filter(
-      ({ merge, againAtMs }) => monotonicMs < againAtMs && merge.inputs.every((row) => isPresent(row, rows)),
+      ({ compaction, againAtMs }) => monotonicMs < againAtMs && compaction.inputs.every((row) => isPresent(row, rows)),
     )
-    const held = [...this.#underWay, ...this.#overLimit.map(({ merge }) => merge)].map((merge) => ({
-      ...merge,
-      newestSequence: merge.outputSequence,
+    const held = [...this.#underWay, ...this.#overLimit.map(({ compaction }) => compaction)].map((compaction) => ({
+      ...compaction,
+      newestSequence: compaction.outputSequence,
     }))
-    BUG: if (plantedBug === 'merges the inputs of a running merge') held.splice(0, this.#underWay.size)
+    BUG: if (plantedBug === 'compacts the inputs of a running compaction') held.splice(0, this.#underWay.size)
     for (let picks = 0; picks < picksPerStep && this.#tooLarge.length < tooLargeMax; picks++) {
       const busy = [...walls, ...this.#tooLarge, ...held]
       const picked = pickCompaction(rows, facts, { ...state, busy }, parameters)
       if (picked === undefined) return undefined
       const isFreeing =
         picked.reason === 'dead' || picked.reason === 'rewrite' || picked.hiddenBytes > picked.inputBytes / 2
-      const mergeBytes = roomBytes * (isDiskFull && !isFreeing ? tidyRoomShare : 1)
-      if (!isScarce || mergeRoomBytes(picked, rows, facts) <= mergeBytes) {
-        // Another thread may find another merge.
+      const compactionBytes = roomBytes * (isDiskFull && !isFreeing ? tidyRoomShare : 1)
+      if (!isScarce || compactionSpaceBytes(picked, rows, facts) <= compactionBytes) {
+        // Another thread may find another compaction.
         this.#mayHaveWork = true
         return picked
       }
-      // Count a lack of space only if the disk is full or merging is far behind.
+      // Count a lack of space only if the disk is full or compaction is far behind.
       if (!this.#failedForSpace && (isDiskFull || debt > debtMuch)) this.spaceWants++
       this.#failedForSpace = true
       this.#tooLarge.push(picked)
@@ -285,7 +285,7 @@ export class MergeSchedule {
     const takenBytes = [...this.#underWay].reduce((sum, { inputBytes }) => sum + inputBytes, 0)
     const leftBytes = Math.max(0, roomBytes - takenBytes)
     const outputBytesMax = Math.min(compactionDefaults.outputBytesMax, leftBytes * sliceRoomShare)
-    // On a full disk even small merges help.
+    // On a full disk even small compactions help.
     const leastBytes = this.#options.sliceBytesMin ?? compactionDefaults.sliceBytesMin
     const sliceBytesMin = this.#isScarce || this.#isDiskFull ? 0 : leastBytes
     const wasteBytesMin = Math.min(compactionDefaults.wasteBytesMin, sliceBytesMin)
@@ -301,62 +301,64 @@ export class MergeSchedule {
     return { isIdle, nowMs: removalMs, buckets: buckets(), hiddenRecords, resting: new Set(this.#resting.keys()) }
   }
 
-  begin(merge: Compaction): void {
-    this.#underWay.add(merge)
+  begin(compaction: Compaction): void {
+    this.#underWay.add(compaction)
     this.#show()
   }
 
   /**
-   * Notes that a merge job has succeeded. Allows larger merges again and resets the retry pause.
+   * Notes that a compaction job has succeeded. Allows larger compactions again and resets the retry pause.
    */
   wrote(): void {
     this.#retryPauseMs = retryMs.first
     this.#sliceBytes = Math.min(compactionDefaults.sliceBytesMax, this.#sliceBytes * 2)
   }
 
-  /** Notes that a merge is committed. `tables` have replaced its inputs. */
+  /** Notes that a compaction is committed. `tables` have replaced its inputs. */
   ended(
-    merge: Compaction,
+    compaction: Compaction,
     tables: readonly { tableId: string; fileBytes: number }[],
     monotonicMs: number,
     beganEpochMs: number,
   ): void {
     const bytes = tables.reduce((sum, { fileBytes }) => sum + fileBytes, 0)
-    const gainedLittle = merge.reason === 'rewrite' && bytes > merge.inputBytes * restingShare
+    const gainedLittle = compaction.reason === 'rewrite' && bytes > compaction.inputBytes * restingShare
     for (const { tableId } of tables) {
       if (gainedLittle) this.#resting.set(tableId, monotonicMs + restingMs)
       this.#writtenMs.set(tableId, gainedLittle ? Number.POSITIVE_INFINITY : beganEpochMs)
     }
-    this.#underWay.delete(merge)
+    this.#underWay.delete(compaction)
     this.#show()
   }
 
-  /** Notes that a merge has failed. */
-  failed(merge: Compaction, { code }: SunwiseError, monotonicMs: number): void {
-    this.#underWay.delete(merge)
+  /** Notes that a compaction has failed. */
+  failed(compaction: Compaction, { code }: SunwiseError, monotonicMs: number): void {
+    this.#underWay.delete(compaction)
     this.#show()
     this.#mayHaveWork = true
     if (code === 'CLOSED') return
-    if (code === 'DISK_FULL' && merge.reason !== 'salvage' && merge.reason !== 'drop') this.#foundNoRoom(merge)
+    if (code === 'DISK_FULL' && compaction.reason !== 'salvage' && compaction.reason !== 'drop')
+      this.#foundNoRoom(compaction)
     this.#retryAtMs = monotonicMs + this.#retryPauseMs
-    // The next merge will be a different or smaller one, so the pause does not grow.
-    if (code === 'TABLE_TOO_LARGE') this.#overLimit.push({ merge, againAtMs: monotonicMs + overLimitRestMs })
+    // The next compaction will be a different or smaller one, so the pause does not grow.
+    if (code === 'TABLE_TOO_LARGE') this.#overLimit.push({ compaction, againAtMs: monotonicMs + overLimitRestMs })
     else if (code !== 'DISK_FULL') this.#retryPauseMs = Math.min(retryMs.max, this.#retryPauseMs * 2)
   }
 
   /**
-   * Halves the size of future merges. If this one was already the smallest, skips its range
+   * Halves the size of future compactions. If this one was already the smallest, skips its range
    * instead.
    */
-  #foundNoRoom(merge: Compaction): void {
+  #foundNoRoom(compaction: Compaction): void {
     this.#failedForSpace = true
-    const isLeast = merge.inputBytes <= sliceBytesLeast || merge.endPartition === merge.firstPartition + 1
-    if (isLeast) this.#tooLarge.push(merge)
-    else this.#sliceBytes = Math.floor(Math.min(this.#sliceBytes, merge.inputBytes) / 2)
+    const isLeast =
+      compaction.inputBytes <= sliceBytesLeast || compaction.endPartition === compaction.firstPartition + 1
+    if (isLeast) this.#tooLarge.push(compaction)
+    else this.#sliceBytes = Math.floor(Math.min(this.#sliceBytes, compaction.inputBytes) / 2)
   }
 
   #show(): void {
-    Atomics.store(this.#options.control, ControlWord.merges, this.#underWay.size)
+    Atomics.store(this.#options.control, ControlWord.runningCompactions, this.#underWay.size)
   }
 }
 

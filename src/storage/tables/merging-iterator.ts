@@ -6,8 +6,8 @@
  * wins. Tables from another node are not complete: their version sets are merged with older ones,
  * down to the first complete source.
  *
- * The merge drops records of deleted buckets. It turns versions past expiry and grace into
- * tombstones. If the merge covers all older data, it drops tombstones too, because nothing older
+ * The iterator drops records of deleted buckets. It turns versions past expiry and grace into
+ * tombstones. If the iterator covers all older data, it drops tombstones too, because nothing older
  * can reappear.
  */
 import { assert } from '../../base/assert.ts'
@@ -47,7 +47,7 @@ export type MergeInput = {
   readonly actorIndices: Uint16Array | undefined
 }
 
-/** An input that uses memory only while the merge is in its partitions. */
+/** An input that uses memory only while the iterator is in its partitions. */
 export type LateMergeInput = {
   /** Its first partition. */
   readonly fromPartition: number
@@ -57,7 +57,7 @@ export type LateMergeInput = {
   close(): void
 }
 
-export type MergeOptions = {
+export type MergingIteratorOptions = {
   /** Ordered newest first. */
   readonly inputs: readonly (MergeInput | LateMergeInput)[]
   readonly nowMs: number
@@ -73,12 +73,12 @@ export type MergeOptions = {
   readonly replicated?: ReplicatedPartitions | undefined
   /**
    * Whether memory has a tombstone for the record's key that is newer than all inputs. It must stay
-   * in memory until readers see the merge's output.
+   * in memory until readers see the compaction's output.
    */
   readonly isDeletedSince?: ((partition: number, u8: Uint8Array, i32: Int32Array, at: number) => boolean) | undefined
 }
 
-/** What a merge did. */
+/** What the iterator did. */
 export type MergeCounts = {
   records: number
   /** Records replaced by newer ones of their keys. */
@@ -92,9 +92,9 @@ export type MergeCounts = {
   hidden: number
 }
 
-export class Merge {
+export class MergingIterator {
   readonly counts: MergeCounts = { records: 0, superseded: 0, expired: 0, droppedTombstones: 0, retired: 0, hidden: 0 }
-  readonly #options: MergeOptions
+  readonly #options: MergingIteratorOptions
   /**
    * Inputs that have a record, sorted by their current keys. With equal keys the newest input comes
    * first.
@@ -116,7 +116,7 @@ export class Merge {
   at = 0
   partition = 0
 
-  constructor(options: MergeOptions) {
+  constructor(options: MergingIteratorOptions) {
     this.#options = options
     for (const [age, input] of options.inputs.entries()) {
       if ('open' in input) this.#late.push({ input, age })
