@@ -16,9 +16,9 @@ import { bucketInForce } from './cluster/topology/buckets.ts'
 import { MoveDriver, type MoveParameters } from './cluster/topology/move-driver.ts'
 import type { ChangeDone, TopologyChange } from './cluster/topology/proposals.ts'
 import { replicasOf } from './cluster/topology/replica-sets.ts'
-import { isRetiredBucket, type Topology } from './cluster/topology/topology.ts'
-import { TopologyLog } from './cluster/topology/topology-log.ts'
 import { CatalogTopologyLogStore } from './cluster/topology/topology-log-store.ts'
+import { TopologyLog } from './cluster/topology/topology-log.ts'
+import { isRetiredBucket, type Topology } from './cluster/topology/topology.ts'
 import { type Durability, Limits } from './config.ts'
 import type { Catalog, Clock, Network, Random, Shards } from './env.ts'
 import { CatchUp } from './replication/coordinator/catch-up.ts'
@@ -29,9 +29,9 @@ import { HintStore } from './replication/repair/hint-store.ts'
 import { LocalHints } from './replication/repair/local-hints.ts'
 import type { NodeReport } from './replication/repair/node-report.ts'
 import { OversizedKeys } from './replication/repair/oversized-keys.ts'
-import { PartitionKeeper } from './replication/repair/partition-keeper.ts'
 import { RepairBudget } from './replication/repair/repair-budget.ts'
 import { RepairLedger } from './replication/repair/repair-ledger.ts'
+import { ReplicaManager } from './replication/repair/replica-manager.ts'
 import { Reports } from './replication/repair/reports.ts'
 import { ResyncList } from './replication/repair/resync-list.ts'
 import { RollbackCheck } from './replication/repair/rollback-check.ts'
@@ -41,14 +41,7 @@ import { HintCredit } from './replication/replica/hint-credit.ts'
 import { LocalShards } from './replication/replica/local-shards.ts'
 import { PeerCalls } from './replication/replica/peer-calls.ts'
 import { decodePeerMessage, encodePeerMessage, isRequest, refusalOf } from './replication/replica/peer-message.ts'
-import {
-  admissionMessage,
-  Channel,
-  dataBodyStart,
-  type Peer,
-  PeerNetwork,
-  type Respond,
-} from './replication/replica/peer-network.ts'
+import { admissionMessage, Channel, dataBodyStart, type Peer, PeerNetwork, type Respond } from './replication/replica/peer-network.ts'
 import { RepeatedRequests } from './replication/replica/repeated-requests.ts'
 import { ReplicaServer } from './replication/replica/replica-server.ts'
 import { Replicas } from './replication/replica/replicas.ts'
@@ -145,7 +138,7 @@ export class Node {
   readonly hintCredit: HintCredit
   readonly membership: Membership
   readonly topologyLog: TopologyLog
-  readonly keeper: PartitionKeeper
+  readonly replicaManager: ReplicaManager
   readonly #resyncList: ResyncList
   readonly #work: WorkReporter
   #isFounding = false
@@ -207,12 +200,16 @@ export class Node {
     this.repairs = new RepairLedger(clock)
     this.repairBudget = new RepairBudget(clock, options.repairBytesPerSecond ?? Limits.repairBytesPerSecondDefault)
     this.hintCredit = new HintCredit(clock)
-    this.oversized = new OversizedKeys({ clock, ledger: this.repairs, othersOf: (each) => this.keeper.othersOf(each) })
+    this.oversized = new OversizedKeys({
+      clock,
+      ledger: this.repairs,
+      othersOf: (each) => this.replicaManager.othersOf(each),
+    })
     const repair = { ledger: this.repairs, budget: this.repairBudget, oversized: this.oversized }
     this.calls = new PeerCalls({ clock, random, send })
     this.localShards = new LocalShards({
       ...options,
-      isResyncPending: (partition) => this.keeper.isResyncPending(partition),
+      isResyncPending: (partition) => this.replicaManager.isResyncPending(partition),
       refused: (partition) => this.exchanges.repairFirst(partition),
     })
     const replicas = new Replicas({
@@ -235,7 +232,7 @@ export class Node {
     const isClockSkewed = (): boolean => this.clockWatch.isSkewed
     this.#catchUp = new CatchUp({
       self: nodeId,
-      partners: () => this.keeper.partners,
+      partners: () => this.replicaManager.partners,
       isAlive: (other) => this.membership.isAlive(other),
       pendingNow: () => {
         const dirty = this.repairs.peersThatMissed()
@@ -255,7 +252,7 @@ export class Node {
       quorums: this.quorums,
     })
     this.#resyncList = new ResyncList(catalog)
-    this.keeper = new PartitionKeeper({
+    this.replicaManager = new ReplicaManager({
       self: nodeId,
       localShards: this.localShards,
       resyncList: this.#resyncList,
@@ -270,7 +267,7 @@ export class Node {
       ...common,
       localShards: this.localShards,
       restMs: options.exchangeRestMs,
-      partitions: this.keeper,
+      partitions: this.replicaManager,
       muchDiffers: (partition) => {
         const { since } = this.#routing!.topology.partitions[partition]!
         if (this.#resyncList.has(partition)) this.transfers.fill(partition, since)
@@ -278,7 +275,7 @@ export class Node {
     })
     const { localShards, hints, hintCredit: credit } = this
     const repairFirst = (partition: number): void => this.exchanges.repairFirst(partition)
-    const dropsOf = (partition: number): number => this.keeper.dropsOf(partition)
+    const dropsOf = (partition: number): number => this.replicaManager.dropsOf(partition)
     this.#bootId = random.u32()
     const bootId = (): number => this.#bootId
     const coordinate = this.quorums.coordinate.bind(this.quorums)
@@ -330,7 +327,7 @@ export class Node {
     this.#moves = new MoveDriver({
       nodeId,
       topology: () => this.topologyLog.topology,
-      progress: () => this.keeper.progress,
+      progress: () => this.replicaManager.progress,
       isAlive: (other) => this.membership.isAlive(other),
       change: (apply, done) => this.topologyLog.change(apply, done),
       send: (to, bytes) => this.#peers.send(to, Channel.moves, bytes),
@@ -339,7 +336,7 @@ export class Node {
     this.#work = new WorkReporter({
       ...common,
       hints,
-      keeper: this.keeper,
+      replicaManager: this.replicaManager,
       exchanges: this.exchanges,
       moves: this.#moves,
     })
@@ -501,7 +498,7 @@ export class Node {
 
   #retrack(): void {
     this.#options.sharedRouting.clear()
-    this.keeper.retrack()
+    this.replicaManager.retrack()
     this.#publishRouting()
   }
 
@@ -512,7 +509,7 @@ export class Node {
     this.#isAllPublished = sharedRouting.publish(
       topology,
       nodeId,
-      (partition) => !this.keeper.isResyncPending(partition),
+      (partition) => !this.replicaManager.isResyncPending(partition),
     )
   }
 
@@ -607,9 +604,9 @@ export class Node {
     this.calls.tick()
     this.repairBudget.tick()
     this.hints.tick()
-    this.keeper.tick()
+    this.replicaManager.tick()
     if (!this.#isAllPublished) this.#publishRouting()
-    this.transfers.tick(this.keeper.epoch === this.#routing.epoch)
+    this.transfers.tick(this.replicaManager.epoch === this.#routing.epoch)
     this.exchanges.tick()
     this.#moves.tick(nowMs)
     this.clockWatch.tick(nowMs)
@@ -639,7 +636,7 @@ export class Node {
       this.#buckets = new Map(topology.buckets.map((bucket) => [bucket.id, bucketInForce(bucket, valueBytesMax)]))
     this.#routing = new TopologyRouting(topology, this.#options.nodeId, this.membership)
     this.#noteMembers(topology)
-    this.keeper.adopt(topology)
+    this.replicaManager.adopt(topology)
     this.transfers.adopt(topology)
     this.#publishRouting()
     for (const { nodeId } of before?.members ?? []) {

@@ -18,12 +18,12 @@ import type { BucketProperties } from '../replication/requests.ts'
 import type { ActorId } from '../storage/log/log-control.ts'
 import { segmentsOnDisk } from '../storage/log/log-recovery.ts'
 import { ControlWord, createShardMemory, planShard, type ShardMemory } from '../storage/shard-memory.ts'
-import { diskFullWarning, reserveBytesOf } from '../storage/space/disk-keeper.ts'
+import { diskFullWarning, reserveBytesOf } from '../storage/space/disk-reserve.ts'
 import { flushBytesOf } from '../storage/space/flusher.ts'
 import { commitTables, loadTables, missingTables, notedDamage } from '../storage/tables/table-catalog.ts'
 import { ViewWord } from '../storage/tables/table-view.ts'
+import { BackupLease } from './backup/backup-lease.ts'
 import { refuseBackups } from './backup/backup-manifest.ts'
-import { HoldKeeper } from './backup/hold-keeper.ts'
 import { BucketRegistry } from './bucket-registry.ts'
 import { type ControlNode, type ControlSocket, openControlSocket } from './directory/control-socket.ts'
 import { loadActor, loadIdentity, makeDirectory, missingLogParts, prepareLog, prepareTables, refuseLostCatalog, refuseMember, refuseSalvage } from './directory/data-directory.ts'
@@ -112,7 +112,7 @@ export class NodeHost {
   /** Resolves when all commits of table rows so far have ended. */
   #tablesCommitted: Promise<void> = Promise.resolve()
   #control: ControlSocket | undefined
-  #holdKeeper: HoldKeeper | undefined
+  #backupLease: BackupLease | undefined
   #isFatal = false
   #mayLackWrites = false
   /** Version of the bucket table that the application of a member uses. Undefined: there is none. */
@@ -392,7 +392,7 @@ export class NodeHost {
 
   #openControl(): Promise<ControlSocket> {
     const node = this
-    const keeper = new HoldKeeper({
+    const lease = new BackupLease({
       get problem() {
         return node.problems[0]
       },
@@ -413,10 +413,10 @@ export class NodeHost {
       }),
       damage: () => notedDamage(this.#catalog),
     })
-    this.#holdKeeper = keeper
+    this.#backupLease = lease
     return openControlSocket(this.directory, {
-      hold: () => keeper.hold(),
-      damage: () => [...this.#missingFiles().map((path) => `${path}: it is missing`), ...keeper.damage()],
+      hold: () => lease.hold(),
+      damage: () => [...this.#missingFiles().map((path) => `${path}: it is missing`), ...lease.damage()],
       changeCluster: (type) => this.changeCluster(type),
     })
   }
@@ -470,7 +470,7 @@ export class NodeHost {
       reserveBytes: reserveBytesOf(flushBytesOf(this.#budget(), this.#logRow.segmentBytes), config.memoryBytes),
       memories: () => this.memories,
       log,
-      becameFull: () => this.#holdKeeper?.diskIsFull(),
+      becameFull: () => this.#backupLease?.diskIsFull(),
     })
   }
 

@@ -25,7 +25,7 @@ export const ControlWord = {
   mayHoldUnsynced: 2,
   /**
    * 1: the disk has no room for growth. The node thread writes this word and the next four
-   * (disk-keeper.ts). `diskVersion` changes when writes that wait for space should be retried.
+   * (disk-reserve.ts). `diskVersion` changes when writes that wait for space should be retried.
    */
   diskFull: 3,
   diskVersion: 4,

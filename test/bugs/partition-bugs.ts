@@ -2,9 +2,9 @@
 import { ByteReader } from '../../src/base/bytes.ts'
 import { majorityOf } from '../../src/cluster/topology/paxos.ts'
 import { NodeRecord } from '../../src/host/directory/node-record.ts'
-import { PartitionKeeper } from '../../src/replication/repair/partition-keeper.ts'
 import { PartitionReplica } from '../../src/replication/repair/partition-replica.ts'
 import { RepairLedger } from '../../src/replication/repair/repair-ledger.ts'
+import { ReplicaManager } from '../../src/replication/repair/replica-manager.ts'
 import { ResyncList } from '../../src/replication/repair/resync-list.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import { encodePeerMessage } from '../../src/replication/replica/peer-message.ts'
@@ -17,26 +17,11 @@ import { DroppedPartitions } from '../../src/storage/partitions/dropped-partitio
 import { HeldPartitions } from '../../src/storage/partitions/held-partitions.ts'
 import { PartitionTrees } from '../../src/storage/partitions/partition-trees.ts'
 import { Store } from '../../src/storage/store.ts'
-import { compact } from '../../src/storage/tables/compaction.ts'
 import { CompactionScheduler } from '../../src/storage/tables/compaction-scheduler.ts'
+import { compact } from '../../src/storage/tables/compaction.ts'
 import { damageKey } from '../../src/storage/tables/table-health.ts'
 import type { Bug } from './bug.ts'
-import {
-  damageAlone,
-  damageBeforeJoin,
-  damageBeforeTree,
-  damageFound,
-  damageRestarted,
-  damageTest,
-  droppedSweep,
-  droppedTest,
-  exchangesTest,
-  lossTest,
-  mergeCommand,
-  movedAway,
-  regression,
-  topologyCase,
-} from './catchers.ts'
+import { damageAlone, damageBeforeJoin, damageBeforeTree, damageFound, damageRestarted, damageTest, droppedSweep, droppedTest, exchangesTest, lossTest, mergeCommand, movedAway, regression, topologyCase } from './catchers.ts'
 import { during, overriding, stubIf, withOptions, wrap, wrapFunction, wrapGetter } from './inject.ts'
 
 export const bugs: readonly Bug[] = [
@@ -91,7 +76,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'drops a partition before the new owners have it',
-    plant: () => stubIf(during(PartitionKeeper, 'tick'), RepairLedger, 'exchangedIn', Number.POSITIVE_INFINITY),
+    plant: () => stubIf(during(ReplicaManager, 'tick'), RepairLedger, 'exchangedIn', Number.POSITIVE_INFINITY),
     test: movedAway,
   },
   {
@@ -109,7 +94,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'keeps tombstones forever as the last replica',
-    plant: () => wrapGetter(PartitionKeeper, 'alone', () => []),
+    plant: () => wrapGetter(ReplicaManager, 'alone', () => []),
     test: regression('the last remaining replica discards tombstones and expired values'),
   },
   {
@@ -188,7 +173,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'does not start the resync of a partition that lost data',
     plant() {
-      withOptions(PartitionKeeper, () => ({ repairFirst: () => {} }))
+      withOptions(ReplicaManager, () => ({ repairFirst: () => {} }))
       withOptions(ReplicaServer, () => ({ repairFirst: () => {} }))
       wrap(HeldPartitions, 'hasWrites', () => false)
     },
@@ -231,7 +216,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'forgets a loss in a restart',
     plant: () =>
-      withOptions(PartitionKeeper, ({ localShards, resyncList }) => ({
+      withOptions(ReplicaManager, ({ localShards, resyncList }) => ({
         localShards: overriding(localShards, {
           track(partitions, ...rest) {
             for (const partition of partitions) resyncList.delete(partition)
@@ -243,7 +228,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'treats a lost partition as empty',
-    plant: () => stubIf(during(PartitionKeeper, 'adopt'), ResyncList, 'has', false),
+    plant: () => stubIf(during(ReplicaManager, 'adopt'), ResyncList, 'has', false),
     test: lossTest('a read never returns nothing because a replica lost its disk'),
   },
   {

@@ -4,7 +4,7 @@ import { SunwiseError } from '../../src/base/errors.ts'
 import { Limits } from '../../src/config.ts'
 import { FrameCache } from '../../src/storage/memory/frame-cache.ts'
 import { HashIndex } from '../../src/storage/memory/hash-index.ts'
-import { DiskKeeper } from '../../src/storage/space/disk-keeper.ts'
+import { DiskReserve } from '../../src/storage/space/disk-reserve.ts'
 import { Flusher } from '../../src/storage/space/flusher.ts'
 import { Recycler } from '../../src/storage/space/recycler.ts'
 import { Store } from '../../src/storage/store.ts'
@@ -26,7 +26,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'never releases the disk reserve',
     plant: () =>
-      withOptions(DiskKeeper, ({ disk }) => ({
+      withOptions(DiskReserve, ({ disk }) => ({
         disk: overriding(disk, { remove: (_, done) => disk.remove('nothing', done) }),
       })),
     test: {

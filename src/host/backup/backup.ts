@@ -89,7 +89,7 @@ export type WriteBackupOptions = {
 const portionBytes = 1024 * 1024
 /**
  * Interval between checks of the hold. It must stay below `Limits.backupSilenceMs`, after which the
- * node releases its files (hold-keeper.ts).
+ * node releases its files (backup-lease.ts).
  */
 const checkMs = 10_000
 const directoryMode = 0o700

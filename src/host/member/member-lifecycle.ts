@@ -367,8 +367,8 @@ export class MemberLifecycle {
    * the only copies.
    */
   #handOver(node: Node, nowMs: number): void {
-    const { keeper, hints } = node
-    const left = keeper.hasLooked ? keeper.leftOver.length : Number.POSITIVE_INFINITY
+    const { replicaManager, hints } = node
+    const left = replicaManager.hasLooked ? replicaManager.leftOver.length : Number.POSITIVE_INFINITY
     if (left > 0 || hints.count > 0 || hints.isLoading) {
       const has = `${Number.isFinite(left) ? left : 'some'} partitions and ${hints.count} writes`
       this.#note(nowMs, `this node still has ${has} to hand over to members of its cluster`)

@@ -96,7 +96,7 @@ const gauges: readonly Gauge[] = [
     name: 'sunwise_left_over_partitions',
     help: 'Partitions that this node no longer owns and is still handing over',
     type: 'gauge',
-    read: ({ node }) => node.keeper.leftOver.length,
+    read: ({ node }) => node.replicaManager.leftOver.length,
   },
   oversized,
   clockOffset,

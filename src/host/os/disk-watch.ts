@@ -1,10 +1,10 @@
 /**
- * Watches the free space on a node's disk (storage/space/disk-keeper.ts) and shares it with every
+ * Watches the free space on a node's disk (storage/space/disk-reserve.ts) and shares it with every
  * shard. Logs when the disk is full and when it has room again.
  */
 import type { SunwiseError } from '../../base/errors.ts'
 import { ControlWord, type ShardMemory } from '../../storage/shard-memory.ts'
-import { DiskKeeper, writeDiskState } from '../../storage/space/disk-keeper.ts'
+import { DiskReserve, writeDiskState } from '../../storage/space/disk-reserve.ts'
 import { HostDisk } from './disk.ts'
 import type { PinnedDirectory } from './pinned-directory.ts'
 
@@ -22,7 +22,7 @@ export type DiskWatchOptions = {
 
 export class DiskWatch {
   readonly #options: DiskWatchOptions
-  readonly #keeper: DiskKeeper
+  readonly #reserve: DiskReserve
   #wasFull = false
   /** Number of DISK_FULL errors in each shard's log, as of the last tick. */
   readonly #met: number[] = []
@@ -30,34 +30,34 @@ export class DiskWatch {
   constructor(options: DiskWatchOptions) {
     this.#options = options
     const { directory, reserveBytes, log } = options
-    const keeperOptions = {
+    const reserveOptions = {
       disk: new HostDisk(directory),
       reserveBytes,
       dataBytes: () => this.#dataBytes(),
-      changed: (keeper: DiskKeeper) => this.#tell(keeper),
+      changed: (reserve: DiskReserve) => this.#tell(reserve),
       report: (error: SunwiseError) => log(`Cannot monitor or reserve disk space: ${error.message}`),
     }
-    this.#keeper = new DiskKeeper(keeperOptions, performance.now())
+    this.#reserve = new DiskReserve(reserveOptions, performance.now())
   }
 
   get isFull(): boolean {
-    return this.#keeper.isFull
+    return this.#reserve.isFull
   }
 
   /** Writes the disk's state into the memory of a new shard. */
   show({ control }: ShardMemory): void {
-    writeDiskState(new Int32Array(control), this.#keeper)
+    writeDiskState(new Int32Array(control), this.#reserve)
   }
 
   /** Updates the free space after a job, before the next one starts. */
   jobEnded(error: SunwiseError | undefined): void {
     if (error?.code === 'DISK_FULL') this.met()
-    else this.#keeper.tick(performance.now())
+    else this.#reserve.tick(performance.now())
   }
 
   /** Notes a DISK_FULL error, which is more reliable than the number of free bytes. */
   met(): void {
-    this.#keeper.met(performance.now())
+    this.#reserve.met(performance.now())
   }
 
   /** Must be called regularly. */
@@ -69,11 +69,11 @@ export class DiskWatch {
       this.#met[shard] = met
     }
     if (hasMet) this.met()
-    else this.#keeper.tick(performance.now())
+    else this.#reserve.tick(performance.now())
   }
 
   close(): Promise<void> {
-    return new Promise((resolve) => this.#keeper.close(resolve))
+    return new Promise((resolve) => this.#reserve.close(resolve))
   }
 
   /** Returns an upper estimate: the data in memory and in tables, plus the log of this run. */
@@ -86,13 +86,13 @@ export class DiskWatch {
     return 1024 * kibibytes
   }
 
-  #tell(keeper: DiskKeeper): void {
+  #tell(reserve: DiskReserve): void {
     const { memories, directory, log, becameFull } = this.#options
-    for (const { control } of memories()) writeDiskState(new Int32Array(control), keeper)
-    if (keeper.isFull === this.#wasFull) return
-    this.#wasFull = keeper.isFull
-    const free = `${Math.floor(keeper.freeBytes / (1024 * 1024))} MiB are free in "${directory.path}"`
-    if (keeper.isFull) {
+    for (const { control } of memories()) writeDiskState(new Int32Array(control), reserve)
+    if (reserve.isFull === this.#wasFull) return
+    this.#wasFull = reserve.isFull
+    const free = `${Math.floor(reserve.freeBytes / (1024 * 1024))} MiB are free in "${directory.path}"`
+    if (reserve.isFull) {
       becameFull()
       log(
         `The disk is full: ${free}. Writes that add data fail with DISK_FULL; reads and deletes still work. ` +

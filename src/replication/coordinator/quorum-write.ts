@@ -43,7 +43,7 @@ import {
   tooLate,
 } from '../quorum.ts'
 import type { ForwardMessage } from '../replica/peer-message.ts'
-import { clientCall, type HintKeeper, type MergeReply } from '../replica/replica.ts'
+import { clientCall, type HintSink, type MergeReply } from '../replica/replica.ts'
 import type { Routing } from '../replica/routing.ts'
 import type { Bucket, Callback, QuorumLevel, Receipt, ReceiptNode, WriteOptions } from '../requests.ts'
 import { FallbackVersions, type FallbackWrite } from './fallback-versions.ts'
@@ -53,7 +53,7 @@ import { PriorReads, type PriorReadsOptions } from './prior-reads.ts'
 
 export type QuorumWritesOptions = PriorReadsOptions & {
   readonly random: Random
-  readonly hints: HintKeeper
+  readonly hints: HintSink
   readonly room: PendingRoom
   /** Returns why a request of this size is refused, or undefined if it is accepted. */
   readonly refusal: (bytes: number) => SunwiseError | undefined

@@ -38,7 +38,7 @@ import {
   wrongEpoch,
 } from '../quorum.ts'
 import type { ForwardMessage } from '../replica/peer-message.ts'
-import type { HintKeeper } from '../replica/replica.ts'
+import type { HintSink } from '../replica/replica.ts'
 import type { Coordinated } from '../replica/replica-server.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
@@ -66,7 +66,7 @@ export type QuorumsOptions = {
   readonly clock: Clock
   readonly random: Random
   readonly replicas: Pick<Replicas, 'of' | 'own' | 'remote'>
-  readonly hints: HintKeeper
+  readonly hints: HintSink
   /** Returns the current topology. */
   readonly routing: () => Routing
   /** 16 bytes that all nodes of the cluster share. */

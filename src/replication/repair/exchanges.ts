@@ -71,7 +71,7 @@ export type ExchangesOptions = {
 /** A partition that this node holds, and the other nodes that hold it. */
 export type ComparedPartition = { readonly partition: number; readonly others: readonly string[] }
 
-/** The partitions to compare (partition-keeper.ts). */
+/** The partitions to compare (replica-manager.ts). */
 export type ComparedPartitions = {
   /** All partitions that this node shares with others. */
   readonly held: readonly ComparedPartition[]

@@ -37,7 +37,7 @@ import { type HintKey, mergeHintValues } from '../../shard/hint-record.ts'
 import { nodesOf } from '../quorum.ts'
 import { emptySet } from '../replica/local-shards.ts'
 import { CallError } from '../replica/peer-calls.ts'
-import type { Call, HintKeeper, MergeRequest } from '../replica/replica.ts'
+import type { Call, HintSink, MergeRequest } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 import type { Bucket } from '../requests.ts'
@@ -129,7 +129,7 @@ export type HintCounts = {
   droppedDeleted: number
 }
 
-export class HintStore implements HintKeeper {
+export class HintStore implements HintSink {
   readonly #options: HintStoreOptions
   readonly #loader: HintLoader
   /** Keyed by target, bucket and key. */

@@ -6,22 +6,15 @@ import type { Clock } from '../../env.ts'
 import type { TopologyRouting } from '../replica/topology-routing.ts'
 import type { Exchanges } from './exchanges.ts'
 import type { HintStore } from './hint-store.ts'
-import {
-  type NodeReport,
-  type RepairPair,
-  type RepairReport,
-  reportEntriesMax,
-  type TaskProgress,
-  type Transfer,
-} from './node-report.ts'
-import type { PartitionKeeper } from './partition-keeper.ts'
+import { type NodeReport, type RepairPair, type RepairReport, reportEntriesMax, type TaskProgress, type Transfer } from './node-report.ts'
 import type { RepairLedger, RepairState, RepairStatus } from './repair-ledger.ts'
+import type { ReplicaManager } from './replica-manager.ts'
 
 export type WorkReporterOptions = {
   readonly self: string
   readonly clock: Clock
   readonly routing: () => TopologyRouting
-  readonly keeper: PartitionKeeper
+  readonly replicaManager: ReplicaManager
   readonly ledger: RepairLedger
   readonly hints: Pick<HintStore, 'counts'>
   readonly exchanges: Pick<Exchanges, 'comparedWith'>
@@ -58,8 +51,8 @@ export class WorkReporter {
   }
 
   #noteBacklog(): void {
-    const { keeper, hints } = this.#options
-    const counts = { leftOver: keeper.leftOver.length, resync: keeper.resyncing, hints: hints.counts() }
+    const { replicaManager, hints } = this.#options
+    const counts = { leftOver: replicaManager.leftOver.length, resync: replicaManager.resyncing, hints: hints.counts() }
     this.#backlog.note(counts, this.#options.clock.epochMs())
   }
 
@@ -68,10 +61,10 @@ export class WorkReporter {
    * partitions. After a start, all partitions are included until they were checked for data.
    */
   repairStatus(): readonly PartitionRepairStatus[] {
-    const { keeper, ledger, exchanges } = this.#options
+    const { replicaManager, ledger, exchanges } = this.#options
     const statuses: PartitionRepairStatus[] = []
-    for (const { partition, others } of keeper.held) {
-      if (keeper.hasLooked && !keeper.isTouched(partition)) continue
+    for (const { partition, others } of replicaManager.held) {
+      if (replicaManager.hasLooked && !replicaManager.isTouched(partition)) continue
       const comparedWith = exchanges.comparedWith(partition)
       for (const peer of others) {
         const isUnderWay = peer === comparedWith
@@ -86,9 +79,10 @@ export class WorkReporter {
    * empty here, because the others may have data.
    */
   repairAll(): void {
-    const { keeper, ledger } = this.#options
+    const { replicaManager, ledger } = this.#options
     this.#repairBeganMs = this.#options.clock.epochMs()
-    for (const { partition, others } of keeper.held) for (const peer of others) ledger.markDirty(partition, peer)
+    for (const { partition, others } of replicaManager.held)
+      for (const peer of others) ledger.markDirty(partition, peer)
   }
 
   report(): NodeReport {

@@ -9,7 +9,7 @@ import type {
   Call,
   CompareReply,
   CompareRequest,
-  HintKeeper,
+  HintSink,
   MergeReply,
   MergeRequest,
   ReadReply,
@@ -20,7 +20,7 @@ import { readWithSeen } from './seen-dots.ts'
 
 export type OwnReplicaOptions = {
   readonly localShards: Pick<LocalShards, 'write' | 'read' | 'merge' | 'list' | 'compare' | 'isResyncing'>
-  readonly hints: Pick<HintKeeper, 'keep'>
+  readonly hints: Pick<HintSink, 'keep'>
 }
 
 const nothing = new Uint8Array(0)

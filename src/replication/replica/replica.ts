@@ -107,7 +107,7 @@ export type CompareReply = {
 }
 
 /** Keeps hints for an unreachable replica and delivers them when it answers again. */
-export type HintKeeper = {
+export type HintSink = {
   /**
    * For a key that this node also replicates: delivery sends the key's state at that time. Never
    * fails. If there is no room for the hint, an exchange repairs the replica.

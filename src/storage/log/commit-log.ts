@@ -324,7 +324,7 @@ export class CommitLog {
   /**
    * Bytes to preallocate past the last record. They let clients replace and delete every key of a
    * small log on a full disk. Larger logs have a whole spare segment, and the reserve of
-   * disk-keeper.ts.
+   * disk-reserve.ts.
    */
   get #aheadBytes(): number {
     if (!this.#options.preallocate) return 0

@@ -21,7 +21,7 @@
  * for example because of a quota. In that case the wait before growth resumes gets longer each
  * time.
  *
- * Not here: files and numbers (disk-keeper.ts), what is refused (store-room.ts).
+ * Not here: files and numbers (disk-reserve.ts), what is refused (store-room.ts).
  */
 import { assert } from '../../base/assert.ts'
 

@@ -447,9 +447,9 @@ export class RingSim {
     const { epoch, members, batch, voters } = this.topology
     const nodes = this.nodes.map((each) => {
       if (!each.isUp) return `${each.name} down`
-      const { keeper, topology } = each.node
-      const { epoch: goesBy, isDone } = keeper.progress
-      return `${each.name} at ${topology?.epoch} goes by ${goesBy}${isDone ? ', done' : ''}, ${keeper.leftOver.length} left over`
+      const { replicaManager, topology } = each.node
+      const { epoch: goesBy, isDone } = replicaManager.progress
+      return `${each.name} at ${topology?.epoch} goes by ${goesBy}${isDone ? ', done' : ''}, ${replicaManager.leftOver.length} left over`
     })
     const states = members.map(({ nodeId, state }) => `${nameOf(nodeId)} ${state}`)
     return [
@@ -857,8 +857,8 @@ export class RingSim {
    * Partitions that the replica does not hold are not waited for.
    */
   #repairFirst(node: SimNode): void {
-    const { keeper, exchanges } = node.node
-    const isHeld = (partition: number): boolean => keeper.othersOf(partition).length > 0
+    const { replicaManager, exchanges } = node.node
+    const isHeld = (partition: number): boolean => replicaManager.othersOf(partition).length > 0
     const asked = node.resyncing.filter(isHeld).slice(0, askedMax)
     for (const partition of asked) exchanges.repairFirst(partition)
     const isLeft = (partition: number): boolean => asked.includes(partition) || !isHeld(partition)
@@ -954,8 +954,11 @@ export class RingSim {
    */
   #settle(): void {
     const endMs = this.events.nowMs + phaseTwoMs
-    const pairsOf = ({ node: { keeper } }: SimNode): number =>
-      keeper.held.reduce((pairs, { partition, others }) => pairs + (keeper.isTouched(partition) ? others.length : 0), 0)
+    const pairsOf = ({ node: { replicaManager } }: SimNode): number =>
+      replicaManager.held.reduce(
+        (pairs, { partition, others }) => pairs + (replicaManager.isTouched(partition) ? others.length : 0),
+        0,
+      )
     const sum = (of: (node: SimNode['node']) => number): number =>
       this.nodes.reduce((total, { node }) => total + of(node), 0)
     for (let before = -1; this.bucket.n > 1; ) {
@@ -976,7 +979,9 @@ export class RingSim {
       const written = new Set(this.keys.map(partitionOf))
       for (const { name, node } of this.nodes)
         assert.ok(
-          node.keeper.held.every(({ partition }) => written.has(partition) || !node.keeper.isTouched(partition)),
+          node.replicaManager.held.every(
+            ({ partition }) => written.has(partition) || !node.replicaManager.isTouched(partition),
+          ),
           `${name} compares partitions that were never written`,
         )
     }
@@ -1030,7 +1035,7 @@ export class RingSim {
     for (const { name, node } of members) {
       const isSame = node.topology === topology || Buffer.compare(encodeTopology(node.topology!), bytes) === 0
       assert.ok(isSame, `${name} uses another topology of epoch ${node.topology?.epoch}`)
-      assert.deepEqual(node.keeper.leftOver, [], `${name} still has partitions to hand off`)
+      assert.deepEqual(node.replicaManager.leftOver, [], `${name} still has partitions to hand off`)
     }
     this.#checkZones(topology!)
   }

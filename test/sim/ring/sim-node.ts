@@ -654,8 +654,8 @@ export class SimNode {
 
   /** Whether the node has recovered all lost data. */
   get isMended(): boolean {
-    const { keeper } = this.node
-    return !this.resyncing.some((partition) => keeper.isTouched(partition)) && this.damageNoted === 0
+    const { replicaManager } = this.node
+    return !this.resyncing.some((partition) => replicaManager.isTouched(partition)) && this.damageNoted === 0
   }
 
   /**

@@ -22,7 +22,7 @@ function fill(rig: DiskFullRig, round = 0, valueBytes = 0): string[] {
     if (code === undefined) continue
     assert.equal(code, 'DISK_FULL')
     rig.pass(6_000)
-    if (rig.keeper.isFull) return keys
+    if (rig.reserve.isFull) return keys
   }
 }
 
@@ -40,7 +40,7 @@ for (const [shards, capacityKiB, reserveKiB] of disks) {
       capacityBytes: capacityKiB * KiB,
     })
     rig.pass(1000)
-    assert.equal(rig.keeper.reserveBytes, reserveKiB * KiB)
+    assert.equal(rig.reserve.reserveBytes, reserveKiB * KiB)
     const keys = fill(rig)
     // Refused at once in every shard, until space is freed.
     for (let index = 0; index < 40; index++) assert.equal(rig.put(`{${index}}more`, textFor(index)), 'DISK_FULL')
@@ -50,8 +50,8 @@ for (const [shards, capacityKiB, reserveKiB] of disks) {
     for (const key of [...rig.held.keys()]) assert.equal(rig.delete(key), undefined, `${key} can be deleted`)
     rig.verify(keys)
     rig.pass(20_000)
-    assert.equal(rig.keeper.isFull, false, `${rig.freeBytes} bytes are free, ${rig.bytesOfTables} in tables`)
-    assert.equal(rig.keeper.reserveBytes, reserveKiB * KiB)
+    assert.equal(rig.reserve.isFull, false, `${rig.freeBytes} bytes are free, ${rig.bytesOfTables} in tables`)
+    assert.equal(rig.reserve.reserveBytes, reserveKiB * KiB)
     assert.equal(rig.failedJobs, 0, 'No job began without enough space')
     // About as much fits as at first.
     const again = fill(rig, 1)
@@ -72,7 +72,7 @@ test('Deletes make room on a full disk even if all tombstones fit into memory (s
   const keys = fill(rig, 0, 9000)
   for (const key of [...rig.held.keys()]) assert.equal(rig.delete(key), undefined, `${key} can be deleted`)
   rig.pass(30_000)
-  assert.equal(rig.keeper.isFull, false, `${rig.freeBytes} bytes are free, ${rig.bytesOfTables} in tables`)
+  assert.equal(rig.reserve.isFull, false, `${rig.freeBytes} bytes are free, ${rig.bytesOfTables} in tables`)
   assert.equal(rig.put('more', 'value'), undefined)
   rig.verify([...keys, 'more'])
 })
@@ -143,7 +143,7 @@ test('Compactions on a full disk stop even if other programs use the space that 
     const before = tables.compactions
     for (let tick = 0; tick < count; tick++) {
       rig.pass(20)
-      if (rig.keeper.isFull) takeAllBut(600 * KiB)
+      if (rig.reserve.isFull) takeAllBut(600 * KiB)
     }
     return tables.compactions - before
   }
@@ -171,7 +171,7 @@ test('A disk too full for deletes refuses them, loses nothing, and recovers with
   assert.ok(rig.freeBytes >= before - 4096, 'Nothing grows')
   rig.disk.capacityBytes += 4096 * KiB
   rig.pass(2000)
-  assert.equal(rig.keeper.isFull, false)
+  assert.equal(rig.reserve.isFull, false)
   assert.equal(rig.put('new', 'value'), undefined)
   for (const key of keys.slice(0, 200)) assert.equal(rig.delete(key), undefined)
   rig.verify([...keys, 'new'])
@@ -185,13 +185,13 @@ test('A node with a full disk starts, serves reads, accepts deletes and recovers
   // No byte is free.
   rig.disk.capacityBytes = rig.disk.usedBytes
   rig.open()
-  assert.equal(rig.keeper.isFull, true, 'The first check finds the full disk')
+  assert.equal(rig.reserve.isFull, true, 'The first check finds the full disk')
   rig.verify(keys)
   assert.equal(rig.put('more', 'value'.repeat(100)), 'DISK_FULL')
   rig.disk.capacityBytes = 4096 * KiB
   for (const key of [...rig.held.keys()]) assert.equal(rig.delete(key), undefined)
   rig.pass(20_000)
-  assert.equal(rig.keeper.isFull, false, `${rig.freeBytes} bytes are free, ${rig.bytesOfTables} in tables`)
+  assert.equal(rig.reserve.isFull, false, `${rig.freeBytes} bytes are free, ${rig.bytesOfTables} in tables`)
   assert.equal(rig.put('more', 'value'), undefined)
   rig.verify([...keys, 'more'])
 })
@@ -210,7 +210,7 @@ test('Power cuts on a full disk lose no acknowledged writes and leave no orphane
     rig.disk.crashAtChange(Number.MAX_SAFE_INTEGER)
     rig.verify(keys)
     rig.pass(20_000)
-    assert.equal(rig.keeper.isFull, false, `seed ${seed}: ${rig.freeBytes} free, ${rig.bytesOfTables} in tables`)
+    assert.equal(rig.reserve.isFull, false, `seed ${seed}: ${rig.freeBytes} free, ${rig.bytesOfTables} in tables`)
     assert.equal(rig.put('more', 'value'), undefined)
     rig.verify([...keys, 'more'])
     const listed = rig.disk.listNow('tables').length

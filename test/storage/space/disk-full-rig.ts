@@ -1,6 +1,6 @@
 /**
- * A node on a disk of limited size, as a host runs it: shards with tables, jobs, and the keeper of
- * the reserve. Acknowledged writes are durable, so the model is one map. A write that a crash
+ * A node on a disk of limited size, as a host runs it: shards with tables, jobs, and the disk
+ * reserve. Acknowledged writes are durable, so the model is one map. A write that a crash
  * interrupted may have been applied or not.
  */
 import assert from 'node:assert/strict'
@@ -9,7 +9,7 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { zstd } from '../../../src/host/os/native-codes.ts'
 import type { WriteAnswer, WriteOptions } from '../../../src/replication/requests.ts'
 import { ControlWord } from '../../../src/storage/shard-memory.ts'
-import { DiskKeeper, writeDiskState } from '../../../src/storage/space/disk-keeper.ts'
+import { DiskReserve, writeDiskState } from '../../../src/storage/space/disk-reserve.ts'
 import { compact } from '../../../src/storage/tables/compaction.ts'
 import { flush } from '../../../src/storage/tables/flush.ts'
 import { bucketOf, ShardRig, send } from '../../shard/shard-rig.ts'
@@ -56,7 +56,7 @@ export class DiskFullRig {
   readonly catalog: SimCatalog
   readonly held = new Map<string, string>()
   rig!: ShardRig
-  keeper!: DiskKeeper
+  reserve!: DiskReserve
   #jobs!: KeptJobs
   #lookAtMs = 0
   #met: number[] = []
@@ -96,7 +96,7 @@ export class DiskFullRig {
     this.#jobs = jobs
     this.rig = rig
     this.#met = rig.shards.map(() => 0)
-    const keeper = new DiskKeeper(
+    const reserve = new DiskReserve(
       {
         disk: this.disk,
         reserveBytes: this.options.reserveBytes ?? 128 * KiB,
@@ -110,13 +110,13 @@ export class DiskFullRig {
       },
       this.clock.monotonicMs(),
     )
-    this.keeper = keeper
+    this.reserve = reserve
     jobs.onFull = () => {
       this.failedJobs++
-      keeper.met(this.clock.monotonicMs())
+      reserve.met(this.clock.monotonicMs())
     }
     jobs.onDone = () => {
-      keeper.tick(this.clock.monotonicMs())
+      reserve.tick(this.clock.monotonicMs())
     }
     this.#lookAtMs = this.clock.monotonicMs()
     rig.open()
@@ -150,8 +150,8 @@ export class DiskFullRig {
       if (met !== this.#met[index]) hasMet = true
       this.#met[index] = met
     }
-    if (hasMet) this.keeper.met(this.clock.monotonicMs())
-    else this.keeper.tick(this.clock.monotonicMs())
+    if (hasMet) this.reserve.met(this.clock.monotonicMs())
+    else this.reserve.tick(this.clock.monotonicMs())
   }
 
   /** Writes, and retries while the node is overloaded. Returns the code of a final refusal. */

@@ -16,7 +16,7 @@ import type { ComparedPartitions } from './exchanges.ts'
 import { PartitionReplica, type ReplicaFacts, type WantedPartition } from './partition-replica.ts'
 import type { ResyncList } from './resync-list.ts'
 
-export type PartitionKeeperOptions = Pick<ReplicaFacts, 'self' | 'isAlive' | 'exchangedIn'> & {
+export type ReplicaManagerOptions = Pick<ReplicaFacts, 'self' | 'isAlive' | 'exchangedIn'> & {
   readonly localShards: Pick<
     LocalShards,
     'track' | 'drop' | 'underWay' | 'compare' | 'neighboursOf' | 'isTouched' | 'touch' | 'isResyncing' | 'isDamaged'
@@ -40,8 +40,8 @@ const ticksAlone = 400
 /** Partitions checked per tick, for lost data and for data of earlier runs. */
 const looksPerTick = 64
 
-export class PartitionKeeper implements ComparedPartitions {
-  readonly #options: PartitionKeeperOptions
+export class ReplicaManager implements ComparedPartitions {
+  readonly #options: ReplicaManagerOptions
   readonly #replicas: readonly PartitionReplica[]
   #topology: Topology | undefined
   /** Subsets of the replicas, so that a tick need not visit all of them: see `#select`. */
@@ -67,7 +67,7 @@ export class PartitionKeeper implements ComparedPartitions {
   /** The latest epoch in which this node has settled. 0: none. */
   epoch = 0
 
-  constructor(options: PartitionKeeperOptions) {
+  constructor(options: ReplicaManagerOptions) {
     this.#options = options
     const facts: ReplicaFacts = {
       ...options,

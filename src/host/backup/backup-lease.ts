@@ -32,7 +32,7 @@ export type HoldingNode = {
   damage(): readonly string[]
 }
 
-export class HoldKeeper implements Omit<ControlNode, 'changeCluster'> {
+export class BackupLease implements Omit<ControlNode, 'changeCluster'> {
   readonly #node: HoldingNode
   readonly #logHoldMs: number
   readonly #silenceMs: number

@@ -19,7 +19,7 @@ import type { Disk } from '../../env.ts'
 import { ControlWord } from '../shard-memory.ts'
 import { DiskSpace } from './disk-space.ts'
 
-export type DiskKeeperOptions = {
+export type DiskReserveOptions = {
   readonly disk: Disk
   /** Maximum size of the reserve, see `reserveBytesOf`. Reduced on a small disk. */
   readonly reserveBytes: number
@@ -29,7 +29,7 @@ export type DiskKeeperOptions = {
    * Called on every tick and whenever the state changes. The owner publishes the state to the
    * shards with `writeDiskState`.
    */
-  readonly changed: (keeper: DiskKeeper) => void
+  readonly changed: (reserve: DiskReserve) => void
   /**
    * Called with the first error other than a full disk: the free space could not be read, or the
    * reserve could not be created or removed.
@@ -47,8 +47,8 @@ const sectorBytes = 4096
  */
 const versionShare = 1 / 8
 
-export class DiskKeeper {
-  readonly #options: DiskKeeperOptions
+export class DiskReserve {
+  readonly #options: DiskReserveOptions
   readonly #space: DiskSpace
   #isBusy = false
   #isClosed = false
@@ -63,7 +63,7 @@ export class DiskKeeper {
    * Looks for the reserve of the last run, and reads the free space.
    * @throws DISK_FAILED if the directory cannot be read
    */
-  constructor(options: DiskKeeperOptions, nowMs: number) {
+  constructor(options: DiskReserveOptions, nowMs: number) {
     this.#options = options
     const { disk } = options
     const totalBytes = this.#totalBytes()
@@ -207,8 +207,8 @@ export class DiskKeeper {
 }
 
 /** Writes the state of the disk into the control block of a shard. */
-export function writeDiskState(control: Int32Array, keeper: DiskKeeper): void {
-  const { isFull, isScarce, version, freeBytes, reserveBytes } = keeper
+export function writeDiskState(control: Int32Array, reserve: DiskReserve): void {
+  const { isFull, isScarce, version, freeBytes, reserveBytes } = reserve
   Atomics.store(control, ControlWord.diskFreeKiB, kibibytes(freeBytes))
   Atomics.store(control, ControlWord.diskReserveKiB, kibibytes(reserveBytes))
   Atomics.store(control, ControlWord.diskScarce, isScarce ? 1 : 0)
