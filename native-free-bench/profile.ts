@@ -56,7 +56,7 @@ function placeOf({ functionName, url }: { readonly functionName: string; readonl
   const at = url.lastIndexOf('/src/')
   // Threads of the pool wait in piscina's code for work, and in the pace of their jobs for others to go first.
   if (url.includes('/node_modules/piscina/')) return idle
-  if (url.endsWith('/src/host/threads/job-worker.ts') && functionName === 'pace') return idle
+  if (url.endsWith('/src/host/threads/job-worker.ts') && functionName === 'throttle') return idle
   if (url.startsWith('file:') && at >= 0) return url.slice(at + 1)
   if (url.startsWith('node:')) return `Node (${url.split('/')[0]})`
   if (url !== '') return 'other code'

@@ -181,7 +181,7 @@ export type JobWorld = {
    * Reports the bytes of each small piece of work, such as a table block, or 0 if it did no I/O.
    * May block to leave the disk and the CPU to requests.
    */
-  pace(bytes: number): void
+  throttle(bytes: number): void
   /** True if the result is no longer needed. The job should then throw CLOSED soon. */
   readonly isCancelled: boolean
   /** Buffers that the job owns until it ends. The next job reuses them. */

@@ -43,7 +43,7 @@ import { HostDisk } from './os/disk.ts'
 import { checkPinned, type PinnedDirectory } from './os/pinned-directory.ts'
 import { ShardThreads } from './shard-threads.ts'
 import { BucketBroadcast } from './threads/bucket-broadcast.ts'
-import { JobPace } from './threads/job-pace.ts'
+import { CompactionThrottle } from './threads/compaction-throttle.ts'
 import { JobPool } from './threads/job-pool.ts'
 import type { AdminRequest, FromThread, HttpInit, MemberInit, ShardInit, ThreadInit, ToThread, WorkerData } from './threads/messages.ts'
 import { type BellPort, frontEndThread, type Mailbox, type ShardWorker, ShardWorkers } from './threads/shard-workers.ts'
@@ -90,7 +90,7 @@ export class NodeHost {
   readonly #logRow: LogRow
   readonly buckets: BucketRegistry
   readonly #jobs: JobPool
-  readonly #jobPace = new JobPace()
+  readonly #compactionThrottle = new CompactionThrottle()
   readonly #diskWatch: DiskWatch
   #slowReads = 0
   /** Seed of the hash tables in memory. */
@@ -599,13 +599,13 @@ export class NodeHost {
     const moved = checkPinned(this.directory)
     if (moved !== undefined) return this.#fatal(moved)
     const nowMs = performance.now()
-    this.#paceJobs()
+    this.#throttleJobs()
     this.#diskWatch.tick()
     this.#workers.look(nowMs)
   }
 
   /** Sets the rate of background jobs according to how much they delay requests. */
-  #paceJobs(): void {
+  #throttleJobs(): void {
     let debt = 0
     let lateMs = 0
     let slowReads = 0
@@ -619,7 +619,7 @@ export class NodeHost {
     // A restarted shard counts from 0 again.
     const since = Math.max(0, slowReads - this.#slowReads)
     this.#slowReads = slowReads
-    this.#jobs.setRate(this.#jobPace.next({ debt, slowReads: since, lateMs }))
+    this.#jobs.setRate(this.#compactionThrottle.next({ debt, slowReads: since, lateMs }))
   }
 
   async #beforeRestart(cause: Error): Promise<void> {

@@ -3,8 +3,6 @@
  * event of the thread ends in an iteration of its loop. An iteration drains the rings, flushes the shard and
  * publishes the replies.
  */
-import { once } from 'node:events'
-import { parentPort, workerData } from 'node:worker_threads'
 import { assert } from '../base/assert.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { partitionOfSlot } from '../cluster/slots.ts'
@@ -17,22 +15,16 @@ import { TableRows } from '../storage/tables/table-rows.ts'
 import { ShardDisk } from './directory/log-files.ts'
 import { partitionsOf, tablesDirectory } from './directory/reshard.ts'
 import { SharedStatus } from './member/shared-status.ts'
-import { GroupPace } from './os/group-pace.ts'
+import { GroupCommit } from './os/group-commit.ts'
 import { nativeCrc32, zstd } from './os/native-codes.ts'
 import { HostRandom } from './os/random.ts'
 import { runDelayFile } from './os/run-delay.ts'
-import type {
-  ErrorMessage,
-  FromThread,
-  HttpInit,
-  ThreadInit,
-  ToThread,
-  WorkerData,
-  WorkerStart,
-} from './threads/messages.ts'
+import type { ErrorMessage, FromThread, HttpInit, ThreadInit, ToThread, WorkerData, WorkerStart } from './threads/messages.ts'
 import { RemoteJobs } from './threads/remote-jobs.ts'
 import { iterationMsMax, ThreadLoop } from './threads/thread-loop.ts'
 import { ThreadRuntime } from './threads/thread-runtime.ts'
+import { once } from 'node:events'
+import { parentPort, workerData } from 'node:worker_threads'
 
 const tickMs = 20
 /** An idle thread ticks less often, because waking up costs more than the background work. */
@@ -105,7 +97,7 @@ const shard = new Shard(
       scrubBytesPerSecond: own.scrubBytesPerSecond,
       commit: (edits, unnamed, done) => jobs.commit(edits, unnamed, done),
       reader: init.thread,
-      pace: runtime.readPace,
+      readPolicy: runtime.readPolicy,
       compresses: own.compression === 'zstd',
       buckets: () => buckets,
       report: (error) => post({ type: 'problem', error: describe(error) }),
@@ -125,7 +117,7 @@ const shard = new Shard(
 )
 shard.unsyncedNoted = init.unsyncedNoted
 
-const pace = new GroupPace()
+const groupCommit = new GroupCommit()
 /** Whether recovery has ended. Before that the shard takes no commands. */
 let isServing = false
 const loop = new ThreadLoop(runtime.links, runtime.bell, () => {
@@ -134,7 +126,7 @@ const loop = new ThreadLoop(runtime.links, runtime.bell, () => {
   const messages = runtime.links.drain(() => shard.canAccept, iterationMsMax)
   const { openRecords, mustSync } = shard.store
   const mayStayOpen = shard.canAccept && closing === undefined
-  if (mayStayOpen && pace.staysOpen(messages, openRecords, mustSync, performance.now())) return 'worked'
+  if (mayStayOpen && groupCommit.staysOpen(messages, openRecords, mustSync, performance.now())) return 'worked'
   shard.flush()
   // Writers wait for a free segment, so recycle now instead of at the next tick.
   if (!shard.canAccept && !shard.waitsForOthers) shard.tick()

@@ -93,7 +93,7 @@ class Run {
       },
       check: (input: never, world) => checkTableFile(input, world, tools),
     })
-    const pace = { mayWait: () => !this.random.chance(this.slowPercent, 100), begin: () => 0, end: () => false }
+    const readPolicy = { mayWait: () => !this.random.chance(this.slowPercent, 100), begin: () => 0, end: () => false }
     this.rig = new ShardRig({
       disk: this.disk,
       clock: new SimClock(),
@@ -101,7 +101,7 @@ class Run {
       segmentBytes,
       segments: 24,
       budgetBytes: 8 * segmentBytes,
-      tables: { catalog, jobs: this.jobs, random: this.random.fork('tables'), pace },
+      tables: { catalog, jobs: this.jobs, random: this.random.fork('tables'), readPolicy },
     }).open(() => this.disk.drain(this.random))
   }
 

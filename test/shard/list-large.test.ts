@@ -130,8 +130,8 @@ test('Lists of large hash tags miss no key and invent none while keys are writte
 
 test('Lists do not block on reads of a slow disk', () => {
   let isSlow = false
-  const pace = { mayWait: () => !isSlow, begin: () => 0, end: () => false }
-  const rig = new ListRig({ seed: 4, segments: 12, pace })
+  const readPolicy = { mayWait: () => !isSlow, begin: () => 0, end: () => false }
+  const rig = new ListRig({ seed: 4, segments: 12, readPolicy })
   const small = namesOf('one', 20_000)
   rig.put(small)
   const large = namesOf('two', 40)
@@ -157,8 +157,8 @@ test('Lists are complete when some disk reads are slow', () => {
   for (let seed = 1; seed <= 6 * scale; seed++) {
     const random = new SeededRandom(seed)
     const percent = random.below(101)
-    const pace = { mayWait: () => !random.chance(percent, 100), begin: () => 0, end: () => false }
-    const rig = new ListRig({ seed, segments: 12, pace, mayCompact: true })
+    const readPolicy = { mayWait: () => !random.chance(percent, 100), begin: () => 0, end: () => false }
+    const rig = new ListRig({ seed, segments: 12, readPolicy, mayCompact: true })
     const names = new Set<string>()
     for (let round = 0; round < 20; round++) {
       const some = Array.from({ length: 500 }, () => nameOf(`${random.below(3)}`, random.below(9000)))

@@ -6,7 +6,7 @@ import type { DiskFile } from '../../src/env.ts'
 import type { BatchOperation, BatchResult, ListPage } from '../../src/replication/requests.ts'
 import { compact } from '../../src/storage/tables/compaction.ts'
 import { flush } from '../../src/storage/tables/flush.ts'
-import type { ReadPacing } from '../../src/storage/tables/read-pace.ts'
+import type { ReadPolicy } from '../../src/storage/tables/inline-read-policy.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
@@ -39,7 +39,7 @@ export type ListRigOptions = {
   readonly segments: number
   readonly hasTables?: boolean
   readonly mayCompact?: boolean
-  readonly pace?: ReadPacing | undefined
+  readonly readPolicy?: ReadPolicy | undefined
 }
 
 export class ListRig {
@@ -49,7 +49,7 @@ export class ListRig {
   readonly #jobs: SimJobs
   #rounds = 0
 
-  constructor({ seed, segments, hasTables = true, mayCompact = false, pace }: ListRigOptions) {
+  constructor({ seed, segments, hasTables = true, mayCompact = false, readPolicy }: ListRigOptions) {
     this.random = new SeededRandom(seed)
     this.disk = new WatchedDisk({ random: this.random.fork('disk') })
     const catalog = new SimCatalog({ random: this.random.fork('catalog'), completions: 'immediate' })
@@ -68,7 +68,7 @@ export class ListRig {
       segmentBytes,
       segments: segments + 12,
       budgetBytes: segments * segmentBytes,
-      tables: hasTables ? { catalog, jobs: this.#jobs, random: this.random.fork('tables'), pace } : undefined,
+      tables: hasTables ? { catalog, jobs: this.#jobs, random: this.random.fork('tables'), readPolicy } : undefined,
     }).open()
   }
 

@@ -20,7 +20,7 @@ import { ResidentReader } from '../../src/storage/memory/resident-reader.ts'
 import { ControlWord, createShardMemory, type ShardMemory, ShardState } from '../../src/storage/shard-memory.ts'
 import { ShardReader } from '../../src/storage/shard-reader.ts'
 import type { StoreOptions } from '../../src/storage/store.ts'
-import type { ReadPacing } from '../../src/storage/tables/read-pace.ts'
+import type { ReadPolicy } from '../../src/storage/tables/inline-read-policy.ts'
 import { commitTables, loadTables, strayFiles } from '../../src/storage/tables/table-catalog.ts'
 import { TableFinder } from '../../src/storage/tables/table-finder.ts'
 import { SingleNode } from '../replication/coordinator/single-node.ts'
@@ -64,7 +64,7 @@ export type ShardRigOptions = {
         readonly catalog: SimCatalog
         readonly jobs: SimJobs
         readonly random: SeededRandom
-        readonly pace?: ReadPacing | undefined
+        readonly readPolicy?: ReadPolicy | undefined
         readonly compresses?: boolean
         readonly scrubBytesPerSecond?: number
         readonly sliceBytesMin?: number
@@ -183,7 +183,7 @@ export class ShardRig {
         crc32,
         codec: zstd,
         reader: 0,
-        pace: options.tables?.pace,
+        readPolicy: options.tables?.readPolicy,
       })
       return new ShardReader(new ResidentReader(memory, false), finder)
     })
@@ -208,7 +208,7 @@ export class ShardRig {
   #tables(shard: number, shards: number): StoreOptions['tables'] {
     const { disk, tables } = this.options
     if (tables === undefined) return undefined
-    const { catalog, jobs, random, pace, compresses = false, scrubBytesPerSecond = 0, sliceBytesMin } = tables
+    const { catalog, jobs, random, readPolicy, compresses = false, scrubBytesPerSecond = 0, sliceBytesMin } = tables
     const { compactionThreads = 1 } = tables
     const range = {
       firstPartition: firstPartitionOfShard(shard, shards),
@@ -223,7 +223,7 @@ export class ShardRig {
       ...loadTables(catalog, shard, range),
       commit: (edits, unnamed, done) => commitTables(catalog, shards, shard, edits, unnamed, done),
       reader: shard + 1,
-      pace,
+      readPolicy,
       compresses,
       scrubBytesPerSecond,
       sliceBytesMin,

@@ -51,7 +51,7 @@ export class SimJobs implements Jobs {
     try {
       output = this.#kinds[kind]!(input as never, {
         disk: this.#disk,
-        pace: () => {},
+        throttle: () => {},
         isCancelled: false,
         memory: this.#memory,
       })

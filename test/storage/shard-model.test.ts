@@ -171,14 +171,14 @@ class ModelRun {
     if (changesShards === true && this.random.chance(1, 2)) this.deal(this.random.between(1, this.options.shards))
     // Jobs end with their process.
     this.jobs = this.makeJobs()
-    const paceRandom = this.random.fork('pace')
-    const pace = { mayWait: () => paceRandom.chance(1, 2), begin: () => 0, end: () => false }
+    const policyRandom = this.random.fork('pace')
+    const readPolicy = { mayWait: () => policyRandom.chance(1, 2), begin: () => 0, end: () => false }
     const tables = {
       catalog: this.catalog,
       compactionThreads: this.random.between(1, 3),
       jobs: this.jobs,
       random: this.random.fork('tables'),
-      pace,
+      readPolicy,
       compresses: this.options.shards > 1,
       // Many small compactions of parts of tables, as in a large store.
       sliceBytesMin: this.options.completions === 'immediate' ? 0 : 8192,

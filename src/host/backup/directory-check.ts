@@ -124,14 +124,14 @@ function checkOne(
   disk: HostDisk,
   facts: TableFacts,
   rows: readonly TableRow[],
-  pace: (bytes: number) => void,
+  throttle: (bytes: number) => void,
 ): { readonly records: number; readonly findings: readonly string[] } {
   const path = pathOf(facts)
   try {
     const file = disk.openNow(path)
     try {
       const tableId = tableIdOf(facts.tableId)
-      const check = checkTable({ file, tableId, crc32: nativeCrc32, codec: zstd, pace })
+      const check = checkTable({ file, tableId, crc32: nativeCrc32, codec: zstd, throttle })
       const { records, findings } = checkWithin(check, rows)
       const lines = findings.map(({ detail }) => `${path}: ${detail}`)
       if (check.findings.length === 0 && records !== facts.records) {

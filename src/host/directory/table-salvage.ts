@@ -77,7 +77,7 @@ function look(disk: HostDisk, tableId: string): TableCheck {
   try {
     const file = disk.openNow(pathOf(tableId))
     try {
-      return checkTable({ file, tableId: tableIdOf(tableId), crc32: nativeCrc32, codec: zstd, pace: () => {} })
+      return checkTable({ file, tableId: tableIdOf(tableId), crc32: nativeCrc32, codec: zstd, throttle: () => {} })
     } finally {
       file.close()
     }

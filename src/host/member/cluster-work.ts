@@ -6,13 +6,7 @@
 import { durationMsOf } from '../../cluster/topology/move-driver.ts'
 import { type MoveWait, type MoveWatch, stageOfMoves, type WaitReason } from '../../cluster/topology/moves.ts'
 import { memberLabel, type Topology } from '../../cluster/topology/topology.ts'
-import type {
-  NodeProblem,
-  NodeReport,
-  RepairPair,
-  RepairRun,
-  TaskProgress,
-} from '../../replication/repair/node-report.ts'
+import type { NodeProblem, NodeReport, RepairPair, RepairRun, TaskProgress } from '../../replication/repair/node-report.ts'
 import { repairStates } from '../../replication/repair/repair-ledger.ts'
 import type { GatheredReports } from '../../replication/repair/reports.ts'
 import { worstOf } from '../../replication/repair/work-report.ts'
@@ -187,7 +181,7 @@ function movesTask({ topology, reports, moves, isAlive, nowMs, epochMs }: Cluste
     task: 'moves',
     about: movers.length === 0 ? 'partitions are moving to other nodes' : movers.join(', '),
     unit: 'partitions',
-    ...paceOf(done, total, nowMs - beganMs),
+    ...taskRateOf(done, total, nowMs - beganMs),
     etaMs: done === 0 ? null : Math.round(movesEtaMs(done, total - done, nowMs - beganMs)),
     beganMs: Math.round(epochMs - (nowMs - beganMs)),
     waitsOn: waits.map(({ nodeId, reason }) => ({ nodeId, why: whys[reason] })),
@@ -247,7 +241,7 @@ function repairTask(work: ClusterWork): Task | undefined {
     task: 'repair',
     about: 'the nodes are comparing all replicas',
     unit: 'pairs of replicas',
-    ...paceOf(run.done, run.pairs, work.epochMs - run.beganMs),
+    ...taskRateOf(run.done, run.pairs, work.epochMs - run.beganMs),
     beganMs: run.beganMs,
     waitsOn: silent.map(({ nodeId }) => ({ nodeId, why: whys.silent })),
   }
@@ -297,16 +291,16 @@ function leftOverTasks({ reports, epochMs, topology }: ClusterWork): readonly Ta
 }
 
 /** Returns the progress of work that several nodes share. */
-function progressOf(parts: readonly TaskProgress[], nowMs: number): Pace & { readonly beganMs: number } {
+function progressOf(parts: readonly TaskProgress[], nowMs: number): TaskRate & { readonly beganMs: number } {
   const sumOf = (read: (part: TaskProgress) => number): number => parts.reduce((sum, part) => sum + read(part), 0)
   const beganMs = Math.min(...parts.map(({ sinceMs }) => sinceMs))
   const total = sumOf((part) => part.total)
-  return { ...paceOf(total - sumOf(({ left }) => left), total, nowMs - beganMs), beganMs }
+  return { ...taskRateOf(total - sumOf(({ left }) => left), total, nowMs - beganMs), beganMs }
 }
 
-type Pace = Pick<Task, 'done' | 'total' | 'left' | 'ratePerSecond' | 'etaMs'>
+type TaskRate = Pick<Task, 'done' | 'total' | 'left' | 'ratePerSecond' | 'etaMs'>
 
-function paceOf(done: number, total: number, elapsedMs: number): Pace {
+function taskRateOf(done: number, total: number, elapsedMs: number): TaskRate {
   const left = total - done
   const isKnown = done > 0 && elapsedMs > 0
   return {

@@ -2,7 +2,7 @@
  * Implements `Disk` with node:fs, below one root directory.
  *
  * `writeNow` copies into the page cache and takes a few microseconds. A sync runs inline while
- * syncs are fast (see `SyncPace`), and otherwise on the thread pool. All other operations that wait
+ * syncs are fast (see `InlineSyncPolicy`), and otherwise on the thread pool. All other operations that wait
  * for the device use the pool.
  *
  * Errors: no space or quota is DISK_FULL, no free file descriptor is OVERLOADED, everything else is
@@ -41,10 +41,10 @@ import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import type { Disk, DiskFile, Done, ReadDone } from '../../env.ts'
 import { inheritOwner } from './file-owner.ts'
+import { InlineSyncPolicy } from './inline-sync-policy.ts'
 import { makeDirectories } from './make-directory.ts'
 import { checkPinned, type PinnedDirectory } from './pinned-directory.ts'
 import { runDelayMs } from './run-delay.ts'
-import { SyncPace } from './sync-pace.ts'
 import { isDescriptorShortage } from './system-shortage.ts'
 
 /** Zeros that `zeroFill` writes at a time. */
@@ -110,7 +110,7 @@ export class HostDisk implements Disk {
     syncMsMax: 0,
     errors: 0,
   }
-  readonly pace: SyncPace = new SyncPace()
+  readonly syncPolicy: InlineSyncPolicy = new InlineSyncPolicy()
 
   /** `root` must exist. If a pinned root is moved or replaced, every use of a path fails. */
   constructor(root: string | PinnedDirectory) {
@@ -496,12 +496,12 @@ class HostFile implements DiskFile {
   sync(done: Done): void {
     this.#checkOpen()
     if (this.#failure !== undefined) return done(this.#failure)
-    const { counters, pace } = this.#disk
+    const { counters, syncPolicy } = this.#disk
     counters.syncs++
     const startMs = performance.now()
     const isSmall = this.#unsyncedBytes <= inlineBytesMax
     this.#unsyncedBytes = 0
-    if (pace.isInline && isSmall) {
+    if (syncPolicy.isInline && isSmall) {
       counters.inlineSyncs++
       const delayedMs = runDelayMs()
       try {
@@ -511,7 +511,7 @@ class HostFile implements DiskFile {
       }
       const durationMs = performance.now() - startMs
       this.#noteDuration(durationMs)
-      pace.add(durationMs - (runDelayMs() - delayedMs), true)
+      syncPolicy.add(durationMs - (runDelayMs() - delayedMs), true)
       return done(this.#failure)
     }
     this.#underWay++
@@ -519,7 +519,7 @@ class HostFile implements DiskFile {
       if (isSmall) {
         const durationMs = performance.now() - startMs
         this.#noteDuration(durationMs)
-        pace.add(durationMs, false)
+        syncPolicy.add(durationMs, false)
       }
       if (cause !== null) this.#noteSync(cause)
       this.#cameBack()

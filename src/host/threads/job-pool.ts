@@ -9,7 +9,7 @@ import { Limits } from '../../config.ts'
 import type { Jobs } from '../../env.ts'
 import { compactionThreads } from '../memory-plan.ts'
 import { isShortage } from '../os/system-shortage.ts'
-import type { JobRate } from './job-pace.ts'
+import type { JobRate } from './compaction-throttle.ts'
 import { JobControl, type JobResult, type JobTask } from './job-task.ts'
 import { errorOf } from './thread-errors.ts'
 import { moduleUrl, workerOptions } from './worker-options.ts'
@@ -41,11 +41,11 @@ export class JobPool implements Jobs {
         undefined,
       )
     }
-    const isPaced = kind !== 'flush'
-    if (isPaced) this.#background ??= makePool(compactionThreads())
+    const isThrottled = kind !== 'flush'
+    if (isThrottled) this.#background ??= makePool(compactionThreads())
     else this.#urgent ??= makePool(1)
-    const pool = isPaced ? this.#background! : this.#urgent!
-    const task: JobTask = { kind, input, directory: this.#directory, control: this.#control, isPaced }
+    const pool = isThrottled ? this.#background! : this.#urgent!
+    const task: JobTask = { kind, input, directory: this.#directory, control: this.#control, isThrottled }
     const result: Promise<JobResult> = pool.then((threads) => threads.run(task, { name: 'runJob' }))
     const running = result.then(
       ({ error, output }) => {
@@ -60,7 +60,7 @@ export class JobPool implements Jobs {
     void running.finally(() => this.#running.delete(running))
   }
 
-  /** Sets the rate of each thread that runs paced jobs. */
+  /** Sets the rate of each thread that runs throttled jobs. */
   setRate({ bytesPerSecond, rests }: JobRate): void {
     const control = new Int32Array(this.#control)
     Atomics.store(control, JobControl.kibPerSecond, Math.ceil(bytesPerSecond / 1024))

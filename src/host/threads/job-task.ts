@@ -6,9 +6,9 @@ import type { ErrorMessage } from './messages.ts'
 export const JobControl = {
   /** 1: the job is cancelled. */
   cancelled: 0,
-  /** Maximum KiB per second that a paced job reads and writes. 0: no limit. */
+  /** Maximum KiB per second that a throttled job reads and writes. 0: no limit. */
   kibPerSecond: 1,
-  /** 1: paced jobs work without pauses. */
+  /** 1: throttled jobs work without pauses. */
   isHurried: 2,
 } as const
 
@@ -19,7 +19,7 @@ export type JobTask = {
   readonly directory: string | PinnedDirectory
   readonly control: SharedArrayBuffer
   /** False if writers wait for the job, so that it has no rate limit. */
-  readonly isPaced: boolean
+  readonly isThrottled: boolean
 }
 
 export type JobResult = { readonly error: ErrorMessage | undefined; readonly output: unknown }

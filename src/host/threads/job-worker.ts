@@ -14,7 +14,7 @@ import { type FlushInput, type FlushOutput, flush, type StorageTools } from '../
 import { checkTableFile, type TableCheck, type TableCheckInput } from '../../storage/tables/table-check.ts'
 import { HostDisk } from '../os/disk.ts'
 import { nativeCrc32, zstd } from '../os/native-codes.ts'
-import { JobBursts } from './job-pace.ts'
+import { JobBursts } from './compaction-throttle.ts'
 import { JobControl, type JobResult, type JobTask } from './job-task.ts'
 
 const tools: StorageTools = { crc32: nativeCrc32, codec: zstd }
@@ -67,13 +67,13 @@ export function runJob(task: JobTask): JobResult {
 /** An empty job that only makes the pool start a thread. */
 export function runNothing(): void {}
 
-function worldOf({ directory, control, isPaced }: JobTask): JobWorld {
+function worldOf({ directory, control, isThrottled }: JobTask): JobWorld {
   const words = new Int32Array(control)
-  const bursts = new JobBursts(isPaced, performance.now())
+  const bursts = new JobBursts(isThrottled, performance.now())
   return {
     disk: new HostDisk(directory),
     memory,
-    pace: (bytes) => {
+    throttle: (bytes) => {
       const bytesPerSecond = Atomics.load(words, JobControl.kibPerSecond) * 1024
       const rests = Atomics.load(words, JobControl.isHurried) === 0
       const restMs = bursts.restMs(bytes, performance.now(), { bytesPerSecond, rests })

@@ -15,7 +15,7 @@ import { ResidentReader } from '../../storage/memory/resident-reader.ts'
 import type { Allocate } from '../../storage/record.ts'
 import type { ShardMemory } from '../../storage/shard-memory.ts'
 import { ShardReader } from '../../storage/shard-reader.ts'
-import { ReadPace, type ReadPacing } from '../../storage/tables/read-pace.ts'
+import { InlineReadPolicy, type ReadPolicy } from '../../storage/tables/inline-read-policy.ts'
 import { TableFinder } from '../../storage/tables/table-finder.ts'
 import { HostClock } from '../os/clock.ts'
 import { deviceBytesRead } from '../os/device-reads.ts'
@@ -35,7 +35,7 @@ export class ThreadRuntime {
    * Decides whether this thread may wait for table reads. All shards share it, since their tables
    * are on the same disk.
    */
-  readonly readPace: ReadPace = new ReadPace(this.clock, deviceBytesRead)
+  readonly readPolicy: InlineReadPolicy = new InlineReadPolicy(this.clock, deviceBytesRead)
   readonly bell: Doorbell = new Doorbell()
   readonly links: ThreadLinks
   readonly coordinator: Coordinator
@@ -51,10 +51,10 @@ export class ThreadRuntime {
   readonly #memories: ShardMemory[]
   readonly #blockingReaders: (ShardReader | undefined)[] = []
   readonly #thread: number
-  readonly #blockingPace: ReadPacing = {
+  readonly #blockingReadPolicy: ReadPolicy = {
     mayWait: () => true,
-    begin: () => this.readPace.begin(),
-    end: (startMs, bytes) => this.readPace.end(startMs, bytes),
+    begin: () => this.readPolicy.begin(),
+    end: (startMs, bytes) => this.readPolicy.end(startMs, bytes),
   }
   /** The root does not matter: tables are read through handles that the shards opened. */
   readonly #disk = new HostDisk('/')
@@ -66,7 +66,7 @@ export class ThreadRuntime {
   constructor(init: ThreadInit, post: (message: FromThread) => void, allocate: Allocate, askNode?: AskNode) {
     this.#thread = init.thread
     this.#memories = [...init.memories]
-    this.readers = init.memories.map((memory) => this.#readerOf(memory, this.readPace))
+    this.readers = init.memories.map((memory) => this.#readerOf(memory, this.readPolicy))
     this.links = new ThreadLinks(init.shards, this.bell, (shard) => this.readers[shard]!.isUp)
     this.buckets = new BucketTable(init.buckets, post)
     const { clock, links } = this
@@ -125,19 +125,19 @@ export class ThreadRuntime {
   blockingReaderOf(shard: number): ShardReader {
     const reader = this.#blockingReaders[shard]
     if (reader !== undefined) return reader
-    const made = this.#readerOf(this.#memories[shard]!, this.#blockingPace)
+    const made = this.#readerOf(this.#memories[shard]!, this.#blockingReadPolicy)
     this.#blockingReaders[shard] = made
     return made
   }
 
-  #readerOf(memory: ShardMemory, pace: ReadPacing): ShardReader {
+  #readerOf(memory: ShardMemory, readPolicy: ReadPolicy): ShardReader {
     const finder = new TableFinder({
       disk: this.#disk,
       memory: memory.tables,
       crc32: nativeCrc32,
       codec: zstd,
       reader: this.#thread,
-      pace,
+      readPolicy,
     })
     return new ShardReader(new ResidentReader(memory, weakOrder), finder)
   }
@@ -158,7 +158,7 @@ export class ThreadRuntime {
         this.localShards.shardDown(message.shard)
         return true
       case 'shardMemory':
-        this.readers[message.shard] = this.#readerOf(message.memory, this.readPace)
+        this.readers[message.shard] = this.#readerOf(message.memory, this.readPolicy)
         this.#memories[message.shard] = message.memory
         this.#blockingReaders[message.shard] = undefined
         return true

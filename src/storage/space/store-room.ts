@@ -13,7 +13,7 @@ import { indexBytesMax, memoryMiBFor } from '../tables/table-memory.ts'
 import type { Tables } from '../tables/tables.ts'
 import { type Flusher, growthReserve } from './flusher.ts'
 import type { Recycler } from './recycler.ts'
-import { WritePace } from './write-pace.ts'
+import { WriteThrottle } from './write-throttle.ts'
 
 type StoreRoomOptions = {
   readonly shard: number
@@ -91,7 +91,7 @@ export class StoreRoom {
   /** Memory that lists use to keep keys in order, in bytes. It counts against the budget. */
   listBytes = 0
   readonly #indexBytesMax: number
-  readonly #writePace = new WritePace()
+  readonly #writeThrottle = new WriteThrottle()
   /** When writers were last allowed to continue. */
   #delayedSinceMs = 0
   /** Highest number of segments ever in use, and the time of the next cache growth. */
@@ -295,7 +295,7 @@ export class StoreRoom {
     return (freeKiB * 1024) / this.#options.shards
   }
 
-  // The pace of writers.
+  // Write throttling.
 
   /**
    * Whether writers should wait briefly now to avoid a long wait later. Call it about once per
@@ -305,7 +305,7 @@ export class StoreRoom {
     if (this.#tables === undefined || this.#log.failure !== undefined) return false
     const pressure = this.#pressure(this.#tables)
     this.#control[ControlWord.writersWait] = pressure > 0 ? 1 : 0
-    if (!this.#writePace.isBehind(pressure, this.#log.position, nowMs)) {
+    if (!this.#writeThrottle.isBehind(pressure, this.#log.position, nowMs)) {
       this.#delayedSinceMs = nowMs
       return false
     }

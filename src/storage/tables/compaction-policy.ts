@@ -41,7 +41,7 @@
  * report correct facts (`Compaction`), and on a caller that lists tables in `resting` after a
  * rewrite that saved nothing.
  *
- * Not here: compaction, pacing, and which partitions are served by other nodes.
+ * Not here: compaction, throttling, and which partitions are served by other nodes.
  */
 import { assert } from '../../base/assert.ts'
 import { Limits } from '../../config.ts'

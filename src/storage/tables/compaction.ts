@@ -94,8 +94,8 @@ const portionBytes = 256 * 1024
 export function compact(input: CompactionInput, world: JobWorld, tools: StorageTools): CompactionOutput {
   const { disk, memory } = world
   const { crc32, codec } = tools
-  const pace = (bytes: number): void => {
-    world.pace(bytes)
+  const throttle = (bytes: number): void => {
+    world.throttle(bytes)
     if (world.isCancelled) throw new SunwiseError('CLOSED', `Compaction in "${input.directory}" was cancelled`)
   }
   const tables = new InputTables(input.runs, world, crc32)
@@ -110,8 +110,8 @@ export function compact(input: CompactionInput, world: JobWorld, tools: StorageT
         fromPartition: firstPartition,
         open: () => {
           const { file, meta } = tables.open(run)
-          pace(0)
-          const range = { firstPartition, endPartition, portionBytes, pace }
+          throttle(0)
+          const range = { firstPartition, endPartition, portionBytes, throttle }
           const { onlyBucket, skipsDamageIn } = input
           source = new TableIterator({ file, meta, crc32, codec, memory, ...range, skipsDamageIn })
           const isComplete = metaIsComplete(meta, 0)
@@ -158,7 +158,7 @@ export function compact(input: CompactionInput, world: JobWorld, tools: StorageT
           isComplete,
           bytesMax: input.tableBytesMax,
           codec: input.compresses ? codec : undefined,
-          pace,
+          throttle,
           memory,
         })
       }

@@ -84,9 +84,9 @@ export function flush(input: FlushInput, world: JobWorld, tools: StorageTools): 
   const { crc32, codec } = tools
   const finder = new TableFinder({ disk, memory: input.memory.tables, crc32, codec, reader: flushReader })
   const control = new Int32Array(input.memory.control)
-  const pace = (bytes: number): void => {
+  const throttle = (bytes: number): void => {
     // Does not pause while writers wait for memory: they wait for this flush.
-    if (Atomics.load(control, ControlWord.writersWait) === 0) world.pace(bytes)
+    if (Atomics.load(control, ControlWord.writersWait) === 0) world.throttle(bytes)
   }
   let sampled = 0
   let known = 0
@@ -96,7 +96,7 @@ export function flush(input: FlushInput, world: JobWorld, tools: StorageTools): 
     for (let partition = input.firstPartition; partition < input.endPartition; partition++) {
       if (world.isCancelled) throw new SunwiseError('CLOSED', `Flush of "${input.path}" was cancelled`)
       const count = scanner.collect(partition)
-      pace(0)
+      throttle(0)
       for (let place = 0; place < count; place++) {
         scanner.moveTo(place)
         writer ??= new TableWriter({
@@ -106,7 +106,7 @@ export function flush(input: FlushInput, world: JobWorld, tools: StorageTools): 
           bitsPerKey: input.bitsPerKey,
           actors: input.actors,
           isComplete: true,
-          pace,
+          throttle,
           memory: world.memory,
         })
         const { u8, i32, at } = scanner

@@ -1,12 +1,12 @@
 /**
  * Table reads for one page of a list, none of which blocks for long. While reads are fast
- * (read-pace.ts), they go directly to the file. On a slow disk, only blocks that `fetchPage`
+ * (inline-read-policy.ts), they go directly to the file. On a slow disk, only blocks that `fetchPage`
  * has fetched are available. Sources then end after those blocks, and the page ends there too.
  */
 
 import { plantedBug } from '../../base/planted-bug.ts'
 import type { DiskFile } from '../../env.ts'
-import type { ReadPacing } from './read-pace.ts'
+import type { ReadPolicy } from './inline-read-policy.ts'
 
 /** Blocks [first, end) of a table. `u8` is a copy of the file from `offset` on. */
 export type FetchedBlocks = {
@@ -24,15 +24,15 @@ export type FetchedPage = ReadonlyMap<string, FetchedBlocks | undefined>
 const nothing: FetchedPage = new Map()
 
 export class PageReads {
-  readonly #pace: ReadPacing | undefined
+  readonly #readPolicy: ReadPolicy | undefined
   readonly #slow: () => void
   readonly #fetched: FetchedPage
   /** Whether blocks were left out because the disk is slow. */
   isCut = false
 
   /** `slow` is called after each slow read. */
-  constructor(pace: ReadPacing | undefined, slow: () => void, fetched: FetchedPage = nothing) {
-    this.#pace = pace
+  constructor(readPolicy: ReadPolicy | undefined, slow: () => void, fetched: FetchedPage = nothing) {
+    this.#readPolicy = readPolicy
     this.#slow = slow
     this.#fetched = fetched
   }
@@ -46,7 +46,7 @@ export class PageReads {
     if (blocks !== undefined && block >= blocks.first && block < blocks.end) return Math.min(end, blocks.end)
     const isUnreadable = blocks === undefined && this.#fetched.has(tableId)
     BUG: if (plantedBug === 'blocks a list on a slow disk' && this.#fetched.size > 0) return end
-    if (isUnreadable || this.#pace === undefined || this.#pace.mayWait()) return end
+    if (isUnreadable || this.#readPolicy === undefined || this.#readPolicy.mayWait()) return end
     this.isCut = true
     return block
   }
@@ -62,9 +62,9 @@ export class PageReads {
           buffer.set(blocks!.u8.subarray(from, from + end - start), start)
           return end - start
         }
-        const startMs = this.#pace?.begin() ?? 0
+        const startMs = this.#readPolicy?.begin() ?? 0
         const read = file.readNow(buffer, start, end, at)
-        if (this.#pace?.end(startMs, read) === true) this.#slow()
+        if (this.#readPolicy?.end(startMs, read) === true) this.#slow()
         return read
       },
     }

@@ -36,7 +36,7 @@ export type TableIteratorOptions = {
    * Called with the size of each block before the block is checked. It may wait, to slow the reader
    * down.
    */
-  readonly pace: (bytes: number) => void
+  readonly throttle: (bytes: number) => void
   /** Partitions whose damaged blocks are skipped. Any other damaged block throws TABLE_CORRUPT. */
   readonly skipsDamageIn?: readonly number[] | undefined
   /**
@@ -149,10 +149,10 @@ export class TableIterator {
     this.#records = 0
     if (block >= this.#endBlock) return false
     if ((block < this.#portionBlock || block >= this.#portionEnd) && !this.#readPortion(block)) return false
-    const { meta, crc32, file, pace } = this.#options
+    const { meta, crc32, file, throttle } = this.#options
     const start = blockOffset(meta, 0, block) - blockOffset(meta, 0, this.#portionBlock)
     const bytes = blockOffset(meta, 0, block + 1) - blockOffset(meta, 0, block)
-    pace(bytes)
+    throttle(bytes)
     const u8 = this.#portionU8
     const i32 = this.#portionI32
     if (!isBlock(u8, i32, start, bytes, meta[MetaWord.tableIdLow]!, block, crc32)) throw this.#damaged(block)

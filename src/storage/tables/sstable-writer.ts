@@ -64,7 +64,7 @@ export type TableWriterOptions = {
   /**
    * Called with the size of each block before it is written. It may wait, to slow the writer down.
    */
-  readonly pace: (bytes: number) => void
+  readonly throttle: (bytes: number) => void
   /** Maximum file offset of the blocks' end. Default: the limit of the format. */
   readonly bytesMax?: number | undefined
   /** Where buffers come from. Default: new memory. */
@@ -225,7 +225,7 @@ export class TableWriter {
     this.#flushPortion()
     const bandBytes = this.#bands()
     const { meta, metaBytes } = this.#meta(blocksEnd, bandBytes)
-    this.#options.pace(metaBytes)
+    this.#options.throttle(metaBytes)
     file.writeNow(meta, 0, metaBytes, blocksEnd)
     const foot = this.#foot(blocksEnd, metaBytes)
     file.writeNow(foot, 0, foot.length, blocksEnd + metaBytes)
@@ -390,7 +390,7 @@ export class TableWriter {
     this.#records = 0
     this.#payload = 0
     if (this.#portion >= portionBytes) this.#flushPortion()
-    this.#options.pace(bytes)
+    this.#options.throttle(bytes)
   }
 
   #rememberLastKey(): void {
@@ -525,7 +525,7 @@ export class TableWriter {
     words[MetaWord.blocksEndHigh] = Math.floor(blocksEnd / 0x1_0000_0000)
     for (let key = 0; key < this.#totalRecords; key++) {
       const at = (2 * key) % hashWords
-      if (at === 0) this.#options.pace(0)
+      if (at === 0) this.#options.throttle(0)
       const hashes = this.#hashes[Math.floor((2 * key) / hashWords)]!
       addToFilter(words, filter, lines, probes, hashes[at]!, hashes[at + 1]!)
     }

@@ -27,7 +27,7 @@ export type TableCheckOptions = {
   /**
    * Called with the number of bytes read. It may wait, to slow the check down, or throw, to end it.
    */
-  readonly pace: (bytes: number) => void
+  readonly throttle: (bytes: number) => void
   /** Where buffers come from. Default: new memory. */
   readonly memory?: WorkMemory
 }
@@ -62,18 +62,18 @@ export type TableCheckInput = { readonly path: string; readonly tableId: TableId
 export function checkTableFile({ path, tableId }: TableCheckInput, world: JobWorld, tools: StorageTools): TableCheck {
   const file = world.disk.openNow(path)
   try {
-    const pace = (bytes: number): void => {
-      world.pace(bytes)
+    const throttle = (bytes: number): void => {
+      world.throttle(bytes)
       if (world.isCancelled) throw new SunwiseError('CLOSED', `The check of "${path}" was cancelled`)
     }
-    return checkTable({ file, tableId, ...tools, pace, memory: world.memory })
+    return checkTable({ file, tableId, ...tools, throttle, memory: world.memory })
   } finally {
     file.close()
   }
 }
 
-/** Checks a table. The result lists the damage. @throws DISK_FAILED, and the errors of `pace` */
-export function checkTable({ file, tableId, crc32, codec, pace, memory }: TableCheckOptions): TableCheck {
+/** Checks a table. The result lists the damage. @throws DISK_FAILED, and the errors of `throttle` */
+export function checkTable({ file, tableId, crc32, codec, throttle, memory }: TableCheckOptions): TableCheck {
   const findings: { detail: string; firstPartition: number; endPartition: number }[] = []
   let meta: Int32Array
   try {
@@ -106,7 +106,7 @@ export function checkTable({ file, tableId, crc32, codec, pace, memory }: TableC
       firstPartition: from,
       endPartition,
       portionBytes,
-      pace,
+      throttle,
       ...(memory === undefined ? {} : { memory }),
     })
     try {
@@ -141,7 +141,7 @@ export function checkTable({ file, tableId, crc32, codec, pace, memory }: TableC
     }
   }
   // The rest of a damaged partition was skipped. A read error there would stop every salvage.
-  if (findings.length > 0) readThrough(file, pace)
+  if (findings.length > 0) readThrough(file, throttle)
   // The check stopped early, so the rest of the table counts as damaged.
   if (from < endPartition)
     findings.push({ detail: 'the check stopped early because of too much damage', firstPartition: from, endPartition })
@@ -158,11 +158,11 @@ export function checkTable({ file, tableId, crc32, codec, pace, memory }: TableC
   return { records, findings }
 }
 
-/** Reads every byte of a file. @throws DISK_FAILED, and the errors of `pace` */
-function readThrough(file: DiskFile, pace: (bytes: number) => void): void {
+/** Reads every byte of a file. @throws DISK_FAILED, and the errors of `throttle` */
+function readThrough(file: DiskFile, throttle: (bytes: number) => void): void {
   const portion = new Uint8Array(portionBytes)
   const size = file.sizeNow()
-  for (let at = 0; at < size; at += portionBytes) pace(file.readNow(portion, 0, portionBytes, at))
+  for (let at = 0; at < size; at += portionBytes) throttle(file.readNow(portion, 0, portionBytes, at))
 }
 
 /** Returns the damage that an error describes. @throws all errors but TABLE_CORRUPT */

@@ -5,7 +5,7 @@
  * then in the file.
  *
  * `find` blocks until the block is read. `seek` reads the file only while reads are fast
- * (read-pace.ts). Otherwise it returns which block it needs. Every block is checked when it is read
+ * (inline-read-policy.ts). Otherwise it returns which block it needs. Every block is checked when it is read
  * from the file. A damaged block throws TABLE_CORRUPT, and is never mistaken for a value or a
  * missing key.
  *
@@ -31,8 +31,8 @@ import {
   translateActors,
 } from '../record.ts'
 import { filterSeed } from './bloom-filter.ts'
+import type { ReadPolicy } from './inline-read-policy.ts'
 import { PartitionFlags } from './partition-flags.ts'
-import type { ReadPacing } from './read-pace.ts'
 import {
   type BlockCodec,
   blockHeaderBytes,
@@ -54,7 +54,7 @@ export type TableFinderOptions = {
   /** Number of this thread among the shard's readers. It selects the thread's pin. */
   readonly reader: number
   /** Decides when `seek` may block on the file. Default: always. */
-  readonly pace?: ReadPacing | undefined
+  readonly readPolicy?: ReadPolicy | undefined
 }
 
 /**
@@ -394,10 +394,10 @@ export class TableFinder {
    * instead.
    */
   #read(slot: number, meta: Int32Array, base: number, block: number): boolean {
-    const { disk, crc32, pace } = this.#options
+    const { disk, crc32, readPolicy } = this.#options
     const offset = blockOffset(meta, base, block)
     const bytes = blockOffset(meta, base, block + 1) - offset
-    if (!this.#mustWait && pace !== undefined && !pace.mayWait()) {
+    if (!this.#mustWait && readPolicy !== undefined && !readPolicy.mayWait()) {
       const { wanted } = this
       wanted.slot = slot / slotWords
       wanted.opening = this.#slots[slot + SlotWord.opening]!
@@ -408,14 +408,14 @@ export class TableFinder {
     }
     this.#room(bytes)
     this.blockReads++
-    const startMs = pace === undefined ? 0 : pace.begin()
+    const startMs = readPolicy === undefined ? 0 : readPolicy.begin()
     let read: number
     try {
       read = disk.readHandleNow(this.#slots[slot + SlotWord.handle]!, this.#buffer, 0, bytes, offset)
     } catch (error) {
       throw error instanceof SunwiseError ? this.#damaged(slot, error) : error
     }
-    if (pace?.end(startMs, bytes) === true) Atomics.add(this.#control, ViewWord.slowReads, 1)
+    if (readPolicy?.end(startMs, bytes) === true) Atomics.add(this.#control, ViewWord.slowReads, 1)
     const idLow = this.#slots[slot + SlotWord.tableIdLow]!
     if (read !== bytes || !isBlock(this.#buffer, this.#words, 0, bytes, idLow, block, crc32)) {
       throw this.#damaged(slot, damagedBlock(idLow, block, offset))

@@ -7,9 +7,9 @@ import type { Crc32 } from '../../base/crc32.ts'
 import type { SunwiseError } from '../../base/errors.ts'
 import type { LogActors } from '../log/log-actors.ts'
 import type { ActorId } from '../log/log-control.ts'
+import type { ReadPolicy } from './inline-read-policy.ts'
 import type { MergeInput } from './merging-iterator.ts'
 import { type FetchedBlocks, type FetchedPage, PageReads } from './page-reads.ts'
-import type { ReadPacing } from './read-pace.ts'
 import { SeekedSource } from './seeked-source.ts'
 import { type BlockCodec, isBlock, tableIdText } from './sstable.ts'
 import { TableIterator } from './sstable-iterator.ts'
@@ -28,7 +28,7 @@ export type ReadTables = {
   readonly actors: LogActors
   readonly crc32: Crc32
   readonly codec: BlockCodec | undefined
-  readonly pace: ReadPacing | undefined
+  readonly readPolicy: ReadPolicy | undefined
 }
 
 /** Bytes that a list reads from a table at a time. */
@@ -107,12 +107,12 @@ export class TableReads {
 
   /** Whether the owner's thread may block on table reads now. */
   get mayWait(): boolean {
-    return this.#tables.finder.isEmpty || (this.#tables.pace?.mayWait() ?? true)
+    return this.#tables.finder.isEmpty || (this.#tables.readPolicy?.mayWait() ?? true)
   }
 
   /** Returns the reads for one page of a list. `fetched` is what `fetchPage` read for that page. */
   pageReads(fetched?: FetchedPage): PageReads {
-    return new PageReads(this.#tables.pace, () => this.#tables.view.countSlowRead(), fetched)
+    return new PageReads(this.#tables.readPolicy, () => this.#tables.view.countSlowRead(), fetched)
   }
 
   /**
@@ -175,7 +175,7 @@ export class TableReads {
           firstPartition: partition,
           endPartition: partition + 1,
           portionBytes: listPortionBytes,
-          pace: () => {},
+          throttle: () => {},
           ...(reads === undefined
             ? {}
             : { reach: (block: number, end: number) => reads.reach(row.tableId, block, end) }),

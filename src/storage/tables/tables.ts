@@ -30,8 +30,8 @@ import type { CompactionInput, CompactionOutput } from './compaction.ts'
 import { type Compaction, deadBytesAfter, debt } from './compaction-policy.ts'
 import { CompactionScheduler, type DiskRoom } from './compaction-scheduler.ts'
 import type { FlushInput, FlushOutput } from './flush.ts'
+import type { ReadPolicy } from './inline-read-policy.ts'
 import { type DeletionsSource, MemoryDeletions } from './memory-deletions.ts'
-import type { ReadPacing } from './read-pace.ts'
 import { Scrubber } from './scrubber.ts'
 import { type BlockCodec, tableIdOf, tableIdText } from './sstable.ts'
 import type { WrittenTable } from './sstable-writer.ts'
@@ -88,7 +88,7 @@ export type TablesOptions = {
   /** Number of the owner's thread in the table of readers. */
   readonly reader: number
   /** Decides when the owner's thread may block on table reads. */
-  readonly pace: ReadPacing | undefined
+  readonly readPolicy: ReadPolicy | undefined
   readonly buckets: () => KnownBuckets
   /** Reports an error that belongs to no request, for the node's log. */
   readonly report: (error: SunwiseError) => void
@@ -177,7 +177,8 @@ export class Tables {
     this.#rows = options.rows
     this.#flushedThrough = options.flushedThrough
     for (const [tableId, facts] of options.facts) this.#facts.set(tableId, facts)
-    const { codec, reader, pace, damaged, scrubBytesPerSecond, random, idleThreads, sliceBytesMin, buckets } = options
+    const { codec, reader, readPolicy, damaged, scrubBytesPerSecond, random, idleThreads, sliceBytesMin, buckets } =
+      options
     const { disk, memory, crc32, shard } = store.options
     const { actors, partitions } = store
     const deletions = new MemoryDeletions(store)
@@ -193,7 +194,7 @@ export class Tables {
       crc32,
       actorIndex: (low, high) => actors.indexOf(low, high),
     })
-    this.finder = new TableFinder({ disk, memory: memory.tables, crc32, codec, reader, pace })
+    this.finder = new TableFinder({ disk, memory: memory.tables, crc32, codec, reader, readPolicy })
     const tables = {
       rows: () => this.#rows,
       open: this.#open,
@@ -201,7 +202,7 @@ export class Tables {
       view: this.#view,
       health: this.#health,
     }
-    this.reads = new TableReads({ ...tables, finder: this.finder, actors, crc32, codec, pace })
+    this.reads = new TableReads({ ...tables, finder: this.finder, actors, crc32, codec, readPolicy })
     this.#rewrites = new TableRewrites({ ...tables, partitions, hasAnyOf: (each) => this.reads.hasAnyOf(each) })
     this.scrubber = new Scrubber({
       ...tables,

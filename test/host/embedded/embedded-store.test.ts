@@ -3,6 +3,12 @@
  * thread.
  */
 import assert from 'node:assert/strict'
+import type { FromNode } from '../../../src/host/embedded/embedded-messages.ts'
+import type { SunwiseError } from '../../../src/index.ts'
+import { InlineReadPolicy } from '../../../src/storage/tables/inline-read-policy.ts'
+import { hasCode, rejectsWith } from '../../support/errors.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
+import { until } from '../../support/wait.ts'
 import { execFile } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
@@ -11,12 +17,6 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
 import workerThreads, { type Worker } from 'node:worker_threads'
-import type { FromNode } from '../../../src/host/embedded/embedded-messages.ts'
-import type { SunwiseError } from '../../../src/index.ts'
-import { ReadPace } from '../../../src/storage/tables/read-pace.ts'
-import { hasCode, rejectsWith } from '../../support/errors.ts'
-import { temporaryDirectory } from '../../support/temporary-directory.ts'
-import { until } from '../../support/wait.ts'
 
 const run = promisify(execFile)
 const made: Worker[] = []
@@ -141,7 +141,7 @@ test('A pending putBucket() call keeps the process alive (slow)', {
 
 test('Synchronous reads return values that only a slow disk holds (slow)', { timeout: 120_000 }, async (t) => {
   // All threads consider the disk slow, so they leave reads to the pool.
-  const mayWait = t.mock.method(ReadPace.prototype, 'mayWait', () => false)
+  const mayWait = t.mock.method(InlineReadPolicy.prototype, 'mayWait', () => false)
   await using store = await open({ ...options(), memoryBytes: 68 * 1024 * 1024, durability: 'os' })
   const count = 400
   for (let index = 0; index < count; index++) {

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import type { DiskFile } from '../../../src/env.ts'
 import { diskError, HostDisk } from '../../../src/host/os/disk.ts'
-import { SyncPace } from '../../../src/host/os/sync-pace.ts'
+import { InlineSyncPolicy } from '../../../src/host/os/inline-sync-policy.ts'
 import { diskSuite } from '../../conformance/disk-suite.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
@@ -56,8 +56,8 @@ test('HostDisk counts operations, bytes, sync time and errors', async (t) => {
 test('HostDisk: a sync on the thread pool works like an inline one and allows writes meanwhile', async (t) => {
   const directory = temporaryDirectory(t)
   const disk = new HostDisk(directory)
-  for (let sync = 0; sync < 2; sync++) disk.pace.add(50, true)
-  assert.equal(disk.pace.isInline, false)
+  for (let sync = 0; sync < 2; sync++) disk.syncPolicy.add(50, true)
+  assert.equal(disk.syncPolicy.isInline, false)
   const file = disk.createNow('a')
   file.writeNow(new Uint8Array([1]), 0, 1, 0)
   let isBack = false
@@ -79,7 +79,7 @@ test('HostDisk: a failed sync on the thread pool is final and fails concurrent s
   skip: !isLinux,
 }, async () => {
   const disk = new HostDisk('/dev')
-  for (let sync = 0; sync < 2; sync++) disk.pace.add(50, true)
+  for (let sync = 0; sync < 2; sync++) disk.syncPolicy.add(50, true)
   const file = disk.openNow('null')
   const results = await Promise.all(
     [1, 2].map(() => new Promise<SunwiseError | undefined>((resolve) => file.sync(resolve))),
@@ -135,47 +135,47 @@ test('diskError() names the operation and path, keeps the cause and marks tempor
   }
 })
 
-test('SyncPace stays inline while at most one of the last 128 syncs took 1 ms or more', () => {
-  const pace = new SyncPace()
+test('InlineSyncPolicy stays inline while at most one of the last 128 syncs took 1 ms or more', () => {
+  const syncPolicy = new InlineSyncPolicy()
   for (let sync = 0; sync < 1000; sync++) {
-    pace.add(sync % 128 === 5 ? 40 : 0.15, true)
-    assert.equal(pace.isInline, true, `after ${sync} syncs`)
+    syncPolicy.add(sync % 128 === 5 ? 40 : 0.15, true)
+    assert.equal(syncPolicy.isInline, true, `after ${sync} syncs`)
   }
-  pace.add(1, true)
-  assert.equal(pace.isInline, false)
+  syncPolicy.add(1, true)
+  assert.equal(syncPolicy.isInline, false)
 })
 
-test('SyncPace leaves inline mode at the second slow sync, even after few syncs', () => {
-  const pace = new SyncPace()
-  pace.add(3, true)
-  assert.equal(pace.isInline, true)
-  pace.add(0.2, true)
-  pace.add(3, true)
-  assert.equal(pace.isInline, false)
+test('InlineSyncPolicy leaves inline mode at the second slow sync, even after few syncs', () => {
+  const syncPolicy = new InlineSyncPolicy()
+  syncPolicy.add(3, true)
+  assert.equal(syncPolicy.isInline, true)
+  syncPolicy.add(0.2, true)
+  syncPolicy.add(3, true)
+  assert.equal(syncPolicy.isInline, false)
 })
 
-/** Returns a pace that slow syncs have just moved to the thread pool. */
-function pooledPace(): SyncPace {
-  const pace = new SyncPace()
-  for (let sync = 0; sync < 2; sync++) pace.add(9, true)
-  assert.equal(pace.isInline, false)
-  return pace
+/** Returns a policy that slow syncs have just moved to the thread pool. */
+function pooledPolicy(): InlineSyncPolicy {
+  const syncPolicy = new InlineSyncPolicy()
+  for (let sync = 0; sync < 2; sync++) syncPolicy.add(9, true)
+  assert.equal(syncPolicy.isInline, false)
+  return syncPolicy
 }
 
 /**
- * Adds pool syncs of one duration until the pace is inline again, at most `most`. Returns their
+ * Adds pool syncs of one duration until the policy is inline again, at most `most`. Returns their
  * number.
  */
-function syncsUntilInline(pace: SyncPace, durationMs: number, most = 100_000): number {
+function syncsUntilInline(syncPolicy: InlineSyncPolicy, durationMs: number, most = 100_000): number {
   let syncs = 0
-  for (; !pace.isInline && syncs < most; syncs++) pace.add(durationMs, false)
+  for (; !syncPolicy.isInline && syncs < most; syncs++) syncPolicy.add(durationMs, false)
   return syncs
 }
 
-test('SyncPace returns to inline mode when enough pool syncs are fast, even on a busy processor', () => {
-  assert.equal(syncsUntilInline(pooledPace(), 5, 50_000), 50_000, 'a slow device stays on the pool')
-  assert.equal(syncsUntilInline(pooledPace(), 0.7), 256)
-  const busy = pooledPace()
+test('InlineSyncPolicy returns to inline mode when enough pool syncs are fast, even on a busy processor', () => {
+  assert.equal(syncsUntilInline(pooledPolicy(), 5, 50_000), 50_000, 'a slow device stays on the pool')
+  assert.equal(syncsUntilInline(pooledPolicy(), 0.7), 256)
+  const busy = pooledPolicy()
   for (let sync = 0; sync < 10_000 && !busy.isInline; sync++) busy.add(sync % 9 === 0 ? 0.3 : 4, false)
   assert.equal(busy.isInline, false, 'fourteen of 128 are fast')
   for (let sync = 0; sync < 16; sync++) busy.add(0.3, false)
@@ -185,16 +185,16 @@ test('SyncPace returns to inline mode when enough pool syncs are fast, even on a
   assert.equal(busy.isInline, true)
 })
 
-test('SyncPace backs off after each failed return to inline mode and resets after success', () => {
-  const pace = pooledPace()
+test('InlineSyncPolicy backs off after each failed return to inline mode and resets after success', () => {
+  const syncPolicy = pooledPolicy()
   const waits: number[] = []
   for (let attempt = 0; attempt < 9; attempt++) {
-    waits.push(syncsUntilInline(pace, 0.3))
-    for (let sync = 0; sync < 2; sync++) pace.add(9, true)
+    waits.push(syncsUntilInline(syncPolicy, 0.3))
+    for (let sync = 0; sync < 2; sync++) syncPolicy.add(9, true)
   }
   assert.deepEqual(waits, [256, 512, 1024, 2048, 4096, 8192, 16_384, 16_384, 16_384])
-  syncsUntilInline(pace, 0.3)
-  for (let sync = 0; sync < 1024; sync++) pace.add(0.2, true)
-  for (let sync = 0; sync < 2; sync++) pace.add(9, true)
-  assert.equal(syncsUntilInline(pace, 0.3), 128)
+  syncsUntilInline(syncPolicy, 0.3)
+  for (let sync = 0; sync < 1024; sync++) syncPolicy.add(0.2, true)
+  for (let sync = 0; sync < 2; sync++) syncPolicy.add(9, true)
+  assert.equal(syncsUntilInline(syncPolicy, 0.3), 128)
 })

@@ -28,7 +28,7 @@ function makeTable(low: number, records: number): string {
     bitsPerKey: 10,
     actors,
     isComplete: true,
-    pace: () => {},
+    throttle: () => {},
   })
   for (let index = 0; index < records; index++) {
     const key = Buffer.from(`key ${String(index).padStart(8, '0')}`)
@@ -112,7 +112,7 @@ test('JobPool reports job errors by code and crashes as INTERNAL, and the next j
   await pool.close()
 })
 
-test('JobPool paces non-urgent jobs, and close() aborts them without leftover files', {
+test('JobPool throttles non-urgent jobs, and close() aborts them without leftover files', {
   timeout: 120_000,
 }, async () => {
   const pool = new JobPool(directory)

@@ -304,7 +304,14 @@ export class SimNode {
 
   #readerOf(memory: ShardMemory): ShardReader {
     const { disk } = this
-    const finder = new TableFinder({ disk, memory: memory.tables, crc32, codec: zstd, reader: 0, pace: undefined })
+    const finder = new TableFinder({
+      disk,
+      memory: memory.tables,
+      crc32,
+      codec: zstd,
+      reader: 0,
+      readPolicy: undefined,
+    })
     return new ShardReader(new ResidentReader(memory, false), finder)
   }
 
@@ -496,7 +503,7 @@ export class SimNode {
       ...loadTables(catalog, 0, { firstPartition: 0, endPartition: Limits.partitions }),
       commit: (edits, unnamed, done) => commitTables(catalog, 1, 0, edits, unnamed, done),
       reader: 1,
-      pace: undefined,
+      readPolicy: undefined,
       compresses: false,
       scrubBytesPerSecond: 0,
       sliceBytesMin: this.#options.sliceBytesMin,

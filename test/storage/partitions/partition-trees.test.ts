@@ -85,7 +85,7 @@ class Run {
       compact: (input: never, world) => compact(input, world, tools),
       check: (input: never, world) => checkTableFile(input, world, tools),
     })
-    const paceRandom = this.random.fork('pace')
+    const policyRandom = this.random.fork('pace')
     this.rig = new ShardRig({
       disk: this.disk,
       clock: this.clock,
@@ -99,7 +99,7 @@ class Run {
         catalog: this.catalog,
         jobs: this.jobs,
         random: this.random.fork('tables'),
-        pace: { mayWait: () => paceRandom.chance(3, 4), begin: () => 0, end: () => false },
+        readPolicy: { mayWait: () => policyRandom.chance(3, 4), begin: () => 0, end: () => false },
         sliceBytesMin: 0,
       },
     }).open(() => this.disk.drain(this.random))

@@ -42,7 +42,7 @@ type LoadOptions = {
   readonly flushBytes: number
   readonly parameters: CompactionParameters
   /** Bytes that compactions may write per flushed byte. */
-  readonly pace: number
+  readonly compactionRate: number
   /** Maximum number of concurrent compactions. */
   readonly jobs: number
   /** Whether flushes report how many bytes they replace. Otherwise they report 0. */
@@ -70,7 +70,7 @@ type Job = { readonly compaction: Compaction; readonly outputs: readonly Content
 
 /**
  * Simulates a shard under load, record by record. Rows and policy are real. Tables are sorted
- * arrays of keys. Compactions write at a given pace beside the flushes. Time is measured in bytes that
+ * arrays of keys. Compactions write at a given rate beside the flushes. Time is measured in bytes that
  * compactions could have written.
  */
 class SimulatedShard {
@@ -95,12 +95,12 @@ class SimulatedShard {
     return { flushBytes: 0, compactionBytes: 0, compactions: 0, runsMost: 0, runsTime: 0, time: 0, debtMost: 0 }
   }
 
-  /** Writes or deletes all `keys` in order. After each flush, compactions work at their pace. */
+  /** Writes or deletes all `keys` in order. After each flush, compactions work at their rate. */
   write(keys: Uint32Array, isDelete: boolean): void {
     const perFlush = Math.floor(this.#options.flushBytes / (isDelete ? tombstoneBytes : valueRecordBytes))
     for (let at = 0; at < keys.length; at += perFlush) {
       this.#flush(keys.subarray(at, Math.min(at + perFlush, keys.length)), isDelete)
-      this.#work(this.#options.flushBytes * this.#options.pace)
+      this.#work(this.#options.flushBytes * this.#options.compactionRate)
     }
   }
 
@@ -337,7 +337,7 @@ function loadOptions(changes: Partial<LoadOptions> = {}): LoadOptions {
     keys: 20e6 * size,
     flushBytes: 24e6 * size,
     parameters,
-    pace: 8,
+    compactionRate: 8,
     jobs: 1,
     knowsDead: true,
     partitionOf: (key) => key % partitions,

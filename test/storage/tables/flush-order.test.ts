@@ -73,7 +73,7 @@ class SlowStore {
             commitTables(this.#catalog, 1, 0, edits, unnamed, done)
           },
           reader: 1,
-          pace: undefined,
+          readPolicy: undefined,
           compresses: false,
           scrubBytesPerSecond: 0,
           buckets: () => ({ live: new Set([1]), below: 2 }),

@@ -64,7 +64,7 @@ test('compact() drops exactly the keys that are deleted in memory', () => {
       replicated: new Map(),
       deletions,
     }
-    const world = { disk: table.disk, pace: () => {}, isCancelled: false, memory: new ReusedMemory(1 << 20) }
+    const world = { disk: table.disk, throttle: () => {}, isCancelled: false, memory: new ReusedMemory(1 << 20) }
     const { tables, counts } = compact(input, world, { crc32, codec: undefined })
     assert.equal(counts.hidden, deletions === undefined ? 0 : keys.filter((_, index) => isDeleted(index)).length)
     return readAll({ ...table, path: 'tables/new', written: tables[0]!.table }).map(({ key }) => textOf(key))

@@ -264,7 +264,7 @@ test('SSTable: an iterator that skips damage returns every block before the end 
   const meta = readTableMeta(file, tableId, crc32)
   table.disk.truncate(table.path, blockOffset(meta, 0, firstBlockOf(meta, 0, 3)) + 1)
   const range = { firstPartition: 0, endPartition: 4, portionBytes: 65536, skipsDamageIn: partitions }
-  const iterator = new TableIterator({ file, meta, crc32, codec: undefined, pace: () => {}, ...range })
+  const iterator = new TableIterator({ file, meta, crc32, codec: undefined, throttle: () => {}, ...range })
   const found: Entry[] = []
   while (iterator.next()) found.push(entryAt(iterator))
   assert.deepEqual(found, entries.slice(0, 3))

@@ -18,7 +18,7 @@ const entries: readonly Entry[] = Array.from({ length: 60 }, (_, index) => ({
 function check(table: Table): TableCheck {
   const file = table.disk.openNow(table.path)
   try {
-    return checkTable({ file, tableId, crc32, codec: zstd, pace: () => {} })
+    return checkTable({ file, tableId, crc32, codec: zstd, throttle: () => {} })
   } finally {
     file.close()
   }
@@ -86,16 +86,16 @@ test('checkTable() stops after 100 damaged blocks and reports all later partitio
   assert.deepEqual([findings[100]!.firstPartition, findings[100]!.endPartition], [100, 300])
 })
 
-test('checkTable() rethrows disk errors and errors from pace()', () => {
+test('checkTable() rethrows disk errors and errors from throttle()', () => {
   const table = writeTable(entries)
   table.disk.fail({ kind: 'read', error: 'EIO', nth: 4, times: 1 })
   assert.throws(() => check(table), { code: 'DISK_FAILED' })
   table.disk.heal()
   const file = table.disk.openNow(table.path)
-  const pace = (): void => {
+  const throttle = (): void => {
     throw new Error('no more')
   }
-  assert.throws(() => checkTable({ file, tableId, crc32, codec: undefined, pace }), /no more/)
+  assert.throws(() => checkTable({ file, tableId, crc32, codec: undefined, throttle }), /no more/)
 })
 
 test('checkTable() finds a wrong filter or record count even if all checksums match', () => {

@@ -86,7 +86,7 @@ export function writeTable(
 ): Table {
   const { disk = new SimDisk(), path = 'table', codec, bitsPerKey = 10, isComplete = true } = options
   const file = disk.createNow(path)
-  const writer = new TableWriter({ file, tableId, crc32, bitsPerKey, actors, isComplete, codec, pace: () => {} })
+  const writer = new TableWriter({ file, tableId, crc32, bitsPerKey, actors, isComplete, codec, throttle: () => {} })
   for (const entry of entries) {
     const { u8, i32 } = recordOf(entry)
     writer.add(entry.partition, u8, i32, 0)
@@ -105,7 +105,7 @@ export function iterate(
   codec?: BlockCodec,
   portionBytes = 8192,
 ): TableIterator {
-  return new TableIterator({ file, meta, crc32, codec, firstPartition, endPartition, portionBytes, pace: () => {} })
+  return new TableIterator({ file, meta, crc32, codec, firstPartition, endPartition, portionBytes, throttle: () => {} })
 }
 
 export function entryAt(source: { u8: Uint8Array; i32: Int32Array; at: number; partition: number }): Entry {

@@ -46,7 +46,7 @@ function writeTable(
     bitsPerKey: 10,
     actors,
     isComplete: true,
-    pace: () => {},
+    throttle: () => {},
   })
   for (const [index, key] of keys.entries()) {
     const entry = { partition: partitionOfTables, bucketId: 1, key, set: valueSet(valueAt(index)) }
@@ -124,7 +124,7 @@ test('TableView: remaps the actor indices of a table with 60,000 actors', () => 
     bitsPerKey: 10,
     actors: Array.from({ length: many }, (_, index) => ({ low: index, high: 1 })),
     isComplete: true,
-    pace: () => {},
+    throttle: () => {},
   })
   const written = [0, 1, 2047, 2048, 2049, many - 1]
   const keys = written.map((actor) => new TextEncoder().encode(`by ${String(actor).padStart(5, '0')}`))
@@ -264,8 +264,8 @@ test('TableFinder: large values from a slow disk are served intact from the cach
   for (let way = 0; way < 8; way++) view.growCaches()
   const table = view.open({ low: 99, high: 7 }, 'large.sst')
   view.publish(() => [table], 1)
-  const pace = { mayWait: () => false, begin: () => 0, end: () => false }
-  const options = { disk, memory, crc32: nativeCrc32, codec: undefined, pace }
+  const readPolicy = { mayWait: () => false, begin: () => 0, end: () => false }
+  const options = { disk, memory, crc32: nativeCrc32, codec: undefined, readPolicy }
   const owner = new TableFinder({ ...options, reader: 1 })
   const reader = new TableFinder({ ...options, reader: 2 })
   /**

@@ -11,7 +11,7 @@
 import type { Clock } from '../../env.ts'
 
 /** Measures the reads of one thread. Call `begin` and `end` around each read. */
-export type ReadPacing = {
+export type ReadPolicy = {
   mayWait(): boolean
   begin(): number
   /** Returns whether the read was slow. */
@@ -35,7 +35,7 @@ const restShare = 50
 const restMsLeast = 5
 
 /** One per thread and disk. */
-export class ReadPace implements ReadPacing {
+export class InlineReadPolicy implements ReadPolicy {
   readonly #clock: Clock
   readonly #deviceBytes: () => number | undefined
   #deviceBytesBefore: number

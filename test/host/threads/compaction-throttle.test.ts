@@ -1,38 +1,38 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { JobBursts, JobPace, type JobSignals } from '../../../src/host/threads/job-pace.ts'
+import { CompactionThrottle, JobBursts, type JobSignals } from '../../../src/host/threads/compaction-throttle.ts'
 
 const MiB = 1024 * 1024
 const calm = { debt: 0, slowReads: 0, lateMs: 0 }
 const disturbed = { debt: 0, slowReads: 100, lateMs: 0 }
 
-const rateOf = (pace: JobPace, signals: JobSignals): number => pace.next(signals).bytesPerSecond
+const rateOf = (throttle: CompactionThrottle, signals: JobSignals): number => throttle.next(signals).bytesPerSecond
 
-test('JobPace throttles jobs while requests are slow and recovers afterwards', () => {
-  const pace = new JobPace()
-  assert.equal(rateOf(pace, calm), 0, 'Jobs are not throttled at first')
-  const rates = Array.from({ length: 8 }, () => rateOf(pace, disturbed))
+test('CompactionThrottle throttles jobs while requests are slow and recovers afterwards', () => {
+  const throttle = new CompactionThrottle()
+  assert.equal(rateOf(throttle, calm), 0, 'Jobs are not throttled at first')
+  const rates = Array.from({ length: 8 }, () => rateOf(throttle, disturbed))
   assert.equal(rates[0], 256 * MiB)
   for (const [index, rate] of rates.entries()) assert.ok(index === 0 || rate <= rates[index - 1]!)
   assert.equal(rates.at(-1), 24 * MiB, 'The rate never drops below its minimum')
-  assert.equal(rateOf(pace, { ...calm, lateMs: 9 }), 24 * MiB, 'A delayed shard also throttles jobs')
+  assert.equal(rateOf(throttle, { ...calm, lateMs: 9 }), 24 * MiB, 'A delayed shard also throttles jobs')
   let steps = 0
-  while (rateOf(pace, calm) !== 0) assert.ok(++steps < 20)
+  while (rateOf(throttle, calm) !== 0) assert.ok(++steps < 20)
   assert.ok(steps > 5)
 })
 
-test('JobPace raises the rate as the debt grows', () => {
-  const pace = new JobPace()
-  for (let round = 0; round < 8; round++) rateOf(pace, disturbed)
-  const rates = [0, 0.1, 0.25, 0.49].map((debt) => rateOf(pace, { ...disturbed, debt }))
+test('CompactionThrottle raises the rate as the debt grows', () => {
+  const throttle = new CompactionThrottle()
+  for (let round = 0; round < 8; round++) rateOf(throttle, disturbed)
+  const rates = [0, 0.1, 0.25, 0.49].map((debt) => rateOf(throttle, { ...disturbed, debt }))
   for (const [index, rate] of rates.entries()) assert.ok(index === 0 || rate > rates[index - 1]!, `${rates}`)
-  assert.equal(rateOf(pace, { ...disturbed, debt: 0.5 }), 0)
+  assert.equal(rateOf(throttle, { ...disturbed, debt: 0.5 }), 0)
 })
 
-test('JobPace pauses jobs between bursts unless the debt is high', () => {
-  const pace = new JobPace()
-  for (const debt of [0, 0.49]) assert.equal(pace.next({ ...calm, debt }).rests, true)
-  assert.equal(pace.next({ ...calm, debt: 0.5 }).rests, false)
+test('CompactionThrottle pauses jobs between bursts unless the debt is high', () => {
+  const throttle = new CompactionThrottle()
+  for (const debt of [0, 0.49]) assert.equal(throttle.next({ ...calm, debt }).rests, true)
+  assert.equal(throttle.next({ ...calm, debt: 0.5 }).rests, false)
 })
 
 /**
@@ -62,15 +62,15 @@ function workOf(
 }
 
 test('JobBursts: jobs run in short bursts unless they are hurried', () => {
-  for (const isPaced of [true, false]) {
-    const { longestMs, share } = workOf(new JobBursts(isPaced, 0), { bytesPerSecond: 0, rests: true })
+  for (const isThrottled of [true, false]) {
+    const { longestMs, share } = workOf(new JobBursts(isThrottled, 0), { bytesPerSecond: 0, rests: true })
     assert.ok(longestMs <= 0.35, `${longestMs}`)
-    assert.ok(isPaced ? share > 0.75 : share > 0.5, `${share}`)
+    assert.ok(isThrottled ? share > 0.75 : share > 0.5, `${share}`)
   }
   assert.equal(workOf(new JobBursts(true, 0), { bytesPerSecond: 0, rests: false }).share, 1)
 })
 
-test('JobBursts: a paced job keeps its rate with and without rests', () => {
+test('JobBursts: a throttled job keeps its rate with and without rests', () => {
   // 4 KiB per 0.05 ms are 78 MiB/s.
   for (const rests of [true, false]) {
     const { share } = workOf(new JobBursts(true, 0), { bytesPerSecond: 8 * MiB, rests })

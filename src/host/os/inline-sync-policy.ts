@@ -22,7 +22,7 @@ const patienceMax = 128 * durationsKept
 /** An inline period of at least this many syncs counts as a success. */
 const lastingSyncs = 8 * durationsKept
 
-export class SyncPace {
+export class InlineSyncPolicy {
   readonly #latestMs = new Float64Array(durationsKept)
   /** Syncs since the last switch. */
   #count = 0

@@ -10,7 +10,7 @@ const recordsMax = 1024
 const openMsMax = 0.5
 
 /** Decides for one shard. Times are monotonic milliseconds. */
-export class GroupPace {
+export class GroupCommit {
   /** Time at which the open group was first kept open. -1 if there is none. */
   #openSinceMs = -1
 

@@ -19,7 +19,7 @@ const measureMs = 100
 /** Assumed speed before the first measurement, in bytes per millisecond. */
 const firstSpeed = 10_000
 
-export class WritePace {
+export class WriteThrottle {
   /** Highest recent speed, in bytes per millisecond. */
   #speed = firstSpeed
   #measuredMs = Number.NEGATIVE_INFINITY

@@ -33,7 +33,7 @@ const lateMsMax = 5
 /** At or above this debt, jobs have no limit. */
 const debtFree = 0.5
 
-export class JobPace {
+export class CompactionThrottle {
   #rate = mostBytesPerSecond
 
   /** Returns the new rate. */
@@ -49,7 +49,7 @@ export class JobPace {
 }
 
 /** Number of bytes after which a job checks its rate. */
-const pacedBytes = 256 * 1024
+const throttledBytes = 256 * 1024
 /**
  * Length of a job's burst of work and of the pause after it, in milliseconds. Without pauses, a
  * thread preempted by a job would run again only after the job's time slice of 3 to 4 ms. Its
@@ -64,13 +64,13 @@ const flushRestMs = 0.2
  * Decides when a job pauses, and for how long: after each burst, and whenever it exceeds its rate.
  */
 export class JobBursts {
-  readonly #isPaced: boolean
+  readonly #isThrottled: boolean
   #burstSinceMs: number
   #rateSinceMs: number
   #bytes = 0
 
-  constructor(isPaced: boolean, nowMs: number) {
-    this.#isPaced = isPaced
+  constructor(isThrottled: boolean, nowMs: number) {
+    this.#isThrottled = isThrottled
     this.#burstSinceMs = nowMs
     this.#rateSinceMs = nowMs
   }
@@ -80,7 +80,7 @@ export class JobBursts {
    */
   restMs(bytes: number, nowMs: number, { bytesPerSecond, rests }: JobRate): number {
     this.#bytes += bytes
-    if (this.#isPaced && this.#bytes >= pacedBytes) {
+    if (this.#isThrottled && this.#bytes >= throttledBytes) {
       const wantedMs = bytesPerSecond === 0 ? 0 : (this.#bytes / bytesPerSecond) * 1000
       const aheadMs = wantedMs - (nowMs - this.#rateSinceMs)
       this.#bytes = 0
@@ -88,7 +88,7 @@ export class JobBursts {
       if (aheadMs > 0) return aheadMs
     }
     if (nowMs - this.#burstSinceMs < burstMs) return 0
-    if (!this.#isPaced) return flushRestMs
+    if (!this.#isThrottled) return flushRestMs
     if (rests) return restMs
     this.#burstSinceMs = nowMs
     return 0
