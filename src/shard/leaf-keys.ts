@@ -7,7 +7,7 @@
  */
 import { ByteWriter } from '../base/bytes.ts'
 import type { Gathered } from '../storage/partitions/partition-pass.ts'
-import type { RecordSummand } from '../storage/partitions/record-summand.ts'
+import type { RecordHasher } from '../storage/partitions/record-hasher.ts'
 import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../storage/record.ts'
 import { compareRecordKey } from '../storage/tables/sstable.ts'
 
@@ -19,14 +19,14 @@ const entryBytes = 16
 type LeafKey = { readonly bucketId: number; readonly key: Uint8Array; readonly low: number; readonly high: number }
 
 export class LeafKeys implements Gathered {
-  readonly #summand: RecordSummand
+  readonly #recordHasher: RecordHasher
   readonly #leaves: readonly number[]
   /** Keys by leaf, in the order of the question. */
   #keys = new Map<number, LeafKey[]>()
   #bytes = 0
 
-  constructor(summand: RecordSummand, leaves: readonly number[]) {
-    this.#summand = summand
+  constructor(recordHasher: RecordHasher, leaves: readonly number[]) {
+    this.#recordHasher = recordHasher
     this.#leaves = leaves
     this.clear()
   }
@@ -37,9 +37,9 @@ export class LeafKeys implements Gathered {
   }
 
   add(u8: Uint8Array, i32: Int32Array, at: number): void {
-    const keys = this.#keys.get(this.#summand.leafOf(u8, i32, at))
+    const keys = this.#keys.get(this.#recordHasher.leafOf(u8, i32, at))
     if (keys === undefined) return
-    const { low, high } = this.#summand.digestOf(u8, i32, at)
+    const { low, high } = this.#recordHasher.digestOf(u8, i32, at)
     if (low === 0 && high === 0) return
     const keyStart = at + recordHeaderBytes
     const key = u8.slice(keyStart, keyStart + recordKeyBytes(u8, at))
@@ -49,7 +49,7 @@ export class LeafKeys implements Gathered {
   }
 
   remove(u8: Uint8Array, i32: Int32Array, at: number): void {
-    const keys = this.#keys.get(this.#summand.leafOf(u8, i32, at)) ?? []
+    const keys = this.#keys.get(this.#recordHasher.leafOf(u8, i32, at)) ?? []
     const place = keys.findIndex(
       ({ bucketId, key }) => compareRecordKey(u8, i32, at, bucketId, key, 0, key.length) === 0,
     )

@@ -6,7 +6,7 @@
 import type { SunwiseError } from '../base/errors.ts'
 import type { PartitionPass } from '../storage/partitions/partition-pass.ts'
 import type { PartitionPasses } from '../storage/partitions/partition-passes.ts'
-import type { RecordSummand } from '../storage/partitions/record-summand.ts'
+import type { RecordHasher } from '../storage/partitions/record-hasher.ts'
 import { LeafKeys } from './leaf-keys.ts'
 
 type Done = (error: SunwiseError | undefined, keys: LeafKeys) => void
@@ -20,13 +20,13 @@ type Question = {
 
 export class LeafQuestions {
   readonly #passes: PartitionPasses
-  readonly #summand: RecordSummand
+  readonly #recordHasher: RecordHasher
   /** Questions with waiting requesters, and the one that was answered last. */
   #questions: readonly Question[] = []
 
-  constructor(passes: PartitionPasses, summand: RecordSummand) {
+  constructor(passes: PartitionPasses, recordHasher: RecordHasher) {
     this.#passes = passes
-    this.#summand = summand
+    this.#recordHasher = recordHasher
   }
 
   /**
@@ -43,7 +43,7 @@ export class LeafQuestions {
       same.waiting.push(done)
       return
     }
-    const keys = new LeafKeys(this.#summand, leaves)
+    const keys = new LeafKeys(this.#recordHasher, leaves)
     const waiting = [done]
     const pass = this.#passes.begin(partition, keys, (error) => {
       for (const other of this.#questions) {

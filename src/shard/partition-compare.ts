@@ -32,7 +32,7 @@ export class PartitionCompare {
     this.#store = store
     this.#actors = actors
     this.#epochMs = epochMs
-    this.#leafQuestions = new LeafQuestions(store.passes, store.summand)
+    this.#leafQuestions = new LeafQuestions(store.passes, store.recordHasher)
   }
 
   /**

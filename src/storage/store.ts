@@ -41,7 +41,7 @@ import { LiveRecords } from './memory/live-records.ts'
 import { StagedRecords } from './memory/staged-records.ts'
 import { HeldPartitions } from './partitions/held-partitions.ts'
 import { PartitionPasses } from './partitions/partition-passes.ts'
-import { RecordSummand } from './partitions/record-summand.ts'
+import { RecordHasher } from './partitions/record-hasher.ts'
 import { decodeRecord, recordBucket, recordBytesAt, recordHeaderBytes, recordKeyBytes, recordSlot } from './record.ts'
 import { ControlWord, type ShardMemory } from './shard-memory.ts'
 import { Flusher } from './space/flusher.ts'
@@ -134,7 +134,7 @@ export class Store {
   #flusher: Flusher | undefined
 
   /** Computes what a record adds to hash trees. */
-  readonly summand: RecordSummand
+  readonly recordHasher: RecordHasher
   /** Scans of whole partitions. */
   readonly passes: PartitionPasses
   /** Partitions that have replicas on other nodes, or have moved there. */
@@ -171,7 +171,7 @@ export class Store {
     this.staged = new StagedRecords(this.arena)
     this.seal = { crc32, ...logSecret }
     this.actors = new LogActors(memory.actors)
-    this.summand = new RecordSummand(this.actors, options.isRetiredBucket)
+    this.recordHasher = new RecordHasher(this.actors, options.isRetiredBucket)
     // These parts use the store itself. The type of their parameter lists what they use.
     this.passes = new PartitionPasses(this)
     this.partitions = new HeldPartitions(this)

@@ -64,7 +64,7 @@ function keysInLeaves(rig: ShardRig, first: number, count: number): string[] {
   const { store } = rig.shards[0]!
   const keys: string[] = []
   visitPartition(store, hashSeed, partition, (u8, i32, at) => {
-    const leaf = store.summand.leafOf(u8, i32, at)
+    const leaf = store.recordHasher.leafOf(u8, i32, at)
     if (leaf < first || leaf >= first + count) return
     keys.push(textOf(u8.slice(at + recordHeaderBytes, at + recordHeaderBytes + recordKeyBytes(u8, at))))
   })

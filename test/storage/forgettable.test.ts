@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { isForgettable } from '../../src/storage/forgettable.ts'
 import { CountedTree } from '../../src/storage/partitions/counted-tree.ts'
-import { RecordSummand } from '../../src/storage/partitions/record-summand.ts'
+import { RecordHasher } from '../../src/storage/partitions/record-hasher.ts'
 import { encodeRecord, recordBytesOf } from '../../src/storage/record.ts'
 import { ActorRegistry } from '../../src/versions/actor-registry.ts'
 import type { Vector, VersionSet } from '../../src/versions/version-set.ts'
@@ -30,7 +30,7 @@ test('CountedTree: replicas with the same delete but different version vectors h
     { actor: 1, counter: 8 },
   ])
   const trees = [short, long].map(({ u8, i32 }) => {
-    const tree = new CountedTree(new RecordSummand(actors, () => false), stable)
+    const tree = new CountedTree(new RecordHasher(actors, () => false), stable)
     tree.add(u8, i32, 0)
     return tree.hashes
   })

@@ -1,6 +1,6 @@
 /**
  * The hash tree of a partition, built from its records. Each record adds its hash
- * (record-summand.ts) to a leaf. Records that any replica may have forgotten are left out
+ * (record-hasher.ts) to a leaf. Records that any replica may have forgotten are left out
  * (forgettable.ts). Records that become forgettable later are removed from the tree
  * (leaving-list.ts).
  */
@@ -9,16 +9,16 @@ import type { Stable } from '../../versions/stability.ts'
 import { isLeftOut, leavingOf } from '../forgettable.ts'
 import { LeavingList } from './leaving-list.ts'
 import type { Gathered } from './partition-pass.ts'
-import type { RecordSummand } from './record-summand.ts'
+import type { RecordHasher } from './record-hasher.ts'
 
 export class CountedTree implements Gathered {
-  readonly #summand: RecordSummand
+  readonly #recordHasher: RecordHasher
   #stable: Stable
   #leaving = new LeavingList()
   hashes = new HashTree()
 
-  constructor(summand: RecordSummand, stable: Stable) {
-    this.#summand = summand
+  constructor(recordHasher: RecordHasher, stable: Stable) {
+    this.#recordHasher = recordHasher
     this.#stable = stable
   }
 
@@ -45,12 +45,12 @@ export class CountedTree implements Gathered {
   }
 
   #count(u8: Uint8Array, i32: Int32Array, at: number, sign: 1 | -1): void {
-    const summand = this.#summand
-    if (isLeftOut(u8, i32, at, this.#stable) || !summand.look(u8, i32, at)) return
-    const low = Math.imul(sign, summand.low)
-    const high = Math.imul(sign, summand.high)
-    this.hashes.add(summand.leaf, low, high)
+    const recordHasher = this.#recordHasher
+    if (isLeftOut(u8, i32, at, this.#stable) || !recordHasher.look(u8, i32, at)) return
+    const low = Math.imul(sign, recordHasher.low)
+    const high = Math.imul(sign, recordHasher.high)
+    this.hashes.add(recordHasher.leaf, low, high)
     const leaving = leavingOf(u8, i32, at)
-    if (leaving !== undefined) this.#leaving.add(summand.leaf, low, high, leaving)
+    if (leaving !== undefined) this.#leaving.add(recordHasher.leaf, low, high, leaving)
   }
 }

@@ -21,7 +21,7 @@ import type { Tables } from '../tables/tables.ts'
 import { DroppedPartitions, type DroppedStore } from './dropped-partitions.ts'
 import type { PartitionPasses } from './partition-passes.ts'
 import { PartitionTrees } from './partition-trees.ts'
-import type { RecordSummand } from './record-summand.ts'
+import type { RecordHasher } from './record-hasher.ts'
 
 /** The part of the store that this class uses. */
 export type HoldingStore = DroppedStore & {
@@ -30,7 +30,7 @@ export type HoldingStore = DroppedStore & {
     readonly tables?: { readonly report: (error: SunwiseError) => void } | undefined
   }
   readonly actors: LogActors
-  readonly summand: RecordSummand
+  readonly recordHasher: RecordHasher
   readonly passes: PartitionPasses
   readonly log: CommitLog
   readonly tables: Tables | undefined
@@ -71,7 +71,7 @@ export class HeldPartitions {
   constructor(store: HoldingStore) {
     this.#store = store
     const { memory, tables } = store.options
-    this.trees = new PartitionTrees(store.passes, store.summand, (error) => tables?.report(error))
+    this.trees = new PartitionTrees(store.passes, store.recordHasher, (error) => tables?.report(error))
     this.dropped = new DroppedPartitions(store)
     this.#flags = new PartitionFlags(memory.tables.control)
   }

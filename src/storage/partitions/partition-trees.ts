@@ -17,7 +17,7 @@ import { joinStable, nothingStable, type Stable } from '../../versions/stability
 import { CountedTree } from './counted-tree.ts'
 import type { PartitionPass } from './partition-pass.ts'
 import type { PartitionPasses } from './partition-passes.ts'
-import type { RecordSummand } from './record-summand.ts'
+import type { RecordHasher } from './record-hasher.ts'
 
 type Done = (error: SunwiseError | undefined, tree: HashTree) => void
 type PartitionTree = { readonly tree: CountedTree; readonly pass: PartitionPass; readonly waiting: Done[] }
@@ -29,7 +29,7 @@ const checkRecords = 512
 
 export class PartitionTrees {
   readonly #passes: PartitionPasses
-  readonly #summand: RecordSummand
+  readonly #recordHasher: RecordHasher
   readonly #report: (error: SunwiseError) => void
   /** Trees that are complete or being built. */
   readonly #trees = new Map<number, PartitionTree>()
@@ -42,9 +42,9 @@ export class PartitionTrees {
   checks = 0
   differences = 0
 
-  constructor(passes: PartitionPasses, summand: RecordSummand, report: (error: SunwiseError) => void) {
+  constructor(passes: PartitionPasses, recordHasher: RecordHasher, report: (error: SunwiseError) => void) {
     this.#passes = passes
-    this.#summand = summand
+    this.#recordHasher = recordHasher
     this.#report = report
   }
 
@@ -75,7 +75,7 @@ export class PartitionTrees {
   }
 
   #emptyTree(partition: number): CountedTree {
-    return new CountedTree(this.#summand, this.stableOf(partition))
+    return new CountedTree(this.#recordHasher, this.stableOf(partition))
   }
 
   /**

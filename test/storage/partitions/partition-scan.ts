@@ -53,11 +53,11 @@ export function treeFromScratch(
   partition: number,
 ): HashTree {
   const tree = new HashTree()
-  const { summand } = store
+  const { recordHasher } = store
   const { trees } = store.partitions
   visitPartition(store, hashSeed, partition, (u8, i32, at) => {
-    if (isLeftOut(u8, i32, at, trees.stableOf(partition)) || !summand.look(u8, i32, at)) return
-    tree.add(summand.leaf, summand.low, summand.high)
+    if (isLeftOut(u8, i32, at, trees.stableOf(partition)) || !recordHasher.look(u8, i32, at)) return
+    tree.add(recordHasher.leaf, recordHasher.low, recordHasher.high)
   })
   return tree
 }

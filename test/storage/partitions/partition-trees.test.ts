@@ -249,7 +249,7 @@ class Run {
       this.judge(kept, 'that was asked for')
     }
     if (this.sides.length < 3 && random.chance(1, 20)) {
-      const tree = new CountedTree(store.summand, store.partitions.trees.stableOf(this.partition))
+      const tree = new CountedTree(store.recordHasher, store.partitions.trees.stableOf(this.partition))
       this.sides.push({ tree, pass: store.passes.follow(this.partition, tree) })
     }
     for (const side of [...this.sides]) {

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { KeyHash } from '../../../src/base/key-hash.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { RecordSummand } from '../../../src/storage/partitions/record-summand.ts'
+import { RecordHasher } from '../../../src/storage/partitions/record-hasher.ts'
 import { encodeRecord, recordBytesOf } from '../../../src/storage/record.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import type { VersionSet } from '../../../src/versions/version-set.ts'
@@ -14,10 +14,10 @@ function inverseOf(factor: number): number {
   return inverse
 }
 
-test('RecordSummand: summands are invertible, so different dots of a key never collide', () => {
+test('RecordHasher: hashes are invertible, so different dots of a key never collide', () => {
   const random = new SeededRandom('summands')
   const actors = new ActorRegistry()
-  const summand = new RecordSummand(actors, () => false)
+  const recordHasher = new RecordHasher(actors, () => false)
   const hash = new KeyHash({ low: 0x5357_4e31, high: 0x7472_6565 })
   for (let round = 0; round < 1000; round++) {
     const key = Buffer.from(`key${random.below(50)}`)
@@ -28,13 +28,13 @@ test('RecordSummand: summands are invertible, so different dots of a key never c
     const u8 = new Uint8Array((recordBytesOf(set, key.length) + 7) & ~7)
     const i32 = new Int32Array(u8.buffer)
     encodeRecord(u8, i32, 0, 0, 1, key, 0, key.length, set)
-    assert.ok(summand.look(u8, i32, 0))
+    assert.ok(recordHasher.look(u8, i32, 0))
     hash.update(1, key, 0, key.length)
-    const { low, high } = summand
+    const { low, high } = recordHasher
     const mixed = (low - Math.imul(high ^ (high >>> 13), 0x27d4_eb2f)) | 0
     const digestHigh = Math.imul(high, inverseOf(0xc2b2_ae35)) ^ mixed ^ (mixed >>> 15) ^ hash.high
     const digestLow = Math.imul(mixed - digestHigh, inverseOf(0x85eb_ca6b)) ^ hash.low
-    const digest = summand.digestOf(u8, i32, 0)
+    const digest = recordHasher.digestOf(u8, i32, 0)
     assert.deepEqual([digestLow | 0, digestHigh | 0], [digest.low | 0, digest.high | 0])
   }
 })

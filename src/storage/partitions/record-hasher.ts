@@ -2,7 +2,7 @@
  * Computes what a record adds to the hash tree of its partition (versions/hash-tree.ts):
  *
  *   leaf      12 bits of the key's hash
- *   summand   64 bits of (bucket, key, digest of the dots)
+ *   hash      64 bits of (bucket, key, digest of the dots)
  *
  * The key's hash is the same on every node. Hints add nothing, because no other node has them. Nor
  * do records of deleted buckets, or keys without versions, which other replicas treat as absent.
@@ -26,7 +26,7 @@ import {
 const publicSeed = { low: 0x5357_4e31, high: 0x7472_6565 }
 const nothing: Digest = { low: 0, high: 0 }
 
-export class RecordSummand {
+export class RecordHasher {
   readonly #actors: ActorTable
   readonly #isRetiredBucket: (bucketId: number) => boolean
   readonly #hash = new KeyHash(publicSeed)
@@ -40,7 +40,7 @@ export class RecordSummand {
     this.#isRetiredBucket = isRetiredBucket
   }
 
-  /** Computes leaf and summand of a record. Returns false if the record adds nothing. */
+  /** Computes leaf and hash of a record. Returns false if the record adds nothing. */
   look(u8: Uint8Array, i32: Int32Array, at: number): boolean {
     const { low, high } = this.digestOf(u8, i32, at)
     if (low === 0 && high === 0) return false
