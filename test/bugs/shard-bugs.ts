@@ -7,13 +7,13 @@ import { KeyLister } from '../../src/shard/key-lister.ts'
 import { KeyOrders } from '../../src/shard/key-orders.ts'
 import { Shard } from '../../src/shard/shard.ts'
 import { WaitingCommands } from '../../src/shard/waiting-commands.ts'
-import { isForgettable } from '../../src/storage/forgettable.ts'
 import { PartitionClocks } from '../../src/storage/log/partition-clocks.ts'
 import { ExpirySweep } from '../../src/storage/memory/expiry-sweep.ts'
 import { HashIndex } from '../../src/storage/memory/hash-index.ts'
 import { KeyOrder } from '../../src/storage/memory/key-order.ts'
 import { StagedRecords } from '../../src/storage/memory/staged-records.ts'
 import { HeldPartitions } from '../../src/storage/partitions/held-partitions.ts'
+import { isPurgeable } from '../../src/storage/purgeable.ts'
 import { recordBucket, simpleActor } from '../../src/storage/record.ts'
 import { Store } from '../../src/storage/store.ts'
 import { PageReads } from '../../src/storage/tables/page-reads.ts'
@@ -204,7 +204,7 @@ export const bugs: readonly Bug[] = [
     name: 'keeps the tombstones of hints',
     plant: () =>
       wrapFunction(
-        isForgettable,
+        isPurgeable,
         (original, u8, i32, at, stable) => recordBucket(i32, at) !== hintBucketId && original(u8, i32, at, stable),
       ),
     test: hintRecord('memory and log reclaim the space of dropped hints'),

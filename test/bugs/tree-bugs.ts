@@ -1,10 +1,10 @@
 /** Deliberate bugs in hash trees and the passes that build them. */
 
-import { isLeftOut } from '../../src/storage/forgettable.ts'
 import { CountedTree } from '../../src/storage/partitions/counted-tree.ts'
 import { LeavingList } from '../../src/storage/partitions/leaving-list.ts'
 import { PartitionPass } from '../../src/storage/partitions/partition-pass.ts'
 import { PartitionPasses } from '../../src/storage/partitions/partition-passes.ts'
+import { isLeftOut } from '../../src/storage/purgeable.ts'
 import { HashTree } from '../../src/versions/hash-tree.ts'
 import { joinStable } from '../../src/versions/stability.ts'
 import type { Bug } from './bug.ts'

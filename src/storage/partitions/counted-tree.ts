@@ -1,12 +1,12 @@
 /**
  * The hash tree of a partition, built from its records. Each record adds its hash
- * (record-hasher.ts) to a leaf. Records that any replica may have forgotten are left out
- * (forgettable.ts). Records that become forgettable later are removed from the tree
+ * (record-hasher.ts) to a leaf. Records that any replica may have purged are left out
+ * (purgeable.ts). Records that become purgeable later are removed from the tree
  * (leaving-list.ts).
  */
 import { HashTree } from '../../versions/hash-tree.ts'
 import type { Stable } from '../../versions/stability.ts'
-import { isLeftOut, leavingOf } from '../forgettable.ts'
+import { isLeftOut, leavingOf } from '../purgeable.ts'
 import { LeavingList } from './leaving-list.ts'
 import type { Gathered } from './partition-pass.ts'
 import type { RecordHasher } from './record-hasher.ts'
@@ -36,7 +36,7 @@ export class CountedTree implements Gathered {
   }
 
   /**
-   * Notes that all replicas have the writes in `stable`, and removes what may now be forgotten.
+   * Notes that all replicas have the writes in `stable`, and removes what may now be purged.
    * Returns false if the list of those records is incomplete: rebuild the tree.
    */
   growStable(stable: Stable): boolean {

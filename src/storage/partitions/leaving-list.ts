@@ -17,7 +17,7 @@ import { assert } from '../../base/assert.ts'
 import { Limits } from '../../config.ts'
 import type { Stable } from '../../versions/stability.ts'
 import { counterOf } from '../../versions/version-set.ts'
-import type { Leaving } from '../forgettable.ts'
+import type { Leaving } from '../purgeable.ts'
 
 const headWords = 5
 const writeWords = 3

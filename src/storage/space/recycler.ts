@@ -18,7 +18,6 @@ import type { SunwiseError } from '../../base/errors.ts'
 import { type HashSeed, KeyHash } from '../../base/key-hash.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import { hintBucketId } from '../../config.ts'
-import { isForgettable } from '../forgettable.ts'
 import type { CommitLog } from '../log/commit-log.ts'
 import { isControl } from '../log/log-control.ts'
 import { groupBytes, groupHeaderBytes, groupSequence, isGroup, type LogSeal } from '../log/log-group.ts'
@@ -28,6 +27,7 @@ import type { HashIndex } from '../memory/hash-index.ts'
 import type { LiveRecords } from '../memory/live-records.ts'
 import type { StagedRecords } from '../memory/staged-records.ts'
 import type { HeldPartitions } from '../partitions/held-partitions.ts'
+import { isPurgeable } from '../purgeable.ts'
 import { RecordFlag, recordBucket, recordBytesAt, recordHeaderBytes, recordKeyBytes, recordSlot } from '../record.ts'
 import { growthReserve } from './flusher.ts'
 
@@ -188,7 +188,7 @@ export class Recycler {
 
   /**
    * Copies the live record at `address` to the end of the log, or removes it from the index if it
-   * can be forgotten. Returns false if there is no room now. The pass then retries the whole group,
+   * can be purged. Returns false if there is no room now. The pass then retries the whole group,
    * and skips the records that are already copied.
    */
   #recycle(address: number, u8: Uint8Array, i32: Int32Array, at: number, epochMs: number): boolean {
@@ -205,7 +205,7 @@ export class Recycler {
     if (index.find(partition, hash, bucketId, u8, keyStart, keyBytes) !== address) return false
     // Other replicas may still have the versions that a tombstone replaced.
     const isDead = partitions.isCompared(partition)
-      ? isForgettable(u8, i32, at, partitions.trees.stableOf(partition))
+      ? isPurgeable(u8, i32, at, partitions.trees.stableOf(partition))
       : (u8[at + 12]! & RecordFlag.tombstone) !== 0 || isExpired(arena, address, epochMs)
     const isGone =
       store.options.isRetiredBucket(bucketId) ||

@@ -17,7 +17,6 @@ import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { JobWorld } from '../../env.ts'
 import type { Stable } from '../../versions/stability.ts'
-import { isForgettable } from '../forgettable.ts'
 import { isRetired, type KnownBuckets } from '../known-buckets.ts'
 import type { ActorId } from '../log/log-control.ts'
 import type { ReplicatedPartitions } from '../log/partition-clocks.ts'
@@ -30,6 +29,7 @@ import {
   depthBits,
   entriesPerBucket,
 } from '../memory/hash-index.ts'
+import { isPurgeable } from '../purgeable.ts'
 import { RecordFlag, recordBucket, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 import { ControlWord, type ShardMemory } from '../shard-memory.ts'
 import { type BlockCodec, compareRecordKey, type TableId } from './sstable.ts'
@@ -191,9 +191,9 @@ export class SegmentScanner {
     this.#show(this.#addresses[this.#order[place]! % placeBits]!)
   }
 
-  #isForgettable(): boolean {
+  #isPurgeable(): boolean {
     const { u8, i32, at } = this
-    if (this.#stable !== undefined) return isForgettable(u8, i32, at, this.#stable)
+    if (this.#stable !== undefined) return isPurgeable(u8, i32, at, this.#stable)
     return (u8[at + 12]! & RecordFlag.tombstone) !== 0
   }
 
@@ -227,7 +227,7 @@ export class SegmentScanner {
   #add(address: number): void {
     this.#show(address)
     if (isRetired(this.#input.buckets, recordBucket(this.i32, this.at))) return
-    if (this.#input.dropsTombstones && this.#isForgettable()) return
+    if (this.#input.dropsTombstones && this.#isPurgeable()) return
     if (this.#count === this.#addresses.length) {
       const grown = new Uint32Array(this.#count * 2)
       grown.set(this.#addresses)

@@ -12,8 +12,8 @@
  */
 import { assert } from '../../base/assert.ts'
 import { expire, sync, type VersionSet } from '../../versions/version-set.ts'
-import { isForgettable } from '../forgettable.ts'
 import type { ReplicatedPartitions } from '../log/partition-clocks.ts'
+import { isPurgeable } from '../purgeable.ts'
 import {
   decodeRecord,
   encodeRecord,
@@ -196,7 +196,7 @@ export class MergingIterator {
     }
     const stable = replicated?.get(this.partition)
     if (stable !== undefined) {
-      const isKept = !dropsTombstones || !isForgettable(u8, i32, at, stable)
+      const isKept = !dropsTombstones || !isPurgeable(u8, i32, at, stable)
       if (!isKept) this.counts.droppedTombstones++
       return isKept
     }

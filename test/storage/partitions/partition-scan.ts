@@ -3,8 +3,8 @@
  * (src/storage/partitions/partition-pass.ts) with this.
  */
 import { KeyHash } from '../../../src/base/key-hash.ts'
-import { isLeftOut } from '../../../src/storage/forgettable.ts'
 import { slabWordMask, wordsPerSlabBits } from '../../../src/storage/memory/arena.ts'
+import { isLeftOut } from '../../../src/storage/purgeable.ts'
 import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../../../src/storage/record.ts'
 import type { Store } from '../../../src/storage/store.ts'
 import { MergingIterator } from '../../../src/storage/tables/merging-iterator.ts'

@@ -1,8 +1,8 @@
 /**
- * Decides which records may be forgotten. Such a record has only tombstones, and versions that have
+ * Decides which records may be purged. Such a record has only tombstones, and versions that have
  * expired on all clocks. Every replica has them and everything that they replaced
  * (versions/stability.ts). The decision depends only on the record and on what is stable. Replicas
- * that agree on what is stable therefore forget the same records.
+ * that agree on what is stable therefore purge the same records.
  */
 import { hintBucketId } from '../config.ts'
 import type { Stable } from '../versions/stability.ts'
@@ -24,8 +24,8 @@ export type Leaving = {
   readonly expiresAtMs: number
 }
 
-/** Whether a record may be forgotten, given what is stable. */
-export function isForgettable(u8: Uint8Array, i32: Int32Array, at: number, stable: Stable): boolean {
+/** Whether a record may be purged, given what is stable. */
+export function isPurgeable(u8: Uint8Array, i32: Int32Array, at: number, stable: Stable): boolean {
   const flags = u8[at + 12]!
   if ((flags & (RecordFlag.tombstone | RecordFlag.expiry)) === 0) return false
   const isDeleted = (flags & RecordFlag.tombstone) !== 0
@@ -48,7 +48,7 @@ export function isForgettable(u8: Uint8Array, i32: Int32Array, at: number, stabl
  * forever.
  */
 export function isLeftOut(u8: Uint8Array, i32: Int32Array, at: number, stable: Stable): boolean {
-  if ((u8[at + 12]! & RecordFlag.simple) !== 0) return isForgettable(u8, i32, at, stable)
+  if ((u8[at + 12]! & RecordFlag.simple) !== 0) return isPurgeable(u8, i32, at, stable)
   return stable.vector.length > 0 && isOver(leavingOf(u8, i32, at), stable)
 }
 

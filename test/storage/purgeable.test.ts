@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { isForgettable } from '../../src/storage/forgettable.ts'
 import { CountedTree } from '../../src/storage/partitions/counted-tree.ts'
 import { RecordHasher } from '../../src/storage/partitions/record-hasher.ts'
+import { isPurgeable } from '../../src/storage/purgeable.ts'
 import { encodeRecord, recordBytesOf } from '../../src/storage/record.ts'
 import { ActorRegistry } from '../../src/versions/actor-registry.ts'
 import type { Vector, VersionSet } from '../../src/versions/version-set.ts'
@@ -35,7 +35,7 @@ test('CountedTree: replicas with the same delete but different version vectors h
     return tree.hashes
   })
   assert.ok(trees[0]!.equals(trees[1]!))
-  assert.equal(isForgettable(short.u8, short.i32, 0, stable), true)
+  assert.equal(isPurgeable(short.u8, short.i32, 0, stable), true)
   // Another replica may still have the replaced version.
-  assert.equal(isForgettable(long.u8, long.i32, 0, stable), false)
+  assert.equal(isPurgeable(long.u8, long.i32, 0, stable), false)
 })
