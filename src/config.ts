@@ -228,11 +228,11 @@ export const Limits = {
   shardColdBytesMax: 16 * MiB,
   /**
    * Memory per replicated partition for the list of records that will leave its hash tree
-   * (storage/partitions/leaving-list.ts). It fits about a thousand deletes and expiring versions,
+   * (storage/partitions/purge-list.ts). It fits about a thousand deletes and expiring versions,
    * and is no larger than the tree. If there are more, the ones that expire last are omitted, and
    * the tree is rebuilt when they expire.
    */
-  treeLeavingBytesMax: 32 * KiB,
+  purgeListBytesMax: 32 * KiB,
   /**
    * Compare commands that can wait in a shard for a pass over their partition. Further ones get
    * OVERLOADED and are retried.

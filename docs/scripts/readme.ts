@@ -182,7 +182,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   ringMessageBytesMax: undefined,
   shardColdCommandsMax: undefined,
   shardColdBytesMax: undefined,
-  treeLeavingBytesMax: undefined,
+  purgeListBytesMax: undefined,
   shardComparesPendingMax: undefined,
   shardAnswersPendingMax: undefined,
   stagedRecordsMax: undefined,

@@ -18,7 +18,7 @@ import {
 } from './record.ts'
 
 /** What must be stable before hash trees omit a record: the dots of its versions. */
-export type Leaving = {
+export type PurgeCondition = {
   readonly vector: Vector
   /** Expiry of the version that expires last. 0 if all versions are tombstones. */
   readonly expiresAtMs: number
@@ -38,7 +38,7 @@ export function isPurgeable(u8: Uint8Array, i32: Int32Array, at: number, stable:
     return counterOf(vector, simpleActor(u8, at)) >= simpleCounter(u8, i32, at)
   }
   const set = decodeRecord(u8, i32, at, withoutValues)
-  return descends(vector, set.vector) && isOver(leavingOfSet(set), stable)
+  return descends(vector, set.vector) && isOver(purgeConditionOfSet(set), stable)
 }
 
 /**
@@ -49,29 +49,29 @@ export function isPurgeable(u8: Uint8Array, i32: Int32Array, at: number, stable:
  */
 export function isLeftOut(u8: Uint8Array, i32: Int32Array, at: number, stable: Stable): boolean {
   if ((u8[at + 12]! & RecordFlag.simple) !== 0) return isPurgeable(u8, i32, at, stable)
-  return stable.vector.length > 0 && isOver(leavingOf(u8, i32, at), stable)
+  return stable.vector.length > 0 && isOver(purgeConditionOf(u8, i32, at), stable)
 }
 
-function isOver(leaving: Leaving | undefined, { vector, expiredBeforeMs }: Stable): boolean {
-  if (leaving === undefined || !descends(vector, leaving.vector)) return false
-  return leaving.expiresAtMs === 0 || leaving.expiresAtMs < expiredBeforeMs
+function isOver(condition: PurgeCondition | undefined, { vector, expiredBeforeMs }: Stable): boolean {
+  if (condition === undefined || !descends(vector, condition.vector)) return false
+  return condition.expiresAtMs === 0 || condition.expiresAtMs < expiredBeforeMs
 }
 
 /**
  * Returns what must be stable before trees omit a record. Undefined if they keep it until it is
  * replaced.
  */
-export function leavingOf(u8: Uint8Array, i32: Int32Array, at: number): Leaving | undefined {
+export function purgeConditionOf(u8: Uint8Array, i32: Int32Array, at: number): PurgeCondition | undefined {
   const flags = u8[at + 12]!
   if ((flags & (RecordFlag.tombstone | RecordFlag.expiry)) === 0) return undefined
   if (flags & RecordFlag.simple) {
     const vector = [{ actor: simpleActor(u8, at), counter: simpleCounter(u8, i32, at) }]
     return { vector, expiresAtMs: (flags & RecordFlag.tombstone) !== 0 ? 0 : simpleExpiry(u8, i32, at) }
   }
-  return leavingOfSet(decodeRecord(u8, i32, at, withoutValues))
+  return purgeConditionOfSet(decodeRecord(u8, i32, at, withoutValues))
 }
 
-function leavingOfSet({ versions }: VersionSet): Leaving | undefined {
+function purgeConditionOfSet({ versions }: VersionSet): PurgeCondition | undefined {
   const values = versions.filter(({ tombstone }) => !tombstone)
   if (values.some(({ expiresAtMs }) => expiresAtMs === 0)) return undefined
   const vector = versions.reduce<Vector>((dots, { actor, counter }) => joinVectors(dots, [{ actor, counter }]), [])

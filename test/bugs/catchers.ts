@@ -120,7 +120,7 @@ export const treesTest = (name: string) => ({
   name: `PartitionTrees: ${name}`,
 })
 export const whatTheDataGives = treesTest('trees match the data during and after writes, flushes and removals')
-export const leavingTest = (name: string) => ({
-  file: 'test/storage/partitions/leaving-list.test.ts',
-  name: `LeavingList: ${name}`,
+export const purgeListTest = (name: string) => ({
+  file: 'test/storage/partitions/purge-list.test.ts',
+  name: `PurgeList: ${name}`,
 })

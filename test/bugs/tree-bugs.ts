@@ -1,14 +1,14 @@
 /** Deliberate bugs in hash trees and the passes that build them. */
 
 import { CountedTree } from '../../src/storage/partitions/counted-tree.ts'
-import { LeavingList } from '../../src/storage/partitions/leaving-list.ts'
 import { PartitionPass } from '../../src/storage/partitions/partition-pass.ts'
 import { PartitionPasses } from '../../src/storage/partitions/partition-passes.ts'
+import { PurgeList } from '../../src/storage/partitions/purge-list.ts'
 import { isLeftOut } from '../../src/storage/purgeable.ts'
 import { HashTree } from '../../src/versions/hash-tree.ts'
 import { joinStable } from '../../src/versions/stability.ts'
 import type { Bug } from './bug.ts'
-import { leavingTest, mergeCommand, treesTest, whatTheDataGives } from './catchers.ts'
+import { mergeCommand, purgeListTest, treesTest, whatTheDataGives } from './catchers.ts'
 import { during, overriding, stubIf, withOptions, wrap, wrapFunction } from './inject.ts'
 
 export const bugs: readonly Bug[] = [
@@ -76,18 +76,18 @@ export const bugs: readonly Bug[] = [
     test: whatTheDataGives,
   },
   {
-    name: 'keeps replaced records on the leaving list',
-    plant: () => stubIf(during(CountedTree, 'remove'), LeavingList, 'add', undefined),
+    name: 'keeps replaced records on the purge list',
+    plant: () => stubIf(during(CountedTree, 'remove'), PurgeList, 'add', undefined),
     test: whatTheDataGives,
   },
   {
-    name: 'trusts a leaving list that overflowed',
+    name: 'trusts a purge list that overflowed',
     plant: () =>
-      wrap(LeavingList, 'leave', (original, ...args) => {
+      wrap(PurgeList, 'purge', (original, ...args) => {
         original(...args)
         return true
       }),
-    test: leavingTest('when full, it keeps the entries that leave first, up to a known time'),
+    test: purgeListTest('when full, it keeps the entries that leave first, up to a known time'),
   },
   {
     name: 'keeps a tree that does not match its data',

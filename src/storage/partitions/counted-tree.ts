@@ -2,19 +2,19 @@
  * The hash tree of a partition, built from its records. Each record adds its hash
  * (record-hasher.ts) to a leaf. Records that any replica may have purged are left out
  * (purgeable.ts). Records that become purgeable later are removed from the tree
- * (leaving-list.ts).
+ * (purge-list.ts).
  */
 import { HashTree } from '../../versions/hash-tree.ts'
 import type { Stable } from '../../versions/stability.ts'
-import { isLeftOut, leavingOf } from '../purgeable.ts'
-import { LeavingList } from './leaving-list.ts'
+import { isLeftOut, purgeConditionOf } from '../purgeable.ts'
 import type { Gathered } from './partition-pass.ts'
+import { PurgeList } from './purge-list.ts'
 import type { RecordHasher } from './record-hasher.ts'
 
 export class CountedTree implements Gathered {
   readonly #recordHasher: RecordHasher
   #stable: Stable
-  #leaving = new LeavingList()
+  #purgeList = new PurgeList()
   hashes = new HashTree()
 
   constructor(recordHasher: RecordHasher, stable: Stable) {
@@ -24,7 +24,7 @@ export class CountedTree implements Gathered {
 
   clear(): void {
     this.hashes = new HashTree()
-    this.#leaving = new LeavingList()
+    this.#purgeList = new PurgeList()
   }
 
   add(u8: Uint8Array, i32: Int32Array, at: number): void {
@@ -41,7 +41,7 @@ export class CountedTree implements Gathered {
    */
   growStable(stable: Stable): boolean {
     this.#stable = stable
-    return this.#leaving.leave(stable, (leaf, low, high) => this.hashes.remove(leaf, low, high))
+    return this.#purgeList.purge(stable, (leaf, low, high) => this.hashes.remove(leaf, low, high))
   }
 
   #count(u8: Uint8Array, i32: Int32Array, at: number, sign: 1 | -1): void {
@@ -50,7 +50,7 @@ export class CountedTree implements Gathered {
     const low = Math.imul(sign, recordHasher.low)
     const high = Math.imul(sign, recordHasher.high)
     this.hashes.add(recordHasher.leaf, low, high)
-    const leaving = leavingOf(u8, i32, at)
-    if (leaving !== undefined) this.#leaving.add(recordHasher.leaf, low, high, leaving)
+    const condition = purgeConditionOf(u8, i32, at)
+    if (condition !== undefined) this.#purgeList.add(recordHasher.leaf, low, high, condition)
   }
 }

@@ -38,7 +38,7 @@ export type DroppedStore = {
 
 type Step = 'logged' | 'synced' | 'sweeping' | 'swept' | 'cutting'
 
-type Leaving = {
+type PendingDrop = {
   step: Step
   /** Log position of the drop, and the number of records staged when it was on stable storage. */
   readonly loggedAt: number
@@ -61,7 +61,7 @@ export class DroppedPartitions {
   readonly #store: DroppedStore
   readonly #isDropped = new Uint8Array(Limits.partitions)
   /** Dropped partitions that may still have data. */
-  readonly #leaving = new Map<number, Leaving>()
+  readonly #pendingDrops = new Map<number, PendingDrop>()
 
   constructor(store: DroppedStore) {
     this.#store = store
@@ -74,11 +74,11 @@ export class DroppedPartitions {
 
   /** Whether records of a partition may be removed, except hints. */
   mayRemove(partition: number): boolean {
-    return this.has(partition) && this.#leaving.get(partition)?.step !== 'logged'
+    return this.has(partition) && this.#pendingDrops.get(partition)?.step !== 'logged'
   }
 
   isGone(partition: number): boolean {
-    return this.has(partition) && !this.#leaving.has(partition)
+    return this.has(partition) && !this.#pendingDrops.has(partition)
   }
 
   /** All dropped partitions, in order. */
@@ -90,23 +90,23 @@ export class DroppedPartitions {
 
   /** Partitions whose remaining data is only in tables. */
   get inTables(): readonly number[] {
-    return [...this.#leaving].flatMap(([partition, { step }]) => (step === 'cutting' ? [partition] : []))
+    return [...this.#pendingDrops].flatMap(([partition, { step }]) => (step === 'cutting' ? [partition] : []))
   }
 
   /** Starts to drop a partition. `loggedAt` is the end of the log record that says so. */
   drop(partition: number, loggedAt: number): void {
     assert(!this.has(partition), 'A partition must be dropped once')
     this.#isDropped[partition] = 1
-    this.#leaving.set(partition, { step: 'logged', loggedAt, ordinal: 0, position: 0, size: 0 })
+    this.#pendingDrops.set(partition, { step: 'logged', loggedAt, ordinal: 0, position: 0, size: 0 })
   }
 
   /** Repeats a drop during recovery. Removes the partition's records from memory at once. */
   replay(partition: number): void {
     if (this.has(partition)) return
     this.#isDropped[partition] = 1
-    const leaving: Leaving = { step: 'sweeping', loggedAt: 0, ordinal: 0, position: 0, size: 0 }
-    this.#leaving.set(partition, leaving)
-    while (leaving.step === 'sweeping') this.#sweep(partition, leaving)
+    const pending: PendingDrop = { step: 'sweeping', loggedAt: 0, ordinal: 0, position: 0, size: 0 }
+    this.#pendingDrops.set(partition, pending)
+    while (pending.step === 'sweeping') this.#sweep(partition, pending)
   }
 
   /**
@@ -114,7 +114,7 @@ export class DroppedPartitions {
    */
   takeBack(partition: number): void {
     this.#isDropped[partition] = 0
-    this.#leaving.delete(partition)
+    this.#pendingDrops.delete(partition)
   }
 
   /** Marks a partition as dropped again if its reassignment failed to be logged. It has no data. */
@@ -124,38 +124,38 @@ export class DroppedPartitions {
 
   /** Notes that only the hints of a partition remain in tables. */
   cut(partition: number): void {
-    this.#leaving.delete(partition)
+    this.#pendingDrops.delete(partition)
   }
 
   /** Continues the removal. Call every 20 to 100 ms. */
   step(): void {
     let recordsLeft = recordsPerStep
-    for (const [partition, leaving] of this.#leaving) {
-      if (leaving.step === 'logged' && this.#store.log.isSynced(leaving.loggedAt)) {
-        leaving.step = 'synced'
-        leaving.ordinal = this.#store.staged.end
+    for (const [partition, pending] of this.#pendingDrops) {
+      if (pending.step === 'logged' && this.#store.log.isSynced(pending.loggedAt)) {
+        pending.step = 'synced'
+        pending.ordinal = this.#store.staged.end
       }
-      if (leaving.step === 'synced' && this.#store.staged.published >= leaving.ordinal) leaving.step = 'sweeping'
-      while (leaving.step === 'sweeping' && recordsLeft > 0) recordsLeft -= this.#sweep(partition, leaving)
-      if (leaving.step === 'swept' && !this.#store.isFlushing) leaving.step = 'cutting'
+      if (pending.step === 'synced' && this.#store.staged.published >= pending.ordinal) pending.step = 'sweeping'
+      while (pending.step === 'sweeping' && recordsLeft > 0) recordsLeft -= this.#sweep(partition, pending)
+      if (pending.step === 'swept' && !this.#store.isFlushing) pending.step = 'cutting'
     }
   }
 
   /** Removes the records of the next chunk. Returns how many records it counts as. */
-  #sweep(partition: number, leaving: Leaving): number {
+  #sweep(partition: number, pending: PendingDrop): number {
     const { index } = this.#store
     const size = index.directorySize(partition)
     // The directory was rebuilt, so records may have moved to positions already visited.
-    if (size < leaving.size) leaving.position = 0
-    leaving.size = size
-    if (leaving.position >= size) {
+    if (size < pending.size) pending.position = 0
+    pending.size = size
+    if (pending.position >= size) {
       index.shrink(partition)
-      leaving.step = 'swept'
+      pending.step = 'swept'
       return recordsOfChunk
     }
     const due: number[] = []
     let records = recordsOfChunk
-    leaving.position = index.visitChunk(partition, leaving.position, (address, hash) => {
+    pending.position = index.visitChunk(partition, pending.position, (address, hash) => {
       records++
       if (!this.#store.isHint(address)) due.push(address, hash)
     })

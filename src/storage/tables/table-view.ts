@@ -147,7 +147,7 @@ export class TableView {
   readonly #blocks: FrameCache
   readonly #records: FrameCache
   /** Tables removed from the runs, with the first version that does not name them. */
-  #leaving: { readonly table: OpenTable; readonly version: number }[] = []
+  #obsolete: { readonly table: OpenTable; readonly version: number }[] = []
 
   constructor(options: TableViewOptions) {
     this.#options = options
@@ -303,20 +303,20 @@ export class TableView {
    * it.
    */
   leave(table: OpenTable): void {
-    this.#leaving.push({ table, version: Atomics.load(this.#control, ViewWord.version) })
+    this.#obsolete.push({ table, version: Atomics.load(this.#control, ViewWord.version) })
   }
 
   /** Closes the scheduled tables that no thread reads any more, and calls `closed` for each. */
   reclaim(closed: (table: OpenTable) => void): void {
-    if (this.#leaving.length === 0) return
+    if (this.#obsolete.length === 0) return
     const oldest = this.#oldestPin()
-    const staying = this.#leaving.filter(({ table, version }) => {
+    const staying = this.#obsolete.filter(({ table, version }) => {
       if (table.reads > 0 || (oldest !== 0 && ((oldest - version) | 0) < 0)) return true
       this.#close(table)
       closed(table)
       return false
     })
-    this.#leaving = staying
+    this.#obsolete = staying
   }
 
   /** Clears the pin of a thread that has ended. */
@@ -327,8 +327,8 @@ export class TableView {
   /** Closes all files. No thread may be reading. */
   closeAll(open: Iterable<OpenTable>): void {
     for (const table of open) table.file.close()
-    for (const { table } of this.#leaving) table.file.close()
-    this.#leaving = []
+    for (const { table } of this.#obsolete) table.file.close()
+    this.#obsolete = []
   }
 
   #close(table: OpenTable): void {

@@ -2,7 +2,7 @@
  * Lists the tombstones and expiring versions that leave a partition's hash tree once they are
  * stable (versions/stability.ts). The tree can then remove them without a rebuild.
  *
- * A new record adds an entry. A removed record adds the same entry with negated lanes, because that
+ * A new record adds an entry. Removing a record appends the same entry with the negated hash, because that
  * needs no search for the first one. Both become stable together, so both leave the tree or neither
  * does. Such pairs are dropped when memory runs short.
  *
@@ -17,15 +17,15 @@ import { assert } from '../../base/assert.ts'
 import { Limits } from '../../config.ts'
 import type { Stable } from '../../versions/stability.ts'
 import { counterOf } from '../../versions/version-set.ts'
-import type { Leaving } from '../purgeable.ts'
+import type { PurgeCondition } from '../purgeable.ts'
 
 const headWords = 5
 const writeWords = 3
 const firstWords = 64
-const wordsMax = Limits.treeLeavingBytesMax / 4
+const wordsMax = Limits.purgeListBytesMax / 4
 const noWords = new Int32Array(0)
 
-export class LeavingList {
+export class PurgeList {
   #words: Int32Array = noWords
   #end = 0
   /**
@@ -38,8 +38,8 @@ export class LeavingList {
     return this.#words.byteLength
   }
 
-  /** Notes that these lanes stay in the tree until everything that `leaving` names is stable. */
-  add(leaf: number, low: number, high: number, { vector, expiresAtMs }: Leaving): void {
+  /** Notes that these lanes stay in the tree until everything that `condition` names is stable. */
+  add(leaf: number, low: number, high: number, { vector, expiresAtMs }: PurgeCondition): void {
     if (expiresAtMs >= this.#wholeBeforeMs) return
     const length = headWords + writeWords * vector.length
     this.#makeRoom(length)
@@ -65,7 +65,7 @@ export class LeavingList {
    * Removes entries that have left the tree, given what is stable, and passes them to `left`.
    * Returns false and does nothing if the list may lack such an entry.
    */
-  leave(stable: Stable, left: (leaf: number, low: number, high: number) => void): boolean {
+  purge(stable: Stable, left: (leaf: number, low: number, high: number) => void): boolean {
     if (this.#wholeBeforeMs === 0 || stable.expiredBeforeMs > this.#wholeBeforeMs) return false
     this.#keep((at) => {
       if (!this.#isStable(at, stable)) return true

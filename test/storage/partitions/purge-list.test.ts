@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Limits } from '../../../src/config.ts'
-import { LeavingList } from '../../../src/storage/partitions/leaving-list.ts'
+import { PurgeList } from '../../../src/storage/partitions/purge-list.ts'
 import type { Stable } from '../../../src/versions/stability.ts'
 import { seed } from '../../tier.ts'
 
@@ -14,9 +14,9 @@ const stableAt = (counter: number, expiredBeforeMs = 0): Stable => ({
 })
 
 /** Returns the lanes that leave, or `undefined` if the list is incomplete. */
-function left(list: LeavingList, stable: Stable): number[] | undefined {
+function left(list: PurgeList, stable: Stable): number[] | undefined {
   const lanes: number[] = []
-  const isKnown = list.leave(stable, (leaf, low, high) => {
+  const isKnown = list.purge(stable, (leaf, low, high) => {
     assert.equal(leaf, (low >>> 0) % 4096)
     assert.equal(high, ~low)
     lanes.push(low)
@@ -24,12 +24,12 @@ function left(list: LeavingList, stable: Stable): number[] | undefined {
   return isKnown ? lanes : undefined
 }
 
-function add(list: LeavingList, { low, expiresAtMs, vector }: Entry): void {
+function add(list: PurgeList, { low, expiresAtMs, vector }: Entry): void {
   list.add((low >>> 0) % 4096, low, ~low, { expiresAtMs, vector })
 }
 
-test('LeavingList: each stable entry leaves once, and the others stay', () => {
-  const list = new LeavingList()
+test('PurgeList: each stable entry leaves once, and the others stay', () => {
+  const list = new PurgeList()
   const big = 2 ** 47 + 5
   add(list, { low: 1, expiresAtMs: 0, vector: [{ actor: 1, counter: 5 }] })
   add(list, { low: 2, expiresAtMs: 0, vector: [{ actor: 1, counter: big }] })
@@ -58,8 +58,8 @@ test('LeavingList: each stable entry leaves once, and the others stay', () => {
   )
 })
 
-test('LeavingList: memory stays bounded while records are added and removed', () => {
-  const list = new LeavingList()
+test('PurgeList: memory stays bounded while records are added and removed', () => {
+  const list = new PurgeList()
   const vector = [{ actor: 1, counter: 1 }]
   const entry = (low: number) => ({ leaf: 7, low, high: ~low })
   for (let round = 1; round < 20_000; round++) {
@@ -68,10 +68,10 @@ test('LeavingList: memory stays bounded while records are added and removed', ()
     list.add(leaf, -low | 0, -high | 0, { expiresAtMs: 0, vector })
   }
   list.add(7, 5, 6, { expiresAtMs: 0, vector })
-  assert.ok(list.bytes <= Limits.treeLeavingBytesMax)
+  assert.ok(list.bytes <= Limits.purgeListBytesMax)
   const sum = { low: 0, high: 0 }
   assert.ok(
-    list.leave(stableAt(1), (_leaf, low, high) => {
+    list.purge(stableAt(1), (_leaf, low, high) => {
       sum.low = (sum.low + low) | 0
       sum.high = (sum.high + high) | 0
     }),
@@ -80,15 +80,15 @@ test('LeavingList: memory stays bounded while records are added and removed', ()
   assert.deepEqual(sum, { low: 5, high: 6 })
 })
 
-test('LeavingList: when full, it keeps the entries that leave first, up to a known time', () => {
+test('PurgeList: when full, it keeps the entries that leave first, up to a known time', () => {
   const random = new SeededRandom(seed)
-  const list = new LeavingList()
+  const list = new PurgeList()
   const entries = Array.from({ length: 5000 }, (_, index): Entry => {
     const expiresAtMs = random.chance(1, 50) ? 0 : 1_000_000 + random.below(1_000_000)
     return { low: index + 1, expiresAtMs, vector: [{ actor: 1, counter: 1 }] }
   })
   for (const entry of entries) add(list, entry)
-  assert.ok(list.bytes <= Limits.treeLeavingBytesMax)
+  assert.ok(list.bytes <= Limits.purgeListBytesMax)
   let known = 0
   let beforeMs = 0
   const gone = new Set<number>()
@@ -108,8 +108,8 @@ test('LeavingList: when full, it keeps the entries that leave first, up to a kno
   assert.ok(known > 200 && beforeMs < 2_000_000, `seed ${seed}: it knew of ${known}`)
 })
 
-test('LeavingList: reports that it is incomplete after more deletes than fit', () => {
-  const list = new LeavingList()
+test('PurgeList: reports that it is incomplete after more deletes than fit', () => {
+  const list = new PurgeList()
   for (let low = 1; low < 5000; low++) add(list, { low, expiresAtMs: 0, vector: [{ actor: 1, counter: low }] })
   assert.equal(left(list, stableAt(1)), undefined)
   assert.equal(list.bytes, 0)
