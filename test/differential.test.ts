@@ -180,8 +180,8 @@ function rowOf(bucket: number, key: Buffer): Buffer {
 
 function assertSame(actual: Uint8Array | undefined, wanted: Uint8Array | undefined, what: string): void {
   const isSame = actual === undefined || wanted === undefined ? actual === wanted : Buffer.compare(actual, wanted) === 0
-  assert.ok(isSame, `${what}: ${brief(actual)} instead of ${brief(wanted)}`)
+  assert.ok(isSame, `${what}: ${abbreviate(actual)} instead of ${abbreviate(wanted)}`)
 }
 
-const brief = (bytes: Uint8Array | undefined): string =>
+const abbreviate = (bytes: Uint8Array | undefined): string =>
   bytes === undefined ? 'nothing' : `${bytes.length} bytes ${Buffer.from(bytes.subarray(0, 8)).toString('hex')}`

@@ -36,12 +36,12 @@ const pool = new BytePool()
  * Returns memory for short-lived data, such as a message or a version in progress. It is a view of
  * a larger block: do not keep it for long, and do not transfer it to another thread.
  */
-export function briefBytes(bytes: number): Uint8Array {
+export function pooledBytes(bytes: number): Uint8Array {
   return pool.allocate(bytes)
 }
 
-/** Like `briefBytes`, filled with a copy of `bytes[start, end)`. */
-export function briefCopyOf(bytes: Uint8Array, start = 0, end: number = bytes.length): Uint8Array {
+/** Like `pooledBytes`, filled with a copy of `bytes[start, end)`. */
+export function pooledCopyOf(bytes: Uint8Array, start = 0, end: number = bytes.length): Uint8Array {
   const copy = pool.allocate(end - start)
   copyBytes(bytes, start, copy, 0, end - start)
   return copy

@@ -4,8 +4,8 @@
  * the endpoint is closed.
  */
 import type { Agent, ClientRequest, IncomingMessage, OutgoingHttpHeaders, request } from 'node:http'
-import { BriefMap } from '../base/brief-map.ts'
 import { type ErrorCode, type Outcome, SunwiseError } from '../base/errors.ts'
+import { IntMap } from '../base/int-map.ts'
 import { keyJsonBytesMax } from '../config.ts'
 import { LatencyEstimate } from '../replication/coordinator/latency-estimate.ts'
 import { Circuit } from './circuit.ts'
@@ -85,7 +85,7 @@ export class Endpoint {
   readonly #agent: Agent
   readonly #send: typeof request
   /** Functions that fail the requests in progress. */
-  readonly #underWay = new BriefMap<(code: ErrorCode, message: string) => void>()
+  readonly #underWay = new IntMap<(code: ErrorCode, message: string) => void>()
   #attempts = 0
   #isClosed = false
 

@@ -2,7 +2,7 @@
  * Encodes the commands of command.ts into reserved frames, and decodes their parts of variable
  * length.
  */
-import { briefCopyOf } from '../base/byte-pool.ts'
+import { pooledCopyOf } from '../base/byte-pool.ts'
 import { copyBytes, pad4 } from '../base/bytes.ts'
 import { hintBucketId } from '../config.ts'
 import type { FrameTarget } from '../env.ts'
@@ -146,7 +146,7 @@ export function readVersion(
     expiresAtMs: isDelete ? 0 : joinHalves(i32[word + 8]!, i32[word + 9]!),
     timestamp,
     contentType: isDelete ? ContentTypes[0]! : contentType,
-    value: isDelete ? emptyBytes : briefCopyOf(u8, valueStart, valueStart + (i32[word + 6]! >>> 0)),
+    value: isDelete ? emptyBytes : pooledCopyOf(u8, valueStart, valueStart + (i32[word + 6]! >>> 0)),
   }
 }
 

@@ -6,7 +6,7 @@
  * also waits, without blocking other work, for the key order of a large partition (key-orders.ts)
  * and for table blocks from a slow disk (storage/tables/page-reads.ts).
  */
-import { briefBytes } from '../base/byte-pool.ts'
+import { pooledBytes } from '../base/byte-pool.ts'
 import { ByteWriter, pad4 } from '../base/bytes.ts'
 import { errorNumberOf, SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
@@ -324,7 +324,7 @@ export class Lists {
       const set =
         needsOnlyKeys && (u8[at + 12]! & RecordFlag.simple) !== 0
           ? emptyBytes
-          : encodeSet(decodeRecord(u8, i32, at, withValues ? briefBytes : withoutValues), this.#options.actors)
+          : encodeSet(decodeRecord(u8, i32, at, withValues ? pooledBytes : withoutValues), this.#options.actors)
       entries.u16(keyBytes)
       entries.u32(set.length)
       entries.raw(u8, at + recordHeaderBytes, keyBytes)

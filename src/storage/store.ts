@@ -16,7 +16,7 @@
  * store refuses to grow. It still serves reads, and it accepts deletes from a reserve.
  */
 import { assert } from '../base/assert.ts'
-import { briefBytes } from '../base/byte-pool.ts'
+import { pooledBytes } from '../base/byte-pool.ts'
 import { copyWords } from '../base/bytes.ts'
 import type { Crc32 } from '../base/crc32.ts'
 import { SunwiseError } from '../base/errors.ts'
@@ -425,12 +425,12 @@ export class Store {
 
   /**
    * Decodes the version set of the record at `address`. Returns the empty set for 0. The values are
-   * in short-lived memory (`briefBytes`).
+   * in short-lived memory (`pooledBytes`).
    */
   setAt(address: number): VersionSet {
     if (address === 0) return emptyVersionSet
     const slab = address >>> wordsPerSlabBits
-    return decodeRecord(this.arena.u8[slab]!, this.arena.i32[slab]!, (address & slabWordMask) << 2, briefBytes)
+    return decodeRecord(this.arena.u8[slab]!, this.arena.i32[slab]!, (address & slabWordMask) << 2, pooledBytes)
   }
 
   bytesAt(address: number): number {

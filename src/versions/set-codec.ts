@@ -17,7 +17,7 @@
  * because a peer's bytes are not trusted.
  */
 import { AsciiTexts } from '../base/ascii-texts.ts'
-import { briefCopyOf } from '../base/byte-pool.ts'
+import { pooledCopyOf } from '../base/byte-pool.ts'
 import { ByteReader, ByteWriter } from '../base/bytes.ts'
 import type { ActorIndexer } from './partition-clock.ts'
 import {
@@ -75,7 +75,7 @@ export function encodeSet(set: VersionSet, actors: ActorTable): Uint8Array {
     writeEntry(set.vector[0]!, actors)
     for (const version of set.versions) writeVersion(version, 0)
   } else writeInOrder(set, actors)
-  const bytes = briefCopyOf(writer.written)
+  const bytes = pooledCopyOf(writer.written)
   writer.clear(scratchBytesMax)
   return bytes
 }
@@ -253,7 +253,7 @@ function readVersion(reader: ByteReader): Draft | SetFault {
     expiresAtMs,
     timestamp,
     contentType: contentType === '' ? defaultContentType : contentType,
-    value: briefCopyOf(reader.view(valueBytes)),
+    value: pooledCopyOf(reader.view(valueBytes)),
   }
 }
 

@@ -26,7 +26,7 @@ function founder(name: string, shards: number): Founder {
  * Writes a key, and closes the connection if there is no response in time. Returns whether the
  * write was acknowledged.
  */
-async function putBriefly(server: ServerProcess, key: string): Promise<boolean> {
+async function putWithShortTimeout(server: ServerProcess, key: string): Promise<boolean> {
   const url = `http://127.0.0.1:${server.ready.port}${pathOf(key)}?timeout=${clientMs}ms`
   try {
     const signal = AbortSignal.timeout(clientMs + 200)
@@ -61,7 +61,9 @@ test('Writes that clients abandoned on a paused node do not override later write
     }
     paused.signal('SIGSTOP')
     const startedMs = performance.now()
-    const isWritten = await Promise.all(keys.map((key, index) => putBriefly(index % 2 === 0 ? paused : other, key)))
+    const isWritten = await Promise.all(
+      keys.map((key, index) => putWithShortTimeout(index % 2 === 0 ? paused : other, key)),
+    )
     const abandoned = keys.filter((_, index) => !isWritten[index])
     assert.ok(abandoned.length >= keys.length / 2, 'Half of the writes went to the paused node')
     // Some of these writes wait for the paused node, too. They are retried until the other nodes

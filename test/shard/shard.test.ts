@@ -132,9 +132,9 @@ test('Shard: If-Match accepts only the current etag of a value that exists', () 
   const gone = rig.delete(key, { ifMatch: [second] }).answer!.etag!
   assert.equal(codeOf(rig.put(key, bytesOf('three'), { ifMatch: [gone] })), 'PRECONDITION_FAILED none')
   // An expired value does not match, either.
-  const brief = rig.put(key, bytesOf('brief'), { ttlMs: 100 }).answer!.etag!
+  const expiring = rig.put(key, bytesOf('brief'), { ttlMs: 100 }).answer!.etag!
   clock.advance(100)
-  assert.equal(codeOf(rig.put(key, bytesOf('three'), { ifMatch: [brief] })), 'PRECONDITION_FAILED none')
+  assert.equal(codeOf(rig.put(key, bytesOf('three'), { ifMatch: [expiring] })), 'PRECONDITION_FAILED none')
   assert.equal(codeOf(rig.put(key, bytesOf('three'), { ifNoneMatch: '*' })), undefined)
 })
 

@@ -16,7 +16,7 @@
  *   object    for each defined property { u8 index in `names` + 2, or 1 and the name; value }, u8 0
  */
 import { AsciiTexts } from '../../base/ascii-texts.ts'
-import { briefCopyOf } from '../../base/byte-pool.ts'
+import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { ByteReader, ByteWriter } from '../../base/bytes.ts'
 import { type ErrorCode, type Outcome, SunwiseError } from '../../base/errors.ts'
 
@@ -132,7 +132,7 @@ function read(reader: ByteReader): unknown {
     case Tag.text:
       return Buffer.from(reader.view()).toString()
     case Tag.bytes:
-      return briefCopyOf(reader.view())
+      return pooledCopyOf(reader.view())
     case Tag.array: {
       const items: unknown[] = []
       for (let left = reader.u32(); left > 0; left--) items.push(read(reader))

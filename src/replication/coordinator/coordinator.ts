@@ -12,7 +12,7 @@
  *
  * The class has no thread. Its owner drives the replica and the quorums.
  */
-import { briefCopyOf } from '../../base/byte-pool.ts'
+import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { partitionOfKey, partitionOfSlot, slotOfKey } from '../../cluster/slots.ts'
 import { type Durability, Limits, versionSetBytesMax } from '../../config.ts'
@@ -22,23 +22,7 @@ import { checkBatch, checkList, checkRead, checkTimeout, checkWrite, parseETags 
 import { acksNeeded, checkLevel, decodedSet, isTransient } from '../quorum.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
 import { isSoleHolder, replicasInRoute, type SharedRouting } from '../replica/shared-routing.ts'
-import type {
-  BatchOperation,
-  BatchOptions,
-  BatchResult,
-  Bucket,
-  Callback,
-  Coordinate,
-  DataRequest,
-  DataRequests,
-  ListOptions,
-  ListPage,
-  ReadAnswer,
-  ReadOptions,
-  SessionTokens,
-  WriteAnswer,
-  WriteOptions,
-} from '../requests.ts'
+import type { BatchOperation, BatchOptions, BatchResult, Bucket, Callback, Coordinate, DataRequest, DataRequests, ListOptions, ListPage, ReadAnswer, ReadOptions, SessionTokens, WriteAnswer, WriteOptions } from '../requests.ts'
 import { Answers } from './answers.ts'
 import { type BatchTarget, runBatch } from './batch.ts'
 import { expiryOf, notBefore } from './quorum-write.ts'
@@ -107,7 +91,7 @@ export class Coordinator implements DataRequests {
     // need a tombstone, a timestamp or a session token always use quorums.
     const isPlain = op === 'put' && bucket.conflict !== 'lww' && (session ?? options.session) === undefined
     if (isSoleHolder(shown) && isPlain && localShards.reaches(slot))
-      this.#tryAlone({ op, bucket, key: briefCopyOf(key), value: briefCopyOf(value), options }, slot, shown, done)
+      this.#tryAlone({ op, bucket, key: pooledCopyOf(key), value: pooledCopyOf(value), options }, slot, shown, done)
     else this.#replicate(write, session, done)
   }
 
@@ -116,7 +100,7 @@ export class Coordinator implements DataRequests {
     const { op, bucket, key, value, options } = write
     const { quorums, nodeThread } = this.#options
     if (quorums === undefined) return nodeThread({ op, bucketId: bucket.id, key, value, options }, done)
-    const ownKey = briefCopyOf(key)
+    const ownKey = pooledCopyOf(key)
     quorums.write(op, bucket, ownKey, value, options, (error, written) => {
       if (written === undefined) return done(error, undefined)
       session?.hasWritten(bucket, ownKey, session.hashOf(bucket, ownKey), written)
@@ -132,7 +116,7 @@ export class Coordinator implements DataRequests {
     const { options } = write
     const { clock } = this.#options
     const deadlineMs = clock.monotonicMs() + (options.timeoutMs ?? Limits.timeoutMsDefault)
-    const context = options.context && briefCopyOf(options.context)
+    const context = options.context && pooledCopyOf(options.context)
     this.#writeAlone(write, slot, shown, (error, answer) => {
       if (!isTransient(error)) return done(error, answer)
       const timeoutMs = Math.floor(deadlineMs - clock.monotonicMs())
@@ -219,7 +203,7 @@ export class Coordinator implements DataRequests {
   ): void {
     const { quorums, nodeThread } = this.#options
     if (quorums === undefined) return nodeThread({ op: 'get', bucketId: bucket.id, key, options }, done)
-    const ownKey = briefCopyOf(key)
+    const ownKey = pooledCopyOf(key)
     quorums.read(bucket, ownKey, options, session, (error, found) =>
       done(error, found && this.#answers.ofFound(bucket.id, ownKey, found, quorums.actors)),
     )
@@ -258,7 +242,7 @@ export class Coordinator implements DataRequests {
     const problem = checkRead(bucket, key, options) ?? checkLevel(options.r ?? bucket.r, bucket.n, 1, 'r')
     if (problem !== undefined) return done(problem, undefined)
     const { localShards, sharedRouting, quorums } = this.#options
-    const ownKey = briefCopyOf(key)
+    const ownKey = pooledCopyOf(key)
     localShards.readInShard(bucket.id, key, true, options.timeoutMs ?? Limits.timeoutMsDefault, (error, held) => {
       const set = error ?? decodedSet(held!.set, quorums!.actors)
       if (set instanceof SunwiseError) return done(set, undefined)

@@ -20,8 +20,9 @@
  * which of them it has seen (seen-dots.ts). If a write is missing on all replicas asked so far, the
  * others are asked. If they lack it too, the read fails with SESSION_NOT_MET.
  */
-import { BriefMap } from '../../base/brief-map.ts'
+
 import { SunwiseError } from '../../base/errors.ts'
+import { IntMap } from '../../base/int-map.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import type { Durability } from '../../config.ts'
@@ -129,7 +130,7 @@ type ReadOptions = {
 
 export class QuorumReads {
   readonly #options: QuorumReadsOptions
-  readonly #reads = new BriefMap<Read>()
+  readonly #reads = new IntMap<Read>()
   #lastId = 0
   /** Response times of other nodes. A read that waits longer than usual asks one more replica. */
   readonly #latency = new LatencyEstimate()

@@ -21,9 +21,10 @@
  * The outcome of a failure is exact: `none` only if nothing was sent or applied, `partial` if at
  * least one replica has the write.
  */
-import { BriefMap } from '../../base/brief-map.ts'
+
 import { keptBytesOf } from '../../base/byte-pool.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import { IntMap } from '../../base/int-map.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { type Durability, versionSetBytesMax } from '../../config.ts'
@@ -114,7 +115,7 @@ type WriteOperation = Omit<AskedWrite, 'groups' | 'epoch' | 'key'> & {
    * Whether the bytes are still slices of larger blocks. A write that takes longer gets copies
    * (`keep`).
    */
-  isBrief: boolean
+  isPooled: boolean
   groups: readonly (readonly string[])[]
   epoch: number
   /** Nodes that have the write. */
@@ -155,7 +156,7 @@ const silentMs = 1000
 
 export class QuorumWrites {
   readonly #options: QuorumWritesOptions
-  readonly #writes = new BriefMap<WriteOperation>()
+  readonly #writes = new IntMap<WriteOperation>()
   #lastId = 0
   readonly #prior: PriorReads
   readonly #fallbackVersions: FallbackVersions
@@ -172,7 +173,7 @@ export class QuorumWrites {
     for (const [id, operation] of this.#writes) {
       if (operation.deadlineMs <= nowMs) this.#expire(id, operation)
       else {
-        if (operation.isBrief) keep(operation)
+        if (operation.isPooled) keep(operation)
         if (operation.resendAtMs.size > 0) this.#resend(id, operation, nowMs)
         BUG: if (plantedBug === 'leaves no hint before the deadline') continue
         if (operation.hintAtMs > nowMs) continue
@@ -332,7 +333,7 @@ export class QuorumWrites {
       place,
       bytes,
       heldBytes: key.length + bytes.length,
-      isBrief: true,
+      isPooled: true,
       acks,
       crossed: undefined,
       waiting: new NodeMap(),
@@ -653,7 +654,7 @@ function clockUnsure(): SunwiseError {
  */
 function keep(operation: WriteOperation): void {
   const { key, bytes, set } = operation
-  operation.isBrief = false
+  operation.isPooled = false
   operation.key = keptBytesOf(key)
   operation.bytes = keptBytesOf(bytes)
   operation.set = { ...set, versions: set.versions.map((each) => ({ ...each, value: keptBytesOf(each.value) })) }

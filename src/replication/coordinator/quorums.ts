@@ -15,7 +15,7 @@
  * Has no thread of its own: the caller starts requests and drives them with `tick`.
  * Other components decide which nodes are alive and which own a key.
  */
-import { briefCopyOf } from '../../base/byte-pool.ts'
+import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import { SipHash } from '../../base/siphash.ts'
@@ -246,9 +246,9 @@ export class Quorums {
     const request: WriteRequest = {
       operation,
       key,
-      value: briefCopyOf(value),
+      value: pooledCopyOf(value),
       contentType: options.contentType ?? '',
-      context: options.context === undefined ? undefined : briefCopyOf(options.context),
+      context: options.context === undefined ? undefined : pooledCopyOf(options.context),
       ifMatch: parseETags(options.ifMatch),
       ifNoneMatch: options.ifNoneMatch === '*',
       ttlMs: options.ttlMs,

@@ -6,7 +6,7 @@
  * take a callback, `receive` handles replies, and `tick` checks deadlines.
  */
 import { assert } from '../../base/assert.ts'
-import { briefBytes, briefCopyOf } from '../../base/byte-pool.ts'
+import { pooledBytes, pooledCopyOf } from '../../base/byte-pool.ts'
 import { ByteReader, ByteWriter, pad4 } from '../../base/bytes.ts'
 import { errorCodeOf, outcomeOf, SunwiseError } from '../../base/errors.ts'
 import { type HashSeed, KeyHash } from '../../base/key-hash.ts'
@@ -356,7 +356,7 @@ export class LocalShards {
     if (!isForRepair && this.isResyncing(partition)) return done(this.#refusal(partition), undefined)
     let found: VersionSet | undefined
     try {
-      found = this.#readResident(partition, bucketId, key, briefBytes)
+      found = this.#readResident(partition, bucketId, key, pooledBytes)
     } catch (error) {
       // A table or the disk is damaged. Other keys may still be readable.
       if (error instanceof SunwiseError) return done(error, undefined)
@@ -639,7 +639,7 @@ function outcomeFor(request: Pending): 'unknown' | 'none' {
 function bytesIn(u8: Uint8Array, i32: Int32Array, start: number): Uint8Array {
   assert(u8[start] === FrameKind.setReply, 'The command must be answered by a set reply')
   const at = start + setReplyBytes
-  return briefCopyOf(u8, at, at + (i32[(start >>> 2) + 3]! >>> 0))
+  return pooledCopyOf(u8, at, at + (i32[(start >>> 2) + 3]! >>> 0))
 }
 
 function writtenIn(u8: Uint8Array, i32: Int32Array, start: number): WrittenSet {
@@ -654,7 +654,7 @@ export function mergedIn(u8: Uint8Array, _: Int32Array, start: number): Merged {
 
 function setIn(u8: Uint8Array, i32: Int32Array, start: number): VersionSet | undefined {
   assert(u8[start] === FrameKind.recordsReply, 'A read must be answered by a records reply')
-  return i32[(start >>> 2) + 2]! > 0 ? decodeRecord(u8, i32, start + recordsReplyBytes, briefBytes) : undefined
+  return i32[(start >>> 2) + 2]! > 0 ? decodeRecord(u8, i32, start + recordsReplyBytes, pooledBytes) : undefined
 }
 
 /** Returns the items before the first for which `isEnd` is true. */

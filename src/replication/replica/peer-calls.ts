@@ -7,8 +7,9 @@
  *
  * Has no thread of its own: the caller drives it with `receive`, `lost` and `tick`.
  */
-import { BriefMap } from '../../base/brief-map.ts'
+
 import { SunwiseError } from '../../base/errors.ts'
+import { IntMap } from '../../base/int-map.ts'
 import type { Clock, Random } from '../../env.ts'
 import { messageOf } from '../checks.ts'
 import { refusalsText } from '../quorum.ts'
@@ -90,7 +91,7 @@ const idMask = 0x3fff_ffff
 
 export class PeerCalls {
   readonly #options: PeerCallsOptions
-  readonly #calls = new BriefMap<PendingCall>()
+  readonly #calls = new IntMap<PendingCall>()
   /** Reused, because every request to a dead node fails this way, and stack traces are slow. */
   #unreachable: { readonly to: string; readonly error: CallError } | undefined
   #lastId: number

@@ -69,7 +69,7 @@
  */
 import { AsciiTexts } from '../../base/ascii-texts.ts'
 import { assert } from '../../base/assert.ts'
-import { briefCopyOf } from '../../base/byte-pool.ts'
+import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { ByteReader, ByteWriter } from '../../base/bytes.ts'
 import { type ErrorCode, ErrorTable, type Outcome, OutcomeNumber, outcomeOf } from '../../base/errors.ts'
 import { type Durability, DurabilityNumber, hintBucketId, Limits } from '../../config.ts'
@@ -447,7 +447,7 @@ export function encodeNumbered(
       if (message.set !== undefined) writer.bytes(message.set)
       break
   }
-  const bytes = briefCopyOf(writer.written)
+  const bytes = pooledCopyOf(writer.written)
   writer.clear(scratchBytesMax)
   return bytes
 }

@@ -18,7 +18,7 @@
  *
  *   0 u8 channel   1 u32 run   5 u64 position   13 body
  */
-import { briefBytes } from '../../base/byte-pool.ts'
+import { pooledBytes } from '../../base/byte-pool.ts'
 import type { Network } from '../../env.ts'
 
 export type PeerNetworkOptions = {
@@ -112,7 +112,7 @@ export class PeerNetwork {
 
 /** Adds the channel byte to a message. */
 export function framed(channel: number, bytes: Uint8Array): Uint8Array {
-  const message = briefBytes(1 + bytes.length)
+  const message = pooledBytes(1 + bytes.length)
   message[0] = channel
   message.set(bytes, 1)
   return message
@@ -120,7 +120,7 @@ export function framed(channel: number, bytes: Uint8Array): Uint8Array {
 
 /** Adds the channel byte and the sender's progress to the body of a data message. */
 export function dataMessage(run: number, position: number, body: Uint8Array): Uint8Array {
-  const message = briefBytes(dataBodyStart + body.length)
+  const message = pooledBytes(dataBodyStart + body.length)
   message[0] = Channel.data
   putU32(message, 1, run)
   putU32(message, 5, position % 2 ** 32)

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
+import { IntMap } from '../../src/base/int-map.ts'
+import { fc } from '../support/property.ts'
 import { test } from 'node:test'
 import { getHeapSpaceStatistics, setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import { BriefMap } from '../../src/base/brief-map.ts'
-import { fc } from '../support/property.ts'
 
 type Step = { readonly op: 'set' | 'delete' | 'get'; readonly key: number; readonly value: number }
 
@@ -22,11 +22,11 @@ const steps = fc.array(
   { maxLength: 200 },
 )
 
-test('BriefMap behaves like a Map', () => {
+test('IntMap behaves like a Map', () => {
   fc.assert(
     fc.property(steps, (all) => {
       const model = new Map<number, number>()
-      const map = new BriefMap<number>()
+      const map = new IntMap<number>()
       for (const { op, key, value } of all) {
         if (op === 'set') {
           model.set(key, value)
@@ -42,8 +42,8 @@ test('BriefMap behaves like a Map', () => {
   )
 })
 
-test('BriefMap iteration skips entries that were deleted or added meanwhile', () => {
-  const map = new BriefMap<string>()
+test('IntMap iteration skips entries that were deleted or added meanwhile', () => {
+  const map = new IntMap<string>()
   for (const key of [1, 2, 3]) map.set(key, `${key}`)
   const met: number[] = []
   for (const [key] of map) {
@@ -79,7 +79,7 @@ function bytesGrownOld(map: { set(key: number, value: unknown): unknown; delete(
   return oldBytes() - before
 }
 
-test('BriefMap does not promote short-lived values to the old generation', () => {
-  const bytes = bytesGrownOld(new BriefMap())
+test('IntMap does not promote short-lived values to the old generation', () => {
+  const bytes = bytesGrownOld(new IntMap())
   assert.ok(bytes < 1_000_000, `${bytes} of 40 million bytes reached the old generation`)
 })

@@ -11,7 +11,7 @@
  */
 const placesFirst = 16
 
-export class BriefMap<Value> {
+export class IntMap<Value> {
   #keys = new Int32Array(placesFirst)
   #nexts = new Int32Array(placesFirst)
   #heads = new Int32Array(placesFirst)
