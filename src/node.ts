@@ -257,7 +257,7 @@ export class Node {
       localShards: this.localShards,
       resyncList: this.#resyncList,
       isAlive: (other) => routing().isAlive(other),
-      exchangedIn: (partition, peer, isGiven) => this.repairs.exchangedIn(partition, peer, isGiven),
+      exchangedIn: (partition, peer, isSent) => this.repairs.exchangedIn(partition, peer, isSent),
       repairFirst: (partition) => this.exchanges.repairFirst(partition),
       isCompared: (partition) => this.exchanges.comparedWith(partition) !== undefined,
       isCopying: (partition) => this.transfers.isCopying(partition),

@@ -46,8 +46,8 @@ export function testsOf(files: readonly string[]): readonly string[] {
   return tests.length > 0 ? tests : others
 }
 
-function main(given: readonly string[]): number {
-  const files = given.map((path) => relative(root, path))
+function main(args: readonly string[]): number {
+  const files = args.map((path) => relative(root, path))
   const unknown = files.find((file) => !existsSync(join(root, file)))
   if (files.length === 0 || unknown !== undefined) {
     console.error(unknown === undefined ? 'Name a file: npm run t -- src/storage/store.ts' : `There is no ${unknown}`)

@@ -9,7 +9,6 @@ import { existsSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import {
-  codesNotGivenYet,
   commandFlags,
   commandNames,
   drawnSections,
@@ -17,6 +16,7 @@ import {
   pageWith,
   readPages,
   recordSession,
+  reservedErrorCodes,
   sectionOf,
   sessionSteps,
   tableRows,
@@ -337,7 +337,7 @@ test('Every documented error code and header exists, and no prose mentions reser
   const known = [...fields, 'Sunwise-Request-Id']
   for (const [field] of text.matchAll(/\bSunwise-[A-Z][A-Za-z-]+/g)) assert.ok(known.includes(field), field)
   const prose = text.replace(sectionOf(pageWith('errors'), 'errors'), '')
-  const reserved: readonly string[] = codesNotGivenYet()
+  const reserved: readonly string[] = reservedErrorCodes()
   for (const [, code] of prose.matchAll(/`([A-Z]+_[A-Z_]+)`/g)) {
     if (code!.startsWith('SUNWISE_') || code!.startsWith('NODE_')) continue
     assert.ok(Object.hasOwn(ErrorTable, code!), `There is no code ${code}`)

@@ -89,7 +89,7 @@ function table(head: readonly string[], rows: readonly (readonly string[])[]): s
 const tablesOfCodes = ['base/errors.ts', 'server/http/route-table.ts']
 
 /** Codes that stand in the table but that nothing gives yet. */
-export function codesNotGivenYet(): readonly ErrorCode[] {
+export function reservedErrorCodes(): readonly ErrorCode[] {
   const folder = join(root, 'src')
   const names = (readdirSync(folder, { recursive: true }) as string[]).filter((name) => name.endsWith('.ts'))
   const text = names
@@ -101,7 +101,7 @@ export function codesNotGivenYet(): readonly ErrorCode[] {
 
 /** One row per code, by status. */
 export function errorTable(): string {
-  const unused = codesNotGivenYet()
+  const unused = reservedErrorCodes()
   const codes = (Object.keys(ErrorTable) as ErrorCode[]).sort((a, b) => ErrorTable[a].status - ErrorTable[b].status)
   return table(
     ['Code', 'Status', 'Outcome', 'Retry', 'Exit', 'Meaning'],

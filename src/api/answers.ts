@@ -2,7 +2,7 @@
  * The answers of a store, as objects that compute keys, contexts and texts only when they are read.
  */
 import { SunwiseError } from '../base/errors.ts'
-import { bytesOfKey } from '../base/given-bytes.ts'
+import { bytesOfKey } from '../base/to-bytes.ts'
 import { textOfBytes } from '../client/key-bytes.ts'
 import type { Receipt } from '../replication/requests.ts'
 import type { Entry, Key, ListedEntry, ListedKey, StoredValue, Written } from './store.ts'

@@ -64,11 +64,11 @@ const fieldsOf: Readonly<Record<BatchOperation['op'], OptionNames<object>>> = {
 /**
  * @throws BAD_REQUEST if the operation or one of its fields is unknown
  */
-export function checkOperation(given: BatchOperation): void {
-  if (!Object.hasOwn(fieldsOf, given.op)) {
-    throw new SunwiseError('BAD_REQUEST', `The operation ${quote(String(given.op))} is not get, put or delete`)
+export function checkOperation(input: BatchOperation): void {
+  if (!Object.hasOwn(fieldsOf, input.op)) {
+    throw new SunwiseError('BAD_REQUEST', `The operation ${quote(String(input.op))} is not get, put or delete`)
   }
-  fieldsOf[given.op].check(given)
+  fieldsOf[input.op].check(input)
 }
 
 /** Returns the maximum number of keys of a list. @throws BAD_REQUEST */

@@ -16,7 +16,7 @@
  * their names end in `Ms`.
  */
 import type { SunwiseError } from '../base/errors.ts'
-import type { BytesLike } from '../base/given-bytes.ts'
+import type { BytesLike } from '../base/to-bytes.ts'
 import type { Durability } from '../config.ts'
 import type { QuorumLevel, Receipt } from '../replication/requests.ts'
 

@@ -3,9 +3,8 @@
  * changed in the meantime.
  */
 import { SunwiseError } from '../base/errors.ts'
-import { ownBytesOfKey } from '../base/given-bytes.ts'
+import { ownBytesOfKey } from '../base/to-bytes.ts'
 import { EntryAnswer, entryOf, type Found, textOfContext, ValueAnswer } from './answers.ts'
-import { contentTypeOf, encodeValue } from './given-value.ts'
 import { checkTimeout } from './option-checks.ts'
 import type {
   CallOptions,
@@ -19,6 +18,7 @@ import type {
   Value,
   Written,
 } from './store.ts'
+import { contentTypeOf, encodeValue } from './value-encoding.ts'
 
 /** The pause after a conflict is at most `2 ** pauseDoublingsMax` times the attempt's duration. */
 const pauseDoublingsMax = 5

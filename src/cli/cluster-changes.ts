@@ -32,11 +32,11 @@ async function nodeOf(client: HttpClient, word: string): Promise<string> {
     nodes.filter(([nodeId, address]) => nodeId.startsWith(word) || address === word).map(([nodeId]) => nodeId),
   )
   if (found.size === 1) return [...found][0]!
-  const given = JSON.stringify(word)
+  const quoted = JSON.stringify(word)
   const list = 'see "sunwise cluster members"'
   // A waiting node gets its name when it joins.
-  const unknown = `There is no node ${given}: ${list}. A node that waits to join has no name yet: give its id, which "sunwise cluster plan" shows`
-  const why = found.size === 0 ? unknown : `More than one node matches ${given}: give the full id, ${list}`
+  const unknown = `There is no node ${quoted}: ${list}. A node that waits to join has no name yet: give its id, which "sunwise cluster plan" shows`
+  const why = found.size === 0 ? unknown : `More than one node matches ${quoted}: give the full id, ${list}`
   throw new SunwiseError('CONFLICT', why)
 }
 

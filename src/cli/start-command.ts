@@ -45,13 +45,13 @@ function readyLine(context: CommandContext, server: RunningServer, directory: st
   return `sunwise ${version} ready ${pairs.join(' ')}`
 }
 
-const isGiven = (text: string): boolean => text !== ''
+const isSet = (text: string): boolean => text !== ''
 
 /** Returns the files for TLS between nodes. Either all of them are given or none. */
 function certificatesOf({ peerCert, peerKey, peerCa }: CommandContext['settings']): CertificateFiles | undefined {
   const files = [peerCert, peerKey, peerCa]
-  if (!files.some(isGiven)) return undefined
-  if (files.every(isGiven)) return { certificate: peerCert, key: peerKey, authority: peerCa }
+  if (!files.some(isSet)) return undefined
+  if (files.every(isSet)) return { certificate: peerCert, key: peerKey, authority: peerCa }
   throw new SunwiseError('BAD_CONFIG', '--peer-cert, --peer-key and --peer-ca must be used together: give all three')
 }
 
@@ -76,7 +76,7 @@ async function serve(
     )
   const { peer, advertise, join, name, zone, weight, staged, replaces } = settings
   const certificates = certificatesOf(settings)
-  const isPlaced = weight !== undefined || [advertise, zone, replaces].some(isGiven)
+  const isPlaced = weight !== undefined || [advertise, zone, replaces].some(isSet)
   const isForMembers = isPlaced || staged || certificates !== undefined
   const isMember = peer !== undefined || join.length > 0
   if (!isMember && isForMembers)

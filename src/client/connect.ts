@@ -16,7 +16,6 @@
  */
 import '../host/require-node.ts'
 import { entryOf, KeyAnswer, ListedAnswer, WrittenAnswer } from '../api/answers.ts'
-import { contentTypeOf, encodeValue } from '../api/given-value.ts'
 import {
   checkOperation,
   isTimeout,
@@ -56,10 +55,11 @@ import type {
   Written,
 } from '../api/store.ts'
 import { type UpdatePutOptions, Updates } from '../api/updates.ts'
+import { contentTypeOf, encodeValue } from '../api/value-encoding.ts'
 import { parseDurationMs } from '../base/duration.ts'
 import { type Outcome, SunwiseError } from '../base/errors.ts'
-import { bytesOfKey, ownBytesOfKey } from '../base/given-bytes.ts'
 import { OptionNames } from '../base/option-names.ts'
+import { bytesOfKey, ownBytesOfKey } from '../base/to-bytes.ts'
 import { wholeMs } from '../base/whole-ms.ts'
 import { type Durability, Limits } from '../config.ts'
 import type { QuorumLevel, Receipt } from '../replication/requests.ts'
@@ -260,12 +260,12 @@ class ClientBucket implements Bucket {
    * `ifMatch` is retried even if it may have been applied. At worst it then fails with
    * PRECONDITION_FAILED and outcome `unknown`.
    */
-  put(key: Key, value: Value, given: PutOptions = {}): Promise<Written> {
+  put(key: Key, value: Value, putOptions: PutOptions = {}): Promise<Written> {
     return this.#connection.counted(1, async () => {
-      optionsOfPut.check(given)
+      optionsOfPut.check(putOptions)
       const own = ownBytesOfKey(key)
       const bytes = encodeValue(value)
-      const options = withType(value, given)
+      const options = withType(value, putOptions)
       const { context, ttlMs, contentType } = options
       const written = isPlain(options)
         ? await this.#batcher.add({ op: 'put', key: own, value: bytes, context, ttlMs, contentType })

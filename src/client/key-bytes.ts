@@ -3,8 +3,8 @@
  * safe, and otherwise in base64. All conversions are lossless.
  */
 import { SunwiseError } from '../base/errors.ts'
-import { type BytesLike, bytesOfKey as bytesOfAnyKey } from '../base/given-bytes.ts'
 import { isPlainText } from '../base/json-text.ts'
+import { type BytesLike, bytesOfKey as bytesOfAnyKey } from '../base/to-bytes.ts'
 import { Limits } from '../config.ts'
 
 const strictDecoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })

@@ -12,12 +12,12 @@ import type { SunwiseError } from '../base/errors.ts'
 import { plantedBug } from '../base/planted-bug.ts'
 import { Limits } from '../config.ts'
 import type { Store } from '../storage/store.ts'
-import type { GivenBlock } from '../storage/tables/table-finder.ts'
+import type { LoadedBlock } from '../storage/tables/table-finder.ts'
 import { FrameKind } from './command.ts'
 
 export type WaitingCommand = { readonly thread: number; readonly u8: Uint8Array; readonly i32: Int32Array }
 
-type ColdKey = { readonly hash: number; readonly commands: WaitingCommand[]; readonly given: GivenBlock[] }
+type ColdKey = { readonly hash: number; readonly commands: WaitingCommand[]; readonly loaded: LoadedBlock[] }
 
 /** How the shard continues with commands that have waited. */
 export type Continuation = {
@@ -28,7 +28,7 @@ export type Continuation = {
   readonly resumed: () => void
 }
 
-const noBlocks: readonly GivenBlock[] = []
+const noBlocks: readonly LoadedBlock[] = []
 
 export class WaitingCommands {
   readonly #store: Store
@@ -75,8 +75,8 @@ export class WaitingCommands {
   }
 
   /** The blocks that were read for the command that is being resumed. */
-  get blocks(): readonly GivenBlock[] {
-    return this.#resuming?.given ?? noBlocks
+  get blocks(): readonly LoadedBlock[] {
+    return this.#resuming?.loaded ?? noBlocks
   }
 
   /** Queues a new command if it must wait behind others. Returns true if it was queued. */
@@ -125,7 +125,7 @@ export class WaitingCommands {
       return
     }
     const hash = i32[(start >>> 2) + 3]!
-    const cold: ColdKey = { hash, commands: [], given: [] }
+    const cold: ColdKey = { hash, commands: [], loaded: [] }
     this.#cold.set(hash, cold)
     this.#join(cold, this.#copyOf(thread, u8, start))
     this.#load(cold)
@@ -143,15 +143,15 @@ export class WaitingCommands {
   }
 
   #load(cold: ColdKey): void {
-    this.#store.tables!.reads.load((error, given) => this.#resume(cold, error, given))
+    this.#store.tables!.reads.load((error, loaded) => this.#resume(cold, error, loaded))
   }
 
   /**
    * Resumes the commands of a key after a block was read, until one of them needs another block.
    */
-  #resume(cold: ColdKey, error: SunwiseError | undefined, given: GivenBlock | undefined): void {
+  #resume(cold: ColdKey, error: SunwiseError | undefined, loaded: LoadedBlock | undefined): void {
     let failure = error
-    if (given !== undefined) cold.given.push(given)
+    if (loaded !== undefined) cold.loaded.push(loaded)
     this.#resuming = cold
     this.#mustLoadMore = false
     const parkedBefore = this.#parked.length
@@ -169,11 +169,11 @@ export class WaitingCommands {
     }
     this.#resuming = undefined
     BUG: if (plantedBug === 'releases a block that is in use' && this.#mustLoadMore)
-      this.#store.tables!.reads.takeBack(cold.given)
+      this.#store.tables!.reads.takeBack(cold.loaded)
     if (this.#mustLoadMore) this.#load(cold)
     else {
       this.#cold.delete(cold.hash)
-      this.#store.tables!.reads.takeBack(cold.given)
+      this.#store.tables!.reads.takeBack(cold.loaded)
     }
     this.#continuation.resumed()
   }

@@ -47,7 +47,7 @@ import { ControlWord, type ShardMemory } from './shard-memory.ts'
 import { Flusher } from './space/flusher.ts'
 import { Recycler } from './space/recycler.ts'
 import { type AllocationKind, StoreRoom } from './space/store-room.ts'
-import { type GivenBlock, Seek } from './tables/table-finder.ts'
+import { type LoadedBlock, Seek } from './tables/table-finder.ts'
 import { Tables, type TablesOptions } from './tables/tables.ts'
 
 export type StoreOptions = {
@@ -393,7 +393,7 @@ export class Store {
    *
    *    0   no table has the key
    *   -1   no room, see `refusal`
-   *   -2   a block must be read first: call `TableReads.load`, retry with all blocks in `given`
+   *   -2   a block must be read first: call `TableReads.load`, retry with all blocks in `loaded`
    *
    * With `isForDelete` a full disk does not prevent the copy.
    *
@@ -406,12 +406,12 @@ export class Store {
     key: Uint8Array,
     keyStart: number,
     keyBytes: number,
-    given: readonly GivenBlock[],
+    loaded: readonly LoadedBlock[],
     isForDelete: boolean,
   ): number {
     const finder = this.tables?.finder
     if (finder === undefined || finder.isEmpty) return 0
-    const found = finder.seek(partition, bucketId, key, keyStart, keyBytes, given)
+    const found = finder.seek(partition, bucketId, key, keyStart, keyBytes, loaded)
     if (found !== Seek.found) return found === Seek.absent ? 0 : -2
     const bytes = recordBytesAt(finder.i32, finder.at)
     const address = this.allocate(bytes, isForDelete ? 0 : bytes, 'grow')

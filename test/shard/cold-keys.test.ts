@@ -13,7 +13,7 @@ import type {
 import { compact } from '../../src/storage/tables/compaction.ts'
 import { flush } from '../../src/storage/tables/flush.ts'
 import { checkTableFile } from '../../src/storage/tables/table-check.ts'
-import type { GivenBlock } from '../../src/storage/tables/table-finder.ts'
+import type { LoadedBlock } from '../../src/storage/tables/table-finder.ts'
 import type { Tables } from '../../src/storage/tables/tables.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
 import { SimClock } from '../sim/sim-clock.ts'
@@ -32,7 +32,7 @@ const segmentBytes = 16384
  */
 class BlockWatch {
   readonly buffers = new Set<ArrayBufferLike>()
-  readonly #asRead = new WeakMap<GivenBlock, Uint8Array>()
+  readonly #asRead = new WeakMap<LoadedBlock, Uint8Array>()
   loads = 0
   /** Searches that were given several blocks. */
   several = 0
@@ -40,22 +40,22 @@ class BlockWatch {
   constructor(tables: Tables) {
     const load = tables.reads.load.bind(tables.reads)
     tables.reads.load = (done) =>
-      load((error, given) => {
-        if (given !== undefined) {
+      load((error, loaded) => {
+        if (loaded !== undefined) {
           this.loads++
-          this.buffers.add(given.u8.buffer)
-          this.#asRead.set(given, given.u8.slice())
+          this.buffers.add(loaded.u8.buffer)
+          this.#asRead.set(loaded, loaded.u8.slice())
         }
-        done(error, given)
+        done(error, loaded)
       })
     const { finder } = tables
     const seek = finder.seek.bind(finder)
-    finder.seek = (partition, bucketId, key, keyStart, keyBytes, given = []) => {
-      if (given.length > 1) this.several++
-      for (const block of given) {
+    finder.seek = (partition, bucketId, key, keyStart, keyBytes, loaded = []) => {
+      if (loaded.length > 1) this.several++
+      for (const block of loaded) {
         assert.ok(Buffer.compare(block.u8, this.#asRead.get(block)!) === 0, 'A block was released while in use')
       }
-      return seek(partition, bucketId, key, keyStart, keyBytes, given)
+      return seek(partition, bucketId, key, keyStart, keyBytes, loaded)
     }
   }
 }

@@ -86,9 +86,9 @@ const options = {
   shrink: { type: 'string' },
   scenario: { type: 'string' },
 } as const
-type Given = Partial<Record<keyof typeof options, string>>
+type Arguments = Partial<Record<keyof typeof options, string>>
 
-function argumentsOf(): Given {
+function argumentsOf(): Arguments {
   try {
     return parseArgs({ options }).values
   } catch (error) {
@@ -140,17 +140,17 @@ function commitOf(): string {
   }
 }
 
-function main(given: Given): number {
-  if (given.scenario !== undefined) return showScenario(given.scenario)
-  const seed = given.seed ?? '1'
-  const profile = profileOf(seed, countOf('ops', given.ops, 1, 1_000_000) ?? 2000)
+function main(args: Arguments): number {
+  if (args.scenario !== undefined) return showScenario(args.scenario)
+  const seed = args.seed ?? '1'
+  const profile = profileOf(seed, countOf('ops', args.ops, 1, 1_000_000) ?? 2000)
   const trial = {
     operations: profile.operations,
-    nodes: countOf('nodes', given.nodes, 1, 50) ?? profile.nodes,
-    faults: namesOf('fault', given.faults, knownFaults) ?? profile.faults,
-    features: namesOf('feature', given.features, [...featureKinds, ...otherFeatureKinds]) ?? profile.features ?? [],
+    nodes: countOf('nodes', args.nodes, 1, 50) ?? profile.nodes,
+    faults: namesOf('fault', args.faults, knownFaults) ?? profile.faults,
+    features: namesOf('feature', args.features, [...featureKinds, ...otherFeatureKinds]) ?? profile.features ?? [],
   }
-  const seconds = countOf('shrink', given.shrink, 0, 86_400) ?? shrinkSecondsDefault
+  const seconds = countOf('shrink', args.shrink, 0, 86_400) ?? shrinkSecondsDefault
   const result = runOf(seed, trial)
   const [violation] = result.violations
   if (violation !== undefined) {

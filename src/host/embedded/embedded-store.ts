@@ -105,12 +105,12 @@ export class EmbeddedStore {
       name: 'sunwise-node',
     })
     return new Promise((resolve, reject) => {
-      const givenUp = (): void => {
+      const onAbort = (): void => {
         const message: ToNode = { type: 'stop' }
         worker.postMessage(message)
       }
       const failed = (error: Error): void => {
-        signal?.removeEventListener('abort', givenUp)
+        signal?.removeEventListener('abort', onAbort)
         worker.off('exit', ended)
         const coded =
           error instanceof SunwiseError
@@ -130,15 +130,15 @@ export class EmbeddedStore {
           return failed(new SunwiseError('ABORTED', 'The caller aborted the start', { cause: signal?.reason }))
         }
         if (message.type !== 'started') return
-        signal?.removeEventListener('abort', givenUp)
+        signal?.removeEventListener('abort', onAbort)
         worker.off('message', waiting)
         worker.off('error', failed)
         worker.off('exit', ended)
         resolve(new EmbeddedStore(worker, message, data.config.memoryBytes, log ?? (() => {})))
       }
       worker.on('message', waiting)
-      signal?.addEventListener('abort', givenUp)
-      if (signal?.aborted === true) givenUp()
+      signal?.addEventListener('abort', onAbort)
+      if (signal?.aborted === true) onAbort()
     })
   }
 

@@ -1,6 +1,5 @@
 /** Buckets and sessions of an embedded store. They convert calls to requests to the coordinator. */
 import { entryOf, KeyAnswer, ListedAnswer, textOfContext, WrittenAnswer } from '../../api/answers.ts'
-import { encodeValue } from '../../api/given-value.ts'
 import {
   checkOperation,
   checkTimeout,
@@ -32,10 +31,11 @@ import type {
   Written,
 } from '../../api/store.ts'
 import type { UpdatePutOptions, Updates } from '../../api/updates.ts'
+import { encodeValue } from '../../api/value-encoding.ts'
 import { copyOf } from '../../base/bytes.ts'
 import { type Outcome, SunwiseError } from '../../base/errors.ts'
-import { type BytesLike, bytesOfBuffer, bytesOfKey, malformedText, ownBytesOfKey } from '../../base/given-bytes.ts'
 import { checkSignal } from '../../base/option-names.ts'
+import { type BytesLike, bytesOfBuffer, bytesOfKey, malformedText, ownBytesOfKey } from '../../base/to-bytes.ts'
 import { isBucketName } from '../../cluster/topology/buckets.ts'
 import { Limits } from '../../config.ts'
 import { checkQuorum } from '../../replication/quorum.ts'
@@ -130,9 +130,9 @@ export class LocalBucket implements Bucket {
     const bucket = {
       name: this.name,
       find: (own: Key, call: GetOptions) => this.#find(own, call),
-      put: (own: Key, value: Uint8Array, given: UpdatePutOptions) =>
-        this.#write(given, () =>
-          this.#putting(own, value, { ...writeOptionsOf(own, given), expiresAtMs: given.expiresAtMs }),
+      put: (own: Key, value: Uint8Array, putOptions: UpdatePutOptions) =>
+        this.#write(putOptions, () =>
+          this.#putting(own, value, { ...writeOptionsOf(own, putOptions), expiresAtMs: putOptions.expiresAtMs }),
         ),
       delete: (own: Key, wanted: DeleteOptions) => this.delete(own, wanted),
     }
@@ -183,9 +183,9 @@ export class LocalBucket implements Bucket {
   getSync(key: Key): Uint8Array | undefined {
     const bucket = this.#bucket()
     if (typeof key !== 'string') {
-      const given = bytesOfKey(key)
-      checkKeyBytes(given.length)
-      return this.#embedded.reads.get(bucket.id, given, 0, given.length)
+      const keyBytes = bytesOfKey(key)
+      checkKeyBytes(keyBytes.length)
+      return this.#embedded.reads.get(bucket.id, keyBytes, 0, keyBytes.length)
     }
     const bytes = this.#keyInto(key)
     checkKeyBytes(bytes)
@@ -205,9 +205,9 @@ export class LocalBucket implements Bucket {
   #getInto(reads: EmbeddedStore['reads'], key: Key, into: Uint8Array): number {
     const bucket = this.#bucket()
     if (typeof key !== 'string') {
-      const given = bytesOfKey(key)
-      checkKeyBytes(given.length)
-      return reads.getInto(bucket.id, given, 0, given.length, into)
+      const keyBytes = bytesOfKey(key)
+      checkKeyBytes(keyBytes.length)
+      return reads.getInto(bucket.id, keyBytes, 0, keyBytes.length, into)
     }
     const bytes = this.#keyInto(key)
     checkKeyBytes(bytes)

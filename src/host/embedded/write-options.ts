@@ -1,7 +1,8 @@
 /** Converts the options of an application's writes to those of the coordinator. */
-import { contentTypeOf } from '../../api/given-value.ts'
+
 import { optionsOfDelete, optionsOfPut } from '../../api/option-checks.ts'
 import type { DeleteOptions, Key, PutOptions, Value } from '../../api/store.ts'
+import { contentTypeOf } from '../../api/value-encoding.ts'
 import type { WriteOptions } from '../../replication/requests.ts'
 import { parseContext } from '../../server/http/request-fields.ts'
 

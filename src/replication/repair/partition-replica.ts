@@ -58,10 +58,10 @@ export type ReplicaFacts = {
   readonly isResyncing: (partition: number) => boolean
   readonly isAlive: (node: string) => boolean
   /**
-   * Returns the epoch in which the last complete exchange with a peer began, or 0. With `isGiven`,
+   * Returns the epoch in which the last complete exchange with a peer began, or 0. With `isSent`,
    * the peer must have received all data of this node. Otherwise the reverse.
    */
-  readonly exchangedIn: (partition: number, peer: string, isGiven: boolean) => number
+  readonly exchangedIn: (partition: number, peer: string, isSent: boolean) => number
 }
 
 /** The part of a topology that concerns every replica. `counts` are the buckets' replica counts. */

@@ -40,10 +40,10 @@ type Entry = {
   epoch: number
   /**
    * Start epochs of the last exchange that received all of the peer's data (`receivedIn`), and of
-   * the last that sent all of this node's data (`givenIn`). 0: none.
+   * the last that sent all of this node's data (`sentIn`). 0: none.
    */
   receivedIn: number
-  givenIn: number
+  sentIn: number
   keysRepaired: number
   /**
    * Sequence numbers of the last missed write and of the last `markDirty`. 0: none since the last complete
@@ -134,7 +134,7 @@ export class RepairLedger {
       entry.receivedMs = -1
       entry.epoch = 0
       entry.receivedIn = 0
-      entry.givenIn = 0
+      entry.sentIn = 0
     }
   }
 
@@ -144,12 +144,12 @@ export class RepairLedger {
   }
 
   /**
-   * Records an exchange that was complete in one direction only. `isGiven`: from here to the peer.
+   * Records an exchange that was complete in one direction only. `isSent`: from here to the peer.
    */
-  oneWay({ partition, peer, epoch, monotonicMs }: Begun, isGiven: boolean): void {
+  oneWay({ partition, peer, epoch, monotonicMs }: Begun, isSent: boolean): void {
     const entry = this.#entryOf(nameOf(partition, peer))
-    if (isGiven) {
-      entry.givenIn = epoch
+    if (isSent) {
+      entry.sentIn = epoch
       return
     }
     entry.receivedIn = epoch
@@ -158,11 +158,11 @@ export class RepairLedger {
 
   /**
    * Returns the start epoch of the last exchange that was complete in one direction.
-   * `isGiven`: from here to the peer. 0: none.
+   * `isSent`: from here to the peer. 0: none.
    */
-  exchangedIn(partition: number, peer: string, isGiven: boolean): number {
+  exchangedIn(partition: number, peer: string, isSent: boolean): number {
     const entry = this.#entries.get(nameOf(partition, peer))
-    return (isGiven ? entry?.givenIn : entry?.receivedIn) ?? 0
+    return (isSent ? entry?.sentIn : entry?.receivedIn) ?? 0
   }
 
   /** Records a complete exchange. */
@@ -173,7 +173,7 @@ export class RepairLedger {
     entry.receivedMs = monotonicMs
     entry.epoch = epoch
     entry.receivedIn = epoch
-    entry.givenIn = epoch
+    entry.sentIn = epoch
     entry.keysRepaired = keysRepaired
     if (entry.missed < number) entry.missed = 0
     if (entry.dirtiedAt >= number) return
@@ -206,7 +206,7 @@ export class RepairLedger {
         receivedMs: -1,
         epoch: 0,
         receivedIn: 0,
-        givenIn: 0,
+        sentIn: 0,
         keysRepaired: 0,
         missed: 0,
         dirtiedAt: 0,

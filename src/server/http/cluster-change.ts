@@ -92,15 +92,15 @@ function fieldsOf(name: ClusterChangeName, content: unknown): Fields {
     throw new SunwiseError('UNPROCESSABLE', 'A cluster change must be a JSON object')
   const { required, optional } = changeFields[name]
   const known = [...required, ...optional]
-  const given = content as Readonly<Record<string, unknown>>
-  for (const [field, value] of Object.entries(given)) {
+  const body = content as Readonly<Record<string, unknown>>
+  for (const [field, value] of Object.entries(body)) {
     const found = known.find((each) => each === field)
     if (found === undefined)
       throw new SunwiseError('UNPROCESSABLE', `"${name}" has no field ${quote(field)}${suggest(field, known)}`)
     if (!checks[found].isGood(value))
       throw new SunwiseError('UNPROCESSABLE', `${field} is not ${checks[found].expected}`)
   }
-  const missing = required.find((field) => given[field] === undefined)
+  const missing = required.find((field) => body[field] === undefined)
   if (missing !== undefined) throw new SunwiseError('UNPROCESSABLE', `"${name}" needs ${missing}`)
-  return given as Fields
+  return body as Fields
 }

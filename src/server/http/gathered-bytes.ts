@@ -17,7 +17,7 @@ export function roomBytesFor(bytes: number, announcedBytes: number): number {
 }
 
 /** Freeing smaller buffers is not worth the call. */
-const givenBackLeast = 16 * 1024
+const releasedBytesMin = 16 * 1024
 
 export class GatheredBytes {
   /** Expected number of bytes, or 0 if unknown. */
@@ -73,5 +73,5 @@ export class GatheredBytes {
  * with others.
  */
 export function freeBuffer({ buffer, length }: Buffer): void {
-  if (buffer instanceof ArrayBuffer && buffer.byteLength === length && length >= givenBackLeast) buffer.transfer(0)
+  if (buffer instanceof ArrayBuffer && buffer.byteLength === length && length >= releasedBytesMin) buffer.transfer(0)
 }

@@ -288,7 +288,7 @@ export class HttpRequest {
    * has disconnected or the request has timed out. A timeout also drops all later requests of the
    * connection.
    */
-  unlessGivenUp(proceed: () => void): void {
+  unlessAbandoned(proceed: () => void): void {
     this.front.pauses.whenCaughtUp((waitedMs) => {
       if (this.#settled) return
       if (this.gone || this.#connection.socket.readableEnded) return this.abandon()

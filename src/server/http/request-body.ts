@@ -120,7 +120,7 @@ export function readBody(request: HttpRequest, bytesMax: number, tooLarge: Error
     // request is already answered and must not be applied.
     if (request.over) return
     front.pauses.look()
-    if (front.pauses.isCatchingUp) request.unlessGivenUp(take)
+    if (front.pauses.isCatchingUp) request.unlessAbandoned(take)
     else take()
   }
   const take = (): void => {

@@ -435,9 +435,9 @@ export const probes: ReadonlyMap<string, OperationId> = new Map([
 /** Returns whether a raw path matches the path of a route. */
 function matches(path: string, routePath: string): boolean {
   const wanted = routePath.split('/')
-  const given = path.split('/')
-  if (wanted.at(-1) === '{key}' ? given.length < wanted.length : given.length !== wanted.length) return false
-  return wanted.every((part, index) => (part.startsWith('{') ? given[index] !== '' : part === given[index]))
+  const actual = path.split('/')
+  if (wanted.at(-1) === '{key}' ? actual.length < wanted.length : actual.length !== wanted.length) return false
+  return wanted.every((part, index) => (part.startsWith('{') ? actual[index] !== '' : part === actual[index]))
 }
 
 /**

@@ -365,7 +365,7 @@ export class HttpServer {
   #start(request: HttpRequest): void {
     if (connectionOf(request.incoming.socket)?.isDismissed === true) request.abandon()
     else if (request.safe || !this.#front.pauses.isCatchingUp) this.#begin(request)
-    else request.unlessGivenUp(() => this.#begin(request))
+    else request.unlessAbandoned(() => this.#begin(request))
   }
 
   #begin(request: HttpRequest): void {

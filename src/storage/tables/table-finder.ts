@@ -76,9 +76,9 @@ export type WantedBlock = {
 }
 
 /** A block that was read for a search, already checked. */
-export type GivenBlock = { readonly opening: number; readonly block: number; readonly u8: Uint8Array }
+export type LoadedBlock = { readonly opening: number; readonly block: number; readonly u8: Uint8Array }
 
-const noBlocks: readonly GivenBlock[] = []
+const noBlocks: readonly LoadedBlock[] = []
 
 /** Size of the buffer kept between reads, in bytes. A larger block gets a temporary one. */
 const keptBytes = 64 * 1024
@@ -115,7 +115,7 @@ export class TableFinder {
   /** The block that the last `seek` needs, if it returned `waits`. */
   readonly wanted: WantedBlock = { slot: 0, opening: 0, block: 0, offset: 0, bytes: 0 }
   #mustWait = true
-  #given: readonly GivenBlock[] = noBlocks
+  #loaded: readonly LoadedBlock[] = noBlocks
 
   /** Counters for statistics and tests. */
   filterProbes = 0
@@ -152,7 +152,7 @@ export class TableFinder {
    */
   find(partition: number, bucketId: number, key: Uint8Array, keyStart: number, keyBytes: number): boolean {
     this.#mustWait = true
-    this.#given = noBlocks
+    this.#loaded = noBlocks
     const found = this.#look(partition, bucketId, key, keyStart, keyBytes, false)
     assert(found === Seek.found || found === Seek.absent, 'A lookup by the owner of the view must complete')
     return found === Seek.found
@@ -170,10 +170,10 @@ export class TableFinder {
     key: Uint8Array,
     keyStart: number,
     keyBytes: number,
-    given: readonly GivenBlock[] = noBlocks,
+    loaded: readonly LoadedBlock[] = noBlocks,
   ): number {
     this.#mustWait = false
-    this.#given = given
+    this.#loaded = loaded
     return this.#look(partition, bucketId, key, keyStart, keyBytes, false)
   }
 
@@ -303,10 +303,10 @@ export class TableFinder {
     const opening = this.#slots[slot + SlotWord.opening]!
     let found = this.#findInCache(opening, block, bucketId, key, keyStart, keyBytes)
     if (found === undefined) {
-      const given = this.#givenBlock(opening, block)
-      if (given !== undefined) this.#take(given)
+      const loaded = this.#loadedBlock(opening, block)
+      if (loaded !== undefined) this.#take(loaded)
       else if (!this.#read(slot, meta, base, block)) return Seek.waits
-      found = this.#findInBuffer(slot, block, given !== undefined, bucketId, key, keyStart, keyBytes)
+      found = this.#findInBuffer(slot, block, loaded !== undefined, bucketId, key, keyStart, keyBytes)
     }
     if (!found) return Seek.absent
     this.#translate(slot, meta)
@@ -379,12 +379,12 @@ export class TableFinder {
     return this.at >= 0
   }
 
-  #givenBlock(opening: number, block: number): GivenBlock | undefined {
-    for (const given of this.#given) if (given.opening === opening && given.block === block) return given
+  #loadedBlock(opening: number, block: number): LoadedBlock | undefined {
+    for (const loaded of this.#loaded) if (loaded.opening === opening && loaded.block === block) return loaded
     return undefined
   }
 
-  #take({ u8 }: GivenBlock): void {
+  #take({ u8 }: LoadedBlock): void {
     this.#room(u8.length)
     this.#buffer.set(u8)
   }
@@ -437,7 +437,7 @@ export class TableFinder {
   #findInBuffer(
     slot: number,
     block: number,
-    wasGiven: boolean,
+    wasLoaded: boolean,
     bucketId: number,
     key: Uint8Array,
     keyStart: number,
@@ -465,7 +465,7 @@ export class TableFinder {
     const payloadWords = (end - start) >>> 2
     if ((headWords + payloadWords) * 4 <= this.#blocks.frameBytes)
       this.#blocks.insert(opening, block, words, headWords, this.i32, start >>> 2, payloadWords)
-    else if (wasGiven) this.#blocks.insertLarge(opening, block, words, headWords, this.i32, start >>> 2, payloadWords)
+    else if (wasLoaded) this.#blocks.insertLarge(opening, block, words, headWords, this.i32, start >>> 2, payloadWords)
     this.at = findInBlock(this.u8, this.i32, start, end, blockRecords(words, 0), bucketId, key, keyStart, keyBytes)
     return this.at >= 0
   }

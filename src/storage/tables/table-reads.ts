@@ -14,7 +14,7 @@ import { SeekedSource } from './seeked-source.ts'
 import { type BlockCodec, isBlock, tableIdText } from './sstable.ts'
 import { TableIterator } from './sstable-iterator.ts'
 import { blockOffset, findBlock, firstBlockOf } from './sstable-meta.ts'
-import { damagedBlock, damagedTable, type GivenBlock, type TableFinder } from './table-finder.ts'
+import { damagedBlock, damagedTable, type LoadedBlock, type TableFinder } from './table-finder.ts'
 import type { TableHealth } from './table-health.ts'
 import type { TableRows } from './table-rows.ts'
 import type { OpenTable, TableView } from './table-view.ts'
@@ -62,7 +62,7 @@ export class TableReads {
    * Reads the block that the last search of `finder` needs, without blocking. `done` runs in a
    * later iteration, with the block or with TABLE_CORRUPT or DISK_FAILED.
    */
-  load(done: (error: SunwiseError | undefined, given: GivenBlock | undefined) => void): void {
+  load(done: (error: SunwiseError | undefined, loaded: LoadedBlock | undefined) => void): void {
     const { slot, opening, block, offset, bytes } = this.#tables.finder.wanted
     let table: OpenTable | undefined
     for (const open of this.#tables.open.values()) if (open.slot === slot) table = open
@@ -89,8 +89,8 @@ export class TableReads {
   }
 
   /** Takes back the buffers of blocks that `load` returned. They must no longer be in use. */
-  takeBack(given: readonly GivenBlock[]): void {
-    for (const { u8 } of given) {
+  takeBack(loaded: readonly LoadedBlock[]): void {
+    for (const { u8 } of loaded) {
       const buffer = u8.buffer as ArrayBuffer
       if (buffer.byteLength === spareBytes && this.#spare.length < spareMax) this.#spare.push(buffer)
     }

@@ -16,7 +16,7 @@ const steps = {
   'becoming a reader': (rig) => rig.place(here),
   'a move away': (rig) => rig.place(elsewhere),
   'a hand-over': (rig) => {
-    rig.given.set('n1', 1).set('n2', 1)
+    rig.sent.set('n1', 1).set('n2', 1)
     rig.replica.tryToGo()
   },
   'a drop': (rig) => rig.replica.noteDropped(),
@@ -65,9 +65,9 @@ test('PartitionReplica: goes only after a majority got its data since it was una
   const rig = rigIn('whole')
   rig.epoch = 5
   rig.place(elsewhere)
-  rig.given.set('n1', 5).set('n2', 4)
+  rig.sent.set('n1', 5).set('n2', 4)
   assert.ok(!rig.replica.tryToGo())
-  rig.given.set('n3', 5)
+  rig.sent.set('n3', 5)
   assert.ok(rig.replica.tryToGo())
 })
 

@@ -7,7 +7,7 @@ type Member = Ring['members'][number]
 export class ReplicaRig {
   readonly alive = new Set(['n1', 'n2'])
   /** Epoch of the last exchange that gave each peer all data. */
-  readonly given = new Map<string, number>()
+  readonly sent = new Map<string, number>()
   readonly #members: Member[] = []
   isOnResyncList = false
   isResyncing = false
@@ -17,7 +17,7 @@ export class ReplicaRig {
     isOnResyncList: () => this.isOnResyncList,
     isResyncing: () => this.isResyncing,
     isAlive: (node) => this.alive.has(node),
-    exchangedIn: (_partition, peer, isGiven) => (isGiven ? (this.given.get(peer) ?? 0) : 0),
+    exchangedIn: (_partition, peer, isSent) => (isSent ? (this.sent.get(peer) ?? 0) : 0),
   })
 
   /** Places the partition on these nodes, as of `epoch`. */

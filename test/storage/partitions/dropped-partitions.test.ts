@@ -26,7 +26,7 @@ import { crc32 } from '../store-rig.ts'
 import { treeFromScratch, visitPartition } from './partition-scan.ts'
 
 const tools = { crc32, codec: zstd }
-const given = partitionOfKey(bytesOf('{given}'))
+const moved = partitionOfKey(bytesOf('{given}'))
 const segmentBytes = 16384
 
 /** A node that shares some partitions with other nodes. */
@@ -127,8 +127,8 @@ class DropRun {
   /** Writes to the dropped partition and to others, far more than memory holds. */
   fill(count: number): void {
     const others = Array.from({ length: 6 }, (_, tag) => partitionOfKey(bytesOf(`{${tag}}`)))
-    assert.ok(!others.includes(given))
-    assert.ok(this.store.partitions.track([given, ...new Set(others)], true))
+    assert.ok(!others.includes(moved))
+    assert.ok(this.store.partitions.track([moved, ...new Set(others)], true))
     for (let index = 0; index < count; index++) {
       this.put(`{given}${index % 200}`, `given ${index} ${'g'.repeat(this.random.below(300))}`, this.gone)
       this.put(`{${index % 6}}${index % 100}`, `kept ${index} ${'k'.repeat(this.random.below(300))}`, this.kept)
@@ -161,7 +161,7 @@ class DropRun {
   /** Counts the records of the dropped partition, without hints. */
   recordsLeft(): number {
     let records = 0
-    visitPartition(this.store, hashSeed, given, (_u8, i32, at) => {
+    visitPartition(this.store, hashSeed, moved, (_u8, i32, at) => {
       if (recordBucket(i32, at) !== hintBucketId) records++
     })
     return records
@@ -182,15 +182,15 @@ for (const hasTables of [true, false]) {
     if (hasTables) assert.ok(run.store.tables!.flushes > 2)
     const before = run.store.live.bytes
     assert.ok(run.recordsLeft() >= 150)
-    assert.equal(run.store.partitions.drop([given]), false, 'The drop waits until its log entry is synced')
-    run.until('It is on stable storage', () => run.store.partitions.drop([given]))
+    assert.equal(run.store.partitions.drop([moved]), false, 'The drop waits until its log entry is synced')
+    run.until('It is on stable storage', () => run.store.partitions.drop([moved]))
     run.until('Nothing is left', () => run.recordsLeft() === 0)
     run.rest(20)
     if (!hasTables) assert.ok(run.store.live.bytes < 0.7 * before, `${run.store.live.bytes} of ${before} bytes`)
     for (const restart of [() => {}, () => run.crash(), () => run.crash()]) {
       restart()
       run.rest(2)
-      assert.equal(run.store.clockOf(given), undefined)
+      assert.equal(run.store.clockOf(moved), undefined)
       assert.equal(run.recordsLeft(), 0)
       run.check(run.kept)
       for (let index = 0; index < 40; index++) assert.ok(run.hasHint(index), `hint ${index}`)
@@ -202,18 +202,18 @@ test('Store.track(): a dropped partition restarts empty with a new actor, once i
   const run = new DropRun('comes back')
   run.fill(400)
   const { actor } = run.store
-  run.until('dropped', () => run.store.partitions.drop([given]))
-  assert.equal(run.store.partitions.track([given], true), false)
-  run.until('It may begin', () => run.store.partitions.track([given], false))
+  run.until('dropped', () => run.store.partitions.drop([moved]))
+  assert.equal(run.store.partitions.track([moved], true), false)
+  run.until('It may begin', () => run.store.partitions.track([moved], false))
   assert.equal(run.recordsLeft(), 0)
-  assert.ok(run.store.clockOf(given)!.isEmpty, 'A dropped partition records no dots')
+  assert.ok(run.store.clockOf(moved)!.isEmpty, 'A dropped partition records no dots')
   assert.notEqual(run.store.actor, actor)
   run.put('{given}new', 'new', new Map())
-  assert.equal(run.store.clockOf(given)!.base(actor), 0, 'What the node wrote before is not known here')
-  assert.equal(run.store.clockOf(given)!.base(run.store.actor), 1)
+  assert.equal(run.store.clockOf(moved)!.base(actor), 0, 'What the node wrote before is not known here')
+  assert.equal(run.store.clockOf(moved)!.base(run.store.actor), 1)
   for (const restart of [() => run.crash(), () => run.rest(20), () => run.crash()]) {
     restart()
-    assert.equal(run.store.clockOf(given)!.base(run.store.actor), 1)
+    assert.equal(run.store.clockOf(moved)!.base(run.store.actor), 1)
     assert.equal(run.valueOf('{given}new'), 'new')
     assert.equal(run.recordsLeft(), 1)
   }
@@ -222,22 +222,22 @@ test('Store.track(): a dropped partition restarts empty with a new actor, once i
 test('Store.track(): a hash tree requested before drop() has no data of the dropped partition', () => {
   const run = new DropRun('tree')
   run.fill(400)
-  run.store.partitions.trees.ask(given, () => {})
-  run.until('dropped', () => run.store.partitions.drop([given]))
-  run.until('It may begin', () => run.store.partitions.track([given], true))
+  run.store.partitions.trees.ask(moved, () => {})
+  run.until('dropped', () => run.store.partitions.drop([moved]))
+  run.until('It may begin', () => run.store.partitions.track([moved], true))
   const asked: { lanes: string | undefined } = { lanes: undefined }
-  run.store.partitions.trees.ask(given, (error, tree) => {
+  run.store.partitions.trees.ask(moved, (error, tree) => {
     assert.equal(error, undefined)
     asked.lanes = String(tree.children([0]))
   })
   run.until('The tree is there', () => asked.lanes !== undefined)
-  assert.equal(asked.lanes, String(treeFromScratch(run.store, hashSeed, given).children([0])))
+  assert.equal(asked.lanes, String(treeFromScratch(run.store, hashSeed, moved).children([0])))
 })
 
 test('Store: a dropped partition accepts writes again once its old data is gone', () => {
   const run = new DropRun('alone')
   run.fill(400)
-  run.until('dropped', () => run.store.partitions.drop([given]))
+  run.until('dropped', () => run.store.partitions.drop([moved]))
   assert.equal(run.rig.put(bytesOf('{given}1'), bytesOf('early')).error?.code, 'NOT_READY')
   run.until('taken', () => run.rig.put(bytesOf('{given}1'), bytesOf('late')).error === undefined)
   assert.equal(run.recordsLeft(), 1)
@@ -249,17 +249,17 @@ test('Store: a dropped partition accepts writes again once its old data is gone'
 test('Store.drop(): changes nothing if the disk is full', () => {
   const run = new DropRun('full', false)
   run.fill(100)
-  const clock = run.store.clockOf(given)
+  const clock = run.store.clockOf(moved)
   run.disk.capacityBytes = 0
   run.disk.fail({ kind: 'write', error: 'ENOSPC' })
-  run.store.partitions.drop([given])
+  run.store.partitions.drop([moved])
   run.rig.iterate()
-  assert.equal(run.store.clockOf(given), clock)
-  assert.equal(run.store.partitions.isDropped(given), false)
+  assert.equal(run.store.clockOf(moved), clock)
+  assert.equal(run.store.partitions.isDropped(moved), false)
   run.disk.capacityBytes = Number.POSITIVE_INFINITY
   run.disk.heal()
   run.check(run.gone)
-  run.until('dropped', () => run.store.partitions.drop([given]))
+  run.until('dropped', () => run.store.partitions.drop([moved]))
   run.until('gone', () => run.recordsLeft() === 0)
 })
 
@@ -271,14 +271,14 @@ test('Store.drop(): after a power cut, an unsynced drop is complete or undone', 
   const { syncs } = run.store.log
   // The clock stands still, so the ticks do not sync.
   for (let tick = 0; tick < 20; tick++) {
-    assert.equal(run.store.partitions.drop([given]), false)
+    assert.equal(run.store.partitions.drop([moved]), false)
     run.rig.tick()
   }
   assert.equal(run.store.log.syncs, syncs)
   assert.equal(run.recordsLeft(), records, 'The records stay until the drop is synced')
   run.crash()
   // The drop was written, so it may have survived.
-  if (run.store.clockOf(given) === undefined) assert.equal(run.recordsLeft(), 0)
+  if (run.store.clockOf(moved) === undefined) assert.equal(run.recordsLeft(), 0)
   else run.check(run.gone)
 })
 
@@ -289,9 +289,9 @@ const nothingReached = (): Reached => ({ isDropped: false, isBack: false, change
 
 /** Drops a partition, takes it back and writes to it. */
 function giveAndTake(run: DropRun, reached: Reached, fresh: Map<string, string>): void {
-  run.until('dropped', () => run.store.partitions.drop([given]))
+  run.until('dropped', () => run.store.partitions.drop([moved]))
   reached.isDropped = true
-  run.until('back', () => run.store.partitions.track([given], true))
+  run.until('back', () => run.store.partitions.track([moved], true))
   reached.isBack = true
   reached.changesBefore = run.disk.changesTotal
   for (let index = 0; index < 60; index++) {
@@ -332,7 +332,7 @@ test('Store.drop(): a power cut at any moment leaves the whole partition or none
     const where = `change ${change} of ${changes}, ${JSON.stringify(reached)}`
     run.check(run.kept)
     for (let index = 0; index < 20; index++) assert.ok(run.hasHint(index), `${where}: hint ${index}`)
-    const clock = run.store.clockOf(given)
+    const clock = run.store.clockOf(moved)
     if (reached.isDropped) {
       for (const [name, value] of run.gone) assert.notEqual(run.valueOf(name), value, `${where}: ${name} came back`)
     } else if (clock !== undefined) {

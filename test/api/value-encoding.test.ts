@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { runInNewContext } from 'node:vm'
-import { encodeValue } from '../../src/api/given-value.ts'
+import { encodeValue } from '../../src/api/value-encoding.ts'
 
 const textOf = (value: object): string => Buffer.from(encodeValue(value)).toString()
 

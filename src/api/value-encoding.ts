@@ -3,7 +3,7 @@
  * value read from a store keeps its bytes and content type. Everything else is stored as JSON.
  */
 import { SunwiseError } from '../base/errors.ts'
-import { type BytesLike, bytesOfValue, isBytesLike } from '../base/given-bytes.ts'
+import { type BytesLike, bytesOfValue, isBytesLike } from '../base/to-bytes.ts'
 import { ValueAnswer } from './answers.ts'
 import type { Value } from './store.ts'
 
