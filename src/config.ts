@@ -270,11 +270,11 @@ export const Limits = {
   /** Connections to the control socket of a node. Further ones are closed at once. */
   controlConnectionsMax: 8,
   /**
-   * How long a backup may hold the logs, whose memory cannot be reused meanwhile. After that, the
+   * How long a backup may pin the logs, whose memory cannot be reused meanwhile. After that, the
    * backup fails with OVERLOADED. For large logs, the limit is their size divided by
    * `backupLogBytesPerSecond`.
    */
-  backupLogHoldMs: 60_000,
+  backupLogPinMs: 60_000,
   backupLogBytesPerSecond: 64 * MiB,
   /**
    * A backup that has been silent for this long is aborted, because replaced tables stay on the

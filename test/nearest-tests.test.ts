@@ -8,10 +8,10 @@ test('npm run t: finds the tests that import a file, nearest first', () => {
   const ofStore = testsOf(['src/storage/store.ts'])
   const indexOf = (name: string): number => ofStore.indexOf(name)
   assert.ok(
-    indexOf('test/storage/partitions/partition-trees.test.ts') < indexOf('test/storage/hold.test.ts'),
+    indexOf('test/storage/partitions/partition-trees.test.ts') < indexOf('test/storage/file-pin.test.ts'),
     'A test that imports the file comes first',
   )
-  assert.ok(indexOf('test/storage/hold.test.ts') > 0, 'A test that imports the file through a helper is found')
+  assert.ok(indexOf('test/storage/file-pin.test.ts') > 0, 'A test that imports the file through a helper is found')
   assert.equal(testsOf(['test/index.test.ts'])[0], 'test/index.test.ts', 'A test file selects itself')
   assert.deepEqual(testsOf(['README.md']), [])
 })

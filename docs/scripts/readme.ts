@@ -195,7 +195,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   jobsMax: undefined,
   catalogCommitsPendingMax: undefined,
   controlConnectionsMax: undefined,
-  backupLogHoldMs: 'Time for a backup to copy the logs of a running node; large logs get more. After it: `OVERLOADED`',
+  backupLogPinMs: 'Time for a backup to copy the logs of a running node; large logs get more. After it: `OVERLOADED`',
   backupLogBytesPerSecond: undefined,
   backupSilenceMs: undefined,
   descriptorsKeptShare: "Share of the file descriptors (`ulimit -n`) that is reserved for the store's files",

@@ -399,11 +399,11 @@ export class NodeHost {
       get crashes() {
         return node.crashes
       },
-      holdShards: async () => {
+      pinShards: async () => {
         this.#checkLogFiles()
-        return await this.#workers.hold()
+        return await this.#workers.pin()
       },
-      // Shards that are down hold nothing, and neither do their restarted workers.
+      // Shards that are down pin nothing, and neither do their restarted workers.
       releaseShards: (what) => this.#workers.tell({ type: 'release', what }),
       describe: () => ({
         nodeId: this.identity.nodeId,
@@ -415,7 +415,7 @@ export class NodeHost {
     })
     this.#backupLease = lease
     return openControlSocket(this.directory, {
-      hold: () => lease.hold(),
+      pin: () => lease.pin(),
       damage: () => [...this.#missingFiles().map((path) => `${path}: it is missing`), ...lease.damage()],
       changeCluster: (type) => this.changeCluster(type),
     })

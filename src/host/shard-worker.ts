@@ -253,19 +253,19 @@ port.on('message', (message: ToThread) => {
         (error: unknown) => post({ type: 'failed', error: describe(error) }),
       )
       return
-    case 'hold':
-      shard.store.hold.begin((error, held) => {
-        post({ type: 'held', error: error === undefined ? undefined : describe(error), held })
+    case 'pin':
+      shard.store.pin.begin((error, pinned) => {
+        post({ type: 'pinned', error: error === undefined ? undefined : describe(error), pinned })
       })
       loop.schedule()
       return
     case 'release':
-      if (message.what === 'log') shard.store.hold.releaseLog()
-      else shard.store.hold.end()
+      if (message.what === 'log') shard.store.pin.releaseLog()
+      else shard.store.pin.end()
       loop.schedule()
       return
     case 'close':
-      shard.store.hold.end()
+      shard.store.pin.end()
       closing = () => {
         closing = undefined
         loop.stop()

@@ -55,7 +55,7 @@
  *     joinClock   u32 resync generation when the comparison began | the other replica's clock
  *                 -> empty; NOT_READY if that generation has changed
  *     resync      empty, or u32 generation of the resync that is complete
- *                 -> u32 resync generation, or 0 (storage/partitions/held-partitions.ts)
+ *                 -> u32 resync generation, or 0 (storage/partitions/shard-partitions.ts)
  *     joinStable  the writes known to be on every replica, or empty
  *                 -> this replica's clock and its stable writes (versions/stability.ts)
  *     trace       u8 count

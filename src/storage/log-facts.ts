@@ -27,7 +27,7 @@ import {
 } from './log/log-control.ts'
 import type { ReservedTimes } from './log/reserved-times.ts'
 import type { Arena } from './memory/arena.ts'
-import type { HeldPartitions } from './partitions/held-partitions.ts'
+import type { ShardPartitions } from './partitions/shard-partitions.ts'
 
 /** The part of the store that the log records. */
 export type LoggedStore = {
@@ -35,7 +35,7 @@ export type LoggedStore = {
   readonly arena: Arena
   readonly actors: LogActors
   readonly times: ReservedTimes
-  readonly partitions: HeldPartitions
+  readonly partitions: ShardPartitions
 }
 
 /** Returns the head of a new segment: control records with everything that the log must keep. */

@@ -26,22 +26,22 @@ import { hintBucketId, Limits } from '../config.ts'
 import type { Disk } from '../env.ts'
 import type { PartitionClock } from '../versions/partition-clock.ts'
 import { emptyVersionSet, type VersionSet } from '../versions/version-set.ts'
-import { Hold } from './hold.ts'
+import { FilePin } from './file-pin.ts'
+import { replayControl, segmentHead } from './log-facts.ts'
 import { CommitLog } from './log/commit-log.ts'
 import { LogActors } from './log/log-actors.ts'
 import { type ActorId, encodeActors, encodeTimestamps, isControl, recordBytesMaxOf } from './log/log-control.ts'
 import type { LogPosition, LogSeal, LogSecret } from './log/log-group.ts'
 import { type RecoveredLog, recoverLog } from './log/log-recovery.ts'
 import { ReservedTimes } from './log/reserved-times.ts'
-import { replayControl, segmentHead } from './log-facts.ts'
 import { Arena, slabWordMask, wordsPerSlabBits } from './memory/arena.ts'
 import { ExpirySweep } from './memory/expiry-sweep.ts'
 import { HashIndex } from './memory/hash-index.ts'
 import { LiveRecords } from './memory/live-records.ts'
 import { StagedRecords } from './memory/staged-records.ts'
-import { HeldPartitions } from './partitions/held-partitions.ts'
 import { PartitionPasses } from './partitions/partition-passes.ts'
 import { RecordHasher } from './partitions/record-hasher.ts'
+import { ShardPartitions } from './partitions/shard-partitions.ts'
 import { decodeRecord, recordBucket, recordBytesAt, recordHeaderBytes, recordKeyBytes, recordSlot } from './record.ts'
 import { ControlWord, type ShardMemory } from './shard-memory.ts'
 import { Flusher } from './space/flusher.ts'
@@ -76,7 +76,7 @@ export type StoreOptions = {
   readonly partitionOfSlot: (slot: number) => number
   /** Whether a bucket was deleted. Its records are dropped when the store comes across them. */
   readonly isRetiredBucket: (bucketId: number) => boolean
-  /** Partitions that may lack data that other nodes have: see held-partitions.ts. */
+  /** Partitions that may lack data that other nodes have: see shard-partitions.ts. */
   readonly resyncList?: readonly number[]
   /**
    * Tables hold the data that does not fit into memory. Without them the store is limited to
@@ -138,12 +138,12 @@ export class Store {
   /** Scans of whole partitions. */
   readonly passes: PartitionPasses
   /** Partitions that have replicas on other nodes, or have moved there. */
-  readonly partitions: HeldPartitions
+  readonly partitions: ShardPartitions
 
   readonly recycler: Recycler
   readonly room: StoreRoom
   readonly sweep: ExpirySweep
-  readonly hold: Hold
+  readonly pin: FilePin
 
   /**
    * Address that the last `find` found in the index. 0 if there was none, or if a staged record
@@ -174,11 +174,11 @@ export class Store {
     this.recordHasher = new RecordHasher(this.actors, options.isRetiredBucket)
     // These parts use the store itself. The type of their parameter lists what they use.
     this.passes = new PartitionPasses(this)
-    this.partitions = new HeldPartitions(this)
+    this.partitions = new ShardPartitions(this)
     this.recycler = new Recycler(this)
     this.room = new StoreRoom(this)
     this.sweep = new ExpirySweep(this)
-    this.hold = new Hold(this)
+    this.pin = new FilePin(this)
     if (options.tables !== undefined) this.tables = new Tables(options.tables, this)
   }
 

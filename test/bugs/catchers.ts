@@ -40,8 +40,8 @@ export const certificateTest = (name: string) => ({
   file: 'test/host/peer/peer-certificates.test.ts',
   name: `PeerTransport${name}`,
 })
-export const heldShards = {
-  file: 'test/storage/hold.test.ts',
+export const pinnedShards = {
+  file: 'test/storage/file-pin.test.ts',
   name: 'Store.hold(): a copy made while 1 shards write recovers to a consistent state (immediate disk)',
 }
 export const droppedTest = (name: string) => ({ file: 'test/storage/partitions/dropped-partitions.test.ts', name })

@@ -15,8 +15,8 @@ import {
   anyDurability,
   coldKeys,
   diskFull,
-  heldShards,
   ioError,
+  pinnedShards,
   regression,
   retirement,
   synced,
@@ -267,8 +267,8 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'reuses segments during a backup',
-    plant: () => wrap(CommitLog, 'hold', () => {}),
-    test: heldShards,
+    plant: () => wrap(CommitLog, 'pin', () => {}),
+    test: pinnedShards,
   },
   {
     name: 'forgets reserved timestamps in a restart',

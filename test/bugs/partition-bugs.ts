@@ -14,8 +14,8 @@ import { PartitionCompare } from '../../src/shard/partition-compare.ts'
 import { CommitLog } from '../../src/storage/log/commit-log.ts'
 import { PartitionClocks } from '../../src/storage/log/partition-clocks.ts'
 import { DroppedPartitions } from '../../src/storage/partitions/dropped-partitions.ts'
-import { HeldPartitions } from '../../src/storage/partitions/held-partitions.ts'
 import { PartitionTrees } from '../../src/storage/partitions/partition-trees.ts'
+import { ShardPartitions } from '../../src/storage/partitions/shard-partitions.ts'
 import { Store } from '../../src/storage/store.ts'
 import { CompactionScheduler } from '../../src/storage/tables/compaction-scheduler.ts'
 import { compact } from '../../src/storage/tables/compaction.ts'
@@ -28,7 +28,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'drops a partition without logging it',
     plant() {
-      stubIf(during(HeldPartitions, 'drop'), Store, 'logControl', true)
+      stubIf(during(ShardPartitions, 'drop'), Store, 'logControl', true)
       wrapGetter(DroppedPartitions, 'all', () => [])
     },
     test: droppedTest('Store.drop(): a partition leaves memory for good; hints of its keys and other partitions stay'),
@@ -49,7 +49,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'keeps its actor when a dropped partition returns',
-    plant: () => stubIf(during(HeldPartitions, 'track'), PartitionClocks, 'nextCounter', 1),
+    plant: () => stubIf(during(ShardPartitions, 'track'), PartitionClocks, 'nextCounter', 1),
     test: droppedTest('Store.track(): a dropped partition restarts empty with a new actor, once its data is gone'),
   },
   {
@@ -68,7 +68,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'keeps the old hash tree when a dropped partition returns',
-    plant: () => stubIf(during(HeldPartitions, 'track'), PartitionTrees, 'drop', undefined),
+    plant: () => stubIf(during(ShardPartitions, 'track'), PartitionTrees, 'drop', undefined),
     test: {
       file: 'test/storage/partitions/dropped-partitions.test.ts',
       name: 'Store.track(): a hash tree requested before drop() has no data of the dropped partition',
@@ -111,7 +111,7 @@ export const bugs: readonly Bug[] = [
     name: 'attests a damaged partition',
     plant() {
       const asking = during(PartitionCompare, 'ask')
-      stubIf(() => asking()?.[0] === CompareVerb.joinStable, HeldPartitions, 'resyncGeneration', 0)
+      stubIf(() => asking()?.[0] === CompareVerb.joinStable, ShardPartitions, 'resyncGeneration', 0)
     },
     test: damageAlone,
   },
@@ -158,7 +158,7 @@ export const bugs: readonly Bug[] = [
     name: 'joins a clock despite damage since the comparison',
     plant() {
       const asking = during(PartitionCompare, 'ask')
-      wrap(HeldPartitions, 'resyncGeneration', (original, partition) => {
+      wrap(ShardPartitions, 'resyncGeneration', (original, partition) => {
         const asked = asking()
         return asked?.[0] === CompareVerb.joinClock ? new ByteReader(asked[2]).u32() : original(partition)
       })
@@ -175,7 +175,7 @@ export const bugs: readonly Bug[] = [
     plant() {
       withOptions(ReplicaManager, () => ({ repairFirst: () => {} }))
       withOptions(ReplicaServer, () => ({ repairFirst: () => {} }))
-      wrap(HeldPartitions, 'hasWrites', () => false)
+      wrap(ShardPartitions, 'hasWrites', () => false)
     },
     test: lossTest('replacing a dead node completes although the new nodes lose their disks'),
   },
@@ -241,7 +241,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'ignores further damage',
-    plant: () => stubIf(during(HeldPartitions, 'noteSalvaged'), HeldPartitions, 'startResync', undefined),
+    plant: () => stubIf(during(ShardPartitions, 'noteSalvaged'), ShardPartitions, 'startResync', undefined),
     test: damageTest('damage to a write during a resync is not mistaken for a delete'),
   },
   {
@@ -259,7 +259,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'confirms partition clocks before they are logged',
-    plant: () => wrap(HeldPartitions, 'areTracked', () => true),
+    plant: () => wrap(ShardPartitions, 'areTracked', () => true),
     test: {
       file: 'test/sim/ring/shard-loss.test.ts',
       name: 'Ring: a full disk does not leave a partition without its clock',

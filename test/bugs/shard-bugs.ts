@@ -12,7 +12,7 @@ import { ExpirySweep } from '../../src/storage/memory/expiry-sweep.ts'
 import { HashIndex } from '../../src/storage/memory/hash-index.ts'
 import { KeyOrder } from '../../src/storage/memory/key-order.ts'
 import { StagedRecords } from '../../src/storage/memory/staged-records.ts'
-import { HeldPartitions } from '../../src/storage/partitions/held-partitions.ts'
+import { ShardPartitions } from '../../src/storage/partitions/shard-partitions.ts'
 import { isPurgeable } from '../../src/storage/purgeable.ts'
 import { recordBucket, simpleActor } from '../../src/storage/record.ts'
 import { Store } from '../../src/storage/store.ts'
@@ -211,7 +211,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'turns expired values into tombstones although replicas compare them',
-    plant: () => stubIf(during(ExpirySweep, 'step'), HeldPartitions, 'isCompared', false),
+    plant: () => stubIf(during(ExpirySweep, 'step'), ShardPartitions, 'isCompared', false),
     test: regression('expiry. Clock skew does not bring expired values back or trigger repairs'),
   },
   {

@@ -19,7 +19,7 @@ import { TableWriter } from '../../src/storage/tables/sstable-writer.ts'
 import { flushedEdit, strayFiles } from '../../src/storage/tables/table-catalog.ts'
 import { Tables } from '../../src/storage/tables/tables.ts'
 import type { Bug } from './bug.ts'
-import { beyondMemory, fullDisk, heldShards, tableFaults } from './catchers.ts'
+import { beyondMemory, fullDisk, pinnedShards, tableFaults } from './catchers.ts'
 import { during, overriding, stubIf, withOptions, wrap, wrapFunction } from './inject.ts'
 
 export const bugs: readonly Bug[] = [
@@ -243,8 +243,8 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'removes tables during a backup',
-    plant: () => wrap(Tables, 'hold', () => {}),
-    test: heldShards,
+    plant: () => wrap(Tables, 'pin', () => {}),
+    test: pinnedShards,
   },
   {
     name: 'keeps retrying a compaction that is too large for a table',

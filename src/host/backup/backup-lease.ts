@@ -1,50 +1,50 @@
 /**
- * Holds a node's files for a backup. There is one hold at a time, and it covers all shards. A
- * crashed shard forgets its hold, so a crash breaks it. The node also aborts a hold in these cases:
+ * Pins a node's files for a backup. There is one pin at a time, and it covers all shards. A
+ * crashed shard forgets its pin, so a crash breaks it. The node also aborts a pin in these cases:
  *
- * - The logs are held too long. Their memory cannot be reused meanwhile.
+ * - The logs are pinned too long. Their memory cannot be reused meanwhile.
  * - The copying process has been silent for too long.
- * - The disk is full, and the hold may prevent obsolete files from being removed.
+ * - The disk is full, and the pin may prevent obsolete files from being removed.
  *
  * All files are then released, and another backup may begin. The copying process regularly checks
- * that the hold is still valid, and again before it relies on its copies.
+ * that the pin is still valid, and again before it relies on its copies.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
-import type { HeldSegment, HeldShard } from '../../storage/hold.ts'
-import type { ControlNode, HeldNode, NodeHold } from '../directory/control-socket.ts'
+import type { PinnedSegment, PinnedShard } from '../../storage/file-pin.ts'
+import type { ControlNode, NodePin, PinnedNode } from '../directory/control-socket.ts'
 
-/** The node whose files are held. */
-export type HoldingNode = {
-  /** The reason why the node cannot hold its files now. Undefined if it can. */
+/** The node whose files are pinned. */
+export type PinnableNode = {
+  /** The reason why the node cannot pin its files now. Undefined if it can. */
   readonly problem: string | undefined
   /** Number of shard crashes so far. */
   readonly crashes: number
   /**
-   * Makes every shard hold its files. Rejects if one crashes. Shards that already have a hold
+   * Makes every shard pin its files. Rejects if one crashes. Shards that already have a pin
    * return its current files.
    */
-  holdShards(): Promise<readonly HeldShard[]>
+  pinShards(): Promise<readonly PinnedShard[]>
   releaseShards(what: 'log' | 'all'): void
   /** Returns what a backup contains about the node itself. */
-  describe(): Omit<HeldNode, 'shards'>
+  describe(): Omit<PinnedNode, 'shards'>
   /** Returns known damage, one line each. */
   damage(): readonly string[]
 }
 
 export class BackupLease implements Omit<ControlNode, 'changeCluster'> {
-  readonly #node: HoldingNode
-  readonly #logHoldMs: number
+  readonly #node: PinnableNode
+  readonly #logPinMs: number
   readonly #silenceMs: number
   #present: { readonly cut: (why: string) => void } | undefined
 
   constructor(
-    node: HoldingNode,
-    logHoldMs: number = Limits.backupLogHoldMs,
+    node: PinnableNode,
+    logPinMs: number = Limits.backupLogPinMs,
     silenceMs: number = Limits.backupSilenceMs,
   ) {
     this.#node = node
-    this.#logHoldMs = logHoldMs
+    this.#logPinMs = logPinMs
     this.#silenceMs = silenceMs
   }
 
@@ -62,7 +62,7 @@ export class BackupLease implements Omit<ControlNode, 'changeCluster'> {
     return this.#node.damage()
   }
 
-  async hold(): Promise<NodeHold> {
+  async pin(): Promise<NodePin> {
     const node = this.#node
     if (this.#present !== undefined) {
       throw new SunwiseError(
@@ -93,10 +93,10 @@ export class BackupLease implements Omit<ControlNode, 'changeCluster'> {
         ms,
         `the logs were not copied within ${ms / 1000} s, and their memory is needed; back up to a faster disk`,
       )
-    let timer = cutLogsAfter(this.#logHoldMs)
-    let isLogHeld = true
+    let timer = cutLogsAfter(this.#logPinMs)
+    let isLogPinned = true
     const awaitSign = (): void => {
-      isLogHeld = false
+      isLogPinned = false
       clearTimeout(timer)
       timer = cutAfter(this.#silenceMs, `the backup process was silent for ${this.#silenceMs / 1000} s; try again`)
     }
@@ -105,30 +105,30 @@ export class BackupLease implements Omit<ControlNode, 'changeCluster'> {
       if (node.crashes !== crashesBefore) {
         throw new SunwiseError('SHARD_UNAVAILABLE', 'Cannot back up: a shard crashed during the backup; try again')
       }
-      if (!isLogHeld && this.#present === own) awaitSign()
+      if (!isLogPinned && this.#present === own) awaitSign()
     }
     try {
-      await node.holdShards()
-      // Ask again now that all shards have a hold. A table shared by two shards may have been
-      // removed before the second hold began.
-      const shards = await node.holdShards()
+      await node.pinShards()
+      // Ask again now that all shards have a pin. A table shared by two shards may have been
+      // removed before the second pin began.
+      const shards = await node.pinShards()
       check()
       const logBytes = shards.reduce((sum, { segments }) => sum + bytesOf(segments), 0)
       const copyMs = Math.ceil(logBytes / Limits.backupLogBytesPerSecond) * 1000
-      if (copyMs > this.#logHoldMs) {
+      if (copyMs > this.#logPinMs) {
         clearTimeout(timer)
         timer = cutLogsAfter(copyMs)
       }
-      return { held: { ...node.describe(), shards }, check, release }
+      return { pinned: { ...node.describe(), shards }, check, release }
     } catch (error) {
       release('all')
-      // If a timeout released everything, a shard may have started to hold after that.
+      // If a timeout released everything, a shard may have pinned its files after that.
       if (this.#present === undefined) node.releaseShards('all')
       throw error
     }
   }
 }
 
-function bytesOf(segments: readonly HeldSegment[]): number {
+function bytesOf(segments: readonly PinnedSegment[]): number {
   return segments.reduce((sum, { bytes }) => sum + bytes, 0)
 }

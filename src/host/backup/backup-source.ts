@@ -1,11 +1,11 @@
 /**
- * Opens the source of a backup. A running node is asked over its control socket to hold its files.
+ * Opens the source of a backup. A running node is asked over its control socket to pin its files.
  * If no node is running, this process takes the directory lock instead.
  */
 import { statSync } from 'node:fs'
 import { join } from 'node:path'
 import { SunwiseError } from '../../base/errors.ts'
-import type { HeldSegment, HeldShard } from '../../storage/hold.ts'
+import type { PinnedSegment, PinnedShard } from '../../storage/file-pin.ts'
 import { segmentFileName } from '../../storage/log/commit-log.ts'
 import type { LogPosition } from '../../storage/log/log-group.ts'
 import { listSegments } from '../../storage/log/log-recovery.ts'
@@ -35,18 +35,18 @@ export type CreateBackupOptions = {
 
 /**
  * Adds a backup of a data directory, whether or not a node runs on it. Rejects with NOT_READY or
- * OVERLOADED if the node cannot hold its files, with TABLE_CORRUPT if a table is damaged, and with
+ * OVERLOADED if the node cannot pin its files, with TABLE_CORRUPT if a table is damaged, and with
  * DISK_FULL or DISK_FAILED. Earlier backups are unchanged after an error.
  */
 export async function createBackup(options: CreateBackupOptions): Promise<BackupSummary> {
   const { dataDirectory, keep, onProgress, signal } = options
   const directory = realPathOf(options.directory)
-  const held = await openSource(dataDirectory)
+  const pinned = await openSource(dataDirectory)
   try {
-    if (held.missingLogs.length > 0) throw missingLog(dataDirectory, held.missingLogs)
-    return await writeBackup(held.source, directory, { keep, onProgress, signal })
+    if (pinned.missingLogs.length > 0) throw missingLog(dataDirectory, pinned.missingLogs)
+    return await writeBackup(pinned.source, directory, { keep, onProgress, signal })
   } finally {
-    await held.close()
+    await pinned.close()
   }
 }
 
@@ -57,7 +57,7 @@ export type OpenSource = {
    * running.
    */
   readonly cleanEnds: readonly LogPosition[] | undefined
-  /** Missing files and directories of the log. A running node refuses to hold such a log. */
+  /** Missing files and directories of the log. A running node refuses to pin such a log. */
   readonly missingLogs: readonly string[]
   /** Known damage, one line each. Empty if a node is running. */
   readonly noted: readonly string[]
@@ -85,9 +85,9 @@ async function openRunning(dataDirectory: string, holder: string): Promise<OpenS
     throw new SunwiseError('NOT_READY', message)
   }
   try {
-    const held = await client.hold()
+    const pinned = await client.pin()
     const source: BackupSource = {
-      ...held,
+      ...pinned,
       directory: dataDirectory,
       releaseLogs: () => client.releaseLogs(),
       check: () => client.check(),
@@ -128,7 +128,7 @@ async function openAtRest(dataDirectory: string): Promise<OpenSource> {
     const shards = Array.from({ length: log.shards }, (_, shard) => {
       const { rows, facts, flushedThrough } = loadTables(catalog!, shard, partitionsOf(shard, log.shards))
       const segments = segmentsAtRest(disk, logDirectoryOf(log.generation, shard))
-      return { segments, rows: rows.rows, facts: [...facts.values()], flushedThrough } satisfies HeldShard
+      return { segments, rows: rows.rows, facts: [...facts.values()], flushedThrough } satisfies PinnedShard
     })
     const source: BackupSource = {
       directory: dataDirectory,
@@ -167,7 +167,7 @@ function noData(directory: string, why: string): SunwiseError {
   return new SunwiseError('DIRECTORY_UNUSABLE', message)
 }
 
-function segmentsAtRest(disk: HostDisk, directory: string): HeldSegment[] {
+function segmentsAtRest(disk: HostDisk, directory: string): PinnedSegment[] {
   return listSegments(disk, directory).map((segment) => {
     const file = disk.openNow(`${directory}/${segmentFileName(segment)}`)
     const bytes = file.sizeNow()

@@ -1,6 +1,6 @@
 /**
  * Writes, verifies and restores backups of a data directory. A backup is the state that a crash at
- * one moment would leave (storage/hold.ts), so the normal recovery can read it. Logs are copied
+ * one moment would leave (storage/file-pin.ts), so the normal recovery can read it. Logs are copied
  * whole. Tables never change, so only tables that earlier backups in the directory lack are copied.
  * The manifest gets its final name last, when all files that it lists are on stable storage. An
  * interrupted backup therefore leaves the earlier ones intact.
@@ -12,7 +12,7 @@ import { copyFile, open, readdir, rename, rm, stat, unlink } from 'node:fs/promi
 import { dirname, join, resolve, sep } from 'node:path'
 import { crc32 } from 'node:zlib'
 import { SunwiseError } from '../../base/errors.ts'
-import { type HeldShard, heldRows } from '../../storage/hold.ts'
+import { type PinnedShard, pinnedRows } from '../../storage/file-pin.ts'
 import { segmentFileName } from '../../storage/log/commit-log.ts'
 import { tableIdOf } from '../../storage/tables/sstable.ts'
 import { tableFileName } from '../../storage/tables/table-catalog.ts'
@@ -41,7 +41,7 @@ import {
   restoringName,
 } from './backup-manifest.ts'
 
-/** The files to back up, held by a running node or in an unused directory (backup-source.ts). */
+/** The files to back up, pinned by a running node or in an unused directory (backup-source.ts). */
 export type BackupSource = {
   /** The data directory. */
   readonly directory: string
@@ -51,10 +51,10 @@ export type BackupSource = {
   readonly isMember: boolean
   /** Catalog rows that describe the node and its buckets. */
   readonly rows: readonly (readonly [string, Uint8Array])[]
-  readonly shards: readonly HeldShard[]
+  readonly shards: readonly PinnedShard[]
   /** Releases the logs once they are copied. */
   releaseLogs(): Promise<void>
-  /** Rejects if the files are no longer held. */
+  /** Rejects if the files are no longer pinned. */
   check(): Promise<void>
 }
 
@@ -88,7 +88,7 @@ export type WriteBackupOptions = {
 
 const portionBytes = 1024 * 1024
 /**
- * Interval between checks of the hold. It must stay below `Limits.backupSilenceMs`, after which the
+ * Interval between checks of the pin. It must stay below `Limits.backupSilenceMs`, after which the
  * node releases its files (backup-lease.ts).
  */
 const checkMs = 10_000
@@ -157,7 +157,7 @@ class BackupWriter {
     const tables = new Map(shards.flatMap(({ facts }) => facts.map((each) => [each.tableId, each.fileBytes] as const)))
     for (const { segments } of shards) for (const { bytes } of segments) this.#bytesTotal += bytes
     for (const bytes of tables.values()) this.#bytesTotal += bytes
-    for (const [shard, held] of shards.entries()) await this.#copyLog(number, shard, held)
+    for (const [shard, pinned] of shards.entries()) await this.#copyLog(number, shard, pinned)
     await this.#source.check()
     await this.#source.releaseLogs()
     for (const [tableId, bytes] of tables) await this.#copyTable(tableFileName(tableId), bytes, known)
@@ -195,7 +195,7 @@ class BackupWriter {
     }
   }
 
-  async #copyLog(number: number, shard: number, { segments }: HeldShard): Promise<void> {
+  async #copyLog(number: number, shard: number, { segments }: PinnedShard): Promise<void> {
     const folder = `${backupLogs(number)}/${shard}`
     makeDirectories(join(this.#directory, folder), directoryMode)
     const from = join(this.#source.directory, logDirectoryOf(this.#source.log.generation, shard))
@@ -298,8 +298,8 @@ class BackupWriter {
   #rows(): [string, string][] {
     const { rows, shards } = this.#source
     const all = new Map(rows)
-    for (const [shard, held] of shards.entries()) {
-      for (const [key, value] of heldRows(held, shard, partitionsOf(shard, shards.length))) all.set(key, value)
+    for (const [shard, pinned] of shards.entries()) {
+      for (const [key, value] of pinnedRows(pinned, shard, partitionsOf(shard, shards.length))) all.set(key, value)
     }
     return [...all].map(([key, value]) => [key, Buffer.from(value).toString('base64')])
   }

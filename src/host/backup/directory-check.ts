@@ -1,6 +1,6 @@
 /**
  * Checks all data in a data directory: every block of every table, and the logs if no node runs on
- * it. A running node holds its tables during the check. Its logs change too fast to be checked from
+ * it. A running node pins its tables during the check. Its logs change too fast to be checked from
  * outside.
  */
 import { SunwiseError } from '../../base/errors.ts'
@@ -28,7 +28,7 @@ export type DirectoryCheck = {
 }
 
 /**
- * Reads all of a data directory. Rejects if there is none, or if its node cannot hold its files.
+ * Reads all of a data directory. Rejects if there is none, or if its node cannot pin its files.
  */
 export async function checkDirectory(
   dataDirectory: string,
@@ -50,7 +50,7 @@ export async function checkDirectory(
 }
 
 /**
- * Reads every held table. Regularly checks that the node still holds them. Without these checks the
+ * Reads every pinned table. Regularly checks that the node still pins them. Without these checks the
  * node would release them after a timeout. A table that it then removed would look damaged.
  */
 export async function checkTables(

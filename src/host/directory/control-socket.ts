@@ -4,11 +4,11 @@
  * directory lock owns the name and replaces a socket left by a dead node.
  *
  *   request   one line of JSON, at most 1 KiB:
- *               { "op": "hold" | "releaseLogs" | "check" | "damage" | "init" | "recover" }
+ *               { "op": "pin" | "releaseLogs" | "check" | "damage" | "init" | "recover" }
  *   answer    one line of JSON:
  *               { "protocol": 1, "result": ... } or { "protocol": 1, "error": { code, message } }
  *
- * A connection has at most one open request. A hold belongs to its connection and ends with it,
+ * A connection has at most one open request. A pin belongs to its connection and ends with it,
  * even if the client crashes.
  */
 import { renameSync, rmSync } from 'node:fs'
@@ -16,7 +16,7 @@ import { createConnection, createServer, type Server, type Socket } from 'node:n
 import { join } from 'node:path'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
-import type { HeldShard } from '../../storage/hold.ts'
+import type { PinnedShard } from '../../storage/file-pin.ts'
 import { inheritOwner } from '../os/file-owner.ts'
 import { checkPinned, type PinnedDirectory } from '../os/pinned-directory.ts'
 import type { ErrorMessage } from '../threads/messages.ts'
@@ -30,24 +30,24 @@ const requestBytesMax = 1024
 /** Enough for the catalog rows of very many tables. */
 const answerBytesMax = 256 * 1024 * 1024
 const newline = 10
-/** Long enough for a hold, which syncs every log. */
+/** Long enough for a pin, which syncs every log. */
 const answerMsMax = 60_000
 
 /** The parts of a node that a backup copies. */
-export type HeldNode = {
+export type PinnedNode = {
   readonly nodeId: string
   readonly log: LogRow
   /** The node is a cluster member, so it may hold only part of the cluster's data. */
   readonly isMember: boolean
   /** Catalog rows that describe the node and its buckets. */
   readonly rows: readonly (readonly [string, Uint8Array])[]
-  readonly shards: readonly HeldShard[]
+  readonly shards: readonly PinnedShard[]
 }
 
 /** Keeps a node's files unchanged until it is released. */
-export type NodeHold = {
-  readonly held: HeldNode
-  /** Throws if the files are no longer held. */
+export type NodePin = {
+  readonly pinned: PinnedNode
+  /** Throws if the files are no longer pinned. */
   check(): void
   /** Releases only the logs, or everything. Does nothing if that is released already. */
   release(what: 'log' | 'all'): void
@@ -55,8 +55,8 @@ export type NodeHold = {
 
 /** The operations of the node behind the socket. */
 export type ControlNode = {
-  /** Rejects if the node cannot hold its files, or if another hold exists. */
-  hold(): Promise<NodeHold>
+  /** Rejects if the node cannot pin its files, or if another pin exists. */
+  pin(): Promise<NodePin>
   /** Returns known damage, one line each. */
   damage(): readonly string[]
   /** Makes a change of the cluster. Returns the same document as its HTTP route. */
@@ -125,7 +125,7 @@ class ControlConnection {
   readonly #pinned: PinnedDirectory
   #request = ''
   #isAsked = false
-  #hold: NodeHold | undefined
+  #pin: NodePin | undefined
   #isEnded = false
 
   constructor(socket: Socket, node: ControlNode, pinned: PinnedDirectory) {
@@ -161,12 +161,13 @@ class ControlConnection {
     const moved = checkPinned(this.#pinned)
     if (moved !== undefined) throw moved
     switch (opOf(request)) {
-      case 'hold': {
-        if (this.#hold !== undefined) throw new SunwiseError('BAD_REQUEST', 'This connection holds the files already')
-        const hold = await this.#node.hold()
-        if (this.#isEnded) hold.release('all')
-        else this.#hold = hold
-        return encodeHeld(hold.held)
+      case 'pin': {
+        if (this.#pin !== undefined)
+          throw new SunwiseError('BAD_REQUEST', 'This connection has pinned the files already')
+        const pin = await this.#node.pin()
+        if (this.#isEnded) pin.release('all')
+        else this.#pin = pin
+        return encodePinned(pin.pinned)
       }
       case 'releaseLogs':
         this.#checked().release('log')
@@ -183,16 +184,16 @@ class ControlConnection {
       default:
         throw new SunwiseError(
           'BAD_REQUEST',
-          'Unknown control request; expected hold, releaseLogs, check, damage, init or recover',
+          'Unknown control request; expected pin, releaseLogs, check, damage, init or recover',
         )
     }
   }
 
-  /** Returns the connection's hold if it is still valid. Throws otherwise. */
-  #checked(): NodeHold {
-    if (this.#hold === undefined) throw new SunwiseError('BAD_REQUEST', 'This connection holds no files')
-    this.#hold.check()
-    return this.#hold
+  /** Returns the connection's pin if it is still valid. Throws otherwise. */
+  #checked(): NodePin {
+    if (this.#pin === undefined) throw new SunwiseError('BAD_REQUEST', 'This connection has pinned no files')
+    this.#pin.check()
+    return this.#pin
   }
 
   #say(answer: { readonly result: unknown } | { readonly error: ErrorMessage }): void {
@@ -202,8 +203,8 @@ class ControlConnection {
 
   #end(): void {
     this.#isEnded = true
-    this.#hold?.release('all')
-    this.#hold = undefined
+    this.#pin?.release('all')
+    this.#pin = undefined
   }
 }
 
@@ -215,19 +216,19 @@ function opOf(request: string): unknown {
   }
 }
 
-/** JSON form of `HeldNode`, with bytes as base64 text. */
-type HeldJson = Omit<HeldNode, 'rows' | 'shards'> & {
+/** JSON form of `PinnedNode`, with bytes as base64 text. */
+type PinnedJson = Omit<PinnedNode, 'rows' | 'shards'> & {
   readonly rows: readonly (readonly [string, string])[]
-  readonly shards: readonly (Omit<HeldShard, 'segments'> & {
+  readonly shards: readonly (Omit<PinnedShard, 'segments'> & {
     readonly segments: readonly { readonly segment: number; readonly bytes: number; readonly head: string | null }[]
   })[]
 }
 
-function encodeHeld(held: HeldNode): HeldJson {
+function encodePinned(pinned: PinnedNode): PinnedJson {
   return {
-    ...held,
-    rows: held.rows.map(([key, value]) => [key, Buffer.from(value).toString('base64')] as const),
-    shards: held.shards.map((shard) => ({
+    ...pinned,
+    rows: pinned.rows.map(([key, value]) => [key, Buffer.from(value).toString('base64')] as const),
+    shards: pinned.shards.map((shard) => ({
       ...shard,
       segments: shard.segments.map(({ segment, bytes, head }) => ({
         segment,
@@ -238,11 +239,11 @@ function encodeHeld(held: HeldNode): HeldJson {
   }
 }
 
-function decodeHeld(held: HeldJson): HeldNode {
+function decodePinned(pinned: PinnedJson): PinnedNode {
   return {
-    ...held,
-    rows: held.rows.map(([key, value]) => [key, Buffer.from(value, 'base64')] as const),
-    shards: held.shards.map((shard) => ({
+    ...pinned,
+    rows: pinned.rows.map(([key, value]) => [key, Buffer.from(value, 'base64')] as const),
+    shards: pinned.shards.map((shard) => ({
       ...shard,
       segments: shard.segments.map(({ segment, bytes, head }) => ({
         segment,
@@ -291,16 +292,16 @@ export class ControlClient {
     }
   }
 
-  /** Makes the node hold its files until this connection ends. Rejects with the node's error. */
-  async hold(): Promise<HeldNode> {
-    return decodeHeld((await this.#ask('hold')) as HeldJson)
+  /** Makes the node pin its files until this connection ends. Rejects with the node's error. */
+  async pin(): Promise<PinnedNode> {
+    return decodePinned((await this.#ask('pin')) as PinnedJson)
   }
 
   async releaseLogs(): Promise<void> {
     await this.#ask('releaseLogs')
   }
 
-  /** Rejects if the node no longer holds its files. */
+  /** Rejects if the node no longer pins its files. */
   async check(): Promise<void> {
     await this.#ask('check')
   }

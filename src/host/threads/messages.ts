@@ -9,7 +9,7 @@ import type { Compression, Durability } from '../../config.ts'
 import type { CatalogEdit } from '../../env.ts'
 import type { Bucket, BucketProperties } from '../../replication/requests.ts'
 import type { HttpLimits } from '../../server/http/front.ts'
-import type { HeldShard } from '../../storage/hold.ts'
+import type { PinnedShard } from '../../storage/file-pin.ts'
 import type { LogPosition, LogSecret } from '../../storage/log/log-group.ts'
 import type { ShardMemory } from '../../storage/shard-memory.ts'
 import type { DamageById } from '../../storage/tables/table-health.ts'
@@ -128,9 +128,9 @@ export type ToThread =
   | { readonly type: 'listen'; readonly host: string; readonly port: number; readonly reusePort: boolean }
   | { readonly type: 'drain'; readonly graceMs: number }
   | { readonly type: 'close' }
-  /** Hold the files that a backup copies. Answered by `held`. */
-  | { readonly type: 'hold' }
-  /** Release held files: only the log, once it is copied, or everything. */
+  /** Pin the files that a backup copies. Answered by `pinned`. */
+  | { readonly type: 'pin' }
+  /** Release pinned files: only the log, once it is copied, or everything. */
   | { readonly type: 'release'; readonly what: 'log' | 'all' }
 
 export type AdminRequest =
@@ -156,7 +156,7 @@ export type FromThread =
   | { readonly type: 'listening'; readonly port: number; readonly reusePort: boolean }
   | { readonly type: 'listenFailed'; readonly error: ErrorMessage }
   | { readonly type: 'drained' }
-  | { readonly type: 'held'; readonly error: ErrorMessage | undefined; readonly held: HeldShard | undefined }
+  | { readonly type: 'pinned'; readonly error: ErrorMessage | undefined; readonly pinned: PinnedShard | undefined }
   /** Everything is on stable storage, and the log ends at `end`. */
   | { readonly type: 'closed'; readonly end: LogPosition }
   | { readonly type: 'admin'; readonly id: number; readonly request: AdminRequest }

@@ -12,7 +12,7 @@ import type { Worker } from 'node:worker_threads'
 import { SunwiseError } from '../../base/errors.ts'
 import { createRing } from '../../base/ring-buffer.ts'
 import { Limits } from '../../config.ts'
-import type { HeldShard } from '../../storage/hold.ts'
+import type { PinnedShard } from '../../storage/file-pin.ts'
 import type { LogPosition } from '../../storage/log/log-group.ts'
 import { ControlWord, type ShardMemory, ShardState } from '../../storage/shard-memory.ts'
 import { pinWords } from '../../storage/tables/table-view.ts'
@@ -175,22 +175,19 @@ export class ShardWorkers {
   }
 
   /**
-   * Makes every shard hold its files for a backup. A shard that already holds files reports what it
-   * holds now. Rejects if a shard is down or crashes.
+   * Makes every shard pin its files for a backup. A shard that has pinned files already reports the
+   * current ones. Rejects if a shard is down or crashes.
    */
-  async hold(): Promise<readonly HeldShard[]> {
+  async pin(): Promise<readonly PinnedShard[]> {
     const down = this.#shards.find(({ isUp }) => !isUp)
     if (down !== undefined) {
-      throw new SunwiseError(
-        'SHARD_UNAVAILABLE',
-        `Cannot hold the files: shard ${down.shard} is not running; try again`,
-      )
+      throw new SunwiseError('SHARD_UNAVAILABLE', `Cannot pin the files: shard ${down.shard} is not running; try again`)
     }
-    const replies = this.#shards.map((shard) => this.#awaited.next(shard.shard, 'held'))
-    this.tell({ type: 'hold' })
-    return (await Promise.all(replies)).map(({ error, held }) => {
-      if (held === undefined) throw errorOf(error!)
-      return held
+    const replies = this.#shards.map((shard) => this.#awaited.next(shard.shard, 'pinned'))
+    this.tell({ type: 'pin' })
+    return (await Promise.all(replies)).map(({ error, pinned }) => {
+      if (pinned === undefined) throw errorOf(error!)
+      return pinned
     })
   }
 
@@ -322,7 +319,7 @@ export class ShardWorkers {
         break
       case 'listening':
       case 'drained':
-      case 'held':
+      case 'pinned':
         break
       default:
         this.#options.receive(shard, message, answer)
@@ -362,7 +359,7 @@ export class ShardWorkers {
     }
     this.crashes++
     // A backup must not wait for this shard.
-    this.#awaited.reject(shard.shard, workerFailure(cause), 'held')
+    this.#awaited.reject(shard.shard, workerFailure(cause), 'pinned')
     this.#options.log(`Shard ${shard.shard} crashed: ${cause.message}; restarting it`)
     this.broadcast({ type: 'shardDown', shard: shard.shard })
     const nowMs = performance.now()

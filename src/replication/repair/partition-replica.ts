@@ -18,7 +18,7 @@
  * A replica fills for one of two reasons. If it is new, the topology keeps readers away until the
  * move has filled it. If it lost data, readers still come, so it resyncs: it answers only repair
  * requests, attests no writes, and does not count toward a move. The shard starts the resync,
- * because it must empty the clock in the same step (storage/partitions/held-partitions.ts).
+ * because it must empty the clock in the same step (storage/partitions/shard-partitions.ts).
  *
  * Once a compaction has removed damaged blocks, the damage is handled like any other loss: see
  * `maySalvage`. docs/design/partitions.md gives the reasons.

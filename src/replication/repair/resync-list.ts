@@ -9,7 +9,7 @@
  *   No row: the list is empty.
  *
  * The row is committed before anything that depends on it, because nodes and shards read it when
- * they start (storage/partitions/held-partitions.ts).
+ * they start (storage/partitions/shard-partitions.ts).
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'

@@ -89,7 +89,7 @@ export class CommitLog {
    * Taken from the front. Segments used before come first, so that unused memory stays untouched.
    */
   readonly #free: number[] = []
-  #freedInHold: number[] = []
+  #freedWhilePinned: number[] = []
   /**
    * The last segment that was retired. Until a later segment is synced, only its markers prove that
    * it was retired, so its file must not be overwritten.
@@ -103,9 +103,9 @@ export class CommitLog {
   readonly #withRoom = new Set<number>()
   #failure: SunwiseError | undefined
   #retiring = false
-  /** While held, no segment is retired. `#heldRetirement` is the retirement that waits. */
-  #isHeld = false
-  #heldRetirement: (() => void) | undefined
+  /** While pinned, no segment is retired. `#deferredRetirement` is the retirement that waits. */
+  #isPinned = false
+  #deferredRetirement: (() => void) | undefined
 
   #active: LiveSegment | undefined
   #sequenceMax: number
@@ -457,8 +457,8 @@ export class CommitLog {
     )
     if (this.#failure !== undefined) return done(this.#failure)
     this.#retiring = true
-    if (this.#isHeld) {
-      this.#heldRetirement = () => {
+    if (this.#isPinned) {
+      this.#deferredRetirement = () => {
         this.#retiring = false
         this.retireOldest(done)
       }
@@ -479,8 +479,8 @@ export class CommitLog {
         BUG: if (plantedBug === 'retires segments out of order' && this.#live.length > 2)
           this.#live.unshift(...this.#live.splice(1, 1))
         this.#options.arena.invalidateSegment(live.segment)
-        // A hold that began meanwhile copies this file: do not reuse it before `release`.
-        if (this.#isHeld) this.#freedInHold.push(live.segment)
+        // A pin that began meanwhile copies this file: do not reuse it before `release`.
+        if (this.#isPinned) this.#freedWhilePinned.push(live.segment)
         else this.#free.unshift(live.segment)
         this.#withRoom.add(live.segment)
         this.#retired = live
@@ -509,22 +509,22 @@ export class CommitLog {
    * Stops retiring segments until `release`. A retirement in progress finishes, but its segment is
    * not reused until then.
    */
-  hold(): void {
-    this.#isHeld = true
+  pin(): void {
+    this.#isPinned = true
   }
 
   release(): void {
-    this.#isHeld = false
-    this.#free.unshift(...this.#freedInHold)
-    this.#freedInHold = []
-    const retire = this.#heldRetirement
-    this.#heldRetirement = undefined
+    this.#isPinned = false
+    this.#free.unshift(...this.#freedWhilePinned)
+    this.#freedWhilePinned = []
+    const retire = this.#deferredRetirement
+    this.#deferredRetirement = undefined
     retire?.()
   }
 
-  /** Whether a retirement is waiting for the end of a hold. */
-  get isRetirementHeld(): boolean {
-    return this.#heldRetirement !== undefined
+  /** Whether a retirement is waiting for the end of a pin. */
+  get isRetirementDeferred(): boolean {
+    return this.#deferredRetirement !== undefined
   }
 
   /** Live segments, oldest first, with the number of bytes written to each. */

@@ -68,10 +68,10 @@ export class DiskReserve {
     const { disk } = options
     const totalBytes = this.#totalBytes()
     const reserveBytes = fitting(options.reserveBytes, totalBytes)
-    const heldBytes = disk.listNow('').includes(reservePath) ? sizeOf(disk) : 0
-    const isTooLarge = heldBytes > reserveBytes
+    const allocatedBytes = disk.listNow('').includes(reservePath) ? sizeOf(disk) : 0
+    const isTooLarge = allocatedBytes > reserveBytes
     if (isTooLarge) disk.removeNow(reservePath)
-    this.#space = new DiskSpace(reserveBytes, slackOf(totalBytes), isTooLarge ? 0 : heldBytes)
+    this.#space = new DiskSpace(reserveBytes, slackOf(totalBytes), isTooLarge ? 0 : allocatedBytes)
     this.tick(nowMs)
   }
 
@@ -92,7 +92,7 @@ export class DiskReserve {
 
   /** Size of the reserve, or 0 if there is none. */
   get reserveBytes(): number {
-    return this.#space.heldBytes
+    return this.#space.allocatedBytes
   }
 
   /** Increases whenever there may be new room. */

@@ -32,7 +32,7 @@ export type ReserveAction = 'give up' | 'take' | undefined
 const highShare = 1.5
 /** A node with less data has no reserve. */
 const dataBytesMin = 2 ** 20
-const holdMs = { first: 1_000, max: 30_000 } as const
+const backoffMs = { first: 1_000, max: 30_000 } as const
 /** With less than this multiple of `lowBytes` free, a compaction that does not fit is not started. */
 const scarceFactor = 8
 /** A DISK_FULL within this time after growth resumed doubles the next wait. */
@@ -44,21 +44,21 @@ export class DiskSpace {
   readonly lowBytes: number
   readonly highBytes: number
   #isFull = false
-  #heldBytes: number
+  #allocatedBytes: number
   #wantedBytes = 0
   #isWithoutReserve = false
-  #holdUntilMs = Number.NEGATIVE_INFINITY
-  #holdMs: number = holdMs.first
+  #backoffUntilMs = Number.NEGATIVE_INFINITY
+  #backoffMs: number = backoffMs.first
   #roomySinceMs = Number.NEGATIVE_INFINITY
   #mustGiveUp = false
 
-  /** `heldBytes`: the size of the reserve that the last run left. */
-  constructor(reserveBytes: number, slackBytes: number, heldBytes: number) {
+  /** `allocatedBytes`: the size of the reserve that the last run left. */
+  constructor(reserveBytes: number, slackBytes: number, allocatedBytes: number) {
     assert(reserveBytes > 0, 'The size of the reserve must be positive')
     this.reserveBytes = reserveBytes
     this.lowBytes = reserveBytes + slackBytes
     this.highBytes = Math.ceil(this.lowBytes * highShare)
-    this.#heldBytes = heldBytes
+    this.#allocatedBytes = allocatedBytes
   }
 
   /** Whether growth is refused. */
@@ -75,8 +75,8 @@ export class DiskSpace {
   }
 
   /** Size of the reserve on the disk. */
-  get heldBytes(): number {
-    return this.#heldBytes
+  get allocatedBytes(): number {
+    return this.#allocatedBytes
   }
 
   /** Size that the reserve must have after the action `take`. */
@@ -88,11 +88,11 @@ export class DiskSpace {
   met(nowMs: number): void {
     if (!this.#isFull) {
       const isSoon = nowMs - this.#roomySinceMs < calmMs
-      this.#holdMs = isSoon ? Math.min(holdMs.max, this.#holdMs * 2) : holdMs.first
+      this.#backoffMs = isSoon ? Math.min(backoffMs.max, this.#backoffMs * 2) : backoffMs.first
       this.#isFull = true
     }
-    this.#holdUntilMs = nowMs + this.#holdMs
-    this.#mustGiveUp = this.#heldBytes > 0
+    this.#backoffUntilMs = nowMs + this.#backoffMs
+    this.#mustGiveUp = this.#allocatedBytes > 0
   }
 
   /**
@@ -100,13 +100,13 @@ export class DiskSpace {
    * The owner reports the result with `gaveUp`, `took`, `tookNot` or `goWithout`.
    */
   look(freeBytes: number, nowMs: number, dataBytes = Number.POSITIVE_INFINITY): ReserveAction {
-    const missingBytes = this.#isWithoutReserve ? 0 : this.reserveBytes - this.#heldBytes
+    const missingBytes = this.#isWithoutReserve ? 0 : this.reserveBytes - this.#allocatedBytes
     const availableBytes = freeBytes - missingBytes
     if (availableBytes < this.lowBytes) this.#isFull = true
     this.#wantedBytes = this.#isFull ? this.reserveBytes : Math.min(this.reserveBytes, roomFor(dataBytes))
     if (this.#mustGiveUp) return 'give up'
-    if (availableBytes < this.highBytes || nowMs < this.#holdUntilMs) return undefined
-    if (missingBytes > 0 && this.#heldBytes < this.#wantedBytes) return 'take'
+    if (availableBytes < this.highBytes || nowMs < this.#backoffUntilMs) return undefined
+    if (missingBytes > 0 && this.#allocatedBytes < this.#wantedBytes) return 'take'
     if (this.#isFull) {
       this.#isFull = false
       this.#roomySinceMs = nowMs
@@ -117,19 +117,19 @@ export class DiskSpace {
   /** The reserve file was removed. */
   gaveUp(): void {
     this.#mustGiveUp = false
-    this.#heldBytes = 0
+    this.#allocatedBytes = 0
   }
 
   /** The reserve file has `wantedBytes`, and is durable. */
   took(): void {
-    this.#heldBytes = this.#wantedBytes
+    this.#allocatedBytes = this.#wantedBytes
   }
 
   /** There was no room for the reserve. */
   tookNot(nowMs: number): void {
     this.#isFull = true
-    this.#holdMs = Math.min(holdMs.max, this.#holdMs * 2)
-    this.#holdUntilMs = nowMs + this.#holdMs
+    this.#backoffMs = Math.min(backoffMs.max, this.#backoffMs * 2)
+    this.#backoffUntilMs = nowMs + this.#backoffMs
   }
 
   /**

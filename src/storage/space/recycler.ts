@@ -26,7 +26,7 @@ import { isExpired } from '../memory/expiry-sweep.ts'
 import type { HashIndex } from '../memory/hash-index.ts'
 import type { LiveRecords } from '../memory/live-records.ts'
 import type { StagedRecords } from '../memory/staged-records.ts'
-import type { HeldPartitions } from '../partitions/held-partitions.ts'
+import type { ShardPartitions } from '../partitions/shard-partitions.ts'
 import { isPurgeable } from '../purgeable.ts'
 import { RecordFlag, recordBucket, recordBytesAt, recordHeaderBytes, recordKeyBytes, recordSlot } from '../record.ts'
 import { growthReserve } from './flusher.ts'
@@ -44,7 +44,7 @@ export type RecycledStore = {
   readonly index: HashIndex
   readonly live: LiveRecords
   readonly staged: StagedRecords
-  readonly partitions: HeldPartitions
+  readonly partitions: ShardPartitions
   readonly room: { segmentsAllowed(): number }
   find(partition: number, hash: number, bucketId: number, key: Uint8Array, keyStart: number, keyBytes: number): number
   mayBeInTables(partition: number, bucketId: number, key: Uint8Array, keyStart: number, keyBytes: number): boolean

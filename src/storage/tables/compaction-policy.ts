@@ -36,7 +36,7 @@
  *
  * An idle store eventually stops compacting. A compaction of several runs leaves one run in each of its
  * partitions, and only a flush adds runs, so the number of compactions is finite. A table that was just
- * rewritten does not trigger another rewrite: it has no waste, its tombstones count as held, and
+ * rewritten does not trigger another rewrite: it has no waste, its tombstones count as retained, and
  * nothing in it has expired. This does not depend on accurate estimates. It depends on compactions that
  * report correct facts (`Compaction`), and on a caller that lists tables in `resting` after a
  * rewrite that saved nothing.
@@ -141,7 +141,7 @@ export type CompactionState = {
   /** Wall clock. Versions are removed `Limits.expiryGraceMs` after their expiry. */
   readonly nowMs: number
   /**
-   * Tables whose held tombstones may now be dropped. The caller lists each until it was rewritten
+   * Tables whose retained tombstones may now be dropped. The caller lists each until it was rewritten
    * once.
    */
   readonly released?: ReadonlySet<string>
@@ -169,7 +169,7 @@ export type CompactionReason = 'urgent' | 'crowded' | 'dead' | 'settle' | 'rewri
  * `outputSequence` and `outputLevel`. The catalog edit removes exactly `inputs`.
  *
  * The outputs' facts must report what the compaction saw. With `isLast` they have no expired versions,
- * and `heldTombstones` equals `tombstones`. `deadBytes` comes from `deadBytesAfter`.
+ * and `retainedTombstones` equals `tombstones`. `deadBytes` comes from `deadBytesAfter`.
  */
 export type Compaction = PartitionRange & {
   readonly reason: CompactionReason
@@ -520,7 +520,7 @@ class Picking {
     const { firstPartition, endPartition } = this.#rows
     const { released, nowMs } = this.#state
     const expired = expiredRecords(facts, nowMs)
-    const held = released?.has(facts.tableId) ? 0 : facts.heldTombstones
+    const retained = released?.has(facts.tableId) ? 0 : facts.retainedTombstones
     const ownBytes = rangeBytes(facts, firstPartition, endPartition)
     const wasteBytes = ownBytes - this.#rowBytes.get(facts.tableId)!
     return {
@@ -528,7 +528,7 @@ class Picking {
       recordBytes: bytesOfBands(facts) / facts.records,
       deadPerByte: deadPerByteOf(facts, expired),
       retiredShare: retiredRecords(facts, this.#state.buckets) / facts.records,
-      removableShare: (facts.tombstones - held + expired) / facts.records,
+      removableShare: (facts.tombstones - retained + expired) / facts.records,
       isWasteful:
         wasteBytes > ownBytes * this.#parameters.wasteShareMax && wasteBytes >= this.#parameters.wasteBytesMin,
     }

@@ -239,13 +239,13 @@ export class CompactionScheduler {
     this.#overLimit = this.#overLimit.filter(
       ({ compaction, againAtMs }) => monotonicMs < againAtMs && compaction.inputs.every((row) => isPresent(row, rows)),
     )
-    const held = [...this.#underWay, ...this.#overLimit.map(({ compaction }) => compaction)].map((compaction) => ({
+    const claimed = [...this.#underWay, ...this.#overLimit.map(({ compaction }) => compaction)].map((compaction) => ({
       ...compaction,
       newestSequence: compaction.outputSequence,
     }))
-    BUG: if (plantedBug === 'compacts the inputs of a running compaction') held.splice(0, this.#underWay.size)
+    BUG: if (plantedBug === 'compacts the inputs of a running compaction') claimed.splice(0, this.#underWay.size)
     for (let picks = 0; picks < picksPerStep && this.#tooLarge.length < tooLargeMax; picks++) {
-      const busy = [...walls, ...this.#tooLarge, ...held]
+      const busy = [...walls, ...this.#tooLarge, ...claimed]
       const picked = pickCompaction(rows, facts, { ...state, busy }, parameters)
       if (picked === undefined) return undefined
       const isFreeing =
@@ -272,7 +272,7 @@ export class CompactionScheduler {
     const wanted = new Set<string>()
     for (const row of rows.rows) {
       const { tableId } = row
-      if (facts.get(tableId)!.heldTombstones === 0 || wanted.has(tableId)) continue
+      if (facts.get(tableId)!.retainedTombstones === 0 || wanted.has(tableId)) continue
       const writtenMs = this.#writtenMs.get(tableId) ?? this.#beganMs
       const areStable = partitionsOf(row).every((partition) => (stableMsOf(partition) ?? 0) > writtenMs)
       if (areStable) released.add(tableId)

@@ -48,7 +48,7 @@ export function liveIndex(tables: Iterable<TableFacts>): { readonly bytes: numbe
   for (const table of tables) {
     bytes += indexBytesOf(table)
     records += table.records
-    deadRecords += table.tombstones - table.heldTombstones + table.records * (table.deadBytes / table.fileBytes)
+    deadRecords += table.tombstones - table.retainedTombstones + table.records * (table.deadBytes / table.fileBytes)
   }
   if (records === 0) return { bytes: 0, bytesOfRecord: 0 }
   return { bytes: bytes * Math.max(0, 1 - deadRecords / records), bytesOfRecord: bytes / records }

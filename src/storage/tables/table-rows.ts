@@ -29,7 +29,7 @@
  *      2 u16 firstPartition          4 u16 endPartition
  *      6 u16 bands                   8 u48 fileBytes         14 u48 deadBytes
  *     20 u48 earliestExpiryMs       26 u48 medianExpiryMs
- *     32 u32 records                36 u32 tombstones        40 u32 heldTombstones  44 u32 expiring
+ *     32 u32 records                36 u32 tombstones        40 u32 retainedTombstones 44 u32 expiring
  *     48 bands x u48 bandBytes
  *      then u8 buckets, and for each: u32 bucketId, u32 records         (not in version 1)
  *
@@ -87,7 +87,7 @@ export type TableFacts = PartitionRange & {
    * Tombstones that a compaction kept although nothing older was below them, because some replica may
    * still lack them. Compacting them again is useless until that changes.
    */
-  readonly heldTombstones: number
+  readonly retainedTombstones: number
   /**
    * Number of records with a version that expires, their earliest expiry, and the estimated time at
    * which half of them have expired. 0: none.
@@ -187,7 +187,8 @@ function factsProblem(facts: TableFacts): string | undefined {
   if (!isCount(fileBytes, sequenceMax) || fileBytes === 0 || !isCount(facts.deadBytes, sequenceMax))
     return 'its bytes are invalid'
   if (!isCount(records, 0xffff_ffff) || records === 0) return 'it has no records'
-  if (!isCount(tombstones, records) || !isCount(facts.heldTombstones, tombstones)) return 'its tombstones are invalid'
+  if (!isCount(tombstones, records) || !isCount(facts.retainedTombstones, tombstones))
+    return 'its tombstones are invalid'
   if (!isCount(expiring, records) || !isCount(facts.earliestExpiryMs, facts.medianExpiryMs))
     return 'its expiries are invalid'
   if (!isCount(facts.medianExpiryMs, sequenceMax) || (expiring === 0) !== (facts.medianExpiryMs === 0)) {
@@ -546,7 +547,7 @@ export function encodeFacts(facts: TableFacts): Uint8Array {
   writeU48(writer, facts.medianExpiryMs)
   writer.u32(facts.records)
   writer.u32(facts.tombstones)
-  writer.u32(facts.heldTombstones)
+  writer.u32(facts.retainedTombstones)
   writer.u32(facts.expiring)
   for (const bytes of facts.bandBytes) writeU48(writer, bytes)
   writer.u8(facts.buckets.length)
@@ -574,7 +575,7 @@ export function decodeFacts(key: string, bytes: Uint8Array): TableFacts | undefi
   const medianExpiryMs = readU48(reader)
   const records = reader.u32()
   const tombstones = reader.u32()
-  const heldTombstones = reader.u32()
+  const retainedTombstones = reader.u32()
   const expiring = reader.u32()
   const bandBytes = Array.from({ length: bands }, () => readU48(reader))
   const counted = version === 1 ? 0 : reader.u8()
@@ -587,7 +588,7 @@ export function decodeFacts(key: string, bytes: Uint8Array): TableFacts | undefi
     fileBytes,
     records,
     tombstones,
-    heldTombstones,
+    retainedTombstones,
     expiring,
     earliestExpiryMs,
     medianExpiryMs,

@@ -147,9 +147,9 @@ export class Tables {
   readonly #rewrites: TableRewrites
   #debt = 0
   #displacedBefore = 0
-  /** While true, files are not removed but added to `#heldPaths`. */
-  #isHeld = false
-  #heldPaths: string[] = []
+  /** While true, files are not removed but added to `#deferredRemovals`. */
+  #isPinned = false
+  #deferredRemovals: string[] = []
   /** Tables whose files are removed once no reader uses them. */
   readonly #orphans = new Set<string>()
 
@@ -534,7 +534,7 @@ export class Tables {
     const { firstPartition, endPartition } = table
     const row = { tableId, sequence: this.#rows.newestSequence + 1, level: 0, firstPartition, endPartition }
     const deadBytes = Math.round(deadShare * table.fileBytes)
-    return { row, facts: { ...table, tableId, heldTombstones: 0, deadBytes, isComplete: true } }
+    return { row, facts: { ...table, tableId, retainedTombstones: 0, deadBytes, isComplete: true } }
   }
 
   #compacted(
@@ -545,11 +545,11 @@ export class Tables {
   ): { row: TableRow; facts: TableFacts } {
     const { outputSequence, outputLevel, reason, isLast, isComplete } = compaction
     const { firstPartition, endPartition, tombstones } = table
-    // Rewritten tables count their tombstones as held, too. Otherwise a table whose tombstones
+    // Rewritten tables count their tombstones as retained, too. Otherwise a table whose tombstones
     // older tables still need would be rewritten again and again.
-    const heldTombstones = isLast || reason === 'rewrite' ? tombstones : 0
+    const retainedTombstones = isLast || reason === 'rewrite' ? tombstones : 0
     const row = { tableId, sequence: outputSequence, level: outputLevel, firstPartition, endPartition }
-    return { row, facts: { ...table, tableId, heldTombstones, deadBytes, isComplete } }
+    return { row, facts: { ...table, tableId, retainedTombstones, deadBytes, isComplete } }
   }
 
   /**
@@ -705,20 +705,20 @@ export class Tables {
   }
 
   /** Keeps the files of all tables until `release`. */
-  hold(): void {
-    this.#isHeld = true
+  pin(): void {
+    this.#isPinned = true
   }
 
   release(): void {
-    this.#isHeld = false
-    const paths = this.#heldPaths
-    this.#heldPaths = []
+    this.#isPinned = false
+    const paths = this.#deferredRemovals
+    this.#deferredRemovals = []
     for (const path of paths) this.#remove(path)
   }
 
-  /** Number of files whose removal waits for the end of a hold. */
-  get removalsHeld(): number {
-    return this.#heldPaths.length
+  /** Number of files whose removal waits for the end of a pin. */
+  get removalsDeferred(): number {
+    return this.#deferredRemovals.length
   }
 
   /** This shard's rows and facts in the catalog, as of the last finished commit. */
@@ -729,8 +729,8 @@ export class Tables {
 
   /** Removes a file that nothing names. If that fails, the next start removes it. */
   #remove(path: string): void {
-    if (this.#isHeld) {
-      this.#heldPaths.push(path)
+    if (this.#isPinned) {
+      this.#deferredRemovals.push(path)
       return
     }
     this.#store.options.disk.remove(path, (error) => {

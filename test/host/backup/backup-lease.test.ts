@@ -21,7 +21,7 @@ function rig(): {
       get crashes() {
         return node.crashes
       },
-      holdShards: async () => {
+      pinShards: async () => {
         await node.answer
         if (node.fails) throw new Error('a shard is gone')
         const segments = [{ segment: 1, bytes: node.logBytes, head: undefined }]
@@ -37,22 +37,22 @@ function rig(): {
   return { lease, node, released }
 }
 
-test('BackupLease: a log that is held for too long is released, and the backup fails', async () => {
+test('BackupLease: a log that is pinned for too long is released, and the backup fails', async () => {
   mock.timers.enable({ apis: ['setTimeout'] })
   try {
     const { lease, released } = rig()
-    const slow = await lease.hold()
+    const slow = await lease.pin()
     mock.timers.tick(999)
     slow.check()
     assert.deepEqual(released, [])
     mock.timers.tick(1)
     assert.deepEqual(released, ['all'])
     assert.throws(() => slow.check(), { code: 'OVERLOADED', message: /within 1 s/ })
-    // The expired hold does not block the next one. Releasing it late does not affect the next one.
-    const next = await lease.hold()
+    // The expired pin does not block the next one. Releasing it late does not affect the next one.
+    const next = await lease.pin()
     slow.release('all')
     assert.deepEqual(released, ['all'])
-    // Regular checks keep the hold alive.
+    // Regular checks keep the pin alive.
     next.release('log')
     for (let signs = 0; signs < 20; signs++) {
       mock.timers.tick(4999)
@@ -71,18 +71,18 @@ test('BackupLease: the time limit grows with the size of the logs', async () => 
   try {
     const { lease, node, released } = rig()
     node.logBytes = 10 * Limits.backupLogBytesPerSecond
-    const hold = await lease.hold()
+    const pin = await lease.pin()
     mock.timers.tick(9_999)
-    hold.check()
+    pin.check()
     mock.timers.tick(1)
     assert.deepEqual(released, ['all'])
-    assert.throws(() => hold.check(), { code: 'OVERLOADED', message: /within 10 s/ })
+    assert.throws(() => pin.check(), { code: 'OVERLOADED', message: /within 10 s/ })
   } finally {
     mock.timers.reset()
   }
 })
 
-test('BackupLease: a hold that takes too long to start is released on all shards', async () => {
+test('BackupLease: a pin that takes too long to start is released on all shards', async () => {
   mock.timers.enable({ apis: ['setTimeout'] })
   try {
     const { lease, node, released } = rig()
@@ -90,32 +90,32 @@ test('BackupLease: a hold that takes too long to start is released on all shards
     node.answer = new Promise((resolve) => {
       answer = resolve
     })
-    const hold = lease.hold()
+    const pin = lease.pin()
     mock.timers.tick(1000)
     assert.deepEqual(released, ['all'])
     answer()
-    await assert.rejects(hold, { code: 'OVERLOADED' })
+    await assert.rejects(pin, { code: 'OVERLOADED' })
     assert.deepEqual(released, ['all', 'all'])
-    await lease.hold()
+    await lease.pin()
   } finally {
     mock.timers.reset()
   }
 })
 
-test('BackupLease: a shard crash breaks a hold, and a node that is not ready refuses one', async () => {
+test('BackupLease: a shard crash breaks a pin, and a node that is not ready refuses one', async () => {
   const { lease, node, released } = rig()
-  const hold = await lease.hold()
+  const pin = await lease.pin()
   node.crashes++
-  assert.throws(() => hold.check(), { code: 'SHARD_UNAVAILABLE' })
-  await assert.rejects(lease.hold(), { code: 'OVERLOADED' })
-  hold.release('all')
+  assert.throws(() => pin.check(), { code: 'SHARD_UNAVAILABLE' })
+  await assert.rejects(lease.pin(), { code: 'OVERLOADED' })
+  pin.release('all')
   node.problem = 'shard 0 is recovering'
-  await assert.rejects(lease.hold(), { code: 'NOT_READY', message: /shard 0 is recovering/ })
+  await assert.rejects(lease.pin(), { code: 'NOT_READY', message: /shard 0 is recovering/ })
   node.problem = undefined
   node.fails = true
-  await assert.rejects(lease.hold(), /a shard is gone/)
+  await assert.rejects(lease.pin(), /a shard is gone/)
   node.fails = false
-  const next = await lease.hold()
+  const next = await lease.pin()
   next.check()
   assert.equal(released.filter((what) => what === 'log').length, 0)
   next.release('all')
@@ -125,19 +125,19 @@ test('BackupLease: tables are released if the backup goes silent or the disk is 
   mock.timers.enable({ apis: ['setTimeout'] })
   try {
     const { lease, released } = rig()
-    const silent = await lease.hold()
+    const silent = await lease.pin()
     silent.release('log')
     mock.timers.tick(4999)
     assert.deepEqual(released, ['log'])
     mock.timers.tick(1)
     assert.deepEqual(released, ['log', 'all'])
     assert.throws(() => silent.check(), { code: 'OVERLOADED', message: /the backup process was silent for 5 s/ })
-    const next = await lease.hold()
+    const next = await lease.pin()
     next.release('log')
     lease.diskIsFull()
     assert.deepEqual(released, ['log', 'all', 'log', 'all'])
     assert.throws(() => next.check(), { code: 'OVERLOADED', message: /disk of the node is full/ })
-    // Without a hold, a full disk changes nothing.
+    // Without a pin, a full disk changes nothing.
     lease.diskIsFull()
     mock.timers.tick(100_000)
     assert.equal(released.length, 4)

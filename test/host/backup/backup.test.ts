@@ -3,26 +3,11 @@
  * reports.
  */
 import assert from 'node:assert/strict'
-import {
-  cpSync,
-  existsSync,
-  mkdirSync,
-  readdirSync,
-  readFileSync,
-  renameSync,
-  symlinkSync,
-  truncateSync,
-  unlinkSync,
-  writeFileSync,
-} from 'node:fs'
-import { open as openFile } from 'node:fs/promises'
-import { basename, join } from 'node:path'
-import { before, mock, test } from 'node:test'
 import type { ErrorCode, SunwiseError } from '../../../src/base/errors.ts'
 import { runCommandLine } from '../../../src/cli/program.ts'
-import { restoreBackup, verifyBackup } from '../../../src/host/backup/backup.ts'
 import { manifestName, readManifest, restoringName } from '../../../src/host/backup/backup-manifest.ts'
 import { createBackup, openSource } from '../../../src/host/backup/backup-source.ts'
+import { restoreBackup, verifyBackup } from '../../../src/host/backup/backup.ts'
 import { ControlClient } from '../../../src/host/directory/control-socket.ts'
 import { NodeRecord } from '../../../src/host/directory/node-record.ts'
 import { HostCatalog } from '../../../src/host/os/catalog.ts'
@@ -32,6 +17,10 @@ import { FakeTerminal } from '../../cli/fake-terminal.ts'
 import { rejectsWith } from '../../support/errors.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { until } from '../../support/wait.ts'
+import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, renameSync, symlinkSync, truncateSync, unlinkSync, writeFileSync } from 'node:fs'
+import { open as openFile } from 'node:fs/promises'
+import { basename, join } from 'node:path'
+import { before, mock, test } from 'node:test'
 
 const MiB = 1024 * 1024
 const root = temporaryDirectory()
@@ -412,19 +401,19 @@ test('only one backup runs at a time, and an aborted backup releases its files (
   await fill(store, 0, keys, 1)
   const client = await ControlClient.connect(data)
   assert.ok(client !== undefined)
-  await client.hold()
+  await client.pin()
   await rejectsWith(store.backup(newDirectory('backups')), 'OVERLOADED')
-  const held = readdirSync(join(data, 'tables'))
+  const pinned = readdirSync(join(data, 'tables'))
   await client.check()
   await client.releaseLogs()
   for (let round = 2; round < 6; round++) await fill(store, 0, keys, round)
   const during = new Set(readdirSync(join(data, 'tables')))
   assert.ok(
-    held.every((name) => during.has(name)),
+    pinned.every((name) => during.has(name)),
     'Pinned tables are not deleted',
   )
   client.close()
-  for (let round = 6; held.every((name) => existsSync(join(data, 'tables', name))); round++) {
+  for (let round = 6; pinned.every((name) => existsSync(join(data, 'tables', name))); round++) {
     assert.ok(round < 60, 'The tables are deleted after the pin ends')
     await fill(store, 0, 1000, round)
   }

@@ -110,7 +110,7 @@ test('doctor reports table damage that the node has found, also after the node s
 })
 
 test('checkTables() stops if the node no longer holds the tables', async () => {
-  const data = join(root, 'held')
+  const data = join(root, 'pinned')
   await makeData(data)
   const opened = await openSource(data)
   try {

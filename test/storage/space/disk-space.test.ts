@@ -8,10 +8,10 @@ const reserve = 100
 test('DiskSpace: accepts growth while the reserve is being created', () => {
   const space = new DiskSpace(reserve, 0, 0)
   assert.equal(space.look(1000, 0), 'take')
-  assert.deepEqual([space.isFull, space.heldBytes], [false, 0])
+  assert.deepEqual([space.isFull, space.allocatedBytes], [false, 0])
   space.took()
   assert.equal(space.look(900, 500), undefined)
-  assert.deepEqual([space.isFull, space.heldBytes], [false, reserve])
+  assert.deepEqual([space.isFull, space.allocatedBytes], [false, reserve])
 })
 
 test('DiskSpace: refuses growth below the low water mark until free space reaches the high one', () => {
@@ -45,7 +45,7 @@ test('DiskSpace: DISK_FULL releases the reserve and blocks growth until it is re
   assert.equal(space.isFull, true)
   space.took()
   assert.equal(space.look(150, 3_500), undefined)
-  assert.deepEqual([space.isFull, space.heldBytes], [false, reserve])
+  assert.deepEqual([space.isFull, space.allocatedBytes], [false, reserve])
 })
 
 test('DiskSpace: retries ever less often if a disk reports free space but refuses writes', () => {
@@ -110,12 +110,12 @@ test('DiskSpace: always refuses growth when space is low, and accepts it once sp
         const action = space.look(free, nowMs)
         if (free < reserve) assert.equal(space.isFull, true)
         if (action === 'take') {
-          assert.ok(free >= 2.5 * reserve && space.heldBytes === 0)
+          assert.ok(free >= 2.5 * reserve && space.allocatedBytes === 0)
           if (fails) space.tookNot(nowMs)
           else space.took()
         }
         if (action === 'give up') {
-          assert.ok(space.isFull && space.heldBytes === reserve)
+          assert.ok(space.isFull && space.allocatedBytes === reserve)
           space.gaveUp()
         }
       }
@@ -129,7 +129,7 @@ test('DiskSpace: always refuses growth when space is low, and accepts it once sp
         nowMs += 500
         look(1000, false)
       }
-      assert.deepEqual([space.isFull, space.heldBytes], [false, reserve])
+      assert.deepEqual([space.isFull, space.allocatedBytes], [false, reserve])
     }),
     { verbose: true },
   )

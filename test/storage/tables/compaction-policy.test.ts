@@ -268,7 +268,7 @@ class SimulatedShard {
       fileBytes,
       records,
       tombstones,
-      heldTombstones: isLast ? tombstones : 0,
+      retainedTombstones: isLast ? tombstones : 0,
       expiring: 0,
       earliestExpiryMs: 0,
       medianExpiryMs: 0,
@@ -613,9 +613,12 @@ test('CompactionPolicy: when idle, rewrites an oldest run with many tombstones o
   assert.equal(pick({ tombstones: 2 }, atWork), undefined)
   assert.equal(pick({ tombstones: 1 }, idle), undefined)
   // Another replica may still need the tombstones.
-  assert.equal(pick({ tombstones: 2, heldTombstones: 2 }, idle), undefined)
-  assert.equal(pick({ tombstones: 2, heldTombstones: 2 }, { ...idle, released: new Set([idOf(2)]) }), undefined)
-  assert.deepEqual(inputsOf(pick({ tombstones: 2, heldTombstones: 2 }, { ...idle, released: new Set([idOf(1)]) })), [1])
+  assert.equal(pick({ tombstones: 2, retainedTombstones: 2 }, idle), undefined)
+  assert.equal(pick({ tombstones: 2, retainedTombstones: 2 }, { ...idle, released: new Set([idOf(2)]) }), undefined)
+  assert.deepEqual(
+    inputsOf(pick({ tombstones: 2, retainedTombstones: 2 }, { ...idle, released: new Set([idOf(1)]) })),
+    [1],
+  )
 
   const expiring = { expiring: 3, earliestExpiryMs: 1000, medianExpiryMs: 5000 }
   const at = (nowMs: number): CompactionState => ({ ...idle, nowMs: nowMs + Limits.expiryGraceMs })
@@ -980,7 +983,12 @@ class ModelShard {
     }
   }
 
-  #table(records: readonly ModelRecord[], deadBytes: number, isComplete: boolean, heldTombstones: number): TableFacts {
+  #table(
+    records: readonly ModelRecord[],
+    deadBytes: number,
+    isComplete: boolean,
+    retainedTombstones: number,
+  ): TableFacts {
     const tableId = idOf(++this.#tables)
     this.#records.set(tableId, records)
     const partitions = records.map(({ partition }) => partition)
@@ -990,7 +998,7 @@ class ModelShard {
     for (const partition of partitions) bandBytes[partition - firstPartition]! += 10
     const tombstones = records.filter(({ value }) => value === undefined).length
     const row = { tableId, sequence: 0, level: 0, firstPartition, endPartition }
-    const counts = { records: records.length, fileBytes: 10 * records.length, tombstones, heldTombstones }
+    const counts = { records: records.length, fileBytes: 10 * records.length, tombstones, retainedTombstones }
     return tableOf(row, 1, { ...counts, bandBytes, deadBytes, isComplete }).facts
   }
 }

@@ -43,7 +43,14 @@ class Scene {
     const sizes = { fileBytes: 4000, bandBytes: [1000, 1000, 1000, 1000], records: 100 }
     this.rows = TableRows.from(partitions, [row])
     this.facts.clear()
-    this.facts.set(tableId, { ...quietFacts, ...partitions, ...sizes, tableId, tombstones, heldTombstones: tombstones })
+    this.facts.set(tableId, {
+      ...quietFacts,
+      ...partitions,
+      ...sizes,
+      tableId,
+      tombstones,
+      retainedTombstones: tombstones,
+    })
   }
 
   /** Returns the compaction that is picked some time later. */
@@ -55,7 +62,7 @@ class Scene {
   }
 }
 
-test('CompactionScheduler: drops held tombstones once the replicas of all partitions have caught up', () => {
+test('CompactionScheduler: drops retained tombstones once the replicas of all partitions have caught up', () => {
   const scene = new Scene()
   assert.equal(scene.pick(), undefined)
   scene.stableMs.fill(scene.nowMs + 1)

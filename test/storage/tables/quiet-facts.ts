@@ -5,7 +5,7 @@ import type { TableFacts } from '../../../src/storage/tables/table-rows.ts'
  */
 export const quietFacts = {
   tombstones: 0,
-  heldTombstones: 0,
+  retainedTombstones: 0,
   expiring: 0,
   earliestExpiryMs: 0,
   medianExpiryMs: 0,

@@ -186,7 +186,7 @@ test('liveIndex() excludes records that compactions will drop', () => {
   assert.equal(liveIndex([]).bytes, 0)
   assert.equal(liveIndex([facts, facts]).bytes, 2_000)
   assert.equal(liveIndex([{ ...facts, tombstones: 50 }]).bytes, 500)
-  assert.equal(liveIndex([{ ...facts, tombstones: 50, heldTombstones: 50 }]).bytes, 1_000)
+  assert.equal(liveIndex([{ ...facts, tombstones: 50, retainedTombstones: 50 }]).bytes, 1_000)
   assert.equal(liveIndex([facts, { ...facts, deadBytes: 10_064 }]).bytes, 1_000)
   assert.equal(liveIndex([{ ...facts, tombstones: 100, deadBytes: 10_064 }]).bytes, 0)
 })

@@ -1,6 +1,6 @@
 /**
- * A hold allows a backup while the shards keep running. Files copied in any order form an image
- * that recovers. In it, each key has its last value acknowledged before the hold, or a later one.
+ * A pin allows a backup while the shards keep running. Files copied in any order form an image
+ * that recovers. In it, each key has its last value acknowledged before the pin, or a later one.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -9,7 +9,7 @@ import { firstPartitionOfShard } from '../../src/cluster/slots.ts'
 import { Limits } from '../../src/config.ts'
 import { zstd } from '../../src/host/os/native-codes.ts'
 import type { WriteAnswer } from '../../src/replication/requests.ts'
-import { type HeldShard, heldRows } from '../../src/storage/hold.ts'
+import { type PinnedShard, pinnedRows } from '../../src/storage/file-pin.ts'
 import { segmentFileName } from '../../src/storage/log/commit-log.ts'
 import { compact } from '../../src/storage/tables/compaction.ts'
 import { flush } from '../../src/storage/tables/flush.ts'
@@ -36,13 +36,13 @@ type Key = {
 type Tally = {
   inRetirement: number
   backups: number
-  retirementsHeld: number
-  removalsHeld: number
+  retirementsDeferred: number
+  removalsDeferred: number
   tables: number
   segments: number
 }
 
-class HoldRun {
+class PinRun {
   readonly random: SeededRandom
   readonly shards: number
   readonly isQueued: boolean
@@ -137,40 +137,40 @@ class HoldRun {
     }
   }
 
-  holdAll(): HeldShard[] {
+  holdAll(): PinnedShard[] {
     const answers = this.rig.shards.map(({ store }) => {
-      const answer: { held: HeldShard | undefined } = { held: undefined }
-      store.hold.begin((error, held) => {
+      const answer: { pinned: PinnedShard | undefined } = { pinned: undefined }
+      store.pin.begin((error, pinned) => {
         assert.equal(error, undefined)
-        answer.held = held
+        answer.pinned = pinned
       })
       return answer
     })
-    for (let round = 0; answers.some(({ held }) => held === undefined); round++) {
+    for (let round = 0; answers.some(({ pinned }) => pinned === undefined); round++) {
       assert.ok(round < 3000, 'The pin is granted')
       this.live(1)
       this.clock.advance(20)
       this.rig.tick()
     }
-    return answers.map(({ held }) => held!)
+    return answers.map(({ pinned }) => pinned!)
   }
 
   /** Holds all shards, then once more, as a node does. */
-  holdTwice(): readonly HeldShard[] {
+  pinTwice(): readonly PinnedShard[] {
     this.holdAll()
     return this.holdAll()
   }
 
-  /** Tries to hold while a segment is being retired. */
-  holdInRetirement(): readonly HeldShard[] {
+  /** Tries to pin while a segment is being retired. */
+  pinInRetirement(): readonly PinnedShard[] {
     const isRetiring = (): boolean =>
-      this.rig.shards.some(({ store }) => store.log.retiring && !store.log.isRetirementHeld)
+      this.rig.shards.some(({ store }) => store.log.retiring && !store.log.isRetirementDeferred)
     for (let tries = 0; ; tries++) {
       for (let step = 0; step < 1000 && !isRetiring(); step++) this.live(1)
-      const held = this.holdTwice()
+      const pinned = this.pinTwice()
       if (isRetiring()) this.tally.inRetirement++
-      if (isRetiring() || tries === 20) return held
-      for (const { store } of this.rig.shards) store.hold.end()
+      if (isRetiring() || tries === 20) return pinned
+      for (const { store } of this.rig.shards) store.pin.end()
     }
   }
 
@@ -178,10 +178,10 @@ class HoldRun {
   backup(): void {
     const { random, tally, disk } = this
     const before = this.keys.map(({ states }) => states.length - 1)
-    const held = this.isQueued && random.chance(1, 2) ? this.holdInRetirement() : this.holdTwice()
+    const pinned = this.isQueued && random.chance(1, 2) ? this.pinInRetirement() : this.pinTwice()
     const image = new SimDisk({ random: this.random.fork('image') })
     image.makeDirectoryNow('tables')
-    for (const [shard, { segments }] of held.entries()) {
+    for (const [shard, { segments }] of pinned.entries()) {
       image.makeDirectoryNow(directoryOf(shard))
       for (const { segment, bytes, head } of segments) {
         this.live(random.below(random.pick([20, 100])))
@@ -190,9 +190,9 @@ class HoldRun {
         if (head === undefined) tally.segments++
       }
     }
-    if (this.rig.shards.some(({ store }) => store.log.isRetirementHeld)) tally.retirementsHeld++
-    for (const { store } of this.rig.shards) store.hold.releaseLog()
-    const ids = [...new Set(held.flatMap(({ facts }) => facts.map(({ tableId }) => tableId)))]
+    if (this.rig.shards.some(({ store }) => store.log.isRetirementDeferred)) tally.retirementsDeferred++
+    for (const { store } of this.rig.shards) store.pin.releaseLog()
+    const ids = [...new Set(pinned.flatMap(({ facts }) => facts.map(({ tableId }) => tableId)))]
     this.live(300)
     for (const tableId of random.shuffle(ids)) {
       this.live(random.below(60))
@@ -200,17 +200,17 @@ class HoldRun {
       put(image, path, disk.bytesOf(path))
       tally.tables++
     }
-    if (this.rig.shards.some(({ store }) => store.tables!.removalsHeld > 0)) tally.removalsHeld++
-    for (const { store } of this.rig.shards) store.hold.end()
+    if (this.rig.shards.some(({ store }) => store.tables!.removalsDeferred > 0)) tally.removalsDeferred++
+    for (const { store } of this.rig.shards) store.pin.end()
     this.live(20)
     image.syncDirectoryNow('tables')
     const catalog = new SimCatalog({ random: this.random.fork('copied') })
-    for (const [shard, each] of held.entries()) {
+    for (const [shard, each] of pinned.entries()) {
       const range = {
         firstPartition: firstPartitionOfShard(shard, this.shards),
         endPartition: firstPartitionOfShard(shard + 1, this.shards),
       }
-      const edits = heldRows(each, shard, range).map(([key, value]) => ({ op: 'put', key, value }) as const)
+      const edits = pinnedRows(each, shard, range).map(([key, value]) => ({ op: 'put', key, value }) as const)
       catalog.commit(edits, (error) => assert.equal(error, undefined))
     }
     this.compare(this.open(image, catalog, jobsOn(image), 2), before)
@@ -261,32 +261,39 @@ for (const [shards, completions] of [
   [1, 'immediate'],
   [2, 'queued'],
 ] as const) {
-  test(`Store.hold(): a copy made while ${shards} shards write recovers to a consistent state (${completions} disk) (slow)`, (t) => {
-    const tally: Tally = { inRetirement: 0, backups: 0, retirementsHeld: 0, removalsHeld: 0, tables: 0, segments: 0 }
+  test(`Store.pin(): a copy made while ${shards} shards write recovers to a consistent state (${completions} disk) (slow)`, (t) => {
+    const tally: Tally = {
+      inRetirement: 0,
+      backups: 0,
+      retirementsDeferred: 0,
+      removalsDeferred: 0,
+      tables: 0,
+      segments: 0,
+    }
     fc.assert(
-      fc.property(fc.integer(), (seed) => new HoldRun(seed, shards, completions, tally).run()),
+      fc.property(fc.integer(), (seed) => new PinRun(seed, shards, completions, tally).run()),
       { numRuns: Math.ceil(4 * scale), endOnFailure: true },
     )
     t.diagnostic(JSON.stringify(tally))
     for (const [what, count] of Object.entries(tally)) {
-      // Immediate operations are never in progress, so a hold cannot meet a retirement.
+      // Immediate operations are never in progress, so a pin cannot meet a retirement.
       if (what === 'inRetirement') assert.equal(count > 0, completions === 'queued', `${count} in a retirement`)
       else assert.ok(count > 0, `Some ${what}`)
     }
   })
 }
 
-test('Store.hold(): fails with NOT_READY before recovery, and releasing is harmless', () => {
+test('Store.pin(): fails with NOT_READY before recovery, and releasing is harmless', () => {
   const rig = new ShardRig({ disk: new SimDisk(), clock: new SimClock() })
   const { store } = rig.shards[0]!
   let answered = 0
-  store.hold.begin((error, held) => {
+  store.pin.begin((error, pinned) => {
     answered++
     assert.equal(error?.code, 'NOT_READY')
-    assert.equal(held, undefined)
+    assert.equal(pinned, undefined)
   })
-  store.hold.releaseLog()
-  store.hold.end()
+  store.pin.releaseLog()
+  store.pin.end()
   assert.equal(answered, 1)
   rig.open()
   rig.close()

@@ -1,6 +1,6 @@
 /**
  * What a backup copies of one shard: the state that a crash at one moment would leave. While a
- * shard is held, no segment of its log is retired and no table file is removed. Everything named
+ * shard is pinned, no segment of its log is retired and no table file is removed. Everything named
  * here therefore stays as it is.
  */
 import { SunwiseError } from '../base/errors.ts'
@@ -20,7 +20,7 @@ import {
 import type { Tables } from './tables/tables.ts'
 
 /** A log file as the backup must contain it. */
-export type HeldSegment = {
+export type PinnedSegment = {
   /** Number of the segment, and so its file name. */
   readonly segment: number
   /** Length of the log in this file. Later data may follow. */
@@ -33,21 +33,21 @@ export type HeldSegment = {
 }
 
 /**
- * The log is on stable storage up to these lengths. Everything acknowledged before the hold is in
+ * The log is on stable storage up to these lengths. Everything acknowledged before the pin is in
  * it or in the tables.
  */
-export type HeldShard = {
-  readonly segments: readonly HeldSegment[]
+export type PinnedShard = {
+  readonly segments: readonly PinnedSegment[]
   readonly rows: readonly TableRow[]
   readonly facts: readonly TableFacts[]
   readonly flushedThrough: number
 }
 
 /** Bytes to copy from a file without a live segment. Both retirement markers lie within them. */
-const heldHeadBytes = 1024
+const pinnedHeadBytes = 1024
 
-/** The part of the store that a hold uses. */
-export type HoldableStore = {
+/** The part of the store that a pin uses. */
+export type PinnableStore = {
   readonly options: { readonly disk: Disk; readonly directory: string }
   readonly hasRecovered: boolean
   readonly log: CommitLog
@@ -57,27 +57,27 @@ export type HoldableStore = {
 }
 
 /** Keeps the files of a shard as they are while a backup copies them. */
-export class Hold {
-  readonly #store: HoldableStore
+export class FilePin {
+  readonly #store: PinnableStore
 
-  constructor(store: HoldableStore) {
+  constructor(store: PinnableStore) {
     this.#store = store
   }
 
   /**
-   * Holds the files. Calls `done` once the log written so far is on stable storage. Until
+   * Pins the files. Calls `done` once the log written so far is on stable storage. Until
    * `releaseLog` no segment can be retired, so release the log soon.
    */
-  begin(done: (error: SunwiseError | undefined, held: HeldShard | undefined) => void): void {
+  begin(done: (error: SunwiseError | undefined, pinned: PinnedShard | undefined) => void): void {
     const store = this.#store
     if (!store.hasRecovered)
-      return done(new SunwiseError('NOT_READY', 'Cannot hold the files: the log is being read'), undefined)
+      return done(new SunwiseError('NOT_READY', 'Cannot pin the files: the log is being read'), undefined)
     const { log, tables } = store
     store.flush()
     if (log.failure !== undefined) return done(log.failure, undefined)
-    log.hold()
-    tables?.hold()
-    let segments: readonly HeldSegment[]
+    log.pin()
+    tables?.pin()
+    let segments: readonly PinnedSegment[]
     try {
       segments = this.#segments()
     } catch (error) {
@@ -91,20 +91,20 @@ export class Hold {
 
   /**
    * Allows segments to be retired again once the log is copied. Does nothing after a restart of the
-   * shard, which ends its hold.
+   * shard, which ends its pin.
    */
   releaseLog(): void {
     if (this.#store.hasRecovered) this.#store.log.release()
   }
 
-  /** Ends the hold. */
+  /** Ends the pin. */
   end(): void {
     this.releaseLog()
     this.#store.tables?.release()
   }
 
   /** @throws DISK_FAILED */
-  #segments(): HeldSegment[] {
+  #segments(): PinnedSegment[] {
     const { log, options } = this.#store
     const { disk, directory } = options
     const written = new Map(log.written.map(({ segment, bytes }) => [segment, bytes]))
@@ -113,8 +113,8 @@ export class Hold {
       if (bytes !== undefined) return { segment, bytes, head: undefined }
       const file = disk.openNow(`${directory}/${segmentFileName(segment)}`)
       try {
-        const head = new Uint8Array(heldHeadBytes)
-        const read = file.readNow(head, 0, heldHeadBytes, 0)
+        const head = new Uint8Array(pinnedHeadBytes)
+        const read = file.readNow(head, 0, pinnedHeadBytes, 0)
         return { segment, bytes: read, head: head.subarray(0, read) }
       } finally {
         file.close()
@@ -123,14 +123,18 @@ export class Hold {
   }
 }
 
-/** Returns the catalog rows for the tables of a held shard. `range` is the shard's partitions. */
-export function heldRows(held: HeldShard, shard: number, range: PartitionRange): (readonly [string, Uint8Array])[] {
+/** Returns the catalog rows for the tables of a pinned shard. `range` is the shard's partitions. */
+export function pinnedRows(
+  pinned: PinnedShard,
+  shard: number,
+  range: PartitionRange,
+): (readonly [string, Uint8Array])[] {
   const edits = [
-    ...rowEdits(shard, TableRows.empty(range), TableRows.from(range, held.rows)),
-    flushedEdit(shard, held.flushedThrough),
+    ...rowEdits(shard, TableRows.empty(range), TableRows.from(range, pinned.rows)),
+    flushedEdit(shard, pinned.flushedThrough),
   ]
   return [
     ...edits.flatMap((edit) => (edit.op === 'put' ? [[edit.key, edit.value] as const] : [])),
-    ...held.facts.map((facts) => [factsKey(facts.tableId), encodeFacts(facts)] as const),
+    ...pinned.facts.map((facts) => [factsKey(facts.tableId), encodeFacts(facts)] as const),
   ]
 }

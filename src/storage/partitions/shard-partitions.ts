@@ -24,7 +24,7 @@ import { PartitionTrees } from './partition-trees.ts'
 import type { RecordHasher } from './record-hasher.ts'
 
 /** The part of the store that this class uses. */
-export type HoldingStore = DroppedStore & {
+export type PartitionedStore = DroppedStore & {
   readonly options: {
     readonly memory: ShardMemory
     readonly tables?: { readonly report: (error: SunwiseError) => void } | undefined
@@ -37,8 +37,8 @@ export type HoldingStore = DroppedStore & {
   logControl(encode: () => Uint8Array): boolean
 }
 
-export class HeldPartitions {
-  readonly #store: HoldingStore
+export class ShardPartitions {
+  readonly #store: PartitionedStore
   readonly #flags: PartitionFlags
   readonly clocks = new PartitionClocks()
   /** Hash trees of partitions, and what is stable in each partition. */
@@ -68,7 +68,7 @@ export class HeldPartitions {
    */
   wantsActor = false
 
-  constructor(store: HoldingStore) {
+  constructor(store: PartitionedStore) {
     this.#store = store
     const { memory, tables } = store.options
     this.trees = new PartitionTrees(store.passes, store.recordHasher, (error) => tables?.report(error))
