@@ -140,7 +140,7 @@ export type CatalogEdit =
   | { readonly op: 'delete'; readonly key: string }
 
 /**
- * A small, durable, ordered map for facts about this node. Only one thread writes it. Keys have 1
+ * A small, durable, ordered map for this node's metadata. Only one thread writes it. Keys have 1
  * to 500 printable ASCII characters and do not begin with `#`. Other keys are a bug of the caller.
  */
 export type Catalog = {

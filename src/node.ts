@@ -16,9 +16,9 @@ import { bucketInForce } from './cluster/topology/buckets.ts'
 import { MoveDriver, type MoveParameters } from './cluster/topology/move-driver.ts'
 import type { ChangeDone, TopologyChange } from './cluster/topology/proposals.ts'
 import { replicasOf } from './cluster/topology/replica-sets.ts'
-import { CatalogTopologyLogStore } from './cluster/topology/topology-log-store.ts'
-import { TopologyLog } from './cluster/topology/topology-log.ts'
 import { isRetiredBucket, type Topology } from './cluster/topology/topology.ts'
+import { TopologyLog } from './cluster/topology/topology-log.ts'
+import { CatalogTopologyLogStore } from './cluster/topology/topology-log-store.ts'
 import { type Durability, Limits } from './config.ts'
 import type { Catalog, Clock, Network, Random, Shards } from './env.ts'
 import { CatchUp } from './replication/coordinator/catch-up.ts'
@@ -41,7 +41,14 @@ import { HintCredit } from './replication/replica/hint-credit.ts'
 import { LocalShards } from './replication/replica/local-shards.ts'
 import { PeerCalls } from './replication/replica/peer-calls.ts'
 import { decodePeerMessage, encodePeerMessage, isRequest, refusalOf } from './replication/replica/peer-message.ts'
-import { admissionMessage, Channel, dataBodyStart, type Peer, PeerNetwork, type Respond } from './replication/replica/peer-network.ts'
+import {
+  admissionMessage,
+  Channel,
+  dataBodyStart,
+  type Peer,
+  PeerNetwork,
+  type Respond,
+} from './replication/replica/peer-network.ts'
 import { RepeatedRequests } from './replication/replica/repeated-requests.ts'
 import { ReplicaServer } from './replication/replica/replica-server.ts'
 import { Replicas } from './replication/replica/replicas.ts'

@@ -3,20 +3,28 @@
  * each with its own keys. Tests of opening and closing have their own directories.
  */
 import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
+import { readdirSync, statSync } from 'node:fs'
+import { join } from 'node:path'
+import { after, before, test } from 'node:test'
+import { runInNewContext } from 'node:vm'
 import { bytesOfKey } from '../src/base/to-bytes.ts'
 import { partitionOfKey } from '../src/cluster/slots.ts'
-import { type BatchOperation, type Entry, type Key, type LocalBucket, type LocalStore, type OpenOptions, open } from '../src/index.ts'
+import {
+  type BatchOperation,
+  type Entry,
+  type Key,
+  type LocalBucket,
+  type LocalStore,
+  type OpenOptions,
+  open,
+} from '../src/index.ts'
 import { bytesOf, textOf } from './support/bytes.ts'
 import { hasCode, rejectsWith } from './support/errors.ts'
 import { fc } from './support/property.ts'
 import { temporaryDirectory } from './support/temporary-directory.ts'
 import { until, within } from './support/wait.ts'
 import { scale } from './tier.ts'
-import { spawn } from 'node:child_process'
-import { readdirSync, statSync } from 'node:fs'
-import { join } from 'node:path'
-import { after, before, test } from 'node:test'
-import { runInNewContext } from 'node:vm'
 
 const MiB = 1024 * 1024
 

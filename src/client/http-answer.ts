@@ -180,9 +180,9 @@ function receiptIn(receipt: unknown): Receipt | undefined {
   if (!isObject(receipt)) return undefined
   const { acks, replicas, epoch, sloppy, durable, nodes } = receipt
   const areNumbers = typeof acks === 'number' && typeof replicas === 'number' && typeof epoch === 'number'
-  const areFacts = typeof sloppy === 'boolean' && typeof durable === 'boolean'
+  const areFlags = typeof sloppy === 'boolean' && typeof durable === 'boolean'
   const areNodes = nodes === undefined || (Array.isArray(nodes) && nodes.every(isObject))
-  return areNumbers && areFacts && areNodes ? (receipt as Receipt) : undefined
+  return areNumbers && areFlags && areNodes ? (receipt as Receipt) : undefined
 }
 
 /** Parses the receipt header. Returns undefined if it is invalid. */

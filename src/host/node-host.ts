@@ -7,6 +7,11 @@
  * shards changed, rewrite the log for the new shards. Then reserve all shared memory, start the
  * workers, and wait until each has recovered.
  */
+
+import { randomBytes } from 'node:crypto'
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import type { Worker } from 'node:worker_threads'
 import { assert } from '../base/assert.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { shardOfPartition } from '../cluster/slots.ts'
@@ -26,7 +31,17 @@ import { BackupLease } from './backup/backup-lease.ts'
 import { refuseBackups } from './backup/backup-manifest.ts'
 import { BucketRegistry } from './bucket-registry.ts'
 import { type ControlNode, type ControlSocket, openControlSocket } from './directory/control-socket.ts'
-import { loadActor, loadIdentity, makeDirectory, missingLogParts, prepareLog, prepareTables, refuseLostCatalog, refuseMember, refuseSalvage } from './directory/data-directory.ts'
+import {
+  loadActor,
+  loadIdentity,
+  makeDirectory,
+  missingLogParts,
+  prepareLog,
+  prepareTables,
+  refuseLostCatalog,
+  refuseMember,
+  refuseSalvage,
+} from './directory/data-directory.ts'
 import { acquireDirectoryLock, type DirectoryLock } from './directory/directory-lock.ts'
 import { listedLogFiles, missingLog } from './directory/log-files.ts'
 import { type ActorRow, type Identity, isOwnRow, type LogRow, NodeRecord } from './directory/node-record.ts'
@@ -35,24 +50,29 @@ import { RunActor } from './directory/run-actor.ts'
 import { checkTableMemory } from './directory/table-memory-check.ts'
 import { salvageTables } from './directory/table-salvage.ts'
 import { SharedStatus } from './member/shared-status.ts'
-import { shardBudgetOf, youngHeapMiB, compactionThreads } from './memory-plan.ts'
-import { catalogFileName } from './os/catalog-file.ts'
+import { compactionThreads, shardBudgetOf, youngHeapMiB } from './memory-plan.ts'
 import { HostCatalog } from './os/catalog.ts'
-import { DiskWatch } from './os/disk-watch.ts'
+import { catalogFileName } from './os/catalog-file.ts'
 import { HostDisk } from './os/disk.ts'
+import { DiskWatch } from './os/disk-watch.ts'
 import { checkPinned, type PinnedDirectory } from './os/pinned-directory.ts'
 import { ShardThreads } from './shard-threads.ts'
 import { BucketBroadcast } from './threads/bucket-broadcast.ts'
 import { CompactionThrottle } from './threads/compaction-throttle.ts'
 import { JobPool } from './threads/job-pool.ts'
-import type { AdminRequest, FromThread, HttpInit, MemberInit, ShardInit, ThreadInit, ToThread, WorkerData } from './threads/messages.ts'
+import type {
+  AdminRequest,
+  FromThread,
+  HttpInit,
+  MemberInit,
+  ShardInit,
+  ThreadInit,
+  ToThread,
+  WorkerData,
+} from './threads/messages.ts'
 import { type BellPort, frontEndThread, type Mailbox, type ShardWorker, ShardWorkers } from './threads/shard-workers.ts'
 import { errorMessageOf, workerFailure } from './threads/thread-errors.ts'
 import { applicationThread, type Link, threadOfShard } from './threads/thread-links.ts'
-import { randomBytes } from 'node:crypto'
-import { existsSync } from 'node:fs'
-import { join } from 'node:path'
-import type { Worker } from 'node:worker_threads'
 
 export type NodeHostOptions = {
   readonly config: Config
@@ -523,8 +543,8 @@ export class NodeHost {
   }
 
   #tablesOf(shard: number): ShardInit['tables'] {
-    const { rows, facts, ...others } = loadTables(this.#catalog, shard, partitionsOf(shard, this.shards))
-    return { rows: rows.rows, facts: [...facts.values()], ...others }
+    const { rows, stats, ...others } = loadTables(this.#catalog, shard, partitionsOf(shard, this.shards))
+    return { rows: rows.rows, stats: [...stats.values()], ...others }
   }
 
   #receive(shard: ShardWorker, message: FromThread, answer: (message: ToThread) => void): void {

@@ -3,6 +3,9 @@
  * event of the thread ends in an iteration of its loop. An iteration drains the rings, flushes the shard and
  * publishes the replies.
  */
+
+import { once } from 'node:events'
+import { parentPort, workerData } from 'node:worker_threads'
 import { assert } from '../base/assert.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { partitionOfSlot } from '../cluster/slots.ts'
@@ -19,12 +22,18 @@ import { GroupCommit } from './os/group-commit.ts'
 import { nativeCrc32, zstd } from './os/native-codes.ts'
 import { HostRandom } from './os/random.ts'
 import { runDelayFile } from './os/run-delay.ts'
-import type { ErrorMessage, FromThread, HttpInit, ThreadInit, ToThread, WorkerData, WorkerStart } from './threads/messages.ts'
+import type {
+  ErrorMessage,
+  FromThread,
+  HttpInit,
+  ThreadInit,
+  ToThread,
+  WorkerData,
+  WorkerStart,
+} from './threads/messages.ts'
 import { RemoteJobs } from './threads/remote-jobs.ts'
 import { iterationMsMax, ThreadLoop } from './threads/thread-loop.ts'
 import { ThreadRuntime } from './threads/thread-runtime.ts'
-import { once } from 'node:events'
-import { parentPort, workerData } from 'node:worker_threads'
 
 const tickMs = 20
 /** An idle thread ticks less often, because waking up costs more than the background work. */
@@ -91,7 +100,7 @@ const shard = new Shard(
       random: new HostRandom(),
       codec: zstd,
       rows: TableRows.from(partitionsOf(own.shard, init.shards), own.tables.rows),
-      facts: new Map(own.tables.facts.map((facts) => [facts.tableId, facts])),
+      stats: new Map(own.tables.stats.map((stats) => [stats.tableId, stats])),
       flushedThrough: own.tables.flushedThrough,
       damaged: own.tables.damaged,
       scrubBytesPerSecond: own.scrubBytesPerSecond,

@@ -1,7 +1,15 @@
 /** The HTTP listener of one thread, with that thread's coordinator. */
+
+import { setTimeout as delay } from 'node:timers/promises'
 import { clockOffsetMsMax } from '../cluster/clock-watch.ts'
 import { HttpCounters, renderHttpMetrics } from '../server/http/counters.ts'
-import { createHttpServer, type HttpServer, type HttpServerOptions, type ListenAddress, type ListenOptions } from '../server/http/server.ts'
+import {
+  createHttpServer,
+  type HttpServer,
+  type HttpServerOptions,
+  type ListenAddress,
+  type ListenOptions,
+} from '../server/http/server.ts'
 import { warmUp } from '../server/http/warm-up.ts'
 import { ControlWord } from '../storage/shard-memory.ts'
 import { diskFullWarning } from '../storage/space/disk-reserve.ts'
@@ -12,7 +20,6 @@ import { DescriptorGuard } from './os/system-shortage.ts'
 import type { HttpInit } from './threads/messages.ts'
 import type { ThreadRuntime } from './threads/thread-runtime.ts'
 import { version } from './version.ts'
-import { setTimeout as delay } from 'node:timers/promises'
 
 export type ThreadHttpOptions = {
   readonly http: HttpInit

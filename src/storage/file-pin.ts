@@ -9,13 +9,13 @@ import { type CommitLog, segmentFileName } from './log/commit-log.ts'
 import { listSegments } from './log/log-recovery.ts'
 import { flushedEdit } from './tables/table-catalog.ts'
 import {
-  encodeFacts,
-  factsKey,
+  encodeStats,
   type PartitionRange,
   rowEdits,
-  type TableFacts,
+  statsKey,
   type TableRow,
   TableRows,
+  type TableStats,
 } from './tables/table-rows.ts'
 import type { Tables } from './tables/tables.ts'
 
@@ -39,7 +39,7 @@ export type PinnedSegment = {
 export type PinnedShard = {
   readonly segments: readonly PinnedSegment[]
   readonly rows: readonly TableRow[]
-  readonly facts: readonly TableFacts[]
+  readonly stats: readonly TableStats[]
   readonly flushedThrough: number
 }
 
@@ -83,9 +83,9 @@ export class FilePin {
     } catch (error) {
       return done(error as SunwiseError, undefined)
     }
-    const { rows = [], facts = [], flushedThrough = 0 } = tables?.snapshot ?? {}
+    const { rows = [], stats = [], flushedThrough = 0 } = tables?.snapshot ?? {}
     store.whenSynced((error) =>
-      error === undefined ? done(undefined, { segments, rows, facts, flushedThrough }) : done(error, undefined),
+      error === undefined ? done(undefined, { segments, rows, stats, flushedThrough }) : done(error, undefined),
     )
   }
 
@@ -135,6 +135,6 @@ export function pinnedRows(
   ]
   return [
     ...edits.flatMap((edit) => (edit.op === 'put' ? [[edit.key, edit.value] as const] : [])),
-    ...pinned.facts.map((facts) => [factsKey(facts.tableId), encodeFacts(facts)] as const),
+    ...pinned.stats.map((stats) => [statsKey(stats.tableId), encodeStats(stats)] as const),
   ]
 }

@@ -30,7 +30,7 @@
  *                         u8 contentTypeCode, u16 contentTypeBytes, u32 valueBytes,
  *                         expiry, timestamp, content type padded, value padded }
  *
- * A control record (flag `control`) holds facts about the log itself: see log-control.ts. The
+ * A control record (flag `control`) holds metadata about the log itself: see log-control.ts. The
  * format version is logFormatVersion in log-group.ts. Records have no checksums of their own, only
  * their group has: one call per record would cost more than the write.
  */

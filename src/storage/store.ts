@@ -27,13 +27,13 @@ import type { Disk } from '../env.ts'
 import type { PartitionClock } from '../versions/partition-clock.ts'
 import { emptyVersionSet, type VersionSet } from '../versions/version-set.ts'
 import { FilePin } from './file-pin.ts'
-import { replayControl, segmentHead } from './log-facts.ts'
 import { CommitLog } from './log/commit-log.ts'
 import { LogActors } from './log/log-actors.ts'
 import { type ActorId, encodeActors, encodeTimestamps, isControl, recordBytesMaxOf } from './log/log-control.ts'
 import type { LogPosition, LogSeal, LogSecret } from './log/log-group.ts'
 import { type RecoveredLog, recoverLog } from './log/log-recovery.ts'
 import { ReservedTimes } from './log/reserved-times.ts'
+import { replayControl, segmentHead } from './log-metadata.ts'
 import { Arena, slabWordMask, wordsPerSlabBits } from './memory/arena.ts'
 import { ExpirySweep } from './memory/expiry-sweep.ts'
 import { HashIndex } from './memory/hash-index.ts'
@@ -580,7 +580,7 @@ export class Store {
     this.#advance()
   }
 
-  /** Notes that all staged records and all facts about partitions are written to the log. */
+  /** Notes that all staged records and all partition metadata are written to the log. */
   #noteWritten(): void {
     this.#written = this.staged.end
     this.partitions.noteWritten()

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
-import { IntMap } from '../../src/base/int-map.ts'
-import { fc } from '../support/property.ts'
 import { test } from 'node:test'
 import { getHeapSpaceStatistics, setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
+import { IntMap } from '../../src/base/int-map.ts'
+import { fc } from '../support/property.ts'
 
 type Step = { readonly op: 'set' | 'delete' | 'get'; readonly key: number; readonly value: number }
 

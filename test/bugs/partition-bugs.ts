@@ -17,11 +17,26 @@ import { DroppedPartitions } from '../../src/storage/partitions/dropped-partitio
 import { PartitionTrees } from '../../src/storage/partitions/partition-trees.ts'
 import { ShardPartitions } from '../../src/storage/partitions/shard-partitions.ts'
 import { Store } from '../../src/storage/store.ts'
-import { CompactionScheduler } from '../../src/storage/tables/compaction-scheduler.ts'
 import { compact } from '../../src/storage/tables/compaction.ts'
+import { CompactionScheduler } from '../../src/storage/tables/compaction-scheduler.ts'
 import { damageKey } from '../../src/storage/tables/table-health.ts'
 import type { Bug } from './bug.ts'
-import { damageAlone, damageBeforeJoin, damageBeforeTree, damageFound, damageRestarted, damageTest, droppedSweep, droppedTest, exchangesTest, lossTest, mergeCommand, movedAway, regression, topologyCase } from './catchers.ts'
+import {
+  damageAlone,
+  damageBeforeJoin,
+  damageBeforeTree,
+  damageFound,
+  damageRestarted,
+  damageTest,
+  droppedSweep,
+  droppedTest,
+  exchangesTest,
+  lossTest,
+  mergeCommand,
+  movedAway,
+  regression,
+  topologyCase,
+} from './catchers.ts'
 import { during, overriding, stubIf, withOptions, wrap, wrapFunction, wrapGetter } from './inject.ts'
 
 export const bugs: readonly Bug[] = [

@@ -49,8 +49,8 @@ export const bugs: readonly Bug[] = [
     name: 'ignores deletes in memory when the disk is full',
     plant() {
       wrapFunction(compact, (original, input, ...rest) => original({ ...input, deletions: undefined }, ...rest))
-      wrapFunction(pickCompaction, (original, rows, facts, state, ...rest) =>
-        original(rows, facts, { ...state, hiddenRecords: undefined }, ...rest),
+      wrapFunction(pickCompaction, (original, rows, stats, state, ...rest) =>
+        original(rows, stats, { ...state, hiddenRecords: undefined }, ...rest),
       )
     },
     test: fullDisk('Deletes make room on a full disk even if all tombstones fit into memory'),
@@ -71,8 +71,8 @@ export const bugs: readonly Bug[] = [
   {
     name: 'keeps rewriting expired data that other replicas still need',
     plant: () =>
-      wrapFunction(pickCompaction, (original, rows, facts, state, ...rest) =>
-        original(rows, facts, { ...state, resting: new Set() }, ...rest),
+      wrapFunction(pickCompaction, (original, rows, stats, state, ...rest) =>
+        original(rows, stats, { ...state, resting: new Set() }, ...rest),
       ),
     test: {
       file: 'test/sim/ring/expired-tables.test.ts',

@@ -13,9 +13,9 @@ import { open } from '../../src/index.ts'
 import { recordBytesMaxOf } from '../../src/storage/log/log-control.ts'
 import { planShard } from '../../src/storage/shard-memory.ts'
 import { indexBytesMax, indexBytesOf } from '../../src/storage/tables/table-memory.ts'
-import { encodeFacts, encodeRow, factsKey, rowKey } from '../../src/storage/tables/table-rows.ts'
+import { encodeRow, encodeStats, rowKey, statsKey } from '../../src/storage/tables/table-rows.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
-import { quietFacts } from '../storage/tables/quiet-facts.ts'
+import { defaultStats } from '../storage/tables/default-stats.ts'
 import { valueSet, writeTable } from '../storage/tables/table-rig.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 
@@ -55,8 +55,8 @@ function tableWith(indexBytes: number): CatalogEdit[] {
   const tableId = indexBytes.toString(16).padStart(16, '0')
   const range = { firstPartition: 0, endPartition: 1024 }
   const bandBytes = new Array<number>(64).fill(1_000_000)
-  const facts = {
-    ...quietFacts,
+  const stats = {
+    ...defaultStats,
     ...range,
     tableId,
     fileBytes: 64 * 1_000_000 + indexBytes + 64,
@@ -66,7 +66,7 @@ function tableWith(indexBytes: number): CatalogEdit[] {
   const row = { ...range, tableId, sequence: indexBytes, level: 1 }
   return [
     { op: 'put', key: rowKey(0, row), value: encodeRow(row) },
-    { op: 'put', key: factsKey(tableId), value: encodeFacts(facts) },
+    { op: 'put', key: statsKey(tableId), value: encodeStats(stats) },
   ]
 }
 

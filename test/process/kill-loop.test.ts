@@ -39,9 +39,9 @@ function underLoad(server: ServerProcess, what: string, holds: () => boolean): P
 
 const tablesIn = (directory: string): string[] => readdirSync(join(directory, 'tables'))
 
-function appendToLedger(facts: object): void {
+function appendToLedger(stats: object): void {
   mkdirSync(join(project, 'docs', 'evidence'), { recursive: true })
-  const line = JSON.stringify({ run: 'kill-loop', at: new Date().toISOString(), ...facts })
+  const line = JSON.stringify({ run: 'kill-loop', at: new Date().toISOString(), ...stats })
   appendFileSync(join(project, 'docs', 'evidence', 'runs.jsonl'), `${line}\n`)
 }
 
@@ -87,9 +87,9 @@ test(`Server: ${kills} kills under load lose nothing acknowledged and revive not
   } finally {
     const seconds = Math.round((performance.now() - started) / 1000)
     const { acknowledgedWrites, unknownWrites } = witness
-    const facts = { kills, killsDuringStart, acknowledgedWrites, unknownWrites, failures: wrong.length, seconds }
-    context.diagnostic(JSON.stringify(facts))
-    if (source !== undefined) appendToLedger({ ...source, ...facts })
+    const stats = { kills, killsDuringStart, acknowledgedWrites, unknownWrites, failures: wrong.length, seconds }
+    context.diagnostic(JSON.stringify(stats))
+    if (source !== undefined) appendToLedger({ ...source, ...stats })
   }
   assert.ok(
     witness.acknowledgedWrites >= writesPerRunMin * kills,
@@ -134,9 +134,9 @@ test(`Server: ${kills} kills while data goes to tables, and tables are compacted
   } finally {
     const seconds = Math.round((performance.now() - started) / 1000)
     const { acknowledgedWrites, unknownWrites } = witness
-    const facts = { kills, tables: tables.size, acknowledgedWrites, unknownWrites, failures: wrong.length, seconds }
-    context.diagnostic(JSON.stringify(facts))
-    if (source !== undefined) appendToLedger({ ...source, ...facts })
+    const stats = { kills, tables: tables.size, acknowledgedWrites, unknownWrites, failures: wrong.length, seconds }
+    context.diagnostic(JSON.stringify(stats))
+    if (source !== undefined) appendToLedger({ ...source, ...stats })
   }
   assert.ok(tables.size >= kills / 2, `Only ${tables.size} tables were created`)
 })

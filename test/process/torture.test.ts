@@ -76,9 +76,9 @@ function more(count: number, done: () => number): Promise<void> {
 
 test('Replicas agree and keep acknowledged writes after a kill, a pause and a partition (slow)', async () => {
   await run.begin()
-  const { cluster, facts } = run
+  const { cluster, stats } = run
   const [a, b, c] = cluster.nodes as [TorturedNode, TorturedNode, TorturedNode]
-  const acknowledged = (count: number): Promise<void> => more(count, () => facts.acked)
+  const acknowledged = (count: number): Promise<void> => more(count, () => stats.acked)
   await run.round(async () => {
     await acknowledged(40)
     await cluster.kill(b)
@@ -95,7 +95,7 @@ test('Replicas agree and keep acknowledged writes after a kill, a pause and a pa
     await acknowledged(40)
   })
   assert.deepEqual(run.violations, [], said.join('\n'))
-  assert.ok(facts.acked >= 130 && facts.reads >= 80, `${facts.acked} writes, ${facts.reads} reads`)
+  assert.ok(stats.acked >= 130 && stats.reads >= 80, `${stats.acked} writes, ${stats.reads} reads`)
 })
 
 test('A rolling restart fails no client request (slow)', async () => {

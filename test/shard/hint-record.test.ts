@@ -183,22 +183,22 @@ test('Shard: storing a hint does not change the counter or the clock of its part
   }
   track()
   rig.put(key, bytesOf('value'))
-  const factsOf = (): unknown => {
+  const statsOf = (): unknown => {
     const { store } = rig.shards[0]!
     const clock = store
       .clockOf(partition)!
       .encode({ lowOf: (index) => store.actors.lowOf(index), highOf: (index) => store.actors.highOf(index) })
     return [store.nextCounter(partition), clock.toHex(), rig.get(key)]
   }
-  const before = factsOf()
+  const before = statsOf()
   keep(rig)
   keep(rig, { ...about, target: 'n2' }, setOf('a', 1))
   drop(rig)
-  assert.deepEqual(factsOf(), before)
+  assert.deepEqual(statsOf(), before)
   disk.kill(new SeededRandom('kill'))
   rig = rigOf(disk)
   track()
-  assert.deepEqual(factsOf(), before)
+  assert.deepEqual(statsOf(), before)
   assert.equal(listed(rig).length, 1)
 })
 

@@ -103,7 +103,7 @@ async function sweep(
   setFlagsFromString('--min-semi-space-size=32 --max-semi-space-size=64')
   await Promise.all(Array.from({ length: threads }, runThread))
   const seconds = (performance.now() - beganMs) / 1000
-  const facts = {
+  const stats = {
     run: 'ring-sweep',
     at: new Date().toISOString(),
     ...source,
@@ -116,8 +116,8 @@ async function sweep(
     seedsPerMinute: Math.round((sums.seeds / seconds) * 60),
     operationsPerSecondAndThread: Math.round(sums.ops / seconds / threads),
   }
-  appendFileSync(join(project, 'docs', 'evidence', 'runs.jsonl'), `${JSON.stringify(facts)}\n`)
-  process.stdout.write(`${JSON.stringify(facts)}\n`)
+  appendFileSync(join(project, 'docs', 'evidence', 'runs.jsonl'), `${JSON.stringify(stats)}\n`)
+  process.stdout.write(`${JSON.stringify(stats)}\n`)
   return failed.length === 0 ? 0 : 1
 }
 

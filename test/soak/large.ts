@@ -107,7 +107,7 @@ const bytesIn = (directory: string): number =>
 class LargeStore {
   readonly directory = mkdtempSync(join(tmpdir(), 'sunwise-large-'))
   readonly wrong: string[] = []
-  readonly facts: Record<string, number> = {}
+  readonly stats: Record<string, number> = {}
   readonly #plan: Plan
   readonly #random: SeededRandom
   readonly #started = performance.now()
@@ -136,29 +136,29 @@ class LargeStore {
     {
       await using store = await this.#open('data')
       await this.#timed('load', records, () => this.#write(store, 0, records, 0))
-      this.facts['settleSeconds'] = await this.#settle()
-      this.facts['diskBytes'] = bytesIn(join(this.directory, 'data'))
+      this.stats['settleSeconds'] = await this.#settle()
+      this.stats['diskBytes'] = bytesIn(join(this.directory, 'data'))
       await this.#timed('reads', 1_000_000, () => this.#read(store, 1_000_000, true))
       await this.#timed('absent', 1_000_000, () => this.#read(store, 1_000_000, false))
       await this.#measureLatency(store)
       this.#judgeMemory()
-      this.facts['servingBytesMost'] = this.facts['storeBytesMost']!
+      this.stats['servingBytesMost'] = this.stats['storeBytesMost']!
       await this.#backUp(store, backups)
-      this.facts['memoryBytesMost'] = memoryBytesMost()
+      this.stats['memoryBytesMost'] = memoryBytesMost()
     }
     const begun = performance.now()
     {
       await using store = await this.#open('data')
-      this.facts['restartMs'] = Math.round(performance.now() - begun)
-      this.say(`open again after ${this.facts['restartMs']} ms, ${store.recoveredRecords} records of the log`)
+      this.stats['restartMs'] = Math.round(performance.now() - begun)
+      this.say(`open again after ${this.stats['restartMs']} ms, ${store.recoveredRecords} records of the log`)
       await this.#timed('compare', records, () => this.#compare(store, this.#acknowledged, this.#begun))
     }
     await this.#timed('restore', records, async () => {
-      await restoreBackup(backups, this.facts['backupNumber']!, join(this.directory, 'restored'), () => {})
+      await restoreBackup(backups, this.stats['backupNumber']!, join(this.directory, 'restored'), () => {})
     })
     await using restored = await this.#open('restored')
     await this.#timed('compareRestored', records, () =>
-      this.#compare(restored, this.facts['acknowledgedBefore']!, this.facts['begunAfter']!),
+      this.#compare(restored, this.stats['acknowledgedBefore']!, this.stats['begunAfter']!),
     )
     await this.#crash()
   }
@@ -190,8 +190,8 @@ class LargeStore {
     }
     const begun = performance.now()
     await using store = await this.#open('data')
-    this.facts['crashRestartMs'] = Math.round(performance.now() - begun)
-    this.facts['crashAcknowledged'] = late.length
+    this.stats['crashRestartMs'] = Math.round(performance.now() - begun)
+    this.stats['crashAcknowledged'] = late.length
     for (const key of late) if (store.getSync(key) === undefined) this.#note(`"${key}" was acknowledged, and is lost`)
     for (let reads = 0; reads < crashReads; reads++) {
       const index = this.#random.below(this.#plan.records)
@@ -200,7 +200,7 @@ class LargeStore {
       this.#judge(index, length, index < this.#acknowledged ? 1 : 0, index < this.#begun ? 1 : 0)
     }
     this.say(
-      `killed behind ${late.length} acknowledged writes, open again after ${this.facts['crashRestartMs']} ms; ${this.wrong.length} wrong`,
+      `killed behind ${late.length} acknowledged writes, open again after ${this.stats['crashRestartMs']} ms; ${this.wrong.length} wrong`,
     )
   }
 
@@ -232,9 +232,9 @@ class LargeStore {
    * one is open.
    */
   watchMemory(): void {
-    if (this.facts['memoryBytesMost'] !== undefined) return
+    if (this.stats['memoryBytesMost'] !== undefined) return
     const { rss, heapTotal } = process.memoryUsage()
-    this.facts['storeBytesMost'] = Math.max(this.facts['storeBytesMost'] ?? 0, rss - heapTotal)
+    this.stats['storeBytesMost'] = Math.max(this.stats['storeBytesMost'] ?? 0, rss - heapTotal)
   }
 
   /**
@@ -243,7 +243,7 @@ class LargeStore {
    */
   #judgeMemory(): void {
     const bound = residentBytesMax(this.#plan.memoryBytes)
-    const most = this.facts['storeBytesMost']!
+    const most = this.stats['storeBytesMost']!
     if (most <= bound) return
     this.#note(`It had ${Math.round(most / MiB)} MiB in memory, and may have ${Math.round(bound / MiB)}`)
   }
@@ -257,16 +257,16 @@ class LargeStore {
     await work()
     this.watchMemory()
     const seconds = (performance.now() - begun) / 1000
-    this.facts[`${phase}PerSecond`] = Math.round(operations / seconds)
+    this.stats[`${phase}PerSecond`] = Math.round(operations / seconds)
     const calls = ((readCalls() - callsBefore) / operations).toFixed(3)
     const memory = Math.round(memoryBytesMost() / MiB)
-    const own = Math.round(this.facts['storeBytesMost']! / MiB)
+    const own = Math.round(this.stats['storeBytesMost']! / MiB)
     const loads = total(ControlWord.tableLoads) - loadsBefore
     const deviceMiB = Math.round((deviceBytes() - deviceBefore) / MiB)
     this.say(
       `${phase}: ${operations} in ${seconds.toFixed(1)} s, ${calls} read calls each, ${loads} of them by the pool, ${deviceMiB} MiB from the device; at most ${memory} MiB resident, ${own} without this thread's heap; ${this.wrong.length} wrong`,
     )
-    if (phase === 'reads' || phase === 'absent') this.facts[`${phase}Calls`] = Number(calls)
+    if (phase === 'reads' || phase === 'absent') this.stats[`${phase}Calls`] = Number(calls)
   }
 
   #note(problem: string): void {
@@ -340,10 +340,10 @@ class LargeStore {
     const compactions = total(ControlWord.compactions)
     const beside = await steady.run({ durationMs: latencyMs, putsPerMs: load * putsPerMsMost, readsPerMs })
     const p99Us = (): number => Math.round(steady.histogram.percentile(99) / 1000)
-    this.facts['halfLoadReadsPerSecond'] = Math.round((1000 * beside.reads) / beside.elapsedMs)
-    this.facts['halfLoadPutsPerSecond'] = Math.round((1000 * beside.puts) / beside.elapsedMs)
-    this.facts['halfLoadCompactions'] = total(ControlWord.compactions) - compactions
-    this.facts['compactingP99Us'] = p99Us()
+    this.stats['halfLoadReadsPerSecond'] = Math.round((1000 * beside.reads) / beside.elapsedMs)
+    this.stats['halfLoadPutsPerSecond'] = Math.round((1000 * beside.puts) / beside.elapsedMs)
+    this.stats['halfLoadCompactions'] = total(ControlWord.compactions) - compactions
+    this.stats['compactingP99Us'] = p99Us()
     await this.#settle()
     written = hotKeys
     // Flush earlier writes from memory first.
@@ -351,11 +351,11 @@ class LargeStore {
     await this.#settle()
     const compactionsBefore = total(ControlWord.compactions)
     await steady.run({ durationMs: latencyMs, putsPerMs: load * putsPerMsMost, readsPerMs })
-    this.facts['calmP99Us'] = p99Us()
-    this.facts['calmCompactions'] = total(ControlWord.compactions) - compactionsBefore
+    this.stats['calmP99Us'] = p99Us()
+    this.stats['calmCompactions'] = total(ControlWord.compactions) - compactionsBefore
     this.watchMemory()
-    const { halfLoadReadsPerSecond, halfLoadPutsPerSecond, halfLoadCompactions } = this.facts
-    const { compactingP99Us = 0, calmP99Us = 0, calmCompactions } = this.facts
+    const { halfLoadReadsPerSecond, halfLoadPutsPerSecond, halfLoadCompactions } = this.stats
+    const { compactingP99Us = 0, calmP99Us = 0, calmCompactions } = this.stats
     this.say(
       `latency: p99 of ${halfLoadReadsPerSecond} reads a second beside ${halfLoadPutsPerSecond} puts a second ${compactingP99Us} us with ${halfLoadCompactions} compactions, ${calmP99Us} us with ${calmCompactions}`,
     )
@@ -396,20 +396,20 @@ class LargeStore {
     const ending = new AbortController()
     const writing = this.#write(store, 0, this.#plan.records, 1, ending.signal)
     await this.#acknowledgedAfter(leadBatches, writing)
-    this.facts['acknowledgedBefore'] = this.#acknowledged
+    this.stats['acknowledgedBefore'] = this.#acknowledged
     const begun = performance.now()
     const summary = await store.backup(directory)
     const seconds = (performance.now() - begun) / 1000
-    this.facts['begunAfter'] = this.#begun
-    this.facts['backupNumber'] = summary.number
-    this.facts['backupSeconds'] = Math.round(seconds)
+    this.stats['begunAfter'] = this.#begun
+    this.stats['backupNumber'] = summary.number
+    this.stats['backupSeconds'] = Math.round(seconds)
     await this.#acknowledgedAfter(leadBatches, writing)
     ending.abort()
     await writing
     this.say(
-      `backup in ${seconds.toFixed(1)} s beside ${this.facts['begunAfter'] - this.facts['acknowledgedBefore']} writes; ${JSON.stringify(summary)}`,
+      `backup in ${seconds.toFixed(1)} s beside ${this.stats['begunAfter'] - this.stats['acknowledgedBefore']} writes; ${JSON.stringify(summary)}`,
     )
-    if (this.facts['begunAfter'] === this.facts['acknowledgedBefore'])
+    if (this.stats['begunAfter'] === this.stats['acknowledgedBefore'])
       this.#note('Nothing was written during the backup')
   }
 }
@@ -462,7 +462,7 @@ const line = {
   at: new Date().toISOString(),
   ...source,
   ...plan,
-  ...large.facts,
+  ...large.stats,
   failures: large.wrong.length,
   seconds: large.seconds,
 }

@@ -66,7 +66,7 @@ class Soak {
   readonly wrong: string[] = []
   readonly refusals = new Map<string, number>()
   readonly witness = new SoakWitness()
-  readonly facts = { lives: 0, kills: 0, stops: 0, puts: 0, deletes: 0, expiring: 0, gets: 0, lists: 0 }
+  readonly stats = { lives: 0, kills: 0, stops: 0, puts: 0, deletes: 0, expiring: 0, gets: 0, lists: 0 }
   readonly keys: number
   memoryBytesMost = 0
   diskBytesMost = 0
@@ -123,11 +123,11 @@ class Soak {
     const flags = ['--shards', String(shards), '--durability', durability, '--memory', `${this.memoryBytes / MiB}mb`]
     const server = await ServerProcess.start(this.directory, { flags, program })
     await server.untilServing()
-    this.facts.lives++
+    this.stats.lives++
     const { recoveredRecords } = server.ready
     const tookMs = Math.round(performance.now() - begun)
     this.say(
-      `start ${this.facts.lives}: ${shards} shards, ${durability}; ${recoveredRecords} records of the log, ${tookMs} ms`,
+      `start ${this.stats.lives}: ${shards} shards, ${durability}; ${recoveredRecords} records of the log, ${tookMs} ms`,
     )
     return server
   }
@@ -135,11 +135,11 @@ class Soak {
   async #end(server: ServerProcess, isKill: boolean): Promise<void> {
     this.#measure(server)
     if (isKill) {
-      this.facts.kills++
+      this.stats.kills++
       await server.kill()
       return
     }
-    this.facts.stops++
+    this.stats.stops++
     const { code, said } = await server.stop()
     if (code !== 0) this.#note(`A clean stop ended with ${code}: ${said.slice(-2000)}`)
   }
@@ -195,7 +195,7 @@ class Soak {
   async #load(server: ServerProcess, uptimeMs: number, isKill: boolean): Promise<void> {
     let isStopped = false
     const before = this.witness.acknowledgedWrites
-    const random = this.#random.fork(`life ${this.facts.lives}`)
+    const random = this.#random.fork(`life ${this.stats.lives}`)
     const run = async (client: number): Promise<void> => {
       const own = random.fork(`client ${client}`)
       while (!isStopped && !server.isGone && this.wrong.length === 0) await this.#operate(server, client, own)
@@ -238,8 +238,8 @@ class Soak {
       endsByMs: ttlMs === 0 ? Infinity : byMs + ttlMs,
     })
     const reply = await server.ask('PUT', path, value).catch(() => undefined)
-    this.facts.puts++
-    if (ttlMs > 0) this.facts.expiring++
+    this.stats.puts++
+    if (ttlMs > 0) this.stats.expiring++
     const isKnown = this.#noted(key, ends(Date.now() + clockSlackMs), reply)
     if (isKnown) this.filledBytes += value.length
     return isKnown
@@ -247,7 +247,7 @@ class Soak {
 
   async #delete(server: ServerProcess, key: number): Promise<void> {
     const reply = await server.ask('DELETE', pathOf(key)).catch(() => undefined)
-    this.facts.deletes++
+    this.stats.deletes++
     this.#noted(key, undefined, reply)
   }
 
@@ -274,7 +274,7 @@ class Soak {
     const fromMs = Date.now() - clockSlackMs
     const reply = await server.ask('GET', pathOf(key)).catch(() => undefined)
     if (reply === undefined) return false
-    this.facts.gets++
+    this.stats.gets++
     const byMs = Date.now() + clockSlackMs
     if (reply.status !== 200 && reply.status !== 404) {
       if (reply.status === 300)
@@ -294,7 +294,7 @@ class Soak {
     const path = `/v1/kv/default?prefix=${encodeURIComponent(`{${group}}`)}&limit=${2 * groupKeys}&values=1`
     const reply = await server.ask('GET', path).catch(() => undefined)
     if (reply === undefined) return
-    this.facts.lists++
+    this.stats.lists++
     const byMs = Date.now() + clockSlackMs
     if (reply.status !== 200) {
       this.#refused(reply)
@@ -429,7 +429,7 @@ const line = {
   memoryBytes: soak.memoryBytes,
   memoryBytesMost: soak.memoryBytesMost,
   diskBytesMost: soak.diskBytesMost,
-  ...soak.facts,
+  ...soak.stats,
   acknowledgedWrites: soak.witness.acknowledgedWrites,
   unknownWrites: soak.witness.unknownWrites,
   refusals: Object.fromEntries(soak.refusals),

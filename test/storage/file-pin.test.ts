@@ -192,7 +192,7 @@ class PinRun {
     }
     if (this.rig.shards.some(({ store }) => store.log.isRetirementDeferred)) tally.retirementsDeferred++
     for (const { store } of this.rig.shards) store.pin.releaseLog()
-    const ids = [...new Set(pinned.flatMap(({ facts }) => facts.map(({ tableId }) => tableId)))]
+    const ids = [...new Set(pinned.flatMap(({ stats }) => stats.map(({ tableId }) => tableId)))]
     this.live(300)
     for (const tableId of random.shuffle(ids)) {
       this.live(random.below(60))

@@ -41,14 +41,14 @@ type Session = { readonly id: number; token: string }
 type Seen = { readonly context: string | undefined; readonly values: readonly number[] }
 
 /** Totals of all rounds. */
-export type ClientFacts = { writes: number; acked: number; none: number; unknown: number; reads: number }
+export type ClientStats = { writes: number; acked: number; none: number; unknown: number; reads: number }
 
 export type ClientsOptions = {
   readonly cluster: TorturedCluster
   readonly history: History
   readonly keys: readonly string[]
   readonly random: SeededRandom
-  readonly facts: ClientFacts
+  readonly stats: ClientStats
   /** Number of error responses by code. */
   readonly refusals: Map<string, number>
   /** Returns the time on the clock of the history. */
@@ -133,7 +133,7 @@ export class TortureClients {
     level: QuorumLevel,
     session: Session | undefined,
   ): Promise<Seen | undefined> {
-    const { history, nowMs, facts } = this.#options
+    const { history, nowMs, stats } = this.#options
     const beganMs = nowMs()
     const reply = await this.#ask(at, 'GET', `${pathOf(key)}&r=${level}&siblings=all`, undefined, headersOf(session))
     const endedMs = nowMs()
@@ -143,7 +143,7 @@ export class TortureClients {
       return undefined
     }
     goOn(session, reply)
-    facts.reads++
+    stats.reads++
     const values = shownIn(reply, history, key)
     const acks = acksOf(receiptOf(reply), level, defaultSpace)
     // A read from less than a quorum does not repair replicas, so later reads may miss its values.
@@ -163,7 +163,7 @@ export class TortureClients {
     ttlMs: number | undefined,
     session: Session | undefined,
   ): Promise<void> {
-    const { history, nowMs, facts } = this.#options
+    const { history, nowMs, stats } = this.#options
     const context = known?.context
     const lifetimeMs = kind === 'put' ? ttlMs : undefined
     const seen = context === undefined ? undefined : history.coveredBy(known!.values)
@@ -171,10 +171,10 @@ export class TortureClients {
     const path = `${pathOf(key)}&w=${level}${lifetimeMs === undefined ? '' : `&ttl=${lifetimeMs}ms`}`
     const headers = { ...headersOf(session), ...(context === undefined ? {} : { 'sunwise-context': context }) }
     const body = kind === 'put' ? textOf(write.id, `client ${client} through ${at.name}`) : undefined
-    facts.writes++
+    stats.writes++
     const reply = await this.#ask(at, kind === 'put' ? 'PUT' : 'DELETE', path, body, headers)
     this.#judge(write, reply, level, session)
-    facts[write.outcome === 'maybe' ? 'unknown' : write.outcome]++
+    stats[write.outcome === 'maybe' ? 'unknown' : write.outcome]++
   }
 
   #judge(

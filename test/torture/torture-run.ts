@@ -8,13 +8,14 @@
  * The faults stay within the guarantees: in each round, at most one node loses acknowledged data,
  * but it may do so repeatedly.
  */
+
 import { appendFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import { History, HistoryViolation } from '../sim/ring/history.ts'
 import { cutsOf, partitionShapes } from '../sim/ring/partition-shapes.ts'
-import { type ClientFacts, type FinalLook, finalLooks, shortTtlMsMax, TortureClients } from './torture-clients.ts'
+import { type ClientStats, type FinalLook, finalLooks, shortTtlMsMax, TortureClients } from './torture-clients.ts'
 import { TorturedCluster, type TorturedNode } from './tortured-cluster.ts'
 
 /**
@@ -72,7 +73,7 @@ export class TortureRun implements AsyncDisposable {
   readonly cluster: TorturedCluster
   readonly violations: string[] = []
   readonly faultCounts: Partial<Record<TortureFault, number>> = {}
-  readonly facts: ClientFacts = { writes: 0, acked: 0, none: 0, unknown: 0, reads: 0 }
+  readonly stats: ClientStats = { writes: 0, acked: 0, none: 0, unknown: 0, reads: 0 }
   readonly refusals = new Map<string, number>()
   rounds = 0
   readonly #options: RunOptions
@@ -130,12 +131,12 @@ export class TortureRun implements AsyncDisposable {
    */
   async round(strike: () => Promise<void> = () => this.#strikeOften()): Promise<boolean> {
     const round = ++this.rounds
-    const { cluster, facts, refusals } = this
+    const { cluster, stats, refusals } = this
     const history = new History()
     const keys = Array.from({ length: keysPerRound }, (_, index) => `{t${index % tags}}${round}/${index}`)
     const random = this.#options.random.fork(`round ${round}`)
     const nowMs = (): number => this.nowMs
-    const clients = new TortureClients({ cluster, history, keys, random, facts, refusals, nowMs })
+    const clients = new TortureClients({ cluster, history, keys, random, stats, refusals, nowMs })
     const ticking = setInterval(() => this.#tell(), progressMs)
     try {
       clients.begin(this.#options.clients)
@@ -198,7 +199,7 @@ export class TortureRun implements AsyncDisposable {
   }
 
   #tell(): void {
-    const { acked, none, unknown, reads } = this.facts
+    const { acked, none, unknown, reads } = this.stats
     const down = this.cluster.nodes.filter(({ isUp, isPaused }) => !isUp || isPaused).map(({ name }) => name)
     const text = `${acked} writes acknowledged, ${none} refused, ${unknown} unknown, ${reads} reads`
     this.say(`round ${this.rounds}: ${text}${down.length === 0 ? '' : `; not there: ${down.join(', ')}`}`)

@@ -86,7 +86,7 @@ const line = {
   seed,
   rounds: run.rounds,
   faults: run.faultCounts,
-  ...run.facts,
+  ...run.stats,
   refusals: Object.fromEntries(run.refusals),
   failures: run.violations.length,
   seconds: Math.round((performance.now() - beganMs) / 1000),

@@ -126,9 +126,9 @@ async function openAtRest(dataDirectory: string): Promise<OpenSource> {
       throw new SunwiseError('DIRECTORY_UNUSABLE', message)
     }
     const shards = Array.from({ length: log.shards }, (_, shard) => {
-      const { rows, facts, flushedThrough } = loadTables(catalog!, shard, partitionsOf(shard, log.shards))
+      const { rows, stats, flushedThrough } = loadTables(catalog!, shard, partitionsOf(shard, log.shards))
       const segments = segmentsAtRest(disk, logDirectoryOf(log.generation, shard))
-      return { segments, rows: rows.rows, facts: [...facts.values()], flushedThrough } satisfies PinnedShard
+      return { segments, rows: rows.rows, stats: [...stats.values()], flushedThrough } satisfies PinnedShard
     })
     const source: BackupSource = {
       directory: dataDirectory,

@@ -154,7 +154,7 @@ class BackupWriter {
     refuseInside(directory, this.#source.directory, 'back up to')
     makeTarget(join(directory, 'tables'))
     await this.#removeLeftovers(number)
-    const tables = new Map(shards.flatMap(({ facts }) => facts.map((each) => [each.tableId, each.fileBytes] as const)))
+    const tables = new Map(shards.flatMap(({ stats }) => stats.map((each) => [each.tableId, each.fileBytes] as const)))
     for (const { segments } of shards) for (const { bytes } of segments) this.#bytesTotal += bytes
     for (const bytes of tables.values()) this.#bytesTotal += bytes
     for (const [shard, pinned] of shards.entries()) await this.#copyLog(number, shard, pinned)

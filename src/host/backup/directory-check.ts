@@ -9,7 +9,7 @@ import { tableIdOf } from '../../storage/tables/sstable.ts'
 import { readTableMeta } from '../../storage/tables/sstable-meta.ts'
 import { tableFileName } from '../../storage/tables/table-catalog.ts'
 import { checkTable, checkWithin } from '../../storage/tables/table-check.ts'
-import type { TableFacts, TableRow } from '../../storage/tables/table-rows.ts'
+import type { TableRow, TableStats } from '../../storage/tables/table-rows.ts'
 import { checkLogsOf, type LogFinding } from '../directory/log-check.ts'
 import { tablesDirectory } from '../directory/reshard.ts'
 import { HostDisk } from '../os/disk.ts'
@@ -61,23 +61,23 @@ export async function checkTables(
 ): Promise<Omit<DirectoryCheck, 'logs'>> {
   await source.releaseLogs()
   const disk = new HostDisk(source.directory)
-  const tables = factsOf(source.shards)
+  const tables = statsOf(source.shards)
   const rows = source.shards.flatMap((shard) => shard.rows)
   const bytesTotal = tables.reduce((sum, { fileBytes }) => sum + fileBytes, 0)
   const findings: string[] = []
   let [records, bytes, files] = [0, 0, 0]
   let askedMs = performance.now()
-  for (const facts of tables) {
+  for (const stats of tables) {
     let read = 0
-    const own = rows.filter(({ tableId }) => tableId === facts.tableId)
-    const check = checkOne(disk, facts, own, (portion) => {
+    const own = rows.filter(({ tableId }) => tableId === stats.tableId)
+    const check = checkOne(disk, stats, own, (portion) => {
       if (signal?.aborted === true) throw new SunwiseError('ABORTED', 'The check was aborted', { outcome: 'none' })
       read += portion
       onProgress({ bytes: bytes + read, bytesTotal, files })
     })
     findings.push(...check.findings)
     records += check.records
-    bytes += facts.fileBytes
+    bytes += stats.fileBytes
     files++
     onProgress({ bytes, bytesTotal, files })
     await new Promise((resolve) => setImmediate(resolve))
@@ -97,15 +97,15 @@ export async function checkTablesQuickly(directory: string): Promise<{ tables: n
   const opened = await openSource(directory)
   try {
     const disk = new HostDisk(opened.source.directory)
-    const tables = factsOf(opened.source.shards)
-    const findings = tables.flatMap((facts) => {
-      const path = pathOf(facts)
+    const tables = statsOf(opened.source.shards)
+    const findings = tables.flatMap((stats) => {
+      const path = pathOf(stats)
       try {
         const file = disk.openNow(path)
         try {
           const size = file.sizeNow()
-          if (size !== facts.fileBytes) return [`${path}: it has ${size} bytes instead of ${facts.fileBytes}`]
-          readTableMeta(file, tableIdOf(facts.tableId), nativeCrc32)
+          if (size !== stats.fileBytes) return [`${path}: it has ${size} bytes instead of ${stats.fileBytes}`]
+          readTableMeta(file, tableIdOf(stats.tableId), nativeCrc32)
           return []
         } finally {
           file.close()
@@ -122,20 +122,20 @@ export async function checkTablesQuickly(directory: string): Promise<{ tables: n
 
 function checkOne(
   disk: HostDisk,
-  facts: TableFacts,
+  stats: TableStats,
   rows: readonly TableRow[],
   throttle: (bytes: number) => void,
 ): { readonly records: number; readonly findings: readonly string[] } {
-  const path = pathOf(facts)
+  const path = pathOf(stats)
   try {
     const file = disk.openNow(path)
     try {
-      const tableId = tableIdOf(facts.tableId)
+      const tableId = tableIdOf(stats.tableId)
       const check = checkTable({ file, tableId, crc32: nativeCrc32, codec: zstd, throttle })
       const { records, findings } = checkWithin(check, rows)
       const lines = findings.map(({ detail }) => `${path}: ${detail}`)
-      if (check.findings.length === 0 && records !== facts.records) {
-        lines.push(`${path}: it has ${records} records, and the catalog says ${facts.records}`)
+      if (check.findings.length === 0 && records !== stats.records) {
+        lines.push(`${path}: it has ${records} records, and the catalog says ${stats.records}`)
       }
       return { records, findings: lines }
     } finally {
@@ -148,10 +148,10 @@ function checkOne(
 }
 
 /** Returns each table once. Several shards may use parts of the same table. */
-function factsOf(shards: readonly { readonly facts: readonly TableFacts[] }[]): TableFacts[] {
-  return [...new Map(shards.flatMap(({ facts }) => facts.map((each) => [each.tableId, each] as const))).values()]
+function statsOf(shards: readonly { readonly stats: readonly TableStats[] }[]): TableStats[] {
+  return [...new Map(shards.flatMap(({ stats }) => stats.map((each) => [each.tableId, each] as const))).values()]
 }
 
-const pathOf = ({ tableId }: TableFacts): string => `${tablesDirectory}/${tableFileName(tableId)}`
+const pathOf = ({ tableId }: TableStats): string => `${tablesDirectory}/${tableFileName(tableId)}`
 
 const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error))

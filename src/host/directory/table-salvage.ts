@@ -10,7 +10,7 @@ import { tableIdOf } from '../../storage/tables/sstable.ts'
 import { loadTables, tableFileName } from '../../storage/tables/table-catalog.ts'
 import { checkTable, type TableCheck } from '../../storage/tables/table-check.ts'
 import { damageEdit } from '../../storage/tables/table-health.ts'
-import { factsKey, type RowPart, rowEdits } from '../../storage/tables/table-rows.ts'
+import { type RowPart, rowEdits, statsKey } from '../../storage/tables/table-rows.ts'
 import type { HostCatalog } from '../os/catalog.ts'
 import type { HostDisk } from '../os/disk.ts'
 import { nativeCrc32, zstd } from '../os/native-codes.ts'
@@ -33,7 +33,7 @@ export async function salvageTables(
   const edits: CatalogEdit[] = []
   const named = new Set<string>()
   for (let shard = 0; shard < shards; shard++) {
-    const { rows: before, facts } = loadTables(catalog, shard, partitionsOf(shard, shards))
+    const { rows: before, stats } = loadTables(catalog, shard, partitionsOf(shard, shards))
     const remove: RowPart[] = []
     for (const row of before.rows) {
       const check = checks.get(row.tableId) ?? look(disk, row.tableId)
@@ -43,7 +43,7 @@ export async function salvageTables(
         const endPartition = Math.min(row.endPartition, finding.endPartition)
         if (firstPartition >= endPartition) continue
         remove.push({ ...row, firstPartition, endPartition })
-        const { records } = facts.get(row.tableId)!
+        const { records } = stats.get(row.tableId)!
         const all =
           finding.endPartition >= Limits.partitions
             ? `all of its ${records} records`
@@ -57,7 +57,7 @@ export async function salvageTables(
     for (const tableId of before.tableIds()) edits.push(damageEdit(shard, tableId, []))
   }
   const lost = [...checks.keys()].filter((tableId) => !named.has(tableId))
-  for (const tableId of lost) edits.push({ op: 'delete', key: factsKey(tableId) })
+  for (const tableId of lost) edits.push({ op: 'delete', key: statsKey(tableId) })
   if (edits.length === 0) return
   await new Promise<void>((resolve, reject) => {
     catalog.commit(edits, (error) => (error === undefined ? resolve() : reject(error)))

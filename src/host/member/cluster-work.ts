@@ -6,7 +6,13 @@
 import { durationMsOf } from '../../cluster/topology/move-driver.ts'
 import { type MoveWait, type MoveWatch, stageOfMoves, type WaitReason } from '../../cluster/topology/moves.ts'
 import { memberLabel, type Topology } from '../../cluster/topology/topology.ts'
-import type { NodeProblem, NodeReport, RepairPair, RepairRun, TaskProgress } from '../../replication/repair/node-report.ts'
+import type {
+  NodeProblem,
+  NodeReport,
+  RepairPair,
+  RepairRun,
+  TaskProgress,
+} from '../../replication/repair/node-report.ts'
 import { repairStates } from '../../replication/repair/repair-ledger.ts'
 import type { GatheredReports } from '../../replication/repair/reports.ts'
 import { worstOf } from '../../replication/repair/work-report.ts'

@@ -195,9 +195,9 @@ export class MemberLifecycle {
     }
     const lost = this.#memberInOwnPlace(topology)
     if (lost !== undefined) {
-      const fact = `another member, ${lost.nodeId}, already has ${lost.shares}`
+      const problem = `another member, ${lost.nodeId}, already has ${lost.shares}`
       const advice = `if its disk is lost, start with --replaces ${lost.nodeId} to take its place; if not, ${lost.otherwise}`
-      return this.#note(nowMs, `cannot join the cluster yet: ${fact}; ${advice}`)
+      return this.#note(nowMs, `cannot join the cluster yet: ${problem}; ${advice}`)
     }
     this.#note(nowMs, `waiting for ${join.join(', ')} to let this node join the cluster`)
     const { name } = wanted

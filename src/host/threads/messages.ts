@@ -13,7 +13,7 @@ import type { PinnedShard } from '../../storage/file-pin.ts'
 import type { LogPosition, LogSecret } from '../../storage/log/log-group.ts'
 import type { ShardMemory } from '../../storage/shard-memory.ts'
 import type { DamageById } from '../../storage/tables/table-health.ts'
-import type { TableFacts, TableRow } from '../../storage/tables/table-rows.ts'
+import type { TableRow, TableStats } from '../../storage/tables/table-rows.ts'
 import type { PinnedDirectory } from '../os/pinned-directory.ts'
 import type { Link } from './thread-links.ts'
 
@@ -62,7 +62,7 @@ export type ShardInit = {
   /** Catalog data about this shard's tables. */
   readonly tables: {
     readonly rows: readonly TableRow[]
-    readonly facts: readonly TableFacts[]
+    readonly stats: readonly TableStats[]
     readonly flushedThrough: number
     readonly damaged: DamageById
   }

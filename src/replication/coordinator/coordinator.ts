@@ -22,7 +22,23 @@ import { checkBatch, checkList, checkRead, checkTimeout, checkWrite, parseETags 
 import { acksNeeded, checkLevel, decodedSet, isTransient } from '../quorum.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
 import { isSoleHolder, replicasInRoute, type SharedRouting } from '../replica/shared-routing.ts'
-import type { BatchOperation, BatchOptions, BatchResult, Bucket, Callback, Coordinate, DataRequest, DataRequests, ListOptions, ListPage, ReadAnswer, ReadOptions, SessionTokens, WriteAnswer, WriteOptions } from '../requests.ts'
+import type {
+  BatchOperation,
+  BatchOptions,
+  BatchResult,
+  Bucket,
+  Callback,
+  Coordinate,
+  DataRequest,
+  DataRequests,
+  ListOptions,
+  ListPage,
+  ReadAnswer,
+  ReadOptions,
+  SessionTokens,
+  WriteAnswer,
+  WriteOptions,
+} from '../requests.ts'
 import { Answers } from './answers.ts'
 import { type BatchTarget, runBatch } from './batch.ts'
 import { expiryOf, notBefore } from './quorum-write.ts'

@@ -50,7 +50,7 @@ const transitions: Record<ReplicaState, Partial<Record<ReplicaEvent, ReplicaStat
 }
 
 /** What the rest of the node knows. */
-export type ReplicaFacts = {
+export type ReplicaInputs = {
   readonly self: string
   /** Whether the catalog lists the partition for a resync (resync-list.ts). */
   readonly isOnResyncList: (partition: number) => boolean
@@ -86,7 +86,7 @@ type Source = { readonly epoch: number; readonly isWhole: boolean }
 
 export class PartitionReplica {
   readonly partition: number
-  readonly #facts: ReplicaFacts
+  readonly #inputs: ReplicaInputs
   #state: ReplicaState = 'empty'
   #ring!: Ring
   #place!: PartitionState
@@ -107,9 +107,9 @@ export class PartitionReplica {
    */
   drops = 0
 
-  constructor(partition: number, facts: ReplicaFacts) {
+  constructor(partition: number, inputs: ReplicaInputs) {
     this.partition = partition
-    this.#facts = facts
+    this.#inputs = inputs
   }
 
   /**
@@ -137,7 +137,7 @@ export class PartitionReplica {
 
   /** Whether the replica may lack writes that it acknowledged. A missing key proves nothing. */
   get isResyncing(): boolean {
-    return this.firstClock === 'resync' || this.#facts.isResyncing(this.partition)
+    return this.firstClock === 'resync' || this.#inputs.isResyncing(this.partition)
   }
 
   #on(event: ReplicaEvent): void {
@@ -150,7 +150,7 @@ export class PartitionReplica {
 
   /** Adopts the partition's state in a new topology. */
   adopt(place: PartitionState, ring: Ring): void {
-    const { self } = this.#facts
+    const { self } = this.#inputs
     const before = this.#place
     this.#place = place
     this.#ring = ring
@@ -168,7 +168,7 @@ export class PartitionReplica {
   }
 
   #chooseFirstClock(): FirstClock {
-    const { self, isOnResyncList } = this.#facts
+    const { self, isOnResyncList } = this.#inputs
     const { old } = this.#place
     // A node outside the read set is filled before it is read from. A sole reader has no replica to
     // restore data from.
@@ -212,7 +212,7 @@ export class PartitionReplica {
    * On a sole holder they stay, and their keys fail instead of looking deleted.
    */
   get maySalvage(): boolean {
-    const { self, isAlive } = this.#facts
+    const { self, isAlive } = this.#inputs
     return this.#state !== 'gone' && replicasOf(this.#place, 'stability').some((node) => node !== self && isAlive(node))
   }
 
@@ -221,7 +221,7 @@ export class PartitionReplica {
    * they stay while the resync would wait for a dead node anyway.
    */
   get mayDiscard(): boolean {
-    return this.others.every((other) => this.#facts.isAlive(other) || this.#isGoing(other))
+    return this.others.every((other) => this.#inputs.isAlive(other) || this.#isGoing(other))
   }
 
   #isGoing(node: string): boolean {
@@ -279,7 +279,7 @@ export class PartitionReplica {
    */
   canSpare(dead: string): boolean {
     const { counts } = this.#ring
-    if (!this.#isGoing(dead) || this.#facts.isAlive(dead)) return false
+    if (!this.#isGoing(dead) || this.#inputs.isAlive(dead)) return false
     const isWhole = (peer: string): boolean => this.hasResyncedFrom(peer) && this.#resync!.sources.get(peer)!.isWhole
     return counts
       .flatMap((count) => [this.#place.old.slice(0, count), this.#place.new.slice(0, count)])
@@ -299,7 +299,7 @@ export class PartitionReplica {
   get hasExchanged(): boolean {
     if (this.wanted === undefined) return true
     const { work, since, isHandingOver } = this.wanted
-    const isDone = (peer: string): boolean => this.#facts.exchangedIn(this.partition, peer, isHandingOver) >= since
+    const isDone = (peer: string): boolean => this.#inputs.exchangedIn(this.partition, peer, isHandingOver) >= since
     return work.every(({ others, needed }) => others.filter(isDone).length >= needed)
   }
 

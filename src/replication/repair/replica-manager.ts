@@ -13,10 +13,10 @@ import { Limits } from '../../config.ts'
 import { CompareVerb, ResyncStep, Trace } from '../../shard/command.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
 import type { ComparedPartitions } from './exchanges.ts'
-import { PartitionReplica, type ReplicaFacts, type WantedPartition } from './partition-replica.ts'
+import { PartitionReplica, type ReplicaInputs, type WantedPartition } from './partition-replica.ts'
 import type { ResyncList } from './resync-list.ts'
 
-export type ReplicaManagerOptions = Pick<ReplicaFacts, 'self' | 'isAlive' | 'exchangedIn'> & {
+export type ReplicaManagerOptions = Pick<ReplicaInputs, 'self' | 'isAlive' | 'exchangedIn'> & {
   readonly localShards: Pick<
     LocalShards,
     'track' | 'drop' | 'underWay' | 'compare' | 'neighboursOf' | 'isTouched' | 'touch' | 'isResyncing' | 'isDamaged'
@@ -69,12 +69,15 @@ export class ReplicaManager implements ComparedPartitions {
 
   constructor(options: ReplicaManagerOptions) {
     this.#options = options
-    const facts: ReplicaFacts = {
+    const inputs: ReplicaInputs = {
       ...options,
       isOnResyncList: (partition) => options.resyncList.has(partition),
       isResyncing: (partition) => options.localShards.isResyncing(partition),
     }
-    this.#replicas = Array.from({ length: Limits.partitions }, (_, partition) => new PartitionReplica(partition, facts))
+    this.#replicas = Array.from(
+      { length: Limits.partitions },
+      (_, partition) => new PartitionReplica(partition, inputs),
+    )
   }
 
   /** Switches to another epoch. Everything after this call belongs to it. */

@@ -6,7 +6,14 @@ import type { Clock } from '../../env.ts'
 import type { TopologyRouting } from '../replica/topology-routing.ts'
 import type { Exchanges } from './exchanges.ts'
 import type { HintStore } from './hint-store.ts'
-import { type NodeReport, type RepairPair, type RepairReport, reportEntriesMax, type TaskProgress, type Transfer } from './node-report.ts'
+import {
+  type NodeReport,
+  type RepairPair,
+  type RepairReport,
+  reportEntriesMax,
+  type TaskProgress,
+  type Transfer,
+} from './node-report.ts'
 import type { RepairLedger, RepairState, RepairStatus } from './repair-ledger.ts'
 import type { ReplicaManager } from './replica-manager.ts'
 

@@ -1,5 +1,5 @@
 /**
- * Control records: facts about the log, stored in the log. They start like any record (record.ts),
+ * Control records: metadata about the log, stored in the log. They start like any record (record.ts),
  * with flag `control`, bucket 0, and the kind in the place of keyBytes. The payload starts at
  * offset 24.
  *

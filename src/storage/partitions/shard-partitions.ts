@@ -1,6 +1,6 @@
 /**
  * A shard's side of replicated partitions: their clocks, hash trees, resyncs and drops. It carries
- * out what the state machine decides (replication/repair/partition-replica.ts). Facts that must
+ * out what the state machine decides (replication/repair/partition-replica.ts). State that must
  * survive a crash are written to the log before the shard acts on them.
  *
  * The shard takes one step by itself: it starts a resync of a partition that may have lost data.

@@ -1,6 +1,6 @@
 /**
  * Decides which runs of which partitions to compact next, and measures how far compaction is behind. A
- * pure function of the table rows, their facts and a little state.
+ * pure function of the table rows, their stats and a little state.
  *
  * Young runs are tiered and the oldest is levelled (lazy levelling: Dayan, Idreos, "Dostoevsky",
  * SIGMOD 2018), without a configured fan-out. The policy bounds the cost of a read: the number of
@@ -38,7 +38,7 @@
  * partitions, and only a flush adds runs, so the number of compactions is finite. A table that was just
  * rewritten does not trigger another rewrite: it has no waste, its tombstones count as retained, and
  * nothing in it has expired. This does not depend on accurate estimates. It depends on compactions that
- * report correct facts (`Compaction`), and on a caller that lists tables in `resting` after a
+ * report correct stats (`Compaction`), and on a caller that lists tables in `resting` after a
  * rewrite that saved nothing.
  *
  * Not here: compaction, throttling, and which partitions are served by other nodes.
@@ -48,14 +48,14 @@ import { Limits } from '../../config.ts'
 import { isRetired, type KnownBuckets } from '../known-buckets.ts'
 import {
   clip,
-  type FactsById,
   levelMax,
   type PartitionRange,
   partitionBytes,
   rangeBytes,
-  type TableFacts,
+  type StatsById,
   type TableRow,
   type TableRows,
+  type TableStats,
 } from './table-rows.ts'
 
 const MiB = 1024 * 1024
@@ -168,7 +168,7 @@ export type CompactionReason = 'urgent' | 'crowded' | 'dead' | 'settle' | 'rewri
  * endPartition), cut between partitions. There may be no output. Each output gets one row with
  * `outputSequence` and `outputLevel`. The catalog edit removes exactly `inputs`.
  *
- * The outputs' facts must report what the compaction saw. With `isLast` they have no expired versions,
+ * The outputs' stats must report what the compaction saw. With `isLast` they have no expired versions,
  * and `retainedTombstones` equals `tombstones`. `deadBytes` comes from `deadBytesAfter`.
  */
 export type Compaction = PartitionRange & {
@@ -200,9 +200,9 @@ type Candidate = {
   readonly level: number
 }
 
-/** Figures that the policy derives from the facts of a table. */
+/** Figures that the policy derives from the stats of a table. */
 type Weighing = {
-  readonly facts: TableFacts
+  readonly stats: TableStats
   /** Average size of a record. */
   readonly recordBytes: number
   /** Estimated dead bytes, in this table and older ones, per byte of records. */
@@ -219,16 +219,16 @@ const weights = { urgent: 4000, crowded: 3000, dead: 2000, settle: 1000, rewrite
 
 /**
  * Returns the most urgent compaction, or undefined if none is needed. It never overlaps a compaction in
- * `state.busy`, so several can run at once. `facts` must include every table that a row names.
+ * `state.busy`, so several can run at once. `stats` must include every table that a row names.
  * Costs O(partitions x rows of a stack).
  */
 export function pickCompaction(
   rows: TableRows,
-  facts: FactsById,
+  stats: StatsById,
   state: CompactionState,
   parameters: CompactionParameters = compactionDefaults,
 ): Compaction | undefined {
-  return new Picking(rows, facts, state, parameters).pick()
+  return new Picking(rows, stats, state, parameters).pick()
 }
 
 /**
@@ -238,7 +238,7 @@ export function pickCompaction(
 export function fullCompaction(
   reason: 'salvage' | 'drop',
   rows: TableRows,
-  facts: FactsById,
+  stats: StatsById,
   range: PartitionRange,
 ): Compaction {
   const inputs = clip(rows.rows, range).sort((a, b) => b.sequence - a.sequence || a.firstPartition - b.firstPartition)
@@ -247,7 +247,7 @@ export function fullCompaction(
     ...range,
     reason,
     inputs,
-    inputBytes: inputs.reduce((sum, row) => sum + bytesOf(facts, row), 0),
+    inputBytes: inputs.reduce((sum, row) => sum + bytesOf(stats, row), 0),
     hiddenBytes: 0,
     outputLevel: Math.max(...inputs.map(({ level }) => level)),
     outputSequence: inputs[0]!.sequence,
@@ -259,20 +259,20 @@ export function fullCompaction(
 /** The state of one call of `pickCompaction`. */
 class Picking {
   readonly #rows: TableRows
-  readonly #facts: FactsById
+  readonly #stats: StatsById
   readonly #state: CompactionState
   readonly #parameters: CompactionParameters
   readonly #weighings = new Map<string, Weighing>()
   readonly #rowBytes: ReadonlyMap<string, number>
 
-  constructor(rows: TableRows, facts: FactsById, state: CompactionState, parameters: CompactionParameters) {
+  constructor(rows: TableRows, stats: StatsById, state: CompactionState, parameters: CompactionParameters) {
     this.#rows = rows
-    this.#facts = facts
+    this.#stats = stats
     this.#state = state
     this.#parameters = parameters
     const rowBytes = new Map<string, number>()
     for (const row of rows.rows) {
-      const bytes = rangeBytes(factsOf(facts, row), row.firstPartition, row.endPartition)
+      const bytes = rangeBytes(statsOf(stats, row), row.firstPartition, row.endPartition)
       rowBytes.set(row.tableId, (rowBytes.get(row.tableId) ?? 0) + bytes)
     }
     this.#rowBytes = rowBytes
@@ -329,8 +329,8 @@ class Picking {
     let all = 0
     let dead = this.#hiddenBytes(stack, partition)
     for (const [index, row] of stack.entries()) {
-      const { facts, deadPerByte, retiredShare } = this.#weigh(row)
-      const bytes = partitionBytes(facts, partition)
+      const { stats, deadPerByte, retiredShare } = this.#weigh(row)
+      const bytes = partitionBytes(stats, partition)
       all += bytes
       dead += bytes * retiredShare
       if (index < stack.length - 1) dead += bytes * deadPerByte
@@ -345,8 +345,8 @@ class Picking {
     let bytes = 0
     let records = 0
     for (const row of rows) {
-      const { facts, recordBytes } = this.#weigh(row)
-      const rowBytes = partitionBytes(facts, partition)
+      const { stats, recordBytes } = this.#weigh(row)
+      const rowBytes = partitionBytes(stats, partition)
       bytes += rowBytes
       records += rowBytes / recordBytes
     }
@@ -357,11 +357,11 @@ class Picking {
     const { idleDeadShareMax, idleYoungShare } = this.#parameters
     if (this.#isDead(stack, partition, idleDeadShareMax * ease)) return whole(stack, 'settle')
     const last = stack.length - 1
-    if (stack.some((row, index) => index < last && !this.#weigh(row).facts.isComplete)) return whole(stack, 'settle')
+    if (stack.some((row, index) => index < last && !this.#weigh(row).stats.isComplete)) return whole(stack, 'settle')
     let oldest = 0
     let newerBytes = 0
     for (const [index, row] of stack.entries()) {
-      const bytes = partitionBytes(this.#weigh(row).facts, partition)
+      const bytes = partitionBytes(this.#weigh(row).stats, partition)
       if (index > 0 && newerBytes >= bytes * idleYoungShare * ease) oldest = index
       newerBytes += bytes
     }
@@ -396,7 +396,7 @@ class Picking {
     const take = (at: number, taken: Candidate): boolean => {
       const stack = this.#rows.rowsOf(at)
       const window = stack.slice(taken.newest, taken.oldest + 1)
-      const added = window.reduce((sum, row) => sum + partitionBytes(this.#weigh(row).facts, at), 0)
+      const added = window.reduce((sum, row) => sum + partitionBytes(this.#weigh(row).stats, at), 0)
       const hidden = this.#hiddenBytes(window, at)
       const { sliceBytesMax, outputBytesMax } = this.#parameters
       const isTooMuch = bytes + added > sliceBytesMax || bytes + added - hiddenBytes - hidden > outputBytesMax
@@ -498,37 +498,37 @@ class Picking {
       ...range,
       reason,
       inputs,
-      inputBytes: inputs.reduce((sum, row) => sum + bytesOf(this.#facts, row), 0),
+      inputBytes: inputs.reduce((sum, row) => sum + bytesOf(this.#stats, row), 0),
       hiddenBytes,
       outputLevel,
       outputSequence: inputs[0]!.sequence,
       isLast,
-      isComplete: isLast || inputs.every((row) => factsOf(this.#facts, row).isComplete),
+      isComplete: isLast || inputs.every((row) => statsOf(this.#stats, row).isComplete),
     }
   }
 
   #weigh(row: TableRow): Weighing {
     let weighing = this.#weighings.get(row.tableId)
     if (weighing === undefined) {
-      weighing = this.#computeWeighing(factsOf(this.#facts, row))
+      weighing = this.#computeWeighing(statsOf(this.#stats, row))
       this.#weighings.set(row.tableId, weighing)
     }
     return weighing
   }
 
-  #computeWeighing(facts: TableFacts): Weighing {
+  #computeWeighing(stats: TableStats): Weighing {
     const { firstPartition, endPartition } = this.#rows
     const { released, nowMs } = this.#state
-    const expired = expiredRecords(facts, nowMs)
-    const retained = released?.has(facts.tableId) ? 0 : facts.retainedTombstones
-    const ownBytes = rangeBytes(facts, firstPartition, endPartition)
-    const wasteBytes = ownBytes - this.#rowBytes.get(facts.tableId)!
+    const expired = expiredRecords(stats, nowMs)
+    const retained = released?.has(stats.tableId) ? 0 : stats.retainedTombstones
+    const ownBytes = rangeBytes(stats, firstPartition, endPartition)
+    const wasteBytes = ownBytes - this.#rowBytes.get(stats.tableId)!
     return {
-      facts,
-      recordBytes: bytesOfBands(facts) / facts.records,
-      deadPerByte: deadPerByteOf(facts, expired),
-      retiredShare: retiredRecords(facts, this.#state.buckets) / facts.records,
-      removableShare: (facts.tombstones - retained + expired) / facts.records,
+      stats,
+      recordBytes: bytesOfBands(stats) / stats.records,
+      deadPerByte: deadPerByteOf(stats, expired),
+      retiredShare: retiredRecords(stats, this.#state.buckets) / stats.records,
+      removableShare: (stats.tombstones - retained + expired) / stats.records,
       isWasteful:
         wasteBytes > ownBytes * this.#parameters.wasteShareMax && wasteBytes >= this.#parameters.wasteBytesMin,
     }
@@ -559,14 +559,14 @@ function levelOf(stack: readonly TableRow[], oldest: number): number {
   return level
 }
 
-function factsOf(facts: FactsById, row: TableRow): TableFacts {
-  const found = facts.get(row.tableId)
-  assert(found !== undefined, 'Every table with a row must have facts')
+function statsOf(stats: StatsById, row: TableRow): TableStats {
+  const found = stats.get(row.tableId)
+  assert(found !== undefined, 'Every table with a row must have stats')
   return found
 }
 
-function bytesOf(facts: FactsById, row: TableRow): number {
-  return rangeBytes(factsOf(facts, row), row.firstPartition, row.endPartition)
+function bytesOf(stats: StatsById, row: TableRow): number {
+  return rangeBytes(statsOf(stats, row), row.firstPartition, row.endPartition)
 }
 
 /**
@@ -574,15 +574,15 @@ function bytesOf(facts: FactsById, row: TableRow): number {
  * an expiry have expired. A rewrite then drops at least half of them, which limits how often a
  * table is rewritten for its expiries.
  */
-function expiredRecords(facts: TableFacts, nowMs: number): number {
-  const sinceMs = nowMs - Limits.expiryGraceMs - facts.medianExpiryMs
-  if (facts.expiring === 0 || sinceMs < 0) return 0
-  const halfMs = facts.medianExpiryMs - facts.earliestExpiryMs
+function expiredRecords(stats: TableStats, nowMs: number): number {
+  const sinceMs = nowMs - Limits.expiryGraceMs - stats.medianExpiryMs
+  if (stats.expiring === 0 || sinceMs < 0) return 0
+  const halfMs = stats.medianExpiryMs - stats.earliestExpiryMs
   const share = halfMs === 0 ? 1 : Math.min(1, 0.5 + (0.5 * sinceMs) / halfMs)
-  return facts.expiring * share
+  return stats.expiring * share
 }
 
-function retiredRecords({ buckets }: TableFacts, known: KnownBuckets | undefined): number {
+function retiredRecords({ buckets }: TableStats, known: KnownBuckets | undefined): number {
   if (known === undefined) return 0
   return buckets.reduce((sum, { bucketId, records }) => sum + (isRetired(known, bucketId) ? records : 0), 0)
 }
@@ -591,11 +591,11 @@ function retiredRecords({ buckets }: TableFacts, known: KnownBuckets | undefined
  * Returns dead bytes per byte of records: tombstones, `expired` records, and what the table
  * replaces in older ones.
  */
-function deadPerByteOf(facts: TableFacts, expired: number): number {
-  return Math.min(1, (facts.tombstones + expired) / facts.records) + facts.deadBytes / bytesOfBands(facts)
+function deadPerByteOf(stats: TableStats, expired: number): number {
+  return Math.min(1, (stats.tombstones + expired) / stats.records) + stats.deadBytes / bytesOfBands(stats)
 }
 
-function bytesOfBands({ bandBytes }: TableFacts): number {
+function bytesOfBands({ bandBytes }: TableStats): number {
   return bandBytes.reduce((sum, band) => sum + band, 0)
 }
 
@@ -605,15 +605,15 @@ function bytesOfBands({ bandBytes }: TableFacts): number {
  */
 export function deadBytesAfter(
   compaction: Compaction,
-  facts: FactsById,
+  stats: StatsById,
   outputBytes: readonly number[],
 ): readonly number[] {
   const allBytes = outputBytes.reduce((sum, bytes) => sum + bytes, 0)
   if (compaction.isLast || allBytes === 0) return outputBytes.map(() => 0)
   let dead = 0
   for (const row of compaction.inputs) {
-    const table = factsOf(facts, row)
-    dead += table.deadBytes * (bytesOf(facts, row) / table.fileBytes)
+    const table = statsOf(stats, row)
+    dead += table.deadBytes * (bytesOf(stats, row) / table.fileBytes)
   }
   const deadPerByte = Math.max(0, dead - Math.max(0, compaction.inputBytes - allBytes)) / allBytes
   return outputBytes.map((bytes) => Math.round(bytes * deadPerByte))
@@ -631,11 +631,11 @@ export function deadBytesAfter(
  *
  * A flush never lowers it, whatever it contains.
  */
-export function debt(rows: TableRows, facts: FactsById, parameters: CompactionParameters = compactionDefaults): number {
+export function debt(rows: TableRows, stats: StatsById, parameters: CompactionParameters = compactionDefaults): number {
   const { runsWanted, runsLate, pendingBytesMax, deadBytesMax } = parameters
   const deadPerByte = new Map<string, number>()
   for (const row of rows.rows) {
-    if (!deadPerByte.has(row.tableId)) deadPerByte.set(row.tableId, deadPerByteOf(factsOf(facts, row), 0))
+    if (!deadPerByte.has(row.tableId)) deadPerByte.set(row.tableId, deadPerByteOf(statsOf(stats, row), 0))
   }
   let runs = 0
   let pendingBytes = 0
@@ -646,7 +646,7 @@ export function debt(rows: TableRows, facts: FactsById, parameters: CompactionPa
     runs = Math.max(runs, stack.length)
     let dead = 0
     for (const [index, row] of stack.entries()) {
-      const bytes = partitionBytes(factsOf(facts, row), partition)
+      const bytes = partitionBytes(statsOf(stats, row), partition)
       if (index < stack.length - runsWanted) pendingBytes += bytes
       dead += index < oldest ? bytes * deadPerByte.get(row.tableId)! : -bytes
     }

@@ -26,7 +26,7 @@ import {
 } from './compaction-policy.ts'
 import { compactionSpaceBytes } from './compaction-space.ts'
 import type { MemoryDeletions } from './memory-deletions.ts'
-import { type FactsById, partitionsOf, type TableRow, type TableRows } from './table-rows.ts'
+import { partitionsOf, type StatsById, type TableRow, type TableRows } from './table-rows.ts'
 
 /** A shard's view of the disk. */
 export type DiskRoom = {
@@ -59,7 +59,7 @@ export type CompactionSchedulerOptions = {
 /** What can be compacted. */
 export type CompactionCandidates = {
   readonly rows: TableRows
-  readonly facts: FactsById
+  readonly stats: StatsById
   /** Ranges with damaged tables, which compactions must not cross. */
   readonly walls: readonly BusyRange[]
   /** How far compaction is behind. 0: it keeps up. 1: writers must wait. */
@@ -231,11 +231,11 @@ export class CompactionScheduler {
     if (!this.#mayHaveWork && monotonicMs < this.#nextPickMs) return undefined
     this.#mayHaveWork = false
     this.#nextPickMs = monotonicMs + picksEveryMs
-    const { rows, facts, walls, debt } = candidates
+    const { rows, stats, walls, debt } = candidates
     const [isDiskFull, isScarce] = [this.#isDiskFull, this.#isScarce]
     const parameters = this.#parameters(roomBytes)
     this.#beganMs = Math.min(this.#beganMs, epochMs)
-    const state = { ...this.#state(monotonicMs, removalMs), released: this.#released(rows, facts) }
+    const state = { ...this.#state(monotonicMs, removalMs), released: this.#released(rows, stats) }
     this.#overLimit = this.#overLimit.filter(
       ({ compaction, againAtMs }) => monotonicMs < againAtMs && compaction.inputs.every((row) => isPresent(row, rows)),
     )
@@ -246,12 +246,12 @@ export class CompactionScheduler {
     BUG: if (plantedBug === 'compacts the inputs of a running compaction') claimed.splice(0, this.#underWay.size)
     for (let picks = 0; picks < picksPerStep && this.#tooLarge.length < tooLargeMax; picks++) {
       const busy = [...walls, ...this.#tooLarge, ...claimed]
-      const picked = pickCompaction(rows, facts, { ...state, busy }, parameters)
+      const picked = pickCompaction(rows, stats, { ...state, busy }, parameters)
       if (picked === undefined) return undefined
       const isFreeing =
         picked.reason === 'dead' || picked.reason === 'rewrite' || picked.hiddenBytes > picked.inputBytes / 2
       const compactionBytes = roomBytes * (isDiskFull && !isFreeing ? tidyRoomShare : 1)
-      if (!isScarce || compactionSpaceBytes(picked, rows, facts) <= compactionBytes) {
+      if (!isScarce || compactionSpaceBytes(picked, rows, stats) <= compactionBytes) {
         // Another thread may find another compaction.
         this.#mayHaveWork = true
         return picked
@@ -266,13 +266,13 @@ export class CompactionScheduler {
   }
 
   /** Returns the tables whose tombstones no replica needs any more. */
-  #released(rows: TableRows, facts: FactsById): ReadonlySet<string> {
+  #released(rows: TableRows, stats: StatsById): ReadonlySet<string> {
     const { stableMsOf } = this.#options
     const released = new Set<string>()
     const wanted = new Set<string>()
     for (const row of rows.rows) {
       const { tableId } = row
-      if (facts.get(tableId)!.retainedTombstones === 0 || wanted.has(tableId)) continue
+      if (stats.get(tableId)!.retainedTombstones === 0 || wanted.has(tableId)) continue
       const writtenMs = this.#writtenMs.get(tableId) ?? this.#beganMs
       const areStable = partitionsOf(row).every((partition) => (stableMsOf(partition) ?? 0) > writtenMs)
       if (areStable) released.add(tableId)

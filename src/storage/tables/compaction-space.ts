@@ -9,12 +9,12 @@
  */
 import { assert } from '../../base/assert.ts'
 import type { Compaction } from './compaction-policy.ts'
-import { type FactsById, rangeBytes, type TableFacts, type TableRows } from './table-rows.ts'
+import { rangeBytes, type StatsById, type TableRows, type TableStats } from './table-rows.ts'
 
 const hitShare = 0.5
 
 /** Returns the bytes that `compaction` and the compactions after it may need at their peak. */
-export function compactionSpaceBytes(compaction: Compaction, rows: TableRows, facts: FactsById): number {
+export function compactionSpaceBytes(compaction: Compaction, rows: TableRows, stats: StatsById): number {
   let liveBytes = 0
   let liveRecords = 0
   let tombstones = 0
@@ -22,8 +22,8 @@ export function compactionSpaceBytes(compaction: Compaction, rows: TableRows, fa
   let keptBytes = 0
   let restBytes = 0
   for (const { tableId } of new Map(compaction.inputs.map((row) => [row.tableId, row])).values()) {
-    const table = facts.get(tableId)
-    assert(table !== undefined, 'Every table with a row must have facts')
+    const table = stats.get(tableId)
+    assert(table !== undefined, 'Every table with a row must have stats')
     const dropped = compaction.isLast ? table.tombstones / table.records : 0
     const inside = rowBytes(rows, table, compaction.firstPartition, compaction.endPartition)
     const outside = rowBytes(rows, table, 0, Number.MAX_SAFE_INTEGER) - inside
@@ -41,7 +41,7 @@ export function compactionSpaceBytes(compaction: Compaction, rows: TableRows, fa
 }
 
 /** Returns the bytes of a table that its rows cover between two partitions. */
-function rowBytes(rows: TableRows, table: TableFacts, firstPartition: number, endPartition: number): number {
+function rowBytes(rows: TableRows, table: TableStats, firstPartition: number, endPartition: number): number {
   let bytes = 0
   for (const row of rows.rows) {
     if (row.tableId !== table.tableId) continue

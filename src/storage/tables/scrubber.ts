@@ -2,13 +2,13 @@
 import type { Jobs } from '../../env.ts'
 import { checkWithin, type TableCheck } from './table-check.ts'
 import type { Damage, TableHealth } from './table-health.ts'
-import type { TableFacts, TableRow, TableRows } from './table-rows.ts'
+import type { TableRow, TableRows, TableStats } from './table-rows.ts'
 import type { OpenTable, TableView } from './table-view.ts'
 
 export type ScrubbedTables = {
   readonly rows: () => TableRows
   readonly open: ReadonlyMap<string, OpenTable>
-  readonly facts: ReadonlyMap<string, TableFacts>
+  readonly stats: ReadonlyMap<string, TableStats>
   readonly view: TableView
   readonly health: TableHealth
   readonly jobs: Jobs
@@ -32,7 +32,7 @@ export class Scrubber {
 
   /** Checks one table at a time for damage: suspected tables first, then all in turn. */
   step(nowMs: number): void {
-    const { open, view, health, facts, jobs, pathOf, isClosed, changed } = this.#tables
+    const { open, view, health, stats, jobs, pathOf, isClosed, changed } = this.#tables
     const { damagedReads } = view
     if (damagedReads !== this.#damagedReadsSeen) {
       this.#damagedReadsSeen = damagedReads
@@ -45,7 +45,7 @@ export class Scrubber {
     const table = open.get(text)
     if (table === undefined) return health.forget(text)
     this.#checking = text
-    const { fileBytes } = facts.get(text)!
+    const { fileBytes } = stats.get(text)!
     jobs.run('check', { path: pathOf(text), tableId: table.tableId }, (error, output) => {
       this.#checking = undefined
       // Ignore the result if the table was removed meanwhile: its missing file is not damage.

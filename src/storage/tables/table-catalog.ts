@@ -7,45 +7,45 @@ import type { Catalog, CatalogEdit, Disk } from '../../env.ts'
 import { type Damage, type DamageById, damageEdit, damageKey, damageOf, damagePrefix } from './table-health.ts'
 import { indexBytesOf } from './table-memory.ts'
 import {
-  decodeFacts,
   decodeRow,
-  factsKey,
+  decodeStats,
   type PartitionRange,
   rowEdits,
   rowKeyPrefix,
-  type TableFacts,
+  statsKey,
   type TableRow,
   TableRows,
+  type TableStats,
 } from './table-rows.ts'
 
 /** What the catalog holds for one shard. */
 export type CatalogTables = {
   readonly rows: TableRows
-  readonly facts: ReadonlyMap<string, TableFacts>
+  readonly stats: ReadonlyMap<string, TableStats>
   readonly flushedThrough: number
   readonly damaged: DamageById
 }
 
 /**
- * Loads rows and facts of a shard that owns the partitions of `range`. @throws CATALOG_CORRUPT,
+ * Loads rows and stats of a shard that owns the partitions of `range`. @throws CATALOG_CORRUPT,
  * DISK_FAILED
  */
 export function loadTables(catalog: Catalog, shard: number, range: PartitionRange): CatalogTables {
   const found: TableRow[] = []
-  const facts = new Map<string, TableFacts>()
+  const stats = new Map<string, TableStats>()
   const damaged = new Map<string, readonly Damage[]>()
   for (const [key, value] of catalog.scan(rowKeyPrefix(shard))) {
     const row = decodeRow(key, value)?.row
     if (row === undefined) throw badRow(key)
     found.push(row)
-    if (facts.has(row.tableId)) continue
-    facts.set(row.tableId, factsOf(catalog, row.tableId))
+    if (stats.has(row.tableId)) continue
+    stats.set(row.tableId, statsOf(catalog, row.tableId))
     const damage = catalog.get(damageKey(shard, row.tableId))
     if (damage !== undefined) damaged.set(row.tableId, damageOf(damageKey(shard, row.tableId), damage))
   }
   return {
     rows: TableRows.from(range, found),
-    facts,
+    stats,
     flushedThrough: flushedOf(catalog.get(flushedKey(shard))),
     damaged,
   }
@@ -70,21 +70,21 @@ export function indexBytesByRange(catalog: Catalog, before: number, ranges: read
     }
   }
   return tables.map((tableIds) =>
-    [...tableIds].reduce((sum, tableId) => sum + indexBytesOf(factsOf(catalog, tableId)), 0),
+    [...tableIds].reduce((sum, tableId) => sum + indexBytesOf(statsOf(catalog, tableId)), 0),
   )
 }
 
-function factsOf(catalog: Catalog, tableId: string): TableFacts {
-  const key = factsKey(tableId)
+function statsOf(catalog: Catalog, tableId: string): TableStats {
+  const key = statsKey(tableId)
   const value = catalog.get(key)
-  const facts = value === undefined ? undefined : decodeFacts(key, value)
-  if (facts === undefined) throw badRow(key)
-  return facts
+  const stats = value === undefined ? undefined : decodeStats(key, value)
+  if (stats === undefined) throw badRow(key)
+  return stats
 }
 
 /**
  * Commits rows of one shard. `unnamed` lists the tables that it no longer names. The same commit
- * deletes the facts of those that no shard names, and `done` receives their ids. Allow one call at
+ * deletes the stats of those that no shard names, and `done` receives their ids. Allow one call at
  * a time per catalog: otherwise two calls could each rely on a row that the other deletes.
  */
 export function commitTables(
@@ -102,7 +102,7 @@ export function commitTables(
     return false
   }
   const orphans = unnamed.filter((tableId) => !isNamed(tableId))
-  const gone = orphans.map((tableId): CatalogEdit => ({ op: 'delete', key: factsKey(tableId) }))
+  const gone = orphans.map((tableId): CatalogEdit => ({ op: 'delete', key: statsKey(tableId) }))
   const healed = unnamed.map((tableId) => damageEdit(shard, tableId, []))
   catalog.commit([...edits, ...gone, ...healed], (error) => done(error, error === undefined ? orphans : []))
 }

@@ -10,7 +10,7 @@
  */
 import { Limits } from '../../config.ts'
 import { tableFootBytes, tableHeadBytes } from './sstable.ts'
-import type { TableFacts } from './table-rows.ts'
+import type { TableStats } from './table-rows.ts'
 
 const MiB = 1024 * 1024
 /** Minimum sizes, for small budgets. */
@@ -33,7 +33,7 @@ export function indexBytesReserved(budgetBytes: number): number {
 }
 
 /** Returns the memory of an open table: its file without the blocks, head and foot. */
-export function indexBytesOf({ fileBytes, bandBytes }: Pick<TableFacts, 'fileBytes' | 'bandBytes'>): number {
+export function indexBytesOf({ fileBytes, bandBytes }: Pick<TableStats, 'fileBytes' | 'bandBytes'>): number {
   return bandBytes.reduce((rest, bytes) => rest - bytes, fileBytes - tableHeadBytes - tableFootBytes)
 }
 
@@ -41,7 +41,7 @@ export function indexBytesOf({ fileBytes, bandBytes }: Pick<TableFacts, 'fileByt
  * Estimates the memory that filters and indexes will need once compactions have dropped all dead
  * records, in total and per record.
  */
-export function liveIndex(tables: Iterable<TableFacts>): { readonly bytes: number; readonly bytesOfRecord: number } {
+export function liveIndex(tables: Iterable<TableStats>): { readonly bytes: number; readonly bytesOfRecord: number } {
   let bytes = 0
   let records = 0
   let deadRecords = 0

@@ -7,10 +7,10 @@ import { type Compaction, compactionDefaults, fullCompaction } from './compactio
 import { compactionSpaceBytes } from './compaction-space.ts'
 import type { Damage, TableHealth } from './table-health.ts'
 import {
-  type FactsById,
   type PartitionRange,
   partitionsOf,
   rangeBytes,
+  type StatsById,
   type TableRow,
   type TableRows,
 } from './table-rows.ts'
@@ -34,7 +34,7 @@ export type RewrittenPartitions = {
 export type TableRewritesOptions = {
   readonly health: TableHealth
   readonly rows: () => TableRows
-  readonly facts: FactsById
+  readonly stats: StatsById
   readonly partitions: RewrittenPartitions
   /** Whether a table may have records of a partition. */
   readonly hasAnyOf: (partition: number) => boolean
@@ -105,7 +105,7 @@ export class TableRewrites {
    * Adjacent partitions are compacted together.
    */
   #dropping(): Compaction | undefined {
-    const { rows, facts, hasAnyOf, partitions } = this.#options
+    const { rows, stats, hasAnyOf, partitions } = this.#options
     const dropped = new Set(partitions.dropped.inTables)
     for (const partition of dropped) {
       if (!hasAnyOf(partition)) {
@@ -114,7 +114,7 @@ export class TableRewrites {
       }
       let endPartition = partition + 1
       while (dropped.has(endPartition)) endPartition++
-      return fullCompaction('drop', rows(), facts, { firstPartition: partition, endPartition })
+      return fullCompaction('drop', rows(), stats, { firstPartition: partition, endPartition })
     }
     return undefined
   }
@@ -131,7 +131,7 @@ export class TableRewrites {
     const damaged = new Set(this.damagedPartitions())
     const ready = [...salvageable].filter((partition) => damaged.has(partition)).sort((a, b) => a - b)
     if (ready.length < damaged.size && monotonicMs - this.#readySinceMs < restMs) return undefined
-    const [rows, { facts }] = [this.#options.rows(), this.#options]
+    const [rows, { stats }] = [this.#options.rows(), this.#options]
     for (const first of [...ready.filter((partition) => partition >= this.#firstChoice), ...ready]) {
       let last = first
       let bytes = this.#bytesOf(first)
@@ -140,16 +140,16 @@ export class TableRewrites {
         if (bytes > compactionDefaults.sliceBytesMin) break
         if (damaged.has(next)) last = next
       }
-      const compaction = fullCompaction('salvage', rows, facts, { firstPartition: first, endPartition: last + 1 })
-      if (roomBytes === undefined || compactionSpaceBytes(compaction, rows, facts) <= roomBytes) return compaction
+      const compaction = fullCompaction('salvage', rows, stats, { firstPartition: first, endPartition: last + 1 })
+      if (roomBytes === undefined || compactionSpaceBytes(compaction, rows, stats) <= roomBytes) return compaction
     }
     return undefined
   }
 
   #bytesOf(partition: number): number {
-    const { rows, facts } = this.#options
+    const { rows, stats } = this.#options
     return rows()
       .rowsOf(partition)
-      .reduce((sum, { tableId }) => sum + rangeBytes(facts.get(tableId)!, partition, partition + 1), 0)
+      .reduce((sum, { tableId }) => sum + rangeBytes(stats.get(tableId)!, partition, partition + 1), 0)
   }
 }

@@ -24,7 +24,7 @@
  *                                    five digits, so a scan returns the rows of a table in order.
  *      0 u8 formatVersion (1)    1 u8 level    2 u16 endPartition    4 u48 sequence
  *
- *   table/TABLEID                    the facts of one table
+ *   table/TABLEID                    the stats of one table
  *      0 u8  formatVersion (2)       1 u8 flags (1: complete)
  *      2 u16 firstPartition          4 u16 endPartition
  *      6 u16 bands                   8 u48 fileBytes         14 u48 deadBytes
@@ -42,8 +42,8 @@ import { Limits } from '../../config.ts'
 import type { CatalogEdit } from '../../env.ts'
 
 export const rowFormatVersion = 1
-export const factsFormatVersion = 2
-/** Maximum number of buckets whose records are counted in a table's facts. */
+export const statsFormatVersion = 2
+/** Maximum number of buckets whose records are counted in a table's stats. */
 export const bucketsCountedMax = 32
 /** Maximum number of bands. A table with fewer partitions has one band per partition. */
 export const bandsMax = 64
@@ -77,7 +77,7 @@ export type TableRow = RowPart & {
 }
 
 /** What is known about a table without opening it. Sizes are bytes of the file. */
-export type TableFacts = PartitionRange & {
+export type TableStats = PartitionRange & {
   readonly tableId: string
   readonly fileBytes: number
   readonly records: number
@@ -117,14 +117,14 @@ export type TableFacts = PartitionRange & {
 
 export type BucketCount = { readonly bucketId: number; readonly records: number }
 
-/** Facts of tables by table id. */
-export type FactsById = ReadonlyMap<string, TableFacts>
+/** Stats of tables by table id. */
+export type StatsById = ReadonlyMap<string, TableStats>
 
 /** An atomic change of a shard's rows. */
 export type TableEdit = {
   /** Rows or parts of rows to remove. Rows of the table must cover each part without a gap. */
   readonly remove: readonly RowPart[]
-  readonly add: readonly { readonly row: TableRow; readonly facts: TableFacts }[]
+  readonly add: readonly { readonly row: TableRow; readonly stats: TableStats }[]
 }
 
 /** Whether `text` has the format of a table id. */
@@ -138,8 +138,8 @@ export function bandCountOf(partitions: number): number {
 }
 
 /** Estimates the bytes of a table's records in one partition. 0 if the table does not cover it. */
-export function partitionBytes(facts: TableFacts, partition: number): number {
-  const { firstPartition, endPartition, bandBytes } = facts
+export function partitionBytes(stats: TableStats, partition: number): number {
+  const { firstPartition, endPartition, bandBytes } = stats
   if (partition < firstPartition || partition >= endPartition) return 0
   const partitions = endPartition - firstPartition
   const bands = bandBytes.length
@@ -156,21 +156,21 @@ export function partitionsOf({ firstPartition, endPartition }: PartitionRange): 
  * Estimates how many bytes of the file belong to a range of partitions, in proportion to the bytes
  * of its bands. The results for ranges that divide up the whole table add up to `fileBytes`.
  */
-export function rangeBytes(facts: TableFacts, firstPartition: number, endPartition: number): number {
-  const partitions = facts.endPartition - facts.firstPartition
-  const bands = facts.bandBytes.length
-  const first = Math.max(firstPartition - facts.firstPartition, 0)
-  const end = Math.min(endPartition - facts.firstPartition, partitions)
+export function rangeBytes(stats: TableStats, firstPartition: number, endPartition: number): number {
+  const partitions = stats.endPartition - stats.firstPartition
+  const bands = stats.bandBytes.length
+  const first = Math.max(firstPartition - stats.firstPartition, 0)
+  const end = Math.min(endPartition - stats.firstPartition, partitions)
   let inside = 0
   let all = 0
   for (let band = 0; band < bands; band++) {
-    const bytes = facts.bandBytes[band]!
+    const bytes = stats.bandBytes[band]!
     const start = bandStart(band, bands, partitions)
     const stop = bandStart(band + 1, bands, partitions)
     inside += bytes * (Math.max(0, Math.min(end, stop) - Math.max(first, start)) / (stop - start))
     all += bytes
   }
-  return all === 0 ? 0 : facts.fileBytes * (inside / all)
+  return all === 0 ? 0 : stats.fileBytes * (inside / all)
 }
 
 /** Returns the first partition of a band, relative to the table's first. */
@@ -178,31 +178,31 @@ function bandStart(band: number, bands: number, partitions: number): number {
   return Math.ceil((band * partitions) / bands)
 }
 
-/** Returns what is wrong with facts, or undefined. */
-function factsProblem(facts: TableFacts): string | undefined {
-  const { firstPartition, endPartition, fileBytes, records, tombstones, expiring } = facts
-  if (!isTableId(facts.tableId)) return 'its id is invalid'
-  if (!isRange(facts)) return 'it covers no partitions'
-  if (facts.bandBytes.length !== bandCountOf(endPartition - firstPartition)) return 'it has a wrong number of bands'
-  if (!isCount(fileBytes, sequenceMax) || fileBytes === 0 || !isCount(facts.deadBytes, sequenceMax))
+/** Returns what is wrong with stats, or undefined. */
+function statsProblem(stats: TableStats): string | undefined {
+  const { firstPartition, endPartition, fileBytes, records, tombstones, expiring } = stats
+  if (!isTableId(stats.tableId)) return 'its id is invalid'
+  if (!isRange(stats)) return 'it covers no partitions'
+  if (stats.bandBytes.length !== bandCountOf(endPartition - firstPartition)) return 'it has a wrong number of bands'
+  if (!isCount(fileBytes, sequenceMax) || fileBytes === 0 || !isCount(stats.deadBytes, sequenceMax))
     return 'its bytes are invalid'
   if (!isCount(records, 0xffff_ffff) || records === 0) return 'it has no records'
-  if (!isCount(tombstones, records) || !isCount(facts.retainedTombstones, tombstones))
+  if (!isCount(tombstones, records) || !isCount(stats.retainedTombstones, tombstones))
     return 'its tombstones are invalid'
-  if (!isCount(expiring, records) || !isCount(facts.earliestExpiryMs, facts.medianExpiryMs))
+  if (!isCount(expiring, records) || !isCount(stats.earliestExpiryMs, stats.medianExpiryMs))
     return 'its expiries are invalid'
-  if (!isCount(facts.medianExpiryMs, sequenceMax) || (expiring === 0) !== (facts.medianExpiryMs === 0)) {
+  if (!isCount(stats.medianExpiryMs, sequenceMax) || (expiring === 0) !== (stats.medianExpiryMs === 0)) {
     return 'its expiries are invalid'
   }
-  const ids = new Set(facts.buckets.map(({ bucketId }) => bucketId))
-  const counted = facts.buckets.reduce((sum, bucket) => sum + bucket.records, 0)
-  if (ids.size !== facts.buckets.length || ids.size > bucketsCountedMax || !isCount(counted, records))
+  const ids = new Set(stats.buckets.map(({ bucketId }) => bucketId))
+  const counted = stats.buckets.reduce((sum, bucket) => sum + bucket.records, 0)
+  if (ids.size !== stats.buckets.length || ids.size > bucketsCountedMax || !isCount(counted, records))
     return 'its buckets are invalid'
-  if (facts.buckets.some((bucket) => !isCount(bucket.bucketId, 0xffff_ffff) || !isCount(bucket.records, records))) {
+  if (stats.buckets.some((bucket) => !isCount(bucket.bucketId, 0xffff_ffff) || !isCount(bucket.records, records))) {
     return 'its buckets are invalid'
   }
   let bytes = 0
-  for (const each of facts.bandBytes) {
+  for (const each of stats.bandBytes) {
     if (!isCount(each, fileBytes)) return 'its bands are invalid'
     bytes += each
   }
@@ -324,11 +324,11 @@ export class TableRows {
   #edited(edit: TableEdit): TableRows | string {
     const rest = subtract(this.rows, edit.remove)
     if (typeof rest === 'string') return rest
-    for (const { row, facts } of edit.add) {
-      const problem = rowProblem(row) ?? factsProblem(facts)
+    for (const { row, stats } of edit.add) {
+      const problem = rowProblem(row) ?? statsProblem(stats)
       if (problem !== undefined) return `table "${row.tableId}": ${problem}`
-      if (row.tableId !== facts.tableId || !isWithin(row, facts))
-        return `the row of table "${row.tableId}" does not match its facts`
+      if (row.tableId !== stats.tableId || !isWithin(row, stats))
+        return `the row of table "${row.tableId}" does not match its stats`
       if (!isWithin(row, this)) return `table "${row.tableId}" covers partitions of another shard`
     }
     const added = edit.add.map(({ row }) => row)
@@ -465,7 +465,7 @@ function subtract(rows: readonly TableRow[], parts: readonly RowPart[]): TableRo
 }
 
 /**
- * Returns those of `tableIds` that no shard names. Their files and facts may be removed once the
+ * Returns those of `tableIds` that no shard names. Their files and stats may be removed once the
  * catalog has committed the rows.
  */
 export function tablesWithoutRows(tableIds: Iterable<string>, shards: Iterable<TableRows>): string[] {
@@ -484,14 +484,14 @@ export function rowKeyPrefix(shard: number): string {
   return `row/${shard}/`
 }
 
-/** Returns the catalog key of a table's facts. */
-export function factsKey(tableId: string): string {
+/** Returns the catalog key of a table's stats. */
+export function statsKey(tableId: string): string {
   return `table/${tableId}`
 }
 
 /**
  * Returns the edits that change a shard's catalog rows from `before` to `after`. Commit them
- * together with the facts of new tables.
+ * together with the stats of new tables.
  */
 export function rowEdits(shard: number, before: TableRows, after: TableRows): CatalogEdit[] {
   const old = new Map(before.rows.map((row) => [rowKey(shard, row), row]))
@@ -532,38 +532,38 @@ export function decodeRow(key: string, bytes: Uint8Array): { shard: number; row:
   return { shard: Number(parts[1]), row }
 }
 
-/** Encodes facts for the catalog. The table id is in the key. */
-export function encodeFacts(facts: TableFacts): Uint8Array {
-  assert(factsProblem(facts) === undefined, 'Facts must be valid before they are written')
-  const writer = new ByteWriter(48 + 6 * facts.bandBytes.length)
-  writer.u8(factsFormatVersion)
-  writer.u8(facts.isComplete ? 1 : 0)
-  writer.u16(facts.firstPartition)
-  writer.u16(facts.endPartition)
-  writer.u16(facts.bandBytes.length)
-  writeU48(writer, facts.fileBytes)
-  writeU48(writer, facts.deadBytes)
-  writeU48(writer, facts.earliestExpiryMs)
-  writeU48(writer, facts.medianExpiryMs)
-  writer.u32(facts.records)
-  writer.u32(facts.tombstones)
-  writer.u32(facts.retainedTombstones)
-  writer.u32(facts.expiring)
-  for (const bytes of facts.bandBytes) writeU48(writer, bytes)
-  writer.u8(facts.buckets.length)
-  for (const { bucketId, records } of facts.buckets) {
+/** Encodes stats for the catalog. The table id is in the key. */
+export function encodeStats(stats: TableStats): Uint8Array {
+  assert(statsProblem(stats) === undefined, 'Stats must be valid before they are written')
+  const writer = new ByteWriter(48 + 6 * stats.bandBytes.length)
+  writer.u8(statsFormatVersion)
+  writer.u8(stats.isComplete ? 1 : 0)
+  writer.u16(stats.firstPartition)
+  writer.u16(stats.endPartition)
+  writer.u16(stats.bandBytes.length)
+  writeU48(writer, stats.fileBytes)
+  writeU48(writer, stats.deadBytes)
+  writeU48(writer, stats.earliestExpiryMs)
+  writeU48(writer, stats.medianExpiryMs)
+  writer.u32(stats.records)
+  writer.u32(stats.tombstones)
+  writer.u32(stats.retainedTombstones)
+  writer.u32(stats.expiring)
+  for (const bytes of stats.bandBytes) writeU48(writer, bytes)
+  writer.u8(stats.buckets.length)
+  for (const { bucketId, records } of stats.buckets) {
     writer.u32(bucketId)
     writer.u32(records)
   }
   return writer.toBytes()
 }
 
-/** Decodes the facts of a catalog row. Undefined if key or bytes are invalid. */
-export function decodeFacts(key: string, bytes: Uint8Array): TableFacts | undefined {
+/** Decodes the stats of a catalog row. Undefined if key or bytes are invalid. */
+export function decodeStats(key: string, bytes: Uint8Array): TableStats | undefined {
   const tableId = /^table\/([0-9a-f]{16})$/.exec(key)?.[1]
   const reader = new ByteReader(bytes)
   const version = reader.u8()
-  if (tableId === undefined || version < 1 || version > factsFormatVersion) return undefined
+  if (tableId === undefined || version < 1 || version > statsFormatVersion) return undefined
   const flags = reader.u8()
   const firstPartition = reader.u16()
   const endPartition = reader.u16()
@@ -581,7 +581,7 @@ export function decodeFacts(key: string, bytes: Uint8Array): TableFacts | undefi
   const counted = version === 1 ? 0 : reader.u8()
   if (counted > bucketsCountedMax) return undefined
   const buckets = Array.from({ length: counted }, () => ({ bucketId: reader.u32(), records: reader.u32() }))
-  const facts: TableFacts = {
+  const stats: TableStats = {
     tableId,
     firstPartition,
     endPartition,
@@ -597,7 +597,7 @@ export function decodeFacts(key: string, bytes: Uint8Array): TableFacts | undefi
     buckets,
     isComplete: flags === 1,
   }
-  return reader.failed || reader.remaining > 0 || factsProblem(facts) !== undefined ? undefined : facts
+  return reader.failed || reader.remaining > 0 || statsProblem(stats) !== undefined ? undefined : stats
 }
 
 function writeU48(writer: ByteWriter, value: number): void {

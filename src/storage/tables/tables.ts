@@ -4,8 +4,8 @@
  * It has no thread: jobs and commits call back.
  *
  *   flush:       job writes a table -> load its meta
- *                -> commit rows, facts and the log's flushed end -> publish
- *   compaction:  job writes tables -> load their metas -> commit rows and facts -> publish
+ *                -> commit rows, stats and the log's flushed end -> publish
+ *   compaction:  job writes tables -> load their metas -> commit rows and stats -> publish
  *                -> remove old tables
  *
  * This order makes a crash safe at any point. Every table in the catalog is complete and durable.
@@ -42,14 +42,14 @@ import { liveIndex } from './table-memory.ts'
 import { indicesOf, TableReads } from './table-reads.ts'
 import { type RewrittenPartitions, TableRewrites } from './table-rewrites.ts'
 import {
-  encodeFacts,
-  factsKey,
+  encodeStats,
   partitionsOf,
   rowEdits,
+  statsKey,
   type TableEdit,
-  type TableFacts,
   type TableRow,
   type TableRows,
+  type TableStats,
 } from './table-rows.ts'
 import { flushReader, type OpenTable, TableView } from './table-view.ts'
 
@@ -67,9 +67,9 @@ export type TablesOptions = {
    * Input size below which neighbouring partitions are compacted together: see compaction-policy.ts.
    */
   readonly sliceBytesMin?: number | undefined
-  /** This shard's rows and facts in the catalog. */
+  /** This shard's rows and stats in the catalog. */
   readonly rows: TableRows
-  readonly facts: ReadonlyMap<string, TableFacts>
+  readonly stats: ReadonlyMap<string, TableStats>
   /** Tables hold the content of log segments up to this sequence. */
   readonly flushedThrough: number
   /** Damage of tables that the catalog knows. */
@@ -78,7 +78,7 @@ export type TablesOptions = {
   readonly scrubBytesPerSecond: number
   /**
    * Commits rows of this shard. `unnamed` lists the tables that it no longer names. `done` receives
-   * those that no shard names any more; the commit has deleted their facts.
+   * those that no shard names any more; the commit has deleted their stats.
    */
   readonly commit: (
     edits: readonly CatalogEdit[],
@@ -132,7 +132,7 @@ export class Tables {
   readonly #deletions: MemoryDeletions
   readonly #view: TableView
   readonly #open = new Map<string, OpenTable>()
-  readonly #facts = new Map<string, TableFacts>()
+  readonly #stats = new Map<string, TableStats>()
   readonly finder: TableFinder
   readonly reads: TableReads
   readonly scrubber: Scrubber
@@ -176,7 +176,7 @@ export class Tables {
     this.#store = store
     this.#rows = options.rows
     this.#flushedThrough = options.flushedThrough
-    for (const [tableId, facts] of options.facts) this.#facts.set(tableId, facts)
+    for (const [tableId, stats] of options.stats) this.#stats.set(tableId, stats)
     const { codec, reader, readPolicy, damaged, scrubBytesPerSecond, random, idleThreads, sliceBytesMin, buckets } =
       options
     const { disk, memory, crc32, shard } = store.options
@@ -198,7 +198,7 @@ export class Tables {
     const tables = {
       rows: () => this.#rows,
       open: this.#open,
-      facts: this.#facts,
+      stats: this.#stats,
       view: this.#view,
       health: this.#health,
     }
@@ -249,7 +249,7 @@ export class Tables {
 
   get fileBytes(): number {
     let bytes = 0
-    for (const tableId of this.#open.keys()) bytes += this.#facts.get(tableId)!.fileBytes
+    for (const tableId of this.#open.keys()) bytes += this.#stats.get(tableId)!.fileBytes
     return bytes
   }
 
@@ -400,7 +400,7 @@ export class Tables {
       return
     }
     const walls = this.#health.walls(this.#rows)
-    const candidates = { rows: this.#rows, facts: this.#facts, walls, debt: this.#debt }
+    const candidates = { rows: this.#rows, stats: this.#stats, walls, debt: this.#debt }
     const picked = this.#schedule.pick(candidates, monotonicMs, epochMs, room, removalMs)
     if (picked !== undefined) this.#compact(picked, monotonicMs, epochMs, removalMs)
   }
@@ -476,7 +476,7 @@ export class Tables {
       this.#exclusively((release) => {
         const { inputs } = compaction
         const sizes = tables.map(({ table }) => table.fileBytes)
-        const deadBytes = deadBytesAfter(compaction, this.#facts, sizes)
+        const deadBytes = deadBytesAfter(compaction, this.#stats, sizes)
         const add = tables.map(({ output, table }, index) =>
           this.#compacted(tableIdText(outputs[output]!.tableId), table, compaction, deadBytes[index]!),
         )
@@ -495,7 +495,7 @@ export class Tables {
           this.compactions++
           for (const bytes of sizes) this.bytesCompacted += bytes
           if (looksIntoMemory && compaction.isLast) this.#deletions.forget(compaction)
-          const written = add.map(({ facts }) => facts)
+          const written = add.map(({ stats }) => stats)
           this.#schedule.ended(compaction, written, monotonicMs, epochMs)
         })
       })
@@ -530,11 +530,11 @@ export class Tables {
     this.#options.report(error)
   }
 
-  #flushed(tableId: string, table: WrittenTable, deadShare: number): { row: TableRow; facts: TableFacts } {
+  #flushed(tableId: string, table: WrittenTable, deadShare: number): { row: TableRow; stats: TableStats } {
     const { firstPartition, endPartition } = table
     const row = { tableId, sequence: this.#rows.newestSequence + 1, level: 0, firstPartition, endPartition }
     const deadBytes = Math.round(deadShare * table.fileBytes)
-    return { row, facts: { ...table, tableId, retainedTombstones: 0, deadBytes, isComplete: true } }
+    return { row, stats: { ...table, tableId, retainedTombstones: 0, deadBytes, isComplete: true } }
   }
 
   #compacted(
@@ -542,14 +542,14 @@ export class Tables {
     table: WrittenTable,
     compaction: Compaction,
     deadBytes: number,
-  ): { row: TableRow; facts: TableFacts } {
+  ): { row: TableRow; stats: TableStats } {
     const { outputSequence, outputLevel, reason, isLast, isComplete } = compaction
     const { firstPartition, endPartition, tombstones } = table
     // Rewritten tables count their tombstones as retained, too. Otherwise a table whose tombstones
     // older tables still need would be rewritten again and again.
     const retainedTombstones = isLast || reason === 'rewrite' ? tombstones : 0
     const row = { tableId, sequence: outputSequence, level: outputLevel, firstPartition, endPartition }
-    return { row, facts: { ...table, tableId, retainedTombstones, deadBytes, isComplete } }
+    return { row, stats: { ...table, tableId, retainedTombstones, deadBytes, isComplete } }
   }
 
   /**
@@ -559,19 +559,19 @@ export class Tables {
   #change(edit: TableEdit, others: readonly CatalogEdit[], done: (error: SunwiseError | undefined) => void): void {
     const before = this.#rows
     const after = before.apply(edit)
-    const added = edit.add.map(({ facts }) => facts)
+    const added = edit.add.map(({ stats }) => stats)
     const takeBack = (): void => {
       for (const { tableId } of added) {
         const table = this.#open.get(tableId)
         this.#open.delete(tableId)
-        this.#facts.delete(tableId)
+        this.#stats.delete(tableId)
         if (table !== undefined) this.#view.leave(table)
       }
     }
     try {
-      for (const facts of added) {
-        this.#facts.set(facts.tableId, facts)
-        this.#openTable(facts.tableId)
+      for (const stats of added) {
+        this.#stats.set(stats.tableId, stats)
+        this.#openTable(stats.tableId)
       }
     } catch (error) {
       takeBack()
@@ -582,7 +582,7 @@ export class Tables {
     const unnamed = [...before.tableIds()].filter((tableId) => !named.has(tableId))
     const edits: CatalogEdit[] = [
       ...rowEdits(this.#shard, before, after),
-      ...added.map((facts): CatalogEdit => ({ op: 'put', key: factsKey(facts.tableId), value: encodeFacts(facts) })),
+      ...added.map((stats): CatalogEdit => ({ op: 'put', key: statsKey(stats.tableId), value: encodeStats(stats) })),
       ...others,
     ]
     BUG: if (plantedBug === 'uses tables before they are committed') this.#rows = after
@@ -604,7 +604,7 @@ export class Tables {
       for (const tableId of unnamed) {
         const table = this.#open.get(tableId)!
         this.#open.delete(tableId)
-        this.#facts.delete(tableId)
+        this.#stats.delete(tableId)
         this.#health.forget(tableId)
         this.#schedule.forget(tableId)
         this.#view.leave(table)
@@ -686,8 +686,8 @@ export class Tables {
 
   #publish(): void {
     this.version++
-    this.#debt = debt(this.#rows, this.#facts)
-    const { bytes, bytesOfRecord } = liveIndex([...this.#rows.tableIds()].map((tableId) => this.#facts.get(tableId)!))
+    this.#debt = debt(this.#rows, this.#stats)
+    const { bytes, bytesOfRecord } = liveIndex([...this.#rows.tableIds()].map((tableId) => this.#stats.get(tableId)!))
     this.indexBytes = bytes
     this.indexBytesOfRecord = bytesOfRecord
     const open = (row: TableRow): OpenTable => this.#open.get(row.tableId)!
@@ -721,10 +721,10 @@ export class Tables {
     return this.#deferredRemovals.length
   }
 
-  /** This shard's rows and facts in the catalog, as of the last finished commit. */
-  get snapshot(): { rows: readonly TableRow[]; facts: readonly TableFacts[]; flushedThrough: number } {
-    const facts = [...this.#rows.tableIds()].map((tableId) => this.#facts.get(tableId)!)
-    return { rows: this.#rows.rows, facts, flushedThrough: this.#flushedThrough }
+  /** This shard's rows and stats in the catalog, as of the last finished commit. */
+  get snapshot(): { rows: readonly TableRow[]; stats: readonly TableStats[]; flushedThrough: number } {
+    const stats = [...this.#rows.tableIds()].map((tableId) => this.#stats.get(tableId)!)
+    return { rows: this.#rows.rows, stats, flushedThrough: this.#flushedThrough }
   }
 
   /** Removes a file that nothing names. If that fails, the next start removes it. */

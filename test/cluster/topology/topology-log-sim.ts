@@ -12,11 +12,25 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { invariantsOf, stepInvariantsOf } from '../../../src/cluster/topology/invariants.ts'
 import { type Ballot, compareBallots } from '../../../src/cluster/topology/paxos.ts'
 import type { ChangeOutcome } from '../../../src/cluster/topology/proposals.ts'
-import { decodeTopology, digestOf, digestOfBytes, encodeTopology } from '../../../src/cluster/topology/topology-bytes.ts'
-import { decodeTopologyLogMessage, type TopologyLogMessage } from '../../../src/cluster/topology/topology-log-messages.ts'
-import { decodeAcceptor, decodeCounter, decodeVote, encodeAcceptor, type TopologyLogRows } from '../../../src/cluster/topology/topology-log-store.ts'
-import { TopologyLog, type TopologyLogParameters } from '../../../src/cluster/topology/topology-log.ts'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
+import {
+  decodeTopology,
+  digestOf,
+  digestOfBytes,
+  encodeTopology,
+} from '../../../src/cluster/topology/topology-bytes.ts'
+import { TopologyLog, type TopologyLogParameters } from '../../../src/cluster/topology/topology-log.ts'
+import {
+  decodeTopologyLogMessage,
+  type TopologyLogMessage,
+} from '../../../src/cluster/topology/topology-log-messages.ts'
+import {
+  decodeAcceptor,
+  decodeCounter,
+  decodeVote,
+  encodeAcceptor,
+  type TopologyLogRows,
+} from '../../../src/cluster/topology/topology-log-store.ts'
 import { putBucket } from '../../../src/cluster/topology/transitions.ts'
 import { acceptorOf, addressOf, type Change, clusterOf, created, idOf, withAcceptors } from './topology-rig.ts'
 

@@ -3,17 +3,17 @@
  * for each epoch, and each change is made once.
  */
 import assert from 'node:assert/strict'
+import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { isAtRest } from '../../../src/cluster/topology/invariants.ts'
 import { encodeTopology } from '../../../src/cluster/topology/topology-bytes.ts'
-import { encodeTopologyLogMessage } from '../../../src/cluster/topology/topology-log-messages.ts'
 import { forcedEpochStep, TopologyLog } from '../../../src/cluster/topology/topology-log.ts'
+import { encodeTopologyLogMessage } from '../../../src/cluster/topology/topology-log-messages.ts'
 import { changeMembers, forceRemove, putBucket } from '../../../src/cluster/topology/transitions.ts'
 import { Limits } from '../../../src/config.ts'
 import { scale, seed } from '../../tier.ts'
 import { noFaults, type SimNode, TopologyLogSim } from './topology-log-sim.ts'
 import { addressOf, clusterId, clusterOf, drawnChange, idOf, joinOf, nextMove, stepped } from './topology-rig.ts'
-import { test } from 'node:test'
 
 const seconds = 1000
 

@@ -25,7 +25,7 @@ function rig(): {
         await node.answer
         if (node.fails) throw new Error('a shard is gone')
         const segments = [{ segment: 1, bytes: node.logBytes, head: undefined }]
-        return [{ segments, rows: [], facts: [], flushedThrough: 0 }]
+        return [{ segments, rows: [], stats: [], flushedThrough: 0 }]
       },
       releaseShards: (what) => released.push(what),
       describe: () => ({ nodeId: 'n', log, isMember: false, rows: [] }),

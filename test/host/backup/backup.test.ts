@@ -3,11 +3,26 @@
  * reports.
  */
 import assert from 'node:assert/strict'
+import {
+  cpSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  symlinkSync,
+  truncateSync,
+  unlinkSync,
+  writeFileSync,
+} from 'node:fs'
+import { open as openFile } from 'node:fs/promises'
+import { basename, join } from 'node:path'
+import { before, mock, test } from 'node:test'
 import type { ErrorCode, SunwiseError } from '../../../src/base/errors.ts'
 import { runCommandLine } from '../../../src/cli/program.ts'
+import { restoreBackup, verifyBackup } from '../../../src/host/backup/backup.ts'
 import { manifestName, readManifest, restoringName } from '../../../src/host/backup/backup-manifest.ts'
 import { createBackup, openSource } from '../../../src/host/backup/backup-source.ts'
-import { restoreBackup, verifyBackup } from '../../../src/host/backup/backup.ts'
 import { ControlClient } from '../../../src/host/directory/control-socket.ts'
 import { NodeRecord } from '../../../src/host/directory/node-record.ts'
 import { HostCatalog } from '../../../src/host/os/catalog.ts'
@@ -17,10 +32,6 @@ import { FakeTerminal } from '../../cli/fake-terminal.ts'
 import { rejectsWith } from '../../support/errors.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { until } from '../../support/wait.ts'
-import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, renameSync, symlinkSync, truncateSync, unlinkSync, writeFileSync } from 'node:fs'
-import { open as openFile } from 'node:fs/promises'
-import { basename, join } from 'node:path'
-import { before, mock, test } from 'node:test'
 
 const MiB = 1024 * 1024
 const root = temporaryDirectory()
@@ -65,9 +76,9 @@ const tablesOf = (backups: string): string[] => readdirSync(join(backups, 'table
 async function wholeTableOf(directory: string): Promise<string> {
   const { source, close } = await openSource(directory)
   await close()
-  const { rows, facts } = source.shards[0]!
+  const { rows, stats } = source.shards[0]!
   const whole = rows.find(({ tableId, firstPartition, endPartition }) =>
-    facts.some(
+    stats.some(
       (of) => of.tableId === tableId && of.firstPartition === firstPartition && of.endPartition === endPartition,
     ),
   )

@@ -3,12 +3,6 @@
  * thread.
  */
 import assert from 'node:assert/strict'
-import type { FromNode } from '../../../src/host/embedded/embedded-messages.ts'
-import type { SunwiseError } from '../../../src/index.ts'
-import { InlineReadPolicy } from '../../../src/storage/tables/inline-read-policy.ts'
-import { hasCode, rejectsWith } from '../../support/errors.ts'
-import { temporaryDirectory } from '../../support/temporary-directory.ts'
-import { until } from '../../support/wait.ts'
 import { execFile } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
@@ -17,6 +11,12 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
 import workerThreads, { type Worker } from 'node:worker_threads'
+import type { FromNode } from '../../../src/host/embedded/embedded-messages.ts'
+import type { SunwiseError } from '../../../src/index.ts'
+import { InlineReadPolicy } from '../../../src/storage/tables/inline-read-policy.ts'
+import { hasCode, rejectsWith } from '../../support/errors.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
+import { until } from '../../support/wait.ts'
 
 const run = promisify(execFile)
 const made: Worker[] = []

@@ -3,7 +3,7 @@ import { PartitionReplica, type Ring } from '../../../src/replication/repair/par
 
 type Member = Ring['members'][number]
 
-/** The replica of partition 2 on node n0, with facts that a test sets. */
+/** The replica of partition 2 on node n0, with inputs that a test sets. */
 export class ReplicaRig {
   readonly alive = new Set(['n1', 'n2'])
   /** Epoch of the last exchange that gave each peer all data. */

@@ -18,20 +18,20 @@ import {
 } from '../../../src/storage/tables/compaction-policy.ts'
 import {
   bandCountOf,
-  decodeFacts,
   decodeRow,
-  encodeFacts,
-  factsKey,
+  decodeStats,
+  encodeStats,
   type PartitionRange,
   rowEdits,
-  type TableFacts,
+  statsKey,
   type TableRow,
   TableRows,
+  type TableStats,
   tablesWithoutRows,
 } from '../../../src/storage/tables/table-rows.ts'
 import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
-import { quietFacts } from './quiet-facts.ts'
+import { defaultStats } from './default-stats.ts'
 
 const valueRecordBytes = 140
 const tombstoneBytes = 40
@@ -65,7 +65,7 @@ type Measures = {
 /**
  * Keys of one table by partition, ascending. A key is stored as `2 * key`, plus 1 for a tombstone.
  */
-type Content = { readonly facts: TableFacts; readonly cells: readonly Uint32Array[] }
+type Content = { readonly stats: TableStats; readonly cells: readonly Uint32Array[] }
 type Job = { readonly compaction: Compaction; readonly outputs: readonly Content[]; bytesLeft: number }
 
 /**
@@ -76,7 +76,7 @@ type Job = { readonly compaction: Compaction; readonly outputs: readonly Content
 class SimulatedShard {
   rows: TableRows
   readonly contents = new Map<string, Content>()
-  readonly facts = new Map<string, TableFacts>()
+  readonly stats = new Map<string, TableStats>()
   measures = SimulatedShard.#noMeasures()
   readonly #options: LoadOptions
   readonly #random = new SeededRandom(7)
@@ -119,7 +119,7 @@ class SimulatedShard {
 
   get fileBytes(): number {
     let bytes = 0
-    for (const facts of this.facts.values()) bytes += facts.fileBytes
+    for (const stats of this.stats.values()) bytes += stats.fileBytes
     return bytes
   }
 
@@ -144,11 +144,11 @@ class SimulatedShard {
       false,
     )
     assert.ok(table !== undefined)
-    const { firstPartition, endPartition, tableId } = table.facts
+    const { firstPartition, endPartition, tableId } = table.stats
     const row = { tableId, sequence: this.rows.newestSequence + 1, level: 0, firstPartition, endPartition }
-    this.rows = this.rows.apply({ remove: [], add: [{ row, facts: table.facts }] })
+    this.rows = this.rows.apply({ remove: [], add: [{ row, stats: table.stats }] })
     this.#add(table)
-    this.measures.flushBytes += table.facts.fileBytes
+    this.measures.flushBytes += table.stats.fileBytes
     this.#look()
   }
 
@@ -162,7 +162,7 @@ class SimulatedShard {
       this.measures.runsMost = Math.max(this.measures.runsMost, length)
     }
     this.#runs = covered === 0 ? 0 : runs / covered
-    this.measures.debtMost = Math.max(this.measures.debtMost, debt(this.rows, this.facts, this.#options.parameters))
+    this.measures.debtMost = Math.max(this.measures.debtMost, debt(this.rows, this.stats, this.#options.parameters))
   }
 
   /**
@@ -177,7 +177,7 @@ class SimulatedShard {
           endPartition: compaction.endPartition,
           newestSequence: compaction.outputSequence,
         }))
-        const picked = pickCompaction(this.rows, this.facts, { busy, isIdle, nowMs }, this.#options.parameters)
+        const picked = pickCompaction(this.rows, this.stats, { busy, isIdle, nowMs }, this.#options.parameters)
         if (picked === undefined) break
         this.#running.push(this.#begin(picked))
       }
@@ -214,32 +214,32 @@ class SimulatedShard {
     }
     if (held === 0) return { compaction, outputs: [], bytesLeft: 0 }
     const table = this.#table(1, cells, 0, compaction.isLast)!
-    const facts = { ...table.facts, deadBytes: deadBytesAfter(compaction, this.facts, [table.facts.fileBytes])[0]! }
-    return { compaction, outputs: [{ cells, facts }], bytesLeft: facts.fileBytes }
+    const stats = { ...table.stats, deadBytes: deadBytesAfter(compaction, this.stats, [table.stats.fileBytes])[0]! }
+    return { compaction, outputs: [{ cells, stats }], bytesLeft: stats.fileBytes }
   }
 
   #finish({ compaction, outputs }: Job): void {
     const { outputSequence: sequence, outputLevel: level } = compaction
-    const add = outputs.map(({ facts }) => {
-      const { tableId, firstPartition, endPartition } = facts
-      return { row: { tableId, sequence, level, firstPartition, endPartition }, facts }
+    const add = outputs.map(({ stats }) => {
+      const { tableId, firstPartition, endPartition } = stats
+      return { row: { tableId, sequence, level, firstPartition, endPartition }, stats }
     })
     this.rows = this.rows.apply({ remove: compaction.inputs, add })
     for (const table of outputs) {
       this.#add(table)
-      this.measures.compactionBytes += table.facts.fileBytes
+      this.measures.compactionBytes += table.stats.fileBytes
     }
     this.measures.compactions++
-    for (const tableId of tablesWithoutRows(this.facts.keys(), [this.rows])) {
-      this.facts.delete(tableId)
+    for (const tableId of tablesWithoutRows(this.stats.keys(), [this.rows])) {
+      this.stats.delete(tableId)
       this.contents.delete(tableId)
     }
     this.#look()
   }
 
   #add(table: Content): void {
-    this.contents.set(table.facts.tableId, table)
-    this.facts.set(table.facts.tableId, table.facts)
+    this.contents.set(table.stats.tableId, table)
+    this.stats.set(table.stats.tableId, table.stats)
   }
 
   #table(kind: number, cells: readonly Uint32Array[], deadBytes: number, isLast: boolean): Content | undefined {
@@ -261,7 +261,7 @@ class SimulatedShard {
     }
     const fileBytes = bandBytes.reduce((sum, bytes) => sum + bytes, 0)
     const tableId = (kind * 2 ** 40 + this.#tables++).toString(16).padStart(16, '0')
-    const facts = {
+    const stats = {
       tableId,
       firstPartition,
       endPartition,
@@ -277,7 +277,7 @@ class SimulatedShard {
       buckets: [],
       isComplete: true,
     }
-    return { cells, facts }
+    return { cells, stats }
   }
 
   /** Returns all keys in random order. */
@@ -440,17 +440,17 @@ const atWork: CompactionState = { ...idle, isIdle: false }
 /** The defaults, adjusted to tables of some hundred bytes. */
 const small: CompactionParameters = { ...compactionDefaults, sliceBytesMin: 0, sliceBytesMax: 640, wasteBytesMin: 1 }
 
-type Table = { readonly row: TableRow; readonly facts: TableFacts }
+type Table = { readonly row: TableRow; readonly stats: TableStats }
 
 /** Creates a table with `bytesPerPartition` in every partition and records of 10 bytes. */
-function tableOf(row: TableRow, bytesPerPartition: number, changes: Partial<TableFacts> = {}): Table {
+function tableOf(row: TableRow, bytesPerPartition: number, changes: Partial<TableStats> = {}): Table {
   const { tableId, firstPartition, endPartition } = row
   const partitions = endPartition - firstPartition
   const bandBytes = new Array<number>(bandCountOf(partitions)).fill(bytesPerPartition)
   assert.equal(bandBytes.length, partitions, 'One band for each partition')
   const fileBytes = bytesPerPartition * partitions
-  const facts = {
-    ...quietFacts,
+  const stats = {
+    ...defaultStats,
     tableId,
     firstPartition,
     endPartition,
@@ -459,18 +459,18 @@ function tableOf(row: TableRow, bytesPerPartition: number, changes: Partial<Tabl
     bandBytes,
     ...changes,
   }
-  return { row, facts }
+  return { row, stats }
 }
 
-/** Returns the rows and facts of `tables` in a shard of 16 partitions. */
-function shardOf(tables: readonly Table[]): { rows: TableRows; facts: Map<string, TableFacts> } {
+/** Returns the rows and stats of `tables` in a shard of 16 partitions. */
+function shardOf(tables: readonly Table[]): { rows: TableRows; stats: Map<string, TableStats> } {
   const range = { firstPartition: 0, endPartition: 16 }
   return {
     rows: TableRows.from(
       range,
       tables.map(({ row }) => row),
     ),
-    facts: new Map(tables.map(({ facts }) => [facts.tableId, facts])),
+    stats: new Map(tables.map(({ stats }) => [stats.tableId, stats])),
   }
 }
 
@@ -483,7 +483,7 @@ const inputsOf = (compaction: Compaction | undefined): number[] =>
   (compaction?.inputs ?? []).map(({ tableId }) => Number.parseInt(tableId, 16))
 
 /** Creates a stack of equal flushes over all partitions. `levels` starts with the oldest. */
-function stackOf(levels: readonly number[], changes: Partial<TableFacts> = {}): ReturnType<typeof shardOf> {
+function stackOf(levels: readonly number[], changes: Partial<TableStats> = {}): ReturnType<typeof shardOf> {
   return shardOf(levels.map((level, index) => tableOf(rowOf(index + 1, level), 10, index === 0 ? {} : changes)))
 }
 
@@ -502,8 +502,8 @@ test('CompactionPolicy: compacts a stack with too many runs by the binomial sche
     [[3, 2, 1, 1, 1, 0, 0, 0, 0], [9, 8, 7, 6], 1],
   ]
   for (const [levels, inputs, level] of cases) {
-    const { rows, facts } = stackOf(levels)
-    const picked = pickCompaction(rows, facts, atWork)
+    const { rows, stats } = stackOf(levels)
+    const picked = pickCompaction(rows, stats, atWork)
     assert.deepEqual(inputsOf(picked), inputs, String(levels))
     if (picked === undefined) continue
     assert.equal(picked.outputLevel, level, String(levels))
@@ -516,26 +516,26 @@ test('CompactionPolicy: compacts a stack with too many runs by the binomial sche
 })
 
 test('CompactionPolicy: slices compactions at partition boundaries; a large partition is its own slice', () => {
-  const { rows, facts } = stackOf([0, 0, 0, 0, 0, 0])
+  const { rows, stats } = stackOf([0, 0, 0, 0, 0, 0])
   const slice = { ...small, sliceBytesMax: 300 }
-  const first = pickCompaction(rows, facts, atWork, slice)!
+  const first = pickCompaction(rows, stats, atWork, slice)!
   assert.deepEqual([first.firstPartition, first.endPartition, first.inputBytes], [0, 5, 300])
-  const second = pickCompaction(rows, facts, { ...atWork, busy: [first] }, slice)!
+  const second = pickCompaction(rows, stats, { ...atWork, busy: [first] }, slice)!
   assert.deepEqual([second.firstPartition, second.endPartition], [5, 10])
-  const alone = pickCompaction(rows, facts, atWork, { ...small, sliceBytesMax: 10 })!
+  const alone = pickCompaction(rows, stats, atWork, { ...small, sliceBytesMax: 10 })!
   assert.deepEqual([alone.firstPartition, alone.endPartition], [0, 1])
   assert.ok(alone.inputs.every((row) => row.firstPartition === 0 && row.endPartition === 1))
   // All partitions are being compacted.
-  assert.equal(pickCompaction(rows, facts, { ...atWork, busy: [{ firstPartition: 0, endPartition: 16 }] }), undefined)
+  assert.equal(pickCompaction(rows, stats, { ...atWork, busy: [{ firstPartition: 0, endPartition: 16 }] }), undefined)
 })
 
 test('CompactionPolicy: extends a small compaction to neighbouring partitions that are not busy', () => {
   // Only partitions 4 to 6 have enough dead data. Another compaction uses partition 12.
   const tables = [tableOf(rowOf(1, 1), 10), tableOf(rowOf(2, 0, 4, 7), 10, { deadBytes: 30 })]
-  const { rows, facts } = shardOf(tables)
+  const { rows, stats } = shardOf(tables)
   const state = { ...atWork, busy: [{ firstPartition: 12, endPartition: 13 }] }
   const rangeFor = (sliceBytesMin: number): number[] => {
-    const picked = pickCompaction(rows, facts, state, { ...small, sliceBytesMin })!
+    const picked = pickCompaction(rows, stats, state, { ...small, sliceBytesMin })!
     assert.deepEqual([picked.reason, picked.isLast], ['dead', true])
     return [picked.firstPartition, picked.endPartition, picked.inputBytes]
   }
@@ -547,25 +547,25 @@ test('CompactionPolicy: extends a small compaction to neighbouring partitions th
 
 test('CompactionPolicy: compacts newer runs above a running compaction once there are too many', () => {
   const levels = [2, 1, 1, 0, 0, 0, 0]
-  const { rows, facts } = stackOf(levels)
+  const { rows, stats } = stackOf(levels)
   const below = { firstPartition: 0, endPartition: 16, newestSequence: 3 }
-  const picked = pickCompaction(rows, facts, { ...atWork, busy: [below] })!
+  const picked = pickCompaction(rows, stats, { ...atWork, busy: [below] })!
   assert.deepEqual([inputsOf(picked), picked.isLast, picked.outputSequence], [[7, 6, 5, 4], false, 7])
-  assert.equal(pickCompaction(rows, facts, { ...atWork, busy: [{ ...below, newestSequence: 4 }] }), undefined)
-  assert.equal(pickCompaction(rows, facts, { ...atWork, busy: [{ firstPartition: 0, endPartition: 16 }] }), undefined)
+  assert.equal(pickCompaction(rows, stats, { ...atWork, busy: [{ ...below, newestSequence: 4 }] }), undefined)
+  assert.equal(pickCompaction(rows, stats, { ...atWork, busy: [{ firstPartition: 0, endPartition: 16 }] }), undefined)
   // Half of the partitions are free. One compaction does not mix them with those above a running compaction.
   const half = { ...below, endPartition: 8 }
-  const above = pickCompaction(rows, facts, { ...atWork, busy: [half] })!
+  const above = pickCompaction(rows, stats, { ...atWork, busy: [half] })!
   assert.deepEqual([above.firstPartition, above.endPartition, inputsOf(above)], [0, 8, [7, 6, 5, 4]])
-  const beside = pickCompaction(rows, facts, { ...atWork, busy: [half, { ...half, newestSequence: 7 }] })!
+  const beside = pickCompaction(rows, stats, { ...atWork, busy: [half, { ...half, newestSequence: 7 }] })!
   assert.deepEqual([beside.firstPartition, beside.endPartition], [8, 16])
 })
 
 test('CompactionPolicy: compacts the whole stack once a quarter of it is dead', () => {
   // Four runs of 160 bytes. `deadBytes` applies to each of the three newer ones.
   const dead = (deadBytes: number) => stackOf([3, 2, 1, 0], { deadBytes })
-  const reason = (state: CompactionState, { rows, facts }: ReturnType<typeof stackOf>): string | undefined => {
-    const picked = pickCompaction(rows, facts, state)
+  const reason = (state: CompactionState, { rows, stats }: ReturnType<typeof stackOf>): string | undefined => {
+    const picked = pickCompaction(rows, stats, state)
     if (picked !== undefined)
       assert.deepEqual([inputsOf(picked), picked.isLast, picked.outputLevel], [[4, 3, 2, 1], true, 3])
     return picked?.reason
@@ -577,14 +577,14 @@ test('CompactionPolicy: compacts the whole stack once a quarter of it is dead', 
   assert.equal(reason(atWork, stackOf([3, 2, 1, 0], { tombstones: 5 })), undefined)
   // The records that the oldest run replaced no longer exist.
   const alone = shardOf([tableOf(rowOf(1, 3), 10, { deadBytes: 160 })])
-  assert.equal(pickCompaction(alone.rows, alone.facts, idle), undefined)
+  assert.equal(pickCompaction(alone.rows, alone.stats, idle), undefined)
 })
 
 test('CompactionPolicy: an idle shard compacts runs unless each is over four times those above it', () => {
-  const stack = (bytes: readonly number[], changes: Partial<TableFacts> = {}) =>
+  const stack = (bytes: readonly number[], changes: Partial<TableStats> = {}) =>
     shardOf(bytes.map((each, index) => tableOf(rowOf(index + 1, 0), each, index === 0 ? {} : changes)))
   const picked = (tables: ReturnType<typeof shardOf>): number[] =>
-    inputsOf(pickCompaction(tables.rows, tables.facts, idle))
+    inputsOf(pickCompaction(tables.rows, tables.stats, idle))
   assert.deepEqual(picked(stack([1000, 200, 40])), [])
   assert.deepEqual(picked(stack([1000, 200, 50])), [3, 2, 1])
   assert.deepEqual(picked(stack([1000, 100, 50])), [3, 2])
@@ -595,17 +595,17 @@ test('CompactionPolicy: an idle shard compacts runs unless each is over four tim
   assert.deepEqual(picked(stack([1000, 100], { deadBytes: 1760 })), [2, 1])
   const shipped = stack([1000, 10], { isComplete: false })
   assert.deepEqual(picked(shipped), [2, 1])
-  assert.equal(pickCompaction(shipped.rows, shipped.facts, idle)?.isComplete, true)
-  assert.equal(pickCompaction(shipped.rows, shipped.facts, atWork), undefined)
+  assert.equal(pickCompaction(shipped.rows, shipped.stats, idle)?.isComplete, true)
+  assert.equal(pickCompaction(shipped.rows, shipped.stats, atWork), undefined)
   // Compacted without the oldest run, the result stays incomplete.
   const crowd = stackOf([1, 0, 0, 0, 0, 0], { isComplete: false })
-  assert.equal(pickCompaction(crowd.rows, crowd.facts, atWork)?.isComplete, false)
+  assert.equal(pickCompaction(crowd.rows, crowd.stats, atWork)?.isComplete, false)
 })
 
 test('CompactionPolicy: when idle, rewrites an oldest run with many tombstones or expired records', () => {
-  const pick = (changes: Partial<TableFacts>, state: CompactionState): Compaction | undefined => {
-    const { rows, facts } = shardOf([tableOf(rowOf(1, 2), 10, changes), tableOf(rowOf(2), 1)])
-    return pickCompaction(rows, facts, state)
+  const pick = (changes: Partial<TableStats>, state: CompactionState): Compaction | undefined => {
+    const { rows, stats } = shardOf([tableOf(rowOf(1, 2), 10, changes), tableOf(rowOf(2), 1)])
+    return pickCompaction(rows, stats, state)
   }
   const rewritten = pick({ tombstones: 2 }, idle)
   assert.deepEqual([inputsOf(rewritten), rewritten?.reason, rewritten?.isLast], [[1], 'rewrite', true])
@@ -633,15 +633,15 @@ test('CompactionPolicy: when idle, rewrites an oldest run with many tombstones o
     'all records expire at the same time',
   )
   // In a newer run, expired records count as dead, and the whole stack is compacted.
-  const { rows, facts } = stackOf([1, 0], { expiring: 16, earliestExpiryMs: 1000, medianExpiryMs: 5000 })
+  const { rows, stats } = stackOf([1, 0], { expiring: 16, earliestExpiryMs: 1000, medianExpiryMs: 5000 })
   assert.deepEqual(
-    [4999, 9000].map((nowMs) => pickCompaction(rows, facts, { ...at(nowMs), isIdle: false })?.reason),
+    [4999, 9000].map((nowMs) => pickCompaction(rows, stats, { ...at(nowMs), isIdle: false })?.reason),
     [undefined, 'dead'],
   )
 })
 
 test('CompactionPolicy: rewrites tables with many records of deleted buckets, sooner when idle', () => {
-  const counted = (retired: number): Partial<TableFacts> => ({
+  const counted = (retired: number): Partial<TableStats> => ({
     records: 16,
     buckets: [
       { bucketId: 1, records: 16 - retired },
@@ -650,8 +650,8 @@ test('CompactionPolicy: rewrites tables with many records of deleted buckets, so
   })
   const buckets = { live: new Set([1]), below: 3 }
   const pick = (old: number, young: number, state: CompactionState): Compaction | undefined => {
-    const { rows, facts } = shardOf([tableOf(rowOf(1, 2), 10, counted(old)), tableOf(rowOf(2), 1, counted(young))])
-    return pickCompaction(rows, facts, { ...state, buckets })
+    const { rows, stats } = shardOf([tableOf(rowOf(1, 2), 10, counted(old)), tableOf(rowOf(2), 1, counted(young))])
+    return pickCompaction(rows, stats, { ...state, buckets })
   }
   assert.equal(pick(1, 1, idle), undefined)
   assert.deepEqual([inputsOf(pick(2, 0, idle)), pick(2, 0, idle)?.reason], [[2, 1], 'settle'])
@@ -659,43 +659,43 @@ test('CompactionPolicy: rewrites tables with many records of deleted buckets, so
   assert.deepEqual([inputsOf(young), young?.reason, young?.isLast], [[2], 'rewrite', false])
   assert.equal(pick(2, 2, atWork), undefined)
   assert.deepEqual([inputsOf(pick(5, 0, atWork)), pick(5, 0, atWork)?.reason], [[2, 1], 'dead'])
-  const { rows, facts } = shardOf([tableOf(rowOf(1, 2), 10, counted(16))])
-  assert.equal(pickCompaction(rows, facts, { ...idle, buckets: { live: new Set([1, 2]), below: 3 } }), undefined)
-  assert.equal(pickCompaction(rows, facts, idle), undefined, 'Without a list of buckets, none counts as deleted')
+  const { rows, stats } = shardOf([tableOf(rowOf(1, 2), 10, counted(16))])
+  assert.equal(pickCompaction(rows, stats, { ...idle, buckets: { live: new Set([1, 2]), below: 3 } }), undefined)
+  assert.equal(pickCompaction(rows, stats, idle), undefined, 'Without a list of buckets, none counts as deleted')
   const early = { live: new Set([1]), below: 2 }
   assert.equal(
-    pickCompaction(rows, facts, { ...idle, buckets: early }),
+    pickCompaction(rows, stats, { ...idle, buckets: early }),
     undefined,
     'An unknown bucket may be a new one',
   )
-  assert.deepEqual(inputsOf(pickCompaction(rows, facts, { ...atWork, buckets })), [1])
+  assert.deepEqual(inputsOf(pickCompaction(rows, stats, { ...atWork, buckets })), [1])
 })
 
 test('CompactionPolicy: when idle, rewrites a file if a fifth of it is no longer referenced', () => {
   const large = tableOf(rowOf(1, 1), 100)
   const other = tableOf(rowOf(2, 1, 0, 12), 100)
-  const { rows, facts } = shardOf([large, other])
+  const { rows, stats } = shardOf([large, other])
   const rest = rows.apply({ remove: [rowOf(1, 1, 0, 9)], add: [] })
-  const picked = pickCompaction(rest, facts, idle, { ...small, idleYoungShare: 10, sliceBytesMax: 6400 })
+  const picked = pickCompaction(rest, stats, idle, { ...small, idleYoungShare: 10, sliceBytesMax: 6400 })
   assert.deepEqual([inputsOf(picked), picked?.firstPartition, picked?.endPartition], [[1], 9, 16])
   assert.equal(picked?.reason, 'rewrite')
   // Three nodes give this many partitions to a fourth one.
   const fewer = rows.apply({ remove: [rowOf(1, 1, 0, 4)], add: [] })
   const parameters = { ...small, idleYoungShare: 10, sliceBytesMax: 6400 }
-  assert.deepEqual(inputsOf(pickCompaction(fewer, facts, idle, parameters)), [1])
+  assert.deepEqual(inputsOf(pickCompaction(fewer, stats, idle, parameters)), [1])
   const most = rows.apply({ remove: [rowOf(1, 1, 0, 3)], add: [] })
-  assert.equal(pickCompaction(most, facts, idle, parameters), undefined)
-  assert.equal(pickCompaction(rest, facts, atWork, small), undefined)
+  assert.equal(pickCompaction(most, stats, idle, parameters), undefined)
+  assert.equal(pickCompaction(rest, stats, atWork, small), undefined)
   // The part of the file that another shard uses is not waste.
   const half = TableRows.from({ firstPartition: 9, endPartition: 16 }, [large.row])
-  assert.equal(pickCompaction(half, facts, idle, small), undefined)
+  assert.equal(pickCompaction(half, stats, idle, small), undefined)
 })
 
 test('CompactionPolicy: counts keys deleted in memory as dead, and sizes slices without them', () => {
-  const { rows, facts } = shardOf([tableOf(rowOf(1, 1), 100)])
+  const { rows, stats } = shardOf([tableOf(rowOf(1, 1), 100)])
   const large = { ...small, sliceBytesMax: 6400 }
   const pick = (hidden: number, parameters = large) =>
-    pickCompaction(rows, facts, { ...atWork, hiddenRecords: (partition) => (partition < 8 ? hidden : 0) }, parameters)
+    pickCompaction(rows, stats, { ...atWork, hiddenRecords: (partition) => (partition < 8 ? hidden : 0) }, parameters)
   assert.equal(pick(0), undefined)
   const all = pick(1000)!
   assert.deepEqual([all.reason, all.firstPartition, all.endPartition, all.isLast], ['dead', 0, 8, true])
@@ -723,26 +723,26 @@ test('CompactionPolicy: a small store is compacted once and then left alone', ()
 })
 
 test('CompactionPolicy.deadBytesAfter() subtracts the bytes that a compaction saved', () => {
-  const { rows, facts } = stackOf([1, 1, 1, 0, 0, 0], { deadBytes: 100 })
-  const picked = pickCompaction(rows, facts, atWork, { ...compactionDefaults, deadShareMax: 10 })!
+  const { rows, stats } = stackOf([1, 1, 1, 0, 0, 0], { deadBytes: 100 })
+  const picked = pickCompaction(rows, stats, atWork, { ...compactionDefaults, deadShareMax: 10 })!
   assert.deepEqual([inputsOf(picked), picked.inputBytes], [[6, 5, 4], 480])
-  assert.deepEqual(deadBytesAfter(picked, facts, [480]), [300])
-  assert.deepEqual(deadBytesAfter(picked, facts, [300]), [120])
-  assert.deepEqual(deadBytesAfter(picked, facts, [500]), [300])
+  assert.deepEqual(deadBytesAfter(picked, stats, [480]), [300])
+  assert.deepEqual(deadBytesAfter(picked, stats, [300]), [120])
+  assert.deepEqual(deadBytesAfter(picked, stats, [500]), [300])
   assert.deepEqual(
-    deadBytesAfter(picked, facts, [120, 240, 120]),
+    deadBytesAfter(picked, stats, [120, 240, 120]),
     [75, 150, 75],
     'Outputs share the dead bytes by size',
   )
-  assert.deepEqual(deadBytesAfter(picked, facts, [0, 0]), [0, 0])
-  assert.deepEqual(deadBytesAfter(picked, facts, []), [])
-  assert.deepEqual(deadBytesAfter({ ...picked, isLast: true }, facts, [480]), [0])
+  assert.deepEqual(deadBytesAfter(picked, stats, [0, 0]), [0, 0])
+  assert.deepEqual(deadBytesAfter(picked, stats, []), [])
+  assert.deepEqual(deadBytesAfter({ ...picked, isLast: true }, stats, [480]), [0])
 })
 
 test('CompactionPolicy.debt() rises evenly from 0 to 1, two runs below the maximum', () => {
   const debts = Array.from({ length: runsMax + 1 }, (_, runs) => {
-    const { rows, facts } = stackOf(new Array<number>(runs).fill(0))
-    return debt(rows, facts)
+    const { rows, stats } = stackOf(new Array<number>(runs).fill(0))
+    return debt(rows, stats)
   })
   const easy = compactionDefaults.runsWanted + compactionDefaults.runsLate
   // These few bytes are negligible: gigabytes may be pending.
@@ -752,9 +752,9 @@ test('CompactionPolicy.debt() rises evenly from 0 to 1, two runs below the maxim
     assert.ok(Math.abs(debts[runs + 1]! - debts[runs]! - 1 / (runsMax - 2 - easy)) < 1e-6)
   }
   const heavy = stackOf([0, 0, 0, 0, 0, 0, 0])
-  assert.equal(debt(heavy.rows, heavy.facts, { ...small, pendingBytesMax: 640 }), 0.5)
+  assert.equal(debt(heavy.rows, heavy.stats, { ...small, pendingBytesMax: 640 }), 0.5)
   const dead = stackOf([0, 0, 0], { deadBytes: 400 })
-  assert.equal(debt(dead.rows, dead.facts, { ...small, deadBytesMax: 1280 }), 0.5)
+  assert.equal(debt(dead.rows, dead.stats, { ...small, deadBytesMax: 1280 }), 0.5)
 })
 
 test('CompactionPolicy.debt() never falls with another flush', () => {
@@ -776,8 +776,8 @@ test('CompactionPolicy.debt() never falls with another flush', () => {
       for (const [index, { first, partitions, bytes, dead, tombstones }] of list.entries()) {
         const row = rowOf(index + 1, 0, first, Math.min(16, first + partitions))
         tables.push(tableOf(row, bytes * 10, { deadBytes: dead, tombstones }))
-        const { rows, facts } = shardOf(tables)
-        const now = debt(rows, facts, parameters)
+        const { rows, stats } = shardOf(tables)
+        const now = debt(rows, stats, parameters)
         assert.ok(now >= before && now <= 1, `${before} before, ${now} after flush ${index}`)
         before = now
       }
@@ -809,7 +809,7 @@ const modelParameters: CompactionParameters = {
 /** Tables as plain lists of records, and the expected newest value of each key. */
 class ModelShard {
   rows = TableRows.empty({ firstPartition: 0, endPartition: modelPartitions })
-  facts = new Map<string, TableFacts>()
+  stats = new Map<string, TableStats>()
   readonly #records = new Map<string, readonly ModelRecord[]>()
   readonly #newest = new Map<string, number>()
   readonly #catalog = new Map<string, Uint8Array>()
@@ -889,10 +889,10 @@ class ModelShard {
       else this.#newest.set(`${partition}/${key}`, value)
     }
     if (records.size === 0) return
-    const facts = this.#table([...records.values()], dead, isComplete, 0)
-    const { tableId, firstPartition, endPartition } = facts
+    const stats = this.#table([...records.values()], dead, isComplete, 0)
+    const { tableId, firstPartition, endPartition } = stats
     const row = { tableId, sequence: this.rows.newestSequence + 1, level: 0, firstPartition, endPartition }
-    this.#become(this.rows.apply({ remove: [], add: [{ row, facts }] }), [facts])
+    this.#become(this.rows.apply({ remove: [], add: [{ row, stats }] }), [stats])
   }
 
   #begin(isIdle: boolean, sharesBusy: boolean): boolean {
@@ -900,7 +900,7 @@ class ModelShard {
       sharesBusy ? { firstPartition, endPartition, newestSequence: outputSequence } : { firstPartition, endPartition },
     )
     const state = { busy, isIdle, nowMs: 0 }
-    const picked = pickCompaction(this.rows, this.facts, state, modelParameters)
+    const picked = pickCompaction(this.rows, this.stats, state, modelParameters)
     if (picked === undefined) return false
     assert.ok(picked.inputBytes <= modelParameters.sliceBytesMax || picked.endPartition === picked.firstPartition + 1)
     this.#running.push(picked)
@@ -918,7 +918,7 @@ class ModelShard {
     }
     // Some tombstones are kept: another replica needs those of key 0.
     const kept = [...newest.values()].filter(({ value, key }) => value !== undefined || !compaction.isLast || key === 0)
-    const outputs: TableFacts[] = []
+    const outputs: TableStats[] = []
     const half = Math.floor((compaction.firstPartition + compaction.endPartition) / 2)
     for (const part of [
       kept.filter(({ partition }) => partition < half),
@@ -929,9 +929,9 @@ class ModelShard {
       outputs.push(this.#table(part, compaction.isLast ? 0 : 7, compaction.isComplete, held))
     }
     const { outputSequence: sequence, outputLevel: level } = compaction
-    const add = outputs.map((facts) => {
-      const { tableId, firstPartition, endPartition } = facts
-      return { row: { tableId, sequence, level, firstPartition, endPartition }, facts }
+    const add = outputs.map((stats) => {
+      const { tableId, firstPartition, endPartition } = stats
+      return { row: { tableId, sequence, level, firstPartition, endPartition }, stats }
     })
     const edit = { remove: compaction.inputs, add }
     const problem = this.rows.problemOf(edit)
@@ -946,13 +946,13 @@ class ModelShard {
   #restart(): void {
     this.#running = []
     const rows: TableRow[] = []
-    this.facts = new Map()
+    this.stats = new Map()
     for (const [key, bytes] of this.#catalog) {
       const row = decodeRow(key, bytes)
-      const facts = decodeFacts(key, bytes)
-      assert.ok(row !== undefined || facts !== undefined)
+      const stats = decodeStats(key, bytes)
+      assert.ok(row !== undefined || stats !== undefined)
       if (row !== undefined) rows.push(row.row)
-      if (facts !== undefined) this.facts.set(facts.tableId, facts)
+      if (stats !== undefined) this.stats.set(stats.tableId, stats)
     }
     this.rows = TableRows.from(this.rows, rows)
   }
@@ -967,19 +967,19 @@ class ModelShard {
   }
 
   /** Commits an edit to the catalog, and deletes tables without rows. */
-  #become(rows: TableRows, added: readonly TableFacts[]): void {
-    for (const facts of added) {
-      this.facts.set(facts.tableId, facts)
-      this.#catalog.set(factsKey(facts.tableId), encodeFacts(facts))
+  #become(rows: TableRows, added: readonly TableStats[]): void {
+    for (const stats of added) {
+      this.stats.set(stats.tableId, stats)
+      this.#catalog.set(statsKey(stats.tableId), encodeStats(stats))
     }
     for (const edit of rowEdits(0, this.rows, rows)) {
       if (edit.op === 'put') this.#catalog.set(edit.key, edit.value)
       else this.#catalog.delete(edit.key)
     }
     this.rows = rows
-    for (const tableId of tablesWithoutRows(this.facts.keys(), [rows])) {
-      this.facts.delete(tableId)
-      this.#catalog.delete(factsKey(tableId))
+    for (const tableId of tablesWithoutRows(this.stats.keys(), [rows])) {
+      this.stats.delete(tableId)
+      this.#catalog.delete(statsKey(tableId))
     }
   }
 
@@ -988,7 +988,7 @@ class ModelShard {
     deadBytes: number,
     isComplete: boolean,
     retainedTombstones: number,
-  ): TableFacts {
+  ): TableStats {
     const tableId = idOf(++this.#tables)
     this.#records.set(tableId, records)
     const partitions = records.map(({ partition }) => partition)
@@ -999,7 +999,7 @@ class ModelShard {
     const tombstones = records.filter(({ value }) => value === undefined).length
     const row = { tableId, sequence: 0, level: 0, firstPartition, endPartition }
     const counts = { records: records.length, fileBytes: 10 * records.length, tombstones, retainedTombstones }
-    return tableOf(row, 1, { ...counts, bandBytes, deadBytes, isComplete }).facts
+    return tableOf(row, 1, { ...counts, bandBytes, deadBytes, isComplete }).stats
   }
 }
 

@@ -1,5 +1,5 @@
 /**
- * When compactions start that depend on the progress of other replicas, with made-up facts. The policy
+ * When compactions start that depend on the progress of other replicas, with made-up stats. The policy
  * has its own tests.
  */
 import assert from 'node:assert/strict'
@@ -7,8 +7,8 @@ import { test } from 'node:test'
 import { ControlWord } from '../../../src/storage/shard-memory.ts'
 import { CompactionScheduler } from '../../../src/storage/tables/compaction-scheduler.ts'
 import type { MemoryDeletions } from '../../../src/storage/tables/memory-deletions.ts'
-import { type TableFacts, TableRows } from '../../../src/storage/tables/table-rows.ts'
-import { quietFacts } from './quiet-facts.ts'
+import { TableRows, type TableStats } from '../../../src/storage/tables/table-rows.ts'
+import { defaultStats } from './default-stats.ts'
 
 const partitions = { firstPartition: 0, endPartition: 4 }
 const room = { roomBytes: Number.POSITIVE_INFINITY, isScarce: false, isFull: false }
@@ -19,7 +19,7 @@ const pickMs = 10_000
  * replicas.
  */
 class Scene {
-  readonly facts = new Map<string, TableFacts>()
+  readonly stats = new Map<string, TableStats>()
   rows = TableRows.empty(partitions)
   /** The time up to which all replicas have all writes, by partition. */
   readonly stableMs: (number | undefined)[] = [0, 0, 0, 0]
@@ -42,9 +42,9 @@ class Scene {
     const row = { tableId, sequence: 1, level: 1, ...partitions }
     const sizes = { fileBytes: 4000, bandBytes: [1000, 1000, 1000, 1000], records: 100 }
     this.rows = TableRows.from(partitions, [row])
-    this.facts.clear()
-    this.facts.set(tableId, {
-      ...quietFacts,
+    this.stats.clear()
+    this.stats.set(tableId, {
+      ...defaultStats,
       ...partitions,
       ...sizes,
       tableId,
@@ -57,7 +57,7 @@ class Scene {
   pick(): ReturnType<CompactionScheduler['pick']> {
     this.nowMs += pickMs
     assert.ok(this.schedule.look(this.nowMs, room))
-    const scene = { rows: this.rows, facts: this.facts, walls: [], debt: 0 }
+    const scene = { rows: this.rows, stats: this.stats, walls: [], debt: 0 }
     return this.schedule.pick(scene, this.nowMs, this.nowMs, room)
   }
 }

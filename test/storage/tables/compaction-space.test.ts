@@ -2,16 +2,16 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Compaction } from '../../../src/storage/tables/compaction-policy.ts'
 import { compactionSpaceBytes } from '../../../src/storage/tables/compaction-space.ts'
-import { type TableFacts, type TableRow, TableRows } from '../../../src/storage/tables/table-rows.ts'
-import { quietFacts } from './quiet-facts.ts'
+import { type TableRow, TableRows, type TableStats } from '../../../src/storage/tables/table-rows.ts'
+import { defaultStats } from './default-stats.ts'
 
 const all = { firstPartition: 0, endPartition: 1024 }
 const youngId = '00000000000000aa'
 const oldId = '00000000000000bb'
 
-function factsOf(tableId: string, fileBytes: number, records: number, tombstones: number): TableFacts {
+function statsOf(tableId: string, fileBytes: number, records: number, tombstones: number): TableStats {
   return {
-    ...quietFacts,
+    ...defaultStats,
     ...all,
     tableId,
     fileBytes,
@@ -25,8 +25,8 @@ function factsOf(tableId: string, fileBytes: number, records: number, tombstones
  * Returns the room that a compaction of partitions [0, endPartition) needs. It compacts a young table and
  * an old one of 100,000 bytes in 100 records.
  */
-function room(young: TableFacts, endPartition: number, isLast = true, hiddenBytes = 0): number {
-  const old = factsOf(oldId, 100_000, 100, 0)
+function room(young: TableStats, endPartition: number, isLast = true, hiddenBytes = 0): number {
+  const old = statsOf(oldId, 100_000, 100, 0)
   const rows: TableRow[] = [
     { ...all, tableId: youngId, sequence: 2, level: 0 },
     { ...all, tableId: oldId, sequence: 1, level: 1 },
@@ -44,28 +44,28 @@ function room(young: TableFacts, endPartition: number, isLast = true, hiddenByte
     isLast,
     isComplete: true,
   }
-  const facts = new Map([young, old].map((table) => [table.tableId, table]))
-  return compactionSpaceBytes(compaction, TableRows.from(all, rows), facts)
+  const stats = new Map([young, old].map((table) => [table.tableId, table]))
+  return compactionSpaceBytes(compaction, TableRows.from(all, rows), stats)
 }
 
 test('compactionSpaceBytes(): a compaction of whole tables needs at most the size of its inputs', () => {
-  assert.equal(room(factsOf(youngId, 20_000, 20, 0), 1024), 120_000)
+  assert.equal(room(statsOf(youngId, 20_000, 20, 0), 1024), 120_000)
 })
 
 test('compactionSpaceBytes(): a slice needs room for its output and that of the slices after it', () => {
   // A quarter is written now. The rest stays until the last slice.
-  assert.equal(room(factsOf(youngId, 20_000, 20, 0), 256), 120_000)
+  assert.equal(room(statsOf(youngId, 20_000, 20, 0), 256), 120_000)
 })
 
 test('compactionSpaceBytes(): subtracts the records that tombstones are expected to remove', () => {
   // 20 of 40 tombstones remove a record of 1000 bytes each. With the oldest table, all 40 are
   // dropped.
-  assert.equal(room(factsOf(youngId, 4_000, 40, 40), 1024), 80_000)
-  assert.equal(room(factsOf(youngId, 4_000, 40, 40), 1024, false), 84_000 - 800)
+  assert.equal(room(statsOf(youngId, 4_000, 40, 40), 1024), 80_000)
+  assert.equal(room(statsOf(youngId, 4_000, 40, 40), 1024, false), 84_000 - 800)
 })
 
 test('compactionSpaceBytes(): never grows with more tombstones, and is never negative', () => {
-  const rooms = [0, 20, 40, 100, 1000].map((tombstones) => room(factsOf(youngId, 10_000, 1000, tombstones), 256))
+  const rooms = [0, 20, 40, 100, 1000].map((tombstones) => room(statsOf(youngId, 10_000, 1000, tombstones), 256))
   for (const [index, bytes] of rooms.entries()) {
     assert.ok(bytes >= 0, String(rooms))
     if (index > 0) assert.ok(bytes <= rooms[index - 1]!, String(rooms))
@@ -74,7 +74,7 @@ test('compactionSpaceBytes(): never grows with more tombstones, and is never neg
 })
 
 test('compactionSpaceBytes(): subtracts records that are deleted in memory', () => {
-  const young = factsOf(youngId, 20_000, 20, 0)
+  const young = statsOf(youngId, 20_000, 20, 0)
   assert.equal(room(young, 1024, true, 90_000), 30_000)
   assert.equal(room(young, 256, true, 15_000), 60_000, 'Half of a quarter, and half of the rest')
   assert.equal(room(young, 256, true, 30_000), 0)

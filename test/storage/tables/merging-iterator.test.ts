@@ -1,11 +1,16 @@
 import assert from 'node:assert/strict'
-import { type LateMergeInput, type MergeInput, type RecordSource, MergingIterator } from '../../../src/storage/tables/merging-iterator.ts'
+import { test } from 'node:test'
+import {
+  type LateMergeInput,
+  type MergeInput,
+  MergingIterator,
+  type RecordSource,
+} from '../../../src/storage/tables/merging-iterator.ts'
 import { descends, expire, sync, type Vector, type VersionSet } from '../../../src/versions/version-set.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 import { compareEntries, type Entry, entryAt, recordOf, valueSet } from './table-rig.ts'
-import { test } from 'node:test'
 
 const nowMs = 1_800_000_000_000
 const graceMs = 60_000

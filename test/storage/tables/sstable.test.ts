@@ -181,7 +181,7 @@ test('SSTable: records larger than a block are written and read back', () => {
   }
 })
 
-test('SSTable: facts count records, tombstones, expiry and bytes', () => {
+test('SSTable: stats count records, tombstones, expiry and bytes', () => {
   const entries = [
     { partition: 5, bucketId: 1, key: textBytes('a'), set: valueSet(textBytes('v')) },
     { partition: 5, bucketId: 1, key: textBytes('b'), set: valueSet(new Uint8Array(0), { tombstone: true }) },

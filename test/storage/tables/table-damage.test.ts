@@ -346,7 +346,7 @@ test('Tables: a table with read errors is retried, and marked as damaged only if
   for (const isLasting of [false, true]) {
     const run = new DamageRun(`lasting ${isLasting}`)
     run.fill(300)
-    const [tableId] = [...run.tables.snapshot.facts].map((facts) => facts.tableId)
+    const [tableId] = [...run.tables.snapshot.stats].map((stats) => stats.tableId)
     const path = `tables/${tableId}.sst`
     assert.ok(run.paths.includes(path))
     // Writes enough new data to trigger a compaction, which then fails.
@@ -359,7 +359,7 @@ test('Tables: a table with read errors is retried, and marked as damaged only if
       run.pass()
     }
     run.rest(60)
-    const present = run.tables.snapshot.facts.some((facts) => facts.tableId === tableId)
+    const present = run.tables.snapshot.stats.some((stats) => stats.tableId === tableId)
     assert.equal(run.tables.damagedTables, isLasting ? 1 : 0)
     if (isLasting) assert.ok(present, 'The damaged table stays in the list')
     run.disk.heal()

@@ -16,7 +16,7 @@ import { SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
 import { crc32 } from '../store-rig.ts'
-import { quietFacts } from './quiet-facts.ts'
+import { defaultStats } from './default-stats.ts'
 
 const tools = { crc32, codec: undefined }
 
@@ -173,8 +173,8 @@ test('memoryMiBFor() returns enough memory for the indexes of the tables to grow
 })
 
 test('liveIndex() excludes records that compactions will drop', () => {
-  const facts = {
-    ...quietFacts,
+  const stats = {
+    ...defaultStats,
     tableId: '0'.repeat(16),
     firstPartition: 0,
     endPartition: 1,
@@ -182,11 +182,11 @@ test('liveIndex() excludes records that compactions will drop', () => {
     records: 100,
     bandBytes: [9_000],
   }
-  assert.equal(indexBytesOf(facts), 1_000)
+  assert.equal(indexBytesOf(stats), 1_000)
   assert.equal(liveIndex([]).bytes, 0)
-  assert.equal(liveIndex([facts, facts]).bytes, 2_000)
-  assert.equal(liveIndex([{ ...facts, tombstones: 50 }]).bytes, 500)
-  assert.equal(liveIndex([{ ...facts, tombstones: 50, retainedTombstones: 50 }]).bytes, 1_000)
-  assert.equal(liveIndex([facts, { ...facts, deadBytes: 10_064 }]).bytes, 1_000)
-  assert.equal(liveIndex([{ ...facts, tombstones: 100, deadBytes: 10_064 }]).bytes, 0)
+  assert.equal(liveIndex([stats, stats]).bytes, 2_000)
+  assert.equal(liveIndex([{ ...stats, tombstones: 50 }]).bytes, 500)
+  assert.equal(liveIndex([{ ...stats, tombstones: 50, retainedTombstones: 50 }]).bytes, 1_000)
+  assert.equal(liveIndex([stats, { ...stats, deadBytes: 10_064 }]).bytes, 1_000)
+  assert.equal(liveIndex([{ ...stats, tombstones: 100, deadBytes: 10_064 }]).bytes, 0)
 })

@@ -4,21 +4,21 @@ import { AssertionError } from '../../../src/base/assert.ts'
 import {
   bandCountOf,
   clip,
-  decodeFacts,
   decodeRow,
-  encodeFacts,
+  decodeStats,
   encodeRow,
-  factsKey,
+  encodeStats,
   isTableId,
   partitionBytes,
   rangeBytes,
   rowEdits,
   rowKey,
   rowKeyPrefix,
+  statsKey,
   type TableEdit,
-  type TableFacts,
   type TableRow,
   TableRows,
+  type TableStats,
   tablesWithoutRows,
 } from '../../../src/storage/tables/table-rows.ts'
 import { hex } from '../../support/bytes.ts'
@@ -34,7 +34,7 @@ function rowOf(name: number, sequence: number, firstPartition: number, endPartit
   return { tableId: idOf(name), sequence, level, firstPartition, endPartition }
 }
 
-function factsOf(row: TableRow, changes: Partial<TableFacts> = {}): TableFacts {
+function statsOf(row: TableRow, changes: Partial<TableStats> = {}): TableStats {
   const { tableId, firstPartition, endPartition } = row
   const bands = bandCountOf(endPartition - firstPartition)
   return {
@@ -56,9 +56,9 @@ function factsOf(row: TableRow, changes: Partial<TableFacts> = {}): TableFacts {
   }
 }
 
-const added = (row: TableRow, changes?: Partial<TableFacts>): TableEdit['add'][number] => ({
+const added = (row: TableRow, changes?: Partial<TableStats>): TableEdit['add'][number] => ({
   row,
-  facts: factsOf(row, changes),
+  stats: statsOf(row, changes),
 })
 const flushOf = (row: TableRow): TableEdit => ({ remove: [], add: [added(row)] })
 /** Returns the table names of a partition, newest first. */
@@ -148,13 +148,13 @@ test('TableRows: rejects edits that break the age order or name missing rows', (
     ['an empty part', { remove: [rowOf(1, 1, 3, 3)], add: [] }, /covers no partitions/],
     [
       'a row outside of its table',
-      { remove: [], add: [{ row: rowOf(9, 9, 0, 8), facts: factsOf(rowOf(9, 9, 0, 7)) }] },
-      /does not match its facts/,
+      { remove: [], add: [{ row: rowOf(9, 9, 0, 8), stats: statsOf(rowOf(9, 9, 0, 7)) }] },
+      /does not match its stats/,
     ],
     [
-      'facts of another table',
-      { remove: [], add: [{ row: rowOf(9, 9, 0, 8), facts: factsOf(rowOf(8, 9, 0, 8)) }] },
-      /does not match its facts/,
+      'stats of another table',
+      { remove: [], add: [{ row: rowOf(9, 9, 0, 8), stats: statsOf(rowOf(8, 9, 0, 8)) }] },
+      /does not match its stats/,
     ],
     ['a row of another shard', flushOf(rowOf(9, 9, 0, 9)), /of another shard/],
     [
@@ -163,7 +163,7 @@ test('TableRows: rejects edits that break the age order or name missing rows', (
       /same sequence number in partition 3/,
     ],
     ['a row that is none', flushOf({ ...rowOf(9, 9, 0, 8), level: 256 }), /its level/],
-    ['facts that are none', { remove: [], add: [added(rowOf(9, 9, 0, 8), { tombstones: 11 })] }, /its tombstones/],
+    ['stats that are none', { remove: [], add: [added(rowOf(9, 9, 0, 8), { tombstones: 11 })] }, /its tombstones/],
   ]
   for (const [name, edit, reason] of cases) {
     assert.match(rows.problemOf(edit) ?? 'no problem', reason, name)
@@ -211,7 +211,7 @@ test('TableRows.from() clips rows to the partitions of the shard and rejects con
 test('TableRows: range sizes follow the bands of the table and add up to the file size', () => {
   // 100 partitions in 64 bands: a band has one or two partitions. Only the first band has data.
   const row = rowOf(1, 1, 10, 110)
-  const skewed = factsOf(row, { fileBytes: 1200, bandBytes: [1000, ...new Array<number>(63).fill(0)] })
+  const skewed = statsOf(row, { fileBytes: 1200, bandBytes: [1000, ...new Array<number>(63).fill(0)] })
   assert.deepEqual(
     [9, 10, 11, 12, 110].map((partition) => partitionBytes(skewed, partition)),
     [0, 500, 500, 0, 0],
@@ -228,18 +228,18 @@ test('TableRows: range sizes follow the bands of the table and add up to the fil
         const bandBytes = bytes.slice(0, bandCountOf(partitions))
         bandBytes[0]! += 1
         const all = bandBytes.reduce((sum, band) => sum + band, 0)
-        const facts = factsOf(rowOf(1, 1, 5, 5 + partitions), { bandBytes, fileBytes: all + 777 })
+        const stats = statsOf(rowOf(1, 1, 5, 5 + partitions), { bandBytes, fileBytes: all + 777 })
         const borders = [0, ...cuts, 400].sort((a, b) => a - b)
         let sum = 0
         for (let index = 1; index < borders.length; index++)
-          sum += rangeBytes(facts, borders[index - 1]!, borders[index]!)
-        assert.ok(Math.abs(sum - facts.fileBytes) < 1e-3, `${sum} of ${facts.fileBytes}`)
+          sum += rangeBytes(stats, borders[index - 1]!, borders[index]!)
+        assert.ok(Math.abs(sum - stats.fileBytes) < 1e-3, `${sum} of ${stats.fileBytes}`)
         // The size of a band is the sum of its partitions.
         let single = 0
-        for (let partition = 0; partition < 400; partition++) single += partitionBytes(facts, partition)
+        for (let partition = 0; partition < 400; partition++) single += partitionBytes(stats, partition)
         assert.ok(Math.abs(single - all) < 1e-3)
         const band = Math.floor((bandBytes.length * (partitions - 1)) / partitions)
-        assert.ok(bandBytes[band]! >= partitionBytes(facts, 5 + partitions - 1))
+        assert.ok(bandBytes[band]! >= partitionBytes(stats, 5 + partitions - 1))
       },
     ),
     { numRuns: 100 * scale },
@@ -277,8 +277,8 @@ test('TableRows: the key and bytes of a catalog row do not change', () => {
   assert.deepEqual(decodeRow('row/63/0000000000000abc/00007', encodeRow(row)), { shard: 63, row })
 })
 
-test('TableRows: the key and bytes of table facts do not change', () => {
-  const facts: TableFacts = {
+test('TableRows: the key and bytes of table stats do not change', () => {
+  const stats: TableStats = {
     tableId: '0123456789abcdef',
     firstPartition: 1,
     endPartition: 4,
@@ -297,8 +297,8 @@ test('TableRows: the key and bytes of table facts do not change', () => {
     ],
     isComplete: true,
   }
-  assert.equal(factsKey(facts.tableId), 'table/0123456789abcdef')
-  const bytes = encodeFacts(facts)
+  assert.equal(statsKey(stats.tableId), 'table/0123456789abcdef')
+  const bytes = encodeStats(stats)
   assert.equal(
     bytes.toHex(),
     hex(
@@ -312,12 +312,12 @@ test('TableRows: the key and bytes of table facts do not change', () => {
       '02 07000000 ff0f0000 04030201 01000000', // buckets
     ),
   )
-  assert.deepEqual(decodeFacts(factsKey(facts.tableId), bytes), facts)
+  assert.deepEqual(decodeStats(statsKey(stats.tableId), bytes), stats)
   const first = new Uint8Array([1, ...bytes.subarray(1, bytes.length - 17)])
-  assert.deepEqual(decodeFacts(factsKey(facts.tableId), first), { ...facts, buckets: [] }, 'version 1')
-  const shipped = { ...facts, isComplete: false }
-  assert.deepEqual(decodeFacts(factsKey(facts.tableId), encodeFacts(shipped)), shipped)
-  assert.equal(isTableId(facts.tableId), true)
+  assert.deepEqual(decodeStats(statsKey(stats.tableId), first), { ...stats, buckets: [] }, 'version 1')
+  const shipped = { ...stats, isComplete: false }
+  assert.deepEqual(decodeStats(statsKey(stats.tableId), encodeStats(shipped)), shipped)
+  assert.equal(isTableId(stats.tableId), true)
   assert.equal(isTableId('0123456789abcdeF'), false)
 })
 
@@ -334,19 +334,19 @@ test('TableRows: decoding rejects malformed keys and bytes', () => {
   assert.equal(decodeRow(key, bytes.with(2, 7)), undefined, 'no partitions')
   assert.equal(decodeRow(key, bytes.with(3, 0x41)), undefined, 'too many partitions')
 
-  const facts = factsOf(row, {
+  const stats = statsOf(row, {
     expiring: 2,
     earliestExpiryMs: 5,
     medianExpiryMs: 6,
     buckets: [{ bucketId: 1, records: 3 }],
   })
-  const whole = encodeFacts(facts)
-  const factsAt = factsKey(facts.tableId)
-  assert.deepEqual(decodeFacts(factsAt, whole), facts)
-  for (const wrong of ['table/1', `${factsAt}0`, 'table/', ''])
-    assert.equal(decodeFacts(wrong, whole), undefined, wrong)
-  for (let end = 0; end < whole.length; end++) assert.equal(decodeFacts(factsAt, whole.subarray(0, end)), undefined)
-  assert.equal(decodeFacts(factsAt, new Uint8Array([...whole, 0])), undefined)
+  const whole = encodeStats(stats)
+  const statsAt = statsKey(stats.tableId)
+  assert.deepEqual(decodeStats(statsAt, whole), stats)
+  for (const wrong of ['table/1', `${statsAt}0`, 'table/', ''])
+    assert.equal(decodeStats(wrong, whole), undefined, wrong)
+  for (let end = 0; end < whole.length; end++) assert.equal(decodeStats(statsAt, whole.subarray(0, end)), undefined)
+  assert.equal(decodeStats(statsAt, new Uint8Array([...whole, 0])), undefined)
   const changes: [string, number, number][] = [
     ['version', 0, 3],
     ['version', 0, 0],
@@ -363,13 +363,13 @@ test('TableRows: decoding rejects malformed keys and bytes', () => {
     ['expiring', 44, 0],
     ['bands beyond the file', 48, 0xff],
   ]
-  for (const [name, at, value] of changes) assert.equal(decodeFacts(factsAt, whole.with(at, value)), undefined, name)
+  for (const [name, at, value] of changes) assert.equal(decodeStats(statsAt, whole.with(at, value)), undefined, name)
 })
 
 test('TableRows: decoding never throws, and accepted bytes re-encode to themselves', () => {
   const key = rowKey(0, rowOf(1, 5, 7, 9))
-  const factsAt = factsKey(idOf(1))
-  const base = encodeFacts(factsOf(rowOf(1, 1, 7, 9)))
+  const statsAt = statsKey(idOf(1))
+  const base = encodeStats(statsOf(rowOf(1, 1, 7, 9)))
   fc.assert(
     fc.property(
       fc.uint8Array({ maxLength: 12 }),
@@ -378,8 +378,8 @@ test('TableRows: decoding never throws, and accepted bytes re-encode to themselv
         const found = decodeRow(key, bytes)
         if (found !== undefined) assert.deepEqual(encodeRow(found.row), bytes)
         const changed = changes.reduce((all, [at, value]) => all.with(at, value), base)
-        const facts = decodeFacts(factsAt, changed)
-        if (facts !== undefined) assert.deepEqual(encodeFacts(facts), changed)
+        const stats = decodeStats(statsAt, changed)
+        if (stats !== undefined) assert.deepEqual(encodeStats(stats), changed)
       },
     ),
     { numRuns: 1000 * scale },

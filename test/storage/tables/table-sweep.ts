@@ -69,7 +69,7 @@ async function sweep(threads: number): Promise<number> {
       give()
     })
   await Promise.all(Array.from({ length: threads }, runThread))
-  const facts = {
+  const stats = {
     run: 'table-sweep',
     at: new Date().toISOString(),
     ...source,
@@ -81,8 +81,8 @@ async function sweep(threads: number): Promise<number> {
     failures,
     seconds: Math.round((performance.now() - beganMs) / 1000),
   }
-  appendFileSync(join(project, 'docs', 'evidence', 'runs.jsonl'), `${JSON.stringify(facts)}\n`)
-  process.stdout.write(`${JSON.stringify(facts)}\n`)
+  appendFileSync(join(project, 'docs', 'evidence', 'runs.jsonl'), `${JSON.stringify(stats)}\n`)
+  process.stdout.write(`${JSON.stringify(stats)}\n`)
   return failures === 0 ? 0 : 1
 }
 

@@ -1,0 +1,15 @@
+import type { TableStats } from '../../../src/storage/tables/table-rows.ts'
+
+/**
+ * Stats of a complete table without deletions, expiry or dead data. Tests override what they need.
+ */
+export const defaultStats = {
+  tombstones: 0,
+  retainedTombstones: 0,
+  expiring: 0,
+  earliestExpiryMs: 0,
+  medianExpiryMs: 0,
+  deadBytes: 0,
+  buckets: [],
+  isComplete: true,
+} satisfies Partial<TableStats>
