@@ -3,7 +3,7 @@
  * version. Also checks that sizes and times are consistent. Does not run Docker or Kubernetes.
  */
 import assert from 'node:assert/strict'
-import { execFile, spawnSync } from 'node:child_process'
+import { spawnSync } from 'node:child_process'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import { join } from 'node:path'
@@ -16,6 +16,7 @@ import { CONFIG_VARIABLE, resolveSettings, type SettingName, SettingTable } from
 import { isLoopback } from '../src/server/http/address.ts'
 import { routes } from '../src/server/http/route-table.ts'
 import { listen } from './support/listen.ts'
+import { runProcess } from './support/test-process.ts'
 
 type Yaml = undefined | string | readonly Yaml[] | YamlMapping
 type YamlMapping = { readonly [key: string]: Yaml }
@@ -206,12 +207,8 @@ test('Deploy: the health check of the image exits with 0 only if the node is rea
   const server = createServer((_, answer) => answer.writeHead(status).end())
   const port = await listen(server)
   context.after(() => server.close())
-  const ended = (): Promise<number> =>
-    new Promise((resolve) => {
-      const script = command[2]!.replace(`:${httpPort}`, `:${port}`)
-      const child = execFile(process.execPath, ['-e', script], { timeout: 60_000 })
-      child.on('exit', (code) => resolve(code ?? -1))
-    })
+  const script = command[2]!.replace(`:${httpPort}`, `:${port}`)
+  const ended = async () => (await runProcess([process.execPath, '-e', script])).code
   assert.equal(await ended(), 0)
   status = 503
   assert.equal(await ended(), 1)

@@ -3,7 +3,6 @@
  * each with its own keys. Tests of opening and closing have their own directories.
  */
 import assert from 'node:assert/strict'
-import { spawn } from 'node:child_process'
 import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
@@ -23,7 +22,8 @@ import { bytesOf, textOf } from './support/bytes.ts'
 import { hasCode, rejectsWith } from './support/errors.ts'
 import { fc } from './support/property.ts'
 import { temporaryDirectory } from './support/temporary-directory.ts'
-import { until, within } from './support/wait.ts'
+import { runProcess } from './support/test-process.ts'
+import { until } from './support/wait.ts'
 import { scale } from './tier.ts'
 
 const MiB = 1024 * 1024
@@ -894,18 +894,9 @@ test('A process with an open, idle store exits by itself after its last write se
   for (const mode of ['idle', 'pending']) {
     const dir = newDirectory()
     const program = join(import.meta.dirname, 'process', 'idle-store.ts')
-    const child = spawn(process.execPath, [program, dir, mode], { stdio: ['ignore', 'pipe', 'inherit'] })
-    let said = ''
-    child.stdout.setEncoding('utf8').on('data', (part: string) => {
-      said += part
-    })
-    const ended = new Promise((resolve) => child.on('close', (code, signal) => resolve(signal ?? code)))
-    try {
-      assert.equal(await within(`the process ends with its store ${mode}`, ended), 0)
-    } finally {
-      child.kill('SIGKILL')
-    }
-    assert.equal(said, mode === 'idle' ? 'idle ' : 'idle settled ')
+    const { code, stdout, stderr } = await runProcess([process.execPath, program, dir, mode])
+    assert.equal(code, 0, stderr)
+    assert.equal(stdout, mode === 'idle' ? 'idle ' : 'idle settled ')
     await using again = await openAt(dir)
     assert.equal(textOf(again.getSync('first')), 'acknowledged')
     if (mode === 'pending') assert.equal(textOf(again.getSync('second')), 'sent')

@@ -3,12 +3,11 @@
  * are loaded on first use.
  */
 import assert from 'node:assert/strict'
-import { spawn } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { temporaryDirectory } from './support/temporary-directory.ts'
+import { runProcess } from './support/test-process.ts'
 
 const root = join(import.meta.dirname, '..')
 const source = (name: string): string => JSON.stringify(join(root, 'src', name))
@@ -22,11 +21,10 @@ async function modulesOf(...words: readonly string[]): Promise<string[]> {
     import { registerHooks } from 'node:module'
     import { preloadInAllThreads } from ${JSON.stringify(import.meta.resolve('./support/all-threads.ts'))}
     preloadInAllThreads(import.meta.url)
-    registerHooks({ load(url, context, next) { writeSync(2, 'loads ' + url + '\\n'); return next(url, context) } })`
+    registerHooks({ load(url, context, next) { writeSync(1, 'loads ' + url + '\\n'); return next(url, context) } })`
   const flags = ['--import', `data:text/javascript,${encodeURIComponent(hook)}`]
-  const child = spawn(process.execPath, [...flags, ...words], { stdio: ['ignore', 'ignore', 'pipe'] })
-  const said = await text(child.stderr)
-  return [...said.matchAll(/^loads (.*)$/gm)].map(([, url]) => url!)
+  const { stdout } = await runProcess([process.execPath, ...flags, ...words])
+  return [...stdout.matchAll(/^loads (.*)$/gm)].map(([, url]) => url!)
 }
 
 const isOfServer = (url: string): boolean => /\/node_modules\/fastify\/|\/src\/server\/http\/server\.ts$/.test(url)

@@ -3,13 +3,14 @@
  * runs it on each supported Node version. Needs the registry or npm's cache for the dependencies.
  */
 import assert from 'node:assert/strict'
-import { execFile, spawn } from 'node:child_process'
+import { execFile } from 'node:child_process'
 import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
 import { residentBytesMax } from '../src/config.ts'
 import { temporaryDirectory } from './support/temporary-directory.ts'
+import { TestProcess } from './support/test-process.ts'
 import { within } from './support/wait.ts'
 
 // The installed program runs the first `node` in PATH, which must be this one.
@@ -108,27 +109,12 @@ test('Package: the installed library opens a store (slow)', async () => {
 
 /** Runs `work` against the installed server on the given Node, then stops the server. */
 async function withServer(node: string, flags: string[], work: (http: string, processId: number) => Promise<void>) {
-  const server = spawn(node, [program, 'start', '--http', '127.0.0.1:0', ...flags, '-o', 'json'], {
-    cwd: app,
-    stdio: ['ignore', 'pipe', 'pipe'],
-  })
-  let errors = ''
-  server.stderr.setEncoding('utf8').on('data', (text: string) => {
-    errors += text
-  })
-  const exited = new Promise<number | null>((resolve) => server.on('exit', (code) => resolve(code)))
-  try {
-    const ready = new Promise<string>((resolve) => server.stdout.setEncoding('utf8').once('data', resolve))
-    const line = await within(
-      'the installed server is ready',
-      Promise.race([ready, exited.then((code) => assert.fail(`ended with ${code}: ${errors}`))]),
-    )
-    await work((JSON.parse(line) as { http: string }).http, server.pid!)
-    server.kill('SIGTERM')
-    assert.equal(await within('the installed server stops', exited), 0, errors)
-  } finally {
-    server.kill('SIGKILL')
-  }
+  const command = [node, program, 'start', '--http', '127.0.0.1:0', ...flags, '-o', 'json']
+  await using server = new TestProcess(command, { cwd: app })
+  const line = await within('the installed server is ready', server.nextLine(), server.waiting())
+  assert.ok(line !== undefined, server.stderr)
+  await work((JSON.parse(line) as { http: string }).http, server.pid)
+  assert.equal((await server.stop()).code, 0, server.stderr)
 }
 
 /** Puts and gets a value with the installed program. */

@@ -1,12 +1,9 @@
 /** Runs the test that must catch a bug, in a process where that bug is planted. */
 import assert from 'node:assert/strict'
-import { spawn } from 'node:child_process'
-import { once } from 'node:events'
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { createInterface } from 'node:readline'
 import type { TestContext } from 'node:test'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { TestProcess } from '../support/test-process.ts'
 import { type Bug, bugLists, bugsIn, type Catcher } from './bug.ts'
 import { ringTest } from './catchers.ts'
 
@@ -26,41 +23,35 @@ export const randomSweep = ringTest('seeds of the sweep break no promise')
 type Outcome = { readonly result: 'passed' | 'failed' | 'hung' | 'not run'; readonly output: string }
 
 /** Runs one test in its own process. `plant` is the argument of preload.ts. */
-async function runTest(plant: string, { file, name }: Catcher, scale: number, seed = 1): Promise<Outcome> {
-  const { NODE_TEST_CONTEXT: _, NODE_OPTIONS = '', ...inherited } = process.env
-  // A test that fails may leave files behind.
-  const scratch = mkdtempSync(join(tmpdir(), 'bug-'))
+async function runTest(
+  t: TestContext,
+  plant: string,
+  { file, name }: Catcher,
+  scale: number,
+  seed = 1,
+): Promise<Outcome> {
   const env = {
-    ...inherited,
+    NODE_TEST_CONTEXT: undefined,
     SUNWISE_TEST_PLANT: plant,
     SUNWISE_TEST_SCALE: String(scale),
     SUNWISE_TEST_SEED: String(seed),
-    NODE_OPTIONS: `${NODE_OPTIONS} --import=${import.meta.resolve('./preload.ts')}`,
+    NODE_OPTIONS: `${process.env['NODE_OPTIONS'] ?? ''} --import=${import.meta.resolve('./preload.ts')}`,
     // Modules with setters would displace the plain ones from the usual cache.
     NODE_COMPILE_CACHE: join(root, 'node_modules/.cache/compile-bugs'),
-    TMPDIR: scratch,
+    // A test that fails may leave files behind.
+    TMPDIR: temporaryDirectory(t),
   }
   const pattern = `^${name.replace(/[^A-Za-z0-9 ]/g, '\\$&')}( \\(slow\\))?$`
-  const child = spawn(
-    process.execPath,
-    // Without --test there is no grandchild process, which would survive a kill.
-    ['--test-reporter=tap', '--test-force-exit', `--test-name-pattern=${pattern}`, file],
-    { cwd: root, env, stdio: ['ignore', 'pipe', 'pipe'], timeout: limitMs, killSignal: 'SIGKILL' },
-  )
-  let output = ''
-  let verdict: 'passed' | 'failed' | undefined
-  for (const input of [child.stdout, child.stderr]) {
-    createInterface({ input }).on('line', (line) => {
-      if (output.length < outputCharactersMax) output += `${line}\n`
-      // TAP escapes these two characters in names.
-      if (!line.replace(/\\([\\#])/g, '$1').includes(` - ${name}`)) return
-      if (line.startsWith('ok ')) verdict ??= 'passed'
-      if (line.startsWith('not ok ')) verdict ??= 'failed'
-    })
-  }
-  const [, signal] = await once(child, 'close')
-  rmSync(scratch, { recursive: true, force: true })
-  return { result: verdict ?? (signal === 'SIGKILL' ? 'hung' : 'not run'), output }
+  // Without --test there is no grandchild process, which would survive a kill.
+  const command = [process.execPath, '--test-reporter=tap', '--test-force-exit', `--test-name-pattern=${pattern}`, file]
+  const { exited } = new TestProcess(command, { cwd: root, env, timeout: limitMs, killSignal: 'SIGKILL' })
+  const { signal, stdout, stderr } = await exited
+  const output = stdout.slice(0, outputCharactersMax) + stderr
+  // TAP escapes these two characters in names.
+  const lines = stdout.replace(/\\([\\#])/g, '$1').split('\n')
+  const verdict = lines.find((line) => /^(not )?ok /.test(line) && line.includes(` - ${name}`))
+  if (verdict === undefined) return { result: signal === 'SIGKILL' ? 'hung' : 'not run', output }
+  return { result: verdict.startsWith('ok') ? 'passed' : 'failed', output }
 }
 
 function assertCaught(t: TestContext, { result, output }: Outcome): void {
@@ -75,16 +66,16 @@ function assertCaught(t: TestContext, { result, output }: Outcome): void {
 export function testWithBug(parent: TestContext, bug: ListedBug): Promise<void> {
   const plant = `${bug.list}:${bug.name}`
   return parent.test(plant, async (t) => {
-    assertCaught(t, await runTest(plant, bug.test, scaleWithBug))
+    assertCaught(t, await runTest(t, plant, bug.test, scaleWithBug))
     if (bug.foundBySeed === undefined) return
-    assertCaught(t, await runTest(plant, randomSweep, scaleWithBug, bug.foundBySeed))
+    assertCaught(t, await runTest(t, plant, randomSweep, scaleWithBug, bug.foundBySeed))
   })
 }
 
 /** Adds a subtest that passes if the bug's test passes with the same hooks, but without the bug. */
 export function testWithoutBug(parent: TestContext, bug: ListedBug): Promise<void> {
-  return parent.test(`without a bug: ${bug.test.name}`, async () => {
-    const { result, output } = await runTest(`${bug.list}:`, bug.test, 1)
+  return parent.test(`without a bug: ${bug.test.name}`, async (t) => {
+    const { result, output } = await runTest(t, `${bug.list}:`, bug.test, 1)
     assert.equal(result, 'passed', output)
   })
 }

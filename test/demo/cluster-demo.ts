@@ -3,8 +3,8 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { formatCount, formatDuration } from '../../src/cli/quantity.ts'
 import { type Client, connect } from '../../src/client/connect.ts'
+import { ServerProcess } from '../process/server-process.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
-import { ChildServer } from './child-server.ts'
 import { loadRows, type Row } from './cities.ts'
 
 const lanes = 16
@@ -42,7 +42,7 @@ class ClusterDemo {
   readonly #options: DemoOptions
   readonly #rows: readonly Row[]
   readonly #directory = temporaryDirectory()
-  readonly #nodes = new Map<string, ChildServer>()
+  readonly #nodes = new Map<string, ServerProcess>()
   readonly #peers = new Map<string, string>()
   readonly #expected: Expected = new Map()
   #isLoading = false
@@ -78,8 +78,8 @@ class ClusterDemo {
       await this.#repair()
       const verified = await this.#verify()
       for (const [name, node] of this.#nodes) {
-        const how = await node.stop()
-        if (how !== 'exit code 0') throw new Error(`${name} did not stop cleanly: ${how}`)
+        const { code, signal } = await node.stop()
+        if (code !== 0) throw new Error(`${name} did not stop cleanly: ${signal ?? `exit code ${code}`}`)
       }
       return verified
     } finally {
@@ -99,7 +99,7 @@ class ClusterDemo {
     const seeds = [...this.#peers].filter(([other]) => other !== name).map(([, peer]) => peer)
     const flags = ['--shards', '1', '--memory', '256mb', '--peer', this.#peers.get(name) ?? '127.0.0.1:0']
     if (seeds.length > 0) flags.push('--join', seeds.join(','))
-    const node = await ChildServer.start(join(this.#directory, name), flags)
+    const node = await ServerProcess.start(join(this.#directory, name), { flags })
     this.#nodes.set(name, node)
     this.#peers.set(name, node.ready.peer!)
   }

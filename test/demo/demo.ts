@@ -4,8 +4,8 @@ import { ProgressBar } from '../../src/cli/progress.ts'
 import { formatCount, formatDuration } from '../../src/cli/quantity.ts'
 import type { Terminal } from '../../src/cli/terminal.ts'
 import { HttpClient } from '../../src/client/http-client.ts'
+import { ServerProcess } from '../process/server-process.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
-import { ChildServer } from './child-server.ts'
 import { loadRows, type Row } from './cities.ts'
 
 const READ_BATCH = 250
@@ -140,7 +140,7 @@ export async function runDemo(options: DemoOptions): Promise<number> {
     if (wrong.length > 0)
       throw new Error(`${formatCount(wrong.length)} records ${what}, such as ${wrong.slice(0, 3).join(', ')}`)
   }
-  let server = await ChildServer.start(directory, flags)
+  let server = await ServerProcess.start(directory, { flags })
   try {
     log(`server ${server.ready.pid} on ${server.ready.http}, ${server.ready.shards} shards, data in ${directory}`)
 
@@ -163,7 +163,7 @@ export async function runDemo(options: DemoOptions): Promise<number> {
     // The second import: new values, and a hard kill when half of them are acknowledged.
     const acknowledged = new Set<number>()
     const killAt = Math.floor(rows.length * KILL_AT)
-    let killed: Promise<void> | undefined
+    let killed: Promise<unknown> | undefined
     requestMs = []
     await importRows(server.ready.http, rows, secondValue, {
       terminal,
@@ -182,9 +182,10 @@ export async function runDemo(options: DemoOptions): Promise<number> {
     if (!isInside) throw new Error('The kill came too late to interrupt anything')
     log(`killed with SIGKILL after ${formatCount(acknowledged.size)} acknowledged writes of the second import`)
 
-    server = await ChildServer.start(directory, flags)
+    const restartedAt = performance.now()
+    server = await ServerProcess.start(directory, { flags })
     log(
-      `ready again after ${formatDuration(server.startMs)}, ${formatCount(server.ready.recoveredRecords)} log records recovered`,
+      `ready again after ${formatDuration(performance.now() - restartedAt)}, ${formatCount(server.ready.recoveredRecords)} log records recovered`,
     )
 
     const indexOf = new Map(rows.map((row, index) => [row, index]))
@@ -202,8 +203,8 @@ export async function runDemo(options: DemoOptions): Promise<number> {
       `nothing acknowledged is lost; ${formatCount(unacknowledgedNew)} writes were stored although their answer was cut off`,
     )
 
-    const how = await server.stop()
-    if (how !== 'exit code 0') throw new Error(`The server did not stop cleanly: ${how}`)
+    const { code, signal } = await server.stop()
+    if (code !== 0) throw new Error(`The server did not stop cleanly: ${signal ?? `exit code ${code}`}`)
     return rows.length
   } finally {
     await server.kill()

@@ -4,20 +4,18 @@
  * the server keeps running.
  */
 import assert from 'node:assert/strict'
-import { spawn } from 'node:child_process'
 import { randomInt } from 'node:crypto'
 import { readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
-import { until, within } from '../support/wait.ts'
+import { type ProcessExit, program, TestProcess } from '../support/test-process.ts'
+import { until } from '../support/wait.ts'
 import { scale } from '../tier.ts'
 import { bulky, readBack, startLoad } from './load.ts'
 import { ServerProcess } from './server-process.ts'
 import { type Held, Witness } from './witness.ts'
-
-const program = join(import.meta.dirname, '..', '..', 'src', 'main.ts')
 
 /** Reports later writes to `fork` as unknown: they may or may not be in the backup. */
 class ForkedWitness extends Witness {
@@ -34,27 +32,11 @@ class ForkedWitness extends Witness {
   }
 }
 
-type Ended = { readonly code: number | null; readonly output: string; readonly errors: string }
+const command = (...words: readonly string[]) => new TestProcess([process.execPath, program, ...words])
 
-/** Starts a command of the program. `kill` sends SIGKILL. */
-function command(...words: readonly string[]): { end(): Promise<Ended>; kill(): void } {
-  const child = spawn(process.execPath, [program, ...words], { stdio: ['ignore', 'pipe', 'pipe'] })
-  let output = ''
-  let errors = ''
-  child.stdout.setEncoding('utf8').on('data', (text: string) => {
-    output += text
-  })
-  child.stderr.setEncoding('utf8').on('data', (text: string) => {
-    errors += text
-  })
-  const ended = new Promise<Ended>((resolve) => child.on('close', (code) => resolve({ code, output, errors })))
-  const end = (): Promise<Ended> => within(`"${words.join(' ')}" ends`, ended, { explain: () => errors })
-  return { end, kill: () => child.kill('SIGKILL') }
-}
-
-async function run(...words: readonly string[]): Promise<Ended> {
+async function run(...words: readonly string[]): Promise<ProcessExit> {
   const ended = await command(...words).end()
-  assert.equal(ended.code, 0, `${words.join(' ')}: ${ended.errors}`)
+  assert.equal(ended.code, 0, `${words.join(' ')}: ${ended.stderr}`)
   return ended
 }
 
@@ -76,13 +58,12 @@ test('sunwise backup: killing the backup process or the server under load damage
     for (let kill = 0; kill < 3; kill++) {
       const attempt = command(...create)
       await sleep(150 + randomInt(400))
-      attempt.kill()
-      if ((await attempt.end()).code === 0) tally.wentThrough++
+      if ((await attempt.kill()).code === 0) tally.wentThrough++
       else tally.cutShort++
     }
     const before = witness.copy()
     witness.fork = before
-    const made = JSON.parse((await run(...create)).output) as { number: number; files: number }
+    const made = JSON.parse((await run(...create)).stdout) as { number: number; files: number }
     witness.fork = undefined
     assert.ok(made.files > 4)
     for (const code of load.refusals.keys()) assert.match(code, /^(OVERLOADED|TIMEOUT)$/)
@@ -92,7 +73,7 @@ test('sunwise backup: killing the backup process or the server under load damage
     await sleep(150 + randomInt(300))
     await server.kill()
     const cut = await attempt.end()
-    if (cut.code !== 0) assert.match(cut.errors, /NOT_READY|DISK_FAILED/)
+    if (cut.code !== 0) assert.match(cut.stderr, /NOT_READY|DISK_FAILED/)
     tally.nodeKills++
     await load.stop()
 
@@ -108,6 +89,6 @@ test('sunwise backup: killing the backup process or the server under load damage
   }
   context.diagnostic(JSON.stringify(tally))
   assert.ok(tally.cutShort > 0, 'At least one backup was interrupted')
-  const listed = (await run('backup', 'list', backups, '-o', 'json')).output.trim().split('\n')
+  const listed = (await run('backup', 'list', backups, '-o', 'json')).stdout.trim().split('\n')
   assert.ok(listed.length >= tally.restored && listed.length <= 7)
 })

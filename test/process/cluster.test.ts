@@ -21,11 +21,11 @@ function start(name: string, peer: string, seeds: readonly string[]): ServerProc
   const joins = seeds.length === 0 ? [] : ['--join', seeds.join(',')]
   // With one shard the node thread serves HTTP, with more the workers do.
   const size = name === 'b' ? ['--shards', '2', '--memory', '192mb'] : ['--shards', '1', '--memory', '96mb']
-  return ServerProcess.spawn(join(root, name), { flags: [...common, ...size, '--peer', peer, ...joins] })
+  return new ServerProcess(join(root, name), { flags: [...common, ...size, '--peer', peer, ...joins] })
 }
 
 async function ready(server: ServerProcess): Promise<ServerProcess> {
-  assert.ok(await server.isReady(), server.said)
+  assert.ok(await server.isReady(), server.stderr)
   return server
 }
 
@@ -49,7 +49,7 @@ class Writer {
         assert.ok(reply.status === 204 || reply.status >= 503, reply.body.toString())
         return reply.status === 204
       },
-      { explain: () => server.said },
+      server.waiting(),
     )
     this.acknowledged.set(key, value)
   }
@@ -123,7 +123,7 @@ test('A cluster of processes keeps all acknowledged writes through a kill, a res
       const reply = await b.ask('PUT', `${pathOf('all')}?w=3`, 'x')
       return reply.status === 204 && reply.headers['sunwise-acks'] === '3/3'
     },
-    { explain: () => a.said },
+    a.waiting(),
   )
   for (const node of nodes) await writer.check(node)
   await writer.checkList(nodes)
@@ -136,12 +136,11 @@ test('A cluster of processes keeps all acknowledged writes through a kill, a res
       await client.get('all')
       return client.ringEpoch !== undefined
     },
-    { explain: () => a.said },
+    a.waiting(),
   )
   const lanes = 8
   await using load = new ClientLoad(client, timeoutMs, lanes)
-  const loaded = (count: number) =>
-    until(`${count} operations are done`, async () => load.done >= count, { explain: () => a.said })
+  const loaded = (count: number) => until(`${count} operations are done`, async () => load.done >= count, a.waiting())
   await loaded(100)
   const { peer } = c.ready
   await c.kill()
@@ -158,7 +157,7 @@ test('A cluster of processes keeps all acknowledged writes through a kill, a res
   await until(
     'three replicas take a write again',
     async () => (await again.ask('PUT', `${pathOf('back')}?w=3`, 'x')).status === 204,
-    { explain: () => again.said },
+    again.waiting(),
   )
   await writer.check(again)
 
@@ -175,7 +174,7 @@ test('Nodes with the same --join list wait for "cluster init", which works only 
   const listed = `127.0.0.1:${firstPeer},127.0.0.1:${secondPeer}`
   const waiting = (name: string, peer: number, http: number): ServerProcess => {
     const own = ['--name', name, '--peer', `127.0.0.1:${peer}`, '--http', `127.0.0.1:${http}`]
-    return ServerProcess.spawn(join(root, name), {
+    return new ServerProcess(join(root, name), {
       flags: [...common, '--shards', '1', '--memory', '96mb', '--join', listed, ...own],
     })
   }

@@ -35,11 +35,11 @@ function spawn(
 ): ServerProcess {
   const joins = seeds.length === 0 ? [] : ['--join', seeds.join(',')]
   const flags = ['--durability', durability, '--shards', `${shards}`, '--memory', '128mb', '--peer', peer, ...joins]
-  return ServerProcess.spawn(join(root, name), { flags })
+  return new ServerProcess(join(root, name), { flags })
 }
 
 async function ready(server: ServerProcess): Promise<ServerProcess> {
-  assert.ok(await server.isReady(), server.said)
+  assert.ok(await server.isReady(), server.stderr)
   return server
 }
 
@@ -87,10 +87,10 @@ test('A copy of a live member exits with an error, but a copy of a stopped membe
     await serves(second, `key ${written++}`)
     return duplicate.isGone && written >= 100
   })
-  const { code, said } = await duplicate.end()
-  assert.equal(code, 1, said)
-  assert.match(said, new RegExp(`node id ${nodeId} is in use by a member that answers at ${address}`))
-  assert.match(said, /DIRECTORY_UNUSABLE/)
+  const { code, stderr } = await duplicate.end()
+  assert.equal(code, 1, stderr)
+  assert.match(stderr, new RegExp(`node id ${nodeId} is in use by a member that answers at ${address}`))
+  assert.match(stderr, /DIRECTORY_UNUSABLE/)
   assert.equal(await addressOf(nodeId, first), address)
 
   // The copy replaces a stopped member. To the others, the member has a new address.
@@ -100,7 +100,7 @@ test('A copy of a live member exits with an error, but a copy of a stopped membe
   await until('it serves', async () => (await moved.ask('GET', `${pathOf('all')}?r=3`)).status === 200)
   await using late = spawn('second', seeds, address)
   const lateEnding = await late.end()
-  assert.match(lateEnding.said, new RegExp(`member that answers at ${moved.ready.peer}`))
+  assert.match(lateEnding.stderr, new RegExp(`member that answers at ${moved.ready.peer}`))
   await until(
     'the one that answers is asked',
     async () => (await moved.ask('GET', `${pathOf('all')}?r=3`)).status === 200,
@@ -138,7 +138,7 @@ async function command(server: ServerProcess, ...words: string[]): Promise<{ cod
 
 test('A founder notices a snapshot from the time when it ran alone (slow)', async () => {
   const flags = ['--shards', '1', '--memory', '128mb']
-  await using alone = await ready(ServerProcess.spawn(join(root, 'founder'), { flags }))
+  await using alone = await ready(new ServerProcess(join(root, 'founder'), { flags }))
   assert.equal((await alone.ask('PUT', pathOf('{one}key'), 'old')).status, 204)
   await alone.stop()
   copy('founder', 'alone')
@@ -159,7 +159,7 @@ test('A founder notices a snapshot from the time when it ran alone (slow)', asyn
   await using restored = await ready(spawn('founder', [], peer, 'sync'))
   assert.equal((await restored.ask('PUT', pathOf('{one}later'), 'later')).status, 204)
   await using witness = await ready(spawn('joiner', [peer!], joiner.ready.peer, 'sync'))
-  await until('it notices', () => rolledBack.test(restored.said))
+  await until('it notices', () => rolledBack.test(restored.stderr))
   for (const [key, value] of Object.entries({ '{one}key': 'new', '{one}later': 'later' })) {
     let body = ''
     await until(`"${key}" can be read`, async () => {
@@ -215,7 +215,7 @@ describe('Three members with restored or moved disks (slow)', () => {
       await nodes.c.kill()
       await start('c', shards)
       await put('c', 'key', `with ${shards} shards`)
-      assert.doesNotMatch(nodes.c.said, rolledBack)
+      assert.doesNotMatch(nodes.c.stderr, rolledBack)
     }
   })
 
@@ -229,7 +229,7 @@ describe('Three members with restored or moved disks (slow)', () => {
     setBack('c', 'snapshot')
     await start('c', 2)
     assert.equal(await get('c', '{one}key', 1), 'new')
-    assert.match(nodes.c.said, rolledBack)
+    assert.match(nodes.c.stderr, rolledBack)
 
     // All keys are in one partition, so that new writes would reuse the counters of lost ones.
     const keys = ['lost', 'later'].map((name) => Array.from({ length: 20 }, (_, index) => `{one}${name} ${index}`))

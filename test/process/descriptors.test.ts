@@ -1,12 +1,12 @@
 /** Tests what happens when client connections or the process itself use up all file descriptors. */
 import assert from 'node:assert/strict'
-import { execFileSync, spawn } from 'node:child_process'
-import { once } from 'node:events'
+import { execFileSync } from 'node:child_process'
 import { connect, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { runProcess } from '../support/test-process.ts'
 import { until, within } from '../support/wait.ts'
 import { faultEnvironment, giveOrder } from './faults.ts'
 import { pathOf, ServerProcess } from './server-process.ts'
@@ -31,16 +31,16 @@ test('a server short of descriptors refuses new connections until others close, 
   assert.equal((await server.ask('PUT', pathOf('first'), 'value')).status, 204)
   const idle = Array.from({ length: 400 }, () => idleConnection(server.ready.port))
   const open = (): number => idle.filter(({ isOpen }) => isOpen()).length
-  await until('the server has refused what is too much', () => open() < 192, { explain: () => server.said })
+  await until('the server has refused what is too much', () => open() < 192, server.waiting())
   assert.ok(open() > 20, `${open()} connections are open`)
-  assert.match(server.said, /New connections are refused, to keep file descriptors for the store/)
+  assert.match(server.stderr, /New connections are refused, to keep file descriptors for the store/)
   // These writes create log segments and tables.
   const value = Buffer.alloc(250_000, 1)
   for (let index = 0; index < 500; index++) {
     const { status, body } = await server.ask('PUT', pathOf(`key ${index}`), value)
-    assert.equal(status, 204, `Write ${index}: ${body}; ${server.said}`)
+    assert.equal(status, 204, `Write ${index}: ${body}; ${server.stderr}`)
   }
-  assert.doesNotMatch(server.said, /crash|EMFILE/)
+  assert.doesNotMatch(server.stderr, /crash|EMFILE/)
   for (const { socket } of idle) socket.destroy()
   await until('a new connection is taken', async () => {
     const late = idleConnection(server.ready.port)
@@ -69,10 +69,10 @@ test('a shard that crashes without free descriptors restarts once one is availab
   // the order later.
   const ordered = giveOrder(place.orders, 0, 'exit')
   // More failed starts than the number of crashes that would end the process.
-  const tries = (): number => server.said.split('cannot start now').length - 1
-  await until('the shard is tried again and again', () => tries() >= 3, { explain: () => server.said })
+  const tries = (): number => server.stderr.split('cannot start now').length - 1
+  await until('the shard is tried again and again', () => tries() >= 3, server.waiting())
   limit(1024)
-  await within('the hook takes its order', ordered, { explain: () => server.said })
+  await within('the hook takes its order', ordered, server.waiting())
   await server.untilServing()
   assert.equal((await server.ask('GET', pathOf('first'))).body.toString(), 'value')
   assert.equal((await server.stop()).code, 0)
@@ -82,14 +82,10 @@ test('an embedded store without free descriptors refuses writes with OVERLOADED 
   timeout: 240_000,
 }, async (t) => {
   const writer = join(import.meta.dirname, 'descriptors-writer.ts')
-  const command = ['-c', 'ulimit -n 200; exec "$@"', 'sh', process.execPath, writer, temporaryDirectory(t)]
-  const child = spawn('/bin/sh', command, { stdio: ['ignore', 'pipe', 'inherit'], timeout: 200_000 })
-  let said = ''
-  child.stdout.setEncoding('utf8').on('data', (text: string) => {
-    said += text
-  })
-  await within('the writer ends', once(child, 'close'))
-  const { refusedThen, regained, lost } = JSON.parse(said) as {
+  const command = ['/bin/sh', '-c', 'ulimit -n 200; exec "$@"', 'sh', process.execPath, writer, temporaryDirectory(t)]
+  const { stdout, stderr } = await runProcess(command)
+  assert.notEqual(stdout, '', stderr)
+  const { refusedThen, regained, lost } = JSON.parse(stdout) as {
     readonly refusedThen: Readonly<Record<string, number>>
     readonly regained: number
     readonly lost: number

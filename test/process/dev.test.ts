@@ -3,7 +3,6 @@
  * between runs, on the same ports or on others.
  */
 import assert from 'node:assert/strict'
-import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, readFileSync } from 'node:fs'
 import { createServer } from 'node:net'
@@ -11,10 +10,10 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { decodePeerPorts } from '../../src/cli/dev-ports.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { program, TestProcess } from '../support/test-process.ts'
 import { until, within } from '../support/wait.ts'
 import { askAt, pathOf, type Reply } from './server-process.ts'
 
-const program = join(import.meta.dirname, '..', '..', 'src', 'main.ts')
 const directory = temporaryDirectory()
 
 type DevNode = { readonly name: string; readonly http: string; readonly peer: string; readonly pid: number }
@@ -28,32 +27,21 @@ function isRunning(pid: number): boolean {
   }
 }
 
-class Dev implements AsyncDisposable {
-  readonly #child: ChildProcess
-  readonly #ended: Promise<number | NodeJS.Signals | null>
+class Dev extends TestProcess {
   nodes: readonly DevNode[] = []
-  said = ''
-  printed = ''
 
   private constructor(count: number) {
     const words = ['--data-dir', directory, '--http', '127.0.0.1:0', '-o', 'json', '--memory', '64mb', '--shards', '1']
-    this.#child = spawn(process.execPath, [program, 'dev', '--nodes', String(count), ...words], {
-      stdio: ['ignore', 'pipe', 'pipe'],
-      detached: true,
-    })
-    this.#child.stdout!.setEncoding('utf8').on('data', (text: string) => {
-      this.printed += text
-    })
-    this.#child.stderr!.setEncoding('utf8').on('data', (text: string) => {
-      this.said += text
-    })
-    this.#ended = new Promise((resolve) => this.#child.on('close', (code, signal) => resolve(signal ?? code)))
+    super([process.execPath, program, 'dev', '--nodes', String(count), ...words], { detached: true })
   }
 
   static async start(count: number): Promise<Dev> {
     const dev = new Dev(count)
     try {
-      await dev.#untilReady(count)
+      const line = await within('dev is ready', dev.nextLine(), dev.waiting())
+      assert.ok(line !== undefined, dev.stderr)
+      dev.nodes = (JSON.parse(line) as { nodes: DevNode[] }).nodes
+      assert.equal(dev.nodes.length, count)
       return dev
     } catch (error) {
       await dev[Symbol.asyncDispose]()
@@ -61,34 +49,14 @@ class Dev implements AsyncDisposable {
     }
   }
 
-  async #untilReady(count: number): Promise<void> {
-    let hasEnded = false
-    this.#ended.then(() => {
-      hasEnded = true
-    })
-    await until('dev is ready', () => this.printed.includes('\n') || hasEnded, { explain: () => this.said })
-    assert.equal(hasEnded, false, this.said)
-    this.nodes = (JSON.parse(this.printed) as { nodes: DevNode[] }).nodes
-    assert.equal(this.nodes.length, count)
-  }
-
-  /** Waits for the process to end. Returns its signal or exit code. */
-  end(): Promise<number | NodeJS.Signals | null> {
-    return within('dev ends', this.#ended, { explain: () => this.said })
-  }
-
-  signal(signal: NodeJS.Signals): void {
-    this.#child.kill(signal)
-  }
-
   /** Sends SIGINT to all processes of the group, as a terminal does. */
   interrupt(): void {
-    process.kill(-this.#child.pid!, 'SIGINT')
+    process.kill(-this.pid, 'SIGINT')
   }
 
   /** Waits until all nodes have ended. After a SIGKILL of `dev`, they must end by themselves. */
   async allEnded(): Promise<void> {
-    await until('all nodes end', () => !this.nodes.some(({ pid }) => isRunning(pid)), { explain: () => this.said })
+    await until('all nodes end', () => !this.nodes.some(({ pid }) => isRunning(pid)), this.waiting())
   }
 
   /** Sends a request, and retries while the status is 503 or higher. */
@@ -101,7 +69,7 @@ class Dev implements AsyncDisposable {
         reply = await askAt(port, false, method, pathOf(key), value)
         return reply.status < 503
       },
-      { explain: () => `${reply?.body} ${this.said}` },
+      { explain: () => `${reply?.body} ${this.stderr}` },
     )
     return reply!
   }
@@ -119,9 +87,8 @@ class Dev implements AsyncDisposable {
     }
   }
 
-  async [Symbol.asyncDispose](): Promise<void> {
-    this.#child.kill('SIGKILL')
-    await this.end()
+  override async [Symbol.asyncDispose](): Promise<void> {
+    await this.kill()
     await this.allEnded()
   }
 }
@@ -136,23 +103,22 @@ test('dev --nodes: all nodes stop together and restart with the same data and po
   )
   await dev.write(0, 'first', 'through n1')
   await dev.check('first', 'through n1')
-  dev.signal('SIGTERM')
-  assert.equal(await dev.end(), 0, dev.said)
+  assert.equal((await dev.stop()).code, 0, dev.stderr)
   assert.deepEqual(
     dev.nodes.map(({ pid }) => isRunning(pid)),
     [false, false],
     'The supervisor exits after its nodes',
   )
-  assert.match(dev.said, /^n1: stopped cleanly/m)
-  assert.match(dev.said, /^n2: stopped cleanly/m)
-  assert.equal(dev.printed.split('\n').length, 2, 'stdout holds the ready line only')
+  assert.match(dev.stderr, /^n1: stopped cleanly/m)
+  assert.match(dev.stderr, /^n2: stopped cleanly/m)
+  assert.equal(dev.stdout.split('\n').length, 2, 'stdout holds the ready line only')
 
   await using again = await Dev.start(2)
   assert.deepEqual(peersOf(again), peersOf(dev))
   await again.check('first', 'through n1')
   again.interrupt()
-  assert.equal(await again.end(), 0, again.said)
-  for (const { name } of again.nodes) assert.match(again.said, new RegExp(`^${name}: stopped cleanly`, 'm'))
+  assert.equal((await again.end()).code, 0, again.stderr)
+  for (const { name } of again.nodes) assert.match(again.stderr, new RegExp(`^${name}: stopped cleanly`, 'm'))
 })
 
 test('dev --nodes: a taken port is replaced, a third node joins, and a killed node is restarted (slow)', async () => {
@@ -173,8 +139,8 @@ test('dev --nodes: a taken port is replaced, a third node joins, and a killed no
   process.kill(dev.nodes[1]!.pid, 'SIGKILL')
   await until(
     'the end of n2 is told',
-    () => /^n2 exited unexpectedly \(SIGKILL\): restarting it in 5 s$/m.test(dev.said),
-    { explain: () => dev.said },
+    () => /^n2 exited unexpectedly \(SIGKILL\): restarting it in 5 s$/m.test(dev.stderr),
+    dev.waiting(),
   )
   await dev.write(0, 'without n2', 'through n1')
   await until(
@@ -184,11 +150,10 @@ test('dev --nodes: a taken port is replaced, a third node joins, and a killed no
       const reply = await askAt(port, false, 'GET', pathOf('without n2')).catch(() => undefined)
       return reply?.status === 200
     },
-    { explain: () => dev.said },
+    dev.waiting(),
   )
   assert.notEqual(Number(readFileSync(pidFile, 'utf8')), dev.nodes[1]!.pid)
-  dev.signal('SIGTERM')
-  assert.equal(await dev.end(), 0, dev.said)
+  assert.equal((await dev.stop()).code, 0, dev.stderr)
   assert.equal(existsSync(pidFile), false)
 })
 
@@ -196,8 +161,7 @@ test('dev --nodes: killing dev ends all nodes and loses no acknowledged write (s
   await using dev = await Dev.start(3)
   await dev.check('second', 'through n3')
   await dev.write(1, 'third', 'through n2')
-  dev.signal('SIGKILL')
-  assert.equal(await dev.end(), 'SIGKILL')
+  assert.equal((await dev.kill()).signal, 'SIGKILL')
   await dev.allEnded()
   await using again = await Dev.start(3)
   await again.check('third', 'through n2')

@@ -3,12 +3,13 @@
  * error. It loses no acknowledged write.
  */
 import assert from 'node:assert/strict'
-import { spawn } from 'node:child_process'
 import { join } from 'node:path'
+import { createInterface } from 'node:readline'
 import { test } from 'node:test'
 import { open } from '../../src/index.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
-import { until, within } from '../support/wait.ts'
+import { TestProcess } from '../support/test-process.ts'
+import { until } from '../support/wait.ts'
 import { faultEnvironment, giveOrder } from './faults.ts'
 import { Witness } from './witness.ts'
 
@@ -40,28 +41,16 @@ test('An embedded store survives two shard crashes and fails with WORKERS_FAILED
     codes.set(line.code!, (codes.get(line.code!) ?? 0) + 1)
     if (line.outcome !== 'none') witness.unknown(line.key, line.value)
   }
-  const child = spawn(process.execPath, [join(import.meta.dirname, 'embedded-writer.ts'), data], {
-    stdio: ['ignore', 'pipe', 'inherit'],
-    env: { ...process.env, ...faultEnvironment({ data, orders }) },
-  })
-  try {
-    let rest = ''
-    child.stdout.setEncoding('utf8').on('data', (part: string) => {
-      const lines = (rest + part).split('\n')
-      rest = lines.pop()!
-      for (const line of lines) take(JSON.parse(line) as Line)
-    })
-    const ended = new Promise((resolve) => child.on('close', (code, signal) => resolve(signal ?? code)))
-    for (let crash = 1; crash <= 3; crash++) {
-      // The 50 keys are in both shards, so 100 acknowledged writes in a row prove that both serve.
-      const before = witness.acknowledgedWrites
-      await until('writes go on', () => witness.acknowledgedWrites > before + 100)
-      await giveOrder(orders, crash % 2, 'throw')
-    }
-    assert.equal(await within('the application ends', ended), 0, 'A failed store must not keep the process alive')
-  } finally {
-    child.kill('SIGKILL')
+  const command = [process.execPath, join(import.meta.dirname, 'embedded-writer.ts'), data]
+  await using writer = new TestProcess(command, { env: faultEnvironment({ data, orders }) })
+  createInterface({ input: writer.child.stdout! }).on('line', (line) => take(JSON.parse(line) as Line))
+  for (let crash = 1; crash <= 3; crash++) {
+    // The 50 keys are in both shards, so 100 acknowledged writes in a row prove that both serve.
+    const before = witness.acknowledgedWrites
+    await until('writes go on', () => witness.acknowledgedWrites > before + 100, writer.waiting())
+    await giveOrder(orders, crash % 2, 'throw')
   }
+  assert.equal((await writer.end()).code, 0, 'A failed store must not keep the process alive')
   assert.equal(logs.filter((line) => /^Shard \d crashed: .*Thrown by order/.test(line)).length, 3)
   for (const code of codes.keys()) assert.match(code, /^(SHARD_UNAVAILABLE|WORKERS_FAILED)$/)
   assert.equal(codes.get('WORKERS_FAILED'), 1)

@@ -12,10 +12,11 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
+import type { ProcessExit } from '../support/test-process.ts'
 import { scale, seed } from '../tier.ts'
 import { faultEnvironment } from './faults.ts'
 import { noteReply, readBack } from './load.ts'
-import { type Ending, pathOf, ServerProcess } from './server-process.ts'
+import { pathOf, ServerProcess } from './server-process.ts'
 import { Witness } from './witness.ts'
 
 const runsOfScenario = Math.ceil(3 * scale)
@@ -56,12 +57,12 @@ async function work(server: ServerProcess, witness: Witness): Promise<void> {
 }
 
 /** Checks that the process exited with 0 or reported an error code. A signal must not end it. */
-function checkEnding(ending: Ending, what: string): void {
-  assert.equal(ending.signal, null, `${what}: ended by ${ending.signal}: ${ending.said}`)
+function checkEnding(ending: ProcessExit, what: string): void {
+  assert.equal(ending.signal, null, `${what}: ended by ${ending.signal}: ${ending.stderr}`)
   if (ending.code === 0) return
-  const failure = /^\{.*"code":"([A-Z_]+)".*\}$/m.exec(ending.said)?.[1]
-  assert.ok(failure !== undefined, `${what}: ended with ${ending.code} and no coded message: ${ending.said}`)
-  assert.notEqual(failure, 'INTERNAL', `${what}: ${ending.said}`)
+  const failure = /^\{.*"code":"([A-Z_]+)".*\}$/m.exec(ending.stderr)?.[1]
+  assert.ok(failure !== undefined, `${what}: ended with ${ending.code} and no coded message: ${ending.stderr}`)
+  assert.notEqual(failure, 'INTERNAL', `${what}: ${ending.stderr}`)
 }
 
 /**
@@ -85,24 +86,24 @@ async function runWithFault(scenario: Scenario, nth: number, code: string): Prom
   if (scenario.from !== undefined) cpSync(scenario.from, data, { recursive: true })
   const witness = scenario.witness.copy()
   const env = faultEnvironment({ data, failNth: nth, code })
-  await using server = ServerProcess.spawn(data, { flags: scenario.flags, env })
+  await using server = new ServerProcess(data, { flags: scenario.flags, env })
   if (await server.isReady()) {
     await work(server, witness)
     if (!server.isGone) await server.untilServing()
     if (!server.isGone) {
       const wrong = await readBackAroundFault(server, witness)
-      assert.deepEqual(wrong, [], `${what}, still running: ${server.said}`)
+      assert.deepEqual(wrong, [], `${what}, still running: ${server.stderr}`)
     }
     server.signal('SIGTERM')
   }
   const ending = await server.end()
   checkEnding(ending, what)
   await using again = await ServerProcess.start(data, { flags: scenario.flags }).catch((error: unknown) =>
-    assert.fail(`${what}: ${String(error)}; it had said: ${ending.said}`),
+    assert.fail(`${what}: ${String(error)}; it had said: ${ending.stderr}`),
   )
-  assert.deepEqual(await readBack(again, witness), [], `${what}: ${ending.said}`)
+  assert.deepEqual(await readBack(again, witness), [], `${what}: ${ending.stderr}`)
   assert.equal((await again.ask('PUT', pathOf('afterwards'), 'value')).status, 204, what)
-  return /fault hook: (\w+ of \S+ fails)/.exec(ending.said)?.[1] ?? 'not reached'
+  return /fault hook: (\w+ of \S+ fails)/.exec(ending.stderr)?.[1] ?? 'not reached'
 }
 
 async function callsOf(scenario: Scenario): Promise<number> {
@@ -113,8 +114,8 @@ async function callsOf(scenario: Scenario): Promise<number> {
   const witness = scenario.witness.copy()
   await work(server, witness)
   const ending = await server.stop()
-  assert.equal(ending.code, 0, ending.said)
-  return Number(/fault hook: (\d+) calls/.exec(ending.said)?.[1])
+  assert.equal(ending.code, 0, ending.stderr)
+  return Number(/fault hook: (\d+) calls/.exec(ending.stderr)?.[1])
 }
 
 /** Creates a directory with the data of one shard, for scenarios that start with data. */

@@ -24,9 +24,9 @@ export async function foundCluster<const Founders extends readonly Founder[]>(
     const place = ['--peer', peers[index]!, '--join', peers.join(',')]
     // A node prints its port only when it is a member.
     if (index === 0) place.push('--http', `127.0.0.1:${httpPort}`)
-    return held.use(ServerProcess.spawn(directory, { ...options, flags: [...flags, ...place] }))
+    return held.use(new ServerProcess(directory, { ...options, flags: [...flags, ...place] }))
   })
-  const explain = (): string => servers.map(({ said }) => said).join('\n')
+  const explain = (): string => servers.map(({ stderr }) => stderr).join('\n')
   await until('the cluster is founded', () => isFounded(httpPort!), { explain })
   for (const server of servers) if (!(await server.isReady())) throw new Error(`A founder ended: ${explain()}`)
   for (const server of servers) await server.untilServing()

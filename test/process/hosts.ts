@@ -6,14 +6,14 @@
  *
  * Prints the findings as one line of JSON.
  */
-import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
-import { once } from 'node:events'
+import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
 import { connect } from '../../src/client/connect.ts'
 import { Authority, writeCertificates } from '../host/peer/certificates.ts'
 import { textOf } from '../support/bytes.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
-import { until, within } from '../support/wait.ts'
+import { program, runProcess, TestProcess } from '../support/test-process.ts'
+import { until } from '../support/wait.ts'
 
 export type HostFindings = {
   readonly members: readonly string[]
@@ -26,9 +26,9 @@ export type HostFindings = {
   readonly alone: string
 }
 
-const program = join(import.meta.dirname, '..', '..', 'src', 'main.ts')
 const hosts = [1, 2, 3]
 const addressOf = (host: number): string => `10.77.0.1${host}`
+const nodeOn = (host: number): string[] => ['ip', 'netns', 'exec', `h${host}`, process.execPath]
 const certifier = new Authority('hosts')
 
 const ip = (...words: readonly string[]): void =>
@@ -53,7 +53,7 @@ function makeNetwork(): void {
 /**
  * All nodes have the same settings, except for the HTTP address, which the test uses from outside.
  */
-function startNode(root: string, host: number): ChildProcess {
+function startNode(root: string, host: number): TestProcess {
   const listed = hosts.map((other) => `${addressOf(other)}:7071`)
   const words = ['start', '--data-dir', join(root, `h${host}`), '--join', listed.join(',')]
   words.push('--http', `${addressOf(host)}:7070`, '--insecure', '--shards', '1', '--memory', '96mb')
@@ -62,9 +62,7 @@ function startNode(root: string, host: number): ChildProcess {
     certifier,
   ])
   words.push('--peer-cert', certificate, '--peer-key', key, '--peer-ca', authority)
-  return spawn('ip', ['netns', 'exec', `h${host}`, process.execPath, program, ...words], {
-    stdio: ['ignore', 'ignore', 'inherit'],
-  })
+  return new TestProcess([...nodeOn(host), program, ...words], { stdio: ['ignore', 'ignore', 'inherit'] })
 }
 
 type Cluster = { readonly isAtRest: boolean; readonly members: readonly { address: string; isAlive: boolean }[] }
@@ -121,22 +119,13 @@ async function run(): Promise<HostFindings> {
 /** Writes on the host itself, because no other host can reach it. Returns the error code. */
 async function aloneAt(host: number): Promise<string> {
   const request = `fetch('http://${addressOf(host)}:7070/v1/kv/default/alone?timeout=3s', { method: 'PUT', body: 'x' }).then((r) => r.json()).then((d) => console.log(d.code))`
-  const asker = spawn('ip', ['netns', 'exec', `h${host}`, process.execPath, '-e', request], {
-    stdio: ['ignore', 'pipe', 'inherit'],
-  })
-  let said = ''
-  for await (const part of asker.stdout) said += part
-  return said.trim()
+  return (await runProcess([...nodeOn(host), '-e', request])).stdout.trim()
 }
 
 if (import.meta.main) {
   const root = temporaryDirectory()
   makeNetwork()
-  const nodes = hosts.map((host) => startNode(root, host))
-  try {
-    process.stdout.write(`${JSON.stringify(await run())}\n`)
-  } finally {
-    for (const node of nodes) node.kill('SIGKILL')
-    await within('all nodes end', Promise.all(nodes.map((node) => node.exitCode ?? once(node, 'exit'))))
-  }
+  await using nodes = new AsyncDisposableStack()
+  for (const host of hosts) nodes.use(startNode(root, host))
+  console.log(JSON.stringify(await run()))
 }

@@ -31,10 +31,10 @@ const writesPerRunMin = 60
 /** Waits for a condition that the load causes. Fails if the server ends. */
 function underLoad(server: ServerProcess, what: string, holds: () => boolean): Promise<void> {
   const look = (): boolean => {
-    assert.ok(!server.isGone, `The server ended under load: ${server.said}`)
+    assert.ok(!server.isGone, `The server ended under load: ${server.stderr}`)
     return holds()
   }
-  return until(what, look, { explain: () => server.said })
+  return until(what, look, server.waiting())
 }
 
 const tablesIn = (directory: string): string[] => readdirSync(join(directory, 'tables'))
@@ -59,7 +59,7 @@ test(`Server: ${kills} kills under load lose nothing acknowledged and revive not
       const shards = String(1 + (Math.floor(kill / 2) % 2))
       const flags = ['--durability', durabilities[kill % 3]!, '--shards', shards, '--memory', '140mb']
       if (kill % 3 === 2) {
-        await using hasty = ServerProcess.spawn(directory, { flags })
+        await using hasty = new ServerProcess(directory, { flags })
         await sleep(randomInt(1000))
         await hasty.kill()
         killsDuringStart++

@@ -1,9 +1,8 @@
-/** Runs nginx or haproxy on loopback, with all of its files in a directory of the test. */
-import { spawn } from 'node:child_process'
 import { existsSync, mkdtempSync, writeFileSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
 import { freePort } from '../../src/cli/dev-ports.ts'
-import { until, within } from '../support/wait.ts'
+import { TestProcess } from '../support/test-process.ts'
+import { until } from '../support/wait.ts'
 import { askAt } from './server-process.ts'
 
 export type ProxyProcess = AsyncDisposable & { readonly port: number; readonly origin: string }
@@ -33,25 +32,16 @@ export async function startProxy(
   const file = join(directory, 'proxy.conf')
   writeFileSync(file, name === 'nginx' ? nginxFile(text) : `global\n maxconn 256\n${text}\n`)
   const words = name === 'nginx' ? ['-p', directory, '-c', file] : ['-db', '-f', file]
-  const child = spawn(programPath(name)!, words, { stdio: ['ignore', 'ignore', 'pipe'] })
-  let said = ''
-  child.stderr.on('data', (part) => {
-    said = (said + part).slice(-10_000)
-  })
-  const closed = new Promise((resolve) => child.on('close', resolve))
-  const stop = async (): Promise<void> => {
-    child.kill('SIGKILL')
-    await within(`${name} ends`, closed)
-  }
+  const proxy = new TestProcess([programPath(name)!, ...words])
   const listens = async (): Promise<boolean> => {
-    if (child.exitCode !== null) throw new Error(`${name} has ended: ${said}`)
+    if (proxy.isGone) throw new Error(`${name} has ended: ${proxy.stderr}`)
     return (await askAt(port, false, 'GET', '/healthz').catch(() => undefined)) !== undefined
   }
   try {
-    await until(`${name} listens`, listens, { explain: () => said })
+    await until(`${name} listens`, listens, proxy.waiting())
   } catch (error) {
-    await stop()
+    await proxy.kill()
     throw error
   }
-  return { port, origin: `http://127.0.0.1:${port}`, [Symbol.asyncDispose]: stop }
+  return { port, origin: `http://127.0.0.1:${port}`, [Symbol.asyncDispose]: () => proxy[Symbol.asyncDispose]() }
 }

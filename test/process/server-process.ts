@@ -1,17 +1,6 @@
-/**
- * Runs `sunwise start` as a process for tests. Keeps its stderr output for assertions, and for the
- * error message of a failed start.
- */
-import { type ChildProcess, spawn } from 'node:child_process'
 import { Agent, type OutgoingHttpHeaders, request } from 'node:http'
-import { join } from 'node:path'
-import { until, type WaitOptions, within } from '../support/wait.ts'
-
-const sourceProgram = join(import.meta.dirname, '..', '..', 'src', 'main.ts')
-const saidCharactersMax = 100_000
-
-/** How a process ended. */
-export type Ending = { readonly code: number | null; readonly signal: NodeJS.Signals | null; readonly said: string }
+import { program as sourceProgram, TestProcess } from '../support/test-process.ts'
+import { until, within } from '../support/wait.ts'
 
 /** Contents of the ready line. */
 export type Ready = {
@@ -43,58 +32,23 @@ export type StartOptions = {
 }
 
 /** A child process that runs the server, ready or not. */
-export class ServerProcess implements AsyncDisposable {
-  readonly #child: ChildProcess
-  readonly #exited: Promise<Ending>
-  readonly #ready: Promise<Ready | undefined>
+export class ServerProcess extends TestProcess {
   readonly #agent = new Agent({ keepAlive: true, maxSockets: 64 })
-  #said = ''
-  #known: Ready | undefined
-  #isGone = false
+  readonly #firstLine = this.nextLine()
+  #ready: Ready | undefined
 
-  private constructor(
+  /** Does not wait, for tests that expect the server to end or kill it before it is ready. */
+  constructor(
     directory: string,
-    { flags = [], env = {}, program = sourceProgram, hasOwnSession = false, descriptorsMax }: StartOptions,
+    { flags = [], env = {}, program = sourceProgram, hasOwnSession = false, descriptorsMax }: StartOptions = {},
   ) {
     const words = ['start', '--data-dir', directory, '-o', 'json', ...flags]
     if (!flags.includes('--http')) words.push('--http', '127.0.0.1:0')
     if (!flags.includes('--memory')) words.push('--memory', '288mb')
     const command = [process.execPath, program, ...words]
     if (descriptorsMax !== undefined) command.unshift('/bin/sh', '-c', `ulimit -n ${descriptorsMax}; exec "$@"`, 'sh')
-    this.#child = spawn(command[0]!, command.slice(1), {
-      stdio: ['ignore', 'pipe', 'pipe'],
-      env: { ...process.env, ...env },
-      detached: hasOwnSession,
-    })
-    this.#child.stderr!.setEncoding('utf8').on('data', (text: string) => {
-      this.#said = (this.#said + text).slice(-saidCharactersMax)
-    })
-    this.#exited = new Promise((resolve) => {
-      this.#child.on('close', (code, signal) => {
-        this.#isGone = true
-        this.#agent.destroy()
-        resolve({ code, signal, said: this.#said })
-      })
-    })
-    const line = new Promise<Ready>((resolve) => {
-      let text = ''
-      this.#child.stdout!.setEncoding('utf8').on('data', (part: string) => {
-        text += part
-        const end = text.indexOf('\n')
-        if (end >= 0 && this.#known === undefined) {
-          this.#known = JSON.parse(text.slice(0, end)) as Ready
-          resolve(this.#known)
-        }
-      })
-    })
-    this.#ready = Promise.race([line, this.#exited.then(() => undefined)])
-  }
-
-  /**
-   * Spawns a server without waiting, for tests that expect it to end or kill it before it is ready.
-   */
-  static spawn(directory: string, options: StartOptions = {}): ServerProcess {
-    return new ServerProcess(directory, options)
+    super(command, { env, detached: hasOwnSession })
+    this.exited.then(() => this.#agent.destroy())
   }
 
   /** Starts a server, and waits until it is ready. Rejects with its output if it ends before. */
@@ -102,8 +56,8 @@ export class ServerProcess implements AsyncDisposable {
     const server = new ServerProcess(directory, options)
     try {
       if (await server.isReady()) return server
-      const { code, signal, said } = await server.exited
-      throw new Error(`The server ended before it was ready (${signal ?? `code ${code}`}): ${said}`)
+      const { code, signal, stderr } = await server.exited
+      throw new Error(`The server ended before it was ready (${signal ?? `code ${code}`}): ${stderr}`)
     } catch (error) {
       await server.kill()
       throw error
@@ -112,69 +66,24 @@ export class ServerProcess implements AsyncDisposable {
 
   /** Throws if the server has not reported that it is ready. */
   get ready(): Ready {
-    if (this.#known === undefined) throw new Error('The server has not said that it is ready')
-    return this.#known
+    if (this.#ready === undefined) {
+      const end = this.stdout.indexOf('\n')
+      if (end < 0) throw new Error('The server has not reported that it is ready')
+      this.#ready = JSON.parse(this.stdout.slice(0, end)) as Ready
+    }
+    return this.#ready
   }
 
   /** Waits for the ready line. Returns false if the process ends before. */
   async isReady(limitMs?: number): Promise<boolean> {
-    return (await within('the server is ready', this.#ready, this.#waiting(limitMs))) !== undefined
+    return (await within('the server is ready', this.#firstLine, this.waiting(limitMs))) !== undefined
   }
 
   /** Waits until /readyz says that all shards serve, or the process has ended. */
   untilServing(): Promise<void> {
     const isServing = async (): Promise<boolean> =>
       this.isGone || (await this.ask('GET', '/readyz').catch(() => undefined))?.status === 200
-    return until('all shards serve', isServing, this.#waiting())
-  }
-
-  #waiting(limitMs?: number): WaitOptions {
-    return { limitMs, explain: () => this.#said }
-  }
-
-  get pid(): number {
-    return this.#child.pid!
-  }
-
-  /** Everything on stderr so far. */
-  get said(): string {
-    return this.#said
-  }
-
-  /** Resolves whenever the process ends, however long it runs. To wait for that, call `end`. */
-  get exited(): Promise<Ending> {
-    return this.#exited
-  }
-
-  /** Waits for the process to end by itself. */
-  end(limitMs?: number): Promise<Ending> {
-    return within(`the server process ${this.pid} ends`, this.#exited, this.#waiting(limitMs))
-  }
-
-  /** Whether the process has ended, or was sent a signal. */
-  get isGone(): boolean {
-    return this.#isGone || this.#child.killed
-  }
-
-  /** Sends SIGKILL. Resolves when the process has ended. */
-  kill(): Promise<Ending> {
-    this.#child.kill('SIGKILL')
-    return this.end()
-  }
-
-  /** Sends SIGTERM. Resolves when the process has ended. */
-  stop(limitMs?: number): Promise<Ending> {
-    this.#child.kill('SIGTERM')
-    return this.end(limitMs)
-  }
-
-  /** Kills the process at the end of a test, even if the test fails. */
-  async [Symbol.asyncDispose](): Promise<void> {
-    await this.kill()
-  }
-
-  signal(signal: NodeJS.Signals): void {
-    this.#child.kill(signal)
+    return until('all shards serve', isServing, this.waiting())
   }
 
   /**
@@ -185,7 +94,8 @@ export class ServerProcess implements AsyncDisposable {
     try {
       return await askAt(this.ready.port, this.#agent, method, path, body, headers)
     } catch (error) {
-      if (error instanceof Error) error.message += ` (${method} ${path}). The server said: ${this.#said.slice(-2000)}`
+      if (error instanceof Error)
+        error.message += ` (${method} ${path}). Output of the server: ${this.stderr.slice(-2000)}`
       throw error
     }
   }

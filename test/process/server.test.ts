@@ -5,17 +5,18 @@ import { Agent, request } from 'node:http'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
+import type { ProcessExit } from '../support/test-process.ts'
 import { until } from '../support/wait.ts'
-import { askAt, type Ending, pathOf, problemOf, ServerProcess } from './server-process.ts'
+import { askAt, pathOf, problemOf, ServerProcess } from './server-process.ts'
 
 const root = temporaryDirectory()
 let directories = 0
 const newDirectory = (): string => join(root, `data-${directories++}`)
 
 /** Returns the failure that a process reported in the last line of stderr. */
-function failureOf(ending: Ending): { readonly error: string; readonly code: string } {
-  const line = ending.said.trim().split('\n').at(-1) ?? ''
-  assert.match(line, /^\{.*\}$/, `No failure in JSON: ${ending.said}`)
+function failureOf(ending: ProcessExit): { readonly error: string; readonly code: string } {
+  const line = ending.stderr.trim().split('\n').at(-1) ?? ''
+  assert.match(line, /^\{.*\}$/, `No failure in JSON: ${ending.stderr}`)
   return JSON.parse(line) as { error: string; code: string }
 }
 
@@ -60,7 +61,7 @@ test('SIGTERM: the server answers all pending requests, then exits with 0', { ti
   })
   await until('a hundred writes are acknowledged', () => acknowledged.length >= 100)
   const stopped = server.stop()
-  await until('the server has received SIGTERM', () => server.said.includes('SIGTERM'))
+  await until('the server has received SIGTERM', () => server.stderr.includes('SIGTERM'))
   for (const { sent } of slow) sent.end('def')
   assert.deepEqual(
     await Promise.all(slow.map(({ status }) => status)),
@@ -73,8 +74,8 @@ test('SIGTERM: the server answers all pending requests, then exits with 0', { ti
     refusals.filter((code) => code !== 'NOT_READY'),
     [],
   )
-  assert.equal(ending.code, 0, ending.said)
-  assert.match(ending.said, /stopped cleanly/)
+  assert.equal(ending.code, 0, ending.stderr)
+  assert.match(ending.stderr, /stopped cleanly/)
   await using again = await ServerProcess.start(directory, { flags: ['--shards', '2'] })
   for (const key of acknowledged) assert.equal((await again.ask('GET', pathOf(key))).body.toString(), key)
   for (let index = 0; index < 8; index++) {
@@ -95,7 +96,7 @@ test('A second server on the same port fails with ADDRESS_IN_USE, and the first 
   timeout: 120_000,
 }, async () => {
   await using first = await ServerProcess.start(newDirectory(), { flags: ['--shards', '2'] })
-  await using second = ServerProcess.spawn(newDirectory(), { flags: ['--http', `127.0.0.1:${first.ready.port}`] })
+  await using second = new ServerProcess(newDirectory(), { flags: ['--http', `127.0.0.1:${first.ready.port}`] })
   const ending = await second.end()
   assert.equal(ending.code, 1)
   assert.equal(failureOf(ending).code, 'ADDRESS_IN_USE')
@@ -108,7 +109,7 @@ test('A second server on the same directory fails with DIRECTORY_LOCKED and the 
 }, async () => {
   const directory = newDirectory()
   await using first = await ServerProcess.start(directory)
-  await using second = ServerProcess.spawn(directory)
+  await using second = new ServerProcess(directory)
   const ending = await second.end()
   assert.equal(ending.code, 1)
   assert.equal(failureOf(ending).code, 'DIRECTORY_LOCKED')
@@ -146,7 +147,7 @@ test('A PUT with the context of an earlier PUT keeps concurrent values of other 
 
 test('A non-loopback address is refused without --insecure (slow)', { timeout: 120_000 }, async () => {
   const directory = newDirectory()
-  await using refused = ServerProcess.spawn(directory, { flags: ['--http', '0.0.0.0:0'] })
+  await using refused = new ServerProcess(directory, { flags: ['--http', '0.0.0.0:0'] })
   const ending = await refused.end()
   assert.equal(ending.code, 2)
   assert.equal(failureOf(ending).code, 'ADDRESS_REFUSED')
@@ -233,7 +234,7 @@ test('A start fails with the file and offset of log damage, unless --salvage is 
   damaged[intact.indexOf('value number 20.')]! ^= 0x10
   writeFileSync(join(log, name), damaged)
   for (let attempt = 0; attempt < 2; attempt++) {
-    await using refused = ServerProcess.spawn(directory, { flags: ['--shards', '1'] })
+    await using refused = new ServerProcess(directory, { flags: ['--shards', '1'] })
     const ending = await refused.end()
     assert.equal(ending.code, 1)
     const { code, error } = failureOf(ending)
@@ -245,11 +246,11 @@ test('A start fails with the file and offset of log damage, unless --salvage is 
     assert.ok(readFileSync(join(log, name)).equals(damaged), 'A refused start changes nothing')
   }
   // A start with another number of shards reads the same log, and must fail, too.
-  await using dealt = ServerProcess.spawn(directory, { flags: ['--shards', '2'] })
+  await using dealt = new ServerProcess(directory, { flags: ['--shards', '2'] })
   const ending = await dealt.end()
   assert.equal(failureOf(ending).code, 'LOG_CORRUPT')
   await using salvaged = await ServerProcess.start(directory, { flags: ['--shards', '1', '--salvage'] })
-  assert.match(salvaged.said, new RegExp(`Salvage skipped damage in .*${name}`))
+  assert.match(salvaged.stderr, new RegExp(`Salvage skipped damage in .*${name}`))
   let missing = 0
   for (let index = 0; index < count; index++) {
     const reply = await salvaged.ask('GET', pathOf(`key ${index}`))

@@ -100,14 +100,14 @@ for (const [fault, message] of [
     })
     await until('writes are under way', () => witness.acknowledgedWrites > 300)
     await giveOrder(place.orders, 1, fault)
-    await until('the crash is told', () => /Shard 1 crashed/.test(server.said))
+    await until('the crash is told', () => /Shard 1 crashed/.test(server.stderr))
     const atCrash = witness.acknowledgedWrites
     await until('the shard is back', isReady(server))
     await until('writes go on', () => witness.acknowledgedWrites > atCrash + 300)
     isStopped = true
     await Promise.all(clients)
     agent.destroy()
-    assert.match(server.said, new RegExp(`Shard 1 crashed: .*${message}`))
+    assert.match(server.stderr, new RegExp(`Shard 1 crashed: .*${message}`))
     for (const code of refusals.keys()) assert.equal(code, 'SHARD_UNAVAILABLE')
     assert.deepEqual(await readBack(server, witness), [])
     assert.equal((await server.stop()).code, 0)
@@ -131,7 +131,7 @@ test('A disk error as a backup starts fails the backup, and the shard restarts w
     onProgress: () => {},
   })
   await assert.rejects(backup, { code: 'DISK_FAILED' })
-  await until('the shard is rebuilt', () => /Shard 0 crashed: .*EIO/.test(server.said))
+  await until('the shard is rebuilt', () => /Shard 0 crashed: .*EIO/.test(server.stderr))
   await until('the shard is back', isReady(server))
   assert.equal((await askAnew(server, 'GET', pathOf(key!)))?.body.toString(), 'before')
   assert.equal((await askAnew(server, 'PUT', pathOf(key!), 'after'))?.status, 204)
@@ -163,7 +163,7 @@ test('A worker with data in tables restarts after a crash without losing acknowl
     await Promise.all([0, 1, 2, 3].map((lane) => write(keys[(4 * round + lane) % keys.length]!, false)))
   }
   await giveOrder(place.orders, 0, 'throw')
-  await until('the crash is told', () => /Shard 0 crashed/.test(server.said))
+  await until('the crash is told', () => /Shard 0 crashed/.test(server.stderr))
   await until('the shard is back', isReady(server))
   assert.deepEqual(await readBack(server, witness), [])
   await until('writes go on', async () => (await write(keys[0]!, true)) && (await write(keysOf(1, 1)[0]!, true)))
@@ -184,7 +184,7 @@ test('Two workers that crash at the same time both restart and reach each other 
     noteReply(witness, key, 'before', await server.ask('PUT', pathOf(key), 'before'), new Map())
   }
   await Promise.all([giveOrder(place.orders, 0, 'exit'), giveOrder(place.orders, 1, 'exit')])
-  await until('both crashes are told', () => (server.said.match(/Shard \d crashed/g) ?? []).length === 2)
+  await until('both crashes are told', () => (server.stderr.match(/Shard \d crashed/g) ?? []).length === 2)
   await until('both shards are back', isReady(server))
   // Many connections, so that each worker must reach the other one.
   for (const key of keys) {
@@ -227,9 +227,9 @@ test('A worker in an endless loop is detected and restarted while the other shar
   const read = await askAt(server.ready.port, firstOne.agent, 'GET', pathOf(hung!))
   assert.equal(read.body.toString(), 'before')
   const found = /Shard 1 crashed: .*was unresponsive for (\d+) s/
-  await until('the hang is told', () => found.test(server.said))
+  await until('the hang is told', () => found.test(server.stderr))
   // This excludes the time in which the worker had no processor, so a busy machine takes longer.
-  assert.match(found.exec(server.said)![1]!, /^[567]$/)
+  assert.match(found.exec(server.stderr)![1]!, /^[567]$/)
   await Promise.allSettled(answers)
   for (const agent of agents) agent.destroy()
   await until('the shard is back', isReady(server))
@@ -262,7 +262,7 @@ test('A worker that stalls for a second is not treated as hung (slow)', { timeou
   await until('the shard answers again', async () => {
     return (await askAnew(server, 'PUT', pathOf(key!), 'value'))?.status === 204
   })
-  assert.doesNotMatch(server.said, /crashed/)
+  assert.doesNotMatch(server.stderr, /crashed/)
 })
 
 test('A stop during a slow sync waits for the sync and exits cleanly (slow)', {
@@ -273,8 +273,8 @@ test('A stop during a slow sync waits for the sync and exits cleanly (slow)', {
   await giveOrder(place.orders, 1, 'delay fdatasync 700')
   // Large enough for a sync outside of the event loop.
   assert.equal((await server.ask('PUT', pathOf(keysOf(1, 1)[0]!), Buffer.alloc(1_000_000))).status, 204)
-  await until('the sync waits', () => server.said.includes('fdatasync waits'))
-  assert.equal((await server.stop()).code, 0, server.said)
+  await until('the sync waits', () => server.stderr.includes('fdatasync waits'))
+  assert.equal((await server.stop()).code, 0, server.stderr)
 })
 
 test('Requests for a shard that is down get 503 SHARD_UNAVAILABLE with outcome none (slow)', {
@@ -323,15 +323,15 @@ test('The third crash within a minute ends the process with code 1 and says why 
   assert.equal((await server.ask('PUT', pathOf('key'), 'acknowledged')).status, 204)
   for (let crash = 1; crash <= 2; crash++) {
     await giveOrder(place.orders, crash % 2, 'throw')
-    await until('the crash is told', () => (server.said.match(/Shard \d crashed/g) ?? []).length === crash)
+    await until('the crash is told', () => (server.stderr.match(/Shard \d crashed/g) ?? []).length === crash)
     await until('the shard is back', isReady(server))
   }
   await giveOrder(place.orders, 1, 'throw')
   const ending = await server.end()
   assert.equal(ending.signal, null)
   assert.equal(ending.code, 1)
-  assert.match(ending.said, /WORKERS_FAILED/)
-  assert.match(ending.said, /crashed 3 times within 60 s/)
+  assert.match(ending.stderr, /WORKERS_FAILED/)
+  assert.match(ending.stderr, /crashed 3 times within 60 s/)
   await using again = await start(place)
   assert.equal((await again.ask('GET', pathOf('key'))).body.toString(), 'acknowledged')
 })
@@ -365,7 +365,7 @@ test('A write whose fdatasync fails is not acknowledged, and the shard restarts 
     assert.ok(reply.status >= 500, `A write whose sync failed got ${reply.status}`)
     assert.equal(problemOf(reply).outcome, 'unknown')
   }
-  await until('the crash is told', () => /Shard 1 crashed: .*EIO/.test(server.said))
+  await until('the crash is told', () => /Shard 1 crashed: .*EIO/.test(server.stderr))
   await until('the shard is back', isReady(server))
   assert.deepEqual(await readBack(server, witness), [])
   // The context of a new key names only the current actor.
@@ -390,8 +390,8 @@ test('A failed sync during a stop is reported, and the server exits with 1 (slow
   for (let write = 0; write < 20; write++) assert.equal((await server.ask('PUT', pathOf(key), `${write}`)).status, 204)
   await giveOrder(place.orders, 1, 'fail fdatasync EIO')
   const ending = await server.stop()
-  assert.equal(ending.code, 1, ending.said)
-  assert.match(ending.said, /EIO/)
+  assert.equal(ending.code, 1, ending.stderr)
+  assert.match(ending.stderr, /EIO/)
   await using again = await start(place)
   assert.equal((await again.ask('GET', pathOf(key))).body.toString(), '19')
 })
@@ -418,7 +418,7 @@ test('A cluster member whose only shard crashes keeps its connections and serves
     const reply = await ask('GET', `${pathOf('key')}?r=one`)
     assert.deepEqual([reply.status, reply.body.toString()], [200, 'acknowledged'])
     reads++
-    return /Shard 0 crashed/.test(server.said) && (await ask('GET', '/readyz')).status === 200
+    return /Shard 0 crashed/.test(server.stderr) && (await ask('GET', '/readyz')).status === 200
   })
   assert.ok(reads > 1)
   assert.equal(connections.size, 1)

@@ -20,6 +20,7 @@
  * Appends one line of results to docs/evidence/runs.jsonl. Exit code 1: something was wrong, and
  * the directory is kept. Exit code 2: invalid arguments.
  */
+
 import { execFileSync } from 'node:child_process'
 import { randomInt } from 'node:crypto'
 import { appendFileSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs'
@@ -140,8 +141,8 @@ class Soak {
       return
     }
     this.stats.stops++
-    const { code, said } = await server.stop()
-    if (code !== 0) this.#note(`A clean stop ended with ${code}: ${said.slice(-2000)}`)
+    const { code, stderr } = await server.stop()
+    if (code !== 0) this.#note(`A clean stop ended with ${code}: ${stderr.slice(-2000)}`)
   }
 
   #measure(server: ServerProcess): void {
@@ -202,7 +203,7 @@ class Soak {
     }
     const running = Array.from({ length: clients }, (_, client) => run(client))
     await Promise.race([sleep(uptimeMs), server.exited])
-    if (server.isGone) this.#note(`The server ended under load: ${server.said.slice(-2000)}`)
+    if (server.isGone) this.#note(`The server ended under load: ${server.stderr.slice(-2000)}`)
     // A kill interrupts requests. A clean stop answers them and refuses new ones.
     await this.#end(server, isKill)
     isStopped = true

@@ -123,7 +123,7 @@ export class TorturedCluster implements AsyncDisposable {
     rmSync(orders, { recursive: true, force: true })
     const { directory: data, clockOffsetMs } = node
     const faults = hasHook ? faultEnvironment({ data, orders, clockOffsetMs }) : {}
-    const server = ServerProcess.spawn(node.directory, {
+    const server = new ServerProcess(node.directory, {
       hasOwnSession: true,
       flags: [
         ...node.flags,
@@ -136,12 +136,12 @@ export class TorturedCluster implements AsyncDisposable {
     })
     const boot = ++node.boots
     node.server = server
-    server.exited.then(({ code, signal, said }) => {
+    server.exited.then(({ code, signal, stderr }) => {
       if (node.server === server) {
         node.server = undefined
         this.#note(`${node.name} ended by itself (${signal ?? `code ${code}`})`)
       }
-      appendFileSync(join(node.root, 'log'), `--- boot ${boot}, ${signal ?? `code ${code}`}\n${said}`)
+      appendFileSync(join(node.root, 'log'), `--- boot ${boot}, ${signal ?? `code ${code}`}\n${stderr}`)
     })
     const isReady = await server
       .isReady(startMsMax)

@@ -1,5 +1,4 @@
 import assert from 'node:assert/strict'
-import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import {
   existsSync,
@@ -13,7 +12,6 @@ import {
 } from 'node:fs'
 import { createServer, Server } from 'node:net'
 import { join } from 'node:path'
-import { createInterface } from 'node:readline'
 import { type TestContext, test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import {
@@ -25,34 +23,20 @@ import {
 import { isPinned } from '../../../src/host/os/pinned-directory.ts'
 import { hasCode } from '../../support/errors.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
+import { TestProcess } from '../../support/test-process.ts'
 import { within } from '../../support/wait.ts'
 import { scale } from '../../tier.ts'
 
 /** A competing process; see directory-lock-peer.ts. */
-class Peer {
-  readonly child: ChildProcess
-  readonly #lines: AsyncIterator<string>
-
+class Peer extends TestProcess {
   constructor(t: TestContext, directory: string) {
-    this.child = spawn(process.execPath, [join(import.meta.dirname, 'directory-lock-peer.ts'), directory], {
-      stdio: ['pipe', 'pipe', 'inherit'],
-    })
-    t.after(() => this.child.kill('SIGKILL'))
-    this.#lines = createInterface({ input: this.child.stdout! })[Symbol.asyncIterator]()
-  }
-
-  get pid(): number {
-    return this.child.pid!
+    super([process.execPath, join(import.meta.dirname, 'directory-lock-peer.ts'), directory], { stdio: 'pipe' })
+    t.after(() => this.kill())
   }
 
   async ask(line: string): Promise<string> {
     this.child.stdin!.write(`${line}\n`)
-    return String((await within(`another process answers "${line}"`, this.#lines.next())).value)
-  }
-
-  async kill(): Promise<void> {
-    this.child.kill('SIGKILL')
-    await within('the other process ends', once(this.child, 'exit'))
+    return String(await within(`another process answers "${line}"`, this.nextLine(), this.waiting()))
   }
 }
 
@@ -111,9 +95,9 @@ test('acquireDirectoryLock() treats a suspended process as the holder', async (t
   const directory = temporaryDirectory(t)
   const peer = new Peer(t, directory)
   assert.equal(await peer.ask('take'), 'held')
-  peer.child.kill('SIGSTOP')
+  peer.signal('SIGSTOP')
   await assert.rejects(acquireDirectoryLock(directory), hasCode('DIRECTORY_LOCKED', /another process/))
-  peer.child.kill('SIGCONT')
+  peer.signal('SIGCONT')
 })
 
 test('acquireDirectoryLock(): exactly one of many concurrent calls in a process succeeds', async (t) => {
@@ -268,6 +252,6 @@ test('a held lock does not keep the process alive', async (t) => {
   const peer = new Peer(t, directory)
   assert.equal(await peer.ask('take'), 'held')
   peer.child.stdin!.end()
-  const [code] = await within('the other process ends', once(peer.child, 'exit'))
+  const { code } = await peer.end()
   assert.equal(code, 0)
 })

@@ -1,8 +1,7 @@
 import assert from 'node:assert/strict'
-import { spawn, spawnSync } from 'node:child_process'
+import { spawnSync } from 'node:child_process'
 import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, truncateSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { createInterface } from 'node:readline'
 import { type TestContext, test } from 'node:test'
 import { open } from 'lmdb'
 import { AssertionError } from '../../../src/base/assert.ts'
@@ -15,6 +14,7 @@ import { checkCatalogFile } from '../../../src/host/os/catalog-file.ts'
 import { catalogSuite } from '../../conformance/catalog-suite.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
+import { TestProcess } from '../../support/test-process.ts'
 import { scale } from '../../tier.ts'
 
 const put = (key: string, value: string): CatalogEdit => ({ op: 'put', key, value: bytesOf(value) })
@@ -339,14 +339,13 @@ test('HostCatalog: a killed process leaves an intact file with every acknowledge
     }`
   let acknowledged = -1
   for (let kill = 0; kill < 5 * scale; kill++) {
-    const child = spawn(process.execPath, ['--input-type=module', '-e', script], {
-      stdio: ['ignore', 'pipe', 'inherit'],
-    })
+    await using child = new TestProcess([process.execPath, '--input-type=module', '-e', script])
     const rounds = acknowledged + random.between(1, 60)
-    for await (const line of createInterface({ input: child.stdout })) {
+    for (let line = await child.nextLine(); line !== undefined; line = await child.nextLine()) {
       acknowledged = Number(line)
-      if (acknowledged >= rounds) child.kill('SIGKILL')
+      if (acknowledged >= rounds) child.signal('SIGKILL')
     }
+    assert.equal((await child.end()).signal, 'SIGKILL', child.stderr)
     checkCatalogFile(path)
   }
   const catalog = await HostCatalog.open(path)
