@@ -52,7 +52,7 @@ const sampleNames = [
   'treats a lost partition as empty',
   'drops an unanswered hint',
   'keeps hints only in memory',
-  'joins clocks although a key failed',
+  'joins dot sets although a key failed',
   'ignores If-Match',
   'reuses dots after a power cut',
   'loses a key when a leaf splits',

@@ -20,8 +20,8 @@
  *
  * Merge command (merges the version set of another replica): the same header, with contextCount 0
  *
- *     24 u32 setBytes   32 u32 clockBytes (0: no clock)
- *     52 key padded | set (versions/set-codec.ts) padded | earlier clock of that replica, padded
+ *     24 u32 setBytes   32 u32 dotSetBytes (0: no dot set)
+ *     52 key padded | set (versions/set-codec.ts) padded | earlier dot set of that replica, padded
  *
  * Hint commands (hint-record.ts): keepHint stores a hint, merged with the one that exists. dropHint
  * removes it. The header is that of a merge command with `hintBucketId`, the slot of the key that
@@ -45,19 +45,19 @@
  *
  * Each verb has a payload and an answer:
  *
- *     clock       -
- *                 -> the partition's clock (versions/partition-clock.ts), empty if it has none
+ *     dotSet      -
+ *                 -> the partition's dot set (versions/dot-set.ts), empty if it has none
  *     children    u16 x inner nodes of the tree
  *                 -> i32 x 2 x 16 per node: the lanes of its children (versions/hash-tree.ts)
  *     leafKeys    u16 x leaves
  *                 -> u16 number of leaves that fit in the answer, then for each of their keys
  *                    { u16 leaf, u16 keyBytes, u32 bucketId, u32 digestLow, u32 digestHigh, key }
- *     joinClock   u32 resync generation when the comparison began | the other replica's clock
+ *     joinDotSet  u32 resync generation when the comparison began | the other replica's dot set
  *                 -> empty; NOT_READY if that generation has changed
  *     resync      empty, or u32 generation of the resync that is complete
  *                 -> u32 resync generation, or 0 (storage/partitions/shard-partitions.ts)
  *     joinStable  the writes known to be on every replica, or empty
- *                 -> this replica's clock and its stable writes (versions/stability.ts)
+ *                 -> this replica's dot set and its stable writes (versions/stability.ts)
  *     trace       u8 count
  *                 -> u8 Trace x count, for this partition and those after it
  *     isWhole     u8 ResyncStep to take first
@@ -168,10 +168,10 @@ export const CommandFlag = {
 
 /** Second byte of a compare command. */
 export const CompareVerb = {
-  clock: 1,
+  dotSet: 1,
   children: 2,
   leafKeys: 3,
-  joinClock: 4,
+  joinDotSet: 4,
   joinStable: 5,
   resync: 6,
   trace: 7,

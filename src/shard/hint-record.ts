@@ -13,9 +13,9 @@
  * timestamp is the time when the hint was stored.
  *
  * Hints are local and are not versions of the partition. Their records name this run's actor with
- * the counter 0, which no write has. So they use up no dot, clocks
- * (storage/log/partition-clocks.ts) and hash trees ignore them, and peers cannot name the bucket. A
- * delivered hint gets a tombstone of the same kind, which is removed like one in an unreplicated
+ * the counter 0, which no write has. So they use up no dot, dot sets
+ * (storage/log/partition-dot-sets.ts) and hash trees ignore them, and peers cannot name the bucket.
+ * A delivered hint gets a tombstone of the same kind, which is removed like one in an unreplicated
  * partition: with its segment, or by a compaction that includes all older tables. The shard merges hints
  * for the same key and target, because only the shard sees all of them.
  */

@@ -13,7 +13,7 @@ export class PartitionCommands {
   readonly #answers: ShardReplies
   readonly #refuse: Refuse
   readonly #compare: PartitionCompare
-  /** Track commands that wait until their clocks are in the log. */
+  /** Track commands that wait until their dot sets are in the log. */
   readonly #tracking: {
     readonly thread: number
     readonly requestId: number
@@ -36,7 +36,8 @@ export class PartitionCommands {
   }
 
   /**
-   * Answers track commands after the log was written, because a failed write undoes the new clocks.
+   * Answers track commands after the log was written, because a failed write undoes the new dot
+   * sets.
    */
   answerTracking(): void {
     if (this.#tracking.length === 0) return

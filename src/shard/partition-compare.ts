@@ -9,8 +9,8 @@ import { ByteReader, ByteWriter } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
 import type { Store } from '../storage/store.ts'
+import { DotSet, type DotSetFault } from '../versions/dot-set.ts'
 import { type HashTree, treeLeaves, treeNodes } from '../versions/hash-tree.ts'
-import { type ClockFault, PartitionClock } from '../versions/partition-clock.ts'
 import { decodeStable, encodeAttested, encodeStable } from '../versions/stability.ts'
 import type { ActorTable } from '../versions/version-set.ts'
 import { CompareVerb, ResyncStep, Trace } from './command.ts'
@@ -56,24 +56,24 @@ export class PartitionCompare {
       return Uint8Array.from({ length: payload[0] ?? 1 }, (_, index) => this.#trace(partition + index))
     if (verb === CompareVerb.isWhole) return this.#isWhole(partition, payload)
     if (verb === CompareVerb.counters) return this.#counters(partition, payload)
-    const clock = this.#store.clockOf(partition)
-    if (clock === undefined) {
-      if (verb === CompareVerb.clock) return nothing
+    const dotSet = this.#store.dotSetOf(partition)
+    if (dotSet === undefined) {
+      if (verb === CompareVerb.dotSet) return nothing
       throw new SunwiseError('NOT_READY', `Partition ${partition} is not marked as replicated`)
     }
     switch (verb) {
-      case CompareVerb.clock:
-        return clock.encode(this.#actors)
+      case CompareVerb.dotSet:
+        return dotSet.encode(this.#actors)
       case CompareVerb.children:
         return this.#children(partition, payload, done)
       case CompareVerb.leafKeys:
         return this.#leafKeys(partition, payload, done)
-      case CompareVerb.joinClock:
+      case CompareVerb.joinDotSet:
         return this.#join(partition, payload)
       case CompareVerb.resync:
         return this.#resync(partition, payload)
       case CompareVerb.joinStable:
-        return this.#joinStable(partition, clock, payload)
+        return this.#joinStable(partition, dotSet, payload)
       default:
         throw new SunwiseError('UNPROCESSABLE', `Unknown partition query ${verb}`)
     }
@@ -118,7 +118,7 @@ export class PartitionCompare {
     if (generation !== this.#store.partitions.resyncGeneration(partition)) {
       throw new SunwiseError('NOT_READY', `Partition ${partition} has lost data since it was compared`)
     }
-    if (!this.#store.partitions.joinClock(partition, this.#decoded(reader.raw(reader.remaining)))) {
+    if (!this.#store.partitions.joinDotSet(partition, this.#decoded(reader.raw(reader.remaining)))) {
       throw new SunwiseError('OVERLOADED', 'The log has no room just now; try again')
     }
     return nothing
@@ -133,8 +133,8 @@ export class PartitionCompare {
   }
 
   #trace(partition: number): number {
-    const clock = this.#store.clockOf(partition)
-    if (clock === undefined) return Trace.alone
+    const dotSet = this.#store.dotSetOf(partition)
+    if (dotSet === undefined) return Trace.alone
     return this.#store.partitions.hasWrites(partition) ? Trace.touched : Trace.untouched
   }
 
@@ -144,8 +144,8 @@ export class PartitionCompare {
     const actor = this.#store.actors.find(low, reader.u32())
     const count = reader.u16()
     const answer = new ByteWriter(8 * count)
-    const { clocks } = this.#store.partitions
-    for (let each = 0; each < count; each++) answer.u64(actor < 0 ? 0 : clocks.highestCounter(partition + each, actor))
+    const { dotSets } = this.#store.partitions
+    for (let each = 0; each < count; each++) answer.u64(actor < 0 ? 0 : dotSets.highestCounter(partition + each, actor))
     return answer.toBytes()
   }
 
@@ -156,7 +156,7 @@ export class PartitionCompare {
     return Uint8Array.of(this.#store.partitions.isWhole(partition) ? 1 : 0)
   }
 
-  #joinStable(partition: number, clock: PartitionClock, payload: Uint8Array): Uint8Array {
+  #joinStable(partition: number, dotSet: DotSet, payload: Uint8Array): Uint8Array {
     if (payload.length > 0) {
       const stable = decodeStable(payload, this.#indexOf)
       if (typeof stable === 'string') throw malformed(stable)
@@ -165,17 +165,17 @@ export class PartitionCompare {
     // Attest only synced writes, because other replicas then discard the tombstones among them. A
     // replica that lost data cannot attest anything.
     const mayAttest = this.#store.isDurable && this.#store.partitions.resyncGeneration(partition) === 0
-    const attested = mayAttest ? clock.encode(this.#actors) : nothing
+    const attested = mayAttest ? dotSet.encode(this.#actors) : nothing
     const stable = encodeStable(this.#store.partitions.trees.stableOf(partition), this.#actors)
     return encodeAttested(attested, Math.max(0, Math.floor(this.#epochMs())), stable)
   }
 
   readonly #indexOf = (low: number, high: number): number => this.#store.actors.indexOf(low, high)
 
-  #decoded(payload: Uint8Array): PartitionClock {
-    const clock = PartitionClock.decode(payload, 0, payload.length, this.#indexOf)
-    if (typeof clock === 'string') throw malformed(clock)
-    return clock
+  #decoded(payload: Uint8Array): DotSet {
+    const dotSet = DotSet.decode(payload, 0, payload.length, this.#indexOf)
+    if (typeof dotSet === 'string') throw malformed(dotSet)
+    return dotSet
   }
 }
 
@@ -184,8 +184,8 @@ function childrenOf(tree: HashTree, nodes: readonly number[]): Uint8Array {
   return new Uint8Array(lanes.buffer, lanes.byteOffset, lanes.byteLength)
 }
 
-function malformed(fault: ClockFault): SunwiseError {
-  return new SunwiseError('UNPROCESSABLE', `The clock is malformed: ${fault}`)
+function malformed(fault: DotSetFault): SunwiseError {
+  return new SunwiseError('UNPROCESSABLE', `The dot set is malformed: ${fault}`)
 }
 
 /** Decodes the u16 numbers of a payload. Each must be below `bound`. */

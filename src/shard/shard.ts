@@ -31,7 +31,7 @@ import {
 import { ControlWord, type ShardMemory } from '../storage/shard-memory.ts'
 import { Store, type StoreOptions } from '../storage/store.ts'
 import { Seek } from '../storage/tables/table-finder.ts'
-import { PartitionClock } from '../versions/partition-clock.ts'
+import { DotSet } from '../versions/dot-set.ts'
 import { decodeSet } from '../versions/set-codec.ts'
 import {
   counterOf,
@@ -40,8 +40,8 @@ import {
   latestOf,
   liveVersions,
   resolveLastWriteWins,
-  syncWithClock,
-  syncWithClocks,
+  syncWithDotSet,
+  syncWithDotSets,
   update,
   type Vector,
   type VectorEntry,
@@ -503,7 +503,7 @@ export class Shard {
 
   /**
    * Merges another replica's versions of a key. Versions that were replaced here do not return: see
-   * syncWithClock.
+   * syncWithDotSet.
    */
   #merge(thread: number, u8: Uint8Array, i32: Int32Array, start: number): void {
     const word = start >>> 2
@@ -515,13 +515,13 @@ export class Shard {
     const keyBytes = i32[word + 5]! & 0xffff
     const keyStart = start + writeCommandBytes
     const setStart = keyStart + pad4(keyBytes)
-    const clock = this.store.clockOf(partition)
-    if (clock === undefined) {
+    const dotSet = this.store.dotSetOf(partition)
+    if (dotSet === undefined) {
       const message = `Cannot merge into partition ${partition}: it is not marked as replicated`
       return this.#refuse(thread, requestId, new SunwiseError('NOT_READY', message))
     }
     let old = this.store.find(partition, hash, bucketId, u8, keyStart, keyBytes)
-    const clockBytes = i32[word + 8]! >>> 0
+    const dotSetBytes = i32[word + 8]! >>> 0
     if (old === 0 && this.store.tables !== undefined) {
       old = this.#fetch(thread, requestId, u8, i32, start, partition, hash, bucketId, keyStart, keyBytes, false)
       if (old < 0) return
@@ -539,16 +539,15 @@ export class Shard {
       return this.#refuseStale(thread, requestId)
     }
     const setEnd = setStart + (i32[word + 6]! >>> 0)
-    const clockStart = setStart + pad4(setEnd - setStart)
-    const theirs =
-      clockBytes === 0 ? undefined : PartitionClock.decode(u8, clockStart, clockStart + clockBytes, indexOf)
+    const dotSetStart = setStart + pad4(setEnd - setStart)
+    const theirs = dotSetBytes === 0 ? undefined : DotSet.decode(u8, dotSetStart, dotSetStart + dotSetBytes, indexOf)
     if (typeof theirs === 'string') {
-      return this.#refuse(thread, requestId, new SunwiseError('UNPROCESSABLE', `The clock is malformed: ${theirs}`))
+      return this.#refuse(thread, requestId, new SunwiseError('UNPROCESSABLE', `The dot set is malformed: ${theirs}`))
     }
     this.#counts.writes++
     const local = this.store.setAt(old)
     let next =
-      theirs === undefined ? syncWithClock(local, incoming, clock) : syncWithClocks(local, incoming, clock, theirs)
+      theirs === undefined ? syncWithDotSet(local, incoming, dotSet) : syncWithDotSets(local, incoming, dotSet, theirs)
     const form = hasLiveOthers(next, incoming, this.#clock.epochMs()) ? AnswerForm.hasOthers : AnswerForm.nothing
     if (u8[start + 1]! & CommandFlag.lastWriteWins) next = resolveLastWriteWins(next, this.store.actors)
     if (u8[start + 1]! & CommandFlag.lastWriteWins) this.#seeTimestamps(incoming)

@@ -1,29 +1,29 @@
 /**
- * What the log records about a shard besides its data: actors, counters, the clocks of replicated
+ * What the log records about a shard besides its data: actors, counters, the dot sets of replicated
  * partitions, dropped partitions, and reserved timestamps. The head of each segment repeats all of
  * it, so that older segments can be retired. Recovery restores it from there.
  */
 import { SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
-import { PartitionClock } from '../versions/partition-clock.ts'
+import { DotSet } from '../versions/dot-set.ts'
 import type { LogActors } from './log/log-actors.ts'
 import {
   ControlKind,
-  clockEntriesMax,
   controlKind,
+  counterEntriesMax,
   decodeActors,
-  decodeClocks,
+  decodeCounters,
   decodeDropped,
   decodeSegmentHead,
   decodeTimestamps,
-  decodeTrackedClocks,
+  decodeTrackedDotSets,
   encodeActors,
-  encodeClocks,
+  encodeCounters,
   encodeDropped,
   encodeSegmentHead,
   encodeTimestamps,
-  encodeTrackedClocks,
-  trackedClocksBytesMax,
+  encodeTrackedDotSets,
+  trackedDotSetsBytesMax,
 } from './log/log-control.ts'
 import type { ReservedTimes } from './log/reserved-times.ts'
 import type { Arena } from './memory/arena.ts'
@@ -48,20 +48,20 @@ export function segmentHead(
   const { actors, times } = store
   const { shard, shards } = store.options
   const { segmentBytes } = store.arena
-  const { clocks, dropped } = store.partitions
+  const { dotSets, dropped } = store.partitions
   actors.defineForGood()
   // Actors of earlier runs create no more dots. After very many unclean stops, the oldest are left
   // out.
-  const actorsKept = Math.floor(clockEntriesMax(segmentBytes) / Limits.partitions)
+  const actorsKept = Math.floor(counterEntriesMax(segmentBytes) / Limits.partitions)
   const oldestActor = actors.count - Math.max(1, actorsKept)
-  const tracked = clocks.tracked(actors, trackedClocksBytesMax(segmentBytes))
+  const tracked = dotSets.tracked(actors, trackedDotSetsBytesMax(segmentBytes))
   const gone = dropped.all
   const { partitions } = Limits
   const parts = [
     encodeSegmentHead({ segmentBytes, previousSequence, previousBytes, oldestSequence, shard, shards, partitions }),
     encodeActors(0, actors.ids()),
-    encodeClocks(clocks.counters(oldestActor)),
-    ...(tracked.length === 0 ? [] : [encodeTrackedClocks(tracked)]),
+    encodeCounters(dotSets.counters(oldestActor)),
+    ...(tracked.length === 0 ? [] : [encodeTrackedDotSets(tracked)]),
     ...(gone.length === 0 ? [] : [encodeDropped(gone)]),
     ...(times.reserved === 0 ? [] : [encodeTimestamps(times.reserved)]),
   ]
@@ -83,31 +83,31 @@ export function replayControl(
 ): SunwiseError | undefined {
   const { actors, times } = store
   const { directory } = store.options
-  const { clocks, dropped } = store.partitions
+  const { dotSets, dropped } = store.partitions
   const kind = controlKind(u8, at)
   if (kind === ControlKind.actors) {
     const table = decodeActors(u8, i32, at)
     if (table === undefined || !actors.replay(table.first, table.ids)) return damaged(directory, 'actors')
-  } else if (kind === ControlKind.clocks) {
-    const entries = decodeClocks(u8, i32, at)
-    if (entries === undefined) return damaged(directory, 'clocks')
-    for (const entry of entries) clocks.noteCounter(entry.partition, entry.actor, entry.counter)
-  } else if (kind === ControlKind.trackedClocks || kind === ControlKind.replacedClocks) {
+  } else if (kind === ControlKind.counters) {
+    const entries = decodeCounters(u8, i32, at)
+    if (entries === undefined) return damaged(directory, 'counters')
+    for (const entry of entries) dotSets.noteCounter(entry.partition, entry.actor, entry.counter)
+  } else if (kind === ControlKind.trackedDotSets || kind === ControlKind.replacedDotSets) {
     const indexOf = (low: number, high: number): number => actors.indexOf(low, high)
-    const tracked = decodeTrackedClocks(u8, i32, at)
-    if (tracked === undefined) return damaged(directory, 'tracked clocks')
-    for (const { partition, clock: bytes } of tracked) {
-      const clock = PartitionClock.decode(bytes, 0, bytes.length, indexOf)
-      if (typeof clock === 'string') return damaged(directory, 'tracked clocks')
-      if (kind === ControlKind.replacedClocks) clocks.replaceClock(partition, clock)
-      else clocks.take(partition, clock)
+    const tracked = decodeTrackedDotSets(u8, i32, at)
+    if (tracked === undefined) return damaged(directory, 'tracked dot sets')
+    for (const { partition, dotSet: bytes } of tracked) {
+      const dotSet = DotSet.decode(bytes, 0, bytes.length, indexOf)
+      if (typeof dotSet === 'string') return damaged(directory, 'tracked dot sets')
+      if (kind === ControlKind.replacedDotSets) dotSets.replaceDotSet(partition, dotSet)
+      else dotSets.take(partition, dotSet)
       dropped.takeBack(partition)
     }
   } else if (kind === ControlKind.dropped) {
     const partitions = decodeDropped(u8, i32, at)
     if (partitions === undefined) return damaged(directory, 'dropped partitions')
     for (const partition of partitions) {
-      if (clocks.clockOf(partition) !== undefined) clocks.untrack(partition)
+      if (dotSets.dotSetOf(partition) !== undefined) dotSets.untrack(partition)
       dropped.replay(partition)
     }
   } else if (kind === ControlKind.timestamps) {

@@ -24,7 +24,7 @@ import { type HashSeed, KeyHash } from '../base/key-hash.ts'
 import { plantedBug } from '../base/planted-bug.ts'
 import { hintBucketId, Limits } from '../config.ts'
 import type { Disk } from '../env.ts'
-import type { PartitionClock } from '../versions/partition-clock.ts'
+import type { DotSet } from '../versions/dot-set.ts'
 import { emptyVersionSet, type VersionSet } from '../versions/version-set.ts'
 import { FilePin } from './file-pin.ts'
 import { CommitLog } from './log/commit-log.ts'
@@ -332,7 +332,7 @@ export class Store {
   #replay(address: number, u8: Uint8Array, i32: Int32Array, at: number, sequence: number): SunwiseError | undefined {
     if (isControl(u8, at)) return replayControl(this, u8, i32, at)
     const partition = this.options.partitionOfSlot(recordSlot(u8, at))
-    this.partitions.clocks.noteReplayed(partition, u8, i32, at)
+    this.partitions.dotSets.noteReplayed(partition, u8, i32, at)
     // A table has this record or a newer one. In memory it would hide records that were written to
     // tables later.
     if (this.tables !== undefined && sequence <= this.tables.flushedThrough) return undefined
@@ -354,7 +354,7 @@ export class Store {
     // A new actor is written in the head of the segment that this run opens before its first
     // record.
     this.actors.defineForGood()
-    this.partitions.clocks.adopt(this.actor)
+    this.partitions.dotSets.adopt(this.actor)
   }
 
   /**
@@ -363,7 +363,7 @@ export class Store {
    */
   changeActor(actor: ActorId): void {
     this.actor = this.actors.adopt(actor)
-    this.partitions.clocks.changeActor(this.actor)
+    this.partitions.dotSets.changeActor(this.actor)
     this.partitions.wantsActor = false
     Atomics.store(this.#control, ControlWord.actorInDoubt, 0)
   }
@@ -446,16 +446,16 @@ export class Store {
 
   /** Returns the counter for the next write of this run's actor in a partition. */
   nextCounter(partition: number): number {
-    return this.partitions.clocks.nextCounter(partition)
+    return this.partitions.dotSets.nextCounter(partition)
   }
 
   useCounter(partition: number, counter: number): void {
-    this.partitions.clocks.useCounter(partition, counter)
+    this.partitions.dotSets.useCounter(partition, counter)
   }
 
-  /** The clock of a partition that has replicas on other nodes. Undefined before `track`. */
-  clockOf(partition: number): PartitionClock | undefined {
-    return this.partitions.clocks.clockOf(partition)
+  /** The dot set of a partition that has replicas on other nodes. Undefined before `track`. */
+  dotSetOf(partition: number): DotSet | undefined {
+    return this.partitions.dotSets.dotSetOf(partition)
   }
 
   // Allocate room for the new record.
@@ -694,9 +694,9 @@ export class Store {
       this.live.remove(old)
       this.live.add(address)
     } else gone = this.#point(partition, hash, address, u8, i32, byte)
-    if (!this.partitions.clocks.isAnyTracked) return
+    if (!this.partitions.dotSets.isAnyTracked) return
     const isCopy = staged.isCopy(ordinal)
-    if (!isCopy) this.partitions.clocks.notePublished(partition, u8, i32, byte)
+    if (!isCopy) this.partitions.dotSets.notePublished(partition, u8, i32, byte)
     // The old record may have been flushed to a table since this one was staged. The table record
     // that a copy was made from still exists.
     const hidden = gone !== 0 ? 0 : isCopy ? address : old

@@ -19,7 +19,7 @@
 import { AsciiTexts } from '../base/ascii-texts.ts'
 import { pooledCopyOf } from '../base/byte-pool.ts'
 import { ByteReader, ByteWriter } from '../base/bytes.ts'
-import type { ActorIndexer } from './partition-clock.ts'
+import type { ActorIndexer } from './dot-set.ts'
 import {
   type ActorIndex,
   type ActorTable,

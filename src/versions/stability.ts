@@ -1,7 +1,7 @@
 /**
  * Causal stability: which writes of a partition have reached every replica of it. A tombstone can
  * be dropped once all replicas have it and everything that it replaced. If a copy of the deleted
- * version arrives late, every clock covers it, so it is ignored. Age does not matter: tombstones
+ * version arrives late, every dot set covers it, so it is ignored. Age does not matter: tombstones
  * are kept as long as a replica is down.
  *
  * The same applies to versions with an expiry. A replica may forget one when every replica has it,
@@ -11,14 +11,14 @@
  * stable sets before they compare their data. Then both count the same versions in their hash
  * trees.
  *
- *   stable    u64 expiredBeforeMs  a clock with bases only (partition-clock.ts)
- *   attested  u64 nowMs  u32 clockBytes  clock  stable
- *             clockBytes is 0 while not everything is on stable storage
+ *   stable    u64 expiredBeforeMs  a dot set with bases only (dot-set.ts)
+ *   attested  u64 nowMs  u32 dotSetBytes  dotSet  stable
+ *             dotSetBytes is 0 while not everything is on stable storage
  *
  * Numbers are little-endian.
  */
 import { ByteReader, ByteWriter } from '../base/bytes.ts'
-import { type ActorIndexer, type ClockFault, PartitionClock } from './partition-clock.ts'
+import { type ActorIndexer, DotSet, type DotSetFault } from './dot-set.ts'
 import { type ActorTable, counterOf, descends, joinVectors, type Vector } from './version-set.ts'
 
 export type Stable = {
@@ -39,14 +39,14 @@ const expiryStepMs = 60_000
 /** One replica's report of its own state. */
 export type Attested = {
   /** The dots that it has on stable storage. */
-  readonly clock: PartitionClock
+  readonly dotSet: DotSet
   /** Its wall clock. */
   readonly nowMs: number
 }
 
 /** Computes the stable writes. `replicas` must include every replica of the partition. */
 export function stableOf(replicas: readonly Attested[], graceMs: number): Stable {
-  const [first, ...others] = replicas.map(({ clock }) => clock.bases())
+  const [first, ...others] = replicas.map(({ dotSet }) => dotSet.bases())
   if (first === undefined) return nothingStable
   const vector = first
     .map(({ actor, counter }) => ({
@@ -68,28 +68,28 @@ export function joinStable(a: Stable, b: Stable): Stable {
 }
 
 export function encodeStable({ vector, expiredBeforeMs }: Stable, actors: ActorTable): Uint8Array {
-  const clock = new PartitionClock()
-  for (const { actor, counter } of vector) clock.raiseBase(actor, counter)
+  const dotSet = new DotSet()
+  for (const { actor, counter } of vector) dotSet.raiseBase(actor, counter)
   const writer = new ByteWriter(64)
   writer.u64(expiredBeforeMs)
-  writer.raw(clock.encode(actors))
+  writer.raw(dotSet.encode(actors))
   return writer.toBytes()
 }
 
 /** Returns what `encodeStable` wrote, or why there is none. Never throws. */
-export function decodeStable(bytes: Uint8Array, actorIndex: ActorIndexer): Stable | ClockFault {
+export function decodeStable(bytes: Uint8Array, actorIndex: ActorIndexer): Stable | DotSetFault {
   const reader = new ByteReader(bytes)
   const expiredBeforeMs = reader.u64()
   if (reader.failed) return 'length'
-  const clock = PartitionClock.decode(bytes, 8, bytes.length, actorIndex)
-  return typeof clock === 'string' ? clock : { vector: clock.bases(), expiredBeforeMs }
+  const dotSet = DotSet.decode(bytes, 8, bytes.length, actorIndex)
+  return typeof dotSet === 'string' ? dotSet : { vector: dotSet.bases(), expiredBeforeMs }
 }
 
 /** Encodes a replica's own state, and the writes that it knows to be stable. */
-export function encodeAttested(clock: Uint8Array, nowMs: number, stable: Uint8Array): Uint8Array {
+export function encodeAttested(dotSet: Uint8Array, nowMs: number, stable: Uint8Array): Uint8Array {
   const writer = new ByteWriter(64)
   writer.u64(nowMs)
-  writer.bytes(clock)
+  writer.bytes(dotSet)
   writer.raw(stable)
   return writer.toBytes()
 }
@@ -101,13 +101,13 @@ export function encodeAttested(clock: Uint8Array, nowMs: number, stable: Uint8Ar
 export function decodeAttested(
   bytes: Uint8Array,
   actorIndex: ActorIndexer,
-): { readonly attested: Attested | undefined; readonly stable: Uint8Array } | ClockFault {
+): { readonly attested: Attested | undefined; readonly stable: Uint8Array } | DotSetFault {
   const reader = new ByteReader(bytes)
   const nowMs = reader.u64()
-  const clockBytes = reader.bytes()
+  const dotSetBytes = reader.bytes()
   const stable = reader.raw(reader.remaining)
   if (reader.failed) return 'length'
-  if (clockBytes.length === 0) return { attested: undefined, stable }
-  const clock = PartitionClock.decode(clockBytes, 0, clockBytes.length, actorIndex)
-  return typeof clock === 'string' ? clock : { attested: { clock, nowMs }, stable }
+  if (dotSetBytes.length === 0) return { attested: undefined, stable }
+  const dotSet = DotSet.decode(dotSetBytes, 0, dotSetBytes.length, actorIndex)
+  return typeof dotSet === 'string' ? dotSet : { attested: { dotSet, nowMs }, stable }
 }

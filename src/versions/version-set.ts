@@ -25,7 +25,7 @@
  * every node take the table as an argument, and use the 64-bit ids.
  *
  * This file does not issue counters, and does not know which dots other keys hold: see
- * partition-clock.ts.
+ * dot-set.ts.
  */
 import { assert } from '../base/assert.ts'
 
@@ -74,7 +74,7 @@ export type VersionSet = {
   readonly vector: Vector
 }
 
-/** Anything that knows which dots it covers, such as a partition's clock. */
+/** Anything that knows which dots it covers, such as a partition's dot set. */
 export type DotCover = { covers(actor: ActorIndex, counter: number): boolean }
 
 /** A 64-bit digest as two u32 halves. Only the empty set has 0, 0. */
@@ -219,33 +219,33 @@ export function sync(a: VersionSet, b: VersionSet): VersionSet {
 }
 
 /**
- * Merges `incoming` into what this replica holds, using the clock of the key's partition. If the
- * clock covers the dot of an incoming version that is not held, the version was here and has been
+ * Merges `incoming` into what this replica holds, using the dot set of the key's partition. If the
+ * dot set covers the dot of an incoming version that is not held, the version was here and has been
  * replaced or deleted since. This holds even if nothing else is left of the key. Such a version is
  * dropped, so that late hints, replays and restored backups cannot bring it back.
  *
- * `clock` must not contain the dots of `incoming` yet. The result may have no versions at all. If
+ * `dotSet` must not contain the dots of `incoming` yet. The result may have no versions at all. If
  * `local` had none either, there is nothing to store.
  */
-export function syncWithClock(local: VersionSet, incoming: VersionSet, clock: DotCover): VersionSet {
-  return merge(local, incoming, clock)
+export function syncWithDotSet(local: VersionSet, incoming: VersionSet, dotSet: DotCover): VersionSet {
+  return merge(local, incoming, dotSet)
 }
 
 /**
- * Like `syncWithClock`, but also uses the clock that the other replica had before it sent
- * `incoming`. A dot that this clock covers and `incoming` lacks was replaced or deleted there. So
+ * Like `syncWithDotSet`, but also uses the dot set that the other replica had before it sent
+ * `incoming`. A dot that this dot set covers and `incoming` lacks was replaced or deleted there. So
  * it is dropped here, too, even if the other replica has nothing left of the key.
  */
-export function syncWithClocks(
+export function syncWithDotSets(
   local: VersionSet,
   incoming: VersionSet,
-  clock: DotCover,
-  theirClock: DotCover,
+  dotSet: DotCover,
+  theirDotSet: DotCover,
 ): VersionSet {
-  return merge(local, incoming, clock, theirClock)
+  return merge(local, incoming, dotSet, theirDotSet)
 }
 
-function merge(a: VersionSet, b: VersionSet, clock: DotCover | undefined, theirClock?: DotCover): VersionSet {
+function merge(a: VersionSet, b: VersionSet, dotSet: DotCover | undefined, theirDotSet?: DotCover): VersionSet {
   if (a === b) return a
   const versions: Version[] = []
   let isUnchanged = true
@@ -265,12 +265,12 @@ function merge(a: VersionSet, b: VersionSet, clock: DotCover | undefined, theirC
       inB++
     } else if (order < 0) {
       const { actor, counter } = first!
-      if (covers(b.vector, actor, counter) || theirClock?.covers(actor, counter)) isUnchanged = false
+      if (covers(b.vector, actor, counter) || theirDotSet?.covers(actor, counter)) isUnchanged = false
       else versions.push(first!)
       inA++
     } else {
       const { actor, counter } = second!
-      if (!covers(a.vector, actor, counter) && !clock?.covers(actor, counter)) {
+      if (!covers(a.vector, actor, counter) && !dotSet?.covers(actor, counter)) {
         versions.push(second!)
         isUnchanged = false
       }

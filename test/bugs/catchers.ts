@@ -95,10 +95,10 @@ export const damageFound = damageTest('damaged tables are repaired from other re
 export const damageAlone = damageTest('damaged partitions answer no reads until both other replicas are reachable')
 export const damageRestarted = damageTest('damage is remembered across restarts until it is repaired')
 export const damageBeforeTree = damageTest(
-  'damage during an exchange, between its clock and its tree. The lost keys are not deleted on other replicas',
+  'damage during an exchange, between its dot set and its tree. The lost keys are not deleted on other replicas',
 )
 export const damageBeforeJoin = damageTest(
-  'damage during an exchange, between the comparison and the clock that it joins. The lost keys are not deleted on other replicas',
+  'damage during an exchange, between the comparison and the dot set that it joins. The lost keys are not deleted on other replicas',
 )
 export const listsTest = (name: string) => ({ file: 'test/sim/ring/list-sim.test.ts', name: `Lists: ${name}` })
 export const lists = listsTest('under all faults, acknowledged keys are listed once and deleted keys never')

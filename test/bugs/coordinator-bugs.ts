@@ -82,7 +82,7 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
-    name: 'reads the versions for a session before the clock',
+    name: 'reads the versions for a session before the dot set',
     plant: () =>
       wrapFunction(readWithSeen, (original, replica, ...rest) => {
         let first: Parameters<Parameters<typeof replica.read>[3]>[1]
@@ -95,7 +95,7 @@ export const bugs: readonly Bug[] = [
       }),
     test: {
       file: 'test/replication/replica/seen-dots.test.ts',
-      name: 'readWithSeen() counts writes in the clock as seen, and reads the versions after the clock',
+      name: 'readWithSeen() counts writes in the dot set as seen, and reads the versions after the dot set',
     },
   },
   {

@@ -5,7 +5,7 @@ import type { Disk, DiskFile, Done } from '../../src/env.ts'
 import { CommitLog } from '../../src/storage/log/commit-log.ts'
 import { endsInMarker, isGroup, retiredSynced } from '../../src/storage/log/log-group.ts'
 import { recoverLog } from '../../src/storage/log/log-recovery.ts'
-import { PartitionClocks } from '../../src/storage/log/partition-clocks.ts'
+import { PartitionDotSets } from '../../src/storage/log/partition-dot-sets.ts'
 import { ReservedTimes } from '../../src/storage/log/reserved-times.ts'
 import { Recycler } from '../../src/storage/space/recycler.ts'
 import { Store } from '../../src/storage/store.ts'
@@ -52,7 +52,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'gives two writes the same dot',
-    plant: () => wrap(PartitionClocks, 'useCounter', () => {}),
+    plant: () => wrap(PartitionDotSets, 'useCounter', () => {}),
     test: synced,
   },
   {

@@ -12,7 +12,7 @@ import { ReplicaServer } from '../../src/replication/replica/replica-server.ts'
 import { CompareVerb } from '../../src/shard/command.ts'
 import { PartitionCompare } from '../../src/shard/partition-compare.ts'
 import { CommitLog } from '../../src/storage/log/commit-log.ts'
-import { PartitionClocks } from '../../src/storage/log/partition-clocks.ts'
+import { PartitionDotSets } from '../../src/storage/log/partition-dot-sets.ts'
 import { DroppedPartitions } from '../../src/storage/partitions/dropped-partitions.ts'
 import { PartitionTrees } from '../../src/storage/partitions/partition-trees.ts'
 import { ShardPartitions } from '../../src/storage/partitions/shard-partitions.ts'
@@ -64,7 +64,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'keeps its actor when a dropped partition returns',
-    plant: () => stubIf(during(ShardPartitions, 'track'), PartitionClocks, 'nextCounter', 1),
+    plant: () => stubIf(during(ShardPartitions, 'track'), PartitionDotSets, 'nextCounter', 1),
     test: droppedTest('Store.track(): a dropped partition restarts empty with a new actor, once its data is gone'),
   },
   {
@@ -118,8 +118,8 @@ export const bugs: readonly Bug[] = [
     test: topologyCase('a node removed while it was down catches up and hands over its own writes'),
   },
   {
-    name: 'keeps the clock of a damaged partition',
-    plant: () => wrap(PartitionClocks, 'reset', () => {}),
+    name: 'keeps the dot set of a damaged partition',
+    plant: () => wrap(PartitionDotSets, 'reset', () => {}),
     test: damageFound,
   },
   {
@@ -157,7 +157,7 @@ export const bugs: readonly Bug[] = [
     test: damageAlone,
   },
   {
-    name: 'answers with a clock from before damage and a tree from after it',
+    name: 'answers with a dot set from before damage and a tree from after it',
     plant: () =>
       withOptions(ReplicaServer, ({ localShards }) => ({
         localShards: overriding(localShards, {
@@ -170,12 +170,12 @@ export const bugs: readonly Bug[] = [
     test: damageBeforeTree,
   },
   {
-    name: 'joins a clock despite damage since the comparison',
+    name: 'joins a dot set despite damage since the comparison',
     plant() {
       const asking = during(PartitionCompare, 'ask')
       wrap(ShardPartitions, 'resyncGeneration', (original, partition) => {
         const asked = asking()
-        return asked?.[0] === CompareVerb.joinClock ? new ByteReader(asked[2]).u32() : original(partition)
+        return asked?.[0] === CompareVerb.joinDotSet ? new ByteReader(asked[2]).u32() : original(partition)
       })
     },
     test: damageBeforeJoin,
@@ -273,11 +273,11 @@ export const bugs: readonly Bug[] = [
     test: damageTest('damage in a partition that is not resyncing is not skipped by a salvage'),
   },
   {
-    name: 'confirms partition clocks before they are logged',
+    name: 'confirms partition dot sets before they are logged',
     plant: () => wrap(ShardPartitions, 'areTracked', () => true),
     test: {
       file: 'test/sim/ring/shard-loss.test.ts',
-      name: 'Ring: a full disk does not leave a partition without its clock',
+      name: 'Ring: a full disk does not leave a partition without its dot set',
     },
   },
   {
@@ -285,7 +285,7 @@ export const bugs: readonly Bug[] = [
     plant: () =>
       wrap(PartitionReplica, 'adopt', function (original, place, ring) {
         original(place, ring)
-        if (this.firstClock === 'resync' && place.old.length === 1) this.firstClock = 'all'
+        if (this.initialDotSet === 'resync' && place.old.length === 1) this.initialDotSet = 'all'
       }),
     test: {
       file: 'test/sim/ring/shard-loss.test.ts',

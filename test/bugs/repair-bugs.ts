@@ -78,14 +78,14 @@ export const bugs: readonly Bug[] = [
     test: ringTest('hints reach their targets despite lost messages'),
   },
   {
-    name: 'joins clocks without repairing keys',
+    name: 'joins dot sets without repairing keys',
     hasSwitch: true,
     test: allFaults,
   },
   {
-    name: 'joins clocks although a key failed',
+    name: 'joins dot sets although a key failed',
     hasSwitch: true,
-    test: ringTest('an exchange that fails to repair a key does not merge clocks, so the key survives'),
+    test: ringTest('an exchange that fails to repair a key does not merge dot sets, so the key survives'),
   },
   {
     name: 'acknowledges a hint before it is written',

@@ -7,7 +7,7 @@ import { KeyLister } from '../../src/shard/key-lister.ts'
 import { KeyOrders } from '../../src/shard/key-orders.ts'
 import { Shard } from '../../src/shard/shard.ts'
 import { WaitingCommands } from '../../src/shard/waiting-commands.ts'
-import { PartitionClocks } from '../../src/storage/log/partition-clocks.ts'
+import { PartitionDotSets } from '../../src/storage/log/partition-dot-sets.ts'
 import { ExpirySweep } from '../../src/storage/memory/expiry-sweep.ts'
 import { HashIndex } from '../../src/storage/memory/hash-index.ts'
 import { KeyOrder } from '../../src/storage/memory/key-order.ts'
@@ -185,20 +185,20 @@ export const bugs: readonly Bug[] = [
   {
     name: 'uses a counter of the partition for a hint',
     plant: () =>
-      wrap(PartitionClocks, 'notePublished', function (original, partition, u8, i32, at) {
+      wrap(PartitionDotSets, 'notePublished', function (original, partition, u8, i32, at) {
         original(partition, u8, i32, at)
         if (recordBucket(i32, at) === hintBucketId) this.useCounter(partition, this.nextCounter(partition))
       }),
-    test: hintRecord('storing a hint does not change the counter or the clock of its partition'),
+    test: hintRecord('storing a hint does not change the counter or the dot set of its partition'),
   },
   {
-    name: 'adds a hint to the clock of its partition',
+    name: 'adds a hint to the dot set of its partition',
     plant: () =>
-      wrap(PartitionClocks, 'notePublished', function (original, partition, u8, i32, at) {
+      wrap(PartitionDotSets, 'notePublished', function (original, partition, u8, i32, at) {
         original(partition, u8, i32, at)
-        if (recordBucket(i32, at) === hintBucketId) this.clockOf(partition)?.raiseBase(simpleActor(u8, at), 7)
+        if (recordBucket(i32, at) === hintBucketId) this.dotSetOf(partition)?.raiseBase(simpleActor(u8, at), 7)
       }),
-    test: hintRecord('storing a hint does not change the counter or the clock of its partition'),
+    test: hintRecord('storing a hint does not change the counter or the dot set of its partition'),
   },
   {
     name: 'keeps the tombstones of hints',

@@ -5,7 +5,7 @@ import { decodeContext } from '../../src/versions/context.ts'
 import { afterWrite } from '../../src/versions/session-token.ts'
 import { stableOf } from '../../src/versions/stability.ts'
 import { TimestampClock } from '../../src/versions/timestamp-clock.ts'
-import { joinVectors, sync, syncWithClock, syncWithClocks, update } from '../../src/versions/version-set.ts'
+import { joinVectors, sync, syncWithDotSet, syncWithDotSets, update } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
 import { allFaults, answers, regression, sessionsTest } from './catchers.ts'
 import { overriding, wrap, wrapFunction } from './inject.ts'
@@ -71,10 +71,10 @@ export const bugs: readonly Bug[] = [
   {
     name: 'overwrites local versions with those of another replica',
     plant() {
-      wrapFunction(syncWithClock, (original, local, incoming, clock) =>
-        local.versions.length > 0 ? incoming : original(local, incoming, clock),
+      wrapFunction(syncWithDotSet, (original, local, incoming, dotSet) =>
+        local.versions.length > 0 ? incoming : original(local, incoming, dotSet),
       )
-      wrapFunction(syncWithClocks, (original, local, incoming, ...rest) =>
+      wrapFunction(syncWithDotSets, (original, local, incoming, ...rest) =>
         local.versions.length > 0 ? incoming : original(local, incoming, ...rest),
       )
     },
@@ -109,7 +109,7 @@ export const bugs: readonly Bug[] = [
     plant: () =>
       wrapFunction(stableOf, (original, replicas, graceMs) => ({
         ...original(replicas, graceMs),
-        vector: replicas.map(({ clock }) => clock.bases()).reduce(joinVectors, []),
+        vector: replicas.map(({ dotSet }) => dotSet.bases()).reduce(joinVectors, []),
       })),
     test: regression('gc grace. Deletes hold although a replica was down for weeks'),
     foundBySeed: 1_000_345,

@@ -1,4 +1,6 @@
-/** Fuzzes binary formats: tokens, cursors, clocks, log groups, control records, logs and rings. */
+/**
+ * Fuzzes binary formats: tokens, cursors, dot sets, log groups, control records, logs and rings.
+ */
 import assert from 'node:assert/strict'
 import { AssertionError } from '../../src/base/assert.ts'
 import { SunwiseError } from '../../src/base/errors.ts'
@@ -10,11 +12,11 @@ import { SipHash } from '../../src/base/siphash.ts'
 import { CursorCodec } from '../../src/replication/coordinator/cursor.ts'
 import {
   decodeActors,
-  decodeClocks,
+  decodeCounters,
   decodeSegmentHead,
   decodeTimestamps,
   encodeActors,
-  encodeClocks,
+  encodeCounters,
   encodeSegmentHead,
   encodeTimestamps,
 } from '../../src/storage/log/log-control.ts'
@@ -30,7 +32,7 @@ import {
 } from '../../src/storage/log/log-group.ts'
 import { recordHeaderBytes } from '../../src/storage/record.ts'
 import { contextBytes, decodeContext, encodeContext } from '../../src/versions/context.ts'
-import { PartitionClock } from '../../src/versions/partition-clock.ts'
+import { DotSet } from '../../src/versions/dot-set.ts'
 import { decodeSession, encodeSession } from '../../src/versions/session-token.ts'
 import type { Vector, VectorEntry } from '../../src/versions/version-set.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
@@ -116,12 +118,12 @@ fuzz('a cursor is accepted only as it was given out', () => {
   }
 })
 
-fuzz('a clock of a partition has one form in bytes, and others are refused', () => {
-  const clocks = [1, 2, 3].map((seed) => {
-    const clock = new PartitionClock()
+fuzz('a dot set of a partition has one form in bytes, and others are refused', () => {
+  const dotSets = [1, 2, 3].map((seed) => {
+    const dotSet = new DotSet()
     const random = new SeededRandom(seed)
-    for (let dots = 0; dots < 40 * seed; dots++) clock.add(random.below(seed), 1 + random.below(120))
-    return clock
+    for (let dots = 0; dots < 40 * seed; dots++) dotSet.add(random.below(seed), 1 + random.below(120))
+    return dotSet
   })
   const table: { low: number; high: number }[] = []
   const indexOf = (low: number, high: number): number => {
@@ -129,15 +131,15 @@ fuzz('a clock of a partition has one form in bytes, and others are refused', () 
     return found >= 0 ? found : table.push({ low, high }) - 1
   }
   return {
-    inputs: clocks.map((clock) => clock.encode(actors)),
+    inputs: dotSets.map((dotSet) => dotSet.encode(actors)),
     look: (input) => {
       table.length = 0
-      const clock = PartitionClock.decode(input, 0, input.length, indexOf)
-      if (typeof clock === 'string') {
+      const dotSet = DotSet.decode(input, 0, input.length, indexOf)
+      if (typeof dotSet === 'string') {
         assert.equal(table.length, 0, 'Malformed bytes register no actors')
         return false
       }
-      const again = clock.encode({ lowOf: (index) => table[index]!.low, highOf: (index) => table[index]!.high })
+      const again = dotSet.encode({ lowOf: (index) => table[index]!.low, highOf: (index) => table[index]!.high })
       assert.ok(equal(again, input), 'Decoding and encoding again gives the same bytes')
       return true
     },
@@ -204,11 +206,11 @@ fuzz('control records of any bytes are decoded within their bounds, or not', () 
     partitions: 1024,
   }
   const ids = [1, 2, 3].map((low) => ({ low, high: low * 5 }))
-  const clocks = [1, 2, 3].map((partition) => ({ partition, actor: 1, counter: partition * 2 ** 34 }))
+  const counters = [1, 2, 3].map((partition) => ({ partition, actor: 1, counter: partition * 2 ** 34 }))
   const copy = new Uint8Array(8192)
   const i32 = new Int32Array(copy.buffer)
   return {
-    inputs: [encodeSegmentHead(head), encodeActors(0, ids), encodeClocks(clocks), encodeTimestamps(1.7e12)],
+    inputs: [encodeSegmentHead(head), encodeActors(0, ids), encodeCounters(counters), encodeTimestamps(1.7e12)],
     look: (input) => {
       if (input.length < recordHeaderBytes) return false
       copy.set(input)
@@ -218,7 +220,7 @@ fuzz('control records of any bytes are decoded within their bounds, or not', () 
       const payload = bytes - recordHeaderBytes
       const table = decodeActors(copy, i32, 0)
       if (table !== undefined) assert.ok(8 + table.ids.length * 8 <= payload)
-      const entries = decodeClocks(copy, i32, 0)
+      const entries = decodeCounters(copy, i32, 0)
       if (entries !== undefined) {
         assert.ok(4 + entries.length * 12 <= payload)
         for (const { partition, actor, counter } of entries) {

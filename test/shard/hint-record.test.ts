@@ -175,7 +175,7 @@ test('Shard: a hint and the write after it share one log group and one sync', ()
   assert.equal(rig.shards[0]!.store.log.syncs, syncs + 1)
 })
 
-test('Shard: storing a hint does not change the counter or the clock of its partition', () => {
+test('Shard: storing a hint does not change the counter or the dot set of its partition', () => {
   const disk = diskOf('hints dots')
   let rig = rigOf(disk)
   const track = (): void => {
@@ -185,10 +185,10 @@ test('Shard: storing a hint does not change the counter or the clock of its part
   rig.put(key, bytesOf('value'))
   const statsOf = (): unknown => {
     const { store } = rig.shards[0]!
-    const clock = store
-      .clockOf(partition)!
+    const dotSet = store
+      .dotSetOf(partition)!
       .encode({ lowOf: (index) => store.actors.lowOf(index), highOf: (index) => store.actors.highOf(index) })
-    return [store.nextCounter(partition), clock.toHex(), rig.get(key)]
+    return [store.nextCounter(partition), dotSet.toHex(), rig.get(key)]
   }
   const before = statsOf()
   keep(rig)

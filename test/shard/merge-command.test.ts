@@ -1,4 +1,4 @@
-/** Merge commands, clocks and hash trees of a shard, in a simulated node. */
+/** Merge commands, dot sets and hash trees of a shard, in a simulated node. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../src/base/errors.ts'
@@ -68,7 +68,7 @@ function merge(sim: RingSim, node: SimNode, set: Uint8Array, bucketId = 1): stri
 
 const textOf = (sim: RingSim, node: SimNode): string => Buffer.from(sim.held(node, key.toString())).toString('latin1')
 
-test('Shard: an acknowledged merge survives a power cut, together with its clock', () => {
+test('Shard: an acknowledged merge survives a power cut, together with its dot set', () => {
   const { sim, node } = nodeAlone()
   assert.equal(merge(sim, node, setOf([[0, 2, 'value two']], [{ actor: 0, counter: 2 }])), 'ok')
   node.cutPower()
@@ -77,8 +77,8 @@ test('Shard: an acknowledged merge survives a power cut, together with its clock
   assert.ok(textOf(sim, node).includes('value two'))
   const { store } = node.shard
   const actor = store.actors.indexOf(100, 5)
-  const clock = store.clockOf(partition)!
-  assert.ok(clock.covers(actor, 2) && !clock.covers(actor, 1))
+  const dotSet = store.dotSetOf(partition)!
+  assert.ok(dotSet.covers(actor, 2) && !dotSet.covers(actor, 1))
 })
 
 test('Shard: merging an old version again does not bring it back', () => {
@@ -138,13 +138,13 @@ test('Shard: merging an unknown version of its own actor makes the shard take a 
   assert.equal(merge(sim, node, forged), 'ok', 'Versions of another incarnation are merged')
 })
 
-test('Shard: a merge that cannot be written does not advance the clock, and can be retried', () => {
+test('Shard: a merge that cannot be written does not advance the dot set, and can be retried', () => {
   const { sim, node } = nodeAlone()
   node.disk.fail({ kind: 'write', error: 'ENOSPC', times: Number.POSITIVE_INFINITY })
   const said = merge(sim, node, setOf([[0, 1, 'x'.repeat(100)]], [{ actor: 0, counter: 1 }]))
   assert.notEqual(said, 'ok')
   const { store } = node.shard
-  assert.equal(store.clockOf(partition)!.covers(store.actors.indexOf(100, 5), 1), false)
+  assert.equal(store.dotSetOf(partition)!.covers(store.actors.indexOf(100, 5), 1), false)
   node.disk.heal()
   sim.pass(2000)
   assert.equal(
@@ -297,7 +297,7 @@ test('Shard: a replica attests only writes that are on stable storage', () => {
   assert.equal(joinStable(sim, node, undefined).attested, undefined)
   sim.pass(1000)
   const { attested } = joinStable(sim, node, undefined)
-  assert.equal(attested?.clock.bases().at(-1)?.counter, 2)
+  assert.equal(attested?.dotSet.bases().at(-1)?.counter, 2)
 })
 
 test('Shard: a put that leaves siblings above the size limit is refused, a delete is accepted', () => {

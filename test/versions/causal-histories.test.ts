@@ -8,7 +8,7 @@ import {
   joinVectors,
   shownToWriter,
   sync,
-  syncWithClock,
+  syncWithDotSet,
   update,
   type Vector,
   type Version,
@@ -35,12 +35,12 @@ function arbitraryOperations(kinds: readonly Operation[0][]): fc.Arbitrary<Opera
 
 const runs = Math.ceil(900 * scale)
 
-function testHistories(context: TestContext, kinds: readonly Operation[0][], hasClocks: boolean): void {
+function testHistories(context: TestContext, kinds: readonly Operation[0][], hasDotSets: boolean): void {
   let commands = 0
   let collected = 0
   fc.assert(
     fc.property(arbitraryOperations(kinds), (operations) => {
-      const histories = new CausalHistories(productComponents, hasClocks)
+      const histories = new CausalHistories(productComponents, hasDotSets)
       for (const operation of operations) histories.run(operation)
       collected += histories.collectedCount
       histories.settle()
@@ -50,14 +50,14 @@ function testHistories(context: TestContext, kinds: readonly Operation[0][], has
   )
   context.diagnostic(`${commands} commands, ${collected} keys collected`)
   assert.ok(commands >= runs * 40, 'runs are long enough to mean something')
-  if (hasClocks) assert.ok(collected >= runs, 'tombstones are purged while writes continue')
+  if (hasDotSets) assert.ok(collected >= runs, 'tombstones are purged while writes continue')
 }
 
 test('Causal histories: version sets show exactly the maximal writes seen, and converge', (context) => {
   testHistories(context, plainKinds, false)
 })
 
-test('Causal histories: with partition clocks, deleted keys are collected and never resurrected', (context) => {
+test('Causal histories: with partition dot sets, deleted keys are collected and never resurrected', (context) => {
   testHistories(context, collectingKinds, true)
 })
 
@@ -84,7 +84,7 @@ function syncBy(keep: (version: Version, other: VersionSet) => boolean): typeof 
 type Bug = {
   readonly name: string
   readonly change: Partial<Components>
-  readonly hasClocks?: boolean
+  readonly hasDotSets?: boolean
   /** Violations that the bug must cause. */
   readonly shows: readonly ViolationKind[]
 }
@@ -202,32 +202,32 @@ const bugs: readonly Bug[] = [
     shows: ['lost write'],
   },
   {
-    name: 'syncWithClock() does not ask the clock',
-    change: { syncWithClock: (local, incoming) => sync(local, incoming) },
-    hasClocks: true,
+    name: 'syncWithDotSet() does not ask the dot set',
+    change: { syncWithDotSet: (local, incoming) => sync(local, incoming) },
+    hasDotSets: true,
     shows: ['resurrection'],
   },
   {
-    name: 'syncWithClock() drops what the clock covers though it is held',
+    name: 'syncWithDotSet() drops what the dot set covers though it is held',
     change: {
-      syncWithClock: (local, incoming, clock) => {
-        const merged = syncWithClock(local, incoming, clock)
-        return { ...merged, versions: merged.versions.filter(({ actor, counter }) => !clock.covers(actor, counter)) }
+      syncWithDotSet: (local, incoming, dotSet) => {
+        const merged = syncWithDotSet(local, incoming, dotSet)
+        return { ...merged, versions: merged.versions.filter(({ actor, counter }) => !dotSet.covers(actor, counter)) }
       },
     },
-    hasClocks: true,
+    hasDotSets: true,
     shows: ['lost write'],
   },
   {
     name: 'tombstones are collected before every replica has them',
     change: { collectsEarly: true },
-    hasClocks: true,
+    hasDotSets: true,
     shows: ['resurrection'],
   },
   {
-    name: 'a clock is taken over without the data it covers',
-    change: { clockOverData: true },
-    hasClocks: true,
+    name: 'a dot set is taken over without the data it covers',
+    change: { dotSetOverData: true },
+    hasDotSets: true,
     shows: ['lost write'],
   },
   {
@@ -237,15 +237,15 @@ const bugs: readonly Bug[] = [
   },
 ]
 
-for (const { name, change, hasClocks = false, shows } of bugs) {
+for (const { name, change, hasDotSets = false, shows } of bugs) {
   test(`Causal histories: the checker catches the bug that ${name}`, () => {
     const components = { ...productComponents, ...change }
-    const kinds = hasClocks ? collectingKinds : plainKinds
+    const kinds = hasDotSets ? collectingKinds : plainKinds
     const seen = new Set<ViolationKind>()
     // Uses a fixed seed, so that the result does not depend on luck.
     for (const operations of fc.sample(arbitraryOperations(kinds), { seed: 1, numRuns: 500 })) {
       if (shows.every((kind) => seen.has(kind))) break
-      const violation = violationOf(operations, components, hasClocks)
+      const violation = violationOf(operations, components, hasDotSets)
       if (violation !== undefined) seen.add(violation.kind)
     }
     for (const kind of shows)

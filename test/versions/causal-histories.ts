@@ -8,7 +8,7 @@
  * still tells two writes apart if a bug gives them the same dot.
  */
 import { AssertionError } from '../../src/base/assert.ts'
-import { PartitionClock } from '../../src/versions/partition-clock.ts'
+import { DotSet } from '../../src/versions/dot-set.ts'
 import {
   type ActorTable,
   covers,
@@ -17,7 +17,7 @@ import {
   emptyVersionSet,
   shownToWriter,
   sync,
-  syncWithClock,
+  syncWithDotSet,
   update,
   type Vector,
   type VectorEntry,
@@ -29,40 +29,40 @@ import {
 export type Components = {
   readonly update: typeof update
   readonly sync: typeof sync
-  readonly syncWithClock: typeof syncWithClock
+  readonly syncWithDotSet: typeof syncWithDotSet
   readonly shownToWriter: typeof shownToWriter
   /** Whether a replica that lost its state keeps its old actor and restarts its counters at 1. */
   readonly reusesDots: boolean
   /** Whether tombstones are collected before all replicas have them. */
   readonly collectsEarly: boolean
-  /** Whether an exchange merges the other clock without its data. */
-  readonly clockOverData: boolean
+  /** Whether an exchange merges the other dot set without its data. */
+  readonly dotSetOverData: boolean
 }
 
 export const productComponents: Components = {
   update,
   sync,
-  syncWithClock,
+  syncWithDotSet,
   shownToWriter,
   reusesDots: false,
   collectsEarly: false,
-  clockOverData: false,
+  dotSetOverData: false,
 }
 
 const kinds = [
   ...(['read', 'read', 'put', 'put', 'goOn', 'putBlind', 'putAsNew', 'delete', 'deleteBlind'] as const),
   ...(['send', 'send', 'deliver', 'deliver', 'deliver', 'syncBoth', 'skip', 'forget'] as const),
 ]
-const clockKinds = [
+const dotSetKinds = [
   ...(['read', 'read', 'put', 'put', 'goOn', 'putBlind', 'putAsNew', 'delete', 'delete', 'deleteBlind'] as const),
   ...(['send', 'send', 'deliver', 'deliver', 'exchange', 'meet', 'collect', 'collect'] as const),
 ]
-type Kind = (typeof kinds)[number] | (typeof clockKinds)[number]
+type Kind = (typeof kinds)[number] | (typeof dotSetKinds)[number]
 
 /** Operations on version sets alone. Repeated kinds are more frequent. */
 export const plainKinds: readonly Kind[] = kinds
-/** Operations with partition clocks and tombstone collection. */
-export const collectingKinds: readonly Kind[] = clockKinds
+/** Operations with partition dot sets and tombstone collection. */
+export const collectingKinds: readonly Kind[] = dotSetKinds
 
 /** One step. The numbers select replica, client, message and key, each modulo their count. */
 export type Operation = readonly [kind: Kind, first: number, second: number, third: number]
@@ -88,7 +88,7 @@ export class Violation extends Error {
 }
 
 type Seen = { set: VersionSet; history: bigint }
-type Replica = { actor: number; counter: number; keys: Seen[]; clock: PartitionClock }
+type Replica = { actor: number; counter: number; keys: Seen[]; dotSet: DotSet }
 /** What a client has seen. `own`: its write that the context covers by a dot. */
 type Context = { readonly vector: Vector; readonly history: bigint; readonly own?: number | undefined }
 type Client = { context: Context | undefined; answer: Context | undefined }
@@ -100,7 +100,7 @@ const nothing = 0n
 
 export class CausalHistories {
   readonly #components: Components
-  readonly #hasClocks: boolean
+  readonly #hasDotSets: boolean
   readonly #keyCount: number
   readonly #replicas: Replica[] = []
   /** By key. */
@@ -115,10 +115,10 @@ export class CausalHistories {
   /** By actor: the counter up to which every replica has all dots. Never decreases. */
   readonly #stable = new Map<number, number>()
 
-  constructor(components: Components, hasClocks: boolean) {
+  constructor(components: Components, hasDotSets: boolean) {
     this.#components = components
-    this.#hasClocks = hasClocks
-    this.#keyCount = hasClocks ? 3 : 1
+    this.#hasDotSets = hasDotSets
+    this.#keyCount = hasDotSets ? 3 : 1
     for (let index = 0; index < replicaCount; index++) this.#replicas.push(this.#emptyReplica())
     this.#clients = Array.from({ length: this.#keyCount }, () =>
       Array.from({ length: clientCount }, () => ({ context: undefined, answer: undefined })),
@@ -195,7 +195,7 @@ export class CausalHistories {
   /** Syncs all replicas and checks that they agree with each other and with the whole history. */
   settle(): void {
     this.#meet()
-    if (this.#hasClocks) this.#settleClocks()
+    if (this.#hasDotSets) this.#settleDotSets()
     else this.#settlePlain()
     this.#checkLaws()
   }
@@ -206,7 +206,7 @@ export class CausalHistories {
       for (const replica of this.#replicas) {
         for (const other of this.#replicas) {
           if (replica === other) continue
-          if (this.#hasClocks) this.#pull(replica, other)
+          if (this.#hasDotSets) this.#pull(replica, other)
           else this.#merge(replica, { key: 0, ...other.keys[0]! })
         }
       }
@@ -227,7 +227,7 @@ export class CausalHistories {
     if (here !== digestText(digest(others[0]!.keys[0]!.set, tableOf(1)))) throw new Violation('divergence', 'digests')
   }
 
-  #settleClocks(): void {
+  #settleDotSets(): void {
     for (const replica of this.#replicas) {
       this.#collect(replica)
       for (const [key, { set, history }] of replica.keys.entries()) {
@@ -236,8 +236,8 @@ export class CausalHistories {
         if (isDeleted && set.versions.length > 0) throw new Violation('wrong form', 'a tombstone that all have stays')
       }
       for (const other of this.#replicas) {
-        const missing = replica.clock.subtract(other.clock, 1)
-        if (missing.length > 0) throw new Violation('divergence', 'clocks differ after exchanges')
+        const missing = replica.dotSet.subtract(other.dotSet, 1)
+        if (missing.length > 0) throw new Violation('divergence', 'dot sets differ after exchanges')
       }
     }
   }
@@ -248,8 +248,8 @@ export class CausalHistories {
     const equal = (law: string, left: VersionSet, right: VersionSet): void => {
       if (form(left) !== form(right)) throw new Violation('unlawful sync', `${law}: ${form(left)}, ${form(right)}`)
     }
-    // After collection, sets can only be merged with a clock. The laws apply to plain sets.
-    const sets = this.#hasClocks ? [] : this.#messages.map((message) => message.set)
+    // After collection, sets can only be merged with a dot set. The laws apply to plain sets.
+    const sets = this.#hasDotSets ? [] : this.#messages.map((message) => message.set)
     for (let index = 0; index + 2 < sets.length; index++) {
       const [a, b, c] = [sets[index]!, sets[index + 1]!, sets[index + 2]!]
       equal('idempotent', merge(a, { ...a }), a)
@@ -261,7 +261,7 @@ export class CausalHistories {
 
   #emptyReplica(): Replica {
     const keys = Array.from({ length: this.#keyCount }, () => ({ set: emptyVersionSet, history: nothing }))
-    return { actor: this.#actorCount++, counter: 0, keys, clock: new PartitionClock() }
+    return { actor: this.#actorCount++, counter: 0, keys, dotSet: new DotSet() }
   }
 
   /** Returns the context of the response. */
@@ -287,7 +287,7 @@ export class CausalHistories {
     this.#dots.push(version)
     held.set = this.#components.update(held.set, context?.vector, version, dot)
     held.history |= this.#pasts[write]!
-    replica.clock.add(version.actor, version.counter)
+    replica.dotSet.add(version.actor, version.counter)
     this.#check(replica, key)
     return this.#answerTo(write, held)
   }
@@ -318,30 +318,30 @@ export class CausalHistories {
 
   #merge(replica: Replica, message: Message): void {
     const held = replica.keys[message.key]!
-    const merged = this.#hasClocks
-      ? this.#components.syncWithClock(held.set, message.set, replica.clock)
+    const merged = this.#hasDotSets
+      ? this.#components.syncWithDotSet(held.set, message.set, replica.dotSet)
       : this.#components.sync(held.set, message.set)
-    const isNothing = this.#hasClocks && merged.versions.length === 0
+    const isNothing = this.#hasDotSets && merged.versions.length === 0
     held.set = isNothing ? emptyVersionSet : merged
     held.history |= message.history
-    for (const { actor, counter } of held.set.versions) replica.clock.add(actor, counter)
+    for (const { actor, counter } of held.set.versions) replica.dotSet.add(actor, counter)
     this.#check(replica, message.key)
   }
 
-  /** Copies all keys and the clock of another replica. */
+  /** Copies all keys and the dot set of another replica. */
   #pull(replica: Replica, from: Replica): void {
     if (replica === from) return
-    const clock = new PartitionClock()
-    clock.join(from.clock)
-    if (!this.#components.clockOverData) {
+    const dotSet = new DotSet()
+    dotSet.join(from.dotSet)
+    if (!this.#components.dotSetOverData) {
       for (const [key, held] of from.keys.entries()) this.#merge(replica, { key, ...held })
     }
-    replica.clock.join(clock)
+    replica.dotSet.join(dotSet)
   }
 
   #collect(replica: Replica): void {
     for (let actor = 0; actor < this.#actorCount; actor++) {
-      const least = Math.min(...this.#replicas.map(({ clock }) => clock.base(actor)))
+      const least = Math.min(...this.#replicas.map(({ dotSet }) => dotSet.base(actor)))
       this.#stable.set(actor, Math.max(least, this.#stable.get(actor) ?? 0))
     }
     const isStable = ({ actor, counter }: { actor: number; counter: number }): boolean =>
@@ -374,7 +374,7 @@ export class CausalHistories {
       if (version.tombstone !== this.#isDelete[write]) throw new Violation('wrong form', `write ${write} changed`)
       shown |= 1n << BigInt(write)
       if ((expected & (1n << BigInt(write))) !== nothing) continue
-      if (this.#hasClocks && version.tombstone) continue
+      if (this.#hasDotSets && version.tombstone) continue
       const isDeleted = writesOf(history).some(
         (later) =>
           this.#isDelete[later] && later !== write && (this.#pasts[later]! & (1n << BigInt(write))) !== nothing,
@@ -382,7 +382,7 @@ export class CausalHistories {
       throw new Violation(isDeleted ? 'resurrection' : 'false sibling', `write ${write} in ${form(set)}`)
     }
     for (const write of writesOf(expected & ~shown)) {
-      if (this.#hasClocks && this.#isDelete[write]) continue
+      if (this.#hasDotSets && this.#isDelete[write]) continue
       throw new Violation('lost write', `write ${write} is not in ${form(set)}`)
     }
     for (const [index, entry] of set.vector.entries()) {
@@ -400,9 +400,9 @@ export class CausalHistories {
 export function violationOf(
   operations: readonly Operation[],
   components: Components,
-  hasClocks: boolean,
+  hasDotSets: boolean,
 ): Violation | undefined {
-  const histories = new CausalHistories(components, hasClocks)
+  const histories = new CausalHistories(components, hasDotSets)
   try {
     for (const operation of operations) histories.run(operation)
     histories.settle()

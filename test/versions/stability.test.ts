@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ActorRegistry } from '../../src/versions/actor-registry.ts'
-import { PartitionClock } from '../../src/versions/partition-clock.ts'
+import { DotSet } from '../../src/versions/dot-set.ts'
 import {
   decodeAttested,
   decodeStable,
@@ -17,10 +17,10 @@ import { fc } from '../support/property.ts'
 
 const graceMs = 60_000
 
-function clockOf(bases: readonly (readonly [actor: number, counter: number])[]): PartitionClock {
-  const clock = new PartitionClock()
-  for (const [actor, counter] of bases) clock.raiseBase(actor, counter)
-  return clock
+function dotSetOf(bases: readonly (readonly [actor: number, counter: number])[]): DotSet {
+  const dotSet = new DotSet()
+  for (const [actor, counter] of bases) dotSet.raiseBase(actor, counter)
+  return dotSet
 }
 
 const arbitraryStable = fc
@@ -35,10 +35,10 @@ const arbitraryStable = fc
 
 test('stableOf() returns the lowest base per actor and omits actors unknown to a replica', () => {
   const nowMs = 1_000_000
-  const first = { clock: clockOf([[0, 5], [1, 3], [2, 9]]), nowMs } // biome-ignore format: one line
-  const second = { clock: clockOf([[0, 7], [1, 2]]), nowMs: nowMs - 200_000 } // biome-ignore format: one line
+  const first = { dotSet: dotSetOf([[0, 5], [1, 3], [2, 9]]), nowMs } // biome-ignore format: one line
+  const second = { dotSet: dotSetOf([[0, 7], [1, 2]]), nowMs: nowMs - 200_000 } // biome-ignore format: one line
   // Dots above a gap do not count.
-  second.clock.add(2, 4)
+  second.dotSet.add(2, 4)
   assert.deepEqual(stableOf([first, second], graceMs).vector, [
     { actor: 0, counter: 5 },
     { actor: 1, counter: 2 },
@@ -46,7 +46,7 @@ test('stableOf() returns the lowest base per actor and omits actors unknown to a
   assert.equal(
     stableOf([first, second], graceMs).expiredBeforeMs,
     720_000,
-    'The slowest clock decides, minus the grace period',
+    'The slowest dot set decides, minus the grace period',
   )
   assert.deepEqual(stableOf([], graceMs), nothingStable)
 })
@@ -73,11 +73,11 @@ test('decodeStable() and decodeAttested() restore encoded values and never throw
   assert.deepEqual(decodeStable(bytes, actors.indexOf), stable)
   for (let end = 0; end < bytes.length; end++)
     assert.equal(typeof decodeStable(bytes.slice(0, end), actors.indexOf), 'string')
-  const clock = clockOf([[ids[0]!, 9]])
-  const whole = encodeAttested(clock.encode(actors), 5, bytes)
+  const dotSet = dotSetOf([[ids[0]!, 9]])
+  const whole = encodeAttested(dotSet.encode(actors), 5, bytes)
   const decoded = decodeAttested(whole, actors.indexOf)
   assert.ok(typeof decoded !== 'string')
-  assert.deepEqual(decoded.attested?.clock.bases(), clock.bases())
+  assert.deepEqual(decoded.attested?.dotSet.bases(), dotSet.bases())
   assert.equal(decoded.attested?.nowMs, 5)
   assert.deepEqual(decoded.stable, bytes)
   const unsaid = decodeAttested(encodeAttested(new Uint8Array(0), 5, bytes), actors.indexOf)

@@ -19,7 +19,7 @@ import {
   liveVersions,
   resolveLastWriteWins,
   sync,
-  syncWithClock,
+  syncWithDotSet,
   update,
   type Vector,
   type Version,
@@ -144,16 +144,16 @@ test('sync() keeps the tombstone if one side has already expired the version', (
   assert.equal(sync(dead, live), dead)
 })
 
-test('syncWithClock() drops an incoming version that the clock covers and the key no longer holds', () => {
-  const clock = { covers: (actor: number, counter: number) => actor === 0 && counter <= 5 }
+test('syncWithDotSet() drops an incoming version that the dot set covers and the key no longer holds', () => {
+  const dotSet = { covers: (actor: number, counter: number) => actor === 0 && counter <= 5 }
   const incoming = { versions: [versionOf(0, 5), versionOf(0, 6), versionOf(1, 1)], vector: vectorOf([0, 6], [1, 1]) }
-  assert.deepEqual(dots(syncWithClock(emptyVersionSet, incoming, clock)), ['0.6', '1.1'])
+  assert.deepEqual(dots(syncWithDotSet(emptyVersionSet, incoming, dotSet)), ['0.6', '1.1'])
   const holding = { versions: [versionOf(0, 5)], vector: vectorOf([0, 5]) }
-  assert.deepEqual(dots(syncWithClock(holding, incoming, clock)), ['0.5', '0.6', '1.1'])
+  assert.deepEqual(dots(syncWithDotSet(holding, incoming, dotSet)), ['0.5', '0.6', '1.1'])
   const seen = { versions: [versionOf(2, 1)], vector: vectorOf([1, 1], [2, 1]) }
-  assert.deepEqual(dots(syncWithClock(seen, incoming, clock)), ['0.6', '2.1'], 'the vector still counts')
+  assert.deepEqual(dots(syncWithDotSet(seen, incoming, dotSet)), ['0.6', '2.1'], 'the vector still counts')
   const deleted = { versions: [versionOf(0, 4)], vector: vectorOf([0, 4]) }
-  assert.deepEqual(syncWithClock(emptyVersionSet, deleted, clock).versions, [])
+  assert.deepEqual(syncWithDotSet(emptyVersionSet, deleted, dotSet).versions, [])
 })
 
 test('liveVersions() excludes tombstones and versions that expire at the given millisecond', () => {

@@ -44,7 +44,7 @@ export function refuseMember(record: NodeRecord, directory: string): void {
 }
 
 /**
- * Refuses to salvage a cluster member. Its partition clocks would still cover the records that a
+ * Refuses to salvage a cluster member. Its partition dot sets would still cover the records that a
  * salvage drops. The other replicas would treat these records as deleted, and delete them too. A
  * new member in its place gets all data from the others.
  */

@@ -29,7 +29,7 @@ export type Direction = 'push' | 'pull'
 
 export type ExchangeOptions = {
   readonly replicas: Pick<Replicas, 'of' | 'own'>
-  /** Reads and updates the clocks of this node's partitions. */
+  /** Reads and updates the dot sets of this node's partitions. */
   readonly localShards: Pick<LocalShards, 'compare'>
   readonly budget: Pick<RepairBudget, 'throttle'>
   readonly oversized?: Pick<OversizedKeys, 'note'>
@@ -77,8 +77,8 @@ export class ReplicaExchange {
   readonly isUrgent: boolean
   readonly #wanted: Direction | undefined
   /**
-   * Whether this node may lack data of the peer, or the peer data of this node. The peer's clock is
-   * joined only if this node lacks nothing.
+   * Whether this node may lack data of the peer, or the peer data of this node. The peer's dot set
+   * is joined only if this node lacks nothing.
    */
   lacksHere = false
   lacksThere = false
@@ -94,11 +94,11 @@ export class ReplicaExchange {
   #isEnded = false
   /** What this node knows to be stable (versions/stability.ts). */
   #stable: Uint8Array = nothing
-  /** The peer's clock, taken before its tree was read. */
-  #clock: Uint8Array = nothing
+  /** The peer's dot set, taken before its tree was read. */
+  #dotSet: Uint8Array = nothing
   /**
-   * Identifies the peer's run and its data losses when it sent the clock. If this changes, the peer
-   * may have lost data that the clock covers.
+   * Identifies the peer's run and its data losses when it sent the dot set. If this changes, the
+   * peer may have lost data that the dot set covers.
    */
   #bootId: number | undefined
   #keysLeft: KeyDifference[] = []
@@ -255,10 +255,10 @@ export class ReplicaExchange {
     const settle = (): void => {
       if (own !== undefined && theirs !== undefined && !this.#isEnded) done(own, theirs)
     }
-    const wantsClock = this.#clock.length === 0
-    const request = { partition, of, numbers, wantsClock, stable: this.#stable }
+    const wantsDotSet = this.#dotSet.length === 0
+    const request = { partition, of, numbers, wantsDotSet, stable: this.#stable }
     const look = (): void =>
-      replicas.own.compare({ ...request, wantsClock: false }, this.#call, (_error, reply) => {
+      replicas.own.compare({ ...request, wantsDotSet: false }, this.#call, (_error, reply) => {
         if (reply === undefined) return this.cut()
         own = reply.answer
         settle()
@@ -268,8 +268,8 @@ export class ReplicaExchange {
       if (this.#isEnded) return
       if (answer === undefined) return this.cut()
       theirs = answer.answer
-      if (!wantsClock) return answer.bootId === this.#bootId ? settle() : this.cut()
-      this.#clock = answer.clock
+      if (!wantsDotSet) return answer.bootId === this.#bootId ? settle() : this.cut()
+      this.#dotSet = answer.dotSet
       this.#bootId = answer.bootId
       this.isPeerResyncing = answer.isResyncing
       this.#stable = nothing
@@ -284,7 +284,7 @@ export class ReplicaExchange {
       })
       look()
     })
-    if (!wantsClock) look()
+    if (!wantsDotSet) look()
   }
 
   #repairKeys(): void {
@@ -295,13 +295,13 @@ export class ReplicaExchange {
     this.#isBeginning = true
     const { underWay } = this.#options
     while (!this.#isEnded && (this.#inFlight === 0 || underWay.keys < keysInFlight)) {
-      BUG: if (plantedBug === 'joins clocks without repairing keys') this.#keysLeft.length = 0
+      BUG: if (plantedBug === 'joins dot sets without repairing keys') this.#keysLeft.length = 0
       const difference = this.#keysLeft.pop()
       if (difference === undefined) break
       const bucket = this.#options.bucketOf(difference.bucketId)
       if (bucket === undefined) {
         // The data of a deleted bucket is gone, and the peer will learn of the deletion. If this
-        // node does not know the bucket yet, it lacks data that the clock would cover.
+        // node does not know the bucket yet, it lacks data that the dot set would cover.
         if (!this.#options.isRetiredBucket(difference.bucketId)) this.lacksHere = this.lacksThere = true
         continue
       }
@@ -357,7 +357,7 @@ export class ReplicaExchange {
           if (error?.code === 'VERSION_SET_TOO_LARGE') this.#options.oversized?.note(this.partition)
           push(set, error === undefined)
         },
-        this.#clock,
+        this.#dotSet,
       )
     // If the peer has seen a version but no longer stores it, the version was deleted there.
     if (!difference.isThere) return pull(emptySet)
@@ -376,13 +376,13 @@ export class ReplicaExchange {
   }
 
   #finish(): void {
-    BUG: if (plantedBug === 'joins clocks although a key failed') this.lacksHere = false
+    BUG: if (plantedBug === 'joins dot sets although a key failed') this.lacksHere = false
     if (this.lacksHere) return this.#end()
-    // The shard refuses the clock after a newer loss of data, which the clock would hide.
-    const writer = new ByteWriter(4 + this.#clock.length)
+    // The shard refuses the dot set after a newer loss of data, which the dot set would hide.
+    const writer = new ByteWriter(4 + this.#dotSet.length)
     writer.u32(this.generation)
-    writer.raw(this.#clock)
-    this.#options.localShards.compare(CompareVerb.joinClock, this.partition, writer.toBytes(), answerMs, (error) => {
+    writer.raw(this.#dotSet)
+    this.#options.localShards.compare(CompareVerb.joinDotSet, this.partition, writer.toBytes(), answerMs, (error) => {
       if (error !== undefined && !lacksCapacity(error.code) && error.code !== 'OVERLOADED') return this.cut()
       this.lacksHere = error !== undefined
       this.#end()

@@ -5,16 +5,16 @@
  *
  *   this node                             peer
  *     both merge what either knows to be on all replicas (versions/stability.ts)
- *     root, then what differs below   ->  hashes of the children (versions/hash-tree.ts), and clock
+ *     root, then what differs below   ->  hashes of the children (versions/hash-tree.ts), and dot set
  *     leaves that differ              ->  their keys, each with the digest of its dots
- *     for each differing key: merge the peer's versions here under that clock, send the result
- *     at the end: join the peer's clock, as it was before its tree was read
+ *     for each differing key: merge the peer's versions here under that dot set, send the result
+ *     at the end: join the peer's dot set, as it was before its tree was read
  *
  * Each side also attests what it has. Once all replicas of a partition have attested a delete, it
  * is forgotten. A sole remaining replica needs no agreement.
  *
  * Traffic grows with the difference, not with the data. An exchange that finds too much repairs a
- * part, and the next one continues. The last step lets a clock cover dots that never arrive: they
+ * part, and the next one continues. The last step lets a dot set cover dots that never arrive: they
  * were replaced before they were sent, or their messages were lost and their keys repaired. The
  * step is skipped if anything was left out.
  *
@@ -22,8 +22,8 @@
  * lack acknowledged writes, so an exchange with it proves nothing to a healthy peer: no move counts
  * it, and no dirty flag is cleared.
  *
- * If the peer restarts or loses data, the exchange ends, because the peer's clock is no longer
- * valid. If this node loses data, the clock is not joined.
+ * If the peer restarts or loses data, the exchange ends, because the peer's dot set is no longer
+ * valid. If this node loses data, the dot set is not joined.
  *
  * Dirty pairs (repair-ledger.ts) and those that a move waits for start at once. Several run
  * concurrently, since each mostly waits for threads and peers. The other pairs get routine

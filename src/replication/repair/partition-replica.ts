@@ -8,7 +8,7 @@
  *       |                 +---------------+         dropped                        |
  *       +--------------------------------------------------------------------------+
  *
- *   state     reads            its clock counts   its data
+ *   state     reads            its dot set counts   its data
  *   empty     no               no                 none, except hints
  *   filling   not in resync    not in resync      is completed from the other replicas
  *   whole     yes              yes                is compared with the other replicas in turn
@@ -18,7 +18,7 @@
  * A replica fills for one of two reasons. If it is new, the topology keeps readers away until the
  * move has filled it. If it lost data, readers still come, so it resyncs: it answers only repair
  * requests, attests no writes, and does not count toward a move. The shard starts the resync,
- * because it must empty the clock in the same step (storage/partitions/shard-partitions.ts).
+ * because it must empty the dot set in the same step (storage/partitions/shard-partitions.ts).
  *
  * Once a compaction has removed damaged blocks, the damage is handled like any other loss: see
  * `maySalvage`. docs/design/partitions.md gives the reasons.
@@ -36,7 +36,7 @@ type ReplicaEvent =
   | 'filled' // The replica is among the readers and is not resyncing.
   | 'lost' // The replica began a resync, or is new to the partition again.
   | 'unassigned' // The topology takes the partition away.
-  | 'withdrawn' // The same, before the shard is known to have a clock for it.
+  | 'withdrawn' // The same, before the shard is known to have a dot set for it.
   | 'found' // The shard may have data of a partition that this node does not hold.
   | 'handedOver' // A majority of the new replicas has all data of this one.
   | 'dropped' // The drop is on stable storage.
@@ -68,9 +68,10 @@ export type ReplicaInputs = {
 export type Ring = Pick<Topology, 'epoch' | 'members'> & { readonly counts: readonly number[] }
 
 /**
- * How a clock starts: it covers all data here, covers nothing, or covers nothing and is resyncing.
+ * How a dot set starts: it covers all data here, covers nothing, or covers nothing and is
+ * resyncing.
  */
-export type FirstClock = 'all' | 'nothing' | 'resync'
+export type InitialDotSet = 'all' | 'nothing' | 'resync'
 
 /** Exchanges that a move or hand-over waits for. Only those since epoch `since` count. */
 export type WantedPartition = {
@@ -92,15 +93,15 @@ export class PartitionReplica {
   #place!: PartitionState
   /** Whether a move is still bringing the partition here. */
   #isNew = false
-  /** Whether the shard keeps a clock. `stale`: it did, but needs a new track command. */
+  /** Whether the shard keeps a dot set. `stale`: it did, but needs a new track command. */
   #tracked: 'no' | 'yes' | 'stale' = 'no'
   /** The generation of the resync, and the exchanges since it began, by peer. */
   #resync: { readonly generation: number; readonly sources: Map<string, Source> } | undefined
 
   /** The other nodes that hold the partition. Empty if this node does not hold it. */
   others: readonly string[] = []
-  /** The clock that the shard must start before it accepts data from other nodes, if any. */
-  firstClock: FirstClock | undefined
+  /** The dot set that the shard must start before it accepts data from other nodes, if any. */
+  initialDotSet: InitialDotSet | undefined
   wanted: WantedPartition | undefined
   /**
    * Number of drops in this run. Each invalidates this node's earlier replies about the partition.
@@ -137,7 +138,7 @@ export class PartitionReplica {
 
   /** Whether the replica may lack writes that it acknowledged. A missing key proves nothing. */
   get isResyncing(): boolean {
-    return this.firstClock === 'resync' || this.#inputs.isResyncing(this.partition)
+    return this.initialDotSet === 'resync' || this.#inputs.isResyncing(this.partition)
   }
 
   #on(event: ReplicaEvent): void {
@@ -155,19 +156,19 @@ export class PartitionReplica {
     this.#place = place
     this.#ring = ring
     this.others = []
-    this.firstClock = undefined
+    this.initialDotSet = undefined
     const holders = replicasOf(place, 'stability')
     if (!holders.includes(self)) return this.#release(before)
     if (!this.isHeld) this.#on('assigned')
     this.others = holders.filter((other) => other !== self)
     this.#isNew = !place.old.includes(self) && !readSet(place).includes(self)
-    if (!this.isAlone && !this.isTracked) this.firstClock = this.#chooseFirstClock()
+    if (!this.isAlone && !this.isTracked) this.initialDotSet = this.#chooseInitialDotSet()
     const work = this.isAlone ? undefined : workOf(place, self, ring.counts)
     const isHandingOver = place.stage === 'cleanUp'
     this.wanted = work && { partition: this.partition, work, since: place.since, isHandingOver }
   }
 
-  #chooseFirstClock(): FirstClock {
+  #chooseInitialDotSet(): InitialDotSet {
     const { self, isOnResyncList } = this.#inputs
     const { old } = this.#place
     // A node outside the read set is filled before it is read from. A sole reader has no replica to
@@ -188,20 +189,20 @@ export class PartitionReplica {
     this.#handOverSince(before.stage === 'cleanUp' ? before.since : this.#ring.epoch)
   }
 
-  /** Notes that the shard has a clock: one from a track command, or one from an earlier run. */
-  noteClock(started?: FirstClock): void {
+  /** Notes that the shard has a dot set: one from a track command, or one from an earlier run. */
+  noteDotSet(started?: InitialDotSet): void {
     if (this.#state === 'gone') return
     // The loss became known after the shard was asked, so the shard has started no resync yet.
-    const needsResync = this.firstClock === 'resync' && started !== 'resync'
+    const needsResync = this.initialDotSet === 'resync' && started !== 'resync'
     this.#tracked = needsResync ? 'stale' : 'yes'
-    if (!needsResync) this.firstClock = undefined
+    if (!needsResync) this.initialDotSet = undefined
     if (this.isHeld) return
     this.#on('found')
     this.#handOverSince(this.#ring.epoch)
   }
 
   /** Makes the next `adopt` tell the shard again, because it restarted or its files are old. */
-  doubtClock(): void {
+  invalidateDotSet(): void {
     if (this.isTracked) this.#tracked = 'stale'
   }
 

@@ -2,7 +2,7 @@
  * Drives the state machines of this node's replicas (partition-replica.ts). It passes topologies
  * and the shards' answers to them, and sends the commands that they need to the shards, in batches.
  *
- * The node has settled in an epoch once its shards keep all clocks of that epoch, and all earlier
+ * The node has settled in an epoch once its shards keep all dot sets of that epoch, and all earlier
  * requests to them have ended. Only then does it report the epoch to the driver of the moves.
  *
  * The class has no thread: `adopt` and `tick` drive it.
@@ -90,7 +90,7 @@ export class ReplicaManager implements ComparedPartitions {
       const wasAlone = each.isAlone
       each.adopt(place, ring)
       // Any thread may have written to a partition that this node held alone.
-      if (each.firstClock === 'all' || (wasAlone && each.firstClock !== undefined)) localShards.touch(partition)
+      if (each.initialDotSet === 'all' || (wasAlone && each.initialDotSet !== undefined)) localShards.touch(partition)
     }
     this.held = this.#replicas.filter(({ others }) => others.length > 0)
     this.partners = new Set(this.held.flatMap(({ others }) => others))
@@ -100,7 +100,7 @@ export class ReplicaManager implements ComparedPartitions {
   }
 
   #select(): void {
-    this.#untracked = this.held.filter(({ firstClock }) => firstClock !== undefined)
+    this.#untracked = this.held.filter(({ initialDotSet }) => initialDotSet !== undefined)
     this.#moving = this.held.filter(({ wanted }) => wanted !== undefined)
     this.#leftOver = this.#replicas.filter((each) => !each.isHeld && each.state !== 'empty')
   }
@@ -111,7 +111,7 @@ export class ReplicaManager implements ComparedPartitions {
    */
   retrack(): void {
     if (this.#topology === undefined) return
-    for (const each of this.#replicas) each.doubtClock()
+    for (const each of this.#replicas) each.invalidateDotSet()
     this.adopt(this.#topology)
   }
 
@@ -121,7 +121,7 @@ export class ReplicaManager implements ComparedPartitions {
 
   /** Whether a partition lost its data here and its shard does not know this yet. */
   isResyncPending(partition: number): boolean {
-    return this.replicaOf(partition).firstClock === 'resync'
+    return this.replicaOf(partition).initialDotSet === 'resync'
   }
 
   othersOf(partition: number): readonly string[] {
@@ -141,8 +141,9 @@ export class ReplicaManager implements ComparedPartitions {
   }
 
   /**
-   * Partitions with data that only this node holds. Some have no clock, because no other node ever
-   * held them. Their shards do not answer exchanges, and they forget deletes without agreement.
+   * Partitions with data that only this node holds. Some have no dot set, because no other node
+   * ever held them. Their shards do not answer exchanges, and they forget deletes without
+   * agreement.
    */
   get alone(): readonly number[] {
     return numbersOf(this.#replicas.filter((each) => each.isAlone && this.isTouched(each.partition)))
@@ -183,7 +184,7 @@ export class ReplicaManager implements ComparedPartitions {
       const now = this.#options.localShards.underWay()
       this.#before = new Set([...this.#before].filter((request) => now.has(request)))
     }
-    // Until a shard has its clocks, it answers as if no other node held its partitions.
+    // Until a shard has its dot sets, it answers as if no other node held its partitions.
     if (this.#untracked.length === 0) {
       if (this.#before.size === 0) this.epoch = this.#topology.epoch
       this.#look()
@@ -194,19 +195,25 @@ export class ReplicaManager implements ComparedPartitions {
     this.#drop()
   }
 
-  /** Makes the shards keep clocks for new partitions. Retries later if the log has no room. */
+  /** Makes the shards keep dot sets for new partitions. Retries later if the log has no room. */
   #track(): void {
     if (this.#isTracking || this.#untracked.length === 0) return
-    const { firstClock } = this.#untracked[0]!
-    const group = this.#untracked.filter((each) => each.firstClock === firstClock)
+    const { initialDotSet } = this.#untracked[0]!
+    const group = this.#untracked.filter((each) => each.initialDotSet === initialDotSet)
     const done = (error: Error | undefined): void => {
       this.#isTracking = false
       if (error !== undefined) return
-      for (const each of group) each.noteClock(firstClock)
+      for (const each of group) each.noteDotSet(initialDotSet)
       this.#select()
     }
     this.#isTracking = true
-    this.#options.localShards.track(numbersOf(group), firstClock !== 'all', answerMs, done, firstClock === 'resync')
+    this.#options.localShards.track(
+      numbersOf(group),
+      initialDotSet !== 'all',
+      answerMs,
+      done,
+      initialDotSet === 'resync',
+    )
   }
 
   /** After a start, finds the partitions that have data here, including those no longer held. */
@@ -239,7 +246,7 @@ export class ReplicaManager implements ComparedPartitions {
     if (trace === Trace.untouched) return
     if (isHeld && each.isResyncing) repairFirst(partition)
     localShards.touch(partition)
-    each.noteClock()
+    each.noteDotSet()
   }
 
   /**

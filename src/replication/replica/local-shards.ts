@@ -143,7 +143,7 @@ type Waiting<Answer> = {
 
 type Pending = SummaryReader | Waiting<unknown>
 
-const noClock = new Uint8Array(0)
+const noDotSet = new Uint8Array(0)
 /** The encoded set of a key that was never written. */
 export const emptySet = encodeSet(emptyVersionSet, { lowOf: () => 0, highOf: () => 0 })
 
@@ -300,8 +300,8 @@ export class LocalShards {
   }
 
   /**
-   * Merges another replica's version set of a key. With that replica's clock, also removes versions
-   * that it has seen but no longer has.
+   * Merges another replica's version set of a key. With that replica's dot set, also removes
+   * versions that it has seen but no longer has.
    */
   merge(
     bucketId: number,
@@ -311,17 +311,17 @@ export class LocalShards {
     durability: Durability,
     timeoutMs: number,
     done: Done<Merged>,
-    clock: Uint8Array = noClock,
+    dotSet: Uint8Array = noDotSet,
   ): void {
     const slot = slotOfKey(key, 0, key.length)
     this.touch(partitionOfSlot(slot))
     const shard = this.#shardOf(slot)
-    const target = this.#begin(shard, mergeCommandSize(key.length, set.length, clock.length))
+    const target = this.#begin(shard, mergeCommandSize(key.length, set.length, dotSet.length))
     if (target instanceof SunwiseError) return done(target, undefined)
     const requestId = this.#add({ kind: 'write', decode: mergedIn, done }, shard, timeoutMs)
     const flags = lastWriteWins ? CommandFlag.lastWriteWins : 0
     const level = DurabilityNumber[durability]
-    encodeMergeCommand(target, flags, slot, requestId, bucketId, this.hashOf(bucketId, key), key, level, set, clock)
+    encodeMergeCommand(target, flags, slot, requestId, bucketId, this.hashOf(bucketId, key), key, level, set, dotSet)
     this.#options.shards.commit(shard)
   }
 
@@ -514,7 +514,7 @@ export class LocalShards {
       question.u16(firstPartitionOfShard(shard + 1, count) - first)
       this.compare(CompareVerb.counters, first, question.toBytes(), timeoutMs, (error, answer) => {
         failure ??= error
-        const reader = new ByteReader(answer ?? noClock)
+        const reader = new ByteReader(answer ?? noDotSet)
         for (let partition = first; reader.remaining > 0; partition++) counters[partition] = reader.u64()
         if (--left > 0) return
         if (failure === undefined) done(undefined, counters)

@@ -57,11 +57,11 @@ export class OwnReplica implements Replica {
     )
   }
 
-  /** With the `clock` of the set's source, also removes the versions that were deleted there. */
-  merge(request: MergeRequest, call: Call, done: Callback<MergeReply>, clock?: Uint8Array): void {
+  /** With the `dotSet` of the set's source, also removes the versions that were deleted there. */
+  merge(request: MergeRequest, call: Call, done: Callback<MergeReply>, dotSet?: Uint8Array): void {
     const { bucketId, key, set, lastWriteWins, durability, hintFor } = request
     if (hintFor === undefined) {
-      return this.#shards.merge(bucketId, key, set, lastWriteWins, durability, call.timeoutMs, done, clock)
+      return this.#shards.merge(bucketId, key, set, lastWriteWins, durability, call.timeoutMs, done, dotSet)
     }
     this.#hints.keep(hintFor, bucketId, key, set, durability, (error, isDurable) =>
       done(error, error === undefined ? { isDurable } : undefined),
@@ -73,14 +73,14 @@ export class OwnReplica implements Replica {
   }
 
   /**
-   * Reads the clock before the tree. So a peer that merges everything in the tree has everything
-   * that the clock covers. The shard gets all commands at once, because waking it costs more than a
-   * reply. It replies in order.
+   * Reads the dot set before the tree. So a peer that merges everything in the tree has everything
+   * that the dot set covers. The shard gets all commands at once, because waking it costs more than
+   * a reply. It replies in order.
    */
   compare(request: CompareRequest, { timeoutMs }: Call, done: Callback<CompareReply>): void {
     const { partition } = request
     const isResyncing = this.isResyncing(partition)
-    let clock: Uint8Array = nothing
+    let dotSet: Uint8Array = nothing
     let attested: Uint8Array = nothing
     let isEnded = false
     const end: Callback<CompareReply> = (error, reply) => {
@@ -92,21 +92,21 @@ export class OwnReplica implements Replica {
       this.#shards.compare(verb, partition, payload, timeoutMs, (error, bytes) =>
         bytes === undefined ? end(error, undefined) : use(bytes),
       )
-    if (request.wantsClock) {
-      ask(CompareVerb.clock, nothing, (bytes) => {
-        clock = bytes
-        if (bytes.length === 0) end(noClock(partition), undefined)
+    if (request.wantsDotSet) {
+      ask(CompareVerb.dotSet, nothing, (bytes) => {
+        dotSet = bytes
+        if (bytes.length === 0) end(noDotSet(partition), undefined)
       })
       // Both sides first learn what is stable, so that their trees leave out the same deletes.
       ask(CompareVerb.joinStable, request.stable, (bytes) => {
         attested = bytes
       })
     }
-    ask(CompareVerb[request.of], request.numbers, (answer) => end(undefined, { answer, clock, attested, isResyncing }))
+    ask(CompareVerb[request.of], request.numbers, (answer) => end(undefined, { answer, dotSet, attested, isResyncing }))
   }
 }
 
-function noClock(partition: number): SunwiseError {
+function noDotSet(partition: number): SunwiseError {
   const message = `Cannot compare partition ${partition}: its shard does not know of other replicas yet`
   return new SunwiseError('NOT_READY', message, { outcome: 'none' })
 }

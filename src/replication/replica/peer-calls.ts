@@ -211,7 +211,7 @@ export class PeerCalls {
 
 /** Returns the approximate size of a reply in bytes. */
 function sizeOf(reply: ReplyMessage): number {
-  if (reply.type === 'compareReply') return 64 + reply.clock.length + reply.attested.length + reply.answer.length
+  if (reply.type === 'compareReply') return 64 + reply.dotSet.length + reply.attested.length + reply.answer.length
   if (reply.type === 'listReply') return 64 + reply.entries.length
   return 64 + (reply.type === 'readReply' ? (reply.set?.length ?? 0) : 0)
 }

@@ -37,11 +37,11 @@
  *      | u8 acks, each { u8 flags: 1 fallback, 2 durable; node } | (1) set
  *
  * 7 compare   return part of a partition's hash tree
- *   20 u16 partition   22 u8 wants: 1 clock, 2 children, 4 keys of leaves   23 u8 0
+ *   20 u16 partition   22 u8 wants: 1 dot set, 2 children, 4 keys of leaves   23 u8 0
  *   24 numbers of nodes or leaves, u16 each | what the sender knows to be stable
  * 8 compareReply, in the shard's format (shard/command.ts)
  *   20 failure | u32 bootId | u8 1: the replica lost data and has not recovered it
- *      | clock | attested | answer
+ *      | dotSet | attested | answer
  *
  * 9 list      return the next keys of these partitions
  *   20 u8 flags: 1 with values, 2 after a key of the first partition   21 u8 0
@@ -63,7 +63,7 @@
  * because error numbers may change between releases.
  *
  * Key, set, value, context, target, node, prefix, after, end, entries, content type, numbers,
- * clock, stable, attested (versions/stability.ts) and answer are each a u32 length and the bytes.
+ * dot set, stable, attested (versions/stability.ts) and answer are each a u32 length and the bytes.
  * Level: 0 the bucket's, 1 one, 2 quorum, 3 all, 4 + k: k replicas. The decoder accepts only this
  * form and never throws.
  */
@@ -190,12 +190,12 @@ export type ForwardReplyMessage = Head & {
 export type CompareMessage = Head & {
   readonly type: 'compare'
   readonly partition: number
-  readonly wantsClock: boolean
+  readonly wantsDotSet: boolean
   /** What to return: hashes of the children of nodes, or the keys of leaves. */
   readonly of: 'children' | 'leafKeys'
   readonly numbers: Uint8Array
   /**
-   * Sent if `wantsClock`: what the sender knows to be stable (versions/stability.ts). Otherwise
+   * Sent if `wantsDotSet`: what the sender knows to be stable (versions/stability.ts). Otherwise
    * empty.
    */
   readonly stable: Uint8Array
@@ -206,9 +206,9 @@ export type CompareReplyMessage = Head & {
   readonly bootId: number
   /** The replica lost data, so it may lack keys that it once acknowledged. */
   readonly isResyncing: boolean
-  readonly clock: Uint8Array
+  readonly dotSet: Uint8Array
   /**
-   * Sent with the clock: what the replica attests and knows to be stable (versions/stability.ts).
+   * Sent with the dot set: what the replica attests and knows to be stable (versions/stability.ts).
    * Otherwise empty.
    */
   readonly attested: Uint8Array
@@ -327,7 +327,7 @@ export function failedReply({ type, requestId }: RequestMessage, epoch: number, 
         type: 'compareReply',
         bootId: 0,
         isResyncing: false,
-        clock: nothing,
+        dotSet: nothing,
         attested: nothing,
         answer: nothing,
       }
@@ -403,7 +403,7 @@ export function encodeNumbered(
       break
     case 'compare':
       writer.u16(message.partition)
-      writer.u8((message.wantsClock ? 1 : 0) | (message.of === 'children' ? 2 : 4))
+      writer.u8((message.wantsDotSet ? 1 : 0) | (message.of === 'children' ? 2 : 4))
       writer.u8(0)
       writer.bytes(message.numbers)
       writer.bytes(message.stable)
@@ -412,7 +412,7 @@ export function encodeNumbered(
       writeFailure(writer, message.failure)
       writer.u32(message.bootId)
       writer.u8(message.isResyncing ? 1 : 0)
-      writer.bytes(message.clock)
+      writer.bytes(message.dotSet)
       writer.bytes(message.attested)
       writer.bytes(message.answer)
       break
@@ -552,11 +552,11 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
       const isWhole = (wants & ~1) === 2 || (wants & ~1) === 4
       if (partition >= Limits.partitions || !isWhole || reader.u8() !== 0) return undefined
       const of = (wants & 2) !== 0 ? 'children' : 'leafKeys'
-      const wantsClock = (wants & 1) !== 0
+      const wantsDotSet = (wants & 1) !== 0
       const numbers = reader.view()
       // Limit the request, because its reply is many times larger.
       if (numbers.length > 2 * comparedNodesMax) return undefined
-      return { ...head, type: 'compare', partition, wantsClock, of, numbers, stable: reader.view() }
+      return { ...head, type: 'compare', partition, wantsDotSet, of, numbers, stable: reader.view() }
     }
     case PeerMessageType.compareReply: {
       const failure = readFailure(reader)
@@ -564,7 +564,7 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
       const bootId = reader.u32()
       const flags = reader.u8()
       if (flags > 1) return undefined
-      const reply = { failure, bootId, isResyncing: flags === 1, clock: reader.view() }
+      const reply = { failure, bootId, isResyncing: flags === 1, dotSet: reader.view() }
       return { ...head, type: 'compareReply', ...reply, attested: reader.view(), answer: reader.view() }
     }
     case PeerMessageType.list: {

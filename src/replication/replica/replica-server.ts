@@ -186,18 +186,18 @@ export class ReplicaServer {
   }
 
   /**
-   * Fails if data was lost between reading the clock and the tree, because the peer would treat the
-   * missing keys as deleted. If data is lost later, the next reply has another `bootId`.
+   * Fails if data was lost between reading the dot set and the tree, because the peer would treat
+   * the missing keys as deleted. If data is lost later, the next reply has another `bootId`.
    */
   #compare(from: string, message: CompareMessage, call: Call): void {
-    const { partition, wantsClock, timeoutMs } = message
+    const { partition, wantsDotSet, timeoutMs } = message
     const { own } = this.#options.replicas
     const refusal = this.#refusal(message, partition)
     if (refusal !== undefined) return this.#fail(from, message, refusal)
     if (own.isResyncing(partition)) this.#options.repairFirst(partition)
     // The shard replies in order. If this call fails, `before` differs from every boot id.
     let before: number | undefined
-    if (wantsClock) {
+    if (wantsDotSet) {
       this.#bootIdOf(partition, timeoutMs, (_error, bootId) => {
         before = bootId
       })
@@ -206,7 +206,7 @@ export class ReplicaServer {
       if (tree === undefined) return this.#fail(from, message, error!)
       this.#bootIdOf(partition, timeoutMs, (failed, bootId) => {
         if (bootId === undefined) this.#fail(from, message, failed!)
-        else if (wantsClock && bootId !== before) this.#fail(from, message, notCompared(partition))
+        else if (wantsDotSet && bootId !== before) this.#fail(from, message, notCompared(partition))
         else this.#reply(from, { ...this.#headOf(message), type: 'compareReply', ...tree, bootId })
       })
     })

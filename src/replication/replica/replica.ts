@@ -88,17 +88,17 @@ export type CompareRequest = {
   readonly of: 'children' | 'leafKeys'
   /** The tree nodes or leaves, a u16 each. */
   readonly numbers: Uint8Array
-  readonly wantsClock: boolean
-  /** With `wantsClock`: what the caller knows to be stable (versions/stability.ts). */
+  readonly wantsDotSet: boolean
+  /** With `wantsDotSet`: what the caller knows to be stable (versions/stability.ts). */
   readonly stable: Uint8Array
 }
 
 export type CompareReply = {
   /** The hashes or keys, in the shard's format (shard/command.ts). */
   readonly answer: Uint8Array
-  /** The partition's clock from before the tree was read. Empty without `wantsClock`. */
-  readonly clock: Uint8Array
-  /** What the replica attests and knows to be stable. Empty without `wantsClock`. */
+  /** The partition's dot set from before the tree was read. Empty without `wantsDotSet`. */
+  readonly dotSet: Uint8Array
+  /** What the replica attests and knows to be stable. Empty without `wantsDotSet`. */
   readonly attested: Uint8Array
   /** The replica lost data, so it may lack keys that it acknowledged. */
   readonly isResyncing: boolean

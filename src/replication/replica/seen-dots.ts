@@ -1,23 +1,23 @@
 /**
  * Reads a key from a replica, and finds out which writes of a session the replica has seen. It has
  * seen a write if the key's version vector covers its dot. It has also seen it if the partition's
- * clock does. In that case the write was replaced or deleted, and the key itself may have left no
+ * dot set does. In that case the write was replaced or deleted, and the key itself may have left no
  * trace.
  *
- * The clock is read only if the vector does not cover all dots, and **before** the set that is
+ * The dot set is read only if the vector does not cover all dots, and **before** the set that is
  * returned. So a write that arrives between the two is in the set, and is never mistaken for a
  * replaced one.
  */
 import { CompareVerb } from '../../shard/command.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
 import type { ContextEntry } from '../../versions/context.ts'
-import { PartitionClock } from '../../versions/partition-clock.ts'
+import { DotSet } from '../../versions/dot-set.ts'
 import { vectorCovers } from '../../versions/session-token.ts'
 import { decodeSet } from '../../versions/set-codec.ts'
 import type { HeldSet, LocalShards } from './local-shards.ts'
 
 /**
- * Set if the replica knows of no other replica, and so keeps no clock. If it really is the only
+ * Set if the replica knows of no other replica, and so keeps no dot set. If it really is the only
  * replica, it has seen every write.
  */
 export const aloneBit = 0x8000
@@ -43,15 +43,15 @@ export function readWithSeen(
     if (first === undefined) return done(error, undefined, 0)
     const seen = seenIn(first, dots, actors)
     if (seen === allSeen(dots)) return done(undefined, first, seen)
-    localShards.compare(CompareVerb.clock, partition, new Uint8Array(0), timeoutMs, (_, bytes) => {
-      // Without the clock, report what the vector shows. Another replica may know more.
+    localShards.compare(CompareVerb.dotSet, partition, new Uint8Array(0), timeoutMs, (_, bytes) => {
+      // Without the dot set, report what the vector shows. Another replica may know more.
       if (bytes === undefined) return done(undefined, first, seen)
       if (bytes.length === 0) return done(undefined, first, seen | aloneBit)
-      const clock = PartitionClock.decode(bytes, 0, bytes.length, actors.indexOf)
+      const dotSet = DotSet.decode(bytes, 0, bytes.length, actors.indexOf)
       const covered =
-        typeof clock === 'string'
+        typeof dotSet === 'string'
           ? 0
-          : bitsOf(dots, ({ low, high, counter }) => clock.covers(actors.indexOf(low, high), counter))
+          : bitsOf(dots, ({ low, high, counter }) => dotSet.covers(actors.indexOf(low, high), counter))
       if ((covered & ~seen) === 0) return done(undefined, first, seen)
       localShards.read(bucketId, key, timeoutMs, (failed, second) => {
         if (second === undefined) done(failed, undefined, 0)

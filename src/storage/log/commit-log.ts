@@ -193,7 +193,7 @@ export class CommitLog {
   }
 
   /**
-   * Whether the oldest segment may be retired. The head of each segment repeats the clocks and
+   * Whether the oldest segment may be retired. The head of each segment repeats the dot sets and
    * actors, so a newer head must be on stable storage first.
    */
   get hasSuccessor(): boolean {

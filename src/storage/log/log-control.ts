@@ -8,22 +8,22 @@
  *       length of the log in that segment), u32 oldestSequence (older segments are retired),
  *       u16 shard, u16 shards, u32 partitions
  *   kind 2, actors: u32 first index, u32 count, count x { u32 low, u32 high }
- *   kind 3, clocks: u32 count, count x { u16 partition, u16 actor, u32 counterLow,
+ *   kind 3, counters: u32 count, count x { u16 partition, u16 actor, u32 counterLow,
  *       u32 counterHigh }
  *       The highest counter of each actor in any earlier record. Because of it, retiring old
  *       segments never makes a counter go back.
- *   kind 4, tracked clocks: u32 count, count x { u16 first, u16 partitions, u32 bytes, clock }
+ *   kind 4, tracked dot sets: u32 count, count x { u16 first, u16 partitions, u32 bytes, dotSet }
  *       For each partition with replicas on other nodes: the dots that had reached this node, or
- *       fewer (partition-clock.ts). Adjacent partitions with the same clock share an entry.
+ *       fewer (dot-set.ts). Adjacent partitions with the same dot set share an entry.
  *   kind 5, timestamps: u64 through
  *       Up to the next record of this kind, no last-write-wins record has a timestamp above this.
  *       It is written before those timestamps are assigned. The next run starts above it, and so
  *       never assigns a timestamp twice, whatever its clock says.
- *   kind 6, replaced clocks: like kind 4, but replaces the earlier clocks of these partitions.
- *       Written after damage, which destroyed data that the earlier clocks cover.
+ *   kind 6, replaced dot sets: like kind 4, but replaces the earlier dot sets of these partitions.
+ *       Written after damage, which destroyed data that the earlier dot sets cover.
  *   kind 7, dropped partitions: u8 x partitions / 8, bit p & 7 of byte p >> 3 for partition p
  *       Other nodes hold these partitions now. Their data in tables and in the log is void, except
- *       hints. Later records are void too, until one contains a clock of the partition again.
+ *       hints. Later records are void too, until one contains a dot set of the partition again.
  */
 import { assert } from '../../base/assert.ts'
 import { ByteReader, ByteWriter, pad4 } from '../../base/bytes.ts'
@@ -35,10 +35,10 @@ import { logFormatVersion } from './log-group.ts'
 export const ControlKind = {
   segmentHead: 1,
   actors: 2,
-  clocks: 3,
-  trackedClocks: 4,
+  counters: 3,
+  trackedDotSets: 4,
   timestamps: 5,
-  replacedClocks: 6,
+  replacedDotSets: 6,
   dropped: 7,
 } as const
 
@@ -55,27 +55,29 @@ export type SegmentHead = {
 
 export type ActorId = { readonly low: number; readonly high: number }
 
-/** One entry of a clocks record. */
-export type ClockEntry = { readonly partition: number; readonly actor: number; readonly counter: number }
+/** One entry of a counters record. */
+export type CounterEntry = { readonly partition: number; readonly actor: number; readonly counter: number }
 
-/** The clock of a partition with replicas elsewhere, encoded. */
-export type TrackedClock = { readonly partition: number; readonly clock: Uint8Array }
+/** The dot set of a partition with replicas elsewhere, encoded. */
+export type TrackedDotSet = { readonly partition: number; readonly dotSet: Uint8Array }
 
-/** The counters in a segment's head may take 1/8 of the segment, and so may the tracked clocks. */
-const clocksShare = 8
-const clockEntryBytes = 12
+/**
+ * The counters in a segment's head may take 1/8 of the segment, and so may the tracked dot sets.
+ */
+const headShare = 8
+const counterEntryBytes = 12
 
-/** Returns the maximum number of clock entries in the head of a segment. */
-export function clockEntriesMax(segmentBytes: number): number {
-  return Math.floor(segmentBytes / clocksShare / clockEntryBytes)
+/** Returns the maximum number of counter entries in the head of a segment. */
+export function counterEntriesMax(segmentBytes: number): number {
+  return Math.floor(segmentBytes / headShare / counterEntryBytes)
 }
 
-/** Bytes of an entry of tracked clocks, without the clock itself. */
-export const trackedClockHeadBytes = 8
+/** Bytes of an entry of tracked dot sets, without the dot set itself. */
+export const trackedDotSetHeadBytes = 8
 
-/** Returns the maximum size in bytes of the tracked clocks in the head of a segment. */
-export function trackedClocksBytesMax(segmentBytes: number): number {
-  return Math.floor(segmentBytes / clocksShare)
+/** Returns the maximum size in bytes of the tracked dot sets in the head of a segment. */
+export function trackedDotSetsBytesMax(segmentBytes: number): number {
+  return Math.floor(segmentBytes / headShare)
 }
 
 /** Room for the rest of a segment's head, and for the header of a group. */
@@ -85,7 +87,7 @@ const segmentHeadBytes = 4096
  * Returns the size of the largest record that fits into an empty segment, whatever its head holds.
  */
 export function recordBytesMaxOf(segmentBytes: number): number {
-  return segmentBytes - 2 * trackedClocksBytesMax(segmentBytes) - segmentHeadBytes
+  return segmentBytes - 2 * trackedDotSetsBytesMax(segmentBytes) - segmentHeadBytes
 }
 
 /** Wraps a payload into a control record, whose length is a multiple of 4. */
@@ -124,7 +126,7 @@ export function encodeActors(first: number, ids: readonly ActorId[]): Uint8Array
   return controlRecord(ControlKind.actors, writer.toBytes())
 }
 
-export function encodeClocks(entries: readonly ClockEntry[]): Uint8Array {
+export function encodeCounters(entries: readonly CounterEntry[]): Uint8Array {
   const writer = new ByteWriter(4 + 12 * entries.length)
   writer.u32(entries.length)
   for (const entry of entries) {
@@ -132,29 +134,29 @@ export function encodeClocks(entries: readonly ClockEntry[]): Uint8Array {
     writer.u16(entry.actor)
     writer.u64(entry.counter)
   }
-  return controlRecord(ControlKind.clocks, writer.toBytes())
+  return controlRecord(ControlKind.counters, writer.toBytes())
 }
 
 /**
- * `clocks` must be in the order of their partitions. `areReplacements`: they replace the earlier
- * clocks in the log.
+ * `dotSets` must be in the order of their partitions. `areReplacements`: they replace the earlier
+ * dot sets in the log.
  */
-export function encodeTrackedClocks(clocks: readonly TrackedClock[], areReplacements = false): Uint8Array {
-  const runs: { readonly first: number; partitions: number; readonly clock: Uint8Array }[] = []
-  for (const { partition, clock } of clocks) {
+export function encodeTrackedDotSets(dotSets: readonly TrackedDotSet[], areReplacements = false): Uint8Array {
+  const runs: { readonly first: number; partitions: number; readonly dotSet: Uint8Array }[] = []
+  for (const { partition, dotSet } of dotSets) {
     const last = runs.at(-1)
-    const isNext = last !== undefined && last.first + last.partitions === partition && sameBytes(last.clock, clock)
+    const isNext = last !== undefined && last.first + last.partitions === partition && sameBytes(last.dotSet, dotSet)
     if (isNext) last.partitions++
-    else runs.push({ first: partition, partitions: 1, clock })
+    else runs.push({ first: partition, partitions: 1, dotSet })
   }
   const writer = new ByteWriter()
   writer.u32(runs.length)
-  for (const { first, partitions, clock } of runs) {
+  for (const { first, partitions, dotSet } of runs) {
     writer.u16(first)
     writer.u16(partitions)
-    writer.bytes(clock)
+    writer.bytes(dotSet)
   }
-  return controlRecord(areReplacements ? ControlKind.replacedClocks : ControlKind.trackedClocks, writer.toBytes())
+  return controlRecord(areReplacements ? ControlKind.replacedDotSets : ControlKind.trackedDotSets, writer.toBytes())
 }
 
 export function encodeTimestamps(through: number): Uint8Array {
@@ -215,32 +217,36 @@ export function decodeActors(
   return { first, ids }
 }
 
-export function decodeClocks(u8: Uint8Array, i32: Int32Array, at: number): readonly ClockEntry[] | undefined {
+export function decodeCounters(u8: Uint8Array, i32: Int32Array, at: number): readonly CounterEntry[] | undefined {
   const reader = payloadReader(u8, i32, at)
   const count = reader.u32()
   if (count * 12 > reader.remaining) return undefined
-  const entries: ClockEntry[] = []
+  const entries: CounterEntry[] = []
   for (let index = 0; index < count; index++) {
     entries.push({ partition: reader.u16(), actor: reader.u16(), counter: reader.u64() })
   }
   return reader.failed ? undefined : entries
 }
 
-/** Returns undefined if the record is malformed. Does not check the clocks themselves. */
-export function decodeTrackedClocks(u8: Uint8Array, i32: Int32Array, at: number): readonly TrackedClock[] | undefined {
+/** Returns undefined if the record is malformed. Does not check the dot sets themselves. */
+export function decodeTrackedDotSets(
+  u8: Uint8Array,
+  i32: Int32Array,
+  at: number,
+): readonly TrackedDotSet[] | undefined {
   const reader = payloadReader(u8, i32, at)
   const count = reader.u32()
-  if (count * trackedClockHeadBytes > reader.remaining) return undefined
-  const clocks: TrackedClock[] = []
+  if (count * trackedDotSetHeadBytes > reader.remaining) return undefined
+  const dotSets: TrackedDotSet[] = []
   for (let index = 0; index < count; index++) {
     const first = reader.u16()
     const partitions = reader.u16()
-    const clock = reader.bytes()
-    if (reader.failed || first + partitions > Limits.partitions || clocks.length + partitions > Limits.partitions)
+    const dotSet = reader.bytes()
+    if (reader.failed || first + partitions > Limits.partitions || dotSets.length + partitions > Limits.partitions)
       return undefined
-    for (let partition = first; partition < first + partitions; partition++) clocks.push({ partition, clock })
+    for (let partition = first; partition < first + partitions; partition++) dotSets.push({ partition, dotSet })
   }
-  return clocks
+  return dotSets
 }
 
 /**

@@ -12,7 +12,7 @@
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { Disk, DiskFile } from '../../env.ts'
-import { PartitionClock } from '../../versions/partition-clock.ts'
+import { DotSet } from '../../versions/dot-set.ts'
 import type { ActorTable } from '../../versions/version-set.ts'
 import { Arena, createArenaMemory } from '../memory/arena.ts'
 import {
@@ -31,29 +31,29 @@ import {
 import { segmentFileName } from './commit-log.ts'
 import {
   type ActorId,
-  type ClockEntry,
   ControlKind,
-  clockEntriesMax,
+  type CounterEntry,
   controlKind,
+  counterEntriesMax,
   decodeActors,
-  decodeClocks,
+  decodeCounters,
   decodeDropped,
   decodeTimestamps,
-  decodeTrackedClocks,
+  decodeTrackedDotSets,
   encodeActors,
-  encodeClocks,
+  encodeCounters,
   encodeDropped,
   encodeSegmentHead,
   encodeTimestamps,
-  encodeTrackedClocks,
+  encodeTrackedDotSets,
   isControl,
   recordBytesMaxOf,
-  type TrackedClock,
-  trackedClocksBytesMax,
+  type TrackedDotSet,
+  trackedDotSetsBytesMax,
 } from './log-control.ts'
 import { groupHeaderBytes, type LogPosition, type LogSeal, sealGroup } from './log-group.ts'
 import { type LogDamage, recoverLog, segmentsOnDisk } from './log-recovery.ts'
-import { fittingClocks } from './partition-clocks.ts'
+import { fittingDotSets } from './partition-dot-sets.ts'
 
 /** Records are collected into groups of about this size. */
 const groupBytesWanted = 64 * 1024
@@ -115,9 +115,9 @@ class LogResharder {
   readonly #actors: ActorId[] = []
   readonly #actorOfId = new Map<string, number>()
   /** Highest counters: partition -> actor -> counter. */
-  readonly #clocks = new Map<number, Map<number, number>>()
-  /** Clocks of partitions with replicas on other nodes. */
-  readonly #tracked = new Map<number, PartitionClock>()
+  readonly #counters = new Map<number, Map<number, number>>()
+  /** Dot sets of partitions with replicas on other nodes. */
+  readonly #tracked = new Map<number, DotSet>()
   /** Partitions that this node dropped and has not been assigned again. */
   readonly #dropped = new Set<number>()
   /** The old shards may have assigned timestamps up to this one. */
@@ -172,10 +172,10 @@ class LogResharder {
     let left = this.#writers.length
     let failed: SunwiseError | undefined
     for (const [shard, writer] of this.#writers.entries()) {
-      // Counters outlive their records, so a shard without records may still have clocks.
-      const hasClocks =
-        this.#clocksOf(shard).length > 0 || this.#trackedOf(shard).length > 0 || this.#droppedOf(shard).length > 0
-      writer.finish(hasClocks || this.#timestampsThrough > 0, (error) => {
+      // Counters outlive their records, so a shard without records may still have counters.
+      const hasMetadata =
+        this.#countersOf(shard).length > 0 || this.#trackedOf(shard).length > 0 || this.#droppedOf(shard).length > 0
+      writer.finish(hasMetadata || this.#timestampsThrough > 0, (error) => {
         failed ??= error
         if (--left > 0) return
         if (failed !== undefined) return done(failed, undefined)
@@ -190,24 +190,24 @@ class LogResharder {
     if (kind === ControlKind.actors) {
       const table = decodeActors(u8, i32, at)
       for (const [offset, id] of (table?.ids ?? []).entries()) actorMap[table!.first + offset] = this.#actorIndex(id)
-    } else if (kind === ControlKind.clocks) {
-      for (const { partition, actor, counter } of decodeClocks(u8, i32, at) ?? []) {
+    } else if (kind === ControlKind.counters) {
+      for (const { partition, actor, counter } of decodeCounters(u8, i32, at) ?? []) {
         this.#note(partition, this.#mapped(actorMap, actor), counter)
       }
-    } else if (kind === ControlKind.trackedClocks) {
-      for (const told of decodeTrackedClocks(u8, i32, at) ?? []) {
-        this.#track(told.partition, told.clock)
+    } else if (kind === ControlKind.trackedDotSets) {
+      for (const told of decodeTrackedDotSets(u8, i32, at) ?? []) {
+        this.#track(told.partition, told.dotSet)
         // The partition is no longer dropped, so its later records are valid.
-        if (this.#dropped.delete(told.partition)) this.#writerOf(told.partition).append(encodeTrackedClocks([told]))
+        if (this.#dropped.delete(told.partition)) this.#writerOf(told.partition).append(encodeTrackedDotSets([told]))
       }
     } else if (kind === ControlKind.timestamps) {
       this.#timestampsThrough = Math.max(this.#timestampsThrough, decodeTimestamps(u8, i32, at) ?? 0)
-    } else if (kind === ControlKind.replacedClocks) {
-      for (const told of decodeTrackedClocks(u8, i32, at) ?? []) {
+    } else if (kind === ControlKind.replacedDotSets) {
+      for (const told of decodeTrackedDotSets(u8, i32, at) ?? []) {
         this.#tracked.delete(told.partition)
-        this.#track(told.partition, told.clock)
-        // Heads written earlier contain the old clock, which no longer counts.
-        this.#writerOf(told.partition).append(encodeTrackedClocks([told], true))
+        this.#track(told.partition, told.dotSet)
+        // Heads written earlier contain the old dot set, which no longer counts.
+        this.#writerOf(told.partition).append(encodeTrackedDotSets([told], true))
       }
     } else if (kind === ControlKind.dropped) {
       for (const partition of decodeDropped(u8, i32, at) ?? []) {
@@ -270,37 +270,38 @@ class LogResharder {
   }
 
   #note(partition: number, actor: number, counter: number): void {
-    let counters = this.#clocks.get(partition)
+    let counters = this.#counters.get(partition)
     if (counters === undefined) {
       counters = new Map()
-      this.#clocks.set(partition, counters)
+      this.#counters.set(partition, counters)
     }
     if (counter > (counters.get(actor) ?? 0)) counters.set(actor, counter)
   }
 
   #track(partition: number, bytes: Uint8Array): void {
-    const clock = PartitionClock.decode(bytes, 0, bytes.length, (low, high) => this.#actorIndex({ low, high }))
-    if (typeof clock === 'string') {
+    const dotSet = DotSet.decode(bytes, 0, bytes.length, (low, high) => this.#actorIndex({ low, high }))
+    if (typeof dotSet === 'string') {
       throw new SunwiseError(
         'LOG_CORRUPT',
-        `The clock of partition ${partition} in the log is damaged (${clock}); restore a backup`,
+        `The dot set of partition ${partition} in the log is damaged (${dotSet}); restore a backup`,
       )
     }
     const present = this.#tracked.get(partition)
-    if (present === undefined) this.#tracked.set(partition, clock)
-    else present.join(clock)
+    if (present === undefined) this.#tracked.set(partition, dotSet)
+    else present.join(dotSet)
   }
 
   /**
-   * Returns actors and clocks for the start of a segment. They are repeated at the end of the log.
+   * Returns actors, counters and dot sets for the start of a segment. They are repeated at the end
+   * of the log.
    */
   #head(shard: number): Uint8Array[] {
     const tracked = this.#trackedOf(shard)
     const dropped = this.#droppedOf(shard)
     return [
       encodeActors(0, this.#actors),
-      encodeClocks(this.#clocksOf(shard)),
-      ...(tracked.length === 0 ? [] : [encodeTrackedClocks(tracked)]),
+      encodeCounters(this.#countersOf(shard)),
+      ...(tracked.length === 0 ? [] : [encodeTrackedDotSets(tracked)]),
       ...(dropped.length === 0 ? [] : [encodeDropped(dropped)]),
       ...(this.#timestampsThrough === 0 ? [] : [encodeTimestamps(this.#timestampsThrough)]),
     ]
@@ -310,14 +311,14 @@ class LogResharder {
     return [...this.#dropped].filter((partition) => this.#shardOfPartition(partition) === shard)
   }
 
-  #trackedOf(shard: number): readonly TrackedClock[] {
+  #trackedOf(shard: number): readonly TrackedDotSet[] {
     const actors: ActorTable = {
       lowOf: (index) => this.#actors[index]!.low,
       highOf: (index) => this.#actors[index]!.high,
     }
     const own = [...this.#tracked].filter(([partition]) => this.#shardOfPartition(partition) === shard)
     own.sort(([a], [b]) => a - b)
-    return fittingClocks(own, actors, trackedClocksBytesMax(this.#options.newSegmentBytes))
+    return fittingDotSets(own, actors, trackedDotSetsBytesMax(this.#options.newSegmentBytes))
   }
 
   #writerOf(partition: number): SegmentWriter {
@@ -328,19 +329,19 @@ class LogResharder {
     return this.#options.shardOfSlot(partition * (Limits.slots / Limits.partitions))
   }
 
-  #clocksOf(shard: number): readonly ClockEntry[] {
-    const entries: ClockEntry[] = []
-    for (const [partition, counters] of this.#clocks) {
+  #countersOf(shard: number): readonly CounterEntry[] {
+    const entries: CounterEntry[] = []
+    for (const [partition, counters] of this.#counters) {
       if (this.#shardOfPartition(partition) !== shard) continue
       for (const [actor, counter] of counters) entries.push({ partition, actor, counter })
     }
-    const most = clockEntriesMax(this.#options.newSegmentBytes)
+    const most = counterEntriesMax(this.#options.newSegmentBytes)
     if (entries.length <= most) return entries
     // Earlier actors issue no new dots. If there are too many entries, the oldest actors are left
     // out.
     const { actor: own } = this.#options
     const ownIndex = own === undefined ? -1 : (this.#actorOfId.get(`${own.high}:${own.low}`) ?? -1)
-    const rank = ({ actor }: ClockEntry): number => (actor === ownIndex ? Number.POSITIVE_INFINITY : actor)
+    const rank = ({ actor }: CounterEntry): number => (actor === ownIndex ? Number.POSITIVE_INFINITY : actor)
     const ranked = entries.toSorted((a, b) => (rank(a) === rank(b) ? 0 : rank(b) - rank(a)))
     return ranked.filter((entry, index) => index < most || entry.actor === ownIndex)
   }

@@ -10,10 +10,10 @@
  *   cutting    only tables have data left. A compaction removes everything but hints (tables.ts).
  *   gone       nothing is left
  *
- * From the first step on, the partition has no clock and takes no writes. The head of each log
+ * From the first step on, the partition has no dot set and takes no writes. The head of each log
  * segment lists it, so a restart continues, and old tables or log records bring nothing back. A
  * node can be given the partition again only when the old data is gone. It then starts with an
- * empty clock, like any new replica.
+ * empty dot set, like any new replica.
  *
  * Lock-free readers see the remaining data until it is removed, but no client gets it. The node
  * thread refuses requests for the partition from the epoch that took it away. After the epoch that

@@ -1,20 +1,20 @@
 /**
- * A shard's side of replicated partitions: their clocks, hash trees, resyncs and drops. It carries
- * out what the state machine decides (replication/repair/partition-replica.ts). State that must
- * survive a crash are written to the log before the shard acts on them.
+ * A shard's side of replicated partitions: their dot sets, hash trees, resyncs and drops. It
+ * carries out what the state machine decides (replication/repair/partition-replica.ts). State that
+ * must survive a crash are written to the log before the shard acts on them.
  *
  * The shard takes one step by itself: it starts a resync of a partition that may have lost data.
- * That empties the clock, so that missing data never looks deleted. A resync is only in memory.
+ * That empties the dot set, so that missing data never looks deleted. A resync is only in memory.
  * Each start begins it again for partitions that the catalog lists as damaged or to resync.
  */
 
 import type { SunwiseError } from '../../base/errors.ts'
-import type { PartitionClock } from '../../versions/partition-clock.ts'
+import type { DotSet } from '../../versions/dot-set.ts'
 import type { Stable } from '../../versions/stability.ts'
 import type { CommitLog } from '../log/commit-log.ts'
 import type { LogActors } from '../log/log-actors.ts'
-import { encodeDropped, encodeTrackedClocks } from '../log/log-control.ts'
-import { PartitionClocks, type ReplicatedPartitions } from '../log/partition-clocks.ts'
+import { encodeDropped, encodeTrackedDotSets } from '../log/log-control.ts'
+import { PartitionDotSets, type ReplicatedPartitions } from '../log/partition-dot-sets.ts'
 import type { ShardMemory } from '../shard-memory.ts'
 import { PartitionFlags } from '../tables/partition-flags.ts'
 import type { Tables } from '../tables/tables.ts'
@@ -40,7 +40,7 @@ export type PartitionedStore = DroppedStore & {
 export class ShardPartitions {
   readonly #store: PartitionedStore
   readonly #flags: PartitionFlags
-  readonly clocks = new PartitionClocks()
+  readonly dotSets = new PartitionDotSets()
   /** Hash trees of partitions, and what is stable in each partition. */
   readonly trees: PartitionTrees
   readonly dropped: DroppedPartitions
@@ -49,21 +49,21 @@ export class ShardPartitions {
    * Each partition's resync generation. It tells exchanges from before a loss from those after it.
    */
   readonly #resyncGenerations = new Map<number, number>()
-  /** Partitions that had writes before a resync emptied their clocks. */
+  /** Partitions that had writes before a resync emptied their dot sets. */
   readonly #hadWrites = new Set<number>()
   /** Actions that undo the partition changes in the open log group, in case it is not written. */
   readonly #undo: (() => void)[] = []
   #resets = 0
   /**
-   * Log position of the new clock of each partition that was repaired. It supersedes the
-   * partition's earlier clocks in the log.
+   * Log position of the new dot set of each partition that was repaired. It supersedes the
+   * partition's earlier dot sets in the log.
    */
-  readonly #replacedClocks = new Map<number, number>()
+  readonly #replacedDotSets = new Map<number, number>()
   #damageVersionSeen = -1
   /** Partitions with damage in a table, as of the last `noteDamage`. */
   #damaged: ReadonlySet<number> = new Set()
   /**
-   * The shard needs another actor: a partition's clock no longer covers all dots of the current
+   * The shard needs another actor: a partition's dot set no longer covers all dots of the current
    * one.
    */
   wantsActor = false
@@ -84,43 +84,43 @@ export class ShardPartitions {
   /** Undoes the partition changes of the open log group, which was dropped. */
   dropUnwritten(): void {
     for (const undo of this.#undo.splice(0).reverse()) undo()
-    this.#replacedClocks.clear()
+    this.#replacedDotSets.clear()
   }
 
   /**
-   * Tracks partitions that have replicas on other nodes from now on. Their clocks are written to
+   * Tracks partitions that have replicas on other nodes from now on. Their dot sets are written to
    * the log before any version from those nodes. `areEmpty`: this replica is new to them and has no
    * data. `needResync`: it had data, and may have lost some. Returns false if the log has no room
    * or if data of a dropped partition is left. Nothing is tracked then: try again later.
    */
   track(partitions: readonly number[], areEmpty: boolean, needResync = false): boolean {
-    const fresh = partitions.filter((partition) => this.clocks.clockOf(partition) === undefined)
+    const fresh = partitions.filter((partition) => this.dotSets.dotSetOf(partition) === undefined)
     // If the node finds that its files are stale, partitions that were already tracked are lost
     // too.
     if (needResync) for (const partition of partitions) if (!fresh.includes(partition)) this.ensureResync(partition)
     if (fresh.length === 0) return true
     if (!fresh.every((partition) => !this.dropped.has(partition) || this.#mayReturn(partition))) return false
-    const clocks = fresh
+    const dotSets = fresh
       .sort((a, b) => a - b)
       .map((partition) => ({
         partition,
-        clock: this.clocks.begun(partition, areEmpty || this.dropped.has(partition)),
+        dotSet: this.dotSets.begun(partition, areEmpty || this.dropped.has(partition)),
       }))
     const encode = (): Uint8Array =>
-      encodeTrackedClocks(
-        clocks.map(({ partition, clock }) => ({ partition, clock: clock.encode(this.#store.actors) })),
+      encodeTrackedDotSets(
+        dotSets.map(({ partition, dotSet }) => ({ partition, dotSet: dotSet.encode(this.#store.actors) })),
       )
     if (!this.#store.logControl(encode)) return false
-    for (const { partition, clock } of clocks) {
+    for (const { partition, dotSet } of dotSets) {
       const isBack = this.dropped.has(partition)
-      this.clocks.take(partition, clock)
+      this.dotSets.take(partition, dotSet)
       if (isBack) {
         this.dropped.takeBack(partition)
         // A pass that was in progress during the drop still counts data that was removed since.
         this.trees.drop(partition)
       }
       this.#undo.push(() => {
-        this.clocks.untrack(partition)
+        this.dotSets.untrack(partition)
         if (isBack) this.dropped.leaveGone(partition)
       })
     }
@@ -128,9 +128,9 @@ export class ShardPartitions {
     return true
   }
 
-  /** Whether all these partitions have clocks that were written to the log. */
+  /** Whether all these partitions have dot sets that were written to the log. */
   areTracked(partitions: readonly number[]): boolean {
-    return this.#undo.length === 0 && partitions.every((partition) => this.clocks.clockOf(partition) !== undefined)
+    return this.#undo.length === 0 && partitions.every((partition) => this.dotSets.dotSetOf(partition) !== undefined)
   }
 
   /**
@@ -138,17 +138,17 @@ export class ShardPartitions {
    * They may still need its tombstones and expired versions.
    */
   isCompared(partition: number): boolean {
-    return this.clocks.clockOf(partition) !== undefined || this.dropped.has(partition)
+    return this.dotSets.dotSetOf(partition) !== undefined || this.dropped.has(partition)
   }
 
   /**
-   * Whether a dropped partition may start again with an empty clock. None of its data may be left,
-   * and it must have no dot of the current actor. Publishing a dot implies that all earlier dots of
-   * its actor are here (partition-clocks.ts), which would be false. In that case the shard asks for
-   * another actor.
+   * Whether a dropped partition may start again with an empty dot set. None of its data may be
+   * left, and it must have no dot of the current actor. Publishing a dot implies that all earlier
+   * dots of its actor are here (partition-dot-sets.ts), which would be false. In that case the
+   * shard asks for another actor.
    */
   #mayReturn(partition: number): boolean {
-    const isNamed = this.clocks.nextCounter(partition) > 1
+    const isNamed = this.dotSets.nextCounter(partition) > 1
     if (isNamed) this.wantsActor = true
     return !isNamed && this.dropped.isGone(partition)
   }
@@ -163,16 +163,16 @@ export class ShardPartitions {
     const present = partitions.filter((partition) => !this.dropped.has(partition))
     if (present.length > 0 && !this.#store.logControl(() => encodeDropped(present))) return false
     for (const partition of present) {
-      const clock = this.clocks.clockOf(partition)
-      if (clock !== undefined) this.clocks.untrack(partition)
-      this.#replacedClocks.delete(partition)
+      const dotSet = this.dotSets.dotSetOf(partition)
+      if (dotSet !== undefined) this.dotSets.untrack(partition)
+      this.#replacedDotSets.delete(partition)
       this.#hadWrites.delete(partition)
       this.salvageable.delete(partition)
       this.trees.drop(partition)
       this.dropped.drop(partition, this.#store.log.position)
       this.#undo.push(() => {
         this.dropped.takeBack(partition)
-        if (clock !== undefined) this.clocks.take(partition, clock)
+        if (dotSet !== undefined) this.dotSets.take(partition, dotSet)
       })
     }
     return partitions.every((partition) => this.dropped.mayRemove(partition))
@@ -191,22 +191,22 @@ export class ShardPartitions {
   }
 
   /**
-   * Whether a tracked partition is known to have had any write. An empty clock proves nothing: the
-   * log may have had no room for it (log/partition-clocks.ts).
+   * Whether a tracked partition is known to have had any write. An empty dot set proves nothing:
+   * the log may have had no room for it (log/partition-dot-sets.ts).
    */
   hasWrites(partition: number): boolean {
-    if (this.clocks.hasDots(partition) || this.#hadWrites.has(partition)) return true
+    if (this.dotSets.hasDots(partition) || this.#hadWrites.has(partition)) return true
     return this.#store.tables?.reads.hasBlocksOf(partition) === true
   }
 
-  /** Starts a resync of a tracked partition in a new generation, and empties its clock. */
+  /** Starts a resync of a tracked partition in a new generation, and empties its dot set. */
   startResync(partition: number): void {
-    if (this.clocks.clockOf(partition) === undefined) return
+    if (this.dotSets.dotSetOf(partition) === undefined) return
     if (this.hasWrites(partition)) this.#hadWrites.add(partition)
-    this.clocks.reset(partition)
-    this.#replacedClocks.delete(partition)
+    this.dotSets.reset(partition)
+    this.#replacedDotSets.delete(partition)
     this.trees.drop(partition)
-    if (this.clocks.isReset(partition)) this.wantsActor = true
+    if (this.dotSets.isReset(partition)) this.wantsActor = true
     // The log position only grows, even over restarts.
     this.#resyncGenerations.set(partition, (this.#store.log.position + ++this.#resets) % 0x7fff_ffff || 1)
     this.#flags.setResyncing(partition, true)
@@ -259,7 +259,7 @@ export class ShardPartitions {
     this.ensureResync(partition)
     if (!mayDiscard && this.#store.tables!.hasUnreadable(partition)) return
     // Wait for a new actor. A write of the old one would replace its lost versions of the key.
-    if (!this.clocks.isReset(partition)) this.salvageable.add(partition)
+    if (!this.dotSets.isReset(partition)) this.salvageable.add(partition)
   }
 
   /** Withdraws all permissions to salvage, because they may have been given without `mayDiscard`. */
@@ -278,37 +278,37 @@ export class ShardPartitions {
   }
 
   /**
-   * Adds the clock of another replica to this one's, after everything that it covers was merged
+   * Adds the dot set of another replica to this one's, after everything that it covers was merged
    * here. Returns false and changes nothing if the log has no room.
    */
-  joinClock(partition: number, clock: PartitionClock): boolean {
-    const present = this.clocks.clockOf(partition)
-    if (present === undefined || !this.#logClock(partition, clock, false)) return false
-    present.join(clock)
+  joinDotSet(partition: number, dotSet: DotSet): boolean {
+    const present = this.dotSets.dotSetOf(partition)
+    if (present === undefined || !this.#logDotSet(partition, dotSet, false)) return false
+    present.join(dotSet)
     return true
   }
 
-  /** Appends the clock of a partition to the log. Returns false if there is no room. */
-  #logClock(partition: number, clock: PartitionClock, isReplacement: boolean): boolean {
+  /** Appends the dot set of a partition to the log. Returns false if there is no room. */
+  #logDotSet(partition: number, dotSet: DotSet, isReplacement: boolean): boolean {
     return this.#store.logControl(() =>
-      encodeTrackedClocks([{ partition, clock: clock.encode(this.#store.actors) }], isReplacement),
+      encodeTrackedDotSets([{ partition, dotSet: dotSet.encode(this.#store.actors) }], isReplacement),
     )
   }
 
   /**
    * Whether a partition has recovered its lost data, so that the catalog may forget the loss. Until
-   * the catalog does, every start resets the partition's clock. There are two conditions. The new
-   * clock must be on stable storage, so that it supersedes the old one in the log. And the shard
+   * the catalog does, every start resets the partition's dot set. There are two conditions. The new
+   * dot set must be on stable storage, so that it supersedes the old one in the log. And the shard
    * must have stopped using the actor whose writes were lost. Call it again until it returns true.
    */
   isWhole(partition: number): boolean {
-    const clock = this.clocks.clockOf(partition)
+    const dotSet = this.dotSets.dotSetOf(partition)
     if (this.#mayLose(partition)) return false
-    if (clock === undefined) return true
-    if (this.#resyncGenerations.has(partition) || this.clocks.isReset(partition)) return false
-    const replacedAt = this.#replacedClocks.get(partition)
+    if (dotSet === undefined) return true
+    if (this.#resyncGenerations.has(partition) || this.dotSets.isReset(partition)) return false
+    const replacedAt = this.#replacedDotSets.get(partition)
     if (replacedAt === undefined) {
-      if (this.#logClock(partition, clock, true)) this.#replacedClocks.set(partition, this.#store.log.position)
+      if (this.#logDotSet(partition, dotSet, true)) this.#replacedDotSets.set(partition, this.#store.log.position)
       return false
     }
     return this.#store.log.isSynced(replacedAt)
@@ -319,7 +319,7 @@ export class ShardPartitions {
    * Undefined if the partition has no other replicas.
    */
   stableMsOf(partition: number): number | undefined {
-    return this.clocks.clockOf(partition) === undefined ? undefined : this.trees.stableOf(partition).expiredBeforeMs
+    return this.dotSets.dotSetOf(partition) === undefined ? undefined : this.trees.stableOf(partition).expiredBeforeMs
   }
 
   /**
@@ -329,6 +329,6 @@ export class ShardPartitions {
   replicated(): ReplicatedPartitions {
     const stableOf = (partition: number): Stable => this.trees.stableOf(partition)
     const dropped = this.dropped.all.map((partition): [number, Stable] => [partition, stableOf(partition)])
-    return new Map([...this.clocks.replicated(stableOf), ...dropped])
+    return new Map([...this.dotSets.replicated(stableOf), ...dropped])
   }
 }

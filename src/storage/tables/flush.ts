@@ -19,7 +19,7 @@ import type { JobWorld } from '../../env.ts'
 import type { Stable } from '../../versions/stability.ts'
 import { isRetired, type KnownBuckets } from '../known-buckets.ts'
 import type { ActorId } from '../log/log-control.ts'
-import type { ReplicatedPartitions } from '../log/partition-clocks.ts'
+import type { ReplicatedPartitions } from '../log/partition-dot-sets.ts'
 import { Arena, slabWordMask, wordsPerSlabBits } from '../memory/arena.ts'
 import {
   bucketsPerChunk,

@@ -12,7 +12,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import { expire, sync, type VersionSet } from '../../versions/version-set.ts'
-import type { ReplicatedPartitions } from '../log/partition-clocks.ts'
+import type { ReplicatedPartitions } from '../log/partition-dot-sets.ts'
 import { isPurgeable } from '../purgeable.ts'
 import {
   decodeRecord,

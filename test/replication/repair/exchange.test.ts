@@ -12,14 +12,14 @@ import type { Replica } from '../../../src/replication/replica/replica.ts'
 import type { Bucket } from '../../../src/replication/requests.ts'
 import { CompareVerb } from '../../../src/shard/command.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
+import { DotSet } from '../../../src/versions/dot-set.ts'
 import { HashTree } from '../../../src/versions/hash-tree.ts'
-import { PartitionClock } from '../../../src/versions/partition-clock.ts'
 import { encodeAttested, encodeStable, nothingStable } from '../../../src/versions/stability.ts'
 import { replicasOf } from '../replicas-double.ts'
 
 const actors = new ActorRegistry()
-const clock = new PartitionClock().encode(actors)
-const attested = encodeAttested(clock, 0, encodeStable(nothingStable, actors))
+const dotSet = new DotSet().encode(actors)
+const attested = encodeAttested(dotSet, 0, encodeStable(nothingStable, actors))
 const keysEach = 40
 
 const ownTree = new HashTree()
@@ -51,7 +51,7 @@ const shards: Pick<LocalShards, 'isResyncing' | 'compare' | 'read' | 'merge'> = 
     if (verb === CompareVerb.resync) return done(undefined, new Uint8Array(4))
     if (verb === CompareVerb.joinStable) return done(undefined, attested)
     if (verb === CompareVerb.leafKeys) return done(undefined, keysOf(0))
-    done(undefined, verb === CompareVerb.children ? childrenOf(ownTree, payload) : clock)
+    done(undefined, verb === CompareVerb.children ? childrenOf(ownTree, payload) : dotSet)
   },
   read: (_bucketId, _key, _timeoutMs, done) => done(undefined, { set: emptySet, isDurable: true }),
   merge: (_bucketId, _key, _set, _lww, _durability, _timeoutMs, done) => done(undefined, { isDurable: true }),
@@ -99,7 +99,7 @@ class Rig {
     },
     compare: ({ of, numbers }, _call, done) => {
       const answer = of === 'children' ? childrenOf(theirTree, numbers) : keysOf(this.keys)
-      done(undefined, { bootId: 1, isResyncing: false, clock, attested, answer })
+      done(undefined, { bootId: 1, isResyncing: false, dotSet, attested, answer })
     },
     merge: () => assert.fail('This node has nothing to send'),
     page: () => assert.fail('An exchange reads no pages'),

@@ -13,22 +13,22 @@ import { PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
 import { type CompareMessage, decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { CompareVerb } from '../../../src/shard/command.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
+import { DotSet } from '../../../src/versions/dot-set.ts'
 import { treeArity } from '../../../src/versions/hash-tree.ts'
-import { PartitionClock } from '../../../src/versions/partition-clock.ts'
 import { encodeAttested, encodeStable, nothingStable } from '../../../src/versions/stability.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { replicasOf } from '../replicas-double.ts'
 import { ReplicaRig } from './replica-rig.ts'
 
 const actors = new ActorRegistry()
-const noClock = new PartitionClock().encode(actors)
-const attested = encodeAttested(noClock, 0, encodeStable(nothingStable, actors))
+const noDotSet = new DotSet().encode(actors)
+const attested = encodeAttested(noDotSet, 0, encodeStable(nothingStable, actors))
 const lanes = new Uint8Array(treeArity * 8)
 const tickMs = 50
 
 function answerTo(verb: number): Uint8Array {
   if (verb === CompareVerb.joinStable) return attested
-  return verb === CompareVerb.children ? lanes : noClock
+  return verb === CompareVerb.children ? lanes : noDotSet
 }
 
 let boots = 0
@@ -131,7 +131,7 @@ class Rig {
       this.underWay.splice(this.underWay.indexOf(message.partition), 1)
       const failure = this.failing.has(name) ? ({ code: 'OVERLOADED', outcome: 'none' } as const) : undefined
       const head = { requestId: message.requestId, epoch: 1, minEpoch: 0, timeoutMs: 0, bootId: 1, isResyncing: false }
-      this.calls.receive(to, { type: 'compareReply', ...head, failure, clock: noClock, attested, answer: lanes })
+      this.calls.receive(to, { type: 'compareReply', ...head, failure, dotSet: noDotSet, attested, answer: lanes })
     })
     return true
   }

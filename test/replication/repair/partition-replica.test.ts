@@ -11,7 +11,7 @@ const whole = { epoch: 1, isWhole: true }
 const steps = {
   'a move to this node': (rig) => {
     rig.place(elsewhere, 'streaming', here)
-    rig.replica.noteClock('nothing')
+    rig.replica.noteDotSet('nothing')
   },
   'becoming a reader': (rig) => rig.place(here),
   'a move away': (rig) => rig.place(elsewhere),
@@ -20,7 +20,7 @@ const steps = {
     rig.replica.tryToGo()
   },
   'a drop': (rig) => rig.replica.noteDropped(),
-  'data of an earlier run': (rig) => rig.replica.noteClock(),
+  'data of an earlier run': (rig) => rig.replica.noteDotSet(),
   'a resync': (rig) => {
     rig.isResyncing = true
   },
@@ -51,10 +51,10 @@ for (const [step, expected] of [
   })
 }
 
-test('PartitionReplica: hands over only if the shard had a clock, even before its restart', () => {
+test('PartitionReplica: hands over only if the shard had a dot set, even before its restart', () => {
   const [never, restarted] = [rigIn('empty'), rigIn('whole')]
   for (const rig of [never, restarted]) {
-    rig.replica.doubtClock()
+    rig.replica.invalidateDotSet()
     rig.place(here)
     rig.place(elsewhere)
   }
@@ -71,19 +71,19 @@ test('PartitionReplica: goes only after a majority got its data since it was una
   assert.ok(rig.replica.tryToGo())
 })
 
-test('PartitionReplica: a sole holder starts a clock over all its data when a node joins', () => {
+test('PartitionReplica: a sole holder starts a dot set over all its data when a node joins', () => {
   const rig = rigIn('empty')
   rig.place(['n0'])
-  assert.equal(rig.replica.firstClock, undefined)
+  assert.equal(rig.replica.initialDotSet, undefined)
   rig.place(['n0'], 'writeBothReadOld', here)
-  assert.equal(rig.replica.firstClock, 'all')
+  assert.equal(rig.replica.initialDotSet, 'all')
 })
 
 test('PartitionReplica: a late answer of the shard does not end the resync of a newer loss', () => {
   const rig = rigIn('empty')
   rig.isOnResyncList = true
   rig.place(here)
-  rig.replica.noteClock('nothing')
+  rig.replica.noteDotSet('nothing')
   assert.ok(rig.replica.isResyncing)
 })
 

@@ -122,7 +122,7 @@ const arbitraryMessage = fc
       ...head,
       type: fc.constant('compare'),
       partition: fc.integer({ min: 0, max: Limits.partitions - 1 }),
-      wantsClock: fc.boolean(),
+      wantsDotSet: fc.boolean(),
       of: fc.constantFrom('children', 'leafKeys'),
       numbers: bytes,
       stable: bytes,
@@ -133,7 +133,7 @@ const arbitraryMessage = fc
       failure,
       bootId: u32,
       isResyncing: fc.boolean(),
-      clock: bytes,
+      dotSet: bytes,
       attested: bytes,
       answer: bytes,
     }),
@@ -218,7 +218,7 @@ test('decodePeerMessage() refuses oversized comparisons and invalid hint targets
     type: 'compare',
     ...head,
     partition: 0,
-    wantsClock: false,
+    wantsDotSet: false,
     of: 'children',
     stable: new Uint8Array(0),
   } as const
@@ -340,14 +340,14 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
       ...common,
       type: 'compare',
       partition: 9,
-      wantsClock: true,
+      wantsDotSet: true,
       of: 'children',
       numbers: Uint8Array.of(0, 0),
       stable: Uint8Array.of(0xdd),
     }),
     expected('07', '0900 03 00 02000000 0000 01000000 dd'),
   )
-  const bytes = { clock: Uint8Array.of(0xaa), attested: Uint8Array.of(0xbb), answer: Uint8Array.of(0xcc) }
+  const bytes = { dotSet: Uint8Array.of(0xaa), attested: Uint8Array.of(0xbb), answer: Uint8Array.of(0xcc) }
   assert.equal(
     hexOf({ ...common, type: 'compareReply', failure: undefined, bootId: 3, isResyncing: true, ...bytes }),
     expected('08', '00 03000000 01 01000000 aa 01000000 bb 01000000 cc'),

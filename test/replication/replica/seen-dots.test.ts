@@ -4,7 +4,7 @@ import { SunwiseError } from '../../../src/base/errors.ts'
 import type { HeldSet, LocalShards } from '../../../src/replication/replica/local-shards.ts'
 import { allSeen, aloneBit, readWithSeen } from '../../../src/replication/replica/seen-dots.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
-import { PartitionClock } from '../../../src/versions/partition-clock.ts'
+import { DotSet } from '../../../src/versions/dot-set.ts'
 import { encodeSet } from '../../../src/versions/set-codec.ts'
 import { emptyVersionSet, update, type VersionSet } from '../../../src/versions/version-set.ts'
 
@@ -19,10 +19,10 @@ const dots = [
 ]
 
 /**
- * Reads from a replica that returns these sets in turn, and this clock. If `clock` is undefined,
+ * Reads from a replica that returns these sets in turn, and this dot set. If `dotSet` is undefined,
  * requests for it fail.
  */
-function read(sets: readonly VersionSet[], clock: Uint8Array | undefined) {
+function read(sets: readonly VersionSet[], dotSet: Uint8Array | undefined) {
   const left = [...sets]
   let asked = 0
   const replica = {
@@ -30,7 +30,7 @@ function read(sets: readonly VersionSet[], clock: Uint8Array | undefined) {
       done(undefined, { set: encodeSet(left.shift()!, actors), isDurable: true }),
     compare: (_verb, _partition, _payload, _timeoutMs, done) => {
       asked++
-      done(clock === undefined ? new SunwiseError('OVERLOADED', 'Not now') : undefined, clock)
+      done(dotSet === undefined ? new SunwiseError('OVERLOADED', 'Not now') : undefined, dotSet)
     },
   } as Pick<LocalShards, 'read' | 'compare'>
   let told: { readonly held: HeldSet | undefined; readonly seen: number } | undefined
@@ -41,28 +41,28 @@ function read(sets: readonly VersionSet[], clock: Uint8Array | undefined) {
   return { ...told!, asked, left: left.length }
 }
 
-/** Encodes the clock of a replica that has received these writes. */
-function clockWith(...writes: readonly (readonly [actor: number, counter: number])[]): Uint8Array {
-  const clock = new PartitionClock()
-  for (const [actor, counter] of writes) clock.add(actor, counter)
-  return clock.encode(actors)
+/** Encodes the dot set of a replica that has received these writes. */
+function dotSetWith(...writes: readonly (readonly [actor: number, counter: number])[]): Uint8Array {
+  const dotSet = new DotSet()
+  for (const [actor, counter] of writes) dotSet.add(actor, counter)
+  return dotSet.encode(actors)
 }
 
-test('readWithSeen() does not request the clock if the vector covers all writes', () => {
+test('readWithSeen() does not request the dot set if the vector covers all writes', () => {
   const { seen, asked } = read([latest], undefined)
   assert.deepEqual([seen, asked], [allSeen(dots), 0])
 })
 
-test('readWithSeen() counts writes in the clock as seen, and reads the versions after the clock', () => {
-  const { seen, held, left } = read([emptyVersionSet, latest], clockWith([a, 3], [b, 7]))
+test('readWithSeen() counts writes in the dot set as seen, and reads the versions after the dot set', () => {
+  const { seen, held, left } = read([emptyVersionSet, latest], dotSetWith([a, 3], [b, 7]))
   assert.equal(seen, allSeen(dots))
   assert.deepEqual(held!.set, encodeSet(latest, actors), 'A write between the two reads is returned')
   assert.equal(left, 0)
 })
 
-test('readWithSeen() reports only proven writes if the clock is incomplete or missing', () => {
-  assert.equal(read([old], clockWith([a, 3])).seen, 1)
+test('readWithSeen() reports only proven writes if the dot set is incomplete or missing', () => {
+  assert.equal(read([old], dotSetWith([a, 3])).seen, 1)
   assert.equal(read([old], undefined).seen, 1)
-  assert.equal(read([emptyVersionSet, emptyVersionSet], clockWith([b, 7])).seen, 2)
+  assert.equal(read([emptyVersionSet, emptyVersionSet], dotSetWith([b, 7])).seen, 2)
   assert.equal(read([old], new Uint8Array(0)).seen, 1 | aloneBit)
 })

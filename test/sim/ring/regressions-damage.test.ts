@@ -88,17 +88,17 @@ function listedBy({ sim }: RingClient, at: SimNode): string {
   return worst
 }
 
-/** Returns the size of the clock with which a node attests its data of a key's partition. */
+/** Returns the size of the dot set with which a node attests its data of a key's partition. */
 function attestedBytes({ sim }: RingClient, at: SimNode, key: string): number {
   const partition = partitionOf(key)
-  let clockBytes: number | undefined
+  let dotSetBytes: number | undefined
   at.act(({ localShards }) =>
     localShards.compare(CompareVerb.joinStable, partition, new Uint8Array(0), 1000, (_error, answer) => {
-      clockBytes = Buffer.from(answer!).readUInt32LE(8)
+      dotSetBytes = Buffer.from(answer!).readUInt32LE(8)
     }),
   )
-  assert.ok(sim.passUntil(() => clockBytes !== undefined, 5000))
-  return clockBytes!
+  assert.ok(sim.passUntil(() => dotSetBytes !== undefined, 5000))
+  return dotSetBytes!
 }
 
 /** Waits until a node answers reads of all keys again. */
@@ -230,19 +230,19 @@ test('Regression: damage after an earlier repair does not delete keys on other r
 })
 
 for (const [when, isBeforeJoin] of [
-  ['between its clock and its tree', false],
-  ['between the comparison and the clock that it joins', true],
+  ['between its dot set and its tree', false],
+  ['between the comparison and the dot set that it joins', true],
 ] as const) {
   test(`Regression: damage during an exchange, ${when}. The lost keys are not deleted on other replicas`, () => {
     const { client, sim, first, second, bad } = filled('damage in the middle')
     const hit = partitionOf(keys[0]!)
-    let isClockAsked = false
+    let isDotSetAsked = false
     let resume: (() => void) | undefined
     const { localShards } = bad.node
     const compare = localShards.compare.bind(localShards)
     localShards.compare = (asked, partition, ...rest) => {
-      if (partition === hit && asked === CompareVerb.clock) isClockAsked = true
-      const isDue = isBeforeJoin ? asked === CompareVerb.joinClock : isClockAsked && asked === CompareVerb.children
+      if (partition === hit && asked === CompareVerb.dotSet) isDotSetAsked = true
+      const isDue = isBeforeJoin ? asked === CompareVerb.joinDotSet : isDotSetAsked && asked === CompareVerb.children
       if (partition === hit && isDue && resume === undefined) resume = () => compare(asked, partition, ...rest)
       else compare(asked, partition, ...rest)
     }

@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { changeMembers, type MemberChange, type NewMember } from '../../../src/cluster/topology/transitions.ts'
-import { PartitionClock } from '../../../src/versions/partition-clock.ts'
+import { DotSet } from '../../../src/versions/dot-set.ts'
 import { RingClient } from './ring-client.ts'
 import { acceptorOf, idOf, RingSim, type RingSimOptions } from './ring-sim.ts'
 import type { SimNode } from './sim-node.ts'
@@ -279,7 +279,7 @@ test('Regression: a restored node does not reuse dots while the node that knows 
     for (const node of [first!, second!, third!]) assert.equal(client.held(node, name), name, node.name)
 })
 
-test('A node that restarts a thousand times keeps its actor: clocks and contexts do not grow (slow)', () => {
+test('A node that restarts a thousand times keeps its actor: dot sets and contexts do not grow (slow)', () => {
   const client = ring('many starts')
   const { sim } = client
   const [first, , third] = sim.replicasOf(key)
@@ -296,28 +296,28 @@ test('A node that restarts a thousand times keeps its actor: clocks and contexts
   }
   client.settle()
   // Each of the three replicas may have coordinated a write.
-  for (const node of [first!, third!]) assert.ok(node.shard.store.clockOf(partition)!.bases().length <= 3)
+  for (const node of [first!, third!]) assert.ok(node.shard.store.dotSetOf(partition)!.bases().length <= 3)
   assert.ok(client.get(third!, key).context!.length <= 3 * length)
 })
 
-test('Regression: a replica with data gets its clock back if the log had no room for it', () => {
+test('Regression: a replica with data gets its dot set back if the log had no room for it', () => {
   const client = ring('clock left out')
   const { sim } = client
   const [first, , third] = sim.replicasOf(key)
   client.put(first!, key, 'value', { w: 'all' })
   third!.stop()
   third!.start()
-  // The state after a start if the clock did not fit into the head of the segment.
+  // The state after a start if the dot set did not fit into the head of the segment.
   const { store } = third!.shard
-  store.partitions.clocks.replaceClock(partition, new PartitionClock())
+  store.partitions.dotSets.replaceDotSet(partition, new DotSet())
   assert.ok(
-    sim.passUntil(() => !store.clockOf(partition)!.isEmpty, 30_000),
-    'Without its clock, no tombstone of the partition can ever be discarded',
+    sim.passUntil(() => !store.dotSetOf(partition)!.isEmpty, 30_000),
+    'Without its dot set, no tombstone of the partition can ever be discarded',
   )
 })
 
-test('Regression: replicas compare a partition although no log had room for its clock (slow)', () => {
-  // The clocks of this many partitions do not fit into the head of a simulated segment.
+test('Regression: replicas compare a partition although no log had room for its dot set (slow)', () => {
+  // The dot sets of this many partitions do not fit into the head of a simulated segment.
   const keys = Array.from({ length: 300 }, (_, index) => `key${index}`)
   const client = ring('all clocks left out', { keys })
   const { sim } = client
@@ -326,14 +326,14 @@ test('Regression: replicas compare a partition although no log had room for its 
   // Moves these writes from the logs to tables.
   for (let count = 0; count < 60; count++) client.put(first!, `{filler}${count}`, 'x'.repeat(2000), { w: 'all' })
   sim.pass(5000)
-  // After unsynced writes and a kill, each node has a new actor, whose counters restore no clock.
+  // After unsynced writes and a kill, each node has a new actor, whose counters restore no dot set.
   client.put(first!, '{filler}last', 'x', { w: 'all', durability: 'os' })
   for (const node of sim.nodes) node.kill()
   for (const node of sim.nodes) node.start()
   const partitions = keys.map((each) => partitionOfKey(Buffer.from(each)))
-  const isLeftOut = (each: number, { shard }: SimNode): boolean => shard.store.clockOf(each)!.isEmpty
+  const isLeftOut = (each: number, { shard }: SimNode): boolean => shard.store.dotSetOf(each)!.isEmpty
   const leftOut = partitions.filter((each) => sim.nodes.every((node) => isLeftOut(each, node)))
-  assert.ok(leftOut.length > 0, 'Some clocks are left out on every replica')
+  assert.ok(leftOut.length > 0, 'Some dot sets are left out on every replica')
   const isCompared = ({ node }: SimNode): boolean => {
     const equal = node.repairStatus().filter(({ state }) => state === 'equal')
     return leftOut.every((each) => equal.some((status) => status.partition === each))

@@ -224,7 +224,7 @@ test('RingSim: hints reach their targets despite lost messages', () => {
   }
 })
 
-test('RingSim: an exchange that fails to repair a key does not merge clocks, so the key survives', () => {
+test('RingSim: an exchange that fails to repair a key does not merge dot sets, so the key survives', () => {
   const keys = ['{tag}before', '{tag}key']
   const sim = new RingSim({ seed: 'partial', nodes: 2, operations: 0, faults: [], keys })
   sim.start()
@@ -245,7 +245,8 @@ test('RingSim: an exchange that fails to repair a key does not merge clocks, so 
   sleeper!.kill()
   sim.passUntilNoticed()
   put(keys[1]!, 'one')
-  // Let trees and clocks through, but not the value: drop hints and repairs, and fail reads of it.
+  // Let trees and dot sets through, but not the value: drop hints and repairs, and fail reads of
+  // it.
   const { deliver } = sim.network
   let failed = 0
   sim.network.deliver = (from, to, bytes) => {

@@ -35,14 +35,15 @@ test('Ring: writes that a shard lost after comparing them with a peer are repair
   sim.network.mend()
   sim.passUntilNoticed()
   for (const each of keys) assert.equal(client.put(a!, each, 'value', { w: 'all' }).receipt.acks, 3)
-  // Now b has all keys, but none on stable storage. It reports its clock to a, and then loses them.
+  // Now b has all keys, but none on stable storage. It reports its dot set to a, and then loses
+  // them.
   let isArmed = true
   const { deliver } = sim.network
   sim.network.deliver = (from, to, bytes) => {
     deliver(from, to, bytes)
     if (!isArmed || from !== b!.name || to !== a!.name || bytes[0] !== 1) return
     const message = decodePeerMessage(bytes.subarray(dataBodyStart))
-    if (message?.type !== 'compareReply' || message.clock.length === 0) return
+    if (message?.type !== 'compareReply' || message.dotSet.length === 0) return
     isArmed = false
     b!.restartShard(true)
     // While a is paused it sends nothing, so it does not notice that the shard was down.
@@ -57,13 +58,13 @@ test('Ring: writes that a shard lost after comparing them with a peer are repair
   sim.dispose()
 })
 
-test('Ring: a full disk does not leave a partition without its clock', () => {
+test('Ring: a full disk does not leave a partition without its dot set', () => {
   const sim = new RingSim({ seed: 'track', nodes: 3, operations: 0, faults: [], keys: [key], isSteady: true })
   const [, replica] = sim.replicasOf(key)
   replica!.disk.fail({ kind: 'write', error: 'ENOSPC', nth: 1 })
   const client = new RingClient(sim).start()
   sim.pass(5000)
-  assert.notEqual(replica!.shard.store.clockOf(partitionOfKey(bytesOf(key))), undefined)
+  assert.notEqual(replica!.shard.store.dotSetOf(partitionOfKey(bytesOf(key))), undefined)
   assert.equal(client.put(replica!, key, 'value', { w: 'all' }).receipt.acks, 3)
   sim.dispose()
 })

@@ -4,17 +4,17 @@ import {
   ControlKind,
   controlKind,
   decodeActors,
-  decodeClocks,
+  decodeCounters,
   decodeDropped,
   decodeSegmentHead,
   decodeTimestamps,
-  decodeTrackedClocks,
+  decodeTrackedDotSets,
   encodeActors,
-  encodeClocks,
+  encodeCounters,
   encodeDropped,
   encodeSegmentHead,
   encodeTimestamps,
-  encodeTrackedClocks,
+  encodeTrackedDotSets,
   isControl,
 } from '../../../src/storage/log/log-control.ts'
 import { encodeRecord, recordBytesAt } from '../../../src/storage/record.ts'
@@ -37,10 +37,10 @@ test('LogControl: control record kinds do not change, because they are stored on
   assert.deepEqual(ControlKind, {
     segmentHead: 1,
     actors: 2,
-    clocks: 3,
-    trackedClocks: 4,
+    counters: 3,
+    trackedDotSets: 4,
     timestamps: 5,
-    replacedClocks: 6,
+    replacedDotSets: 6,
     dropped: 7,
   })
 })
@@ -61,7 +61,7 @@ test('LogControl: a segment head has exactly these bytes', () => {
   )
 })
 
-test('LogControl: actors and clocks have exactly these bytes', () => {
+test('LogControl: actors and counters have exactly these bytes', () => {
   assert.equal(
     encodeActors(3, [
       { low: 1, high: 0x8000_0000 },
@@ -75,7 +75,7 @@ test('LogControl: actors and clocks have exactly these bytes', () => {
     ),
   )
   assert.equal(
-    encodeClocks([{ partition: 1023, actor: 0x0102, counter: 0x8765_4321_0fed }]).toHex(),
+    encodeCounters([{ partition: 1023, actor: 0x0102, counter: 0x8765_4321_0fed }]).toHex(),
     hex('28000000 0000 0300 00000000 40 000000 00000000 00000000', '01000000', 'ff03 0201 ed0f2143 65870000'),
   )
 })
@@ -88,14 +88,14 @@ test('LogControl: reserved timestamps have exactly these bytes, and decode', () 
   assert.equal(decodeTimestamps(bytes, words(bytes), 0), undefined, 'A time beyond the safe integers is refused')
 })
 
-test('LogControl: replacedClocks records have their own kind and the format of trackedClocks', () => {
-  const clock = Uint8Array.of(1, 2, 3)
-  const bytes = encodeTrackedClocks([{ partition: 5, clock }], true)
+test('LogControl: replacedDotSets records have their own kind and the format of trackedDotSets', () => {
+  const dotSet = Uint8Array.of(1, 2, 3)
+  const bytes = encodeTrackedDotSets([{ partition: 5, dotSet }], true)
   assert.equal(
     bytes.toHex(),
     hex('28000000 0000 0600 00000000 40 000000 00000000 00000000', '01000000 0500 0100 03000000 010203 00'),
   )
-  assert.deepEqual(decodeTrackedClocks(bytes, words(bytes), 0), [{ partition: 5, clock }])
+  assert.deepEqual(decodeTrackedDotSets(bytes, words(bytes), 0), [{ partition: 5, dotSet }])
 })
 
 test('LogControl: dropped partitions are encoded as a bitmap and decode again', () => {
@@ -110,20 +110,20 @@ test('LogControl: dropped partitions are encoded as a bitmap and decode again', 
 test('LogControl: encoded records decode to the same values', () => {
   const u32 = fc.nat(0xffff_ffff)
   const actors = fc.array(fc.record({ low: u32, high: u32 }, { noNullPrototype: true }), { maxLength: 20 })
-  const clocks = fc.array(
+  const counters = fc.array(
     fc.record({ partition: fc.nat(1023), actor: fc.nat(0xffff), counter: fc.maxSafeNat() }, { noNullPrototype: true }),
     { maxLength: 20 },
   )
   fc.assert(
-    fc.property(u32, actors, clocks, (first, ids, entries) => {
+    fc.property(u32, actors, counters, (first, ids, entries) => {
       const actorBytes = encodeActors(first, ids)
       assert.ok(isControl(actorBytes, 0))
       assert.equal(controlKind(actorBytes, 0), ControlKind.actors)
       assert.equal(recordBytesAt(words(actorBytes), 0), actorBytes.length)
       assert.deepEqual(decodeActors(actorBytes, words(actorBytes), 0), { first, ids })
-      const clockBytes = encodeClocks(entries)
-      assert.equal(controlKind(clockBytes, 0), ControlKind.clocks)
-      assert.deepEqual(decodeClocks(clockBytes, words(clockBytes), 0), entries)
+      const counterBytes = encodeCounters(entries)
+      assert.equal(controlKind(counterBytes, 0), ControlKind.counters)
+      assert.deepEqual(decodeCounters(counterBytes, words(counterBytes), 0), entries)
     }),
     { numRuns: 200 * scale },
   )
@@ -134,11 +134,11 @@ test('LogControl: encoded records decode to the same values', () => {
 test('LogControl: truncated records and records with a wrong entry count do not decode', () => {
   const records: [
     Uint8Array,
-    typeof decodeSegmentHead | typeof decodeActors | typeof decodeClocks | typeof decodeTimestamps,
+    typeof decodeSegmentHead | typeof decodeActors | typeof decodeCounters | typeof decodeTimestamps,
   ][] = [
     [encodeSegmentHead(head), decodeSegmentHead],
     [encodeActors(0, [{ low: 1, high: 2 }]), decodeActors],
-    [encodeClocks([{ partition: 1, actor: 1, counter: 1 }]), decodeClocks],
+    [encodeCounters([{ partition: 1, actor: 1, counter: 1 }]), decodeCounters],
     [encodeTimestamps(1), decodeTimestamps],
   ]
   for (const [bytes, decode] of records) {
@@ -148,9 +148,9 @@ test('LogControl: truncated records and records with a wrong entry count do not 
       assert.equal(decode(bytes, words(bytes), 0), undefined, `cut to ${shorter} bytes`)
     }
   }
-  const clocks = encodeClocks([{ partition: 1, actor: 1, counter: 1 }])
-  words(clocks)[6] = 0xffff_ffff
-  assert.equal(decodeClocks(clocks, words(clocks), 0), undefined)
+  const counters = encodeCounters([{ partition: 1, actor: 1, counter: 1 }])
+  words(counters)[6] = 0xffff_ffff
+  assert.equal(decodeCounters(counters, words(counters), 0), undefined)
   const actors = encodeActors(0, [{ low: 1, high: 2 }])
   words(actors)[7] = 0x2000_0001
   assert.equal(decodeActors(actors, words(actors), 0), undefined)

@@ -9,7 +9,7 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfSlot, shardOfPartition } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
 import type { ReadAnswer } from '../../../src/replication/requests.ts'
-import { type ActorId, clockEntriesMax } from '../../../src/storage/log/log-control.ts'
+import { type ActorId, counterEntriesMax } from '../../../src/storage/log/log-control.ts'
 import type { LogDamage } from '../../../src/storage/log/log-recovery.ts'
 import { reshardLogs } from '../../../src/storage/log/log-resharder.ts'
 import { bucketOf, directoryOf, ShardRig } from '../../shard/shard-rig.ts'
@@ -202,7 +202,7 @@ test('reshardLogs() preserves all records and counters for any number of shards 
   )
 })
 
-/** Puts and deletes a key, then recycles its tombstone. Only its counter in the clocks remains. */
+/** Puts and deletes a key, then recycles its tombstone. Only its counter remains. */
 function leaveOnlyCounters(disk: SimDisk, shape: Shape, actor: number, clock: SimClock): ShardRig {
   const { segmentBytes } = shape
   const rig = new ShardRig({
@@ -249,7 +249,7 @@ test('reshardLogs() preserves the counters of the current actor when others exce
   }
   others.close()
   assert.ok(
-    80 * 30 > 10 * clockEntriesMax(shape.segmentBytes),
+    80 * 30 > 10 * counterEntriesMax(shape.segmentBytes),
     'Setup: the entries exceed what one segment header holds',
   )
   disk.rename(directoryOf(0), directoryOf(1), (error) => assert.equal(error, undefined))

@@ -1,4 +1,4 @@
-/** Only the log stores clocks and actors. They must survive the retirement of every segment. */
+/** Only the log stores dot sets and actors. They must survive the retirement of every segment. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'

@@ -190,7 +190,7 @@ for (const hasTables of [true, false]) {
     for (const restart of [() => {}, () => run.crash(), () => run.crash()]) {
       restart()
       run.rest(2)
-      assert.equal(run.store.clockOf(moved), undefined)
+      assert.equal(run.store.dotSetOf(moved), undefined)
       assert.equal(run.recordsLeft(), 0)
       run.check(run.kept)
       for (let index = 0; index < 40; index++) assert.ok(run.hasHint(index), `hint ${index}`)
@@ -206,14 +206,14 @@ test('Store.track(): a dropped partition restarts empty with a new actor, once i
   assert.equal(run.store.partitions.track([moved], true), false)
   run.until('It may begin', () => run.store.partitions.track([moved], false))
   assert.equal(run.recordsLeft(), 0)
-  assert.ok(run.store.clockOf(moved)!.isEmpty, 'A dropped partition records no dots')
+  assert.ok(run.store.dotSetOf(moved)!.isEmpty, 'A dropped partition records no dots')
   assert.notEqual(run.store.actor, actor)
   run.put('{given}new', 'new', new Map())
-  assert.equal(run.store.clockOf(moved)!.base(actor), 0, 'What the node wrote before is not known here')
-  assert.equal(run.store.clockOf(moved)!.base(run.store.actor), 1)
+  assert.equal(run.store.dotSetOf(moved)!.base(actor), 0, 'What the node wrote before is not known here')
+  assert.equal(run.store.dotSetOf(moved)!.base(run.store.actor), 1)
   for (const restart of [() => run.crash(), () => run.rest(20), () => run.crash()]) {
     restart()
-    assert.equal(run.store.clockOf(moved)!.base(run.store.actor), 1)
+    assert.equal(run.store.dotSetOf(moved)!.base(run.store.actor), 1)
     assert.equal(run.valueOf('{given}new'), 'new')
     assert.equal(run.recordsLeft(), 1)
   }
@@ -249,12 +249,12 @@ test('Store: a dropped partition accepts writes again once its old data is gone'
 test('Store.drop(): changes nothing if the disk is full', () => {
   const run = new DropRun('full', false)
   run.fill(100)
-  const clock = run.store.clockOf(moved)
+  const dotSet = run.store.dotSetOf(moved)
   run.disk.capacityBytes = 0
   run.disk.fail({ kind: 'write', error: 'ENOSPC' })
   run.store.partitions.drop([moved])
   run.rig.iterate()
-  assert.equal(run.store.clockOf(moved), clock)
+  assert.equal(run.store.dotSetOf(moved), dotSet)
   assert.equal(run.store.partitions.isDropped(moved), false)
   run.disk.capacityBytes = Number.POSITIVE_INFINITY
   run.disk.heal()
@@ -278,7 +278,7 @@ test('Store.drop(): after a power cut, an unsynced drop is complete or undone', 
   assert.equal(run.recordsLeft(), records, 'The records stay until the drop is synced')
   run.crash()
   // The drop was written, so it may have survived.
-  if (run.store.clockOf(moved) === undefined) assert.equal(run.recordsLeft(), 0)
+  if (run.store.dotSetOf(moved) === undefined) assert.equal(run.recordsLeft(), 0)
   else run.check(run.gone)
 })
 
@@ -332,11 +332,11 @@ test('Store.drop(): a power cut at any moment leaves the whole partition or none
     const where = `change ${change} of ${changes}, ${JSON.stringify(reached)}`
     run.check(run.kept)
     for (let index = 0; index < 20; index++) assert.ok(run.hasHint(index), `${where}: hint ${index}`)
-    const clock = run.store.clockOf(moved)
+    const dotSet = run.store.dotSetOf(moved)
     if (reached.isDropped) {
       for (const [name, value] of run.gone) assert.notEqual(run.valueOf(name), value, `${where}: ${name} came back`)
-    } else if (clock !== undefined) {
-      assert.ok(!clock.isEmpty, where)
+    } else if (dotSet !== undefined) {
+      assert.ok(!dotSet.isEmpty, where)
       run.check(run.gone)
     }
     for (const [name, value] of fresh) assert.equal(run.valueOf(name), value, `${where}: ${name} is lost`)

@@ -199,10 +199,10 @@ class Run {
   growStable(): void {
     const { random, store } = this
     const vector = store
-      .clockOf(this.partition)!
+      .dotSetOf(this.partition)!
       .bases()
       .map(({ actor, counter }) => ({ actor, counter: Math.ceil(counter * random.fraction()) }))
-    // Dots of other nodes arrive out of order, so the bases of the clock say little about them.
+    // Dots of other nodes arrive out of order, so the bases of the dot set say little about them.
     for (let index = 0; index < 3; index++) {
       const actor = store.actors.indexOf(others.lowOf(index), others.highOf())
       const counter = random.below(this.theirCounter + 1)

@@ -1,24 +1,25 @@
 /**
- * The clock of a partition on one replica: which dots of the partition have reached it, over all
+ * The dots of a partition that have reached one replica, over all
  * keys. Each actor has a base, up to which every dot has arrived, and a bitmap of dots above it
  * (the bitmapped version vector of Goncalves et al., 2017).
  *
  *     actor a:  base 7, dots 9 10 13            1 2 3 4 5 6 7 . 9 10 . . 13
  *
- * If the clock covers a dot but the replica lacks its version, that version has been replaced. So a
- * replica can forget deleted keys entirely and still refuse late copies of them (`syncWithClock`).
- * The difference of two clocks names the writes that one replica has and the other lacks.
+ * If the dot set covers a dot but the replica lacks its version, that version has been replaced. So
+ * a replica can forget deleted keys entirely and still refuse late copies of them
+ * (`syncWithDotSet`). The difference of two dot sets names the writes that one replica has and the
+ * other lacks.
  *
- * The rule for callers: **a clock is never ahead of the data.** Add a dot only in the group commit
- * that holds its version. Join another replica's clock only after everything that it covers has
- * been merged and is durable. A clock that lags behind is safe: it drops less.
+ * The rule for callers: **a dot set is never ahead of the data.** Add a dot only in the group
+ * commit that holds its version. Join another replica's dot set only after everything that it
+ * covers has been merged and is durable. A dot set that lags behind is safe: it drops less.
  *
  * Normal form: the dot directly above the base is never set, because the base would include it.
- * Actors without dots have no entry. So equal clocks have equal bytes. A dot more than
+ * Actors without dots have no entry. So equal dot sets have equal bytes. A dot more than
  * `dotsAheadMax` above the base is not recorded.
  *
  * In memory the bitmap is a ring: a counter's bit is the counter modulo the ring's size. So the
- * base moves without shifting bits. The code that stores a clock adds a checksum to the encoded
+ * base moves without shifting bits. The code that stores a dot set adds a checksum to the encoded
  * form. Little-endian, version 1:
  *
  *     0 u8  format version  1 u8 0  2 u16 entries
@@ -30,7 +31,7 @@ import { assert } from '../base/assert.ts'
 import { ByteReader, ByteWriter } from '../base/bytes.ts'
 import { type ActorIndex, type ActorTable, counterMax, type Vector } from './version-set.ts'
 
-export const partitionClockFormatVersion = 1
+export const dotSetFormatVersion = 1
 
 /**
  * A dot further above its base is not recorded. Limits the bitmap to 8 KiB per actor. Exchanges
@@ -49,8 +50,8 @@ const keptWordsMax = 32
 /** A run of dots of one actor, from `first` to `last` inclusive. */
 export type DotRange = { readonly actor: ActorIndex; readonly first: number; readonly last: number }
 
-/** Why bytes are not a clock. `actor`: the actor table has no room for one of its actors. */
-export type ClockFault = 'version' | 'length' | 'order' | 'form' | 'actor'
+/** Why bytes are not a dot set. `actor`: the actor table has no room for one of its actors. */
+export type DotSetFault = 'version' | 'length' | 'order' | 'form' | 'actor'
 
 /**
  * Returns the index of the actor with a 64-bit id, and assigns one if it is new. Negative if there
@@ -59,7 +60,7 @@ export type ClockFault = 'version' | 'length' | 'order' | 'form' | 'actor'
 export type ActorIndexer = (low: number, high: number) => ActorIndex
 
 /** The dots of one actor. */
-class ClockEntry {
+class ActorDots {
   readonly actor: ActorIndex
   base = 0
   /** The greatest dot recorded, or the base if the bitmap is empty. */
@@ -179,11 +180,11 @@ class ClockEntry {
  * The dots of one partition that a replica has. Owned by the partition's shard, and not shared
  * between threads.
  */
-export class PartitionClock {
+export class DotSet {
   /**
    * Sorted by actor. There are few: the replicas of the partition and their earlier incarnations.
    */
-  readonly #entries: ClockEntry[] = []
+  readonly #entries: ActorDots[] = []
 
   /** Whether no dot is recorded. */
   get isEmpty(): boolean {
@@ -238,7 +239,7 @@ export class PartitionClock {
    * Adds all dots of `other`, after an exchange that delivered their versions or what replaced
    * them.
    */
-  join(other: PartitionClock): void {
+  join(other: DotSet): void {
     for (const theirs of other.#entries) {
       const ours = this.#findOrAdd(theirs.actor, true)!
       ours.raiseBase(theirs.base)
@@ -251,7 +252,7 @@ export class PartitionClock {
    * by actor and counter, in at most `rangesMax` runs. Call again after sending these to get the
    * rest.
    */
-  subtract(other: PartitionClock, rangesMax: number): DotRange[] {
+  subtract(other: DotSet, rangesMax: number): DotRange[] {
     const missing: DotRange[] = []
     for (const ours of this.#entries) {
       const { actor } = ours
@@ -268,7 +269,7 @@ export class PartitionClock {
         if (!ours.has(counter) || theirs?.has(counter)) end()
         else {
           if (first === 0) first = counter
-          // The other clock has nothing above this dot, so all dots up to our base belong to one
+          // The other dot set has nothing above this dot, so all dots up to our base belong to one
           // run.
           if (counter > theirTop && counter < ours.base) counter = ours.base
         }
@@ -279,7 +280,7 @@ export class PartitionClock {
     return missing
   }
 
-  /** Encodes the clock. Equal clocks have equal bytes on every node. */
+  /** Encodes the dot set. Equal dot sets have equal bytes on every node. */
   encode(actors: ActorTable): Uint8Array {
     const sorted = [...this.#entries].sort(
       (a, b) =>
@@ -287,7 +288,7 @@ export class PartitionClock {
         (actors.lowOf(a.actor) >>> 0) - (actors.lowOf(b.actor) >>> 0),
     )
     const writer = new ByteWriter(4 + sorted.length * 16)
-    writer.u8(partitionClockFormatVersion)
+    writer.u8(dotSetFormatVersion)
     writer.u8(0)
     writer.u16(sorted.length)
     for (const entry of sorted) {
@@ -303,16 +304,16 @@ export class PartitionClock {
   }
 
   /**
-   * Returns the clock that `encode` wrote to `bytes[start, end)`, or why there is none. Accepts
+   * Returns the dot set that `encode` wrote to `bytes[start, end)`, or why there is none. Accepts
    * only the normal form, and never throws.
    */
-  static decode(bytes: Uint8Array, start: number, end: number, actorIndex: ActorIndexer): PartitionClock | ClockFault {
+  static decode(bytes: Uint8Array, start: number, end: number, actorIndex: ActorIndexer): DotSet | DotSetFault {
     const reader = new ByteReader(bytes, start, end)
     const version = reader.u8()
     const reserved = reader.u8()
     const entryCount = reader.u16()
     if (reader.failed) return 'length'
-    if (version !== partitionClockFormatVersion) return 'version'
+    if (version !== dotSetFormatVersion) return 'version'
     if (reserved !== 0) return 'form'
     const parts: { low: number; high: number; base: number; words: Uint32Array }[] = []
     for (let index = 0; index < entryCount; index++) {
@@ -335,29 +336,29 @@ export class PartitionClock {
     }
     if (reader.remaining !== 0) return 'length'
     // Assign indices to actors only now: invalid bytes must leave no trace in the actor table.
-    const clock = new PartitionClock()
+    const dotSet = new DotSet()
     for (const { low, high, base, words } of parts) {
       const actor = actorIndex(low, high)
       if (actor < 0) return 'actor'
-      clock.#findOrAdd(actor, true)!.load(base, words)
+      dotSet.#findOrAdd(actor, true)!.load(base, words)
     }
-    return clock
+    return dotSet
   }
 
-  #find(actor: ActorIndex): ClockEntry | undefined {
+  #find(actor: ActorIndex): ActorDots | undefined {
     for (const entry of this.#entries) if (entry.actor >= actor) return entry.actor === actor ? entry : undefined
     return undefined
   }
 
-  #findOrAdd(actor: ActorIndex, mayAdd: boolean): ClockEntry | undefined {
+  #findOrAdd(actor: ActorIndex, mayAdd: boolean): ActorDots | undefined {
     let at = 0
     while (at < this.#entries.length && this.#entries[at]!.actor < actor) at++
     const found = this.#entries[at]
     if (found !== undefined && found.actor === actor) return found
     if (!mayAdd) return undefined
     assert(Number.isInteger(actor) && actor >= 0 && actor <= 0xffff, 'An actor index must be a u16')
-    assert(this.#entries.length < entriesMax, 'A clock must have at most 65535 entries')
-    const entry = new ClockEntry(actor)
+    assert(this.#entries.length < entriesMax, 'A dot set must have at most 65535 entries')
+    const entry = new ActorDots(actor)
     this.#entries.splice(at, 0, entry)
     return entry
   }

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type DotRange, dotsAheadMax, PartitionClock } from '../../src/versions/partition-clock.ts'
+import { type DotRange, DotSet, dotsAheadMax } from '../../src/versions/dot-set.ts'
 import { type ActorTable, counterMax } from '../../src/versions/version-set.ts'
 import { fc } from '../support/property.ts'
 import { scale } from '../tier.ts'
@@ -9,27 +9,27 @@ import { scale } from '../tier.ts'
 const actors: ActorTable = { highOf: (index) => 0xa000_0000 - index, lowOf: (index) => index * 7 }
 const indexOf = (_low: number, high: number): number => 0xa000_0000 - high
 
-function clockOf(...dots: [actor: number, counter: number][]): PartitionClock {
-  const clock = new PartitionClock()
-  for (const [actor, counter] of dots) clock.add(actor, counter)
-  return clock
+function dotSetOf(...dots: [actor: number, counter: number][]): DotSet {
+  const dotSet = new DotSet()
+  for (const [actor, counter] of dots) dotSet.add(actor, counter)
+  return dotSet
 }
 
-function decoded(bytes: Uint8Array): PartitionClock {
-  const clock = PartitionClock.decode(bytes, 0, bytes.length, indexOf)
-  assert.ok(typeof clock !== 'string', `not a clock: ${String(clock)}`)
-  return clock
+function decoded(bytes: Uint8Array): DotSet {
+  const dotSet = DotSet.decode(bytes, 0, bytes.length, indexOf)
+  assert.ok(typeof dotSet !== 'string', `not a dot set: ${String(dotSet)}`)
+  return dotSet
 }
 
 /** Reference model: a plain set of dots. */
 const dotsMost = 140
-function assertHolds(clock: PartitionClock, held: ReadonlySet<number>, actor: number): void {
+function assertHolds(dotSet: DotSet, held: ReadonlySet<number>, actor: number): void {
   let base = 0
   while (held.has(base + 1)) base++
-  assert.equal(clock.base(actor), base)
-  assert.equal(clock.top(actor), Math.max(0, ...held))
+  assert.equal(dotSet.base(actor), base)
+  assert.equal(dotSet.top(actor), Math.max(0, ...held))
   for (let counter = 1; counter <= dotsMost + 40; counter++) {
-    assert.equal(clock.covers(actor, counter), held.has(counter), `${actor}.${counter}`)
+    assert.equal(dotSet.covers(actor, counter), held.has(counter), `${actor}.${counter}`)
   }
 }
 
@@ -37,69 +37,69 @@ const arbitraryDots = fc.array(fc.tuple(fc.nat(2), fc.integer({ min: 1, max: dot
 const heldBy = (dots: [number, number][], actor: number): Set<number> =>
   new Set(dots.filter((dot) => dot[0] === actor).map((dot) => dot[1]))
 
-test('PartitionClock.add() accepts dots in any order, and the base is the longest run from 1', () => {
+test('DotSet.add() accepts dots in any order, and the base is the longest run from 1', () => {
   fc.assert(
     fc.property(arbitraryDots, (dots) => {
-      const clock = clockOf(...dots)
-      for (let actor = 0; actor <= 2; actor++) assertHolds(clock, heldBy(dots, actor), actor)
-      assert.equal(clock.isEmpty, dots.length === 0)
+      const dotSet = dotSetOf(...dots)
+      for (let actor = 0; actor <= 2; actor++) assertHolds(dotSet, heldBy(dots, actor), actor)
+      assert.equal(dotSet.isEmpty, dots.length === 0)
       assert.deepEqual(
-        clock.bases(),
-        [0, 1, 2].flatMap((actor) => (clock.base(actor) > 0 ? [{ actor, counter: clock.base(actor) }] : [])),
+        dotSet.bases(),
+        [0, 1, 2].flatMap((actor) => (dotSet.base(actor) > 0 ? [{ actor, counter: dotSet.base(actor) }] : [])),
       )
     }),
     { numRuns: 200 * scale },
   )
 })
 
-test('PartitionClock stays exact while its base moves far beyond the bitmap size', () => {
+test('DotSet stays exact while its base moves far beyond the bitmap size', () => {
   const steps = fc.array(fc.tuple(fc.integer({ min: -4, max: 70 }), fc.nat(9)), { maxLength: 300, size: 'max' })
   fc.assert(
     fc.property(steps, (offsets) => {
-      const clock = new PartitionClock()
+      const dotSet = new DotSet()
       const held = new Set<number>()
       for (const [offset, kind] of offsets) {
-        const counter = Math.max(1, clock.base(0) + offset)
+        const counter = Math.max(1, dotSet.base(0) + offset)
         if (kind === 0) {
-          clock.raiseBase(0, counter)
+          dotSet.raiseBase(0, counter)
           for (let below = 1; below <= counter; below++) held.add(below)
         } else {
-          const added = kind < 5 ? clock.base(0) + 1 : counter
-          clock.add(0, added)
+          const added = kind < 5 ? dotSet.base(0) + 1 : counter
+          dotSet.add(0, added)
           held.add(added)
         }
-        const base = clock.base(0)
+        const base = dotSet.base(0)
         for (let near = Math.max(1, base - 5); near < base + 300; near++) {
-          assert.equal(clock.covers(0, near), held.has(near), `${near} above base ${base}`)
+          assert.equal(dotSet.covers(0, near), held.has(near), `${near} above base ${base}`)
         }
-        assert.equal(clock.top(0), Math.max(...held))
+        assert.equal(dotSet.top(0), Math.max(...held))
       }
     }),
     { numRuns: 60 * scale },
   )
 })
 
-test('PartitionClock.raiseBase() adds all dots up to a counter and keeps those above', () => {
+test('DotSet.raiseBase() adds all dots up to a counter and keeps those above', () => {
   fc.assert(
     fc.property(arbitraryDots, fc.integer({ min: 1, max: dotsMost }), (dots, counter) => {
-      const clock = clockOf(...dots)
-      clock.raiseBase(1, counter)
+      const dotSet = dotSetOf(...dots)
+      dotSet.raiseBase(1, counter)
       const held = heldBy(dots, 1)
       for (let below = 1; below <= counter; below++) held.add(below)
-      assertHolds(clock, held, 1)
-      assertHolds(clock, heldBy(dots, 0), 0)
+      assertHolds(dotSet, held, 1)
+      assertHolds(dotSet, heldBy(dots, 0), 0)
     }),
     { numRuns: 200 * scale },
   )
 })
 
-test('PartitionClock.join() is the union, and subtract() the difference, of two sets of dots', () => {
+test('DotSet.join() is the union, and subtract() the difference, of two sets of dots', () => {
   fc.assert(
     fc.property(arbitraryDots, arbitraryDots, (ours, theirs) => {
-      const a = clockOf(...ours)
-      const b = clockOf(...theirs)
+      const a = dotSetOf(...ours)
+      const b = dotSetOf(...theirs)
       const missing = a.subtract(b, 1000)
-      const joined = clockOf(...ours)
+      const joined = dotSetOf(...ours)
       joined.join(b)
       for (let actor = 0; actor <= 2; actor++) {
         const inA = heldBy(ours, actor)
@@ -120,11 +120,11 @@ test('PartitionClock.join() is the union, and subtract() the difference, of two 
   )
 })
 
-test('PartitionClock.subtract() returns each gap as a single range', () => {
-  const a = new PartitionClock()
+test('DotSet.subtract() returns each gap as a single range', () => {
+  const a = new DotSet()
   a.raiseBase(3, 2 ** 40)
   a.add(3, 2 ** 40 + 2)
-  const b = clockOf([3, 1], [3, 5])
+  const b = dotSetOf([3, 1], [3, 5])
   const expected: DotRange[] = [
     { actor: 3, first: 2, last: 4 },
     { actor: 3, first: 6, last: 2 ** 40 },
@@ -136,40 +136,40 @@ test('PartitionClock.subtract() returns each gap as a single range', () => {
   assert.deepEqual(b.subtract(a, 10), [])
 })
 
-test('PartitionClock.add() rejects a dot too far above the base until the base catches up', () => {
-  const clock = new PartitionClock()
-  assert.equal(clock.add(0, dotsAheadMax + 1), false)
-  assert.equal(clock.covers(0, dotsAheadMax + 1), false)
-  assert.equal(clock.isEmpty, true, 'a refused dot is not recorded')
-  assert.equal(clock.add(0, dotsAheadMax), true)
-  assert.equal(clock.covers(0, dotsAheadMax), true)
-  assert.equal(clock.add(0, 1), true)
-  assert.equal(clock.add(0, dotsAheadMax + 1), true)
-  assert.equal(clock.add(0, dotsAheadMax + 2), false)
-  for (let counter = 2; counter < dotsAheadMax; counter++) clock.add(0, counter)
-  assert.equal(clock.base(0), dotsAheadMax + 1)
+test('DotSet.add() rejects a dot too far above the base until the base catches up', () => {
+  const dotSet = new DotSet()
+  assert.equal(dotSet.add(0, dotsAheadMax + 1), false)
+  assert.equal(dotSet.covers(0, dotsAheadMax + 1), false)
+  assert.equal(dotSet.isEmpty, true, 'a refused dot is not recorded')
+  assert.equal(dotSet.add(0, dotsAheadMax), true)
+  assert.equal(dotSet.covers(0, dotsAheadMax), true)
+  assert.equal(dotSet.add(0, 1), true)
+  assert.equal(dotSet.add(0, dotsAheadMax + 1), true)
+  assert.equal(dotSet.add(0, dotsAheadMax + 2), false)
+  for (let counter = 2; counter < dotsAheadMax; counter++) dotSet.add(0, counter)
+  assert.equal(dotSet.base(0), dotsAheadMax + 1)
 })
 
-test('PartitionClock supports counters from 1 to 2^48 - 1 and throws on others', () => {
-  const clock = new PartitionClock()
-  clock.raiseBase(1, counterMax - 3)
-  clock.add(1, counterMax)
-  clock.add(1, counterMax - 1)
-  assert.equal(clock.base(1), counterMax - 3)
-  assert.equal(clock.covers(1, counterMax - 2), false)
-  const copy = decoded(clock.encode(actors))
+test('DotSet supports counters from 1 to 2^48 - 1 and throws on others', () => {
+  const dotSet = new DotSet()
+  dotSet.raiseBase(1, counterMax - 3)
+  dotSet.add(1, counterMax)
+  dotSet.add(1, counterMax - 1)
+  assert.equal(dotSet.base(1), counterMax - 3)
+  assert.equal(dotSet.covers(1, counterMax - 2), false)
+  const copy = decoded(dotSet.encode(actors))
   copy.add(1, counterMax - 2)
   assert.equal(copy.base(1), counterMax)
   for (const counter of [0, 0.5, counterMax + 1]) {
-    assert.throws(() => clock.add(1, counter), /2\^48 - 1/)
-    assert.throws(() => clock.raiseBase(1, counter), /2\^48 - 1/)
+    assert.throws(() => dotSet.add(1, counter), /2\^48 - 1/)
+    assert.throws(() => dotSet.raiseBase(1, counter), /2\^48 - 1/)
   }
-  assert.throws(() => clock.add(0x1_0000, 1), /u16/)
+  assert.throws(() => dotSet.add(0x1_0000, 1), /u16/)
 })
 
-test('PartitionClock.encode() writes a stable format', () => {
-  const clock = clockOf([0, 1], [0, 2], [0, 4], [0, 40], [2, 3])
-  clock.raiseBase(1, 2 ** 33 + 1)
+test('DotSet.encode() writes a stable format', () => {
+  const dotSet = dotSetOf([0, 1], [0, 2], [0, 4], [0, 40], [2, 3])
+  dotSet.raiseBase(1, 2 ** 33 + 1)
   const expected = [
     '01 00 0300',
     // actor 2: base 0, dot 3
@@ -179,31 +179,31 @@ test('PartitionClock.encode() writes a stable format', () => {
     // actor 0: base 2, dots 4 and 40 at bits 1 and 37
     '00000000 000000a0 02000000 0000 0200 02000000 20000000',
   ]
-  assert.equal(clock.encode(actors).toHex(), expected.join('').replaceAll(' ', ''))
-  assert.equal(new PartitionClock().encode(actors).toHex(), '01000000')
+  assert.equal(dotSet.encode(actors).toHex(), expected.join('').replaceAll(' ', ''))
+  assert.equal(new DotSet().encode(actors).toHex(), '01000000')
 })
 
-test('PartitionClock.decode() restores an encoded clock, and equal clocks have equal bytes', () => {
+test('DotSet.decode() restores an encoded dot set, and equal dot sets have equal bytes', () => {
   fc.assert(
     fc.property(arbitraryDots, (dots) => {
-      const clock = clockOf(...dots)
-      const bytes = clock.encode(actors)
+      const dotSet = dotSetOf(...dots)
+      const bytes = dotSet.encode(actors)
       const copy = decoded(bytes)
       for (let actor = 0; actor <= 2; actor++) assertHolds(copy, heldBy(dots, actor), actor)
-      assert.deepEqual(clockOf(...dots.toReversed()).encode(actors), bytes)
+      assert.deepEqual(dotSetOf(...dots.toReversed()).encode(actors), bytes)
       assert.deepEqual(copy.encode(actors), bytes)
     }),
     { numRuns: 200 * scale },
   )
 })
 
-test('PartitionClock.decode() reads only the given byte range', () => {
-  const bytes = clockOf([0, 1], [1, 3]).encode(actors)
+test('DotSet.decode() reads only the given byte range', () => {
+  const bytes = dotSetOf([0, 1], [1, 3]).encode(actors)
   const padded = new Uint8Array(bytes.length + 9).fill(0xff)
   padded.set(bytes, 4)
-  const clock = PartitionClock.decode(padded, 4, 4 + bytes.length, indexOf)
-  assert.ok(typeof clock !== 'string')
-  assert.deepEqual(clock.encode(actors), bytes)
+  const dotSet = DotSet.decode(padded, 4, 4 + bytes.length, indexOf)
+  assert.ok(typeof dotSet !== 'string')
+  assert.deepEqual(dotSet.encode(actors), bytes)
 })
 
 const header = '01000100'
@@ -211,7 +211,7 @@ const actor0 = '00000000000000a0'
 const actor1 = '07000000ffffff9f'
 const base1 = '010000000000'
 
-test('PartitionClock.decode() returns the reason why bytes are invalid', () => {
+test('DotSet.decode() returns the reason why bytes are invalid', () => {
   const faults: [string, string][] = [
     ['', 'length'],
     ['010000', 'length'],
@@ -234,14 +234,14 @@ test('PartitionClock.decode() returns the reason why bytes are invalid', () => {
   for (const [hex, fault] of faults) {
     const bytes = Uint8Array.fromHex(hex)
     assert.equal(
-      PartitionClock.decode(bytes, 0, bytes.length, () => assert.fail('an actor was noted')),
+      DotSet.decode(bytes, 0, bytes.length, () => assert.fail('an actor was noted')),
       fault,
       hex.slice(0, 80),
     )
   }
   const unknown = Uint8Array.fromHex(`${header}${actor0}${base1}0000`)
   assert.equal(
-    PartitionClock.decode(unknown, 0, unknown.length, () => -1),
+    DotSet.decode(unknown, 0, unknown.length, () => -1),
     'actor',
   )
   decoded(unknown)
@@ -249,10 +249,10 @@ test('PartitionClock.decode() returns the reason why bytes are invalid', () => {
   decoded(Uint8Array.fromHex(`${header}${actor0}${base1}0008${'00000000'.repeat(2047)}01000000`))
 })
 
-test('PartitionClock.decode() refuses every truncation, and never throws on damaged or random bytes', () => {
-  const bytes = clockOf([0, 1], [0, 40], [1, 2], [2, 1], [2, 2]).encode(actors)
+test('DotSet.decode() refuses every truncation, and never throws on damaged or random bytes', () => {
+  const bytes = dotSetOf([0, 1], [0, 40], [1, 2], [2, 1], [2, 2]).encode(actors)
   for (let length = 0; length < bytes.length; length++) {
-    assert.equal(PartitionClock.decode(bytes, 0, length, indexOf), 'length')
+    assert.equal(DotSet.decode(bytes, 0, length, indexOf), 'length')
   }
   // A damaged id may get any index, as long as no two ids share one.
   const anyIndex = (): ((low: number, high: number) => number) => {
@@ -262,18 +262,18 @@ test('PartitionClock.decode() refuses every truncation, and never throws on dama
   for (let bit = 0; bit < bytes.length * 8; bit++) {
     const damaged = bytes.slice()
     damaged[bit >>> 3]! ^= 1 << (bit & 7)
-    const clock = PartitionClock.decode(damaged, 0, damaged.length, anyIndex())
-    // There is no checksum, so a flipped bit may yield another valid clock.
-    if (typeof clock !== 'string') for (const { counter } of clock.bases()) assert.ok(counter <= counterMax)
+    const dotSet = DotSet.decode(damaged, 0, damaged.length, anyIndex())
+    // There is no checksum, so a flipped bit may yield another valid dot set.
+    if (typeof dotSet !== 'string') for (const { counter } of dotSet.bases()) assert.ok(counter <= counterMax)
   }
-  let clocks = 0
+  let dotSets = 0
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 80 }), fc.nat(3), (random, count) => {
       random.set([1, 0, count, 0].slice(0, random.length))
-      const clock = PartitionClock.decode(random, 0, random.length, anyIndex())
-      if (typeof clock !== 'string') clocks++
+      const dotSet = DotSet.decode(random, 0, random.length, anyIndex())
+      if (typeof dotSet !== 'string') dotSets++
     }),
     { numRuns: 2000 * scale },
   )
-  assert.ok(clocks > 0, 'the fuzz reaches the end of the decoder')
+  assert.ok(dotSets > 0, 'the fuzz reaches the end of the decoder')
 })
