@@ -86,7 +86,7 @@ export type NodeOptions = {
    */
   readonly isClusterNew?: boolean
   /** Identifies the data directory. If it has changed, the catalog is a copy, which may be old. */
-  readonly place?: string
+  readonly directoryId?: string
   /** Added to the log positions of the shards, if the log was rewritten. Default: 0. */
   readonly positionOffset?: number
   /** The actor that names the writes of this run, until it is replaced. */
@@ -325,7 +325,7 @@ export class Node {
       },
       remembersVotes: (voters) => this.#rollback.remembersVotes(voters),
       stored: store.read(),
-      ...(options.place === undefined ? {} : { place: options.place }),
+      ...(options.directoryId === undefined ? {} : { directoryId: options.directoryId }),
       send: (address, bytes) => this.#peers.sendTo(address, Channel.topologyLog, bytes, 'stream'),
       addressOf: (other) => this.membership.addressOf(other),
       changed: (topology, before) => this.#adopt(topology, before),

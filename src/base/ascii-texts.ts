@@ -1,16 +1,16 @@
 /**
  * A fixed-size cache of strings decoded from ASCII bytes, such as node names and content types. A
  * hit allocates nothing. A new string replaces the one in the same slot, so the cache holds at most
- * `places` strings.
+ * `slots` strings.
  */
 import { assert } from './assert.ts'
 
 export class AsciiTexts {
   readonly #texts: (string | undefined)[]
 
-  constructor(places = 256) {
-    assert(places > 0 && (places & (places - 1)) === 0, 'The size of AsciiTexts must be a power of two')
-    this.#texts = new Array<string | undefined>(places).fill(undefined)
+  constructor(slots = 256) {
+    assert(slots > 0 && (slots & (slots - 1)) === 0, 'The size of AsciiTexts must be a power of two')
+    this.#texts = new Array<string | undefined>(slots).fill(undefined)
   }
 
   /** Returns the text of `u8[start, end)`, or undefined if a byte is not printable ASCII. */
@@ -18,8 +18,8 @@ export class AsciiTexts {
     // The FNV-1a hash (Fowler, Noll, Vo).
     let hash = 0x811c_9dc5
     for (let at = start; at < end; at++) hash = Math.imul(hash ^ u8[at]!, 0x0100_0193)
-    const place = (hash ^ (hash >>> 16)) & (this.#texts.length - 1)
-    const known = this.#texts[place]
+    const slot = (hash ^ (hash >>> 16)) & (this.#texts.length - 1)
+    const known = this.#texts[slot]
     if (known !== undefined && isSame(known, u8, start, end)) return known
     let text = ''
     for (let at = start; at < end; at++) {
@@ -27,7 +27,7 @@ export class AsciiTexts {
       if (byte < 0x20 || byte >= 0x7f) return undefined
       text += String.fromCharCode(byte)
     }
-    this.#texts[place] = text
+    this.#texts[slot] = text
     return text
   }
 }

@@ -6,15 +6,15 @@
  * major collection. A server spent a fifth of its time on that. This map keeps its entries in a few
  * arrays that it reuses.
  *
- *   heads   by the low bits of a key: the first place of that chain, or -1
- *   nexts   by place: the next place of the same chain, or the next free place
+ *   heads   by the low bits of a key: the first slot of that chain, or -1
+ *   nexts   by slot: the next slot of the same chain, or the next free slot
  */
-const placesFirst = 16
+const slotsFirst = 16
 
 export class IntMap<Value> {
-  #keys = new Int32Array(placesFirst)
-  #nexts = new Int32Array(placesFirst)
-  #heads = new Int32Array(placesFirst)
+  #keys = new Int32Array(slotsFirst)
+  #nexts = new Int32Array(slotsFirst)
+  #heads = new Int32Array(slotsFirst)
   readonly #values: (Value | undefined)[] = []
   #free = -1
   #size = 0
@@ -28,42 +28,42 @@ export class IntMap<Value> {
   }
 
   has(key: number): boolean {
-    return this.#placeOf(key) !== -1
+    return this.#slotOf(key) !== -1
   }
 
   get(key: number): Value | undefined {
-    const place = this.#placeOf(key)
-    return place === -1 ? undefined : this.#values[place]
+    const slot = this.#slotOf(key)
+    return slot === -1 ? undefined : this.#values[slot]
   }
 
   /** `key` is a signed 32-bit integer. */
   set(key: number, value: Value): void {
-    let place = this.#placeOf(key)
-    if (place === -1) {
+    let slot = this.#slotOf(key)
+    if (slot === -1) {
       if (this.#free === -1) this.#grow()
-      place = this.#free
-      this.#free = this.#nexts[place]!
-      this.#keys[place] = key
-      this.#link(place)
+      slot = this.#free
+      this.#free = this.#nexts[slot]!
+      this.#keys[slot] = key
+      this.#link(slot)
       this.#size++
     }
-    this.#values[place] = value
+    this.#values[slot] = value
   }
 
   /** Returns false if there is no such key. */
   delete(key: number): boolean {
-    const place = this.#placeOf(key)
-    if (place === -1) return false
+    const slot = this.#slotOf(key)
+    if (slot === -1) return false
     const head = key & (this.#heads.length - 1)
-    if (this.#heads[head] === place) this.#heads[head] = this.#nexts[place]!
+    if (this.#heads[head] === slot) this.#heads[head] = this.#nexts[slot]!
     else {
       let before = this.#heads[head]!
-      while (this.#nexts[before] !== place) before = this.#nexts[before]!
-      this.#nexts[before] = this.#nexts[place]!
+      while (this.#nexts[before] !== slot) before = this.#nexts[before]!
+      this.#nexts[before] = this.#nexts[slot]!
     }
-    this.#values[place] = undefined
-    this.#nexts[place] = this.#free
-    this.#free = place
+    this.#values[slot] = undefined
+    this.#nexts[slot] = this.#free
+    this.#free = slot
     this.#size--
     return true
   }
@@ -74,9 +74,9 @@ export class IntMap<Value> {
    */
   *[Symbol.iterator](): Generator<readonly [number, Value]> {
     const keys: number[] = []
-    // Places are reused last in, first out. So a small map has its entries near the start.
-    for (let place = 0; keys.length < this.#size; place++) {
-      if (this.#values[place] !== undefined) keys.push(this.#keys[place]!)
+    // Slots are reused last in, first out. So a small map has its entries near the start.
+    for (let slot = 0; keys.length < this.#size; slot++) {
+      if (this.#values[slot] !== undefined) keys.push(this.#keys[slot]!)
     }
     for (const key of keys) {
       const value = this.get(key)
@@ -84,19 +84,19 @@ export class IntMap<Value> {
     }
   }
 
-  #placeOf(key: number): number {
-    let place = this.#heads[key & (this.#heads.length - 1)]!
-    while (place !== -1 && this.#keys[place] !== key) place = this.#nexts[place]!
-    return place
+  #slotOf(key: number): number {
+    let slot = this.#heads[key & (this.#heads.length - 1)]!
+    while (slot !== -1 && this.#keys[slot] !== key) slot = this.#nexts[slot]!
+    return slot
   }
 
-  #link(place: number): void {
-    const head = this.#keys[place]! & (this.#heads.length - 1)
-    this.#nexts[place] = this.#heads[head]!
-    this.#heads[head] = place
+  #link(slot: number): void {
+    const head = this.#keys[slot]! & (this.#heads.length - 1)
+    this.#nexts[slot] = this.#heads[head]!
+    this.#heads[head] = slot
   }
 
-  /** Doubles the number of places. The map never shrinks. */
+  /** Doubles the number of slots. The map never shrinks. */
   #grow(): void {
     const taken = this.#keys.length
     const keys = new Int32Array(2 * taken)
@@ -107,14 +107,14 @@ export class IntMap<Value> {
     this.#arrange(taken)
   }
 
-  /** Links the first `taken` places into their chains and puts all others on the free list. */
+  /** Links the first `taken` slots into their chains and puts all others on the free list. */
   #arrange(taken: number): void {
     this.#heads.fill(-1)
-    for (let place = 0; place < taken; place++) this.#link(place)
-    for (let place = this.#keys.length - 1; place >= taken; place--) {
-      this.#values[place] = undefined
-      this.#nexts[place] = this.#free
-      this.#free = place
+    for (let slot = 0; slot < taken; slot++) this.#link(slot)
+    for (let slot = this.#keys.length - 1; slot >= taken; slot--) {
+      this.#values[slot] = undefined
+      this.#nexts[slot] = this.#free
+      this.#free = slot
     }
   }
 }

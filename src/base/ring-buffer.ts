@@ -106,14 +106,14 @@ export function ringBytesTotal(capacityBytes: number): number {
 /** Creates a ring in a buffer of its own. `capacityBytes` is a power of two from 128 B to 1 GiB. */
 export function createRing(capacityBytes: number): RingRegion {
   assertCapacity(capacityBytes)
-  return placeRing(new SharedArrayBuffer(ringBytesTotal(capacityBytes)), 0, capacityBytes)
+  return createRingAt(new SharedArrayBuffer(ringBytesTotal(capacityBytes)), 0, capacityBytes)
 }
 
 /**
  * Creates a ring inside a larger buffer. Its `ringBytesTotal` bytes must be zero and must never be
  * used for anything else.
  */
-export function placeRing(buffer: SharedArrayBuffer, byteOffset: number, capacityBytes: number): RingRegion {
+export function createRingAt(buffer: SharedArrayBuffer, byteOffset: number, capacityBytes: number): RingRegion {
   assertCapacity(capacityBytes)
   assert(byteOffset % lineBytes === 0, 'A ring must start at a multiple of 128 bytes')
   assert(byteOffset + ringBytesTotal(capacityBytes) <= buffer.byteLength, 'A ring must lie within its buffer')

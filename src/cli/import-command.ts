@@ -76,7 +76,7 @@ export async function importCommand(context: CommandContext, file: string): Prom
     if (piece.ordinal <= skip) return importer.skip(piece.ordinal)
     if (piece.bytes === undefined) {
       seen.invalid++
-      showProblem(`${piece.place}: ${piece.problem}`)
+      showProblem(`${piece.location}: ${piece.problem}`)
       return importer.skip(piece.ordinal)
     }
     const parsed = parseImportRecord(piece.bytes, keyField, Date.now())
@@ -84,7 +84,7 @@ export async function importCommand(context: CommandContext, file: string): Prom
     if (parsed.kind === 'expired') seen.expired++
     else {
       seen.invalid++
-      showProblem(`${piece.place}: ${parsed.problem}`)
+      showProblem(`${piece.location}: ${parsed.problem}`)
     }
     return importer.skip(piece.ordinal)
   }

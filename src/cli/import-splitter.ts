@@ -14,7 +14,7 @@ import { keyJsonBytesMax } from '../config.ts'
 export type Piece = {
   readonly ordinal: number
   /** The position for messages: `line 7` or `element 7`. */
-  readonly place: string
+  readonly location: string
   /**
    * The record without surrounding white space, owned by the receiver. Undefined if there is a
    * `problem`.
@@ -214,7 +214,7 @@ export class ImportSplitter {
 
   #give(bytes: Uint8Array | undefined, problem: string | undefined): void {
     const ordinal = ++this.#ordinal
-    const place = this.#mode === 'line' ? `line ${this.#line}` : `element ${ordinal}`
-    this.#pieces.push({ ordinal, place, bytes, problem })
+    const location = this.#mode === 'line' ? `line ${this.#line}` : `element ${ordinal}`
+    this.#pieces.push({ ordinal, location, bytes, problem })
   }
 }

@@ -76,8 +76,8 @@ async function serve(
     )
   const { peer, advertise, join, name, zone, weight, staged, replaces } = settings
   const certificates = certificatesOf(settings)
-  const isPlaced = weight !== undefined || [advertise, zone, replaces].some(isSet)
-  const isForMembers = isPlaced || staged || certificates !== undefined
+  const hasPlacement = weight !== undefined || [advertise, zone, replaces].some(isSet)
+  const isForMembers = hasPlacement || staged || certificates !== undefined
   const isMember = peer !== undefined || join.length > 0
   if (!isMember && isForMembers)
     throw new SunwiseError(

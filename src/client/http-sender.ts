@@ -258,8 +258,8 @@ export class HttpSender {
     const rotated = [...all.slice(from), ...all.slice(0, from)]
     const replicas = key === undefined || this.#ring === undefined ? [] : replicasOf(this.#ring, key)
     const rank = ({ circuit, nodeId }: Endpoint): number => {
-      const place = nodeId === undefined ? -1 : replicas.indexOf(nodeId)
-      return (place < 0 ? replicas.length : place) + (circuit.isOpen ? Limits.clusterMembersMax : 0)
+      const index = nodeId === undefined ? -1 : replicas.indexOf(nodeId)
+      return (index < 0 ? replicas.length : index) + (circuit.isOpen ? Limits.clusterMembersMax : 0)
     }
     return rotated.sort((one, other) => rank(one) - rank(other))
   }

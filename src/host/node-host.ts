@@ -325,7 +325,7 @@ export class NodeHost {
    * it can change when the machine restarts. So is the birth time, which some file systems do not
    * really record.
    */
-  get place(): string {
+  get directoryId(): string {
     return `${this.#actor.row.inode} ${this.#actor.row.catalogInode}`
   }
 

@@ -13,7 +13,7 @@ import { compareBytes, copyWords } from '../base/bytes.ts'
 import { plantedBug } from '../base/planted-bug.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
 import type { HashIndex } from '../storage/memory/hash-index.ts'
-import { compareRecords, type KeyOrder, type KeyPlace } from '../storage/memory/key-order.ts'
+import { compareRecords, type KeyOrder, type KeyPosition } from '../storage/memory/key-order.ts'
 import {
   decodeRecord,
   RecordFlag,
@@ -182,7 +182,7 @@ export function firstKeyOf({ prefix, after }: Pick<KeyRange, 'prefix' | 'after'>
 }
 
 /** Whether this position is past the end of the range. */
-function isBehind({ bucketId, key }: KeyPlace, range: KeyRange): boolean {
+function isBehind({ bucketId, key }: KeyPosition, range: KeyRange): boolean {
   if (bucketId !== range.bucketId) return bucketId > range.bucketId
   const { prefix } = range
   return compareBytes(key, 0, Math.min(key.length, prefix.length), prefix, 0, prefix.length) > 0

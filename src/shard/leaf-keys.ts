@@ -50,13 +50,13 @@ export class LeafKeys implements Gathered {
 
   remove(u8: Uint8Array, i32: Int32Array, at: number): void {
     const keys = this.#keys.get(this.#recordHasher.leafOf(u8, i32, at)) ?? []
-    const place = keys.findIndex(
+    const position = keys.findIndex(
       ({ bucketId, key }) => compareRecordKey(u8, i32, at, bucketId, key, 0, key.length) === 0,
     )
     // A key without versions was not added.
-    if (place < 0) return
-    this.#bytes -= entryBytes + keys[place]!.key.length
-    keys.splice(place, 1)
+    if (position < 0) return
+    this.#bytes -= entryBytes + keys[position]!.key.length
+    keys.splice(position, 1)
   }
 
   #giveUpLast(): void {

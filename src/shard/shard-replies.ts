@@ -10,7 +10,7 @@ import { slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
 import { RecordFlag, recordBytesAt, simpleActor, simpleCounter, simpleExpiry } from '../storage/record.ts'
 import type { Store } from '../storage/store.ts'
 import type { TableFinder } from '../storage/tables/table-finder.ts'
-import { encodeSet, placeOfDot } from '../versions/set-codec.ts'
+import { encodeSet, siblingIndexOf } from '../versions/set-codec.ts'
 import {
   type ActorIndex,
   counterOf,
@@ -177,21 +177,28 @@ export class ShardReplies {
     const { actors } = this.#store
     const set = this.#store.setAt(address)
     // The new version has the latest dot of its actor.
-    const place = placeOfDot(set, actor, counterOf(set.vector, actor), actors)
-    this.bytes(thread, requestId, encodeSet(set, actors), durable, false, place)
+    const siblingIndex = siblingIndexOf(set, actor, counterOf(set.vector, actor), actors)
+    this.bytes(thread, requestId, encodeSet(set, actors), durable, false, siblingIndex)
   }
 
   /**
-   * Replies with `bytes`. `place` is the position of the written version in the set, from 1, or 0
-   * if it has no siblings.
+   * Replies with `bytes`. `siblingIndex` is the position of the written version in the set, from 1,
+   * or 0 if it has no siblings.
    */
-  bytes(thread: number, requestId: number, bytes: Uint8Array, durable: boolean, hasOthers = false, place = 0): void {
+  bytes(
+    thread: number,
+    requestId: number,
+    bytes: Uint8Array,
+    durable: boolean,
+    hasOthers = false,
+    siblingIndex = 0,
+  ): void {
     const target = this.#replies.beginReply(thread, setReplyBytes + pad4(bytes.length))
     if (target === undefined) return
     const word = target.start >>> 2
     target.i32[word] = FrameKind.setReply
     target.i32[word + 1] = requestId
-    target.i32[word + 2] = (durable ? 1 : 0) | (hasOthers ? 1 << 8 : 0) | (place << 16)
+    target.i32[word + 2] = (durable ? 1 : 0) | (hasOthers ? 1 << 8 : 0) | (siblingIndex << 16)
     target.i32[word + 3] = bytes.length
     copyBytes(bytes, 0, target.u8, target.start + setReplyBytes, bytes.length)
     this.#replies.commitReply(thread)

@@ -169,9 +169,9 @@ export function joinSessions(a: Session, b: Session): Session {
       })
     }
   }
-  for (let place = 0; place < Math.max(a.keys.length, b.keys.length); place++) {
-    take(a.keys[place], b, false)
-    take(b.keys[place], a, true)
+  for (let position = 0; position < Math.max(a.keys.length, b.keys.length); position++) {
+    take(a.keys[position], b, false)
+    take(b.keys[position], a, true)
   }
   return { epoch: Math.min(a.epoch, b.epoch), dropped: worse(a.dropped, b.dropped), keys }
 }
@@ -330,9 +330,9 @@ function lastDots({ versions }: VersionSet, actors: ActorTable): readonly Contex
 function joinDots(a: readonly ContextEntry[], b: readonly ContextEntry[]): readonly ContextEntry[] {
   const joined: ContextEntry[] = []
   for (const dot of [...a, ...b]) {
-    const place = joined.findIndex((other) => compareIds(other, dot) === 0)
-    if (place < 0) joined.push(dot)
-    else if (joined[place]!.counter < dot.counter) joined[place] = dot
+    const position = joined.findIndex((other) => compareIds(other, dot) === 0)
+    if (position < 0) joined.push(dot)
+    else if (joined[position]!.counter < dot.counter) joined[position] = dot
   }
   return joined
 }

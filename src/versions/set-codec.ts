@@ -84,8 +84,8 @@ export function encodeSet(set: VersionSet, actors: ActorTable): Uint8Array {
 function writeInOrder(set: VersionSet, actors: ActorTable): void {
   const vector = [...set.vector].sort((a, b) => compareIds(idOf(a, actors), idOf(b, actors)))
   for (const entry of vector) writeEntry(entry, actors)
-  const placeOf = (version: Version): number => vector.findIndex(({ actor }) => actor === version.actor)
-  for (const version of inOrder(set, actors)) writeVersion(version, placeOf(version))
+  const positionOf = (version: Version): number => vector.findIndex(({ actor }) => actor === version.actor)
+  for (const version of inOrder(set, actors)) writeVersion(version, positionOf(version))
 }
 
 /** Returns the versions in the order of the format. */
@@ -97,14 +97,14 @@ function inOrder(set: VersionSet, actors: ActorTable): Version[] {
  * Returns the position of a version in the encoded set, starting at 1. Unlike an actor index, it is
  * the same on every node. Returns 0 if the set has no other version, or lacks this one.
  */
-export function placeOfDot(set: VersionSet, actor: ActorIndex, counter: number, actors: ActorTable): number {
+export function siblingIndexOf(set: VersionSet, actor: ActorIndex, counter: number, actors: ActorTable): number {
   if (set.versions.length <= 1) return 0
   return 1 + inOrder(set, actors).findIndex((version) => version.actor === actor && version.counter === counter)
 }
 
-/** Returns the dot at a position that `placeOfDot` returned, or undefined for any other. */
-export function dotAtPlace(set: VersionSet, place: number, actors: ActorTable): VectorEntry | undefined {
-  return place === 0 ? undefined : inOrder(set, actors)[place - 1]
+/** Returns the dot at a position that `siblingIndexOf` returned, or undefined for any other. */
+export function dotOfSibling(set: VersionSet, siblingIndex: number, actors: ActorTable): VectorEntry | undefined {
+  return siblingIndex === 0 ? undefined : inOrder(set, actors)[siblingIndex - 1]
 }
 
 function writeEntry({ actor, counter }: VectorEntry, actors: ActorTable): void {
@@ -114,10 +114,10 @@ function writeEntry({ actor, counter }: VectorEntry, actors: ActorTable): void {
   writer.u16(Math.floor(counter / 0x1_0000_0000))
 }
 
-function writeVersion(version: Version, place: number): void {
+function writeVersion(version: Version, position: number): void {
   const { counter, tombstone, expiresAtMs, timestamp, value } = version
   const contentType = version.contentType === defaultContentType ? '' : version.contentType
-  writer.u16(place)
+  writer.u16(position)
   writer.u16(Math.floor(counter / 0x1_0000_0000))
   writer.u32(counter >>> 0)
   writer.u8(
@@ -155,13 +155,13 @@ export function decodeSet(
   if (vectorCount * entryBytes + versionCount * versionBytes > reader.remaining) return 'length'
   if (vectorCount === 1 && versionCount === 1) return readSingle(reader, actorIndex)
   const ids: (Id & { readonly counter: number })[] = []
-  for (let place = 0; place < vectorCount; place++) {
+  for (let position = 0; position < vectorCount; position++) {
     const low = reader.u32()
     const high = reader.u32()
     const counterLow = reader.u32()
     const counter = reader.u16() * 0x1_0000_0000 + counterLow
     const id = { low, high, counter }
-    if (place > 0 && compareIds(ids[place - 1]!, id) >= 0) return 'order'
+    if (position > 0 && compareIds(ids[position - 1]!, id) >= 0) return 'order'
     if (counter === 0) return 'form'
     ids.push(id)
   }
@@ -186,7 +186,7 @@ export function decodeSet(
     actors.push(actor)
   }
   for (const version of versions) version.actor = actors[version.actor]!
-  const vector = ids.map(({ counter }, place): VectorEntry => ({ actor: actors[place]!, counter }))
+  const vector = ids.map(({ counter }, position): VectorEntry => ({ actor: actors[position]!, counter }))
   if (vector.length > 1) {
     vector.sort((a, b) => a.actor - b.actor)
     versions.sort((a, b) => a.actor - b.actor || a.counter - b.counter)
@@ -228,7 +228,7 @@ function readSingle(reader: ByteReader, actorIndex: ActorIndexer): VersionSet | 
 }
 
 function readVersion(reader: ByteReader): Draft | SetFault {
-  const place = reader.u16()
+  const position = reader.u16()
   const counterHigh = reader.u16()
   const counter = counterHigh * 0x1_0000_0000 + reader.u32()
   const flags = reader.u8()
@@ -247,7 +247,7 @@ function readVersion(reader: ByteReader): Draft | SetFault {
   const contentType = reader.text(contentTypes, typeBytesMax, typeBytes)
   if (contentType === undefined || contentType === defaultContentType) return 'form'
   return {
-    actor: place,
+    actor: position,
     counter,
     tombstone,
     expiresAtMs,

@@ -8,7 +8,7 @@ import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { AssertionError } from '../../src/base/assert.ts'
 import type { RingRegion } from '../../src/base/ring-buffer.ts'
-import { createRing, declareDead, frameBytesMaxOf, placeRing, ringBytesTotal } from '../../src/base/ring-buffer.ts'
+import { createRing, createRingAt, declareDead, frameBytesMaxOf, ringBytesTotal } from '../../src/base/ring-buffer.ts'
 import type { RingHandler } from '../../src/base/ring-consumer.ts'
 import { RingConsumer } from '../../src/base/ring-consumer.ts'
 import { RingProducer } from '../../src/base/ring-producer.ts'
@@ -107,10 +107,10 @@ test('createRing() uses the documented layout of header, frames, padding and pie
   assert.equal(consumer.drain(nothing, 10), 2, 'what a dead producer published is still there')
 })
 
-test('placeRing() puts rings side by side in one buffer', () => {
+test('createRingAt() puts rings side by side in one buffer', () => {
   const total = ringBytesTotal(256)
   const buffer = new SharedArrayBuffer(total * 2)
-  const regions = [placeRing(buffer, 0, 256), placeRing(buffer, total, 256)]
+  const regions = [createRingAt(buffer, 0, 256), createRingAt(buffer, total, 256)]
   const seen: number[] = []
   const pairs = regions.map((region) => ({
     producer: new RingProducer(region, { outboxBytesMax: 0, messageBytesMax: 16 }),
@@ -135,10 +135,10 @@ test('Rings refuse invalid capacities and offsets, second owners and foreign mem
   for (const capacityBytes of [0, 64, 100, 129, 2 ** 31, 127.5, Number.NaN]) {
     assert.throws(() => createRing(capacityBytes), AssertionError)
   }
-  assert.throws(() => placeRing(new SharedArrayBuffer(4096), 64, 128), AssertionError)
-  assert.throws(() => placeRing(new SharedArrayBuffer(1024), 0, 128), AssertionError)
+  assert.throws(() => createRingAt(new SharedArrayBuffer(4096), 64, 128), AssertionError)
+  assert.throws(() => createRingAt(new SharedArrayBuffer(1024), 0, 128), AssertionError)
   const { region, producer, consumer } = pairOf(128)
-  assert.throws(() => placeRing(region.buffer, 0, 128), AssertionError)
+  assert.throws(() => createRingAt(region.buffer, 0, 128), AssertionError)
   producer.reserve(1)
   producer.commit()
   producer.publish()

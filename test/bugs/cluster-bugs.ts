@@ -163,7 +163,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'trusts an old copy of its votes',
-    plant: () => withOptions(TopologyLog, () => ({ place: '' })),
+    plant: () => withOptions(TopologyLog, () => ({ directoryId: '' })),
     test: topologyLogTest('a voter restored from an earlier copy does not vote under its old id'),
   },
   {

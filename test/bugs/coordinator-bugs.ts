@@ -162,7 +162,7 @@ export const bugs: readonly Bug[] = [
     name: 'forgets which version a forwarded write created',
     plant: () =>
       wrap(Forwards, 'send', (original, to, message, deadlineMs, done) =>
-        original(to, message, deadlineMs, (error, written) => done(error, written && { ...written, place: 0 })),
+        original(to, message, deadlineMs, (error, written) => done(error, written && { ...written, siblingIndex: 0 })),
       ),
     test: answers('a writer that continues from its own answer keeps siblings that it has not seen'),
   },

@@ -283,9 +283,9 @@ export const bugs: readonly Bug[] = [
   {
     name: 'trusts an old copy of a former sole node',
     plant: () =>
-      wrap(PartitionReplica, 'adopt', function (original, place, ring) {
-        original(place, ring)
-        if (this.initialDotSet === 'resync' && place.old.length === 1) this.initialDotSet = 'all'
+      wrap(PartitionReplica, 'adopt', function (original, assignment, ring) {
+        original(assignment, ring)
+        if (this.initialDotSet === 'resync' && assignment.old.length === 1) this.initialDotSet = 'all'
       }),
     test: {
       file: 'test/sim/ring/shard-loss.test.ts',

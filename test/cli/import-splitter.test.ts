@@ -22,7 +22,7 @@ const texts = (pieces: readonly Piece[]): (string | undefined)[] =>
 test('ImportSplitter splits lines and skips empty ones', () => {
   assert.deepEqual(texts(split('{"a":1}\n\r\n  {"b":2}\r\n\n{"c":3}')), ['{"a":1}', '{"b":2}', '{"c":3}'])
   assert.deepEqual(
-    split('\n{"a":1}\n\nx\n').map(({ ordinal, place }) => [ordinal, place]),
+    split('\n{"a":1}\n\nx\n').map(({ ordinal, location }) => [ordinal, location]),
     [
       [1, 'line 2'],
       [2, 'line 4'],

@@ -459,7 +459,7 @@ test('import keeps its memory bounded while the server is slow', async () => {
 type Fake = { options: ServerOptions; calls: string[]; release: () => void }
 
 /** A fake server that only records its calls. */
-function fakeStart(fake: Fake, place: Partial<RunningServer> = {}): Machinery {
+function fakeStart(fake: Fake, setup: Partial<RunningServer> = {}): Machinery {
   return {
     startServer: async (options) => {
       fake.options = options
@@ -481,7 +481,7 @@ function fakeStart(fake: Fake, place: Partial<RunningServer> = {}): Machinery {
         close: async () => {
           fake.calls.push('close')
         },
-        ...place,
+        ...setup,
       }
     },
   }

@@ -171,7 +171,7 @@ fuzz('an admission has one form in bytes, and others are refused', () => {
     inputs: [
       encodeAdmission({ type: 'ask', nonce }),
       encodeAdmission({ type: 'claim', nonce, clusterId }),
-      encodeAdmission({ type: 'vote', nonce, isGranted: true, place: { weight: 1.5, zone: 'east' } }),
+      encodeAdmission({ type: 'vote', nonce, isGranted: true, placement: { weight: 1.5, zone: 'east' } }),
       encodeAdmission({ type: 'welcome', nonce, clusterId, clusterKey: new Uint8Array(16).fill(5) }),
     ],
     look: (input) => {

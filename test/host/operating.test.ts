@@ -174,16 +174,16 @@ test('Three nodes report tasks, repair on demand, change weights and zones, and 
   const { run: compared } = (await get(c, '/v1/repair')) as { run: Readonly<Record<string, number>> }
   assert.ok(compared['pairs']! >= 6 * 20, JSON.stringify(compared))
 
-  const placeOf = async (nodeId: string): Promise<readonly unknown[]> => {
+  const placementOf = async (nodeId: string): Promise<readonly unknown[]> => {
     const { nodes } = (await get(a, '/v1/nodes')) as { nodes: readonly Document[] }
     const { zone, weight, state } = nodes.find((node) => node['nodeId'] === nodeId)!
     return [zone, weight, state]
   }
   await sunwise(a, 'cluster adjust rb:1 --weight 2 --staged')
   await sunwise(a, 'cluster adjust rb:1 --zone three --staged')
-  assert.deepEqual(await placeOf(b.nodeId), ['two', 1, 'normal'])
+  assert.deepEqual(await placementOf(b.nodeId), ['two', 1, 'normal'])
   await sunwise(b, 'cluster commit --yes')
-  await until('that is known', async () => (await placeOf(b.nodeId))[1] === 2)
+  await until('that is known', async () => (await placementOf(b.nodeId))[1] === 2)
   const d = await cluster.start('rd', ['ra:1'], { isStaged: true, zone: 'two' })
   await until('d waits', async () => ((await get(a, '/v1/cluster'))['planned'] as readonly unknown[]).length === 1)
   assert.match(await sunwise(a, 'cluster replace rb:1 ra:1 --yes', 4), /Node \w+ is not waiting to join/)
@@ -192,14 +192,14 @@ test('Three nodes report tasks, repair on demand, change weights and zones, and 
   await until('d is not taken', () => d.memberStatus === 'removed')
   await cluster.stop('rd')
   await atRest(a, 3)
-  assert.deepEqual(await placeOf(b.nodeId), ['three', 2, 'normal'])
+  assert.deepEqual(await placementOf(b.nodeId), ['three', 2, 'normal'])
 
   // Changed flags at a restart move nothing by themselves. The log names the command that does.
   await cluster.stop('rb')
   const later = await cluster.start('rb', ['ra:1'], { zone: 'four' })
   await later.joined
   assert.ok(cluster.log.some((line) => line.includes(`sunwise cluster adjust ${b.nodeId} --zone four`)))
-  assert.deepEqual(await placeOf(b.nodeId), ['three', 2, 'normal'])
+  assert.deepEqual(await placementOf(b.nodeId), ['three', 2, 'normal'])
 
   // Cut node rc off. Writes for it wait, and the tasks report that.
   cluster.peers.cut.add('rc:1')

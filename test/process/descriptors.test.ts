@@ -57,9 +57,9 @@ test('a shard that crashes without free descriptors restarts once one is availab
   skip: process.platform === 'linux' ? false : 'only Linux changes the limits of a running process',
 }, async (t) => {
   const directory = temporaryDirectory(t)
-  const place = { data: join(directory, 'data'), orders: join(directory, 'orders') }
+  const paths = { data: join(directory, 'data'), orders: join(directory, 'orders') }
   const flags = ['--shards', '1', '--memory', '128mb']
-  await using server = await ServerProcess.start(place.data, { flags, env: faultEnvironment(place) })
+  await using server = await ServerProcess.start(paths.data, { flags, env: faultEnvironment(paths) })
   assert.equal((await server.ask('PUT', pathOf('first'), 'value')).status, 204)
   const limit = (descriptors: number): void => {
     execFileSync('prlimit', ['--pid', String(server.pid), `--nofile=${descriptors}:`])
@@ -67,7 +67,7 @@ test('a shard that crashes without free descriptors restarts once one is availab
   limit(10)
   // Without a descriptor, the hook cannot read its order. That also ends the worker. The hook takes
   // the order later.
-  const ordered = giveOrder(place.orders, 0, 'exit')
+  const ordered = giveOrder(paths.orders, 0, 'exit')
   // More failed starts than the number of crashes that would end the process.
   const tries = (): number => server.stderr.split('cannot start now').length - 1
   await until('the shard is tried again and again', () => tries() >= 3, server.waiting())

@@ -21,10 +21,10 @@ export async function foundCluster<const Founders extends readonly Founder[]>(
   const [httpPort, ...peerPorts] = await Promise.all([freePort(), ...founders.map(() => freePort())])
   const peers = peerPorts.map((port) => `127.0.0.1:${port}`)
   const servers = founders.map(({ directory, flags = [], ...options }, index) => {
-    const place = ['--peer', peers[index]!, '--join', peers.join(',')]
+    const addresses = ['--peer', peers[index]!, '--join', peers.join(',')]
     // A node prints its port only when it is a member.
-    if (index === 0) place.push('--http', `127.0.0.1:${httpPort}`)
-    return held.use(new ServerProcess(directory, { ...options, flags: [...flags, ...place] }))
+    if (index === 0) addresses.push('--http', `127.0.0.1:${httpPort}`)
+    return held.use(new ServerProcess(directory, { ...options, flags: [...flags, ...addresses] }))
   })
   const explain = (): string => servers.map(({ stderr }) => stderr).join('\n')
   await until('the cluster is founded', () => isFounded(httpPort!), { explain })

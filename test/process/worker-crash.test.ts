@@ -21,15 +21,15 @@ import { Witness } from './witness.ts'
 const root = temporaryDirectory()
 let directories = 0
 
-type Place = { readonly data: string; readonly orders: string }
+type Paths = { readonly data: string; readonly orders: string }
 
-function newPlace(): Place {
-  const place = join(root, `place-${directories++}`)
-  return { data: join(place, 'data'), orders: join(place, 'orders') }
+function newPaths(): Paths {
+  const base = join(root, `paths-${directories++}`)
+  return { data: join(base, 'data'), orders: join(base, 'orders') }
 }
 
-function start(place: Place, ...flags: readonly string[]): Promise<ServerProcess> {
-  return ServerProcess.start(place.data, { flags: ['--shards', '2', ...flags], env: faultEnvironment(place) })
+function start(paths: Paths, ...flags: readonly string[]): Promise<ServerProcess> {
+  return ServerProcess.start(paths.data, { flags: ['--shards', '2', ...flags], env: faultEnvironment(paths) })
 }
 
 function shardOf(key: string): number {
@@ -75,8 +75,8 @@ for (const [fault, message] of [
   test(`A worker that does "${fault}" under load is restarted, and nothing acknowledged is lost (slow)`, {
     timeout: 240_000,
   }, async () => {
-    const place = newPlace()
-    await using server = await start(place)
+    const paths = newPaths()
+    await using server = await start(paths)
     const witness = new Witness()
     const refusals = new Map<string, number>()
     const agent = new Agent({ keepAlive: true, maxSockets: 16 })
@@ -99,7 +99,7 @@ for (const [fault, message] of [
       }
     })
     await until('writes are under way', () => witness.acknowledgedWrites > 300)
-    await giveOrder(place.orders, 1, fault)
+    await giveOrder(paths.orders, 1, fault)
     await until('the crash is told', () => /Shard 1 crashed/.test(server.stderr))
     const atCrash = witness.acknowledgedWrites
     await until('the shard is back', isReady(server))
@@ -111,7 +111,7 @@ for (const [fault, message] of [
     for (const code of refusals.keys()) assert.equal(code, 'SHARD_UNAVAILABLE')
     assert.deepEqual(await readBack(server, witness), [])
     assert.equal((await server.stop()).code, 0)
-    await using again = await start(place)
+    await using again = await start(paths)
     assert.deepEqual(await readBack(again, witness), [])
   })
 }
@@ -119,14 +119,14 @@ for (const [fault, message] of [
 test('A disk error as a backup starts fails the backup, and the shard restarts without data loss (slow)', {
   timeout: 240_000,
 }, async () => {
-  const place = newPlace()
-  await using server = await start(place, '--durability', 'os', '--sync-interval', '60s')
+  const paths = newPaths()
+  await using server = await start(paths, '--durability', 'os', '--sync-interval', '60s')
   const [key] = keysOf(0, 1)
   assert.equal((await server.ask('PUT', pathOf(key!), 'before')).status, 204)
-  await giveOrder(place.orders, 0, 'fail fdatasync EIO')
+  await giveOrder(paths.orders, 0, 'fail fdatasync EIO')
   const backup = createBackup({
-    dataDirectory: place.data,
-    directory: join(place.data, '..', 'backups'),
+    dataDirectory: paths.data,
+    directory: join(paths.data, '..', 'backups'),
     keep: 1,
     onProgress: () => {},
   })
@@ -140,9 +140,9 @@ test('A disk error as a backup starts fails the backup, and the shard restarts w
 test('A worker with data in tables restarts after a crash without losing acknowledged writes (slow)', {
   timeout: 240_000,
 }, async () => {
-  const place = newPlace()
+  const paths = newPaths()
   const flags = ['--memory', '140mb', '--durability', 'os']
-  await using server = await start(place, ...flags)
+  await using server = await start(paths, ...flags)
   const witness = new Witness()
   const tables = async (): Promise<number> => {
     const { body } = await server.ask('GET', '/metrics')
@@ -162,28 +162,28 @@ test('A worker with data in tables restarts after a crash without losing acknowl
     assert.ok(round < keys.length, 'Data beyond memory goes to tables')
     await Promise.all([0, 1, 2, 3].map((lane) => write(keys[(4 * round + lane) % keys.length]!, false)))
   }
-  await giveOrder(place.orders, 0, 'throw')
+  await giveOrder(paths.orders, 0, 'throw')
   await until('the crash is told', () => /Shard 0 crashed/.test(server.stderr))
   await until('the shard is back', isReady(server))
   assert.deepEqual(await readBack(server, witness), [])
   await until('writes go on', async () => (await write(keys[0]!, true)) && (await write(keysOf(1, 1)[0]!, true)))
   assert.deepEqual(await readBack(server, witness), [])
   assert.equal((await server.stop()).code, 0)
-  await using again = await start(place, ...flags)
+  await using again = await start(paths, ...flags)
   assert.deepEqual(await readBack(again, witness), [])
 })
 
 test('Two workers that crash at the same time both restart and reach each other again (slow)', {
   timeout: 240_000,
 }, async () => {
-  const place = newPlace()
-  await using server = await start(place)
+  const paths = newPaths()
+  await using server = await start(paths)
   const witness = new Witness()
   const keys = [...keysOf(0, 20), ...keysOf(1, 20)]
   for (const key of keys) {
     noteReply(witness, key, 'before', await server.ask('PUT', pathOf(key), 'before'), new Map())
   }
-  await Promise.all([giveOrder(place.orders, 0, 'exit'), giveOrder(place.orders, 1, 'exit')])
+  await Promise.all([giveOrder(paths.orders, 0, 'exit'), giveOrder(paths.orders, 1, 'exit')])
   await until('both crashes are told', () => (server.stderr.match(/Shard \d crashed/g) ?? []).length === 2)
   await until('both shards are back', isReady(server))
   // Many connections, so that each worker must reach the other one.
@@ -201,15 +201,15 @@ test('Two workers that crash at the same time both restart and reach each other 
 test('A worker in an endless loop is detected and restarted while the other shard keeps serving (slow)', {
   timeout: 240_000,
 }, async () => {
-  const place = newPlace()
-  await using server = await start(place)
+  const paths = newPaths()
+  await using server = await start(paths)
   const [hung] = keysOf(1, 1)
   const [served] = keysOf(0, 1)
   // Some of these connections belong to the worker of shard 0, which answers while shard 1 hangs.
   assert.equal((await server.ask('PUT', pathOf(hung!), 'before')).status, 204)
   const agents = Array.from({ length: 24 }, () => new Agent({ keepAlive: true, maxSockets: 1 }))
   await Promise.all(agents.map((agent) => askAt(server.ready.port, agent, 'GET', '/healthz')))
-  await giveOrder(place.orders, 1, 'hang')
+  await giveOrder(paths.orders, 1, 'hang')
   const hungAt = performance.now()
   const answers = agents.map(async (agent, index) => {
     const reply = await askAt(server.ready.port, agent, 'PUT', `${pathOf(served!)}?timeout=4s`, `while ${index}`)
@@ -242,22 +242,22 @@ test('A worker in an endless loop is detected and restarted while the other shar
 test('SIGTERM ends a server with a worker in an endless loop, and nothing acknowledged is lost (slow)', {
   timeout: 240_000,
 }, async () => {
-  const place = newPlace()
-  await using server = await start(place, '--drain-timeout', '100ms')
+  const paths = newPaths()
+  await using server = await start(paths, '--drain-timeout', '100ms')
   const witness = new Witness()
   for (const key of [...keysOf(0, 10), ...keysOf(1, 10)]) {
     noteReply(witness, key, 'value', await server.ask('PUT', pathOf(key), 'value'), new Map())
   }
-  await giveOrder(place.orders, 1, 'hang')
+  await giveOrder(paths.orders, 1, 'hang')
   assert.equal((await server.stop()).signal, null, 'A hung worker does not block a stop')
-  await using again = await start(place)
+  await using again = await start(paths)
   assert.deepEqual(await readBack(again, witness), [])
 })
 
 test('A worker that stalls for a second is not treated as hung (slow)', { timeout: 240_000 }, async () => {
-  const place = newPlace()
-  await using server = await start(place)
-  await giveOrder(place.orders, 1, 'stall')
+  const paths = newPaths()
+  await using server = await start(paths)
+  await giveOrder(paths.orders, 1, 'stall')
   const [key] = keysOf(1, 1)
   await until('the shard answers again', async () => {
     return (await askAnew(server, 'PUT', pathOf(key!), 'value'))?.status === 204
@@ -268,9 +268,9 @@ test('A worker that stalls for a second is not treated as hung (slow)', { timeou
 test('A stop during a slow sync waits for the sync and exits cleanly (slow)', {
   timeout: 240_000,
 }, async () => {
-  const place = newPlace()
-  await using server = await start(place, '--durability', 'interval')
-  await giveOrder(place.orders, 1, 'delay fdatasync 700')
+  const paths = newPaths()
+  await using server = await start(paths, '--durability', 'interval')
+  await giveOrder(paths.orders, 1, 'delay fdatasync 700')
   // Large enough for a sync outside of the event loop.
   assert.equal((await server.ask('PUT', pathOf(keysOf(1, 1)[0]!), Buffer.alloc(1_000_000))).status, 204)
   await until('the sync waits', () => server.stderr.includes('fdatasync waits'))
@@ -280,8 +280,8 @@ test('A stop during a slow sync waits for the sync and exits cleanly (slow)', {
 test('Requests for a shard that is down get 503 SHARD_UNAVAILABLE with outcome none (slow)', {
   timeout: 240_000,
 }, async () => {
-  const place = newPlace()
-  await using server = await start(place)
+  const paths = newPaths()
+  await using server = await start(paths)
   // Enough data that the recovery of the log takes a while.
   const [key, ...others] = keysOf(1, 40)
   const value = Buffer.alloc(1024 * 1024, 1)
@@ -289,7 +289,7 @@ test('Requests for a shard that is down get 503 SHARD_UNAVAILABLE with outcome n
   assert.equal((await server.ask('PUT', pathOf(key!), 'acknowledged')).status, 204)
   const agents = Array.from({ length: 16 }, () => new Agent({ keepAlive: true, maxSockets: 1 }))
   await Promise.all(agents.map((agent) => askAt(server.ready.port, agent, 'GET', '/healthz')))
-  await giveOrder(place.orders, 1, 'exit')
+  await giveOrder(paths.orders, 1, 'exit')
   const refusals: Reply[] = []
   let buckets = 0
   await until('a request was refused, and one was served again', async () => {
@@ -318,29 +318,29 @@ test('Requests for a shard that is down get 503 SHARD_UNAVAILABLE with outcome n
 test('The third crash within a minute ends the process with code 1 and says why (slow)', {
   timeout: 240_000,
 }, async () => {
-  const place = newPlace()
-  await using server = await start(place)
+  const paths = newPaths()
+  await using server = await start(paths)
   assert.equal((await server.ask('PUT', pathOf('key'), 'acknowledged')).status, 204)
   for (let crash = 1; crash <= 2; crash++) {
-    await giveOrder(place.orders, crash % 2, 'throw')
+    await giveOrder(paths.orders, crash % 2, 'throw')
     await until('the crash is told', () => (server.stderr.match(/Shard \d crashed/g) ?? []).length === crash)
     await until('the shard is back', isReady(server))
   }
-  await giveOrder(place.orders, 1, 'throw')
+  await giveOrder(paths.orders, 1, 'throw')
   const ending = await server.end()
   assert.equal(ending.signal, null)
   assert.equal(ending.code, 1)
   assert.match(ending.stderr, /WORKERS_FAILED/)
   assert.match(ending.stderr, /crashed 3 times within 60 s/)
-  await using again = await start(place)
+  await using again = await start(paths)
   assert.equal((await again.ask('GET', pathOf('key'))).body.toString(), 'acknowledged')
 })
 
 test('A write whose fdatasync fails is not acknowledged, and the shard restarts with a new actor (slow)', {
   timeout: 240_000,
 }, async () => {
-  const place = newPlace()
-  await using server = await start(place)
+  const paths = newPaths()
+  await using server = await start(paths)
   const witness = new Witness()
   const refusals = new Map<string, number>()
   const [fresh, ...keys] = keysOf(1, 21)
@@ -352,7 +352,7 @@ test('A write whose fdatasync fails is not acknowledged, and the shard restarts 
   }
   assert.deepEqual([...refusals], [])
   // The order applies to the next sync, whether it is synchronous or runs in the thread pool.
-  await giveOrder(place.orders, 1, 'fail fdatasync EIO')
+  await giveOrder(paths.orders, 1, 'fail fdatasync EIO')
   const key = keys[0]!
   let reply: Reply | undefined
   try {
@@ -376,23 +376,23 @@ test('A write whose fdatasync fails is not acknowledged, and the shard restarts 
   const [ofOther] = keysOf(0, 1)
   assert.equal(actorOf(await server.ask('PUT', pathOf(ofOther!), 'after')), actorOf(after))
   await server.kill()
-  await using again = await start(place)
+  await using again = await start(paths)
   assert.deepEqual(await readBack(again, witness), [])
 })
 
 test('A failed sync during a stop is reported, and the server exits with 1 (slow)', {
   timeout: 240_000,
 }, async () => {
-  const place = newPlace()
-  await using server = await start(place, '--durability', 'os', '--sync-interval', '1m')
+  const paths = newPaths()
+  await using server = await start(paths, '--durability', 'os', '--sync-interval', '1m')
   const key = keysOf(1, 1)[0]!
   // The first write uses less than `sync`, which the catalog must record first.
   for (let write = 0; write < 20; write++) assert.equal((await server.ask('PUT', pathOf(key), `${write}`)).status, 204)
-  await giveOrder(place.orders, 1, 'fail fdatasync EIO')
+  await giveOrder(paths.orders, 1, 'fail fdatasync EIO')
   const ending = await server.stop()
   assert.equal(ending.code, 1, ending.stderr)
   assert.match(ending.stderr, /EIO/)
-  await using again = await start(place)
+  await using again = await start(paths)
   assert.equal((await again.ask('GET', pathOf(key))).body.toString(), '19')
 })
 
@@ -400,11 +400,11 @@ test('A cluster member whose only shard crashes keeps its connections and serves
   timeout: 240_000,
 }, async () => {
   const flags = ['--shards', '1', '--memory', '96mb']
-  const place = newPlace()
+  const paths = newPaths()
   await using held = new AsyncDisposableStack()
   const [server, other] = await foundCluster(held, [
-    { directory: place.data, flags, env: faultEnvironment(place) },
-    { directory: newPlace().data, flags },
+    { directory: paths.data, flags, env: faultEnvironment(paths) },
+    { directory: newPaths().data, flags },
   ])
   const agent = new Agent({ keepAlive: true, maxSockets: 1 })
   const connections = new Set<Socket>()
@@ -412,7 +412,7 @@ test('A cluster member whose only shard crashes keeps its connections and serves
   const ask = (method: string, path: string, body?: string): Promise<Reply> =>
     askAt(server.ready.port, agent, method, path, body)
   assert.equal((await ask('PUT', `${pathOf('key')}?w=all`, 'acknowledged')).status, 204)
-  await giveOrder(place.orders, 0, 'throw')
+  await giveOrder(paths.orders, 0, 'throw')
   let reads = 0
   await until('the shard is back', async () => {
     const reply = await ask('GET', `${pathOf('key')}?r=one`)

@@ -25,9 +25,9 @@ test('Zones 50 ms apart: r=one reads stay local, and a lost zone costs no acknow
     assert.equal(reply.status, 204, reply.body.toString())
   }
   for (const key of keys) await mustPut(one, key, `${key}, first`, 'all')
-  for (const [from, place] of zones.entries()) {
+  for (const [from, position] of zones.entries()) {
     for (const [to, other] of zones.entries()) {
-      if (place !== other) cluster.links.slow(cluster.nodes[from]!.name, cluster.nodes[to]!.name, delayMs)
+      if (position !== other) cluster.links.slow(cluster.nodes[from]!.name, cluster.nodes[to]!.name, delayMs)
     }
   }
   /** Reads all keys. Returns how many reads needed no round trip to another zone. */

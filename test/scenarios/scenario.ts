@@ -170,7 +170,7 @@ class Scenario {
       case 'abort':
         return this.#change((topology) => abortMoves(topology, topology.batch))
       case 'until':
-        return this.#until(() => this.#ring.placeOf(second).stage === first)
+        return this.#until(() => this.#ring.assignmentOf(second).stage === first)
       case 'rest':
         return this.#until(() => this.#ring.isAtRest)
       case 'members':
@@ -312,7 +312,7 @@ class Scenario {
   }
 
   #place(key: string): string[] {
-    const { stage, old, new: planned } = this.#ring.placeOf(key)
+    const { stage, old, new: planned } = this.#ring.assignmentOf(key)
     const from = old.map(nameOf).join(', ')
     const to = planned.map(nameOf).join(', ')
     if (stage === 'stable') return [from === to ? from : `${from}; to be ${to}`]

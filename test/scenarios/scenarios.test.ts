@@ -40,8 +40,8 @@ for (const file of files) {
     const where = headOf(text, 'Where')
     const named = where.split(/(src\/[\w/-]+\.ts)/)
     assert.ok(named.length > 1, 'It names files')
-    for (let place = 1; place < named.length; place += 2) {
-      const [path, told] = [named[place]!, named[place + 1]!]
+    for (let position = 1; position < named.length; position += 2) {
+      const [path, told] = [named[position]!, named[position + 1]!]
       assert.ok(existsSync(join(root, path)), `There is no ${path}`)
       const source = readFileSync(join(root, path), 'utf8')
       // A name follows its file and a colon. Private names may be anywhere before the next file.

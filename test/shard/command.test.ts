@@ -285,7 +285,7 @@ function tagInPartitionBelow(partition: number): string {
   }
 }
 
-test('Command: a list reply contains version sets and the place to continue', () => {
+test('Command: a list reply contains version sets and the cursor to continue', () => {
   const rig = new CoordinatorRig(1)
   const { shard, replies } = openShard()
   const tag = tagInPartitionBelow(64)

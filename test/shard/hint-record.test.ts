@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { partitionOfSlot, shardOfPartition, slotOfKey } from '../../src/cluster/slots.ts'
 import { hintBucketId, Limits } from '../../src/config.ts'
-import type { HeldHint, HintPage, HintPlace, ListedHint } from '../../src/replication/repair/local-hints.ts'
+import type { HeldHint, HintCursor, HintPage, ListedHint } from '../../src/replication/repair/local-hints.ts'
 import { decodeHintKey, encodeHintKey, mergeHintValues } from '../../src/shard/hint-record.ts'
 import { reshardLogs } from '../../src/storage/log/log-resharder.ts'
 import { compact } from '../../src/storage/tables/compaction.ts'
@@ -72,13 +72,13 @@ function read(rig: ShardRig, hint = about): HeldHint | undefined {
 /** Returns all hints, read in small pages. */
 function listed(rig: ShardRig): ListedHint[] {
   const hints: ListedHint[] = []
-  let place: HintPlace | undefined = { partition: 0, after: undefined }
-  while (place !== undefined) {
-    const from: HintPlace = place
+  let cursor: HintCursor | undefined = { partition: 0, after: undefined }
+  while (cursor !== undefined) {
+    const from: HintCursor = cursor
     const { error, answer } = rig.wait<HintPage>((done) => rig.hints.list(from, false, 200, 1000, done))
     if (error !== undefined) throw error
     hints.push(...answer!.hints)
-    place = answer!.next
+    cursor = answer!.next
   }
   return hints
 }
@@ -286,12 +286,12 @@ test('Shard: hints are flushed to tables and read from them, and merges remove d
   assert.ok(inMemory.entries < count)
   const list = (): number => {
     let found = 0
-    let place: HintPlace | undefined = { partition: 0, after: undefined }
-    while (place !== undefined) {
-      const from: HintPlace = place
+    let cursor: HintCursor | undefined = { partition: 0, after: undefined }
+    while (cursor !== undefined) {
+      const from: HintCursor = cursor
       const page: HintPage = go((done) => rig.hints.list(from, false, 64 * 1024, 1000, done))
       found += page.hints.length
-      place = page.next
+      cursor = page.next
     }
     return found
   }

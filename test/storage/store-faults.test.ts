@@ -33,9 +33,9 @@ function add(sum: Sum, run: FaultRun): void {
 }
 
 /** Returns which calls of a kind to fail: all of them, or an even sample with a small scale. */
-function placesOf(count: number, seed: number): number[] {
+function pointsOf(count: number, seed: number): number[] {
   const step = Math.max(1, Math.round(count / (60 * scale)))
-  return Array.from({ length: count }, (_, index) => index + 1).filter((place) => place % step === seed % step)
+  return Array.from({ length: count }, (_, index) => index + 1).filter((point) => point % step === seed % step)
 }
 
 const failingKinds: readonly DiskCallKind[] = ['open', 'create', 'size', 'read', 'write', 'sync', 'list']
@@ -47,7 +47,7 @@ for (const [name, mode] of Object.entries(modes)) {
     for (const seed of seeds) {
       const { calls } = countCalls(mode, seed).disk
       for (const kind of failingKinds) {
-        for (const nth of placesOf(calls[kind], seed)) {
+        for (const nth of pointsOf(calls[kind], seed)) {
           for (const dropsCaches of kind === 'sync' && name === 'sync' ? [false, true] : [false]) {
             const failing = kind === 'sync' ? { failingSync: nth } : {}
             const run = new FaultRun({ ...mode, ...failing, seed, dropsCaches, codes: ['DISK_FAILED'] })
@@ -75,7 +75,7 @@ for (const [name, mode] of Object.entries(modes)) {
     for (const seed of seeds) {
       const { calls } = countCalls(mode, seed).disk
       for (const kind of ['write', 'create'] as const) {
-        for (const nth of placesOf(calls[kind], seed)) {
+        for (const nth of pointsOf(calls[kind], seed)) {
           for (const times of [1, 6]) {
             const run = new FaultRun({ ...mode, seed, codes: ['DISK_FULL', 'OVERLOADED'] })
             run.disk.fail({ kind, error: 'ENOSPC', nth, times })
@@ -152,10 +152,10 @@ test('Store: a power cut or full disk while log files grow loses nothing that wa
 })
 
 /** Adds the place of the fault to error messages. */
-function explain(place: string, body: () => void): void {
+function explain(point: string, body: () => void): void {
   try {
     body()
   } catch (error) {
-    throw new Error(`${place}: ${error instanceof Error ? error.message : String(error)}`, { cause: error })
+    throw new Error(`${point}: ${error instanceof Error ? error.message : String(error)}`, { cause: error })
   }
 }

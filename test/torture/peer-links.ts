@@ -25,7 +25,7 @@ const ports = { first: 20_000, last: 31_999 } as const
 type Way = { isCut: boolean; delayMs: number }
 
 /** The port of a node, and its advertised address. */
-type Place = {
+type Endpoint = {
   readonly port: number
   readonly advertised: string
   readonly server: Server
@@ -82,7 +82,7 @@ class Flow {
 
 export class PeerLinks implements AsyncDisposable {
   readonly #random: SeededRandom
-  readonly #places = new Map<string, Place>()
+  readonly #endpoints = new Map<string, Endpoint>()
   readonly #ways = new Map<string, Way>()
   readonly #flows = new Set<Flow>()
   readonly #sockets = new Set<Socket>()
@@ -105,7 +105,7 @@ export class PeerLinks implements AsyncDisposable {
       const isBound = await bound(datagrams, open)
       if (isBound) {
         datagrams.on('message', (bytes, from) => this.#forward(bytes, from.port, name))
-        this.#places.set(name, { port, advertised: `${host}:${open}`, server, datagrams })
+        this.#endpoints.set(name, { port, advertised: `${host}:${open}`, server, datagrams })
         return ['--peer', `${host}:${port}`, '--advertise', `${host}:${open}`]
       }
       server.close()
@@ -115,7 +115,7 @@ export class PeerLinks implements AsyncDisposable {
 
   /** Returns the advertised address of a node. */
   addressOf(name: string): string {
-    return this.#places.get(name)!.advertised
+    return this.#endpoints.get(name)!.advertised
   }
 
   /** Returns a free port outside of the ephemeral range. */
@@ -154,7 +154,7 @@ export class PeerLinks implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     this.#isClosed = true
     for (const socket of this.#sockets) socket.destroy()
-    for (const { server, datagrams } of this.#places.values()) {
+    for (const { server, datagrams } of this.#endpoints.values()) {
       server.close()
       datagrams.close()
     }
@@ -189,7 +189,7 @@ export class PeerLinks implements AsyncDisposable {
         return
       }
       const hello = decodeHello(head.subarray(frameHeaderBytes, frameHeaderBytes + readU32(head, 12)))
-      const from = [...this.#places].find(([, { advertised }]) => advertised === hello?.address)?.[0]
+      const from = [...this.#endpoints].find(([, { advertised }]) => advertised === hello?.address)?.[0]
       socket.off('data', take)
       if (from === undefined) socket.destroy()
       else this.#join(from, to, socket, head)
@@ -198,7 +198,7 @@ export class PeerLinks implements AsyncDisposable {
   }
 
   #join(from: string, to: string, socket: Socket, head: Uint8Array): void {
-    const target = connect({ host, port: this.#places.get(to)!.port, allowHalfOpen: true })
+    const target = connect({ host, port: this.#endpoints.get(to)!.port, allowHalfOpen: true })
     this.#keep(target)
     const there = new Flow(this.#way(from, to), socket, target)
     const back = new Flow(this.#way(to, from), target, socket)
@@ -214,10 +214,10 @@ export class PeerLinks implements AsyncDisposable {
   }
 
   async #forward(bytes: Uint8Array, fromPort: number, to: string): Promise<void> {
-    const from = [...this.#places].find(([, { port }]) => port === fromPort)?.[0]
+    const from = [...this.#endpoints].find(([, { port }]) => port === fromPort)?.[0]
     if (from === undefined) return
     const socket = await this.#returnOf(from, to)
-    this.#deliver(this.#way(from, to), socket, bytes, this.#places.get(to)!.port)
+    this.#deliver(this.#way(from, to), socket, bytes, this.#endpoints.get(to)!.port)
   }
 
   #returnOf(from: string, to: string): Promise<DatagramSocket> {
@@ -225,7 +225,9 @@ export class PeerLinks implements AsyncDisposable {
     let opened = this.#returns.get(name)
     if (opened === undefined) {
       const socket = createSocket('udp4')
-      socket.on('message', (bytes) => this.#deliver(this.#way(to, from), socket, bytes, this.#places.get(from)!.port))
+      socket.on('message', (bytes) =>
+        this.#deliver(this.#way(to, from), socket, bytes, this.#endpoints.get(from)!.port),
+      )
       opened = bound(socket, 0).then(() => socket)
       this.#returns.set(name, opened)
     }

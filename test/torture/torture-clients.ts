@@ -88,7 +88,7 @@ export class TortureClients {
     const { cluster, keys } = this.#options
     const seen = new Map<string, Seen>()
     // Several clients share each key, and each client returns to keys that it has seen.
-    const own = keys.filter((_, place) => (place + client) % 3 === 0)
+    const own = keys.filter((_, position) => (position + client) % 3 === 0)
     let session = client % sessionsOneIn === 0 ? this.#newSession() : undefined
     while (!this.#isOver) {
       await sleep(random.fraction() * thinkMsMax)

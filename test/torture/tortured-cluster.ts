@@ -97,8 +97,8 @@ export class TorturedCluster implements AsyncDisposable {
   /** Adds a node without starting it. */
   async add(name: string, zone?: string): Promise<TorturedNode> {
     const http = await this.links.freePort()
-    const place = zone === undefined ? [] : ['--zone', zone]
-    const flags = [...(await this.links.add(name)), '--http', `127.0.0.1:${http}`, ...place]
+    const placement = zone === undefined ? [] : ['--zone', zone]
+    const flags = [...(await this.links.add(name)), '--http', `127.0.0.1:${http}`, ...placement]
     const node = new TorturedNode(name, join(this.directory, name), http, flags)
     this.nodes.push(node)
     return node

@@ -43,13 +43,13 @@ import type { NewMember } from '../topology/transitions.ts'
 export type ClusterIdentity = { readonly clusterId: string; readonly clusterKey: Uint8Array }
 
 /** The weight and zone of a founding member. */
-export type FounderPlace = { readonly weight: number; readonly zone: string }
+export type FounderPlacement = { readonly weight: number; readonly zone: string }
 
 export type AdmissionMessage = { readonly nonce: Uint8Array } & (
   | { readonly type: 'ask' }
   | { readonly type: 'claim'; readonly clusterId: string }
-  /** `place` comes only with a granted vote. Undefined: the voter joins later by itself. */
-  | { readonly type: 'vote'; readonly isGranted: boolean; readonly place: FounderPlace | undefined }
+  /** `placement` comes only with a granted vote. Undefined: the voter joins later by itself. */
+  | { readonly type: 'vote'; readonly isGranted: boolean; readonly placement: FounderPlacement | undefined }
   | ({ readonly type: 'welcome' } & ClusterIdentity)
 )
 
@@ -83,11 +83,11 @@ export function encodeAdmission(message: AdmissionMessage): Uint8Array {
   return writer.toBytes()
 }
 
-function writeVote(writer: ByteWriter, { isGranted, place }: VoteMessage): void {
-  writer.u8(place !== undefined ? 2 : isGranted ? 1 : 0)
-  if (place === undefined) return
-  writer.u16(Math.round(place.weight * 100))
-  writeText(writer, place.zone)
+function writeVote(writer: ByteWriter, { isGranted, placement }: VoteMessage): void {
+  writer.u8(placement !== undefined ? 2 : isGranted ? 1 : 0)
+  if (placement === undefined) return
+  writer.u16(Math.round(placement.weight * 100))
+  writeText(writer, placement.zone)
 }
 
 /** Returns the message, or undefined for bytes that `encodeAdmission` did not write. */
@@ -115,17 +115,19 @@ function readAnswer(
 
 function readVote(reader: ByteReader, nonce: Uint8Array): AdmissionMessage | undefined {
   const vote = reader.u8()
-  if (vote < 2) return { type: 'vote', nonce, isGranted: vote === 1, place: undefined }
+  if (vote < 2) return { type: 'vote', nonce, isGranted: vote === 1, placement: undefined }
   const weight = reader.u16() / 100
   const zone = readText(reader)
-  return vote > 2 || zone === undefined ? undefined : { type: 'vote', nonce, isGranted: true, place: { weight, zone } }
+  return vote > 2 || zone === undefined
+    ? undefined
+    : { type: 'vote', nonce, isGranted: true, placement: { weight, zone } }
 }
 
 export type AdmissionOptions = {
   /** The cluster that this node founds when an operator asks for it. */
   readonly clusterId: string
   /** Undefined: this node does not become a founding member of another node's cluster. */
-  readonly place: FounderPlace | undefined
+  readonly placement: FounderPlacement | undefined
   /** Addresses of the other listed nodes. */
   readonly seeds: readonly string[]
   readonly random: Random
@@ -211,16 +213,16 @@ export class Admission {
 
   #answerClaim({ nodeId }: Sender, { nonce, clusterId }: ClaimMessage, nowMs: number): AdmissionMessage {
     const isOther = this.#isBound(nowMs) && this.#vote?.nodeId !== nodeId
-    if (this.#claim !== undefined || isOther) return { type: 'vote', nonce, isGranted: false, place: undefined }
+    if (this.#claim !== undefined || isOther) return { type: 'vote', nonce, isGranted: false, placement: undefined }
     this.#vote = { nodeId, clusterId, untilMs: nowMs + voteMs }
     this.#nextMs = nowMs
-    return { type: 'vote', nonce, isGranted: true, place: this.#options.place }
+    return { type: 'vote', nonce, isGranted: true, placement: this.#options.placement }
   }
 
-  #takeVote({ nodeId, address }: Sender, { isGranted, place }: VoteMessage, nowMs: number): void {
+  #takeVote({ nodeId, address }: Sender, { isGranted, placement }: VoteMessage, nowMs: number): void {
     const claim = this.#claim
     if (claim === undefined || !this.#options.seeds.includes(address)) return
-    claim.votes.set(address, { isGranted, member: place && { nodeId, address, ...place } })
+    claim.votes.set(address, { isGranted, member: placement && { nodeId, address, ...placement } })
     if (claim.votes.size === this.#options.seeds.length) this.#count(claim, nowMs)
   }
 

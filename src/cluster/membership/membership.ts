@@ -365,8 +365,8 @@ export class Membership {
     this.#members.set(nodeId, known)
     this.#others.push(known)
     // The new member takes a random place in the current round of probes.
-    const place = this.#below(this.#order.length + 1)
-    this.#order.splice(place, 0, known)
+    const position = this.#below(this.#order.length + 1)
+    this.#order.splice(position, 0, known)
     this.#change(known, update, nowMs, true)
   }
 
@@ -659,8 +659,8 @@ export class Membership {
 
   #shuffled(members: Known[]): Known[] {
     for (let last = members.length - 1; last > 0; last--) {
-      const place = this.#below(last + 1)
-      ;[members[last], members[place]] = [members[place]!, members[last]!]
+      const position = this.#below(last + 1)
+      ;[members[last], members[position]] = [members[position]!, members[last]!]
     }
     return members
   }

@@ -60,7 +60,7 @@ export function beginMoves(
     return refusal('NOTHING_TO_MOVE', 'Cannot start moving partitions: no planned move is possible')
   const taken = Math.min(Math.max(1, Math.floor(count)), Limits.movingPartitionsMax, waiting.length)
   const chosen = new Set(
-    Array.from({ length: taken }, (_, place) => waiting[Math.floor((place * waiting.length) / taken)]!),
+    Array.from({ length: taken }, (_, position) => waiting[Math.floor((position * waiting.length) / taken)]!),
   )
   const epoch = topology.epoch + 1
   const partitions = topology.partitions.map((partition, index) =>

@@ -55,7 +55,7 @@ const ringSeed = { low: 0x52_49_4e_47, high: 0x53_55_4e_57 }
  * Replicas of `before`, the current placement, stay where they can. There must be at least one
  * member. Ids are distinct and weights above 0. `partitions` is a power of two.
  */
-export function place(
+export function placeReplicas(
   members: readonly PlacementMember[],
   copies: number,
   before?: Placement,
@@ -230,7 +230,8 @@ class Placing {
       isChanging = false
       for (const list of this.lists) {
         let best = 0
-        for (let place = 1; place < list.length; place++) if (excess(list[place]!) < excess(list[best]!)) best = place
+        for (let position = 1; position < list.length; position++)
+          if (excess(list[position]!) < excess(list[best]!)) best = position
         // Each swap lowers the sum of the squared excesses, so the loop ends.
         if (best === 0 || excess(list[0]!) - excess(list[best]!) <= 1 + 1e-9) continue
         firsts.set(list[0]!, firsts.get(list[0]!)! - 1)

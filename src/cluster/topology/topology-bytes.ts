@@ -101,8 +101,8 @@ function bytesOf(topology: Topology): Uint8Array {
   writeMembers(writer, members)
   writeBuckets(writer, buckets)
   writeStaged(writer, topology.staged)
-  const places = placesOf(members)
-  for (const partition of partitions) writePartition(writer, partition, places)
+  const memberIndexes = memberIndexesOf(members)
+  for (const partition of partitions) writePartition(writer, partition, memberIndexes)
   return writer.toBytes()
 }
 
@@ -180,10 +180,10 @@ export function encodeDelta(before: Topology, beforeDigest: string, after: Topol
     isSamePartition(partition, before.partitions[index]!) ? [] : [index],
   )
   writer.u16(changed.length)
-  const places = placesOf(after.members)
+  const memberIndexes = memberIndexesOf(after.members)
   for (const index of changed) {
     writer.u16(index)
-    writePartition(writer, after.partitions[index]!, places)
+    writePartition(writer, after.partitions[index]!, memberIndexes)
   }
   return writer.toBytes()
 }
@@ -449,18 +449,22 @@ const lengthShift = 3
 const hasNewBit = 1 << 6
 
 /** Returns the index of each member in the list. */
-function placesOf(members: readonly TopologyMember[]): ReadonlyMap<string, number> {
+function memberIndexesOf(members: readonly TopologyMember[]): ReadonlyMap<string, number> {
   return new Map(members.map(({ nodeId }, index) => [nodeId, index]))
 }
 
-function writePartition(writer: ByteWriter, partition: PartitionState, places: ReadonlyMap<string, number>): void {
+function writePartition(
+  writer: ByteWriter,
+  partition: PartitionState,
+  memberIndexes: ReadonlyMap<string, number>,
+): void {
   const { stage, old, new: added, since, minEpoch } = partition
   const hasNew = !isSameList(old, added)
   writer.u8(stages.indexOf(stage) | (old.length << lengthShift) | (hasNew ? hasNewBit : 0))
-  writeReplicas(writer, old, places)
+  writeReplicas(writer, old, memberIndexes)
   if (hasNew) {
     writer.u8(added.length)
-    writeReplicas(writer, added, places)
+    writeReplicas(writer, added, memberIndexes)
   }
   writeVarint(writer, since)
   writeVarint(writer, since - minEpoch)
@@ -477,10 +481,10 @@ function readPartition(reader: ByteReader, members: readonly TopologyMember[]): 
   return { stage, old, new: added, since, minEpoch }
 }
 
-function writeReplicas(writer: ByteWriter, list: readonly string[], places: ReadonlyMap<string, number>): void {
+function writeReplicas(writer: ByteWriter, list: readonly string[], memberIndexes: ReadonlyMap<string, number>): void {
   for (const nodeId of list) {
-    if (places.size > 256) writer.u16(places.get(nodeId)!)
-    else writer.u8(places.get(nodeId)!)
+    if (memberIndexes.size > 256) writer.u16(memberIndexes.get(nodeId)!)
+    else writer.u8(memberIndexes.get(nodeId)!)
   }
 }
 

@@ -7,7 +7,7 @@
  *               u8 flag  accepted ballot and value
  *   ballot    the highest ballot that it proposed with:  u8 version (1)  u64 counter
  *   acceptor  the id under which it votes and proposes, and the data directory's identity:
- *               u8 version (1)  u64 id  u32 length  place
+ *               u8 version (1)  u64 id  u32 length  directoryId
  *
  * The stored vote may be for an epoch that is already decided. It is then ignored.
  *
@@ -34,8 +34,8 @@ export type TopologyLogStore = {
   save(rows: TopologyLogRows, done: Done): void
 }
 
-/** `place` identifies the data directory in which the id was generated. */
-export type StoredAcceptor = { readonly id: string; readonly place: string }
+/** `directoryId` identifies the data directory in which the id was generated. */
+export type StoredAcceptor = { readonly id: string; readonly directoryId: string }
 
 export type StoredVote = { readonly epoch: number; readonly state: VoterState<Uint8Array> }
 
@@ -79,11 +79,11 @@ export function decodeCounter(bytes: Uint8Array): number | undefined {
   return isKnown && !reader.failed && reader.remaining === 0 ? counter : undefined
 }
 
-export function encodeAcceptor({ id, place }: StoredAcceptor): Uint8Array {
+export function encodeAcceptor({ id, directoryId }: StoredAcceptor): Uint8Array {
   const writer = new ByteWriter(64)
   writer.u8(version)
   writeId(writer, id)
-  writer.bytes(new TextEncoder().encode(place))
+  writer.bytes(new TextEncoder().encode(directoryId))
   return writer.toBytes()
 }
 
@@ -92,9 +92,9 @@ export function decodeAcceptor(bytes: Uint8Array): StoredAcceptor | undefined {
   const reader = new ByteReader(bytes)
   const isKnown = reader.u8() === version
   const id = readId(reader)
-  const place = new TextDecoder().decode(reader.bytes())
+  const directoryId = new TextDecoder().decode(reader.bytes())
   const isWhole = isKnown && id !== noId && !reader.failed && reader.remaining === 0
-  return isWhole ? { id, place } : undefined
+  return isWhole ? { id, directoryId } : undefined
 }
 
 const prefix = 'topology/'

@@ -108,7 +108,7 @@ export type TopologyLogOptions = {
    * Identifies the data directory. Rows written in another directory are a copy, which may be
    * stale. Default: the directory never changes.
    */
-  readonly place?: string
+  readonly directoryId?: string
   readonly parameters?: Partial<TopologyLogParameters>
   /** Sends bytes to an address. They may be lost. */
   send(address: string, bytes: Uint8Array): void
@@ -483,7 +483,7 @@ export class TopologyLog {
 
   #saveAcceptor(): void {
     this.#isNaming = true
-    const row = encodeAcceptor({ id: this.#acceptor, place: this.#options.place ?? '' })
+    const row = encodeAcceptor({ id: this.#acceptor, directoryId: this.#options.directoryId ?? '' })
     this.#options.store.save({ acceptor: row }, (error) => {
       this.#isNaming = false
       this.#isAcceptorDurable = error === undefined
@@ -564,10 +564,10 @@ function epochOf(topology: Topology, bytes: Uint8Array): Epoch {
  * Returns the acceptor that the stored votes and ballots belong to, or undefined if they are lost
  * or a copy. @throws CATALOG_CORRUPT
  */
-function rememberedAcceptor({ stored, place = '' }: TopologyLogOptions): string | undefined {
+function rememberedAcceptor({ stored, directoryId = '' }: TopologyLogOptions): string | undefined {
   if (stored.acceptor === undefined) return undefined
   const acceptor = rowOf('acceptor', decodeAcceptor(stored.acceptor))
-  return acceptor.place === place ? acceptor.id : undefined
+  return acceptor.directoryId === directoryId ? acceptor.id : undefined
 }
 
 function rowOf<Value>(name: string, value: Value | undefined): Value {

@@ -27,7 +27,7 @@
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { type Durability, Limits } from '../../config.ts'
-import { place } from './placement.ts'
+import { placeReplicas } from './placement.ts'
 
 /**
  * A member is `joining` until all data planned for it has moved. A `leaving` member is removed
@@ -247,7 +247,7 @@ export function planned(topology: Topology): Topology {
     topology.members.flatMap(({ nodeId, replaces }) => (replaces === undefined ? [] : [[replaces, nodeId] as const])),
   )
   const before = topology.partitions.map(({ old }) => old.map((nodeId) => heirs.get(nodeId) ?? nodeId))
-  const lists = place(placedMembers(topology), copiesOf(topology), before, topology.partitions.length)
+  const lists = placeReplicas(placedMembers(topology), copiesOf(topology), before, topology.partitions.length)
   const partitions = topology.partitions.map((partition, index) => {
     const list = isSameList(lists[index]!, partition.old) ? partition.old : lists[index]!
     return isSameList(list, partition.new) ? partition : { ...partition, new: list }

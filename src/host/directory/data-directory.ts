@@ -87,7 +87,7 @@ export function newClusterId(): string {
 }
 
 /** Identifies the files of a data directory. A copy of the directory gives a different result. */
-export function placeOf(directory: string): Omit<ActorRow, 'low' | 'high'> {
+export function directoryIdOf(directory: string): Omit<ActorRow, 'low' | 'high'> {
   const { dev, ino } = statSync(directory)
   // A backup restored into the same directory brings new files, but they may reuse the old inode
   // numbers.
@@ -101,19 +101,19 @@ export function placeOf(directory: string): Omit<ActorRow, 'low' | 'high'> {
  * writes, in a copied directory, or after a salvage. When in doubt, creates a new actor.
  */
 export async function loadActor(record: NodeRecord, directory: string, salvage: boolean): Promise<ActorRow> {
-  const place = placeOf(directory)
+  const directoryId = directoryIdOf(directory)
   const present = record.actor
   const isSame =
     present !== undefined &&
-    present.device === place.device &&
-    present.inode === place.inode &&
-    present.catalogInode === place.catalogInode &&
-    present.catalogBornMs === place.catalogBornMs
+    present.device === directoryId.device &&
+    present.inode === directoryId.inode &&
+    present.catalogInode === directoryId.catalogInode &&
+    present.catalogBornMs === directoryId.catalogBornMs
   if (isSame && !record.isUnsynced && !salvage) return { ...present }
-  const actor: ActorRow = { ...randomWords(), ...place }
+  const actor: ActorRow = { ...randomWords(), ...directoryId }
   // A copy may be old and lack writes that other nodes have seen. Only inodes reveal a copy: the
   // device number and birth time can also change for other reasons.
-  const isCopy = present?.inode !== place.inode || present.catalogInode !== place.catalogInode
+  const isCopy = present?.inode !== directoryId.inode || present.catalogInode !== directoryId.catalogInode
   await record.putActor(actor, isCopy && record.isMember ? [resyncAllEdit()] : [])
   return actor
 }

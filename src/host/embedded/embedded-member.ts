@@ -57,8 +57,8 @@ export function memberOf(options: MemberOptions): EmbeddedMember | undefined {
     throw new SunwiseError('BAD_CONFIG', `Cannot open the store as a member: ${what}`)
   }
   if (peer === undefined && join.length === 0) {
-    const isPlaced = advertise !== '' || zone !== '' || weight !== undefined || isStaged || replaces !== undefined
-    return isPlaced || peerCertificates !== undefined ? fail('give `peer` or `join`, too') : undefined
+    const hasPlacement = advertise !== '' || zone !== '' || weight !== undefined || isStaged || replaces !== undefined
+    return hasPlacement || peerCertificates !== undefined ? fail('give `peer` or `join`, too') : undefined
   }
   const listen =
     peer === undefined

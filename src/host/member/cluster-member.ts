@@ -52,7 +52,7 @@ import { ClusterAdmin } from './cluster-admin.ts'
 import { isAtRest } from './cluster-report.ts'
 import { problemTexts } from './cluster-work.ts'
 import { EpochGate } from './epoch-gate.ts'
-import { MemberLifecycle, type WantedPlace } from './member-lifecycle.ts'
+import { MemberLifecycle, type MemberSettings } from './member-lifecycle.ts'
 import { waitsForCluster } from './no-cluster.ts'
 import { clockWarning, type MemberStatus, type PeerTraffic, SharedStatus } from './shared-status.ts'
 
@@ -95,7 +95,7 @@ export type OpenPeers = (options: {
   readonly foundOtherCluster: (address: string) => void
 }) => Promise<Peers>
 
-export type ClusterMemberOptions = WantedPlace & {
+export type ClusterMemberOptions = MemberSettings & {
   /** Command with which an operator founds a cluster at this node. */
   readonly initCommand: string
   readonly host: NodeHost
@@ -448,7 +448,7 @@ export class ClusterMember {
     return new Admission({
       clusterId: host.identity.clusterId,
       // A staged node waits until an operator admits it.
-      place: isStaged ? undefined : { weight, zone },
+      placement: isStaged ? undefined : { weight, zone },
       seeds: this.#seeds,
       random: new HostRandom(),
       send: (address, bytes) => this.#peers?.send(address, admissionMessage(bytes), 'stream'),
@@ -504,7 +504,7 @@ export class ClusterMember {
       repairBytesPerSecond: config.repairBytesPerSecond,
       founds,
       isClusterNew,
-      place: host.place,
+      directoryId: host.directoryId,
       positionOffset: host.positionOffset,
       actor: { low: host.actor.low, high: host.actor.high },
       trustActor: () => host.trustActor(),

@@ -27,8 +27,8 @@ import type { Node } from '../../node.ts'
 import { waitsForAnswer, waitsForCluster } from './no-cluster.ts'
 import type { MemberStatus } from './shared-status.ts'
 
-/** The operator's settings for this node's place in the cluster. */
-export type WantedPlace = {
+/** The operator's settings for this node as a member. */
+export type MemberSettings = {
   /** Addresses of members of the cluster to join. */
   readonly join: readonly string[]
   /** The node's name. It can change at each start. Undefined keeps the current name. */
@@ -49,7 +49,7 @@ export type WantedPlace = {
 }
 
 export type MemberLifecycleOptions = {
-  readonly wanted: WantedPlace
+  readonly wanted: MemberSettings
   /** This node as the topology should describe it. */
   readonly self: () => NewMember
   readonly clock: Clock
@@ -193,7 +193,7 @@ export class MemberLifecycle {
       this.#note(nowMs, 'this node was dropped from the plan; to join anyway, run "sunwise cluster add" at this node')
       return
     }
-    const lost = this.#memberInOwnPlace(topology)
+    const lost = this.#conflictingMember(topology)
     if (lost !== undefined) {
       const problem = `another member, ${lost.nodeId}, already has ${lost.shares}`
       const advice = `if its disk is lost, start with --replaces ${lost.nodeId} to take its place; if not, ${lost.otherwise}`
@@ -211,7 +211,7 @@ export class MemberLifecycle {
    * identity, from before it lost its disk. This node must replace it instead of joining next to
    * it. Members that are leaving do not count.
    */
-  #memberInOwnPlace({ members }: Topology): OtherMember | undefined {
+  #conflictingMember({ members }: Topology): OtherMember | undefined {
     const { nodeId, address } = this.#options.self()
     const { name } = this.#options.wanted
     const own = [nodeId, this.#memberToReplace(members)?.nodeId]
@@ -273,7 +273,7 @@ export class MemberLifecycle {
     if (!canServe && nowMs < this.#admittedMs + reachMs) return
     const { log, noteMember } = this.#options
     if (!canServe) log('too few of the other nodes answer: some keys cannot be read or written until they do')
-    this.#warnOfPlace(own)
+    this.#warnOfPlacement(own)
     // If this record is lost and an operator removes the node, it joins again by itself at its next
     // start with --join.
     if (!this.#wasMember) {
@@ -343,14 +343,14 @@ export class MemberLifecycle {
    * Logs how to change the zone or weight if the flags differ from the topology. The flags alone
    * change nothing, since otherwise a restart could move data.
    */
-  #warnOfPlace({ nodeId, zone, weight }: TopologyMember): void {
+  #warnOfPlacement({ nodeId, zone, weight }: TopologyMember): void {
     const { wanted, log } = this.#options
     const flags: string[] = []
     if (wanted.zone !== '' && wanted.zone !== zone) flags.push(`--zone ${wanted.zone}`)
     if (wanted.weight !== undefined && wanted.weight !== weight) flags.push(`--weight ${wanted.weight}`)
     if (flags.length === 0) return
-    const place = `this node stays in zone "${zone}" with weight ${weight}, as recorded in the topology`
-    log(`${place}; to change that: sunwise cluster adjust ${nodeId} ${flags.join(' ')}`)
+    const current = `this node stays in zone "${zone}" with weight ${weight}, as recorded in the topology`
+    log(`${current}; to change that: sunwise cluster adjust ${nodeId} ${flags.join(' ')}`)
   }
 
   #beRemoved(): void {

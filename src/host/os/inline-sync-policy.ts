@@ -39,9 +39,9 @@ export class InlineSyncPolicy {
   /** Records the duration of a sync. `wasInline` says how it ran. */
   add(durationMs: number, wasInline: boolean): void {
     if (wasInline !== this.#isInline) return
-    const place = this.#count % durationsKept
-    if (this.#count >= durationsKept) this.#note(this.#latestMs[place]!, -1)
-    this.#latestMs[place] = durationMs
+    const position = this.#count % durationsKept
+    if (this.#count >= durationsKept) this.#note(this.#latestMs[position]!, -1)
+    this.#latestMs[position] = durationMs
     this.#note(durationMs, 1)
     this.#count++
     if (this.#isInline ? this.#slow > 1 : this.#mayTryAgain()) this.#change()

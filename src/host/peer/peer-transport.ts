@@ -375,7 +375,7 @@ export class PeerTransport implements Network {
       this.#unidentified.delete(connection)
       this.#leaving.delete(connection)
       const { peer } = connection
-      if (peer !== undefined && this.#inbound.get(placeOf(peer)) === connection) this.#inbound.delete(placeOf(peer))
+      if (peer !== undefined && this.#inbound.get(keyOf(peer)) === connection) this.#inbound.delete(keyOf(peer))
     })
   }
 
@@ -385,11 +385,11 @@ export class PeerTransport implements Network {
    */
   #admit(connection: InboundConnection, hello: Hello): HandshakeRefusal | undefined {
     if (this.#isClosing) return 'closing'
-    const place = placeOf(hello)
-    const before = this.#inbound.get(place)
+    const key = keyOf(hello)
+    const before = this.#inbound.get(key)
     if (before === undefined && this.#inbound.size >= Limits.peerConnectionsMax) return 'full'
     this.#unidentified.delete(connection)
-    this.#inbound.set(place, connection)
+    this.#inbound.set(key, connection)
     if (before?.isLeft === true && this.#leaving.size < Limits.peerConnectionsMax) {
       this.#leaving.add(before)
       connection.follow(before)
@@ -414,7 +414,7 @@ export class PeerTransport implements Network {
   #linksOf(address: string): Links | undefined {
     const found = this.#links.get(address)
     if (found !== undefined) return found
-    if (parsePeerAddress(address) === undefined || (this.#links.size >= Limits.peerAddressesMax && !this.#makePlace()))
+    if (parsePeerAddress(address) === undefined || (this.#links.size >= Limits.peerAddressesMax && !this.#evictLink()))
       return undefined
     const links: Links = { bulk: new PeerLink(this.#context, address, 'bulk'), light: undefined }
     this.#links.set(address, links)
@@ -425,7 +425,7 @@ export class PeerTransport implements Network {
    * Forgets the least recently used address without queued messages. Returns false if there is
    * none.
    */
-  #makePlace(): boolean {
+  #evictLink(): boolean {
     const usedMs = ({ bulk, light }: Links): number => Math.max(bulk.usedMs, light?.usedMs ?? 0)
     const isIdle = ({ bulk, light }: Links): boolean => bulk.queueBytes + (light?.queueBytes ?? 0) === 0
     let oldest: Links | undefined
@@ -439,7 +439,7 @@ export class PeerTransport implements Network {
   }
 }
 
-function placeOf({ nodeId, lane }: { readonly nodeId: string; readonly lane: Lane }): string {
+function keyOf({ nodeId, lane }: { readonly nodeId: string; readonly lane: Lane }): string {
   return `${nodeId} ${lane}`
 }
 

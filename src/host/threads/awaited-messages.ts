@@ -26,8 +26,8 @@ export class AwaitedMessages {
 
   /** Ignores messages that nothing waits for. */
   receive(shard: number, message: FromThread): void {
-    const place = this.#waits.findIndex((wait) => wait.shard === shard && wait.type === message.type)
-    if (place >= 0) this.#waits.splice(place, 1)[0]!.resolve(message)
+    const position = this.#waits.findIndex((wait) => wait.shard === shard && wait.type === message.type)
+    if (position >= 0) this.#waits.splice(position, 1)[0]!.resolve(message)
   }
 
   /**

@@ -9,7 +9,7 @@ import type { Clock } from '../../env.ts'
 import type { Allocate } from '../../storage/record.ts'
 import type { KeyReader } from '../../storage/shard-reader.ts'
 import { type ContextEntry, contextVectorOf, decodeContext, encodeContext } from '../../versions/context.ts'
-import { dotAtPlace } from '../../versions/set-codec.ts'
+import { dotOfSibling } from '../../versions/set-codec.ts'
 import {
   type ActorTable,
   digest,
@@ -86,12 +86,12 @@ export class Answers {
   ofWritten(
     bucketId: number,
     key: Uint8Array,
-    { set, receipt, place = 0 }: WriteResult,
+    { set, receipt, siblingIndex = 0 }: WriteResult,
     actors: ActorTable,
   ): WriteAnswer {
     const live = this.#liveVersions(set)
     const expiresAtMs = live.length === 1 ? live[0]!.expiresAtMs : 0
-    const shown = shownToWriter(set, dotAtPlace(set, place, actors))
+    const shown = shownToWriter(set, dotOfSibling(set, siblingIndex, actors))
     return {
       etag: digestText(digest(shown, actors)),
       context: this.contextOf(bucketId, key, partitionOfKey(key), shown, actors),

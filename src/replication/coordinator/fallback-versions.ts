@@ -18,7 +18,7 @@ import { Limits, versionSetBytesMax } from '../../config.ts'
 import type { Clock, Random } from '../../env.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
 import type { ContextEntry } from '../../versions/context.ts'
-import { placeOfDot } from '../../versions/set-codec.ts'
+import { siblingIndexOf } from '../../versions/set-codec.ts'
 import { TimestampClock } from '../../versions/timestamp-clock.ts'
 import {
   emptyVersionSet,
@@ -45,8 +45,8 @@ const noBytes = new Uint8Array(0)
 /** The version set after a write, and what was remembered of the key before it. */
 export type FallbackWrite = {
   readonly set: VersionSet
-  /** Position of the written version in `set` (set-codec.ts: placeOfDot). */
-  readonly place: number
+  /** Position of the written version in `set` (set-codec.ts: siblingIndexOf). */
+  readonly siblingIndex: number
   readonly before: VersionSet | undefined
 }
 
@@ -110,7 +110,7 @@ export class FallbackVersions {
     if (refusal !== undefined) return refusal
     this.#counters.set(partition, counter)
     this.#remember(name, set)
-    return { set, place: placeOfDot(set, actor, counter, this.#actors), before }
+    return { set, siblingIndex: siblingIndexOf(set, actor, counter, this.#actors), before }
   }
 
   /**

@@ -67,13 +67,13 @@ export class Forwards {
   }
 
   #decode(reply: ForwardReplyMessage, done: Callback<WriteResult>): void {
-    const { set, acks, replicas, sloppy, isDurable, epoch, repaired, place } = reply
+    const { set, acks, replicas, sloppy, isDurable, epoch, repaired, siblingIndex } = reply
     const decoded = set === undefined ? emptyVersionSet : decodedSet(set, this.#options.actors)
     if (decoded instanceof SunwiseError) {
       return done(new SunwiseError(decoded.code, decoded.message, { outcome: 'unknown' }), undefined)
     }
     const primaries = acks.filter(({ isFallback }) => !isFallback).length
     const receipt = { acks: primaries, replicas, sloppy, durable: isDurable, epoch, nodes: acks, repaired }
-    done(undefined, { set: decoded, receipt, place })
+    done(undefined, { set: decoded, receipt, siblingIndex })
   }
 }

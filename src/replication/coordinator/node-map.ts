@@ -19,13 +19,13 @@ export class NodeMap<Value> {
   }
 
   get(node: string): Value | undefined {
-    const place = this.#nodes.indexOf(node)
-    return place < 0 ? undefined : this.#values[place]
+    const position = this.#nodes.indexOf(node)
+    return position < 0 ? undefined : this.#values[position]
   }
 
   set(node: string, value: Value): void {
-    const place = this.#nodes.indexOf(node)
-    if (place >= 0) this.#values[place] = value
+    const position = this.#nodes.indexOf(node)
+    if (position >= 0) this.#values[position] = value
     else if (this.#nodes.length === 0) {
       this.#nodes = [node]
       this.#values = [value]
@@ -37,10 +37,10 @@ export class NodeMap<Value> {
 
   /** Returns false if the node has no entry. */
   delete(node: string): boolean {
-    const place = this.#nodes.indexOf(node)
-    if (place < 0) return false
-    this.#nodes.splice(place, 1)
-    this.#values.splice(place, 1)
+    const position = this.#nodes.indexOf(node)
+    if (position < 0) return false
+    this.#nodes.splice(position, 1)
+    this.#values.splice(position, 1)
     return true
   }
 

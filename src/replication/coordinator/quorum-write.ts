@@ -70,10 +70,10 @@ export type WriteResult = {
   readonly set: VersionSet
   readonly receipt: Receipt
   /**
-   * Position of the written version in the set (set-codec.ts: placeOfDot). Undefined or 0: it has
-   * no siblings, or its position is unknown.
+   * Position of the written version in the set (set-codec.ts: siblingIndexOf). Undefined or 0: it
+   * has no siblings, or its position is unknown.
    */
-  readonly place?: number
+  readonly siblingIndex?: number
 }
 
 /** A put or delete that was not applied yet, with everything that its coordinator needs. */
@@ -108,7 +108,7 @@ type WriteOperation = Omit<AskedWrite, 'groups' | 'epoch' | 'key'> & {
   key: Uint8Array
   set: VersionSet
   /** Position of the written version in `set`. */
-  readonly place: number
+  readonly siblingIndex: number
   bytes: Uint8Array
   readonly heldBytes: number
   /**
@@ -264,7 +264,7 @@ export class QuorumWrites {
         if (set instanceof SunwiseError) return done(set, undefined)
         const acks = new NodeMap<ReceiptNode>()
         acks.set(self, { node: self, isFallback: false, isDurable: written.isDurable })
-        this.#begin(asked, set, written.place, written.set, acks, done)
+        this.#begin(asked, set, written.siblingIndex, written.set, acks, done)
       },
     )
   }
@@ -303,14 +303,22 @@ export class QuorumWrites {
       notBefore(request.context, bucket),
     )
     if (made instanceof SunwiseError) return done(made, undefined)
-    this.#begin(asked, made.set, made.place, encodeSet(made.set, this.#options.actors), new NodeMap(), done, made)
+    this.#begin(
+      asked,
+      made.set,
+      made.siblingIndex,
+      encodeSet(made.set, this.#options.actors),
+      new NodeMap(),
+      done,
+      made,
+    )
   }
 
   /** Sends an applied write to all owners that lack it. The nodes in `acks` already have it. */
   #begin(
     asked: AskedWrite,
     set: VersionSet,
-    place: number,
+    siblingIndex: number,
     bytes: Uint8Array,
     acks: NodeMap<ReceiptNode>,
     done: Callback<WriteResult>,
@@ -330,7 +338,7 @@ export class QuorumWrites {
       epoch,
       fallbackWrite,
       set,
-      place,
+      siblingIndex,
       bytes,
       heldBytes: key.length + bytes.length,
       isPooled: true,
@@ -521,9 +529,9 @@ export class QuorumWrites {
   }
 
   #answerWrite(operation: WriteOperation): void {
-    const { done, set, place } = operation
+    const { done, set, siblingIndex } = operation
     operation.done = undefined
-    done?.(undefined, { set, receipt: this.#receiptOf(operation), place })
+    done?.(undefined, { set, receipt: this.#receiptOf(operation), siblingIndex })
   }
 
   #receiptOf({ acks, groups, epoch }: WriteOperation): Receipt {

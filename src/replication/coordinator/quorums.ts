@@ -390,7 +390,11 @@ export class Quorums {
     const answer: Callback<WriteResult> = (error, written) =>
       done(
         error,
-        written && { set: encodeSet(written.set, this.actors), receipt: written.receipt, place: written.place ?? 0 },
+        written && {
+          set: encodeSet(written.set, this.actors),
+          receipt: written.receipt,
+          siblingIndex: written.siblingIndex ?? 0,
+        },
       )
     if (ageMs >= timeoutMs) return answer(tooLate(), undefined)
     // This node may have a lower --value-max than the sender.

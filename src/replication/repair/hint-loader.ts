@@ -1,7 +1,7 @@
 /**
  * Loads the hints that earlier runs left in the shards. It reads partition by partition, a few
  * slices per tick, while the hint store has room. When the store is full, the loader stops and
- * later continues from the same place.
+ * later continues from the same cursor.
  *
  * The loader may also find hints of this run, which the store already knows. Hints that this run
  * adds behind the loader's position are in memory. So one pass finds all older hints.
@@ -9,7 +9,7 @@
 import { partitionOfSlot, slotOfKey } from '../../cluster/slots.ts'
 import { Limits } from '../../config.ts'
 import { encodeHintKey } from '../../shard/hint-record.ts'
-import type { HintPlace, ListedHint, LocalHints } from './local-hints.ts'
+import type { HintCursor, ListedHint, LocalHints } from './local-hints.ts'
 
 export type HintLoaderOptions = {
   readonly localHints: Pick<LocalHints, 'list'>
@@ -26,7 +26,7 @@ const retryMs = 1000
 export class HintLoader {
   readonly #options: HintLoaderOptions
   /** Where to continue. Undefined: everything was read. */
-  #place: HintPlace | undefined = { partition: 0, after: undefined }
+  #cursor: HintCursor | undefined = { partition: 0, after: undefined }
   #isAsking = false
   #isFull = false
   #slicesLeft = 0
@@ -40,7 +40,7 @@ export class HintLoader {
 
   /** Whether all hints of earlier runs were loaded. */
   get isDone(): boolean {
-    return this.#place === undefined
+    return this.#cursor === undefined
   }
 
   /** Whether the loader waits for room in the store. */
@@ -54,49 +54,49 @@ export class HintLoader {
   }
 
   tick(nowMs: number): void {
-    if (this.#place === undefined || this.#isAsking || this.#isFull || nowMs < this.#notBeforeMs) return
+    if (this.#cursor === undefined || this.#isAsking || this.#isFull || nowMs < this.#notBeforeMs) return
     this.#slicesLeft = slicesPerTick
     this.#notBeforeMs = nowMs + retryMs
-    this.#ask(this.#place)
+    this.#ask(this.#cursor)
   }
 
-  #ask(place: HintPlace): void {
+  #ask(cursor: HintCursor): void {
     this.#isAsking = true
     this.#slicesLeft--
-    const isAlone = place.partition < this.#aloneUntil
-    this.#options.localHints.list(place, isAlone, sliceBytesMax, answerMs, (error, page) => {
+    const isAlone = cursor.partition < this.#aloneUntil
+    this.#options.localHints.list(cursor, isAlone, sliceBytesMax, answerMs, (error, page) => {
       this.#isAsking = false
       if (page === undefined) {
         // After other errors, such as a shard that is still starting, a later tick retries.
-        if (error!.code === 'TABLE_CORRUPT') this.#passDamage(place, isAlone)
+        if (error!.code === 'TABLE_CORRUPT') this.#passDamage(cursor, isAlone)
         return
       }
       this.#notBeforeMs = 0
-      this.#place = this.#taken(place, page.hints) ?? page.next
-      if (this.#place !== undefined && !this.#isFull && this.#slicesLeft > 0) this.#ask(this.#place)
+      this.#cursor = this.#taken(cursor, page.hints) ?? page.next
+      if (this.#cursor !== undefined && !this.#isFull && this.#slicesLeft > 0) this.#ask(this.#cursor)
     })
   }
 
-  #passDamage(place: HintPlace, isAlone: boolean): void {
+  #passDamage(cursor: HintCursor, isAlone: boolean): void {
     this.#aloneUntil = Limits.partitions
     if (!isAlone) return
-    const partition = place.partition + 1
-    this.#place = partition < Limits.partitions ? { partition, after: undefined } : undefined
+    const partition = cursor.partition + 1
+    this.#cursor = partition < Limits.partitions ? { partition, after: undefined } : undefined
     // Continue at once: a damaged table may cover hundreds of partitions, and each fails quickly.
     this.#notBeforeMs = 0
-    if (this.#place !== undefined && this.#slicesLeft > 0) this.#ask(this.#place)
+    if (this.#cursor !== undefined && this.#slicesLeft > 0) this.#ask(this.#cursor)
   }
 
-  /** Passes hints to the store. If the store is full, returns the place to continue from. */
-  #taken(from: HintPlace, hints: readonly ListedHint[]): HintPlace | undefined {
-    let place = from
+  /** Passes hints to the store. If the store is full, returns the cursor to continue from. */
+  #taken(from: HintCursor, hints: readonly ListedHint[]): HintCursor | undefined {
+    let cursor = from
     for (const hint of hints) {
       if (!this.#options.take(hint)) {
         this.#isFull = true
-        return place
+        return cursor
       }
       const partition = partitionOfSlot(slotOfKey(hint.key, 0, hint.key.length))
-      place = { partition, after: encodeHintKey(hint) }
+      cursor = { partition, after: encodeHintKey(hint) }
     }
     return undefined
   }

@@ -38,10 +38,10 @@ export type ListedHint = HintKey & {
 }
 
 /** A page of hints and the position of the next page. Undefined: there are no more hints. */
-export type HintPage = { readonly hints: readonly ListedHint[]; readonly next: HintPlace | undefined }
+export type HintPage = { readonly hints: readonly ListedHint[]; readonly next: HintCursor | undefined }
 
 /** A position in a partition: after a record, or at the start. */
-export type HintPlace = { readonly partition: number; readonly after: Uint8Array | undefined }
+export type HintCursor = { readonly partition: number; readonly after: Uint8Array | undefined }
 
 type Done<Answer> = (error: SunwiseError | undefined, answer: Answer | undefined) => void
 
@@ -89,9 +89,9 @@ export class LocalHints {
     )
   }
 
-  /** Lists one shard's hints, starting at `place`. `isAlone`: lists only that partition. */
-  list(place: HintPlace, isAlone: boolean, bytesMax: number, timeoutMs: number, done: Done<HintPage>): void {
-    const { partition, after } = place
+  /** Lists one shard's hints, starting at `cursor`. `isAlone`: lists only that partition. */
+  list(cursor: HintCursor, isAlone: boolean, bytesMax: number, timeoutMs: number, done: Done<HintPage>): void {
+    const { partition, after } = cursor
     this.#shards.send(
       {
         partition,

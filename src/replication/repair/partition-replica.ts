@@ -90,7 +90,7 @@ export class PartitionReplica {
   readonly #inputs: ReplicaInputs
   #state: ReplicaState = 'empty'
   #ring!: Ring
-  #place!: PartitionState
+  #assignment!: PartitionState
   /** Whether a move is still bringing the partition here. */
   #isNew = false
   /** Whether the shard keeps a dot set. `stale`: it did, but needs a new track command. */
@@ -150,30 +150,30 @@ export class PartitionReplica {
   // The topology and the shard.
 
   /** Adopts the partition's state in a new topology. */
-  adopt(place: PartitionState, ring: Ring): void {
+  adopt(assignment: PartitionState, ring: Ring): void {
     const { self } = this.#inputs
-    const before = this.#place
-    this.#place = place
+    const before = this.#assignment
+    this.#assignment = assignment
     this.#ring = ring
     this.others = []
     this.initialDotSet = undefined
-    const holders = replicasOf(place, 'stability')
+    const holders = replicasOf(assignment, 'stability')
     if (!holders.includes(self)) return this.#release(before)
     if (!this.isHeld) this.#on('assigned')
     this.others = holders.filter((other) => other !== self)
-    this.#isNew = !place.old.includes(self) && !readSet(place).includes(self)
+    this.#isNew = !assignment.old.includes(self) && !readSet(assignment).includes(self)
     if (!this.isAlone && !this.isTracked) this.initialDotSet = this.#chooseInitialDotSet()
-    const work = this.isAlone ? undefined : workOf(place, self, ring.counts)
-    const isHandingOver = place.stage === 'cleanUp'
-    this.wanted = work && { partition: this.partition, work, since: place.since, isHandingOver }
+    const work = this.isAlone ? undefined : workOf(assignment, self, ring.counts)
+    const isHandingOver = assignment.stage === 'cleanUp'
+    this.wanted = work && { partition: this.partition, work, since: assignment.since, isHandingOver }
   }
 
   #chooseInitialDotSet(): InitialDotSet {
     const { self, isOnResyncList } = this.#inputs
-    const { old } = this.#place
+    const { old } = this.#assignment
     // A node outside the read set is filled before it is read from. A sole reader has no replica to
     // restore data from.
-    const readers = readSet(this.#place)
+    const readers = readSet(this.#assignment)
     if (isOnResyncList(this.partition) && readers.length > 1 && readers.includes(self)) return 'resync'
     // The only replica has everything ever written to the partition.
     return old.length === 1 && old[0] === self ? 'all' : 'nothing'
@@ -214,7 +214,9 @@ export class PartitionReplica {
    */
   get maySalvage(): boolean {
     const { self, isAlive } = this.#inputs
-    return this.#state !== 'gone' && replicasOf(this.#place, 'stability').some((node) => node !== self && isAlive(node))
+    return (
+      this.#state !== 'gone' && replicasOf(this.#assignment, 'stability').some((node) => node !== self && isAlive(node))
+    )
   }
 
   /**
@@ -256,7 +258,7 @@ export class PartitionReplica {
   /** Ignores exchanges from before the replicas last changed: a new replica had no data then. */
   hasResyncedFrom(peer: string): boolean {
     const source = this.#resync?.sources.get(peer)
-    return source !== undefined && source.epoch >= this.#place.since
+    return source !== undefined && source.epoch >= this.#assignment.since
   }
 
   /**
@@ -283,7 +285,7 @@ export class PartitionReplica {
     if (!this.#isGoing(dead) || this.#inputs.isAlive(dead)) return false
     const isWhole = (peer: string): boolean => this.hasResyncedFrom(peer) && this.#resync!.sources.get(peer)!.isWhole
     return counts
-      .flatMap((count) => [this.#place.old.slice(0, count), this.#place.new.slice(0, count)])
+      .flatMap((count) => [this.#assignment.old.slice(0, count), this.#assignment.new.slice(0, count)])
       .filter((group) => group.includes(dead))
       .every((group) => group.filter(isWhole).length > group.length - majorityOf(group.length))
   }
@@ -291,7 +293,7 @@ export class PartitionReplica {
   // Moving and leaving.
 
   #handOverSince(since: number): void {
-    const others = replicasOf(this.#place, 'write')
+    const others = replicasOf(this.#assignment, 'write')
     const work = [{ others, needed: majorityOf(others.length) }]
     this.wanted = { partition: this.partition, work, since, isHandingOver: true }
   }

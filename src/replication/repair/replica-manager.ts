@@ -85,10 +85,10 @@ export class ReplicaManager implements ComparedPartitions {
     const { localShards } = this.#options
     this.#topology = topology
     const ring = { epoch: topology.epoch, members: topology.members, counts: replicaCountsOf(topology) }
-    for (const [partition, place] of topology.partitions.entries()) {
+    for (const [partition, assignment] of topology.partitions.entries()) {
       const each = this.replicaOf(partition)
       const wasAlone = each.isAlone
-      each.adopt(place, ring)
+      each.adopt(assignment, ring)
       // Any thread may have written to a partition that this node held alone.
       if (each.initialDotSet === 'all' || (wasAlone && each.initialDotSet !== undefined)) localShards.touch(partition)
     }

@@ -68,19 +68,19 @@ export type TransferProgress = {
  * A position after a key of a bucket, or at the beginning of the bucket. Buckets with lower ids are
  * complete.
  */
-export type TransferPlace = { readonly bucketId: number; readonly after: Uint8Array | undefined }
+export type TransferCursor = { readonly bucketId: number; readonly after: Uint8Array | undefined }
 
-/** A transfer in the catalog. It is complete if `place` is undefined. */
+/** A transfer in the catalog. It is complete if `cursor` is undefined. */
 export type StoredTransfer = {
   readonly partition: number
   readonly since: number
-  readonly place: TransferPlace | undefined
+  readonly cursor: TransferCursor | undefined
 }
 
 type Transfer = {
   readonly partition: number
   readonly since: number
-  place: TransferPlace | undefined
+  cursor: TransferCursor | undefined
   isUnderWay: boolean
   /** Number of consecutive failures. */
   failures: number
@@ -102,7 +102,7 @@ const restMs = 500
 const failuresMax = 12
 const saveIntervalMs = 1000
 const noBytes = new Uint8Array(0)
-const beginning: TransferPlace = { bucketId: 0, after: undefined }
+const beginning: TransferCursor = { bucketId: 0, after: undefined }
 
 export class Transfers {
   readonly #options: TransfersOptions
@@ -145,7 +145,7 @@ export class Transfers {
       if (this.#transfers.get(partition)?.since === since) continue
       if (this.#transfers.delete(partition)) this.#isChanged = true
       const stored = this.#stored.get(partition)
-      if (stored?.since === since) this.#add(partition, since, stored.place)
+      if (stored?.since === since) this.#add(partition, since, stored.cursor)
       else if (isNew && stage === 'streaming') this.#add(partition, since, beginning)
     }
     if (!isBeginning || this.#left === 0) return
@@ -164,7 +164,7 @@ export class Transfers {
 
   /** Returns whether a transfer is filling the partition. Exchanges must wait for it. */
   isCopying(partition: number): boolean {
-    return this.#transfers.get(partition)?.place !== undefined
+    return this.#transfers.get(partition)?.cursor !== undefined
   }
 
   get progress(): TransferProgress {
@@ -181,15 +181,15 @@ export class Transfers {
 
   get #left(): number {
     let left = this.#planned
-    for (const { place } of this.#transfers.values()) if (place !== undefined) left++
+    for (const { cursor } of this.#transfers.values()) if (cursor !== undefined) left++
     return left
   }
 
-  #add(partition: number, since: number, place: TransferPlace | undefined): void {
+  #add(partition: number, since: number, cursor: TransferCursor | undefined): void {
     this.#transfers.set(partition, {
       partition,
       since,
-      place,
+      cursor,
       isUnderWay: false,
       failures: 0,
       sourceIndex: 0,
@@ -215,7 +215,7 @@ export class Transfers {
     this.#isBeginning = true
     for (const transfer of this.#transfers.values()) {
       if (this.#underWay >= transfersMax) break
-      if (transfer.isUnderWay || transfer.place === undefined || transfer.notBeforeMs > nowMs) continue
+      if (transfer.isUnderWay || transfer.cursor === undefined || transfer.notBeforeMs > nowMs) continue
       transfer.isUnderWay = true
       this.#underWay++
       this.#ask(transfer)
@@ -226,9 +226,9 @@ export class Transfers {
   /** Asks for the next page of a transfer that is in progress. */
   #ask(transfer: Transfer): void {
     const { routing, replicas } = this.#options
-    const { partition, sourceIndex, place } = transfer
-    if (this.#transfers.get(partition) !== transfer || place === undefined) return this.#rest(transfer)
-    const bucket = this.#bucketFrom(place.bucketId, partition)
+    const { partition, sourceIndex, cursor } = transfer
+    if (this.#transfers.get(partition) !== transfer || cursor === undefined) return this.#rest(transfer)
+    const bucket = this.#bucketFrom(cursor.bucketId, partition)
     if (bucket === undefined) {
       this.#partitionsDone++
       return this.#end(transfer)
@@ -245,7 +245,7 @@ export class Transfers {
       // continue either.
       return isAlone ? this.#fail(transfer) : this.#rest(transfer)
     }
-    const after = bucket.id === place.bucketId ? place.after : undefined
+    const after = bucket.id === cursor.bucketId ? cursor.after : undefined
     const range = { partitions: [partition], prefix: noBytes, after }
     const request = { ...range, bucketId: bucket.id, withValues: true, limit: keysPerPage, bytesMax: pageBytesMax }
     replicas.of(from).page(request, this.#call, (_error, reply) => {
@@ -295,7 +295,7 @@ export class Transfers {
       if (--left > 0) return
       if (failure !== undefined) return this.#fail(transfer)
       transfer.failures = 0
-      transfer.place =
+      transfer.cursor =
         end === undefined ? { bucketId: bucket.id + 1, after: undefined } : { bucketId: bucket.id, after: end }
       this.#isChanged = true
       this.#keysDone += entries.length
@@ -317,7 +317,7 @@ export class Transfers {
   }
 
   #end(transfer: Transfer): void {
-    transfer.place = undefined
+    transfer.cursor = undefined
     this.#isChanged = true
     this.#rest(transfer)
   }
@@ -356,13 +356,13 @@ export function encodeTransfers(transfers: readonly StoredTransfer[]): Uint8Arra
   const writer = new ByteWriter()
   writer.u8(rowVersion)
   writer.u16(transfers.length)
-  for (const { partition, since, place } of transfers) {
+  for (const { partition, since, cursor } of transfers) {
     writer.u16(partition)
     writer.u32(since)
-    writer.u8(place === undefined ? 1 : 0)
-    writer.u32(place?.bucketId ?? 0)
-    writer.u16(place?.after?.length ?? 0)
-    writer.raw(place?.after ?? noBytes)
+    writer.u8(cursor === undefined ? 1 : 0)
+    writer.u32(cursor?.bucketId ?? 0)
+    writer.u16(cursor?.after?.length ?? 0)
+    writer.raw(cursor?.after ?? noBytes)
   }
   return writer.toBytes()
 }
@@ -383,8 +383,8 @@ export function decodeTransfers(bytes: Uint8Array): readonly StoredTransfer[] | 
     const bucketId = reader.u32()
     const after = reader.raw(reader.u16())
     if (partition >= Limits.partitions || isDone > 1) return undefined
-    const place = { bucketId, after: after.length === 0 ? undefined : after }
-    transfers.push({ partition, since, place: isDone === 1 ? undefined : place })
+    const cursor = { bucketId, after: after.length === 0 ? undefined : after }
+    transfers.push({ partition, since, cursor: isDone === 1 ? undefined : cursor })
   }
   return reader.failed || reader.remaining > 0 ? undefined : transfers
 }

@@ -93,9 +93,9 @@ export type HeldSet = { readonly set: Uint8Array; readonly isDurable: boolean }
 
 /**
  * A `HeldSet` with the position of the written version among its siblings (set-codec.ts:
- * placeOfDot).
+ * siblingIndexOf).
  */
-export type WrittenSet = HeldSet & { readonly place: number }
+export type WrittenSet = HeldSet & { readonly siblingIndex: number }
 
 /** Keys of partitions with this replica's version sets, ordered by partition and key. */
 export type HeldPage = {
@@ -643,7 +643,7 @@ function bytesIn(u8: Uint8Array, i32: Int32Array, start: number): Uint8Array {
 }
 
 function writtenIn(u8: Uint8Array, i32: Int32Array, start: number): WrittenSet {
-  return { set: bytesIn(u8, i32, start), isDurable: u8[start + 8] === 1, place: i32[(start >>> 2) + 2]! >>> 16 }
+  return { set: bytesIn(u8, i32, start), isDurable: u8[start + 8] === 1, siblingIndex: i32[(start >>> 2) + 2]! >>> 16 }
 }
 
 /** Decodes the reply to a change that returns no set. */

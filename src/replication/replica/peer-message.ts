@@ -31,7 +31,7 @@
  *      | (4) u8 count, count x { u32 low, u32 high } | (16) u64 ttlMs, 0: none
  *      | u64 expiresAtMs
  * 6 forwardReply
- *   12 u32 position of the written version among its siblings in the set (set-codec.ts: placeOfDot)
+ *   12 u32 position of the written version among its siblings in the set (set-codec.ts: siblingIndexOf)
  *      0: it has no siblings
  *   20 failure | u8 flags: 1 set, 2 sloppy, 4 durable | u16 repaired | u16 replicas
  *      | u8 acks, each { u8 flags: 1 fallback, 2 durable; node } | (1) set
@@ -178,7 +178,7 @@ export type ForwardMessage = Head & {
 export type ForwardReplyMessage = Head & {
   readonly type: 'forwardReply'
   /** Position of the written version among its siblings in `set`. */
-  readonly place: number
+  readonly siblingIndex: number
   readonly failure: PeerFailure | undefined
   readonly set: Uint8Array | undefined
   readonly sloppy: boolean
@@ -314,7 +314,7 @@ export function failedReply({ type, requestId }: RequestMessage, epoch: number, 
       return {
         ...head,
         type: 'forwardReply',
-        place: 0,
+        siblingIndex: 0,
         set: undefined,
         sloppy: false,
         repaired: 0,
@@ -362,7 +362,7 @@ export function encodeNumbered(
   writer.u8(0)
   writer.u32(requestId)
   writer.u32(message.epoch)
-  writer.u32(message.type === 'forwardReply' ? message.place : message.minEpoch)
+  writer.u32(message.type === 'forwardReply' ? message.siblingIndex : message.minEpoch)
   writer.u32(message.timeoutMs)
   switch (message.type) {
     case 'write':
@@ -622,7 +622,7 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
         minEpoch: 0,
         timeoutMs,
         type: 'forwardReply',
-        place: minEpoch,
+        siblingIndex: minEpoch,
         failure,
         set,
         sloppy: (flags & 2) !== 0,

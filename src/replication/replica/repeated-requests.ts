@@ -48,9 +48,9 @@ export class RecentIds {
   /** Returns false if the id is already present. */
   add(id: number): boolean {
     if (this.#known.has(id)) return false
-    const place = this.#count++ % this.#inOrder.length
-    if (this.#count > this.#inOrder.length) this.#known.delete(this.#inOrder[place]!)
-    this.#inOrder[place] = id
+    const position = this.#count++ % this.#inOrder.length
+    if (this.#count > this.#inOrder.length) this.#known.delete(this.#inOrder[position]!)
+    this.#inOrder[position] = id
     this.#known.add(id)
     return true
   }

@@ -36,21 +36,21 @@ export function mergePages(pages: readonly ReplicaPage[]): {
   for (const { end } of pages) if (end !== undefined && (reach === undefined || compare(end, reach) < 0)) reach = end
   const decoded = pages.map(entriesOf)
   if (pages.length === 1) return { keys: decoded[0]!.map(({ key, set }) => ({ key, sets: [set] })), reach }
-  const places = pages.map(() => 0)
+  const positions = pages.map(() => 0)
   const keys: MergedKey[] = []
   for (;;) {
     let least: Uint8Array | undefined
     for (const [index, entries] of decoded.entries()) {
-      const key = entries[places[index]!]?.key
+      const key = entries[positions[index]!]?.key
       if (key !== undefined && (least === undefined || compare(key, least) < 0)) least = key
     }
     if (least === undefined || (reach !== undefined && compare(least, reach) > 0)) return { keys, reach }
     const sets: Uint8Array[] = []
     for (const [index, entries] of decoded.entries()) {
-      const entry = entries[places[index]!]
+      const entry = entries[positions[index]!]
       if (entry === undefined || compare(entry.key, least) !== 0) continue
       sets.push(entry.set)
-      places[index]!++
+      positions[index]!++
     }
     keys.push({ key: least, sets })
   }

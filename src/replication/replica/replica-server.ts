@@ -28,8 +28,8 @@ import type { Call, MergeReply } from './replica.ts'
 import type { Replicas } from './replicas.ts'
 import type { Routing } from './routing.ts'
 
-/** The result of a forwarded request. `place`: see set-codec.ts: placeOfDot. */
-export type Coordinated = { readonly set: Uint8Array; readonly receipt: Receipt; readonly place: number }
+/** The result of a forwarded request. `siblingIndex`: see set-codec.ts: siblingIndexOf. */
+export type Coordinated = { readonly set: Uint8Array; readonly receipt: Receipt; readonly siblingIndex: number }
 
 export type ReplicaServerOptions = {
   /** Runs a forwarded request on the replicas of its key (coordinator/quorums.ts). */
@@ -156,7 +156,7 @@ export class ReplicaServer {
     if (bucket === undefined) return this.#fail(from, message, bucketNotHere(bucketId, isRetiredBucket(bucketId)))
     coordinate(bucket, message, ageMs, (error, result) => {
       if (result === undefined) return this.#fail(from, message, error!)
-      const { set, place, receipt } = result
+      const { set, siblingIndex, receipt } = result
       this.#reply(from, {
         type: 'forwardReply',
         requestId,
@@ -164,7 +164,7 @@ export class ReplicaServer {
         minEpoch: 0,
         timeoutMs: 0,
         failure: undefined,
-        place,
+        siblingIndex,
         set,
         sloppy: receipt.sloppy,
         isDurable: receipt.durable,

@@ -5,7 +5,7 @@
  *
  *   0 u8[16] key of the cluster, for contexts: written before any partition is published
  *  16 u32 for each partition, 0: ask the node thread
- *       bits 0-2   place of this node among the replicas that serve reads, from 1 on
+ *       bits 0-2   rank of this node among the replicas that serve reads, from 1 on
  *       bits 3-5   number of these replicas
  *       bit 6      the cluster has no other member, and no other node ever held the partition
  *       bits 7-31  epoch of the topology
@@ -78,11 +78,11 @@ export class SharedRouting {
     let isAll = true
     for (const [partition, state] of partitions.entries()) {
       const readers = readSet(state)
-      const place = 1 + readers.indexOf(self)
-      const isPublished = place > 0 && epoch < 2 ** epochBits && isWhole(partition)
-      if (place > 0 && !isPublished) isAll = false
+      const rank = 1 + readers.indexOf(self)
+      const isPublished = rank > 0 && epoch < 2 ** epochBits && isWhole(partition)
+      if (rank > 0 && !isPublished) isAll = false
       const isSole = members.length === 1 && readers.length === 1 && state.since === firstEpoch
-      Atomics.store(this.#words, partition, isPublished ? wordOf(epoch, isSole, readers.length, place) : 0)
+      Atomics.store(this.#words, partition, isPublished ? wordOf(epoch, isSole, readers.length, rank) : 0)
     }
     return isAll
   }
@@ -104,6 +104,6 @@ export function isSoleHolder(word: number): boolean {
   return (word & soleBit) !== 0
 }
 
-function wordOf(epoch: number, isSole: boolean, readers: number, place: number): number {
-  return ((epoch << epochShift) | (isSole ? soleBit : 0) | (readers << countBits) | place) >>> 0
+function wordOf(epoch: number, isSole: boolean, readers: number, rank: number): number {
+  return ((epoch << epochShift) | (isSole ? soleBit : 0) | (readers << countBits) | rank) >>> 0
 }

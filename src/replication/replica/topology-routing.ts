@@ -14,7 +14,7 @@ import type { Routing } from './routing.ts'
 /** Whether other nodes answer (membership.ts). */
 type PeersAlive = Pick<Routing, 'isAlive' | 'isSuspect'>
 
-const placesOfPartition = Limits.replicasMax + 1
+const cacheKeysOfPartition = Limits.replicasMax + 1
 
 export class TopologyRouting implements Routing {
   readonly topology: Topology
@@ -39,13 +39,13 @@ export class TopologyRouting implements Routing {
   }
 
   readersOf(partition: number, n: number): readonly string[] {
-    const place = partition * placesOfPartition + n
-    const known = this.#readers.get(place)
+    const cacheKey = partition * cacheKeysOfPartition + n
+    const known = this.#readers.get(cacheKey)
     if (known !== undefined) return known
     const readers = readSet(this.topology.partitions[partition]!, n)
     const near = readers.filter((node) => this.#isNear(node))
     const order = [...near, ...readers.filter((node) => !near.includes(node))]
-    this.#readers.set(place, order)
+    this.#readers.set(cacheKey, order)
     return order
   }
 
@@ -54,11 +54,11 @@ export class TopologyRouting implements Routing {
   }
 
   writersOf(partition: number, n: number): readonly (readonly string[])[] {
-    const place = partition * placesOfPartition + n
-    const known = this.#writers.get(place)
+    const cacheKey = partition * cacheKeysOfPartition + n
+    const known = this.#writers.get(cacheKey)
     if (known !== undefined) return known
     const groups = ackGroups(this.topology.partitions[partition]!, n)
-    this.#writers.set(place, groups)
+    this.#writers.set(cacheKey, groups)
     return groups
   }
 

@@ -434,8 +434,8 @@ export class CommitLog {
     const isNeeded = retired !== undefined && this.#syncedSequence <= retired.sequence
     // On a full disk, only segments whose files exist can be used.
     const isThere = (segment: number): boolean => !this.#isScarce || this.#withRoom.has(segment)
-    const place = this.#free.findIndex((segment) => isThere(segment) && !(isNeeded && segment === retired.segment))
-    return this.#free.splice(Math.max(0, place), 1)[0]!
+    const position = this.#free.findIndex((segment) => isThere(segment) && !(isNeeded && segment === retired.segment))
+    return this.#free.splice(Math.max(0, position), 1)[0]!
   }
 
   /** Clears `spaceError`, so that `prepare` tries again. */

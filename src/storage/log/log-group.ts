@@ -43,7 +43,7 @@
  */
 import type { Crc32 } from '../../base/crc32.ts'
 
-/** A place in the log: byte `bytes` of the segment with this sequence. */
+/** A position in the log: byte `bytes` of the segment with this sequence. */
 export type LogPosition = { readonly sequence: number; readonly bytes: number }
 
 /** Two 32-bit words that clients must not learn. */

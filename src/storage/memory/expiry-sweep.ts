@@ -76,9 +76,9 @@ export class ExpirySweep {
         if (this.#isRetired(address) || (!staysAsItIs && this.#mayExpire(address, epochMs))) due.push(address, hash)
       })
     }
-    for (let place = 0; place < due.length; place += 2) {
-      if (this.#isRetired(due[place]!)) this.#store.remove(due[place]!, due[place + 1]!)
-      else this.#expire(due[place]!, due[place + 1]!, epochMs)
+    for (let position = 0; position < due.length; position += 2) {
+      if (this.#isRetired(due[position]!)) this.#store.remove(due[position]!, due[position + 1]!)
+      else this.#expire(due[position]!, due[position + 1]!, epochMs)
     }
   }
 

@@ -184,8 +184,8 @@ export class FrameCache {
   }
 
   /**
-   * Stores a piece if there is a place for it: `headWords` words of `head`, then `words` words of
-   * `source`. Ignores a piece larger than a frame. `owner` must be above 0 and below 2^31.
+   * Stores a piece if there is a free frame for it: `headWords` words of `head`, then `words` words
+   * of `source`. Ignores a piece larger than a frame. `owner` must be above 0 and below 2^31.
    */
   insert(
     owner: number,
@@ -232,7 +232,7 @@ export class FrameCache {
 
   /**
    * Fills a frame. If `mayDisplace` is undefined, it calls `#mayDisplace` when the set is full.
-   * Returns false if there is no place, or another thread has locked the set.
+   * Returns false if there is no free frame, or another thread has locked the set.
    */
   #keep(
     owner: number,

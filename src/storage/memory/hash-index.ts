@@ -50,7 +50,7 @@ export const chunkSlabMask: number = (1 << chunksPerSlabBits) - 1
 /** At a greater depth, a split would use the bits that select the bucket. */
 const depthMax = 26
 
-/** `shrink` rebuilds a partition that uses less than one in this many of its places. */
+/** `shrink` rebuilds a partition that uses less than one in this many of its slots. */
 const shrinkFactor = 8
 const spareHeader = Limits.partitions * 4
 
@@ -170,7 +170,7 @@ export class HashIndex {
     }
   }
 
-  /** Place of the entry that the last `find` found, for `replaceAt`: its chunk slab and word. */
+  /** Position of the entry that the last `find` found, for `replaceAt`: its chunk slab and word. */
   get foundSlab(): number {
     return this.#foundSlab
   }
@@ -180,7 +180,7 @@ export class HashIndex {
   }
 
   /**
-   * Points an entry to another record of its key, if it still points to `from`. The place comes
+   * Points an entry to another record of its key, if it still points to `from`. The position comes
    * from an earlier `find`. An address is in the table only once, so the entry still belongs to the
    * same key. Returns false if the entry has moved.
    */
@@ -258,7 +258,7 @@ export class HashIndex {
         continue
       }
       const chunk = this.#chunkFor(packed, hash)
-      if (this.#place(chunk, hash, address)) return true
+      if (this.#insertInto(chunk, hash, address)) return true
       if (!this.#split(partition, chunk, hash)) return false
     }
   }
@@ -312,10 +312,10 @@ export class HashIndex {
     const packed = this.#partitions[header + 1]!
     if (packed === 0) return
     const entries = this.#partitions[header + 2]!
-    const places = bucketsPerChunk * entriesPerBucket
-    if (entries > 0 && entries * shrinkFactor >= places << (packed & ((1 << depthBits) - 1))) return
+    const capacity = bucketsPerChunk * entriesPerBucket
+    if (entries > 0 && entries * shrinkFactor >= capacity << (packed & ((1 << depthBits) - 1))) return
     const old = this.#chunksOf(packed)
-    if (entries > 0 && entries * shrinkFactor >= old.length * places) return
+    if (entries > 0 && entries * shrinkFactor >= old.length * capacity) return
     if (entries > 0 && (old.length === 1 || !this.#rebuild(old))) return
     const fresh = entries === 0 ? 0 : this.#partitions[spareHeader + 1]!
     BUG: if (plantedBug === 'hides a rebuilt index from readers') Atomics.sub(this.#partitions, header, 1)
@@ -389,7 +389,7 @@ export class HashIndex {
     return this.#directories[(packed >>> depthBits) + (depth === 0 ? 0 : hash >>> (32 - depth))]!
   }
 
-  #place(chunk: number, hash: number, address: number): boolean {
+  #insertInto(chunk: number, hash: number, address: number): boolean {
     const view = this.#chunks[chunk >>> chunkSlabBits]!
     const base = (chunk & chunkSlabMask) * chunkWords
     const home = hash & (bucketsPerChunk - 1)

@@ -21,13 +21,13 @@ import { type Arena, slabWordMask, wordsPerSlabBits } from './arena.ts'
 import type { HashIndex } from './hash-index.ts'
 
 /** The position of a key. Keys are ordered by bucket number first, as in tables. */
-export type KeyPlace = { readonly bucketId: number; readonly key: Uint8Array }
+export type KeyPosition = { readonly bucketId: number; readonly key: Uint8Array }
 
 type Leaf = {
   /**
    * The greatest key that belongs to this leaf. Undefined: every key after the previous leaf does.
    */
-  readonly last: KeyPlace | undefined
+  readonly last: KeyPosition | undefined
   readonly hashes: Int32Array
   count: number
 }
@@ -53,7 +53,7 @@ export class KeyOrder {
   readonly #arena: Arena
   readonly #index: HashIndex
   /** Keys before this one are left out. Undefined: none are. */
-  readonly #from: KeyPlace | undefined
+  readonly #from: KeyPosition | undefined
   readonly #leaves: Leaf[] = [leafUpTo(undefined)]
   /**
    * Length in bytes of the prefix that the `last` keys of all leaves share, bucket id included.
@@ -64,7 +64,7 @@ export class KeyOrder {
   /** Share of the hash table that the pass has visited. The table is in the order of the hashes. */
   #share = 0
 
-  constructor(arena: Arena, index: HashIndex, partition: number, from: KeyPlace | undefined) {
+  constructor(arena: Arena, index: HashIndex, partition: number, from: KeyPosition | undefined) {
     this.#arena = arena
     this.#index = index
     this.partition = partition
@@ -147,7 +147,7 @@ export class KeyOrder {
    * Returns the greatest key that belongs to a leaf. Undefined for a last leaf without an upper
    * limit.
    */
-  lastOf(leaf: number): KeyPlace | undefined {
+  lastOf(leaf: number): KeyPosition | undefined {
     return this.#leaves[leaf]!.last
   }
 
@@ -175,13 +175,13 @@ export class KeyOrder {
     const start = at + recordHeaderBytes
     const end = start + recordKeyBytes(u8, at)
     if (this.#from !== undefined && compareTo(this.#from, bucketId, u8, start, end) > 0) return
-    let place = this.leafOf(bucketId, u8, start, end)
-    if (place === this.#leaves.length) return
-    if (this.#leaves[place]!.count >= this.#leafHashes()) {
-      this.#divide(place)
-      place = this.leafOf(bucketId, u8, start, end)
+    let position = this.leafOf(bucketId, u8, start, end)
+    if (position === this.#leaves.length) return
+    if (this.#leaves[position]!.count >= this.#leafHashes()) {
+      this.#divide(position)
+      position = this.leafOf(bucketId, u8, start, end)
     }
-    const leaf = this.#leaves[place]!
+    const leaf = this.#leaves[position]!
     leaf.hashes[leaf.count++] = hash
   }
 
@@ -197,12 +197,12 @@ export class KeyOrder {
    * Makes room in a leaf. Moves the lower half of its keys to a new leaf, or only cleans the leaf
    * if enough of its hashes are stale.
    */
-  #divide(place: number): void {
-    const leaf = this.#leaves[place]!
+  #divide(position: number): void {
+    const leaf = this.#leaves[position]!
     const entries: { readonly hash: number; readonly address: number }[] = []
     let hash = 0
     const visit = (address: number): void => {
-      if (this.#isIn(place, address)) entries.push({ hash, address })
+      if (this.#isIn(position, address)) entries.push({ hash, address })
     }
     for (let entry = 0; entry < leaf.count; entry++) {
       hash = leaf.hashes[entry]!
@@ -215,24 +215,24 @@ export class KeyOrder {
     for (let entry = middle; entry < kept.length; entry++) leaf.hashes[leaf.count++] = kept[entry]!.hash
     BUG: if (plantedBug === 'loses a key when a leaf splits' && middle > 0) leaf.count--
     if (middle === 0) return
-    const lower = leafUpTo(this.#placeOf(kept[middle - 1]!.address))
+    const lower = leafUpTo(this.#positionOf(kept[middle - 1]!.address))
     for (let entry = 0; entry < middle; entry++) lower.hashes[lower.count++] = kept[entry]!.hash
-    this.#leaves.splice(place, 0, lower)
-    this.#noteHead(place, lower.last!)
+    this.#leaves.splice(position, 0, lower)
+    this.#noteHead(position, lower.last!)
   }
 
   /** Adds the greatest key of a new leaf to `#heads`, which `leafOf` searches. */
-  #noteHead(place: number, { bucketId, key }: KeyPlace): void {
+  #noteHead(position: number, { bucketId, key }: KeyPosition): void {
     const leaves = this.#leaves
-    const other = leaves[place === 0 ? 1 : 0]!.last
+    const other = leaves[position === 0 ? 1 : 0]!.last
     const shared = other === undefined ? 4 + key.length : sharedBytes(other, bucketId, key)
     if (this.#heads.length < leaves.length) {
       const heads = new Float64Array(2 * leaves.length)
       heads.set(this.#heads)
       this.#heads = heads
     }
-    this.#heads.copyWithin(place + 1, place, leaves.length - 1)
-    this.#heads[place] = headOf(this.#shared, bucketId, key, 0, key.length)
+    this.#heads.copyWithin(position + 1, position, leaves.length - 1)
+    this.#heads[position] = headOf(this.#shared, bucketId, key, 0, key.length)
     if (shared >= this.#shared) return
     this.#shared = shared
     for (const [index, { last }] of leaves.entries())
@@ -251,7 +251,7 @@ export class KeyOrder {
     return leaf === 0 || compareTo(this.#leaves[leaf - 1]!.last!, bucketId, u8, start, end) < 0
   }
 
-  #placeOf(address: number): KeyPlace {
+  #positionOf(address: number): KeyPosition {
     const u8 = this.#arena.u8[address >>> wordsPerSlabBits]!
     const at = (address & slabWordMask) << 2
     const start = at + recordHeaderBytes
@@ -262,12 +262,12 @@ export class KeyOrder {
   }
 }
 
-function leafUpTo(last: KeyPlace | undefined): Leaf {
+function leafUpTo(last: KeyPosition | undefined): Leaf {
   return { last, hashes: new Int32Array(leafHashesMax), count: 0 }
 }
 
 /** Returns the length of the common prefix of two keys in bytes, including four for the bucket. */
-function sharedBytes({ bucketId, key }: KeyPlace, otherBucket: number, other: Uint8Array): number {
+function sharedBytes({ bucketId, key }: KeyPosition, otherBucket: number, other: Uint8Array): number {
   if (bucketId !== otherBucket) return Math.clz32(bucketId ^ otherBucket) >>> 3
   let bytes = 0
   while (bytes < key.length && bytes < other.length && key[bytes] === other[bytes]) bytes++
@@ -275,10 +275,10 @@ function sharedBytes({ bucketId, key }: KeyPlace, otherBucket: number, other: Ui
 }
 
 /**
- * Compares the first `shared` bytes of a place and of the key in [start, end), buckets included.
+ * Compares the first `shared` bytes of a position and of the key in [start, end), buckets included.
  */
 function compareShared(
-  { bucketId, key }: KeyPlace,
+  { bucketId, key }: KeyPosition,
   shared: number,
   otherBucket: number,
   u8: Uint8Array,
@@ -305,9 +305,9 @@ function headOf(from: number, bucketId: number, u8: Uint8Array, start: number, e
   return head
 }
 
-/** Compares a place with the key in [start, end). */
+/** Compares a position with the key in [start, end). */
 export function compareTo(
-  { bucketId, key }: KeyPlace,
+  { bucketId, key }: KeyPosition,
   otherBucket: number,
   u8: Uint8Array,
   start: number,

@@ -11,25 +11,25 @@ import { Limits } from '../../config.ts'
 import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from './arena.ts'
 
-const placesMax = Limits.stagedRecordsMax
+const slotsMax = Limits.stagedRecordsMax
 const buckets = 1 << 15
 /** Entries kept as a reserve: see `isScarce`. */
-const placesKept = 1024
+const slotsKept = 1024
 
 /** Position of an index entry, as the last search found it. */
-export type IndexPlace = { readonly foundSlab: number; readonly foundWord: number }
+export type IndexPosition = { readonly foundSlab: number; readonly foundWord: number }
 
 export class StagedRecords {
   readonly #arena: Arena
-  readonly #address = new Uint32Array(placesMax)
-  readonly #hash = new Int32Array(placesMax)
-  readonly #next = new Float64Array(placesMax)
+  readonly #address = new Uint32Array(slotsMax)
+  readonly #hash = new Int32Array(slotsMax)
+  readonly #next = new Float64Array(slotsMax)
   /** 1: the record is a copy of one that the store already has. */
-  readonly #isCopy = new Uint8Array(placesMax)
+  readonly #isCopy = new Uint8Array(slotsMax)
   /** The index entry that the record replaces: its position, and the address it had. 0: none. */
-  readonly #slab = new Uint8Array(placesMax)
-  readonly #word = new Uint32Array(placesMax)
-  readonly #old = new Uint32Array(placesMax)
+  readonly #slab = new Uint8Array(slotsMax)
+  readonly #word = new Uint32Array(slotsMax)
+  readonly #old = new Uint32Array(slotsMax)
   /** Ordinal of the newest record in each bucket. -1: none. */
   readonly #heads = new Float64Array(buckets).fill(-1)
   /** Ordinal of the next record. */
@@ -43,13 +43,13 @@ export class StagedRecords {
 
   /** Whether only the reserve is left. New commands, expiry and the recycler must then wait. */
   get isScarce(): boolean {
-    return this.end - this.published >= placesMax - placesKept
+    return this.end - this.published >= slotsMax - slotsKept
   }
 
   /** Returns the address of the newest staged record of a key. 0: none. */
   find(hash: number, bucketId: number, key: Uint8Array, keyStart: number, keyBytes: number): number {
     for (let ordinal = this.#heads[hash & (buckets - 1)]!; ordinal >= this.published; ) {
-      const at = ordinal % placesMax
+      const at = ordinal % slotsMax
       const address = this.#address[at]!
       if (this.#hash[at] === (hash | 0) && this.#isOfKey(address, bucketId, key, keyStart, keyBytes)) return address
       ordinal = this.#next[at]!
@@ -58,48 +58,48 @@ export class StagedRecords {
   }
 
   /**
-   * Adds a record. `old` is the address that it replaces in the index, found at `place`. Returns
+   * Adds a record. `old` is the address that it replaces in the index, found at `position`. Returns
    * its ordinal.
    */
-  add(address: number, hash: number, isCopy: boolean, old: number, place: IndexPlace): number {
-    assert(this.end - this.published < placesMax, 'The staged table must have room')
+  add(address: number, hash: number, isCopy: boolean, old: number, position: IndexPosition): number {
+    assert(this.end - this.published < slotsMax, 'The staged table must have room')
     const ordinal = this.end++
-    const at = ordinal % placesMax
+    const at = ordinal % slotsMax
     const bucket = hash & (buckets - 1)
     this.#address[at] = address
     this.#hash[at] = hash
     this.#isCopy[at] = isCopy ? 1 : 0
     this.#old[at] = old
-    this.#slab[at] = place.foundSlab
-    this.#word[at] = place.foundWord
+    this.#slab[at] = position.foundSlab
+    this.#word[at] = position.foundWord
     this.#next[at] = this.#heads[bucket]!
     this.#heads[bucket] = ordinal
     return ordinal
   }
 
   addressOf(ordinal: number): number {
-    return this.#address[ordinal % placesMax]!
+    return this.#address[ordinal % slotsMax]!
   }
 
   hashOf(ordinal: number): number {
-    return this.#hash[ordinal % placesMax]!
+    return this.#hash[ordinal % slotsMax]!
   }
 
   isCopy(ordinal: number): boolean {
-    return this.#isCopy[ordinal % placesMax] === 1
+    return this.#isCopy[ordinal % slotsMax] === 1
   }
 
   /** Returns the address that the index had for the key. 0: none. */
   oldOf(ordinal: number): number {
-    return this.#old[ordinal % placesMax]!
+    return this.#old[ordinal % slotsMax]!
   }
 
   slabOf(ordinal: number): number {
-    return this.#slab[ordinal % placesMax]!
+    return this.#slab[ordinal % slotsMax]!
   }
 
   wordOf(ordinal: number): number {
-    return this.#word[ordinal % placesMax]!
+    return this.#word[ordinal % slotsMax]!
   }
 
   /** Whether a staged record is in a segment that is marked with 1. */
@@ -119,7 +119,7 @@ export class StagedRecords {
     }
     // The oldest record is the last of its chain.
     for (let link = this.#heads[bucket]!; link >= 0; ) {
-      const at = link % placesMax
+      const at = link % slotsMax
       if (this.#next[at] === ordinal) {
         this.#next[at] = -1
         return
@@ -131,7 +131,7 @@ export class StagedRecords {
   /** Removes the records from `from` on. */
   forget(from: number): void {
     for (let ordinal = this.end - 1; ordinal >= from; ordinal--) {
-      const at = ordinal % placesMax
+      const at = ordinal % slotsMax
       this.#heads[this.#hash[at]! & (buckets - 1)] = this.#next[at]!
     }
     this.end = from

@@ -110,8 +110,8 @@ export class PartitionPass {
     while (this.#hashEnd < hashes && this.#left > 0) {
       const size = index.directorySize(this.partition)
       // The hash table may have been resized. The hash still tells what was visited.
-      const place = Math.floor((this.#hashEnd / hashes) * size)
-      const next = index.visitChunk(this.partition, place, this.#visit)
+      const position = Math.floor((this.#hashEnd / hashes) * size)
+      const next = index.visitChunk(this.partition, position, this.#visit)
       this.#hashEnd = size === 0 ? hashes : (next / size) * hashes
       this.#left -= chunkCost
     }

@@ -9,7 +9,7 @@
  * record must survive a crash, so the owner syncs its log before it commits the table.
  *
  * The records of a partition are sorted by 21 bits of their keys, taken after the common prefix.
- * The bits and the record's place are packed into one number, because sorting numbers needs no
+ * The bits and the record's position are packed into one number, because sorting numbers needs no
  * comparator. Ties are resolved by comparing whole keys.
  */
 import type { Crc32 } from '../../base/crc32.ts'
@@ -70,7 +70,7 @@ export type StorageTools = {
   readonly codec: BlockCodec | undefined
 }
 
-const placeBits = 2 ** 31
+const positionBits = 2 ** 31
 /** One in this many records is looked up in the filters of older tables. */
 const sampleEvery = 16
 
@@ -97,8 +97,8 @@ export function flush(input: FlushInput, world: JobWorld, tools: StorageTools): 
       if (world.isCancelled) throw new SunwiseError('CLOSED', `Flush of "${input.path}" was cancelled`)
       const count = scanner.collect(partition)
       throttle(0)
-      for (let place = 0; place < count; place++) {
-        scanner.moveTo(place)
+      for (let position = 0; position < count; position++) {
+        scanner.moveTo(position)
         writer ??= new TableWriter({
           file,
           tableId: input.tableId,
@@ -186,9 +186,9 @@ export class SegmentScanner {
     return this.#count
   }
 
-  /** Selects the record at a place of the sorted order. */
-  moveTo(place: number): void {
-    this.#show(this.#addresses[this.#order[place]! % placeBits]!)
+  /** Selects the record at a position of the sorted order. */
+  moveTo(position: number): void {
+    this.#show(this.#addresses[this.#order[position]! % positionBits]!)
   }
 
   #isPurgeable(): boolean {
@@ -240,15 +240,15 @@ export class SegmentScanner {
   #sort(): void {
     const count = this.#count
     const common = this.#commonBytes()
-    for (let place = 0; place < count; place++) {
-      this.#show(this.#addresses[place]!)
-      this.#order[place] = this.#sortBits(common) * placeBits + place
+    for (let position = 0; position < count; position++) {
+      this.#show(this.#addresses[position]!)
+      this.#order[position] = this.#sortBits(common) * positionBits + position
     }
     const order = this.#order.subarray(0, count).sort()
     for (let from = 0; from < count; ) {
-      const bits = Math.floor(order[from]! / placeBits)
+      const bits = Math.floor(order[from]! / positionBits)
       let end = from + 1
-      while (end < count && Math.floor(order[end]! / placeBits) === bits) end++
+      while (end < count && Math.floor(order[end]! / positionBits) === bits) end++
       if (end - from > 1) this.#settle(from, end)
       from = end
     }
@@ -262,20 +262,20 @@ export class SegmentScanner {
   #dropDoubles(): void {
     let kept = 0
     let last = 0
-    for (let place = 0; place < this.#count; place++) {
-      const address = this.#addresses[this.#order[place]! % placeBits]!
+    for (let position = 0; position < this.#count; position++) {
+      const address = this.#addresses[this.#order[position]! % positionBits]!
       if (address === last) continue
       last = address
-      this.#order[kept++] = this.#order[place]!
+      this.#order[kept++] = this.#order[position]!
     }
     this.#count = kept
   }
 
   /** Sorts records with the same bits by their whole keys. */
   #settle(from: number, end: number): void {
-    const places = [...this.#order.subarray(from, end)]
-    places.sort((a, b) => this.#compare(this.#addresses[a % placeBits]!, this.#addresses[b % placeBits]!))
-    this.#order.set(places, from)
+    const positions = [...this.#order.subarray(from, end)]
+    positions.sort((a, b) => this.#compare(this.#addresses[a % positionBits]!, this.#addresses[b % positionBits]!))
+    this.#order.set(positions, from)
   }
 
   #compare(a: number, b: number): number {
@@ -294,8 +294,8 @@ export class SegmentScanner {
     const { u8, i32, at } = this
     const bucketId = recordBucket(i32, at)
     let common = 4 + Limits.storedKeyBytesMax
-    for (let place = 0; place < this.#count && common > 0; place++) {
-      this.#show(this.#addresses[place]!)
+    for (let position = 0; position < this.#count && common > 0; position++) {
+      this.#show(this.#addresses[position]!)
       if (recordBucket(this.i32, this.at) !== bucketId) return 0
       const keyBytes = Math.min(recordKeyBytes(this.u8, this.at), recordKeyBytes(u8, at))
       let same = 0
@@ -313,7 +313,7 @@ export class SegmentScanner {
 
   /**
    * Returns 21 bits of the current record's sort key, from byte `from` on. A double has room for
-   * them beside the place.
+   * them beside the position.
    */
   #sortBits(from: number): number {
     return (this.#sortByte(from) << 13) | (this.#sortByte(from + 1) << 5) | (this.#sortByte(from + 2) >>> 3)

@@ -270,12 +270,12 @@ export class MergingIterator {
   #sink(): void {
     const open = this.#open
     const input = open[0]!
-    let place = 0
-    while (place + 1 < open.length && this.#comesBefore(open[place + 1]!, input)) {
-      open[place] = open[place + 1]!
-      place++
+    let position = 0
+    while (position + 1 < open.length && this.#comesBefore(open[position + 1]!, input)) {
+      open[position] = open[position + 1]!
+      position++
     }
-    open[place] = input
+    open[position] = input
   }
 
   #comesBefore(a: MergeInput, b: MergeInput): boolean {

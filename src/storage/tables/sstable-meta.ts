@@ -171,7 +171,7 @@ export function readTableIndex(
   memory.give(whole)
   index[MetaWord.bytes] = words * 4
   index[MetaWord.filterLines] = 0
-  for (const place of ['directory', 'index', 'actorTable', 'bands', 'heap'] as const) index[MetaWord[place]]! -= cut
+  for (const section of ['directory', 'index', 'actorTable', 'bands', 'heap'] as const) index[MetaWord[section]]! -= cut
   return index
 }
 

@@ -6,7 +6,7 @@ import {
   type ClusterIdentity,
   decodeAdmission,
   encodeAdmission,
-  type FounderPlace,
+  type FounderPlacement,
 } from '../../../src/cluster/membership/admission.ts'
 
 const identity: ClusterIdentity = {
@@ -18,9 +18,9 @@ const messages: readonly AdmissionMessage[] = [
   { type: 'ask', nonce },
   { type: 'welcome', nonce, ...identity },
   { type: 'claim', nonce, clusterId: identity.clusterId },
-  { type: 'vote', nonce, isGranted: true, place: undefined },
-  { type: 'vote', nonce, isGranted: false, place: undefined },
-  { type: 'vote', nonce, isGranted: true, place: { weight: 1.5, zone: 'east' } },
+  { type: 'vote', nonce, isGranted: true, placement: undefined },
+  { type: 'vote', nonce, isGranted: false, placement: undefined },
+  { type: 'vote', nonce, isGranted: true, placement: { weight: 1.5, zone: 'east' } },
 ]
 /** Always generates the nonce above. */
 const random = { fill: (into: Uint8Array): void => into.set(nonce), u32: () => 0 }
@@ -58,8 +58,8 @@ test('decodeAdmission() accepts encoded messages and refuses malformed ones', ()
 })
 
 const clusterOf = (founder: string): string => Buffer.from(founder).toString('hex').padStart(16, 'c')
-/** The node named "staged" waits to be admitted, so it has no place. */
-const placeOf = (name: string): FounderPlace | undefined =>
+/** The node named "staged" waits to be admitted, so it has no placement. */
+const placementOf = (name: string): FounderPlacement | undefined =>
   name === 'staged' ? undefined : { weight: 2, zone: `zone ${name}` }
 
 /** Nodes that list each other as seeds. Messages arrive at once, unless the receiver is down. */
@@ -86,7 +86,7 @@ class Waiting {
         this.admitted.push(isNew ? `${name} new` : name)
       }
       const clusterId = clusterOf(name)
-      this.nodes.set(address, new Admission({ clusterId, place: placeOf(name), seeds, random, send, admitted }))
+      this.nodes.set(address, new Admission({ clusterId, placement: placementOf(name), seeds, random, send, admitted }))
     }
   }
 
@@ -207,14 +207,14 @@ test('Admission: a node whose listed peer is in a cluster joins that one instead
   const admitted: ClusterIdentity[] = []
   const admission: Admission = new Admission({
     clusterId: clusterOf('self'),
-    place: undefined,
+    placement: undefined,
     seeds: ['a:1', 'b:1'],
     random,
     send: (address, bytes) => {
       const message = decodeAdmission(bytes)!
       const from = { nodeId: address, address }
       if (message.type === 'claim' && address === 'b:1')
-        admission.receive(from, encodeAdmission({ type: 'vote', nonce, isGranted: true, place: undefined }), 0)
+        admission.receive(from, encodeAdmission({ type: 'vote', nonce, isGranted: true, placement: undefined }), 0)
       if (message.type === 'ask' && address === 'a:1')
         admission.receive(from, encodeAdmission({ type: 'welcome', nonce, ...identity }), 0)
     },
@@ -230,7 +230,7 @@ test('Admission asks all seeds repeatedly, and accepts the first welcome with it
   const admitted: ClusterIdentity[] = []
   const admission = new Admission({
     clusterId: clusterOf('self'),
-    place: undefined,
+    placement: undefined,
     seeds: ['a:1', 'b:2'],
     random,
     send: (address, bytes) => {

@@ -5,7 +5,7 @@
 import { KeyHash } from '../../../src/base/key-hash.ts'
 import { slotOfKey } from '../../../src/cluster/slots.ts'
 import { fairShares, type PlacementMember } from '../../../src/cluster/topology/fair-shares.ts'
-import { movedReplicas, type Placement, place } from '../../../src/cluster/topology/placement.ts'
+import { movedReplicas, type Placement, placeReplicas } from '../../../src/cluster/topology/placement.ts'
 import { Limits } from '../../../src/config.ts'
 
 const copies = 3
@@ -74,7 +74,7 @@ export function changes(nodes: number, isMixed: boolean, partitions: number = Li
  */
 type Scheme = (members: readonly PlacementMember[], partitions: number, before?: Placement) => Placement
 
-const ours: Scheme = (members, partitions, before) => place(members, copies, before, partitions)
+const ours: Scheme = (members, partitions, before) => placeReplicas(members, copies, before, partitions)
 
 /** A plain consistent-hash ring with 150 tokens for weight 1, without load bounds. */
 const tokens: Scheme = (members, partitions) => {
@@ -170,8 +170,8 @@ export function placementFigures(sizes: readonly number[], partitions: number): 
 export function keysMoved(nodes: number, partitions: number, keys: number): { moved: number; fair: number } {
   const before = membersOf(nodes, false, 1)
   const after = [...before, memberOf(nodes, false, 1)]
-  const first = place(before, copies, undefined, partitions)
-  const second = place(after, copies, first, partitions)
+  const first = placeReplicas(before, copies, undefined, partitions)
+  const second = placeReplicas(after, copies, first, partitions)
   const arriving = second.map((list, partition) => list.filter((nodeId) => !first[partition]!.includes(nodeId)).length)
   let moved = 0
   for (let key = 0; key < keys; key++) {

@@ -11,7 +11,7 @@ import {
   unevennessWarning,
   zoneSpreadOf,
 } from '../../../src/cluster/topology/fair-shares.ts'
-import { movedReplicas, type Placement, place } from '../../../src/cluster/topology/placement.ts'
+import { movedReplicas, type Placement, placeReplicas } from '../../../src/cluster/topology/placement.ts'
 import { Limits } from '../../../src/config.ts'
 import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
@@ -87,18 +87,18 @@ test('fairShares(): shares follow the weights as far as zones and distinct nodes
 
 const nodeCounts = [4, 5, 8, 12, 24, 48, 100, 300]
 
-test('place(): replicas are distinct, spread over zones, and independent of member order', () => {
+test('placeReplicas(): replicas are distinct, spread over zones, and independent of member order', () => {
   const property = fc.property(clusterOf, ({ members, copies }) => {
     const own = named(members)
-    const placement = place(own, copies)
+    const placement = placeReplicas(own, copies)
     assert.equal(problemOf(own, copies, placement), undefined)
-    assert.deepEqual(place([...own].reverse(), copies), placement)
-    assert.deepEqual(place(own, copies, placement), placement, 'The same members keep the same placement')
+    assert.deepEqual(placeReplicas([...own].reverse(), copies), placement)
+    assert.deepEqual(placeReplicas(own, copies, placement), placement, 'The same members keep the same placement')
   })
   fc.assert(property, { numRuns: Math.ceil(60 * scale) })
 })
 
-test('place(): placements stay valid when members, weights, zones or copies change', () => {
+test('placeReplicas(): placements stay valid when members, weights, zones or copies change', () => {
   const change = fc.oneof(
     fc.record({ kind: fc.constant('join' as const), member: memberOf }),
     fc.record({
@@ -111,7 +111,7 @@ test('place(): placements stay valid when members, weights, zones or copies chan
   const property = fc.property(clusterOf, fc.array(change, { minLength: 1, maxLength: 8 }), (cluster, steps) => {
     let { copies } = cluster
     let members = named(cluster.members)
-    let placement = place(members, copies)
+    let placement = placeReplicas(members, copies)
     for (const [step, each] of steps.entries()) {
       if (each.kind === 'join') members = [...members, ...named([each.member], 100 + step)]
       else if (each.kind === 'copies') copies = each.copies
@@ -124,19 +124,19 @@ test('place(): placements stay valid when members, weights, zones or copies chan
         if (each.kind !== 'leave') members = members.with(at, changed)
         else if (members.length > 1) members = members.toSpliced(at, 1)
       }
-      placement = place(members, copies, placement)
+      placement = placeReplicas(members, copies, placement)
       assert.equal(problemOf(members, copies, placement), undefined, `step ${step}`)
     }
   })
   fc.assert(property, { numRuns: Math.ceil(40 * scale) })
 })
 
-test('place(): the load of each node is within one replica of its fair share', () => {
+test('placeReplicas(): the load of each node is within one replica of its fair share', () => {
   for (const zones of [1, 3]) {
     for (const isMixed of [false, true]) {
       for (const nodes of nodeCounts) {
         const members = membersOf(nodes, isMixed, zones)
-        const placement = place(members, 3)
+        const placement = placeReplicas(members, 3)
         assert.equal(problemOf(members, 3, placement), undefined)
         const shares = fairShares(members, 3)
         for (const [nodeId, load] of balanceOf(placement).loads) {
@@ -151,32 +151,32 @@ test('place(): the load of each node is within one replica of its fair share', (
   }
 })
 
-test('place(): placements are valid for any number of partitions, also after a join (slow)', () => {
+test('placeReplicas(): placements are valid for any number of partitions, also after a join (slow)', () => {
   for (const partitions of [1, 16, 64, 4096, 16384]) {
     for (const nodes of [1, 2, 3, 7]) {
       const before = membersOf(nodes, false, 2)
       const after = membersOf(nodes + 1, false, 2)
-      let placement = place(before, 3, undefined, partitions)
+      let placement = placeReplicas(before, 3, undefined, partitions)
       assert.equal(problemOf(before, 3, placement, partitions), undefined)
-      placement = place(after, 3, placement, partitions)
+      placement = placeReplicas(after, 3, placement, partitions)
       assert.equal(problemOf(after, 3, placement, partitions), undefined)
     }
   }
 })
 
-test('place(): joins, leaves and weight changes move little more than the fair share', () => {
+test('placeReplicas(): joins, leaves and weight changes move little more than the fair share', () => {
   for (const isMixed of [false, true]) {
     for (const nodes of nodeCounts) {
       for (const { name, before, after, fair } of changes(nodes, isMixed)) {
-        const first = place(before, 3)
-        const moved = movedReplicas(first, place(after, 3, first))
+        const first = placeReplicas(before, 3)
+        const moved = movedReplicas(first, placeReplicas(after, 3, first))
         assert.ok(moved <= 1.12 * fair + 1, `${name} of ${nodes} nodes moves ${moved}, and ${fair} would be fair`)
       }
     }
   }
 })
 
-test('place() balances the load better than token rings and rendezvous hashing', () => {
+test('placeReplicas() balances the load better than token rings and rendezvous hashing', () => {
   const rows = placementFigures([12, 48], Limits.partitions)
   assert.equal(rows.length, 4)
   for (const { ours, tokens, rendezvous } of rows) {

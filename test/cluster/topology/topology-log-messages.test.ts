@@ -87,7 +87,7 @@ test('Topology log rows: the encoding of votes, counters and acceptors is fixed'
   }
   assert.equal(encodeCounter(0x0102).toHex(), hexOf('01 0201000000000000'))
   assert.equal(decodeCounter(encodeCounter(2 ** 40)), 2 ** 40)
-  const acceptor = { id: '1122334455667788', place: '7 8' }
+  const acceptor = { id: '1122334455667788', directoryId: '7 8' }
   assert.equal(encodeAcceptor(acceptor).toHex(), hexOf('01 8877665544332211 03000000 372038'))
   assert.deepEqual(decodeAcceptor(encodeAcceptor(acceptor)), acceptor)
 })
@@ -101,7 +101,7 @@ test('Topology log messages: truncated, extended and oversized messages are refu
   for (const [message] of examples) check(encodeTopologyLogMessage(message), decodeTopologyLogMessage)
   for (const [vote] of votes) check(encodeVote(vote), decodeVote)
   check(encodeCounter(5), decodeCounter)
-  check(encodeAcceptor({ id: common.sender, place: 'here' }), decodeAcceptor)
+  check(encodeAcceptor({ id: common.sender, directoryId: 'here' }), decodeAcceptor)
   const long = new Uint8Array(Limits.topologyBytesMax + 1)
   assert.equal(decodeTopologyLogMessage(encodeTopologyLogMessage({ ...common, type: 'whole', value: long })), undefined)
   const far = { counter: 2 ** 48, proposer: ballot.proposer }

@@ -53,7 +53,7 @@ export type SimNode = {
   boot: number
   durable: TopologyLogRows
   /** Identifies the disk. Changes when the disk is replaced. */
-  place: string
+  directoryId: string
   /** Pending saves, in call order. */
   readonly saves: Save[]
 }
@@ -123,8 +123,8 @@ export class TopologyLogSim {
       topologyLog: undefined as never,
       isUp: true,
       boot: 0,
-      place: '',
-      durable: { ...durable, acceptor: encodeAcceptor({ id: acceptorOf(index), place: '' }) },
+      directoryId: '',
+      durable: { ...durable, acceptor: encodeAcceptor({ id: acceptorOf(index), directoryId: '' }) },
       saves: [],
     }
     this.nodes.push(node)
@@ -138,7 +138,7 @@ export class TopologyLogSim {
       nowMs: this.nowMs,
       parameters: this.#parameters,
       stored: node.durable,
-      place: node.place,
+      directoryId: node.directoryId,
       store: { save: (rows, done) => this.#save(node, rows, done) },
       send: (to, bytes) => this.#send(node, to, bytes),
       changed: (topology) => {
@@ -163,14 +163,14 @@ export class TopologyLogSim {
   wipe(node: SimNode, earlier: TopologyLogRows = {}): void {
     if (node.isUp) this.crash(node)
     node.durable = earlier
-    node.place += '+'
+    node.directoryId += '+'
   }
 
   /** Returns whether a node has lost no data since an epoch named its current acceptor id. */
-  #isIntact({ nodeId, durable, place }: SimNode): boolean {
+  #isIntact({ nodeId, durable, directoryId }: SimNode): boolean {
     const acceptor = durable.acceptor === undefined ? undefined : decodeAcceptor(durable.acceptor)
     const member = this.book.latest.members.find((other) => other.nodeId === nodeId)
-    return member !== undefined && member.acceptor === acceptor?.id && acceptor?.place === place
+    return member !== undefined && member.acceptor === acceptor?.id && acceptor?.directoryId === directoryId
   }
 
   /**

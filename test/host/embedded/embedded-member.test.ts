@@ -164,13 +164,13 @@ test('open() refuses invalid member options, and a start that waits for others c
 
 test('An application that returns with an empty disk says what it waits for, and gives up (slow)', async (t) => {
   await using first = await openAt('stays', { peer: '127.0.0.1:0' })
-  const place = { peer: `127.0.0.1:${await freePort()}`, join: [first.peerAddress!] }
-  await using lost = await openAt('lost', place)
+  const setup = { peer: `127.0.0.1:${await freePort()}`, join: [first.peerAddress!] }
+  await using lost = await openAt('lost', setup)
   await lost.close()
   const printed = t.mock.method(console, 'error', () => {})
   const advice = new RegExp(`already has this address.*replaces ${lost.nodeId}`)
-  await assert.rejects(openAt('empty', { ...place, joinTimeoutMs: 8_000 }), { code: 'TIMEOUT', message: advice })
+  await assert.rejects(openAt('empty', { ...setup, joinTimeoutMs: 8_000 }), { code: 'TIMEOUT', message: advice })
   assert.match(String(printed.mock.calls[0]?.arguments[0]), /^sunwise: (cannot join|waiting for)/)
   // The same directory and the same port are free again.
-  await assert.rejects(openAt('empty', { ...place, joinTimeoutMs: 0 }), { code: 'TIMEOUT' })
+  await assert.rejects(openAt('empty', { ...setup, joinTimeoutMs: 0 }), { code: 'TIMEOUT' })
 })

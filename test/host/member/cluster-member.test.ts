@@ -36,7 +36,7 @@ class Started implements AsyncDisposable {
   }
 }
 
-type Place = {
+type Setup = {
   readonly started: Started
   readonly peers: Pick<PeersDouble, 'at'>
   readonly log?: string[]
@@ -46,7 +46,7 @@ type Place = {
 }
 
 async function begin(
-  { started, peers, log = [], shards = 1, warmUpMs }: Place,
+  { started, peers, log = [], shards = 1, warmUpMs }: Setup,
   name: string,
   join?: readonly string[],
   salvage = false,
@@ -89,10 +89,10 @@ const ask = (server: RunningServer, method: string, path: string, body?: string,
  * Founds a cluster of these nodes. No partitions move, so this takes far less time than joins do.
  * `shards`: by node.
  */
-async function found(place: Place, names: readonly string[], shards: readonly number[] = []): Promise<RunningServer[]> {
+async function found(setup: Setup, names: readonly string[], shards: readonly number[] = []): Promise<RunningServer[]> {
   const seeds = names.map((name) => `${name}:1`)
   const servers = await Promise.all(
-    names.map((name, index) => begin({ ...place, shards: shards[index] ?? 1 }, name, seeds)),
+    names.map((name, index) => begin({ ...setup, shards: shards[index] ?? 1 }, name, seeds)),
   )
   await until('the cluster is founded', async () => (await ask(servers[0]!, 'POST', '/v1/cluster/init')).status === 200)
   for (const { joined } of servers) await joined
@@ -100,7 +100,7 @@ async function found(place: Place, names: readonly string[], shards: readonly nu
 }
 
 /** The same network for a node that never receives the welcome to a cluster. */
-function withoutWelcome(peers: PeersDouble): Place['peers'] {
+function withoutWelcome(peers: PeersDouble): Setup['peers'] {
   const isWelcome = (bytes: Uint8Array): boolean =>
     decodeAdmission(admissionOf(bytes) ?? new Uint8Array())?.type === 'welcome'
   return {
@@ -584,13 +584,13 @@ test('Nodes join by themselves, serve every key and share all buckets (slow)', a
   const peers = new PeersDouble()
   const log: string[] = []
   await using started = new Started()
-  const place = { started, peers, log }
+  const setup = { started, peers, log }
   // Node b waits for node a.
-  const second = await begin(place, 'b', ['a:1'])
+  const second = await begin(setup, 'b', ['a:1'])
   assert.equal(problemOf(await ask(second, 'GET', pathOf('key'))).code, 'NOT_READY')
   assert.equal((await ask(second, 'GET', '/readyz')).status, 503)
   await until('it says that it waits', async () => log.some((line) => line.startsWith('waiting for a cluster')))
-  const first = await begin(place, 'a', [])
+  const first = await begin(setup, 'a', [])
   await first.joined
   const acknowledged = new Map<string, string>()
   const write = async (server: RunningServer, key: string, value: string): Promise<void> => {
@@ -604,7 +604,7 @@ test('Nodes join by themselves, serve every key and share all buckets (slow)', a
   }
   for (let index = 0; index < 50; index++) await write(first, `early ${index}`, `value ${index}`)
   await second.joined
-  const third = await begin(place, 'c', ['b:1', 'a:1'])
+  const third = await begin(setup, 'c', ['b:1', 'a:1'])
   await third.joined
   const servers = [first, second, third]
   for (let index = 0; index < 60; index++) await write(servers[index % 3]!, `moving ${index}`, `value ${index}`)
@@ -722,8 +722,8 @@ test('A member that warms up is not ready, stores nothing, and stops for the fir
 
 test('A member that warms up stores no hints for a member that is down (slow)', async () => {
   await using started = new Started()
-  const place = { started, peers: new PeersDouble() }
-  const [first, , third] = await found(place, ['unhinted-1', 'unhinted-2', 'unhinted-3'])
+  const setup = { started, peers: new PeersDouble() }
+  const [first, , third] = await found(setup, ['unhinted-1', 'unhinted-2', 'unhinted-3'])
   const metric = async (server: RunningServer, name: string): Promise<number> =>
     Number(new RegExp(`^${name} (\\d+)$`, 'm').exec((await ask(server, 'GET', '/metrics')).body.toString())![1])
   await until('All three answer', async () => {
@@ -731,7 +731,7 @@ test('A member that warms up stores no hints for a member that is down (slow)', 
     return headers['sunwise-acks'] === '3/3'
   })
   await started.servers.splice(started.servers.indexOf(third!), 1)[0]!.close()
-  const fourth = await begin({ ...place, warmUpMs: 1000 }, 'unhinted-4', ['unhinted-1:1'])
+  const fourth = await begin({ ...setup, warmUpMs: 1000 }, 'unhinted-4', ['unhinted-1:1'])
   await until('The warm-up ends', async () => (await ask(fourth, 'GET', '/readyz')).status === 200)
   for (const server of started.servers) assert.equal(await metric(server, 'sunwise_hints_kept_total'), 0)
 })

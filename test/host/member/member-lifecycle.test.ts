@@ -6,7 +6,7 @@ import { create, type NewMember } from '../../../src/cluster/topology/transition
 import {
   MemberLifecycle,
   type MemberLifecycleOptions,
-  type WantedPlace,
+  type MemberSettings,
 } from '../../../src/host/member/member-lifecycle.ts'
 import type { Node } from '../../../src/node.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
@@ -26,13 +26,13 @@ const founded = create({
 
 function epochsAt(
   address: string,
-  place: Partial<WantedPlace>,
+  settings: Partial<MemberSettings>,
   said: string[],
   replaced: Partial<MemberLifecycleOptions> = {},
 ): MemberLifecycle {
   const clock = new SimClock()
   return new MemberLifecycle({
-    wanted: { join: ['10.0.0.1:7071'], zone: '', ...place },
+    wanted: { join: ['10.0.0.1:7071'], zone: '', ...settings },
     self: () => memberOf('000000000000000c', address),
     clock,
     wasMember: false,
@@ -53,12 +53,12 @@ function epochsAt(
  */
 function joining(
   address: string,
-  place: Partial<WantedPlace> = {},
+  settings: Partial<MemberSettings> = {},
   topology = founded,
   refusal?: Refusal,
 ): { changes: number; said: string[] } {
   const found = { changes: 0, said: [] as string[] }
-  const lifecycle = epochsAt(address, place, found.said)
+  const lifecycle = epochsAt(address, settings, found.said)
   const change: Node['change'] = (_, done) => {
     found.changes++
     if (refusal !== undefined) done({ type: 'refused', refusal })

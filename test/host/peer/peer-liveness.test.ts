@@ -28,9 +28,9 @@ for (const [way, optionsOf] of ways) {
       while (a.transport.send(address, bulk, 'stream')) waiting++
       assert.ok(waiting >= 14, `${waiting} messages wait`)
       a.transport.send(address, textOf('alive'), 'datagram')
-      const placeOfProbe = (): number => b.come.findIndex(({ bytes }) => bytes.length === 5)
-      await until('the probe has come', () => placeOfProbe() >= 0)
-      assert.ok(placeOfProbe() < waiting / 2, `${placeOfProbe()} of ${waiting} came before it`)
+      const indexOfProbe = (): number => b.come.findIndex(({ bytes }) => bytes.length === 5)
+      await until('the probe has come', () => indexOfProbe() >= 0)
+      assert.ok(indexOfProbe() < waiting / 2, `${indexOfProbe()} of ${waiting} came before it`)
       await until('and so has the rest', () => b.come.length === waiting + 1)
     }
   })

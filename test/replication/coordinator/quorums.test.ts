@@ -112,7 +112,7 @@ test('Quorums copies the key and value before put() returns', () => {
   const options = { w: 'one' } as const
   coordinator.put(bucket, ring.subarray(0, 3), ring.subarray(4), options, (_, answer) => contexts.push(answer?.context))
   ring.fill(0xff)
-  writes.shift()!(undefined, { set: encodeSet(set, actors), isDurable: true, place: 0 })
+  writes.shift()!(undefined, { set: encodeSet(set, actors), isDurable: true, siblingIndex: 0 })
   const messages = sent.map(decodePeerMessage)
   assert.deepEqual(
     messages.map((message) => (message?.type === 'write' ? Buffer.from(message.key).toString() : message?.type)),
@@ -142,7 +142,7 @@ test('Quorums: writes that wait for a hung replica retain only their own memory'
   for (let index = 0; index < count; index++) {
     coordinator.put(bucket, Buffer.from(`key ${index}`), new Uint8Array(valueBytes), {}, () => {})
     const set = update(emptyVersionSet, undefined, { ...version, counter: 1, value: new Uint8Array(valueBytes) })
-    writes.shift()!(undefined, { set: encodeSet(set, actors), isDurable: true, place: 0 })
+    writes.shift()!(undefined, { set: encodeSet(set, actors), isDurable: true, siblingIndex: 0 })
     for (const bytes of sent.splice(0)) {
       const { requestId } = decodePeerMessage(bytes)!
       const isSilent = index % waitingOfEach === 0 && targets[0] === 'c'

@@ -266,7 +266,7 @@ test('Exchanges: a replica that lost data is complete after comparison with all 
   const untouched = 2
   const hold = (others: readonly string[]): void => {
     rig.held = [{ partition: untouched, others }]
-    rig.own.place(['n0', ...others])
+    rig.own.assign(['n0', ...others])
   }
   /** Peers request the missing data until this node has it. */
   const passAsked = (): string[] =>

@@ -4,7 +4,7 @@ import { SunwiseError } from '../../../src/base/errors.ts'
 import { partitionOfSlot, slotOfKey } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
 import { HintLoader } from '../../../src/replication/repair/hint-loader.ts'
-import type { HintPage, HintPlace, ListedHint } from '../../../src/replication/repair/local-hints.ts'
+import type { HintCursor, HintPage, ListedHint } from '../../../src/replication/repair/local-hints.ts'
 import { encodeHintKey } from '../../../src/shard/hint-record.ts'
 import { bytesOf } from '../../support/bytes.ts'
 
@@ -20,7 +20,7 @@ class Shards {
   asked = 0
 
   list(
-    { partition, after }: HintPlace,
+    { partition, after }: HintCursor,
     isAlone: boolean,
     _bytesMax: number,
     _timeoutMs: number,
@@ -62,7 +62,7 @@ test('HintLoader: loads every hint once, a few per tick', () => {
   assert.equal(localHints.asked, asked)
 })
 
-test('HintLoader: pauses while the store is full and continues from the same place', () => {
+test('HintLoader: pauses while the store is full and continues from the same cursor', () => {
   const localHints = new Shards()
   const taken: ListedHint[] = []
   let room = 10

@@ -188,12 +188,12 @@ class HintRig {
 
   records(): number {
     let count = 0
-    let place: Parameters<typeof this.rig.hints.list>[0] | undefined = { partition: 0, after: undefined }
-    while (place !== undefined) {
-      this.rig.hints.list(place, false, 1 << 20, 1000, (error, page) => {
+    let cursor: Parameters<typeof this.rig.hints.list>[0] | undefined = { partition: 0, after: undefined }
+    while (cursor !== undefined) {
+      this.rig.hints.list(cursor, false, 1 << 20, 1000, (error, page) => {
         assert.equal(error, undefined)
         count += page!.hints.length
-        place = page!.next
+        cursor = page!.next
       })
       this.rig.settle()
     }

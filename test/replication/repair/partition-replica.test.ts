@@ -10,11 +10,11 @@ const whole = { epoch: 1, isWhole: true }
 
 const steps = {
   'a move to this node': (rig) => {
-    rig.place(elsewhere, 'streaming', here)
+    rig.assign(elsewhere, 'streaming', here)
     rig.replica.noteDotSet('nothing')
   },
-  'becoming a reader': (rig) => rig.place(here),
-  'a move away': (rig) => rig.place(elsewhere),
+  'becoming a reader': (rig) => rig.assign(here),
+  'a move away': (rig) => rig.assign(elsewhere),
   'a hand-over': (rig) => {
     rig.sent.set('n1', 1).set('n2', 1)
     rig.replica.tryToGo()
@@ -29,7 +29,7 @@ const steps = {
 /** Reaches a state by the first steps above. */
 function rigIn(state: ReplicaState): ReplicaRig {
   const rig = new ReplicaRig()
-  rig.place(elsewhere)
+  rig.assign(elsewhere)
   for (const step of Object.values(steps).slice(0, states.indexOf(state))) step(rig)
   assert.equal(rig.replica.state, state)
   return rig
@@ -55,8 +55,8 @@ test('PartitionReplica: hands over only if the shard had a dot set, even before 
   const [never, restarted] = [rigIn('empty'), rigIn('whole')]
   for (const rig of [never, restarted]) {
     rig.replica.invalidateDotSet()
-    rig.place(here)
-    rig.place(elsewhere)
+    rig.assign(here)
+    rig.assign(elsewhere)
   }
   assert.deepEqual([never.replica.state, restarted.replica.state], ['empty', 'leaving'])
 })
@@ -64,7 +64,7 @@ test('PartitionReplica: hands over only if the shard had a dot set, even before 
 test('PartitionReplica: goes only after a majority got its data since it was unassigned', () => {
   const rig = rigIn('whole')
   rig.epoch = 5
-  rig.place(elsewhere)
+  rig.assign(elsewhere)
   rig.sent.set('n1', 5).set('n2', 4)
   assert.ok(!rig.replica.tryToGo())
   rig.sent.set('n3', 5)
@@ -73,16 +73,16 @@ test('PartitionReplica: goes only after a majority got its data since it was una
 
 test('PartitionReplica: a sole holder starts a dot set over all its data when a node joins', () => {
   const rig = rigIn('empty')
-  rig.place(['n0'])
+  rig.assign(['n0'])
   assert.equal(rig.replica.initialDotSet, undefined)
-  rig.place(['n0'], 'writeBothReadOld', here)
+  rig.assign(['n0'], 'writeBothReadOld', here)
   assert.equal(rig.replica.initialDotSet, 'all')
 })
 
 test('PartitionReplica: a late answer of the shard does not end the resync of a newer loss', () => {
   const rig = rigIn('empty')
   rig.isOnResyncList = true
-  rig.place(here)
+  rig.assign(here)
   rig.replica.noteDotSet('nothing')
   assert.ok(rig.replica.isResyncing)
 })
@@ -99,7 +99,7 @@ test('PartitionReplica: a resync needs every other replica, since the latest los
   replica.noteSource(8, 'n1', { epoch: 1, isWhole: false })
   assert.equal(replica.completedResync, 8)
   rig.epoch = 2
-  rig.place(here)
+  rig.assign(here)
   assert.equal(replica.completedResync, undefined)
 })
 

@@ -21,7 +21,7 @@ export class ReplicaRig {
   })
 
   /** Places the partition on these nodes, as of `epoch`. */
-  place(old: readonly string[], stage: PartitionState['stage'] = 'stable', added = old): void {
+  assign(old: readonly string[], stage: PartitionState['stage'] = 'stable', added = old): void {
     const { epoch } = this
     const ring = { epoch, members: this.#members, counts: [5] }
     this.replica.adopt({ stage, old, new: added, since: epoch, minEpoch: epoch }, ring)

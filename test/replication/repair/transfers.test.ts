@@ -232,9 +232,9 @@ test('Transfers: an unreachable bucket that this node will not hold does not blo
 
 test('Transfers: the catalog row has a fixed encoding, and other bytes are refused', () => {
   const transfers = [
-    { partition: 513, since: 7, place: { bucketId: 3, after: Uint8Array.of(0xaa, 0xbb) } },
-    { partition: 2, since: 0x01020304, place: { bucketId: 0, after: undefined } },
-    { partition: 3, since: 9, place: undefined },
+    { partition: 513, since: 7, cursor: { bucketId: 3, after: Uint8Array.of(0xaa, 0xbb) } },
+    { partition: 2, since: 0x01020304, cursor: { bucketId: 0, after: undefined } },
+    { partition: 3, since: 9, cursor: undefined },
   ]
   const bytes = encodeTransfers(transfers)
   assert.equal(

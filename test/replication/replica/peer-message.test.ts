@@ -109,7 +109,7 @@ const arbitraryMessage = fc
       ...head,
       type: fc.constant('forwardReply'),
       minEpoch: fc.constant(0),
-      place: fc.nat(0xffff),
+      siblingIndex: fc.nat(0xffff),
       failure,
       set: fc.option(bytes, { nil: undefined }),
       sloppy: fc.boolean(),
@@ -352,13 +352,13 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
     hexOf({ ...common, type: 'compareReply', failure: undefined, bootId: 3, isResyncing: true, ...bytes }),
     expected('08', '00 03000000 01 01000000 aa 01000000 bb 01000000 cc'),
   )
-  const place = { partitions: [9, 0x102], bucketId: 7, limit: 2, bytesMax: 0x100, prefix: Uint8Array.of(0xaa) }
+  const position = { partitions: [9, 0x102], bucketId: 7, limit: 2, bytesMax: 0x100, prefix: Uint8Array.of(0xaa) }
   assert.equal(
-    hexOf({ ...common, ...place, type: 'list', withValues: true, after: Uint8Array.of(0xaa, 0xbb) }),
+    hexOf({ ...common, ...position, type: 'list', withValues: true, after: Uint8Array.of(0xaa, 0xbb) }),
     expected('09', '03 00 07000000 02000000 00010000 0200 0900 0201 01000000 aa 02000000 aabb'),
   )
   assert.equal(
-    hexOf({ ...common, ...place, type: 'list', withValues: false, after: undefined }),
+    hexOf({ ...common, ...position, type: 'list', withValues: false, after: undefined }),
     expected('09', '00 00 07000000 02000000 00010000 0200 0900 0201 01000000 aa'),
   )
   const entries = Uint8Array.of(0xcc, 0xdd)
@@ -377,7 +377,15 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
 })
 
 test('encodePeerMessage() puts the position of a forwarded write at offset 12', () => {
-  const head = { requestId: 1, epoch: 2, minEpoch: 0, timeoutMs: 0, failure: undefined, place: 3, set: undefined }
+  const head = {
+    requestId: 1,
+    epoch: 2,
+    minEpoch: 0,
+    timeoutMs: 0,
+    failure: undefined,
+    siblingIndex: 3,
+    set: undefined,
+  }
   const receipt = { sloppy: false, isDurable: true, repaired: 0, replicas: 1, acks: [] }
   const bytes = encodePeerMessage({ type: 'forwardReply', ...head, ...receipt })
   assert.equal(bytes.subarray(0, 20).toHex(), '03060000 01000000 02000000 03000000 00000000'.replaceAll(' ', ''))

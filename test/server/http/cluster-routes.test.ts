@@ -30,8 +30,8 @@ test('Cluster routes query the node, and return 409 on a standalone node', async
   await harness.json('GET', '/v1/ring')
   await harness.json('GET', '/v1/explain/default/a%2Fb/c')
   assert.deepEqual(cluster.asked.slice(0, 3), [{ about: 'cluster' }, { about: 'nodes' }, { about: 'ring' }])
-  const { key, ...place } = cluster.asked[3] as { key: Uint8Array; about: string; bucketId: number }
-  assert.deepEqual(place, { about: 'key', bucketId: harness.buckets.find('default')!.id })
+  const { key, ...target } = cluster.asked[3] as { key: Uint8Array; about: string; bucketId: number }
+  assert.deepEqual(target, { about: 'key', bucketId: harness.buckets.find('default')!.id })
   assert.equal(Buffer.from(key).toString(), 'a/b/c')
   assert.equal((await harness.call('GET', '/v1/explain/none/key')).status, 404)
   await using alone = await Harness.start()

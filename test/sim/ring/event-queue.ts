@@ -20,16 +20,16 @@ export class EventQueue {
   /** Plans `run` for `delayMs` from now. */
   after(delayMs: number, run: () => void): void {
     const heap = this.#heap
-    let place = heap.length
+    let position = heap.length
     const event = { atMs: this.nowMs + delayMs, sequence: this.#sequence++, run }
     heap.push(event)
-    while (place > 0) {
-      const parent = (place - 1) >> 1
+    while (position > 0) {
+      const parent = (position - 1) >> 1
       if (!isBefore(event, heap[parent]!)) break
-      heap[place] = heap[parent]!
-      place = parent
+      heap[position] = heap[parent]!
+      position = parent
     }
-    heap[place] = event
+    heap[position] = event
   }
 
   /** Runs the next event if it is due by `untilMs`. Returns whether it was. */
@@ -47,16 +47,16 @@ export class EventQueue {
 
   #sink(event: Event): void {
     const heap = this.#heap
-    let place = 0
+    let position = 0
     for (;;) {
-      let child = 2 * place + 1
+      let child = 2 * position + 1
       if (child >= heap.length) break
       if (child + 1 < heap.length && isBefore(heap[child + 1]!, heap[child]!)) child++
       if (!isBefore(heap[child]!, event)) break
-      heap[place] = heap[child]!
-      place = child
+      heap[position] = heap[child]!
+      position = child
     }
-    heap[place] = event
+    heap[position] = event
   }
 }
 

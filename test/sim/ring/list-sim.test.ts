@@ -65,9 +65,9 @@ function divided(seed: string): RingClient {
   const quiet = { exchangeRestMs: 3_600_000, isSteady: true }
   const client = new RingClient(new RingSim({ seed, nodes: 3, operations: 0, faults: [], keys: all, ...quiet })).start()
   const { sim } = client
-  const without = (key: string, place: number, write: (at: SimNode) => void): void => {
+  const without = (key: string, position: number, write: (at: SimNode) => void): void => {
     const replicas = sim.replicasOf(key)
-    sim.network.cut(replicas[0]!.name, replicas[place]!.name)
+    sim.network.cut(replicas[0]!.name, replicas[position]!.name)
     write(replicas[0]!)
     sim.pass(1)
     sim.network.mend()

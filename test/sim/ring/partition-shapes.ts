@@ -47,8 +47,8 @@ export function cutsOf(shape: PartitionShape, names: readonly string[]): Cut[] {
     case 'oneWay':
       return pairsOf(left, right)
     default:
-      return names.flatMap((from, place) =>
-        names.flatMap((to, other): Cut[] => (from !== to && (place + other) % 2 === 0 ? [[from, to]] : [])),
+      return names.flatMap((from, position) =>
+        names.flatMap((to, other): Cut[] => (from !== to && (position + other) % 2 === 0 ? [[from, to]] : [])),
       )
   }
 }
@@ -59,8 +59,8 @@ function pairsOf(from: readonly string[], to: readonly string[]): Cut[] {
 
 /** Returns the pairs that are more than `reach` apart in the ring of names. */
 function pairsBeyond(names: readonly string[], reach: number): Cut[] {
-  return names.flatMap((one, place) =>
-    names.slice(place + 1).flatMap((other, distance): Cut[] => {
+  return names.flatMap((one, position) =>
+    names.slice(position + 1).flatMap((other, distance): Cut[] => {
       const forward = distance + 1
       return Math.min(forward, names.length - forward) > reach ? [[one, other]] : []
     }),

@@ -35,10 +35,10 @@ function readEverywhere(sim: RingSim, client: RingClient, value: string, withinM
 }
 
 test('Coordinator: a read succeeds when a replica with a full disk missed the write', () => {
-  for (const place of [0, 1, 2]) {
-    const { sim, client } = ring(`full ${place}`)
+  for (const position of [0, 1, 2]) {
+    const { sim, client } = ring(`full ${position}`)
     client.put(sim.nodes[0]!, 'key', 'before', { w: 'all' })
-    const full = sim.replicasOf('key')[place]!
+    const full = sim.replicasOf('key')[position]!
     fill(full)
     client.put(sim.nodes[0]!, 'key', 'after', { context: client.get(sim.nodes[0]!, 'key').context })
     assert.equal(client.held(full, 'key'), 'before')

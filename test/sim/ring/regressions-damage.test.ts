@@ -508,20 +508,25 @@ test('Regression: table files that disappear under a running node are replaced w
 })
 
 /** Returns the table and the offset at which a node stores a key's value. */
-function placeOf(node: SimNode, key: string): [path: string, offset: number] {
-  const places = tablesOf(node).map((path): [string, number] => [
+function locationOf(node: SimNode, key: string): [path: string, offset: number] {
+  const locations = tablesOf(node).map((path): [string, number] => [
     path,
     Buffer.from(node.disk.bytesOf(path)).indexOf(contentOf(key)),
   ])
-  return places.find(([, offset]) => offset >= 0)!
+  return locations.find(([, offset]) => offset >= 0)!
 }
 
 const readErrors: Readonly<Record<string, (node: SimNode) => void>> = {
-  'one sector': (node) => node.disk.breakSector(...placeOf(node, keys[0]!)),
+  'one sector': (node) => node.disk.breakSector(...locationOf(node, keys[0]!)),
   'a whole file (slow)': (node) =>
-    node.disk.fail({ kind: 'read', error: 'EIO', path: placeOf(node, keys[0]!)[0], times: Number.POSITIVE_INFINITY }),
+    node.disk.fail({
+      kind: 'read',
+      error: 'EIO',
+      path: locationOf(node, keys[0]!)[0],
+      times: Number.POSITIVE_INFINITY,
+    }),
   'a block and the index (slow)': (node) => {
-    const [path, offset] = placeOf(node, keys[0]!)
+    const [path, offset] = locationOf(node, keys[0]!)
     node.disk.breakSector(path, offset)
     node.disk.breakSector(path, node.disk.bytesOf(path).length - 1)
   },
@@ -530,7 +535,7 @@ const readErrors: Readonly<Record<string, (node: SimNode) => void>> = {
 for (const [where, breakDisk] of Object.entries(readErrors)) {
   test(`Regression: a table is replaced after lasting read errors in ${where}`, () => {
     const { client, sim, bad } = filled('read errors')
-    const [path] = placeOf(bad, keys[0]!)
+    const [path] = locationOf(bad, keys[0]!)
     breakDisk(bad)
     assert.equal(said(client, bad, keys[0]!), 'DISK_FAILED')
     assert.ok(

@@ -155,7 +155,7 @@ test('Regression: after a lost disk, a move waits until a majority has the ackno
     sim.pass(1000)
     assert.notEqual(seen(client, third!), '', sim.explain())
   }
-  assert.equal(sim.placeOf(key).stage, 'streaming')
+  assert.equal(sim.assignmentOf(key).stage, 'streaming')
   second!.start()
   assert.ok(
     sim.passUntil(() => sim.isAtRest && !sim.memberNames.includes(second!.name), 900_000),
@@ -186,8 +186,8 @@ test('Regression: replacing a dead node completes although the new nodes lose th
   )
   // If both new nodes are among the new replicas, no majority of these keeps its data.
   const isHandedOver = (each: string): boolean => {
-    const place = sim.placeOf(each)
-    return place.stage === 'cleanUp' && fresh.every(({ nodeId }) => place.new.includes(nodeId))
+    const assignment = sim.assignmentOf(each)
+    return assignment.stage === 'cleanUp' && fresh.every(({ nodeId }) => assignment.new.includes(nodeId))
   }
   assert.ok(
     sim.passUntil(() => keys.some(isHandedOver), 120_000),

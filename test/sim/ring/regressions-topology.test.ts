@@ -153,7 +153,7 @@ test('Regression: range movement. Three nodes join past a stale replica without 
     if (stageOfMoves(sim.topology) !== 'writeBothReadNew' || sim.topology.epoch === looked) continue
     looked = sim.topology.epoch
     for (const moving of quiet) {
-      const { stage, old, new: added } = sim.placeOf(moving)
+      const { stage, old, new: added } = sim.assignmentOf(moving)
       if (stage !== 'writeBothReadNew') continue
       for (const node of sim.nodes.filter(({ nodeId }) => added.includes(nodeId) && !old.includes(nodeId))) {
         assert.equal(
@@ -181,8 +181,8 @@ function replacedBehind(seed: string) {
   // The two replaced nodes are the preferred replicas. An unaware coordinator would take them for a
   // quorum.
   const key = keysOf('cached', 40, 40).find((each) => {
-    const places = sim.replicasOf(each).map(({ name }) => name)
-    return places[0] === 'n1' && places[1] === 'n2'
+    const replicaNames = sim.replicasOf(each).map(({ name }) => name)
+    return replicaNames[0] === 'n1' && replicaNames[1] === 'n2'
   })!
   const unaware = sim.nodes[5]!
   client.put(unaware, key, 'early', { w: 'all' })
@@ -215,12 +215,12 @@ function replacedBehind(seed: string) {
     unaware,
     stopAt: (stage: string): void => {
       assert.ok(
-        sim.passUntil(() => sim.placeOf(key).stage === stage, movesMs),
+        sim.passUntil(() => sim.assignmentOf(key).stage === stage, movesMs),
         sim.explain(),
       )
       isStopped = true
       sim.pass(2000)
-      assert.equal(sim.placeOf(key).stage, stage)
+      assert.equal(sim.assignmentOf(key).stage, stage)
     },
     goOn: (): void => {
       isStopped = false

@@ -365,7 +365,7 @@ export class RingSim {
   }
 
   /** Returns the state of the partition of a key, including a move. */
-  placeOf(key: string): PartitionState {
+  assignmentOf(key: string): PartitionState {
     return this.topology.partitions[partitionOf(key)]!
   }
 
@@ -911,8 +911,8 @@ export class RingSim {
   #earlyLooks(): readonly Look[] {
     const looks: Look[] = []
     const isAfterHints = this.nodes.every(({ node }) => node.hints.count === 0)
-    const places = this.#places()
-    for (const { bucket, key } of places) {
+    const locations = this.#locations()
+    for (const { bucket, key } of locations) {
       const space = this.workload.spaceOf(bucket)
       const beganMs = this.events.nowMs
       this.random.pick(this.nodes).act((node) =>
@@ -930,7 +930,7 @@ export class RingSim {
         ),
       )
     }
-    this.#runUntil(() => looks.length === places.length, 20_000)
+    this.#runUntil(() => looks.length === locations.length, 20_000)
     return looks
   }
 
@@ -988,7 +988,7 @@ export class RingSim {
     // Nodes that were wrongly suspected must be seen as alive again.
     this.passUntilNoticed()
     let pending = 0
-    for (const { bucket, key } of this.#places()) {
+    for (const { bucket, key } of this.#locations()) {
       pending++
       const at = this.random.pick(this.nodes)
       at.act((node) =>
@@ -1052,7 +1052,7 @@ export class RingSim {
   }
 
   /** Returns the keys of all buckets that were not deleted. */
-  #places(): readonly { readonly bucket: TopologyBucket; readonly key: string }[] {
+  #locations(): readonly { readonly bucket: TopologyBucket; readonly key: string }[] {
     const buckets = this.topology.buckets.filter((bucket) => this.workload.spaceOf(bucket).deletionMs === Infinity)
     return buckets.flatMap((bucket) => this.keysOf(bucket).map((key) => ({ bucket, key })))
   }
@@ -1076,7 +1076,7 @@ export class RingSim {
   #ownLooks(): readonly OwnLook[] {
     const { nowMs } = this.events
     const actors = new ActorRegistry()
-    return this.#places().flatMap(({ bucket, key }) =>
+    return this.#locations().flatMap(({ bucket, key }) =>
       this.replicasOf(key, bucket.n).map((node) => {
         const space = this.workload.spaceOf(bucket)
         const bytes = this.held(node, key, bucket.id)
@@ -1172,7 +1172,10 @@ function topologyOf(names: readonly string[], bucket: Bucket, zoneOf: (name: str
     isPlanDue: false,
     partitions: Array.from({ length: Limits.partitions }, (_, partition) => {
       const copies = Math.min(bucket.n, members.length)
-      const list = Array.from({ length: copies }, (_, place) => members[(partition + place) % names.length]!.nodeId)
+      const list = Array.from(
+        { length: copies },
+        (_, location) => members[(partition + location) % names.length]!.nodeId,
+      )
       return { stage: 'stable', old: list, new: list, since: 1, minEpoch: 1 }
     }),
     changes: [],

@@ -104,7 +104,7 @@ test('Ring: a former sole node restored from an old copy resyncs before it serve
   sim.join('n2')
   const partition = partitionOfKey(bytesOf(key))
   const isReached = (): boolean =>
-    sim.placeOf(key).stage === 'writeBothReadNew' && first!.node.topology!.epoch === sim.topology.epoch
+    sim.assignmentOf(key).stage === 'writeBothReadNew' && first!.node.topology!.epoch === sim.topology.epoch
   assert.ok(sim.passUntil(isReached, 3_600_000))
   first!.restoreSnapshot()
   second!.pause(60_000)

@@ -145,7 +145,7 @@ export class SimNode {
   #run: Run | undefined
   #catalog: SimCatalog
   /** The location of the data directory. It changes when a copy is restored. */
-  #place = '0'
+  #directoryId = '0'
   /** The buckets that the shard knows. */
   #buckets: KnownBuckets = noBuckets
   #founds: Topology | undefined
@@ -181,7 +181,7 @@ export class SimNode {
     this.disk = new SimDisk({ random: options.random.fork('disk') })
     this.#catalog = new SimCatalog({ random: options.random.fork('catalog') })
     this.clock = new SimClock()
-    const acceptor = encodeAcceptor({ id: options.acceptor, place: this.#place })
+    const acceptor = encodeAcceptor({ id: options.acceptor, directoryId: this.#directoryId })
     this.#catalog.commit([{ op: 'put', key: 'topology/acceptor', value: acceptor }], () => {})
     this.#actor = this.#newActor()
   }
@@ -259,7 +259,7 @@ export class SimNode {
       catalog: this.#catalog,
       network: { datagramBytesMax: simDatagramBytesMax, send },
       founds: this.#founds,
-      place: this.#place,
+      directoryId: this.#directoryId,
       actor: this.#actor,
       trustActor: () => {
         this.#isActorInDoubt = false
@@ -631,7 +631,7 @@ export class SimNode {
   /** Copies the files of the stopped node to another disk. The node cannot know they are current. */
   moveDirectory(): void {
     this.#actor = this.#newActor()
-    this.#place = `${this.starts}`
+    this.#directoryId = `${this.starts}`
     this.#catalog.commit([resyncAllEdit()], () => {})
   }
 

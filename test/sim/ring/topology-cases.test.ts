@@ -216,7 +216,7 @@ test('Topology cases: writes from a coordinator that is one stage behind survive
   until(client, 'writeBothReadOld')
   // Let all other nodes reach this stage.
   sim.pass(20)
-  const moving = keys.filter((key) => sim.placeOf(key).stage === 'writeBothReadOld')
+  const moving = keys.filter((key) => sim.assignmentOf(key).stage === 'writeBothReadOld')
   assert.ok(moving.length > 5)
   assert.equal(behind.node.topology!.epoch, 1)
   for (const key of moving) {
@@ -226,7 +226,7 @@ test('Topology cases: writes from a coordinator that is one stage behind survive
   }
   until(client, 'cleanUp')
   for (const key of moving) {
-    if (sim.placeOf(key).stage === 'cleanUp') assert.deepEqual(client.values(sim.nodes[0]!, key), ['late'])
+    if (sim.assignmentOf(key).stage === 'cleanUp') assert.deepEqual(client.values(sim.nodes[0]!, key), ['late'])
   }
   isHeld = false
   end()

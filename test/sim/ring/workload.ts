@@ -137,7 +137,7 @@ export class Workload {
 
   #client(index: number): Client {
     const { keys } = this.#sim
-    const shared = keys.filter((_, place) => (Math.floor(place / 4) + index) % keyShares === 0)
+    const shared = keys.filter((_, position) => (Math.floor(position / 4) + index) % keyShares === 0)
     const session = this.#features.has('sessions') ? [] : undefined
     return { index, keys: keys.length < usualKeys ? keys : shared, key: '', seen: new Map(), session }
   }

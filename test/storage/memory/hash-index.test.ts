@@ -273,13 +273,13 @@ test('HashIndex.replaceAt() replaces an entry in place, and returns false if it 
   const random = new SeededRandom('places')
   for (let index = 0; index < 300; index++) rig.insert(`key ${index}`, 0, random.u32())
   let moved = 0
-  const places = [...rig.entries.values()].map((entry) => {
+  const locations = [...rig.entries.values()].map((entry) => {
     rig.find(entry.partition, entry.hash, entry.key)
     return { entry, slab: rig.index.foundSlab, word: rig.index.foundWord, from: entry.address }
   })
   // Splits move about half of them.
   for (let index = 300; index < 2000; index++) rig.insert(`key ${index}`, 0, random.u32())
-  for (const { entry, slab, word, from } of places) {
+  for (const { entry, slab, word, from } of locations) {
     const to = rig.record(entry.key)
     if (rig.index.replaceAt(slab, word, from, to)) entry.address = to
     else moved++

@@ -112,7 +112,7 @@ class SlowStore {
     const address = this.store.allocate(bytes, isNew ? bytes : 0, isNew ? 'grow' : 'delete')
     assert.notEqual(address, 0, 'There is room')
     this.store.useCounter(partition, counter)
-    const { u8, i32, at } = this.#placeOf(address)
+    const { u8, i32, at } = this.#locationOf(address)
     encodeRecord(u8, i32, at, slot, 1, key, 0, key.length, named)
     this.store.stage(address, this.#hash.low, false)
     this.store.flush()
@@ -158,7 +158,7 @@ class SlowStore {
     }
   }
 
-  #placeOf(address: number): { readonly u8: Uint8Array; readonly i32: Int32Array; readonly at: number } {
+  #locationOf(address: number): { readonly u8: Uint8Array; readonly i32: Int32Array; readonly at: number } {
     const { arena } = this.store
     const slab = address >>> wordsPerSlabBits
     return { u8: arena.u8[slab]!, i32: arena.i32[slab]!, at: (address & slabWordMask) << 2 }
@@ -171,7 +171,7 @@ class SlowStore {
     const address = this.store.index.find(partition, this.#hash.low, 1, key, 0, key.length)
     const { finder } = this.store.tables!
     if (address === 0 && !finder.find(partition, 1, key, 0, key.length)) return undefined
-    const { u8, i32, at } = address === 0 ? finder : this.#placeOf(address)
+    const { u8, i32, at } = address === 0 ? finder : this.#locationOf(address)
     return textOf(decodeRecord(u8, i32, at).versions[0]!.value)
   }
 }

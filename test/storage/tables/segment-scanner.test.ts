@@ -40,8 +40,8 @@ test('SegmentScanner: returns each record once and in key order, even during a s
   const input = { memory, segments: [0], buckets, dropsTombstones: false, replicated: new Map() }
   const scanner = new SegmentScanner(input)
   assert.equal(scanner.collect(partition), keys.length)
-  const found = keys.map((_, place) => {
-    scanner.moveTo(place)
+  const found = keys.map((_, position) => {
+    scanner.moveTo(position)
     const start = scanner.at + recordHeaderBytes
     return new TextDecoder().decode(scanner.u8.slice(start, start + recordKeyBytes(scanner.u8, scanner.at)))
   })

@@ -190,8 +190,8 @@ test('Tables: after a bit flip, each key returns its value or TABLE_CORRUPT, als
   let detected = 0
   for (const path of paths) {
     const { length } = run.disk.bytesOf(path)
-    const places = Math.ceil(8 * scale)
-    for (let place = 0; place < places; place++) {
+    const locations = Math.ceil(8 * scale)
+    for (let location = 0; location < locations; location++) {
       const offset = run.random.below(length)
       const bit = run.random.below(8)
       run.disk.flipBit(path, offset, bit)

@@ -32,18 +32,18 @@ function counted(): TableRun {
 }
 
 /** Adds seed and place of the fault to errors. */
-function explain(place: string, body: () => void): void {
+function explain(point: string, body: () => void): void {
   try {
     body()
   } catch (error) {
-    throw new Error(`SUNWISE_TEST_SEED=${seed}, ${place}: ${error instanceof Error ? error.message : String(error)}`, {
+    throw new Error(`SUNWISE_TEST_SEED=${seed}, ${point}: ${error instanceof Error ? error.message : String(error)}`, {
       cause: error,
     })
   }
 }
 
 /** Returns about `most * scale` of the numbers from 1 to `count`, evenly spread. */
-function placesOf(count: number, most: number): number[] {
+function pointsOf(count: number, most: number): number[] {
   assert.ok(count > 0, 'The run makes such a call')
   const wanted = Math.min(count, Math.max(2, Math.ceil(most * scale)))
   return Array.from({ length: wanted }, (_, index) => 1 + Math.floor(((index + offset) * count) / wanted))
@@ -72,16 +72,16 @@ test('Tables: the fault-injection workload covers every kind of disk call in eve
 
 for (const end of ['power', 'process'] as const) {
   test(`Tables: ${end === 'power' ? 'a power cut' : 'the end of the process'} at any call of the disk loses nothing (slow)`, () => {
-    for (const nth of placesOf(counted().disk.callsTotal, 16)) {
+    for (const nth of pointsOf(counted().disk.callsTotal, 16)) {
       explain(`${end} at call ${nth}`, () => crashAt({ end, nth }))
     }
   })
 
   test(`Tables: ${end === 'power' ? 'a power cut' : 'the end of the process'} at any commit of the catalog loses nothing (slow)`, () => {
-    for (const nth of placesOf(counted().catalog.commits, 5)) {
+    for (const nth of pointsOf(counted().catalog.commits, 5)) {
       for (const holds of [false, true]) {
-        const place = `${end} at commit ${nth}, which ${holds ? 'holds' : 'does not hold'}`
-        explain(place, () => crashAt({ end, nth, holds }))
+        const point = `${end} at commit ${nth}, which ${holds ? 'holds' : 'does not hold'}`
+        explain(point, () => crashAt({ end, nth, holds }))
       }
     }
   })
@@ -89,7 +89,7 @@ for (const end of ['power', 'process'] as const) {
 
 for (const kind of ['open', 'create', 'size', 'read', 'write', 'sync', 'remove', 'syncDirectory', 'list'] as const) {
   test(`Tables: an i/o error of any ${kind} loses nothing (slow)`, () => {
-    for (const nth of placesOf(counted().disk.calls[kind], 4)) {
+    for (const nth of pointsOf(counted().disk.calls[kind], 4)) {
       explain(`EIO at ${kind} ${nth}`, () => {
         const run = new TableRun(['DISK_FAILED', 'STORE_FULL', 'OVERLOADED'])
         run.disk.fail({ kind, error: 'EIO', nth })
@@ -102,7 +102,7 @@ for (const kind of ['open', 'create', 'size', 'read', 'write', 'sync', 'remove',
 
 for (const kind of ['write', 'create'] as const) {
   test(`Tables: want of space at any ${kind} loses nothing (slow)`, () => {
-    for (const nth of placesOf(counted().disk.calls[kind], 4)) {
+    for (const nth of pointsOf(counted().disk.calls[kind], 4)) {
       for (const times of [1, 6]) {
         explain(`ENOSPC at ${kind} ${nth}, ${times} times`, () => {
           const run = new TableRun(['DISK_FULL', 'STORE_FULL', 'OVERLOADED'])
@@ -117,7 +117,7 @@ for (const kind of ['write', 'create'] as const) {
 
 for (const error of ['EIO', 'ENOSPC'] as const) {
   test(`Tables: ${error} of any commit of the catalog loses nothing (slow)`, () => {
-    for (const nth of placesOf(counted().catalog.commits, 6)) {
+    for (const nth of pointsOf(counted().catalog.commits, 6)) {
       explain(`${error} at commit ${nth}`, () => {
         const run = new TableRun(['DISK_FAILED', 'DISK_FULL', 'STORE_FULL', 'OVERLOADED'])
         run.catalog.failAtCommit = { nth, error }

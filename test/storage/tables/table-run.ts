@@ -368,10 +368,10 @@ const nameOf = (index: number): string => `{${index % 29}}key${index}`
  * Where a node crashes: at the nth disk call, or at the nth catalog commit if `holds` is given.
  * `holds` says whether that commit is durable.
  */
-export type CrashPlace = { readonly end: 'power' | 'process'; readonly nth: number; readonly holds?: boolean }
+export type CrashPoint = { readonly end: 'power' | 'process'; readonly nth: number; readonly holds?: boolean }
 
 /** Crashes the node, restarts it and checks that it works. */
-export function crashAt({ end, nth, holds }: CrashPlace): void {
+export function crashAt({ end, nth, holds }: CrashPoint): void {
   const run = new TableRun()
   if (holds === undefined) run.crashAtCall = nth
   else run.catalog.crashAtCommit = { nth, holds }

@@ -13,7 +13,7 @@ import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { isMainThread, parentPort, Worker } from 'node:worker_threads'
 import { sourceUnderTest } from '../../source-under-test.ts'
-import { type CrashPlace, crashAt, TableRun } from './table-run.ts'
+import { type CrashPoint, crashAt, TableRun } from './table-run.ts'
 
 const project = join(import.meta.dirname, '..', '..', '..')
 const sayEvery = 100
@@ -23,10 +23,10 @@ const sayEvery = 100
  * any.
  */
 function work(): void {
-  parentPort!.on('message', (place: CrashPlace) => {
+  parentPort!.on('message', (point: CrashPoint) => {
     let wrong: string | undefined
     try {
-      crashAt(place)
+      crashAt(point)
     } catch (error) {
       wrong = String((error as Error).stack ?? error)
     }
@@ -42,7 +42,7 @@ async function sweep(threads: number): Promise<number> {
   whole.run()
   const [calls, commits] = [whole.disk.callsTotal, whole.catalog.commits]
   const numbersTo = (count: number): number[] => Array.from({ length: count }, (_, index) => index + 1)
-  const crashes = (['power', 'process'] as const).flatMap((end): CrashPlace[] => [
+  const crashes = (['power', 'process'] as const).flatMap((end): CrashPoint[] => [
     ...numbersTo(calls).map((nth) => ({ end, nth })),
     ...numbersTo(commits).flatMap((nth) => [true, false].map((holds) => ({ end, nth, holds }))),
   ])
@@ -51,7 +51,7 @@ async function sweep(threads: number): Promise<number> {
   const runThread = (): Promise<void> =>
     new Promise((resolve, reject) => {
       const worker = new Worker(new URL(import.meta.url))
-      let given: CrashPlace | undefined
+      let given: CrashPoint | undefined
       const give = (): void => {
         given = crashes[next++]
         if (given === undefined) return void worker.terminate().then(() => resolve())
