@@ -35,7 +35,7 @@ export async function controlTotals(memories: readonly ShardMemory[]): Promise<T
     'log groups': sum(ControlWord.groups),
     syncs: sum(ControlWord.syncs),
     'log B': sum(ControlWord.logKiB) * 1024,
-    'owner reads': sum(ControlWord.ownerReads),
+    'shard thread reads': sum(ControlWord.shardThreadReads),
   }
 }
 

@@ -48,7 +48,7 @@ const sampleNames = [
   'ignores an error of fsync',
   'ignores the checksum of a group',
   'drops a partition without logging it',
-  'drops a partition before the new owners have it',
+  'drops a partition before the new replicas have it',
   'treats a lost partition as empty',
   'drops an unanswered hint',
   'keeps hints only in memory',

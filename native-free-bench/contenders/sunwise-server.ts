@@ -32,7 +32,7 @@ const counters: Readonly<Record<string, string>> = {
   sunwise_shard_log_groups_total: 'log groups',
   sunwise_shard_log_syncs_total: 'syncs',
   sunwise_shard_log_bytes_total: 'log B',
-  sunwise_shard_owner_reads_total: 'owner reads',
+  sunwise_shard_thread_reads_total: 'shard thread reads',
 }
 
 export async function open(options: Options): Promise<Hosted> {

@@ -77,10 +77,10 @@ const perShard: readonly Gauge[] = [
     word: ControlWord.siblingWarnings,
   },
   {
-    name: 'sunwise_shard_owner_reads_total',
+    name: 'sunwise_shard_thread_reads_total',
     help: 'Reads that had to ask the shard thread',
     type: 'counter',
-    word: ControlWord.ownerReads,
+    word: ControlWord.shardThreadReads,
   },
   {
     name: 'sunwise_shard_write_refusal',

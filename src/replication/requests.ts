@@ -4,7 +4,7 @@
  * coordinator, which serves all callers on that thread.
  *
  * Ownership: `key`, `value` and `context` belong to the coordinator only until the method returns
- * (it copies them into the owner's queue). Answers are new objects and belong to the receiver.
+ * (it copies them into the shard's queue). Answers are new objects and belong to the receiver.
  * `done` is called exactly once, possibly before the method returns, with either an error or an
  * answer.
  */

@@ -151,7 +151,8 @@ export function readVersion(
 }
 
 /**
- * Encodes a read by the owner. With `isBehindWrites`, it sees all writes that were sent before it.
+ * Encodes a read by the shard thread. With `isBehindWrites`, it sees all writes that were sent
+ * before it.
  */
 export function encodeGetCommand(
   { u8, i32, start }: FrameTarget,

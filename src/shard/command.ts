@@ -15,8 +15,9 @@
  *        | contextCount x { u32 actorLow, u32 actorHigh, u32 counterLow, u32 counterHigh | dotBit }
  *        | ifMatchCount x { u32 low, u32 high } | content type padded | value padded
  *
- * Read command (kind get), for reads that only the owner can answer: the same fields up to the key,
- * with zeros for those it does not use. Byte 1 is 1 if the read must see all writes before it.
+ * Read command (kind get), for reads that only the shard thread can answer: the same fields up to
+ * the key, with zeros for those it does not use. Byte 1 is 1 if the read must see all writes before
+ * it.
  *
  * Merge command (merges the version set of another replica): the same header, with contextCount 0
  *

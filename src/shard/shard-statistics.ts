@@ -5,8 +5,8 @@ import type { Store } from '../storage/store.ts'
 /** Counters that the shard itself maintains. */
 export type ShardCounts = {
   writes: number
-  /** Reads that the owner had to answer, because a lock-free read could not. */
-  ownerReads: number
+  /** Reads that the shard thread had to answer, because a lock-free read could not. */
+  shardThreadReads: number
   siblingWarnings: number
   /** Writes refused with STORE_FULL. */
   refusedFull: number
@@ -28,7 +28,7 @@ export function publishStatistics(control: Int32Array, store: Store, counts: Sha
   control[ControlWord.expired] = store.sweep.expired
   control[ControlWord.refusedFull] = counts.refusedFull
   control[ControlWord.siblingWarnings] = counts.siblingWarnings
-  control[ControlWord.ownerReads] = counts.ownerReads
+  control[ControlWord.shardThreadReads] = counts.shardThreadReads
   control[ControlWord.logKiB] = Math.floor(store.log.bytesWritten / 1024)
   control[ControlWord.diskFullMet] = store.spaceErrors
   control[ControlWord.writeRefusal] = WriteRefusal[store.room.writeRefusal ?? 'none']

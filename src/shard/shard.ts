@@ -1,6 +1,6 @@
 /**
  * A shard is the only writer of its partitions. It applies command frames to its store in order,
- * and replies when the records are as durable as requested. It has no thread of its own: the owner
+ * and replies when the records are as durable as requested. It has no thread of its own: the host
  * calls `receive` for each frame, `flush` at the end of an iteration, and `tick`.
  *
  * A write takes these steps: find the newest version set, including staged ones. Check the
@@ -89,7 +89,7 @@ export class Shard {
   #unsyncedNoted = false
 
   readonly #answers: ShardReplies
-  readonly #counts: ShardCounts = { writes: 0, ownerReads: 0, siblingWarnings: 0, refusedFull: 0 }
+  readonly #counts: ShardCounts = { writes: 0, shardThreadReads: 0, siblingWarnings: 0, refusedFull: 0 }
   #isFailed = false
   /** Whether writers must pause until the next iteration or tick. */
   #isDelayed = false
@@ -249,7 +249,7 @@ export class Shard {
     const keyBytes = i32[word + 5]! & 0xffff
     const keyStart = start + writeCommandBytes
     const { tables } = this.store
-    this.#counts.ownerReads++
+    this.#counts.shardThreadReads++
     if (u8[start + 1] === 1 && !this.store.isPublished) {
       // The read must see earlier writes, so it waits until their staged records are visible.
       const staged = this.store.find(partition, hash, bucketId, u8, keyStart, keyBytes)

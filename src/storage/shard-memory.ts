@@ -14,13 +14,16 @@ import { createTableMemory, type TableMemory } from './tables/table-view.ts'
  * lines.
  */
 export const ControlWord = {
-  /** A ShardState. Written by the node thread. The owner changes it from `recovering` to `up`. */
+  /**
+   * A ShardState. Written by the node thread. The shard thread changes it from `recovering` to
+   * `up`.
+   */
   state: 0,
   /** Incremented when readers must reload their whole view: memory or tables were replaced. */
   viewVersion: 1,
   /**
-   * Set to 1 before the owner first acknowledges a write that is not on stable storage. Never reset
-   * in this run.
+   * Set to 1 before the shard thread first acknowledges a write that is not on stable storage.
+   * Never reset in this run.
    */
   mayHoldUnsynced: 2,
   /**
@@ -35,20 +38,20 @@ export const ControlWord = {
   diskScarce: 7,
   /**
    * 1: the files of this shard may be older than what the node last wrote, so the next write needs
-   * a new actor. The node thread sets it. The node thread clears it, or the owner does when it
-   * changes the actor.
+   * a new actor. The node thread sets it. The node thread clears it, or the shard thread does when
+   * it changes the actor.
    */
   actorInDoubt: 8,
-  /** Incremented by the owner in each iteration of its loop. The supervisor reads it. */
+  /** Incremented by the shard thread in each iteration of its loop. The supervisor reads it. */
   heartbeat: 32,
   /** Records recovered so far, to show progress. */
   recovered: 33,
   /**
-   * File descriptor that counts how long the owner waited for a CPU. 0 before the owner runs, -1 if
-   * the system has no such file.
+   * File descriptor that counts how long the shard thread waited for a CPU. 0 before the shard
+   * thread runs, -1 if the system has no such file.
    */
   runDelayFile: 34,
-  /** The owner's counters, for metrics: u32, wrapping. */
+  /** The shard thread's counters, for metrics: u32, wrapping. */
   writes: 64,
   groups: 65,
   syncs: 66,
@@ -62,7 +65,7 @@ export const ControlWord = {
   siblingWarnings: 74,
   /** 1: writes are refused for lack of memory. 2: for lack of disk space. */
   writeRefusal: 75,
-  ownerReads: 76,
+  shardThreadReads: 76,
   logKiB: 77,
   /** Number of times that the counters were published. Incremented after all others are written. */
   published: 78,
@@ -84,7 +87,7 @@ export const ControlWord = {
   tableCacheKiB: 88,
   /** Table blocks read asynchronously because the disk was slow. */
   tableLoads: 89,
-  /** How late the owner's last ticks were, in microseconds. */
+  /** How late the shard thread's last ticks were, in microseconds. */
   lateUs: 90,
   /** 1: writers are slowed down or stopped, so jobs that free memory must not pause. */
   writersWait: 103,

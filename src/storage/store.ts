@@ -2,9 +2,9 @@
  * The store of one shard. It combines the memtable (arena and index), the commit log, the recycler
  * and the tables.
  *
- * To write, the owner finds the key, allocates room for the new record, encodes the record there
- * and stages it. `flush` writes the open group to the log, syncs if a staged record requires it,
- * and publishes the records in order.
+ * To write, the shard thread finds the key, allocates room for the new record, encodes the record
+ * there and stages it. `flush` writes the open group to the log, syncs if a staged record requires
+ * it, and publishes the records in order.
  *
  *   ordinals of staged records:   published <= written <= staged
  *
@@ -85,7 +85,7 @@ export type StoreOptions = {
   readonly tables?: TablesOptions | undefined
 }
 
-/** Callbacks to the owner of a store. */
+/** Callbacks to the shard of a store. */
 export type StoreEvents = {
   /** All records with ordinals below `throughOrdinal` are visible, and as durable as requested. */
   readonly published: (throughOrdinal: number) => void
@@ -93,7 +93,9 @@ export type StoreEvents = {
   readonly failed: (from: number, error: SunwiseError) => void
 }
 
-/** Size of the open group, in bytes, at which the owner should flush before it accepts more. */
+/**
+ * Size of the open group, in bytes, at which the shard thread should flush before it accepts more.
+ */
 const openBytesMax = Limits.openGroupBytesMax
 
 export class Store {
@@ -233,7 +235,7 @@ export class Store {
     return this.isPublished && !this.log.syncing && !this.log.retiring && !isBusyWithTables
   }
 
-  /** Whether the owner may accept more commands now. If not, it must flush first. */
+  /** Whether the shard thread may accept more commands now. If not, it must flush first. */
   get canAccept(): boolean {
     const log = this.log
     if (log.failure !== undefined) return true

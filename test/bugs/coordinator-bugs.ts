@@ -249,7 +249,7 @@ export const bugs: readonly Bug[] = [
     test: ringTest('a restarted node ignores late replies to its previous process'),
   },
   {
-    name: 'counts former owners in a receipt',
+    name: 'counts former replicas in a receipt',
     hasSwitch: true,
     test: scenario('stale-epoch-write.txt'),
   },

@@ -90,7 +90,7 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
-    name: 'drops a partition before the new owners have it',
+    name: 'drops a partition before the new replicas have it',
     plant: () => stubIf(during(ReplicaManager, 'tick'), RepairLedger, 'exchangedIn', Number.POSITIVE_INFINITY),
     test: movedAway,
   },

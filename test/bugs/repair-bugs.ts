@@ -139,7 +139,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'drops an old hint that is the only copy',
     hasSwitch: true,
-    test: hintStoreTest('keeps an old hint that only a fallback has until one owner accepts it'),
+    test: hintStoreTest('keeps an old hint that only a fallback has until one replica accepts it'),
   },
   {
     name: 'floods a returning node with hints',

@@ -268,7 +268,7 @@ export const bugs: readonly Bug[] = [
       wrap(
         FrameCache,
         'find',
-        (original, owner, piece) => original(owner, piece) || piece !== (copying()?.[1] ?? piece),
+        (original, namespace, piece) => original(namespace, piece) || piece !== (copying()?.[1] ?? piece),
       )
     },
     test: {

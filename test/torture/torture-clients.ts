@@ -198,7 +198,7 @@ export class TortureClients {
     write.outcome = 'acked'
     write.endedMs = this.#options.nowMs()
     // A write on less than a majority may be lost with one disk, or still be in transfer to new
-    // owners.
+    // replicas.
     write.acks = acks >= acksAt('quorum', defaultSpace) ? acks : 0
   }
 

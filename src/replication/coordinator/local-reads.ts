@@ -57,7 +57,7 @@ export class LocalReads {
    * the winner.
    *
    * @throws SHARD_UNAVAILABLE while the shard recovers; OVERLOADED if a writer changes the key all
-   * the time; NOT_RESIDENT if only the owner of the shard can read the key, or this thread may not
+   * the time; NOT_RESIDENT if only the shard thread can read the key, or this thread may not
    * wait.
    */
   get(bucketId: number, key: Uint8Array, keyStart: number, keyEnd: number): Uint8Array | undefined {

@@ -1,15 +1,15 @@
 /**
  * Coordinates writes. This node applies a write to its own replica and sends the resulting version
  * set to all others. It answers when enough of them have the set. While a partition moves, the
- * level must be reached among both the old and the new owners. If the topology changes meanwhile,
- * the answer waits for the current owners. Replicas that missed the write get a hint.
+ * level must be reached among both the old and the new replicas. If the topology changes meanwhile,
+ * the answer waits for the current replicas. Replicas that missed the write get a hint.
  *
  * informed   Versions that the write depends on are read from other replicas, if this node may lack
  *            them (prior-reads.ts).
  * applied    This node's shard has applied the write. Before this step, a failure has no effect.
  *            After it, the outcome can be unknown. If no replica answers and fallbacks are allowed,
  *            this node creates the version (fallback-versions.ts) and is a fallback itself.
- * answered   W replicas of each group of owners have the write, or no further ack can come.
+ * answered   W replicas of each group have the write, or no further ack can come.
  * ended      No reply is outstanding.
  *
  * Two nodes may create the same key at the same moment, since neither sees a value. So each replica
@@ -84,7 +84,7 @@ export type WriteRequest = Omit<
   readonly operation: 'put' | 'delete'
 }
 
-/** The options of a write, and the owners of its key. */
+/** The options of a write, and the replicas of its key. */
 type AskedWrite = {
   readonly bucket: Bucket
   readonly key: Uint8Array
@@ -314,7 +314,7 @@ export class QuorumWrites {
     )
   }
 
-  /** Sends an applied write to all owners that lack it. The nodes in `acks` already have it. */
+  /** Sends an applied write to all replicas that lack it. The nodes in `acks` already have it. */
   #begin(
     asked: AskedWrite,
     set: VersionSet,
@@ -363,9 +363,9 @@ export class QuorumWrites {
   }
 
   /**
-   * Stores hints for unreachable owners before the write is applied. So the hints precede the write
-   * in the shard's log, usually in the same group, and no crash can lose the hints but keep the
-   * write. If fallbacks are allowed, they store the hints instead.
+   * Stores hints for unreachable replicas before the write is applied. So the hints precede the
+   * write in the shard's log, usually in the same group, and no crash can lose the hints but keep
+   * the write. If fallbacks are allowed, they store the hints instead.
    */
   #hintBefore(bucket: Bucket, key: Uint8Array, groups: readonly (readonly string[])[]): void {
     BUG: if (plantedBug === 'stores hints only after the write') return
@@ -375,7 +375,7 @@ export class QuorumWrites {
     }
   }
 
-  /** Sends a write to every owner that did not get it yet. */
+  /** Sends a write to every replica that did not get it yet. */
   #spread(id: number, operation: WriteOperation): void {
     const routing = this.#options.routing()
     for (const node of nodesOf(operation.groups)) {
@@ -450,8 +450,8 @@ export class QuorumWrites {
     for (const node of operation.resendAtMs.nodes()) {
       if (operation.resendAtMs.get(node)! > nowMs) continue
       operation.resendAtMs.delete(node)
-      const isOwner = nodesOf(routing.writersOf(operation.partition, operation.bucket.n)).includes(node)
-      if (isOwner && routing.isAlive(node) && this.#sendWrite(id, operation, node, undefined)) continue
+      const isReplica = nodesOf(routing.writersOf(operation.partition, operation.bucket.n)).includes(node)
+      if (isReplica && routing.isAlive(node) && this.#sendWrite(id, operation, node, undefined)) continue
       operation.waiting.delete(node)
       this.#miss(id, operation, node)
     }
@@ -467,7 +467,7 @@ export class QuorumWrites {
       if (this.#isMet(operation)) {
         const routing = this.#options.routing()
         if (routing.epoch !== operation.epoch) {
-          // The current owners must have the write, not the earlier ones.
+          // The current replicas must have the write, not the earlier ones.
           operation.epoch = routing.epoch
           operation.groups = routing.writersOf(operation.partition, operation.bucket.n)
           this.#spread(id, operation)
@@ -482,7 +482,7 @@ export class QuorumWrites {
     if (operation.waiting.size === 0) this.#endWrite(id, operation)
   }
 
-  /** Returns whether every group of owners has enough acks. */
+  /** Returns whether every group of replicas has enough acks. */
   #isMet({ groups, level, acks, crossed, covered, sloppy }: WriteOperation): boolean {
     return groups.every((group) => {
       let count = 0
@@ -535,20 +535,31 @@ export class QuorumWrites {
   }
 
   #receiptOf({ acks, groups, epoch }: WriteOperation): Receipt {
-    const owners = nodesOf(groups)
+    const replicaNodes = nodesOf(groups)
     const nodes: ReceiptNode[] = []
     let fallbacks = 0
     let durable = true
     for (const ack of acks.values()) {
-      BUG: if (plantedBug === 'counts former owners in a receipt' && !ack.isFallback && !owners.includes(ack.node))
+      BUG: if (
+        plantedBug === 'counts former replicas in a receipt' &&
+        !ack.isFallback &&
+        !replicaNodes.includes(ack.node)
+      )
         nodes.push(ack)
-      // Ignore acks from nodes that lost ownership in a later epoch.
-      if (!ack.isFallback && !owners.includes(ack.node)) continue
+      // Ignore acks from nodes that lost the key in a later epoch.
+      if (!ack.isFallback && !replicaNodes.includes(ack.node)) continue
       nodes.push(ack)
       if (ack.isFallback) fallbacks++
       if (!ack.isDurable) durable = false
     }
-    return { acks: nodes.length - fallbacks, replicas: owners.length, sloppy: fallbacks > 0, durable, epoch, nodes }
+    return {
+      acks: nodes.length - fallbacks,
+      replicas: replicaNodes.length,
+      sloppy: fallbacks > 0,
+      durable,
+      epoch,
+      nodes,
+    }
   }
 
   #failWrite(operation: WriteOperation): void {

@@ -107,7 +107,7 @@ export class OpenSession {
 
   /**
    * Returns whether a majority of the replicas answered. While a partition moves, both the old and
-   * the new owners need one.
+   * the new replicas need one.
    */
   #isOnMajority(bucket: Bucket, key: Uint8Array, { nodes = [] }: Receipt): boolean {
     const answered = new Set(nodes.filter(({ isFallback }) => !isFallback).map(({ node }) => node))

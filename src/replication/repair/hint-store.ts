@@ -22,7 +22,7 @@
  * then.
  *
  * A hint older than `ageMsMax` is dropped once a replica has its data. A replica's own hint already
- * meets that condition. A fallback's hint first goes to another owner.
+ * meets that condition. A fallback's hint first goes to another replica.
  *
  * Sending waits for the repair budget. Each target limits its hints in flight (hint-credit.ts): one
  * at first, at most `inFlightMax`.
@@ -81,9 +81,9 @@ const ownCall: Call = { purpose: 'handoff', timeoutMs: answerMs }
 /** A hint without an answer after this time counts as lost. */
 const flightMs = 2500
 const retryMs = 1000
-/** Maximum number of hints in flight for a target that is no longer an owner. */
+/** Maximum number of hints in flight for a target that is no longer a replica. */
 const reassignedMax = 16
-/** Hints checked per tick: for delivery to one target, and for age and ownership. */
+/** Hints checked per tick: for delivery to one target, and for age and assignment. */
 const visitsMax = 64
 const sweptMax = 256
 
@@ -319,10 +319,10 @@ export class HintStore implements HintSink {
       if (!hint.isWaiting || hint.notBeforeMs > nowMs) continue
       if (nowMs - hint.leftMs > this.#ageMsMax) {
         this.#expire(hint)
-      } else if (hint.epoch !== epoch && !this.#isOwner(hint, hint.target)) {
+      } else if (hint.epoch !== epoch && !this.#isReplica(hint, hint.target)) {
         if (this.#queues.get(hint.target)!.busy >= reassignedMax) continue
-        // This hint is dropped last, so the hints for the new owners need additional room.
-        if (this.#isRoomFor(hint, this.#ownersOf(hint).length)) this.#deliver(hint, nowMs)
+        // This hint is dropped last, so the hints for the new replicas need additional room.
+        if (this.#isRoomFor(hint, this.#replicasOf(hint).length)) this.#deliver(hint, nowMs)
         else this.#expire(hint)
       } else if (!hint.isKept && !hint.isKeeping) this.#keep(hint)
     }
@@ -332,8 +332,10 @@ export class HintStore implements HintSink {
   #expire(hint: Hint): void {
     const { self, routing } = this.#options
     const bucket = this.#options.bucketOf(hint.bucketId)
-    const owners = this.#ownersOf(hint)
-    const to = owners.includes(self) ? self : owners.find((owner) => owner !== hint.target && routing().isAlive(owner))
+    const replicaNodes = this.#replicasOf(hint)
+    const to = replicaNodes.includes(self)
+      ? self
+      : replicaNodes.find((replica) => replica !== hint.target && routing().isAlive(replica))
     // The set in its record may not have been loaded yet.
     if (hint.setBytes === 0 && this.isLoading) return
     // Only this node has the data, so the hint stays.
@@ -346,7 +348,7 @@ export class HintStore implements HintSink {
     this.#send(hint, to!, bucket)
   }
 
-  /** Starts to deliver a hint to its target, or to the current owners of the key. */
+  /** Starts to deliver a hint to its target, or to the current replicas of the key. */
   #deliver(hint: Hint, nowMs: number): void {
     this.#begin(hint)
     const bucket = this.#options.bucketOf(hint.bucketId)
@@ -359,7 +361,7 @@ export class HintStore implements HintSink {
     }
     const { revision } = hint
     const { epoch } = this.#options.routing()
-    if (!this.#isOwner(hint, hint.target)) {
+    if (!this.#isReplica(hint, hint.target)) {
       return this.#readState(hint, (state) => {
         if (state === undefined) this.#wait(hint, this.#options.clock.monotonicMs() + retryMs)
         else this.#reassign(hint, revision, bucket, state)
@@ -424,7 +426,7 @@ export class HintStore implements HintSink {
   }
 
   /**
-   * Passes the data to all current owners of the key. Other nodes get hints of their own, this
+   * Passes the data to all current replicas of the key. Other nodes get hints of their own, this
    * node's replica merges it. The old hint is dropped once all of them have it.
    */
   #reassign(
@@ -436,7 +438,7 @@ export class HintStore implements HintSink {
     const { self, replicas } = this.#options
     const { bucketId, key } = hint
     const durability = bucket.durability ?? this.#options.durability
-    const owners = this.#ownersOf(hint)
+    const replicaNodes = this.#replicasOf(hint)
     let left = 1
     let failed = false
     const settle = (error: SunwiseError | undefined): void => {
@@ -451,11 +453,11 @@ export class HintStore implements HintSink {
       }
     }
     if (!isEmptySet(set)) {
-      for (const owner of owners) {
+      for (const replica of replicaNodes) {
         left++
-        const isKeyEnough = hasOwn && owners.includes(self)
-        const about = { target: owner, bucketId, key }
-        if (owner !== self) this.#store(about, isKeyEnough ? undefined : set, durability, settle)
+        const isKeyEnough = hasOwn && replicaNodes.includes(self)
+        const about = { target: replica, bucketId, key }
+        if (replica !== self) this.#store(about, isKeyEnough ? undefined : set, durability, settle)
         else if (hasOwn) settle(undefined)
         else replicas.own.merge(this.#mergeOf(hint, bucket, set), ownCall, settle)
       }
@@ -463,17 +465,17 @@ export class HintStore implements HintSink {
     settle(undefined)
   }
 
-  #ownersOf({ bucketId, key }: HintKey): readonly string[] {
+  #replicasOf({ bucketId, key }: HintKey): readonly string[] {
     const bucket = this.#options.bucketOf(bucketId)
     if (bucket === undefined) return []
     const partition = partitionOfKey(key)
     return nodesOf(this.#options.routing().writersOf(partition, bucket.n))
   }
 
-  #isOwner(hint: Hint, node: string): boolean {
+  #isReplica(hint: Hint, node: string): boolean {
     const { epoch } = this.#options.routing()
     if (hint.epoch === epoch) return true
-    if (!this.#ownersOf(hint).includes(node)) return false
+    if (!this.#replicasOf(hint).includes(node)) return false
     hint.epoch = epoch
     return true
   }

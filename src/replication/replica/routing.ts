@@ -11,7 +11,7 @@ export type Routing = {
   readersOf(partition: number, n: number): readonly string[]
   /**
    * Returns groups of replicas. A write must reach its level in each group. While a partition
-   * moves, its old and its new owners are separate groups. Otherwise there is one.
+   * moves, its old and its new replicas are separate groups. Otherwise there is one.
    */
   writersOf(partition: number, n: number): readonly (readonly string[])[]
   /**
@@ -26,7 +26,7 @@ export type Routing = {
    * refuted.
    */
   isSuspect(node: string): boolean
-  /** Returns the epoch in which a partition last changed its owners, or the stage of its move. */
+  /** Returns the epoch in which a partition last changed its replicas, or the stage of its move. */
   changedAt(partition: number): number
   /** Returns the epoch and minEpoch that requests for a partition carry. */
   epochsAt(partition: number): Epochs

@@ -15,9 +15,9 @@
  *
  * DISK_FULL leaves the log usable. A group that failed to be written is dropped whole. Preparing a
  * segment is retried after `retrySpace`, also after OVERLOADED (no file could be opened). Any other
- * error is final: `failure` is set, nothing more is acknowledged, and the owner must be rebuilt
- * from the files. Retrying a failed fsync would be wrong, since the kernel may have dropped the
- * pages.
+ * error is final: `failure` is set, nothing more is acknowledged, and the shard thread must be
+ * rebuilt from the files. Retrying a failed fsync would be wrong, since the kernel may have dropped
+ * the pages.
  *
  * Not here: the meaning of records (store.ts), reading old segments (log-recovery.ts).
  */

@@ -1,7 +1,7 @@
 /**
  * Redistributes the records of old logs to new ones, when the number of shards or the segment size
  * changes. Every old log is read once, and its records are written in order to the logs of their
- * new owners. All records of a key are in one old log, so their order is kept.
+ * new shards. All records of a key are in one old log, so their order is kept.
  *
  * Each new log is written one segment at a time, from its own buffer. The actor tables of the old
  * logs are merged into one.

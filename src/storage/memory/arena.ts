@@ -8,9 +8,9 @@
  * An address is a u32: the top 4 bits are the slab, the rest is a 4-byte word within the slab.
  * Address 0 means "no record". No record has it, because every segment starts with a group header.
  *
- * Each segment has a generation in shared memory. The owner increments it before it reuses the
- * segment. A reader discards its copy if the generation has changed. Only the owner writes; any
- * thread may read.
+ * Each segment has a generation in shared memory. The shard thread increments it before it reuses
+ * the segment. A reader discards its copy if the generation has changed. Only the shard thread
+ * writes; any thread may read.
  */
 import { assert } from '../../base/assert.ts'
 import { Limits } from '../../config.ts'

@@ -1,15 +1,15 @@
 /**
  * A cache of immutable pieces of tables in shared memory. Any thread reads it without a lock, and
- * any thread fills it. The key of a piece is two words: its owner, and its number within the owner.
- * A key always refers to the same data, so nothing is ever invalidated. Pieces of removed tables
- * are evicted over time. A piece larger than a frame takes several frames, each in its own set. It
- * can be read only while all of them are there.
+ * any thread fills it. The key of a piece is two words: its namespace, and its number within the
+ * namespace. A key always refers to the same data, so nothing is ever invalidated. Pieces of
+ * removed tables are evicted over time. A piece larger than a frame takes several frames, each in
+ * its own set. It can be read only while all of them are there.
  *
  *   control, i32:          0 ways in use   1 pieces evicted so far
  *   sets, i32 x 32 each:   0 lock: 1 while a thread fills a frame   1 hand of the clock
  *                          2 referenced: one bit per way            3 zero
  *                          4..11 stamps: 0 never filled, odd while being filled
- *                          12..19 owners   20..27 pieces   28..31 zero
+ *                          12..19 namespaces   20..27 pieces   28..31 zero
  *   frames:                slabs; the frame of (way, set) has number way * sets + set, so unused
  *                          ways touch no memory
  *
@@ -28,17 +28,17 @@ import { Limits } from '../../config.ts'
 
 const waysMax = 8
 const setWords = 32
-const SetWord = { lock: 0, hand: 1, referenced: 2, stamps: 4, owners: 12, pieces: 20 } as const
+const SetWord = { lock: 0, hand: 1, referenced: 2, stamps: 4, namespaces: 12, pieces: 20 } as const
 const ControlWord = { ways: 0, displaced: 1 } as const
 /** One in this many pieces may evict another. A power of two. */
 const admitOneIn = 4
 /**
- * A piece larger than a frame takes several. All frames but the first are stored under an owner
- * with the bit `restOwner`, which no other piece has. The number of the frame is in the bits above
- * `pieceBits`. Large pieces therefore have numbers below 4 million, and at most 1024 frames.
+ * A piece larger than a frame takes several. All frames but the first are stored under a namespace
+ * with the bit `restNamespace`, which no other piece has. The number of the frame is in the bits
+ * above `pieceBits`. Large pieces therefore have numbers below 4 million, and at most 1024 frames.
  */
 const pieceBits = 22
-const restOwner = 0x8000_0000
+const restNamespace = 0x8000_0000
 /** Maximum share of the enabled cache that one piece may take. */
 const pieceShareMax = 1 / 32
 
@@ -127,7 +127,7 @@ export class FrameCache {
   }
 
   /**
-   * Enables one more way. Only the owner of the shard may call it. Memory once used stays with the
+   * Enables one more way. Only the shard thread may call it. Memory once used stays with the
    * process.
    */
   grow(): void {
@@ -138,18 +138,24 @@ export class FrameCache {
    * Looks for a piece. If it returns true, the piece is at `start` of `u8` and `i32`. Check
    * `isStill` after reading it.
    */
-  find(owner: number, piece: number): boolean {
+  find(namespace: number, piece: number): boolean {
     const sets = this.#sets
-    const set = this.#setOf(owner, piece)
+    const set = this.#setOf(namespace, piece)
     const base = set * setWords
     for (let way = 0; way < waysMax; way++) {
-      if (sets[base + SetWord.pieces + way] !== (piece | 0) || sets[base + SetWord.owners + way] !== (owner | 0))
+      if (
+        sets[base + SetWord.pieces + way] !== (piece | 0) ||
+        sets[base + SetWord.namespaces + way] !== (namespace | 0)
+      )
         continue
       const stampWord = base + SetWord.stamps + way
       const stamp = Atomics.load(sets, stampWord)
       if (stamp === 0 || (stamp & 1) === 1) return false
       // The stamp may belong to another piece that took the frame meanwhile.
-      if (sets[base + SetWord.pieces + way] !== (piece | 0) || sets[base + SetWord.owners + way] !== (owner | 0))
+      if (
+        sets[base + SetWord.pieces + way] !== (piece | 0) ||
+        sets[base + SetWord.namespaces + way] !== (namespace | 0)
+      )
         return false
       // If two threads set a bit at once, one bit may be lost. Its piece is then evicted a little
       // early.
@@ -172,10 +178,11 @@ export class FrameCache {
    * Copies a piece of `words` words, larger than a frame, to the start of `target`. Returns false
    * if part of it is missing. The content of `target` is then undefined.
    */
-  copyLarge(owner: number, piece: number, words: number, target: Int32Array): boolean {
+  copyLarge(namespace: number, piece: number, words: number, target: Int32Array): boolean {
     const frameWords = this.#frameBytes >>> 2
     for (let from = 0, frame = 0; from < words; from += frameWords, frame++) {
-      const isThere = frame === 0 ? this.find(owner, piece) : this.find(owner | restOwner, piece | (frame << pieceBits))
+      const isThere =
+        frame === 0 ? this.find(namespace, piece) : this.find(namespace | restNamespace, piece | (frame << pieceBits))
       if (!isThere) return false
       copyWords(this.i32, this.start >>> 2, target, from, Math.min(frameWords, words - from))
       if (!this.isStill()) return false
@@ -185,10 +192,10 @@ export class FrameCache {
 
   /**
    * Stores a piece if there is a free frame for it: `headWords` words of `head`, then `words` words
-   * of `source`. Ignores a piece larger than a frame. `owner` must be above 0 and below 2^31.
+   * of `source`. Ignores a piece larger than a frame. `namespace` must be above 0 and below 2^31.
    */
   insert(
-    owner: number,
+    namespace: number,
     piece: number,
     head: Int32Array,
     headWords: number,
@@ -197,12 +204,12 @@ export class FrameCache {
     words: number,
   ): void {
     if ((headWords + words) * 4 > this.#frameBytes) return
-    this.#keep(owner, piece, head, headWords, source, from, words, undefined)
+    this.#keep(namespace, piece, head, headWords, source, from, words, undefined)
   }
 
   /** Like `insert`, for a piece larger than a frame. Ignores pieces too large for the cache. */
   insertLarge(
-    owner: number,
+    namespace: number,
     piece: number,
     head: Int32Array,
     headWords: number,
@@ -220,9 +227,9 @@ export class FrameCache {
       const first = frame * frameWords - headWords
       const length = Math.min(frameWords, words - first)
       const name = piece | (frame << pieceBits)
-      if (!this.#keep(owner | restOwner, name, head, 0, source, from + first, length, mayDisplace)) return
+      if (!this.#keep(namespace | restNamespace, name, head, 0, source, from + first, length, mayDisplace)) return
     }
-    this.#keep(owner, piece, head, headWords, source, from, frameWords - headWords, mayDisplace)
+    this.#keep(namespace, piece, head, headWords, source, from, frameWords - headWords, mayDisplace)
   }
 
   /** Whether the next piece may evict another. */
@@ -235,7 +242,7 @@ export class FrameCache {
    * Returns false if there is no free frame, or another thread has locked the set.
    */
   #keep(
-    owner: number,
+    namespace: number,
     piece: number,
     head: Int32Array,
     headWords: number,
@@ -246,12 +253,12 @@ export class FrameCache {
   ): boolean {
     const ways = this.#control[ControlWord.ways]!
     const sets = this.#sets
-    const set = this.#setOf(owner, piece)
+    const set = this.#setOf(namespace, piece)
     const base = set * setWords
     let way = this.#emptyWay(base, ways)
     if (way < 0 && (ways === 0 || !(mayDisplace ?? this.#mayDisplace()))) return false
     if (Atomics.compareExchange(sets, base + SetWord.lock, 0, 1) !== 0) return false
-    if (!this.#holds(base, owner, piece)) {
+    if (!this.#holds(base, namespace, piece)) {
       way = this.#emptyWay(base, ways)
       if (way < 0) {
         way = this.#victim(base, ways)
@@ -259,7 +266,7 @@ export class FrameCache {
       }
       const stampWord = base + SetWord.stamps + way
       Atomics.add(sets, stampWord, 1)
-      sets[base + SetWord.owners + way] = owner
+      sets[base + SetWord.namespaces + way] = namespace
       sets[base + SetWord.pieces + way] = piece
       this.#show(way, set)
       copyWords(head, 0, this.i32, this.start >>> 2, headWords)
@@ -270,8 +277,8 @@ export class FrameCache {
     return true
   }
 
-  #setOf(owner: number, piece: number): number {
-    let hash = Math.imul(owner, 0x9e3779b1) ^ Math.imul(piece, 0x85ebca6b)
+  #setOf(namespace: number, piece: number): number {
+    let hash = Math.imul(namespace, 0x9e3779b1) ^ Math.imul(piece, 0x85ebca6b)
     hash = Math.imul(hash ^ (hash >>> 15), 0xc2b2ae35)
     return Math.floor((((hash ^ (hash >>> 13)) >>> 0) * this.#setCount) / 0x1_0000_0000)
   }
@@ -281,10 +288,13 @@ export class FrameCache {
     return -1
   }
 
-  #holds(base: number, owner: number, piece: number): boolean {
+  #holds(base: number, namespace: number, piece: number): boolean {
     const sets = this.#sets
     for (let way = 0; way < waysMax; way++) {
-      if (sets[base + SetWord.pieces + way] !== (piece | 0) || sets[base + SetWord.owners + way] !== (owner | 0))
+      if (
+        sets[base + SetWord.pieces + way] !== (piece | 0) ||
+        sets[base + SetWord.namespaces + way] !== (namespace | 0)
+      )
         continue
       if (sets[base + SetWord.stamps + way] !== 0) return true
     }

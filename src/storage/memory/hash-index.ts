@@ -64,14 +64,14 @@ export function createIndexMemory(chunksMax: number): IndexMemory {
   // Room for one pointer per chunk, for the skew of doubling, and for every earlier size of a
   // directory.
   return {
-    // One extra header, under which the owner rebuilds tables.
+    // One extra header, under which the shard thread rebuilds tables.
     partitions: new SharedArrayBuffer((Limits.partitions + 1) * 16),
     directories: new SharedArrayBuffer(4 * Math.max(1 << 16, Math.min(1 << 27, chunksMax * 16))),
     chunks,
   }
 }
 
-/** The owner's access to the table. It is the only writer. */
+/** The shard thread's access to the table. It is the only writer. */
 export class HashIndex {
   readonly #arena: Arena
   readonly #partitions: Int32Array

@@ -1,9 +1,9 @@
 /**
  * Runs the passes over partitions of one shard (partition-pass.ts). Passes that a caller waits for
- * run one after the other, in slices at the end of each iteration of the owner. All passes are notified
- * of changes for as long as they are followed.
+ * run one after the other, in slices at the end of each iteration of the shard thread. All passes
+ * are notified of changes for as long as they are followed.
  *
- * On a slow disk the owner's thread does not block on tables. The data that a slice starts with is
+ * On a slow disk the shard thread does not block on tables. The data that a slice starts with is
  * fetched first, as for lists.
  */
 import { SunwiseError } from '../../base/errors.ts'

@@ -73,7 +73,7 @@ const fullDiskDelayMs = 250
  * refused.
  */
 const liveShareMax = 0.9
-/** The owner waits if the active segment has less room than this and a new one is coming. */
+/** The shard thread waits if the active segment has less room than this and a new one is coming. */
 const waitRoomBytes = 128 * 1024
 
 export class StoreRoom {
@@ -157,7 +157,9 @@ export class StoreRoom {
     return this.#flusher?.willHelp ?? this.#recycler.willHelp
   }
 
-  /** Whether the owner may accept more commands. If not, room is coming and it should wait. */
+  /**
+   * Whether the shard thread may accept more commands. If not, room is coming and it should wait.
+   */
   get mayContinue(): boolean {
     const isInReserve = this.#log.segmentsUsed > this.#segmentsUsable()
     return (!isInReserve && this.#log.roomBytes >= waitRoomBytes) || !this.willCome() || this.#isFull(waitRoomBytes)

@@ -1,6 +1,6 @@
 /**
  * Flags of a shard's partitions that every thread can read: one bit each in the control block of
- * the shard's tables (table-view.ts). Only the shard's owner sets them.
+ * the shard's tables (table-view.ts). Only the shard thread sets them.
  */
 import { ViewWord } from './table-view.ts'
 

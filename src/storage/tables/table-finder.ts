@@ -58,14 +58,14 @@ export type TableFinderOptions = {
 }
 
 /**
- * Results of `seek`. `waits`: a block must be read first, see `wanted`. `changing`: the owner has
- * been changing the view for too long. It is waiting for a CPU, or has crashed.
+ * Results of `seek`. `waits`: a block must be read first, see `wanted`. `changing`: the shard
+ * thread has been changing the view for too long. It is waiting for a CPU, or has crashed.
  */
 export const Seek = { absent: 0, found: 1, waits: 2, changing: 3 } as const
 
 /**
- * A block that a search needs. Use it in the same iteration of the owner: later the table in `slot` may
- * be closed.
+ * A block that a search needs. Use it in the same iteration of the shard thread: later the table in
+ * `slot` may be closed.
  */
 export type WantedBlock = {
   slot: number
@@ -84,7 +84,7 @@ const noBlocks: readonly LoadedBlock[] = []
 const keptBytes = 64 * 1024
 /**
  * Maximum attempts to pin the view. Together they take tens of milliseconds. A view change takes
- * less than a millisecond, but the owner may be preempted during it.
+ * less than a millisecond, but the shard thread may be preempted during it.
  */
 const pinTriesMax = 1_000_000
 
@@ -154,7 +154,7 @@ export class TableFinder {
     this.#mustWait = true
     this.#loaded = noBlocks
     const found = this.#look(partition, bucketId, key, keyStart, keyBytes, false)
-    assert(found === Seek.found || found === Seek.absent, 'A lookup by the owner of the view must complete')
+    assert(found === Seek.found || found === Seek.absent, 'A lookup by the writer of the view must complete')
     return found === Seek.found
   }
 
@@ -202,7 +202,7 @@ export class TableFinder {
 
   /**
    * Pins the current view and copies the runs of a partition to `#found`. Returns their number.
-   * Returns -1 after too many failed tries, which usually means that the owner has crashed.
+   * Returns -1 after too many failed tries, which usually means that the shard thread has crashed.
    */
   #pinRuns(partition: number): number {
     for (let tries = 0; tries < pinTriesMax; tries++) {
@@ -423,7 +423,7 @@ export class TableFinder {
     return true
   }
 
-  /** Reports damage or a read error to the shard's owner, which then checks the table. */
+  /** Reports damage or a read error to the shard thread, which then checks the table. */
   #damaged(slot: number, error: SunwiseError): SunwiseError {
     Atomics.store(this.#control, ViewWord.damagedTable, this.#slots[slot + SlotWord.tableIdLow]!)
     Atomics.add(this.#control, ViewWord.damagedReads, 1)

@@ -1,5 +1,5 @@
 /**
- * Reads of a shard's tables on its owner's thread, other than key lookups (table-finder.ts): blocks
+ * Reads of a shard's tables on the shard thread, other than key lookups (table-finder.ts): blocks
  * that are loaded without blocking, and ordered sources for lists and passes.
  */
 import { assert } from '../../base/assert.ts'
@@ -105,7 +105,7 @@ export class TableReads {
     return new Uint8Array(this.#spare.pop() ?? new ArrayBuffer(spareBytes), 0, bytes)
   }
 
-  /** Whether the owner's thread may block on table reads now. */
+  /** Whether the shard thread may block on table reads now. */
   get mayWait(): boolean {
     return this.#tables.finder.isEmpty || (this.#tables.readPolicy?.mayWait() ?? true)
   }

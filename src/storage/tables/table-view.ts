@@ -1,6 +1,6 @@
 /**
  * The shared memory that describes a shard's open tables: the runs of each partition, the table
- * metas, and which threads are reading. Only the shard's owner writes it. Any thread reads it
+ * metas, and which threads are reading. Only the shard thread writes it. Any thread reads it
  * (table-finder.ts), and writes its own pin, the caches and the counters of reads.
  *
  *   control, i32:               0 version: odd while the runs change   1 tables in the view
@@ -115,7 +115,7 @@ export type OpenTable = {
   readonly isComplete: boolean
   /** False: the table keeps its place in the runs, and every read of it throws TABLE_CORRUPT. */
   readonly isReadable: boolean
-  /** Number of the owner's reads in progress. The file stays open until they end. */
+  /** Number of the shard thread's reads in progress. The file stays open until they end. */
   reads: number
 }
 

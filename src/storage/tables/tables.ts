@@ -1,5 +1,5 @@
 /**
- * The tables of one shard, managed by its owner. This class starts flushes and compactions, writes
+ * The tables of one shard, managed by its thread. This class starts flushes and compactions, writes
  * their results to the catalog, and publishes the catalog's content as the view that readers see.
  * It has no thread: jobs and commits call back.
  *
@@ -85,9 +85,9 @@ export type TablesOptions = {
     unnamed: readonly string[],
     done: (error: SunwiseError | undefined, orphans: readonly string[]) => void,
   ) => void
-  /** Number of the owner's thread in the table of readers. */
+  /** Number of the shard thread in the table of readers. */
   readonly reader: number
-  /** Decides when the owner's thread may block on table reads. */
+  /** Decides when the shard thread may block on table reads. */
   readonly readPolicy: ReadPolicy | undefined
   readonly buckets: () => KnownBuckets
   /** Reports an error that belongs to no request, for the node's log. */

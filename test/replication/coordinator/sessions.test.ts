@@ -65,7 +65,7 @@ test('OpenSession refuses a key seen on too few replicas after its replicas have
   assert.equal(levelOf(opened({ ...session, dropped: 'onMajority' }, undefined, 5), 'one'), 'quorum')
 })
 
-test('OpenSession needs majorities of the old and the new owners, and ignores fallbacks', () => {
+test('OpenSession needs majorities of the old and the new replicas, and ignores fallbacks', () => {
   const isOnMajority = (groups: readonly (readonly string[])[], ...nodes: readonly string[]): boolean => {
     const session = opened(newSession(1), groups)
     session.hasWritten(bucket, key, session.hashOf(bucket, key), { set, receipt: receiptOf(...nodes) })

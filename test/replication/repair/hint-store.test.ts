@@ -380,12 +380,12 @@ test('HintStore: drops and counts hints that are too old, also after a restart',
   assert.equal(node.records(), 0)
 })
 
-test('HintStore: keeps an old hint that only a fallback has until one owner accepts it', () => {
+test('HintStore: keeps an old hint that only a fallback has until one replica accepts it', () => {
   const node = new HintRig('alone')
   node.options = { ageMsMax: 60_000 }
   node.writers = ['n1', 'n2']
   node.restart()
-  for (const owner of node.writers) node.alive.delete(owner)
+  for (const replica of node.writers) node.alive.delete(replica)
   node.keep('n1', 'a', setOf('one', 1))
   node.pass(30, 5000)
   assert.equal(node.hints.count, 1, 'The hint stays, since no replica has the write')
@@ -405,7 +405,7 @@ test('HintStore: keeps the only copy of a write when its key is missed again aft
   const node = new HintRig('missed before')
   node.options = { ageMsMax: 60_000 }
   node.writers = ['n1', 'n2']
-  for (const owner of node.writers) node.alive.delete(owner)
+  for (const replica of node.writers) node.alive.delete(replica)
   node.keep('n1', 'a', setOf('one', 1))
   node.restart()
   node.missed('n1', 'a')

@@ -17,22 +17,22 @@ import { bucketOf } from '../../support/bucket.ts'
 import { replicasOf } from '../replicas-double.ts'
 
 const self = 'n9'
-const owners = ['n0', 'n1', 'n2']
+const replicaNodes = ['n0', 'n1', 'n2']
 const partition = partitionOfKey(Buffer.from('{moved}'))
 const keys = Array.from({ length: 1000 }, (_, index) => `{moved}${String(index).padStart(4, '0')}`)
 const set = Uint8Array.of(1, 2, 3)
 
 function topologyAt(stage: Stage, since: number): Topology {
-  const settled: PartitionState = { stage: 'stable', old: owners, new: owners, since: 1, minEpoch: 1 }
+  const settled: PartitionState = { stage: 'stable', old: replicaNodes, new: replicaNodes, since: 1, minEpoch: 1 }
   const partitions = Array.from({ length: Limits.partitions }, () => settled)
-  partitions[partition] = { stage, old: owners, new: ['n0', 'n1', self], since, minEpoch: 1 }
+  partitions[partition] = { stage, old: replicaNodes, new: ['n0', 'n1', self], since, minEpoch: 1 }
   return { partitions, epoch: since } as unknown as Topology
 }
 
 class Rig {
   readonly clock: SimClock
   readonly catalog: SimCatalog
-  readonly alive = new Set(owners)
+  readonly alive = new Set(replicaNodes)
   /** Nodes that do not answer, and nodes that answer with an error. */
   readonly silent = new Set<string>()
   readonly failing = new Set<string>()
@@ -70,8 +70,8 @@ class Rig {
       routing: () => ({
         epoch: 5,
         // The only replica of a bucket with n = 1 is on n1.
-        readersOf: (_partition, n) => (n === 1 ? ['n1'] : owners),
-        writersOf: (_partition, n) => (n === 1 ? [['n1']] : [owners, [self, 'n1']]),
+        readersOf: (_partition, n) => (n === 1 ? ['n1'] : replicaNodes),
+        writersOf: (_partition, n) => (n === 1 ? [['n1']] : [replicaNodes, [self, 'n1']]),
         fallbacksOf: () => [],
         isAlive: (node) => this.alive.has(node),
         isSuspect: () => false,
@@ -206,7 +206,7 @@ test('Transfers: retries refused pages, and leaves the rest to exchanges if all 
   rig.pass(2000)
   assert.equal(rig.merged.length, 2000)
   rig.transfers.adopt(topologyAt('streaming', 9))
-  for (const owner of owners) rig.failing.add(owner)
+  for (const replica of replicaNodes) rig.failing.add(replica)
   rig.pass(3000)
   assert.ok(rig.transfers.isCopying(partition))
   rig.pass(10_000)

@@ -1,5 +1,5 @@
 /**
- * Data that moves between nodes. Old owners delete it only after the new owners have it. A node
+ * Data that moves between nodes. Old replicas delete it only after the new replicas have it. A node
  * that gets a partition back has all of its data.
  */
 import assert from 'node:assert/strict'
@@ -77,7 +77,7 @@ function untilDeleted(client: RingClient): void {
   }
 }
 
-test('Moves: after a join and a leave all data is intact, and former owners have deleted theirs (slow)', (t) => {
+test('Moves: after a join and a leave all data is intact, and former replicas have deleted theirs (slow)', (t) => {
   const client = ring('moved', { sliceBytesMin: 16_384 })
   const { sim } = client
   const keys = keyOfEach()

@@ -60,7 +60,7 @@ test('Own reads: during moves, nodes answer locally only for partitions that the
       assert.ok(look(client) > keys.length, 'Most replicas still serve local reads')
       sim.pass(50)
     }
-    // Old owners delete the moved data meanwhile.
+    // Old replicas delete the moved data meanwhile.
     for (let waitedMs = 0; waitedMs < 30_000; waitedMs += 500) {
       assert.equal(look(client), 3 * keys.length)
       sim.pass(500)

@@ -1,18 +1,18 @@
 /**
  * A thread that reads and fills a small cache, which it shares with other threads. Each word of a
- * piece identifies its owner and piece.
+ * piece identifies its namespace and piece.
  */
 import { parentPort, workerData } from 'node:worker_threads'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { FrameCache, type FrameCacheMemory } from '../../../src/storage/memory/frame-cache.ts'
 
 export const pieceWords = 60
-export const owners = 5
+export const namespaces = 5
 export const pieces = 40
 
 /** Word `index` of a piece. */
-export function wordOf(owner: number, piece: number, index: number): number {
-  return Math.imul(owner * 1000 + piece, 0x9e3779b1) + index
+export function wordOf(namespace: number, piece: number, index: number): number {
+  return Math.imul(namespace * 1000 + piece, 0x9e3779b1) + index
 }
 
 export type CacheThreadInit = {
@@ -44,9 +44,9 @@ function run({ memory, seed, stop }: CacheThreadInit): CacheReport {
   let torn = 0
   while (Atomics.load(stopped, 0) === 0 && wrong.length < 5) {
     Atomics.store(stopped, seed, Math.min(hits, misses))
-    const owner = 1 + random.below(owners)
+    const namespace = 1 + random.below(namespaces)
     const piece = random.below(pieces)
-    if (cache.find(owner, piece)) {
+    if (cache.find(namespace, piece)) {
       const { i32, start } = cache
       for (let index = 0; index < pieceWords; index++) copy[index] = i32[(start >>> 2) + index]!
       if (!cache.isStill()) {
@@ -54,12 +54,12 @@ function run({ memory, seed, stop }: CacheThreadInit): CacheReport {
         continue
       }
       hits++
-      const at = copy.findIndex((word, index) => word !== (wordOf(owner, piece, index) | 0))
-      if (at >= 0) wrong.push(`word ${at} of piece ${piece} of ${owner} is ${copy[at]}`)
+      const at = copy.findIndex((word, index) => word !== (wordOf(namespace, piece, index) | 0))
+      if (at >= 0) wrong.push(`word ${at} of piece ${piece} of ${namespace} is ${copy[at]}`)
     } else {
       misses++
-      for (let index = 0; index < pieceWords; index++) made[index] = wordOf(owner, piece, index)
-      cache.insert(owner, piece, made, 10, made, 10, pieceWords - 10)
+      for (let index = 0; index < pieceWords; index++) made[index] = wordOf(namespace, piece, index)
+      cache.insert(namespace, piece, made, 10, made, 10, pieceWords - 10)
     }
   }
   return { hits, misses, torn, wrong }

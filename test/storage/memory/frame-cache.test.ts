@@ -15,20 +15,20 @@ function cacheOf(frames: number, ways = 8): FrameCache {
   return cache
 }
 
-function insert(cache: FrameCache, owner: number, piece: number, words = pieceWords, isLarge = false): void {
-  const made = Int32Array.from({ length: words }, (_, index) => wordOf(owner, piece, index))
-  if (isLarge) cache.insertLarge(owner, piece, made, 6, made, 6, words - 6)
-  else cache.insert(owner, piece, made, 6, made, 6, words - 6)
+function insert(cache: FrameCache, namespace: number, piece: number, words = pieceWords, isLarge = false): void {
+  const made = Int32Array.from({ length: words }, (_, index) => wordOf(namespace, piece, index))
+  if (isLarge) cache.insertLarge(namespace, piece, made, 6, made, 6, words - 6)
+  else cache.insert(namespace, piece, made, 6, made, 6, words - 6)
 }
 
 /** Returns whether a piece is cached. Fails if its content is wrong. */
-function holds(cache: FrameCache, owner: number, piece: number, words = pieceWords): boolean {
-  if (!cache.find(owner, piece)) return false
+function holds(cache: FrameCache, namespace: number, piece: number, words = pieceWords): boolean {
+  if (!cache.find(namespace, piece)) return false
   const found = cache.i32.slice(cache.start >>> 2, (cache.start >>> 2) + words)
   assert.ok(cache.isStill())
   assert.deepEqual(
     [...found],
-    Array.from({ length: words }, (_, index) => wordOf(owner, piece, index) | 0),
+    Array.from({ length: words }, (_, index) => wordOf(namespace, piece, index) | 0),
   )
   return true
 }
@@ -39,16 +39,16 @@ test('FrameCache returns the pieces that were inserted, and no others', () => {
     const cache = cacheOf(64, 1 + random.below(8))
     let found = 0
     for (let round = 0; round < 3000; round++) {
-      const owner = 1 + random.below(4)
+      const namespace = 1 + random.below(4)
       const piece = random.below(30)
-      if (holds(cache, owner, piece)) found++
-      else insert(cache, owner, piece)
+      if (holds(cache, namespace, piece)) found++
+      else insert(cache, namespace, piece)
     }
     assert.ok(found > 100, `Seed ${seed}: ${found} hits`)
   }
 })
 
-test('FrameCache ignores inserts before grow() and large pieces, and separates owners', () => {
+test('FrameCache ignores inserts before grow() and large pieces, and separates namespaces', () => {
   const cache = cacheOf(64, 0)
   insert(cache, 1, 1)
   assert.equal(holds(cache, 1, 1), false)
@@ -71,19 +71,20 @@ test('FrameCache stores pieces larger than a frame completely or not at all', ()
     const cache = cacheOf(2048, 1 + random.below(8))
     const wordsMax = Math.floor(cache.bytes / 32 / 4)
     const copy = new Int32Array(wordsMax)
-    const wordsOf = (owner: number, piece: number): number => 7 + ((owner * 7919 + piece * 104_729) % (wordsMax - 64))
+    const wordsOf = (namespace: number, piece: number): number =>
+      7 + ((namespace * 7919 + piece * 104_729) % (wordsMax - 64))
     let found = 0
     for (let round = 0; round < 1500; round++) {
-      const owner = 1 + random.below(4)
+      const namespace = 1 + random.below(4)
       const piece = random.pick([random.below(30), (1 << 22) - 1 - random.below(10)])
-      const words = wordsOf(owner, piece)
+      const words = wordsOf(namespace, piece)
       if (words * 4 <= frameBytes) {
-        if (!holds(cache, owner, piece, words)) insert(cache, owner, piece, words)
-      } else if (cache.copyLarge(owner, piece, words, copy)) {
+        if (!holds(cache, namespace, piece, words)) insert(cache, namespace, piece, words)
+      } else if (cache.copyLarge(namespace, piece, words, copy)) {
         found++
-        const at = copy.subarray(0, words).findIndex((word, index) => word !== (wordOf(owner, piece, index) | 0))
-        assert.equal(at, -1, `Seed ${seed}: piece ${piece} of ${owner} has a wrong word`)
-      } else insert(cache, owner, piece, words, true)
+        const at = copy.subarray(0, words).findIndex((word, index) => word !== (wordOf(namespace, piece, index) | 0))
+        assert.equal(at, -1, `Seed ${seed}: piece ${piece} of ${namespace} has a wrong word`)
+      } else insert(cache, namespace, piece, words, true)
     }
     assert.ok(found > 150, `Seed ${seed}: ${found} hits`)
   }

@@ -1,6 +1,6 @@
 /**
  * Compares the index with a Map, using heavily skewed hashes. Lock-free readers must see what the
- * owner sees.
+ * shard thread sees.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -113,7 +113,10 @@ class Rig {
     return this.reader.readRecord(partition, hash, 1, keyBytes, 0, keyBytes.length, this.#copy)
   }
 
-  /** Checks that the owner and readers find every entry, and that a walk visits each entry once. */
+  /**
+   * Checks that the shard thread and readers find every entry, and that a walk visits each entry
+   * once.
+   */
   check(): void {
     assert.equal(this.index.entries, this.entries.size)
     const partitions = new Map<number, number>()

@@ -2,9 +2,9 @@
  * The values that the hunt for torn reads writes, and how readers check them. Version `v` of key
  * `k` follows from these two numbers: whether it is a deletion, its length and each byte.
  *
- * Two arrays in shared memory limit what a read may return. The owner stores a version in `staged`
- * before it can become visible, and in `published` after it is visible. A reader loads `published`
- * before its read and `staged` after it.
+ * Two arrays in shared memory limit what a read may return. The shard thread stores a version in
+ * `staged` before it can become visible, and in `published` after it is visible. A reader loads
+ * `published` before its read and `staged` after it.
  */
 
 /** Maximum length of a value, in bytes. */
@@ -21,7 +21,7 @@ export const HuntFlag = {
   stop: 0,
   /** Wrong reads so far. */
   wrong: 1,
-  /** Number of keys that the owner has begun to write. */
+  /** Number of keys that the shard thread has begun to write. */
   keys: 2,
 } as const
 

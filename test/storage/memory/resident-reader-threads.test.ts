@@ -9,7 +9,7 @@
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { scale } from '../../tier.ts'
-import { type HuntResult, hunt } from './hunt-owner.ts'
+import { type HuntResult, hunt } from './hunt-writer.ts'
 import { brokenReaders, slowerThanSplits, widenedRaces } from './hunted-reader.ts'
 import { huntShrinks } from './shrink-hunt.ts'
 

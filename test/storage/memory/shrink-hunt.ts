@@ -1,8 +1,8 @@
 /**
  * Hunts for wrong reads while partitions of the hash index are rebuilt (`HashIndex.shrink`). The
- * owner fills a partition, removes all but a few keys, shrinks it, and fills another partition with
- * the free chunks. Meanwhile threads look up the remaining keys, which always exist, and keys that
- * never do.
+ * shard thread fills a partition, removes all but a few keys, shrinks it, and fills another
+ * partition with the free chunks. Meanwhile threads look up the remaining keys, which always exist,
+ * and keys that never do.
  */
 import assert from 'node:assert/strict'
 import { isMainThread, parentPort, Worker, workerData } from 'node:worker_threads'
@@ -29,7 +29,7 @@ const noBytes = new Uint8Array(0)
 
 type Shared = { readonly memory: ShardMemory; readonly flags: SharedArrayBuffer; readonly faults: ReaderFaults }
 
-/** Indices into `flags`: the owner has finished, and a reader saw a wrong result. */
+/** Indices into `flags`: the shard thread has finished, and a reader saw a wrong result. */
 const Flag = { stop: 0, wrong: 1 } as const
 
 export type ShrinkReport = {
@@ -55,9 +55,9 @@ const nameOf = (kind: string, index: number): Uint8Array => new TextEncoder().en
 
 /** Hunts until a read is wrong or this thread has used `durationMs` of processor time. */
 export async function huntShrinks(durationMs: number, faults: ReaderFaults): Promise<ShrinkHunt> {
-  const owner = new Owner()
+  const writer = new Writer()
   const flags = new SharedArrayBuffer(8)
-  const shared: Shared = { memory: owner.memory, flags, faults }
+  const shared: Shared = { memory: writer.memory, flags, faults }
   const words = new Int32Array(flags)
   const workers = Array.from({ length: readers }, () => new Worker(new URL(import.meta.url), { workerData: shared }))
   try {
@@ -65,7 +65,7 @@ export async function huntShrinks(durationMs: number, faults: ReaderFaults): Pro
     const reports = workers.map((worker) => answerOf<ShrinkReport>(worker))
     for (const worker of workers) worker.postMessage('go')
     const endMs = workedMs() + durationMs
-    while (workedMs() < endMs && Atomics.load(words, Flag.wrong) === 0) owner.round()
+    while (workedMs() < endMs && Atomics.load(words, Flag.wrong) === 0) writer.round()
     Atomics.store(words, Flag.stop, 1)
     const sum = { reads: 0, retries: 0, contended: 0 }
     const wrong: string[] = []
@@ -73,7 +73,7 @@ export async function huntShrinks(durationMs: number, faults: ReaderFaults): Pro
       if (report.wrong !== undefined) wrong.push(report.wrong)
       for (const name of Object.keys(sum) as (keyof typeof sum)[]) sum[name] += report[name]
     }
-    return { ...sum, wrong, shrinks: owner.shrinks }
+    return { ...sum, wrong, shrinks: writer.shrinks }
   } finally {
     await Promise.all(workers.map((worker) => worker.terminate()))
   }
@@ -89,7 +89,7 @@ function answerOf<Answer>(worker: Worker): Promise<Answer> {
   })
 }
 
-class Owner {
+class Writer {
   readonly memory = createShardMemory({ segmentBytes, segments, chunksMax: 4096, budgetBytes: segments * segmentBytes })
   readonly #arena = new Arena(this.memory.arena)
   readonly #index = new HashIndex(this.memory.index, this.#arena)

@@ -98,7 +98,7 @@ test('TableView: a table that a reader may still use stays open and keeps its me
   assert.equal(openTable(view, 3).start, first.start, 'The memory of the closed table is reused')
 })
 
-test('TableFinder: a reader does not spin forever if the owner died while changing the view', () => {
+test('TableFinder: a reader does not spin forever if the shard thread died while changing the view', () => {
   const memory = createTableMemory(1024 * 1024, 256 * 1024)
   const view = makeView(memory)
   const table = openTable(view, 0)
@@ -266,23 +266,23 @@ test('TableFinder: large values from a slow disk are served intact from the cach
   view.publish(() => [table], 1)
   const readPolicy = { mayWait: () => false, begin: () => 0, end: () => false }
   const options = { disk, memory, crc32: nativeCrc32, codec: undefined, readPolicy }
-  const owner = new TableFinder({ ...options, reader: 1 })
+  const writer = new TableFinder({ ...options, reader: 1 })
   const reader = new TableFinder({ ...options, reader: 2 })
   /**
-   * Reads all values. Reads cache misses from the file and passes them to the owner. Returns the
-   * number of misses.
+   * Reads all values. Reads cache misses from the file and passes them to the shard thread. Returns
+   * the number of misses.
    */
   const readAll = (): number => {
     let given = 0
     for (const [index, key] of keys.entries()) {
-      if (owner.seek(partitionOfTables, 1, key, 0, key.length) === Seek.waits) {
-        const { opening, block, offset, bytes } = owner.wanted
+      if (writer.seek(partitionOfTables, 1, key, 0, key.length) === Seek.waits) {
+        const { opening, block, offset, bytes } = writer.wanted
         const u8 = new Uint8Array(bytes)
         assert.equal(table.file.readNow(u8, 0, bytes, offset), bytes)
         given++
-        assert.equal(owner.seek(partitionOfTables, 1, key, 0, key.length, [{ opening, block, u8 }]), Seek.found)
+        assert.equal(writer.seek(partitionOfTables, 1, key, 0, key.length, [{ opening, block, u8 }]), Seek.found)
       }
-      const { value } = decodeRecord(owner.u8, owner.i32, owner.at).versions[0]!
+      const { value } = decodeRecord(writer.u8, writer.i32, writer.at).versions[0]!
       assert.ok(Buffer.compare(value, values[index]!) === 0)
     }
     return given
