@@ -191,7 +191,9 @@ export const Limits = {
    * `peerQueueBytesAllMax`, because most of this data waits for peers.
    */
   pendingBytesMax: 256 * MiB,
-  /** Size of the ring between two threads. Messages larger than a quarter of it are split. */
+  /**
+   * Size of the ring buffer between two threads. Messages larger than a quarter of it are split.
+   */
   ringBytes: 1 * MiB,
   /**
    * Size of the buffers that a job thread keeps between jobs: what a compaction of many tables needs.
@@ -206,8 +208,8 @@ export const Limits = {
    */
   tableIndexShare: 3 / 8,
   /**
-   * Size of the outbox in which messages wait for one ring. Requests beyond it get 503 OVERLOADED
-   * with outcome none.
+   * Size of the outbox in which messages wait for one ring buffer. Requests beyond it get 503
+   * OVERLOADED with outcome none.
    */
   ringOutboxBytesMax: 64 * MiB,
   /**
@@ -217,12 +219,12 @@ export const Limits = {
   ringMessageBytesMax: 100 * MiB,
   /**
    * Replies of a shard that can wait for the disk. Near the limit, the shard stops reading its
-   * rings.
+   * ring buffers.
    */
   shardAnswersPendingMax: 1 << 16,
   /**
    * Commands of a shard that can wait for slow reads of tables, and their total size. At the limit,
-   * the shard stops reading its rings.
+   * the shard stops reading its ring buffers.
    */
   shardColdCommandsMax: 4096,
   shardColdBytesMax: 16 * MiB,
@@ -240,10 +242,12 @@ export const Limits = {
   shardComparesPendingMax: 256,
   /**
    * Records that can be staged before they are visible. At the limit, the shard stops reading its
-   * rings.
+   * ring buffers.
    */
   stagedRecordsMax: 1 << 15,
-  /** Maximum size of an unwritten log group. At the limit, the shard stops reading its rings. */
+  /**
+   * Maximum size of an unwritten log group. At the limit, the shard stops reading its ring buffers.
+   */
   openGroupBytesMax: 512 * KiB,
   /** Maximum size of the records in one list frame. The next frame continues the page. */
   listReplyBytesMax: 4 * MiB,
@@ -424,8 +428,8 @@ export type Config = {
   /** Number of shard worker threads. It can be changed without losing data. */
   readonly shards: number
   /**
-   * Memory budget in bytes for records, their index, rings, caches and queues. Data beyond it goes
-   * to tables.
+   * Memory budget in bytes for records, their index, ring buffers, caches and queues. Data beyond
+   * it goes to tables.
    */
   readonly memoryBytes: number
   readonly durability: Durability

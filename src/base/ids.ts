@@ -11,7 +11,7 @@ type Branded<Base, Name extends string> = Base & { readonly [brand]: Name }
 export type Slot = Branded<number, 'Slot'>
 /** A u32 that identifies a bucket in stored keys. It is never reused. */
 export type BucketId = Branded<number, 'BucketId'>
-/** Index of a thread that is connected by the rings of a node. */
+/** Index of a thread that is connected by the ring buffers of a node. */
 export type ThreadId = Branded<number, 'ThreadId'>
 /** Milliseconds since 1970 on the wall clock. */
 export type EpochMs = Branded<number, 'EpochMs'>

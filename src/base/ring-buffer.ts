@@ -37,28 +37,28 @@
  *   stores `consumer sleeps` and loads the write index, and the producer stores the write index and
  *   loads `consumer sleeps`. The same holds for `producer waits` and the read index. Atomics are
  *   sequentially consistent, so at least one side sees the other's store (Dekker 1965).
- * - A frame of at most `frameBytesMax` needs at most half of the ring, including its padding. So a
- *   producer can continue once half of the ring is free.
+ * - A frame of at most `frameBytesMax` needs at most half of the ring buffer, including its
+ *   padding. So a producer can continue once half of the ring buffer is free.
  *
- * The ring itself never blocks and wakes no thread. Its users do, with the bells of
+ * The ring buffer itself never blocks and wakes no thread. Its users do, with the bells of
  * host/threads/doorbell.ts:
  *
  *     producer   encode: reserve, write, commit ...
  *                if (producer.publish()) ring the consumer's bell
  *     consumer   consumer.drain(handler, framesMax)
  *                if (consumer.mustWakeProducer()) ring the producer's bell
- *                if the ring is empty: if (consumer.prepareSleep()) wait for the bell, then
+ *                if the ring buffer is empty: if (consumer.prepareSleep()) wait for the bell, then
  *                consumer.awake(); else drain again
  *
- * The ring does not detect the death of a thread. It is not reused after one: the survivor gets a
- * new ring.
+ * The ring buffer does not detect the death of a thread. It is not reused after one: the survivor
+ * gets a new ring buffer.
  */
 import { assert } from './assert.ts'
 
 const ringMagic = 0x31525753 // 'SWR1' in little-endian bytes
 /** See `stamp` in the drawing of a frame. */
 export const stampMask = 0x474e4952 // 'RING'
-/** Offset of the data within a ring. */
+/** Offset of the data within a ring buffer. */
 export const ringHeaderBytes = 1024
 const lineBytes = 128
 
@@ -90,7 +90,9 @@ const capacityBytesMax = 2 ** 30
 /** Rounds up to a multiple of 8. */
 export const pad8 = (bytes: number): number => (bytes + 7) & ~7
 
-/** Locates a ring. It can be posted to another thread. Both sides are constructed from it. */
+/**
+ * Locates a ring buffer. It can be posted to another thread. Both sides are constructed from it.
+ */
 export type RingRegion = {
   readonly buffer: SharedArrayBuffer
   /** A multiple of 128. */
@@ -98,27 +100,30 @@ export type RingRegion = {
   readonly capacityBytes: number
 }
 
-/** Returns the shared memory that a ring needs, including its header. */
+/** Returns the shared memory that a ring buffer needs, including its header. */
 export function ringBytesTotal(capacityBytes: number): number {
   return ringHeaderBytes + capacityBytes
 }
 
-/** Creates a ring in a buffer of its own. `capacityBytes` is a power of two from 128 B to 1 GiB. */
+/**
+ * Creates a ring buffer in memory of its own. `capacityBytes` is a power of two from 128 B to 1
+ * GiB.
+ */
 export function createRing(capacityBytes: number): RingRegion {
   assertCapacity(capacityBytes)
   return createRingAt(new SharedArrayBuffer(ringBytesTotal(capacityBytes)), 0, capacityBytes)
 }
 
 /**
- * Creates a ring inside a larger buffer. Its `ringBytesTotal` bytes must be zero and must never be
- * used for anything else.
+ * Creates a ring buffer inside a larger buffer. Its `ringBytesTotal` bytes must be zero and must
+ * never be used for anything else.
  */
 export function createRingAt(buffer: SharedArrayBuffer, byteOffset: number, capacityBytes: number): RingRegion {
   assertCapacity(capacityBytes)
-  assert(byteOffset % lineBytes === 0, 'A ring must start at a multiple of 128 bytes')
-  assert(byteOffset + ringBytesTotal(capacityBytes) <= buffer.byteLength, 'A ring must lie within its buffer')
+  assert(byteOffset % lineBytes === 0, 'A ring buffer must start at a multiple of 128 bytes')
+  assert(byteOffset + ringBytesTotal(capacityBytes) <= buffer.byteLength, 'A ring buffer must lie within its buffer')
   const header = new Int32Array(buffer, byteOffset, ringHeaderBytes >> 2)
-  assert(header[HeaderWord.magic] === 0, 'A ring must be placed in fresh memory')
+  assert(header[HeaderWord.magic] === 0, 'A ring buffer must be placed in fresh memory')
   header[HeaderWord.capacity] = capacityBytes
   Atomics.store(header, HeaderWord.magic, ringMagic)
   return { buffer, byteOffset, capacityBytes }
@@ -138,21 +143,21 @@ function assertCapacity(capacityBytes: number): void {
   const isPowerOfTwo = Number.isInteger(capacityBytes) && (capacityBytes & (capacityBytes - 1)) === 0
   assert(
     isPowerOfTwo && capacityBytes >= capacityBytesMin && capacityBytes <= capacityBytesMax,
-    'The capacity of a ring must be a power of two from 128 B to 1 GiB',
+    'The capacity of a ring buffer must be a power of two from 128 B to 1 GiB',
   )
 }
 
-/** Returns the header as words. Asserts that the region holds a ring. */
+/** Returns the header as words. Asserts that the region holds a ring buffer. */
 export function headerOf(region: RingRegion): Int32Array {
   const header = new Int32Array(region.buffer, region.byteOffset, ringHeaderBytes >> 2)
-  assert(Atomics.load(header, HeaderWord.magic) === ringMagic, 'The region holds no ring')
-  assert(header[HeaderWord.capacity] === region.capacityBytes, 'The region holds a ring of another capacity')
+  assert(Atomics.load(header, HeaderWord.magic) === ringMagic, 'The region holds no ring buffer')
+  assert(header[HeaderWord.capacity] === region.capacityBytes, 'The region holds a ring buffer of another capacity')
   return header
 }
 
 /**
- * Returns the largest message that fits in one frame: a quarter of the ring, including the frame
- * header. Larger messages are split.
+ * Returns the largest message that fits in one frame: a quarter of the ring buffer, including the
+ * frame header. Larger messages are split.
  */
 export function frameBytesMaxOf(capacityBytes: number): number {
   return (capacityBytes >> 2) - frameHeaderBytes

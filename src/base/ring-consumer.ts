@@ -1,6 +1,6 @@
 /**
- * The reading side of a ring. See ring-buffer.ts for its layout and invariants. It drains all
- * published messages at once and passes each to the handler in place. Large messages are first
+ * The reading side of a ring buffer. See ring-buffer.ts for its layout and invariants. It drains
+ * all published messages at once and passes each to the handler in place. Large messages are first
  * assembled in a private buffer.
  */
 import { assert } from './assert.ts'
@@ -29,12 +29,12 @@ export type RingConsumerOptions = {
 
 /**
  * Handles one message: `bytes` bytes from `start`, a multiple of 8, in both views. The memory
- * belongs to the ring again when the handler returns. Do not keep the views either: they differ
- * between small and large messages.
+ * belongs to the ring buffer again when the handler returns. Do not keep the views either: they
+ * differ between small and large messages.
  */
 export type RingHandler = (u8: Uint8Array, i32: Int32Array, start: number, bytes: number) => void
 
-/** The reading side of a ring. Allocates only for messages larger than a frame. */
+/** The reading side of a ring buffer. Allocates only for messages larger than a frame. */
 export class RingConsumer {
   readonly #header: Int32Array
   readonly #u8: Uint8Array
@@ -46,7 +46,7 @@ export class RingConsumer {
   #read = 0
   #released = 0
   #isDraining = false
-  /** Buffer for large messages. It is reused unless it is larger than the ring. */
+  /** Buffer for large messages. It is reused unless it is larger than the ring buffer. */
   #messageU8: Uint8Array | undefined = undefined
   #messageI32: Int32Array | undefined = undefined
   #messageBytes = 0
@@ -60,7 +60,7 @@ export class RingConsumer {
     this.#u8 = new Uint8Array(region.buffer, region.byteOffset + ringHeaderBytes, region.capacityBytes)
     this.#i32 = new Int32Array(region.buffer, region.byteOffset + ringHeaderBytes, region.capacityBytes >> 2)
     this.#messageBytesMax = options.messageBytesMax
-    assert(Atomics.load(this.#header, HeaderWord.read) === 0, 'A ring must never have a second consumer')
+    assert(Atomics.load(this.#header, HeaderWord.read) === 0, 'A ring buffer must never have a second consumer')
   }
 
   /**
@@ -79,13 +79,14 @@ export class RingConsumer {
   /**
    * Passes the messages published before the call to `handler`, at most `framesMax` frames of them.
    * Returns the number of messages. Releases space to the producer at the end and after every
-   * eighth of the ring.
+   * eighth of the ring buffer.
    *
    * If `handler` throws, its message counts as consumed. Later messages stay for the next call, and
    * the error is rethrown.
    *
-   * @throws AssertionError if the ring is corrupt, which means a bug in one of the threads. The
-   *   ring must then be dropped. Nothing outside the published bytes is read.
+   * @throws AssertionError if the ring buffer is corrupt, which means a bug in one of the threads.
+   * The
+   *   ring buffer must then be dropped. Nothing outside the published bytes is read.
    */
   drain(handler: RingHandler, framesMax: number): number {
     assert(!this.#isDraining, 'RingConsumer.drain() was called by its own handler')
@@ -94,7 +95,7 @@ export class RingConsumer {
     const available = (write - this.#read) | 0
     assert(
       available > 0 && available <= this.#capacityBytes && available % 8 === 0,
-      'A ring is corrupt: its write index is impossible',
+      'A ring buffer is corrupt: its write index is impossible',
     )
     const releaseBytes = this.#capacityBytes >> 3
     let messages = 0
@@ -159,13 +160,16 @@ export class RingConsumer {
     const kind = word >>> kindShift
     const bytes = word & frameBytesMask
     const frameBytes = frameHeaderBytes + pad8(bytes)
-    assert(this.#i32[(at >> 2) + 1] === (read ^ stampMask), 'A ring is corrupt: a frame has the wrong position stamp')
+    assert(
+      this.#i32[(at >> 2) + 1] === (read ^ stampMask),
+      'A ring buffer is corrupt: a frame has the wrong position stamp',
+    )
     assert(
       frameBytes <= this.#capacityBytes - at && frameBytes <= ((write - read) | 0),
-      'A ring is corrupt: a frame is longer than what was published',
+      'A ring buffer is corrupt: a frame is longer than what was published',
     )
     if (kind === FrameKind.whole) {
-      assert(this.#messageReceived < 0, 'A ring is corrupt: a message lies between the pieces of another')
+      assert(this.#messageReceived < 0, 'A ring buffer is corrupt: a message lies between the pieces of another')
       // Advance first: if the handler throws, its message counts as consumed.
       this.#read = (read + frameBytes) | 0
       handler(this.#u8, this.#i32, at + frameHeaderBytes, bytes)
@@ -184,11 +188,11 @@ export class RingConsumer {
   }
 
   #beginMessage(start: number, bytes: number): void {
-    assert(this.#messageReceived < 0, 'A ring is corrupt: a large message begins inside another')
-    assert(bytes >= firstPrefixBytes, 'A ring is corrupt: the first piece of a message is too short')
+    assert(this.#messageReceived < 0, 'A ring buffer is corrupt: a large message begins inside another')
+    assert(bytes >= firstPrefixBytes, 'A ring buffer is corrupt: the first piece of a message is too short')
     const total = this.#i32[start >> 2]!
-    assert(total > 0 && total <= this.#messageBytesMax, 'A ring is corrupt: a message is larger than the limit')
-    assert(bytes - firstPrefixBytes <= total, 'A ring is corrupt: a piece is longer than its message')
+    assert(total > 0 && total <= this.#messageBytesMax, 'A ring buffer is corrupt: a message is larger than the limit')
+    assert(bytes - firstPrefixBytes <= total, 'A ring buffer is corrupt: a piece is longer than its message')
     if (this.#messageU8 === undefined || this.#messageU8.length < total) {
       const buffer = new ArrayBuffer(Math.max(pad8(total), this.#capacityBytes))
       this.#messageU8 = new Uint8Array(buffer)
@@ -200,11 +204,11 @@ export class RingConsumer {
   }
 
   #continueMessage(kind: number, start: number, bytes: number): void {
-    assert(kind === FrameKind.further, 'A ring is corrupt: a frame has an unknown kind')
-    assert(this.#messageReceived >= 0, 'A ring is corrupt: a piece belongs to no message')
+    assert(kind === FrameKind.further, 'A ring buffer is corrupt: a frame has an unknown kind')
+    assert(this.#messageReceived >= 0, 'A ring buffer is corrupt: a piece belongs to no message')
     assert(
       bytes > 0 && bytes <= this.#messageBytes - this.#messageReceived,
-      'A ring is corrupt: a piece is longer than its message',
+      'A ring buffer is corrupt: a piece is longer than its message',
     )
     copyBytes(this.#u8, start, this.#messageU8!, this.#messageReceived, bytes)
     this.#messageReceived += bytes

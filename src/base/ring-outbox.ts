@@ -1,6 +1,6 @@
 /**
- * A bounded queue, in private memory, of messages that wait for space in a ring. It is off the hot
- * path: it is used only if the consumer is slow or a message is larger than a frame.
+ * A bounded queue, in private memory, of messages that wait for space in a ring buffer. It is off
+ * the hot path: it is used only if the consumer is slow or a message is larger than a frame.
  *
  * The queue is a list of chunks, so small messages need no object each. A message longer than a
  * chunk gets a chunk of its own. The layout of a chunk:

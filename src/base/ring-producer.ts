@@ -1,7 +1,7 @@
 /**
- * The writing side of a ring. See ring-buffer.ts for its layout and invariants. Frames are written
- * in place, one atomic store publishes a batch, and an outbox holds messages that do not fit. The
- * producer never blocks and wakes no thread: it tells its owner when to ring a bell.
+ * The writing side of a ring buffer. See ring-buffer.ts for its layout and invariants. Frames are
+ * written in place, one atomic store publishes a batch, and an outbox holds messages that do not
+ * fit. The producer never blocks and wakes no thread: it tells its owner when to ring a bell.
  */
 import { assert } from './assert.ts'
 import { copyBytes, copyWords } from './bytes.ts'
@@ -29,9 +29,9 @@ export type RingProducerOptions = {
 }
 
 /**
- * The writing side of a ring. To send a message, reserve it, encode it at `start` in `u8` or `i32`,
- * and call `commit()`. Read `u8` and `i32` after each reservation, since they refer to the ring or
- * to the outbox. Allocates nothing per message unless the outbox is used.
+ * The writing side of a ring buffer. To send a message, reserve it, encode it at `start` in `u8` or
+ * `i32`, and call `commit()`. Read `u8` and `i32` after each reservation, since they refer to the
+ * ring buffer or to the outbox. Allocates nothing per message unless the outbox is used.
  */
 export class RingProducer {
   readonly frameBytesMax: number
@@ -57,8 +57,8 @@ export class RingProducer {
   #targetI32: Int32Array
   #start = 0
   /**
-   * Bytes of the outbox's oldest message that are already in the ring, or -1 before its first
-   * piece.
+   * Bytes of the outbox's oldest message that are already in the ring buffer, or -1 before its
+   * first piece.
    */
   #headSent = -1
 
@@ -77,7 +77,7 @@ export class RingProducer {
       options.messageBytesMax <= this.frameBytesMax || options.outboxBytesMax > 0,
       'A message larger than a frame requires an outbox',
     )
-    assert(Atomics.load(this.#header, HeaderWord.write) === 0, 'A ring must never have a second producer')
+    assert(Atomics.load(this.#header, HeaderWord.write) === 0, 'A ring buffer must never have a second producer')
   }
 
   /** The memory of the reserved message, as bytes. Valid until `commit`. */
@@ -106,9 +106,9 @@ export class RingProducer {
   }
 
   /**
-   * Reserves a frame of up to `bytes` in the ring, at most `frameBytesMax`, and returns `start`.
-   * Returns -1 if the ring is full or the outbox is in use. Any later call drops a reservation that
-   * was not committed.
+   * Reserves a frame of up to `bytes` in the ring buffer, at most `frameBytesMax`, and returns
+   * `start`. Returns -1 if the ring buffer is full or the outbox is in use. Any later call drops a
+   * reservation that was not committed.
    */
   reserve(bytes: number): number {
     assert(bytes >= 0 && bytes <= this.frameBytesMax, 'RingProducer.reserve() requires 0 to frameBytesMax bytes')
@@ -118,8 +118,8 @@ export class RingProducer {
   }
 
   /**
-   * Reserves space for a message of up to `bytes`, at most `messageBytesMax`, in the ring or else
-   * in the outbox. Returns `start`, or -1 if the outbox is full too. Use it for messages that
+   * Reserves space for a message of up to `bytes`, at most `messageBytesMax`, in the ring buffer or
+   * else in the outbox. Returns `start`, or -1 if the outbox is full too. Use it for messages that
    * cannot be refused, such as replies, and for messages larger than a frame.
    */
   reserveOrQueue(bytes: number): number {
@@ -151,7 +151,9 @@ export class RingProducer {
     }
   }
 
-  /** Sends a copy of `bytes[start, end)`. Returns false if the ring and the outbox are full. */
+  /**
+   * Sends a copy of `bytes[start, end)`. Returns false if the ring buffer and the outbox are full.
+   */
   send(bytes: Uint8Array, start: number, end: number): boolean {
     assert(start >= 0 && start <= end && end <= bytes.length, 'RingProducer.send() requires a range within the buffer')
     const at = this.reserveOrQueue(end - start)
@@ -162,8 +164,8 @@ export class RingProducer {
   }
 
   /**
-   * Moves messages from the outbox to the ring without publishing them. Returns true if the outbox
-   * is empty. `publish` calls this.
+   * Moves messages from the outbox to the ring buffer without publishing them. Returns true if the
+   * outbox is empty. `publish` calls this.
    */
   pump(): boolean {
     this.#openBytes = -1
@@ -176,10 +178,10 @@ export class RingProducer {
   }
 
   /**
-   * Publishes all committed messages for which the ring has space. Returns true if the consumer
-   * sleeps and the caller must ring its bell. Call it once per loop iteration, and whenever this
-   * thread's bell was rung: the consumer rings it when there is space for the outbox. Copies at
-   * most twice the capacity.
+   * Publishes all committed messages for which the ring buffer has space. Returns true if the
+   * consumer sleeps and the caller must ring its bell. Call it once per loop iteration, and
+   * whenever this thread's bell was rung: the consumer rings it when there is space for the outbox.
+   * Copies at most twice the capacity.
    */
   publish(): boolean {
     if (this.#outbox.isEmpty) return this.#publishCommitted()
@@ -197,7 +199,7 @@ export class RingProducer {
   /**
    * Asks the consumer to ring when half of the ring is free. Call it after `reserve` returned -1
    * and after `publish`. Returns true if half is free already: no bell will ring, and either any
-   * frame fits or `publish` can move more of the outbox into the ring.
+   * frame fits or `publish` can move more of the outbox into the ring buffer.
    */
   wantRoom(): boolean {
     Atomics.store(this.#header, HeaderWord.producerWaits, 1)
@@ -246,7 +248,7 @@ export class RingProducer {
   }
 
   #writeFrameHeader(index: number, kind: number, bytes: number): void {
-    BUG: if (plantedBug === 'does not pad the end of a ring' && kind === FrameKind.padding) return
+    BUG: if (plantedBug === 'does not pad the end of a ring buffer' && kind === FrameKind.padding) return
     const word = (index & this.#indexMask) >> 2
     this.#i32[word] = (kind << kindShift) | bytes
     this.#i32[word + 1] = index ^ stampMask

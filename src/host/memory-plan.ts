@@ -19,7 +19,7 @@ export function youngHeapMiB({ memoryBytes, shards }: Memory, servesHttp: boolea
   return servesHttp ? Math.min(64, Math.max(24, Math.round(memoryBytes / shards / 2 ** 24))) : 12
 }
 
-/** Returns a shard's share of the memory that rings and jobs leave free. */
+/** Returns a shard's share of the memory that ring buffers and jobs leave free. */
 export function shardBudgetOf({ memoryBytes, shards }: Memory, hasFrontEnd: boolean): number {
   const threads = shards + (hasFrontEnd ? 1 : 0)
   const rings = threads * threads * Limits.ringBytes

@@ -82,8 +82,8 @@ export type NodeHostOptions = {
    */
   readonly listensItself?: boolean
   /**
-   * Whether a thread 0 joins the rings: the application's thread of an embedded store, or the node
-   * thread of a cluster member.
+   * Whether a thread 0 joins the ring buffers: the application's thread of an embedded store, or
+   * the node thread of a cluster member.
    */
   readonly frontEnd: boolean
   /**

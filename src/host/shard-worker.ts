@@ -1,7 +1,7 @@
 /**
  * Entry point of a shard worker: one shard, a coordinator and, in a server, an HTTP listener. Every
- * event of the thread ends in an iteration of its loop. An iteration drains the rings, flushes the shard and
- * publishes the replies.
+ * event of the thread ends in an iteration of its loop. An iteration drains the ring buffers,
+ * flushes the shard and publishes the replies.
  */
 
 import { once } from 'node:events'
@@ -141,8 +141,8 @@ const loop = new ThreadLoop(runtime.links, runtime.bell, () => {
   if (!shard.canAccept && !shard.waitsForOthers) shard.tick()
   Atomics.add(control, ControlWord.heartbeat, 1)
   if (closing !== undefined && shard.isIdle) closing()
-  // While the shard accepts nothing, its commands stay in the rings. Keep looping, unless the shard
-  // waits for a job, a read or a delay.
+  // While the shard accepts nothing, its commands stay in the ring buffers. Keep looping, unless
+  // the shard waits for a job, a read or a delay.
   if (!shard.canAccept) return shard.waitsForOthers ? 'heldUp' : 'worked'
   return messages > 0 || wasHeldUp ? 'worked' : 'idle'
 })
@@ -161,8 +161,8 @@ function beginService(): void {
   let dueMs = tickMs
   const tick = (): void => {
     const nowMs = performance.now()
-    // After a pause of the process, replies that came in time may still be in the rings. Take them
-    // all before requests are checked for timeouts.
+    // After a pause of the process, replies that came in time may still be in the ring buffers.
+    // Take them all before requests are checked for timeouts.
     const isLate = nowMs - lastTickMs > dueMs + 4 * tickMs
     control[ControlWord.lateUs] = Math.max(0, Math.round((nowMs - lastTickMs - dueMs) * 1000))
     lastTickMs = nowMs

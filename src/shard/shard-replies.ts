@@ -22,7 +22,7 @@ import {
 } from '../versions/version-set.ts'
 import { dotBit, FrameKind, highHalf, setReplyBytes, vectorEntryBytes } from './command.ts'
 
-/** Destination of a shard's replies: rings in the host, arrays in the simulator. */
+/** Destination of a shard's replies: ring buffers in the host, arrays in the simulator. */
 export type Replies = {
   /**
    * Starts a reply of `bytes` to `thread`. Returns undefined if the thread is gone or its queue is

@@ -287,7 +287,8 @@ export class Shard {
     }
     if (this.#control[ControlWord.actorInDoubt] === 1) return this.#refuseStale(thread, requestId)
     if (((i32[word + 12]! - this.#clock.monotonicMs()) | 0) < 0) {
-      // The write waited in a ring or for space. Its client may have written the key again since.
+      // The write waited in a ring buffer or for space. Its client may have written the key again
+      // since.
       const message = 'The deadline passed before the write started'
       return this.#refuse(thread, requestId, new SunwiseError('TIMEOUT', message, { outcome: 'none' }))
     }

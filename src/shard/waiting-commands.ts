@@ -68,7 +68,7 @@ export class WaitingCommands {
 
   /**
    * Whether too many commands wait for blocks. `others` is the number of other commands that wait
-   * for the disk. At the limit, the shard stops reading its rings.
+   * for the disk. At the limit, the shard stops reading its ring buffers.
    */
   isFullWith(others: number): boolean {
     return this.#coldCommands + others >= Limits.shardColdCommandsMax || this.#coldBytes >= Limits.shardColdBytesMax
@@ -94,8 +94,9 @@ export class WaitingCommands {
   }
 
   /**
-   * Keeps a command until there is space for it. A ring delivers frames in batches, so the rest of
-   * the batch may wait here too. It is at most one batch, since no ring is read meanwhile.
+   * Keeps a command until there is space for it. A ring buffer delivers frames in batches, so the
+   * rest of the batch may wait here too. It is at most one batch, since no ring buffer is read
+   * meanwhile.
    */
   park(thread: number, u8: Uint8Array, start: number): void {
     if (this.#isRetrying) this.#mustStayParked = true

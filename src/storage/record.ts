@@ -187,9 +187,9 @@ function encodeHead(
 }
 
 /**
- * Encodes a simple record at `at` without allocating. The parts may be in ring memory. `flags`
- * needs only `tombstone`, `expiry` and `timestamp`: the padding bits and `simple` are added here.
- * Returns the record's size in bytes.
+ * Encodes a simple record at `at` without allocating. The parts may be in ring buffer memory.
+ * `flags` needs only `tombstone`, `expiry` and `timestamp`: the padding bits and `simple` are added
+ * here. Returns the record's size in bytes.
  */
 export function encodeSimple(
   u8: Uint8Array,

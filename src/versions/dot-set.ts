@@ -18,9 +18,9 @@
  * Actors without dots have no entry. So equal dot sets have equal bytes. A dot more than
  * `dotsAheadMax` above the base is not recorded.
  *
- * In memory the bitmap is a ring: a counter's bit is the counter modulo the ring's size. So the
- * base moves without shifting bits. The code that stores a dot set adds a checksum to the encoded
- * form. Little-endian, version 1:
+ * In memory the bitmap is a ring buffer: a counter's bit is the counter modulo the ring buffer's
+ * size. So the base moves without shifting bits. The code that stores a dot set adds a checksum to
+ * the encoded form. Little-endian, version 1:
  *
  *     0 u8  format version  1 u8 0  2 u16 entries
  *     4 entries, ascending by actor id as unsigned 64-bit numbers, each
@@ -66,8 +66,8 @@ class ActorDots {
   /** The greatest dot recorded, or the base if the bitmap is empty. */
   top = 0
   /**
-   * A ring of bits for the dots above the base. Its size is a power of two, and at least `top -
-   * base`.
+   * A ring buffer of bits for the dots above the base. Its size is a power of two, and at least
+   * `top - base`.
    */
   #bits: Uint32Array = noBits
 
@@ -135,8 +135,8 @@ class ActorDots {
     return word >>> 0
   }
 
-  // Counters exceed 32 bits. Bit operations still work, because the size of the ring is a power of
-  // two and only the low bits matter.
+  // Counters exceed 32 bits. Bit operations still work, because the size of the ring buffer is a
+  // power of two and only the low bits matter.
 
   #word(counter: number): number {
     return (counter >>> 5) & (this.#bits.length - 1)

@@ -1,6 +1,6 @@
 /**
- * Tests the ring on one thread: layout, queue model, limits, corruption, allocation, and wakeups at
- * every interleaving point.
+ * Tests the ring buffer on one thread: layout, queue model, limits, corruption, allocation, and
+ * wakeups at every interleaving point.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -107,7 +107,7 @@ test('createRing() uses the documented layout of header, frames, padding and pie
   assert.equal(consumer.drain(nothing, 10), 2, 'what a dead producer published is still there')
 })
 
-test('createRingAt() puts rings side by side in one buffer', () => {
+test('createRingAt() puts ring buffers side by side in one buffer', () => {
   const total = ringBytesTotal(256)
   const buffer = new SharedArrayBuffer(total * 2)
   const regions = [createRingAt(buffer, 0, 256), createRingAt(buffer, total, 256)]
@@ -131,7 +131,7 @@ test('createRingAt() puts rings side by side in one buffer', () => {
   )
 })
 
-test('Rings refuse invalid capacities and offsets, second owners and foreign memory', () => {
+test('Ring buffers refuse invalid capacities and offsets, second owners and foreign memory', () => {
   for (const capacityBytes of [0, 64, 100, 129, 2 ** 31, 127.5, Number.NaN]) {
     assert.throws(() => createRing(capacityBytes), AssertionError)
   }
@@ -170,7 +170,7 @@ test('RingProducer refuses misuse: too many bytes, commit without or beyond a re
   assert.throws(() => producer.send(new Uint8Array(4), 3, 2), AssertionError)
 })
 
-test('RingProducer.reserve() fills the ring completely, then returns -1 until room is released', () => {
+test('RingProducer.reserve() fills the ring buffer completely, then returns -1 until room is released', () => {
   const { producer, consumer } = pairOf(128, 0)
   for (let frame = 0; frame < 4; frame++) {
     assert.ok(producer.reserve(24) >= 0)
@@ -180,7 +180,7 @@ test('RingProducer.reserve() fills the ring completely, then returns -1 until ro
   assert.equal(producer.reserveOrQueue(0), -1, 'there is no outbox')
   producer.publish()
   assert.equal(producer.wantRoom(), false)
-  assert.equal(consumer.mustWakeProducer(), false, 'the ring is still full')
+  assert.equal(consumer.mustWakeProducer(), false, 'the ring buffer is still full')
   assert.equal(consumer.drain(nothing, 1), 1)
   assert.equal(consumer.mustWakeProducer(), false, 'three quarters are still used')
   assert.ok(producer.reserve(24) >= 0, 'but one frame fits')
@@ -210,7 +210,7 @@ test('RingProducer drops an uncommitted reservation and its padding', () => {
   )
 })
 
-test('Ring indices wrap around at 2^32', () => {
+test('Ring buffer indices wrap around at 2^32', () => {
   const { producer, consumer } = pairOf(1 << 26)
   const bytes = producer.frameBytesMax - 1000
   let messages = 0
@@ -248,7 +248,7 @@ test('RingConsumer.drain() delivers at most framesMax frames, all published befo
   assert.throws(() => consumer.drain(() => consumer.drain(nothing, 1), 1), /own handler/)
 })
 
-test('RingConsumer.drain() releases room after every eighth of the ring', () => {
+test('RingConsumer.drain() releases room after every eighth of the ring buffer', () => {
   const { producer, consumer } = pairOf(1024)
   for (let index = 0; index < 32; index++) {
     producer.reserve(24)
@@ -325,7 +325,7 @@ test('The outbox is bounded: it refuses a message that does not fit', () => {
   assert.equal(producer.send(new Uint8Array(1), 0, 1), false)
 })
 
-// The model is the list of committed messages. Every step checks the ring against it.
+// The model is the list of committed messages. Every step checks the ring buffer against it.
 type Step =
   | { readonly does: 'reserve' | 'queue' | 'abandon'; readonly bytes: number; readonly unused: number }
   | { readonly does: 'publish' | 'sleep' | 'awake' | 'throw' }
@@ -362,7 +362,7 @@ const runOf = fc
     ),
   )
 
-test('A ring behaves as a queue for any run of reservations, publications, drains, throws and sleeps', () => {
+test('A ring buffer behaves as a queue for any run of reservations, publications, drains, throws and sleeps', () => {
   fc.assert(
     fc.property(runOf, ([capacityBytes, outboxBytesMax, steps]) => {
       const { producer, consumer } = pairOf(capacityBytes, outboxBytesMax)
@@ -402,7 +402,7 @@ test('A ring behaves as a queue for any run of reservations, publications, drain
             if (step.bytes > frameBytesMaxOf(capacityBytes) && outboxBytesMax === 0) break
             const start = step.does === 'reserve' ? producer.reserve(step.bytes) : producer.reserveOrQueue(step.bytes)
             if (start < 0) {
-              assert.ok(taken < committed.length, 'an empty ring has room')
+              assert.ok(taken < committed.length, 'an empty ring buffer has room')
               break
             }
             if (step.does === 'abandon') break
@@ -474,7 +474,7 @@ test('RingConsumer.drain() detects corruption and delivers no corrupt message', 
     assert.equal(messages, soundMessages)
   }
   const kind = (number: number, bytes: number): number => (number << 29) | bytes
-  /** Overwrites words of the ring data, given as [index, value]. */
+  /** Overwrites words of the ring buffer data, given as [index, value]. */
   const words =
     (...changes: readonly [number, number][]) =>
     (_header: Int32Array, data: Int32Array): void => {
@@ -645,7 +645,7 @@ test('RingProducer.wantRoom() reports room or a wakeup follows, whenever the con
   assert.ok(points >= 2, `only ${points} points`)
 })
 
-test('Rings allocate nothing for small messages', () => {
+test('Ring buffers allocate nothing for small messages', () => {
   setFlagsFromString('--expose-gc')
   const collect = runInNewContext('gc') as () => void
   const { producer, consumer } = pairOf(1 << 20)
@@ -655,7 +655,7 @@ test('Rings allocate nothing for small messages', () => {
   }
   const run = (messages: number): void => {
     for (let index = 0; index < messages; index++) {
-      if (producer.reserve(8 + (index % 13) * 8) < 0) assert.fail('the ring is full')
+      if (producer.reserve(8 + (index % 13) * 8) < 0) assert.fail('the ring buffer is full')
       producer.i32[producer.start >> 2] = index
       producer.commit()
       if (index % 64 !== 63) continue

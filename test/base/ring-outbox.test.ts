@@ -1,4 +1,4 @@
-/** Tests the outbox of a ring against an array of messages. */
+/** Tests the outbox of a ring buffer against an array of messages. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { AssertionError } from '../../src/base/assert.ts'

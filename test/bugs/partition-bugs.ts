@@ -283,8 +283,8 @@ export const bugs: readonly Bug[] = [
   {
     name: 'trusts an old copy of a former sole node',
     plant: () =>
-      wrap(PartitionReplica, 'adopt', function (original, assignment, ring) {
-        original(assignment, ring)
+      wrap(PartitionReplica, 'adopt', function (original, assignment, topologySummary) {
+        original(assignment, topologySummary)
         if (this.initialDotSet === 'resync' && assignment.old.length === 1) this.initialDotSet = 'all'
       }),
     test: {

@@ -1,5 +1,6 @@
 /**
- * Fuzzes binary formats: tokens, cursors, dot sets, log groups, control records, logs and rings.
+ * Fuzzes binary formats: tokens, cursors, dot sets, log groups, control records, logs and ring
+ * buffers.
  */
 import assert from 'node:assert/strict'
 import { AssertionError } from '../../src/base/assert.ts'
@@ -280,10 +281,10 @@ fuzz('a log of any bytes gives records that were written, in their order, or LOG
   }
 })
 
-fuzz('a ring of any bytes is corrupt or gives messages within their bounds', () => {
+fuzz('a ring buffer of any bytes is corrupt or gives messages within their bounds', () => {
   const capacityBytes = 512
   const messageBytesMax = 400
-  /** Creates a ring whose write position has advanced by `laps` messages. */
+  /** Creates a ring buffer whose write position has advanced by `laps` messages. */
   const usedRing = (laps: number) => {
     const region = createRing(capacityBytes)
     const producer = new RingProducer(region, { outboxBytesMax: 4096, messageBytesMax })
@@ -326,7 +327,10 @@ fuzz('a ring of any bytes is corrupt or gives messages within their bounds', () 
           messages++
         }, 1000)
       } catch (error) {
-        assert.ok(error instanceof AssertionError && error.message.startsWith('A ring is corrupt'), String(error))
+        assert.ok(
+          error instanceof AssertionError && error.message.startsWith('A ring buffer is corrupt'),
+          String(error),
+        )
         return false
       }
       return messages > 0

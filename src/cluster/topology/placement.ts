@@ -13,7 +13,7 @@
  *    It gets replicas that the walk has just placed, and that move in any case. They are passed on
  *    along a chain of nodes (an augmenting path, as in bipartite matching).
  * 4. Level: nodes below their share take replicas from the nodes furthest above theirs. At the end
- *    all are within one replica of their share, as far as zones allow. On a new ring this evens out
+ *    all are within one replica of their share, as far as zones allow. In a new cluster this evens out
  *    the walk. Later it moves data to nodes that join.
  * 5. Order: the first node of a list coordinates. Lists are reordered so that each node is first in
  *    its share of them. This moves no data.
@@ -157,7 +157,7 @@ class Placing {
 
   /**
    * Reassigns replicas that must move anyway to nodes that are at least one replica below their
-   * share. On a new ring `level` does this.
+   * share. In a new cluster `level` does this.
    */
   backfill(): void {
     const backfilled = [...this.lists.keys()].filter((partition) => {

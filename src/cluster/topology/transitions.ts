@@ -81,7 +81,7 @@ export function create(creation: Creation): Topology | Refusal {
   const { partitions = Limits.partitions, buckets = [], nextBucketId = 1 } = creation
   assert(
     Number.isInteger(Math.log2(partitions)) && partitions <= Limits.partitionsMax,
-    'A ring must have 2^k partitions',
+    'A topology must have 2^k partitions',
   )
   const member = memberOf(creation.member, 1, undefined)
   const problem = memberProblem(member)

@@ -1,8 +1,8 @@
 /**
  * The application's side of an embedded store. The application's thread is a front end: it reads
- * shared memory itself and sends other requests through rings. It keeps its event loop alive only
- * while requests are pending. In a cluster member, the requests go to the node thread, which knows
- * the other nodes and has the rings to the shards.
+ * shared memory itself and sends other requests through ring buffers. It keeps its event loop alive
+ * only while requests are pending. In a cluster member, the requests go to the node thread, which
+ * knows the other nodes and has the ring buffers to the shards.
  */
 import { Worker } from 'node:worker_threads'
 import { BytePool } from '../../base/byte-pool.ts'
@@ -335,8 +335,8 @@ export class EmbeddedStore {
   }
 
   #tick(): void {
-    // If the application was blocked, replies that arrived in time may still be in the rings.
-    // Handle them before checking deadlines.
+    // If the application was blocked, replies that arrived in time may still be in the ring
+    // buffers. Handle them before checking deadlines.
     this.runtime.links.drain(() => true)
     this.runtime.tick()
     this.runtime.links.publish()

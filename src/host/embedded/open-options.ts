@@ -12,7 +12,7 @@ export type OpenOptions = MemberOptions & {
    * Number of shard worker threads. Default: one per core. It can be changed without losing data.
    */
   readonly shards?: number
-  /** Memory budget in bytes for data in memory, rings, caches and queues. Default 1 GiB. */
+  /** Memory budget in bytes for data in memory, ring buffers, caches and queues. Default 1 GiB. */
   readonly memoryBytes?: number
   /** When a write is acknowledged. Default `sync`: after fdatasync. */
   readonly durability?: Durability

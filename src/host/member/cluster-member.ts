@@ -1,6 +1,6 @@
 /**
- * Runs a cluster member on the node thread, as thread 0 of the rings. It coordinates the client
- * requests that workers pass on (request-link.ts), answers other nodes, and keeps the node's
+ * Runs a cluster member on the node thread, as thread 0 of the ring buffers. It coordinates the
+ * client requests that workers pass on (request-link.ts), answers other nodes, and keeps the node's
  * buckets in sync with the topology.
  *
  * At a start the node founds, joins or rejoins a cluster:
@@ -626,8 +626,8 @@ export class ClusterMember {
 
   #tick(): void {
     const nowMs = this.#runtime.clock.monotonicMs()
-    // After a pause of the process, replies that arrived in time may still be in the rings. Handle
-    // them before checking deadlines.
+    // After a pause of the process, replies that arrived in time may still be in the ring buffers.
+    // Handle them before checking deadlines.
     this.#runtime.links.drain(() => true, iterationMsMax)
     this.#admission?.tick(nowMs)
     this.#node?.tick()

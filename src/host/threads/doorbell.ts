@@ -1,7 +1,7 @@
 /**
- * Wakes a thread that sleeps in its event loop when a ring (base/ring-buffer.ts) has frames for it,
- * or has room again. Each pair of threads shares a MessageChannel. The message is constant and has
- * no data: the woken thread checks all of its rings.
+ * Wakes a thread that sleeps in its event loop when a ring buffer (base/ring-buffer.ts) has frames
+ * for it, or has room again. Each pair of threads shares a MessageChannel. The message is constant
+ * and has no data: the woken thread checks all of its ring buffers.
  *
  * Ringing is expensive. The sender needs about 8 us, and the receiver wakes 25 us later. So a
  * thread rings the bell only when a ring buffer requests a wake-up, and counts how often it does.
@@ -73,8 +73,8 @@ export class Doorbell {
   }
 
   /**
-   * Wakes thread `peer`. Does nothing if it is not connected: a thread checks its rings after
-   * connecting.
+   * Wakes thread `peer`. Does nothing if it is not connected: a thread checks its ring buffers
+   * after connecting.
    */
   ring(peer: ThreadId): void {
     const port = this.#ports[peer]

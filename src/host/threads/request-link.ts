@@ -5,8 +5,8 @@
  *   12 i32 low bits of the monotonic send time in ms, which all threads of a process share
  *   16 the request, its answer or its error (request-codec.ts)
  *
- * The node thread answers every request by its deadline. If the ring has no room for an answer,
- * the request times out at its sender a little later.
+ * The node thread answers every request by its deadline. If the ring buffer has no room for an
+ * answer, the request times out at its sender a little later.
  */
 import { pad4 } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -114,7 +114,7 @@ export function requestServer(
       links.commitReply(caller)
     }
     const request = messageAt(u8, i32, start) as NodeRequest
-    // The time in the ring counts towards the deadline.
+    // The time in the ring buffer counts towards the deadline.
     const waitedMs = (Math.floor(clock.monotonicMs()) - i32[(start >> 2) + 3]!) | 0
     if (waitedMs > 0 && 'options' in request) {
       const timeoutMs = timeoutOf(request) - waitedMs

@@ -1,11 +1,11 @@
 /**
- * The shard workers of a node: one thread each, with rings between every two threads. Restarts
- * workers that crash or hang. Too many crashes within a short time stop the node.
+ * The shard workers of a node: one thread each, with ring buffers between every two threads.
+ * Restarts workers that crash or hang. Too many crashes within a short time stop the node.
  *
  * To restart a shard:
  * 1. Mark it down. Readers and coordinators answer 503 from then on.
  * 2. Wait until its thread has ended.
- * 3. Create new memory and new rings, and tell every thread.
+ * 3. Create new memory and new ring buffers, and tell every thread.
  * 4. Start a thread that recovers the shard from its log.
  */
 import type { Worker } from 'node:worker_threads'
@@ -48,7 +48,7 @@ export type ShardWorker = {
 export type ShardWorkersOptions = {
   /** Creates the memory of a shard, at its first start and at each restart. */
   readonly createMemory: (shard: number) => ShardMemory
-  /** Starts the shard's thread with its current memory and these rings. */
+  /** Starts the shard's thread with its current memory and these ring buffers. */
   readonly startThread: (shard: ShardWorker, links: readonly Link[]) => Worker
   /**
    * Handles a message of a worker. Replies to a worker that has ended are dropped, because its
@@ -444,8 +444,8 @@ export class ShardWorkers {
 }
 
 /**
- * Creates the rings between two threads and returns both ends. A thread's ring to itself needs no
- * bell.
+ * Creates the ring buffers between two threads and returns both ends. A thread's ring buffer to
+ * itself needs no bell.
  */
 function connectPair(a: number, b: number): [Link, Link] {
   const toB = createRing(Limits.ringBytes)

@@ -1,6 +1,7 @@
 /**
- * The rings between this thread and all others that it exchanges frames with, and their bells.
- * Implements `Shards` and, for a shard worker, `Replies`. Both write frames directly into a ring.
+ * The ring buffers between this thread and all others that it exchanges frames with, and their
+ * bells. Implements `Shards` and, for a shard worker, `Replies`. Both write frames directly into a
+ * ring buffer.
  *
  * Thread numbers:
  *
@@ -8,8 +9,8 @@
  *   s + 1              the worker of shard s
  *   applicationThread  an application whose store is a cluster member
  *
- * A shard worker also has a ring to itself. Its own requests thus queue, batch and fail like those
- * of other threads.
+ * A shard worker also has a ring buffer to itself. Its own requests thus queue, batch and fail like
+ * those of other threads.
  *
  * A **caller** is a thread number and a run number. The run changes when the thread restarts. The
  * new thread could otherwise mistake the reply to an old request for the reply to its own.
@@ -34,12 +35,15 @@ import type { Doorbell } from './doorbell.ts'
  * then start early. With 64 writes in progress this more than doubles the throughput.
  */
 const framesPerPublish = 16
-/** Frames taken from one ring before `mayContinue` is called again. */
+/** Frames taken from one ring buffer before `mayContinue` is called again. */
 const framesPerDrain = 64
-/** Batches of `framesPerDrain` frames taken from one ring before the next ring is served. */
+/**
+ * Batches of `framesPerDrain` frames taken from one ring buffer before the next ring buffer is
+ * served.
+ */
 const drainsPerIteration = 8
 
-/** The rings between this thread and a peer, one for each direction. */
+/** The ring buffers between this thread and a peer, one for each direction. */
 export type Link = {
   readonly peer: number
   readonly outgoing: RingRegion
@@ -49,8 +53,8 @@ export type Link = {
 }
 
 /**
- * Thread number of an application whose store is a cluster member. It has rings to the node thread
- * only.
+ * Thread number of an application whose store is a cluster member. It has ring buffers to the node
+ * thread only.
  */
 export const applicationThread: number = Limits.shardsMax + 1
 
@@ -87,7 +91,7 @@ export class ThreadLinks implements Shards, Replies {
   readonly #list: Peer[] = []
   /** How many times each thread was connected. */
   readonly #runs: number[] = []
-  /** The ring with which the next drain begins. */
+  /** The ring buffer with which the next drain begins. */
   #first = 0
   #onCommand: CommandHandler = () => {}
   #onReply: ReplyHandler = () => {}
@@ -196,7 +200,7 @@ export class ThreadLinks implements Shards, Replies {
   /**
    * Passes received frames to the handlers and returns their number. Calls `mayContinue` before
    * each batch of frames. After `durationMs` the rest waits for the next iteration, so that sockets and
-   * timers can run. Each iteration begins with a different ring.
+   * timers can run. Each iteration begins with a different ring buffer.
    */
   drain(mayContinue: () => boolean, durationMs = Number.POSITIVE_INFINITY): number {
     const list = this.#list

@@ -1,7 +1,7 @@
 /**
- * The main loop of a thread that serves rings. It works while there are frames, then polls for a
- * moment, then announces sleep and waits for the bell. Polling takes a few microseconds, while a
- * wake through the event loop takes 30 to 80. Sockets and timers run between iterations.
+ * The main loop of a thread that serves ring buffers. It works while there are frames, then polls
+ * for a moment, then announces sleep and waits for the bell. Polling takes a few microseconds,
+ * while a wake through the event loop takes 30 to 80. Sockets and timers run between iterations.
  *
  * A thread whose frames have to wait for other threads does not Keep looping, because those threads
  * may need the CPU. It checks again after `heldUpMs`, or when something schedules an iteration.
@@ -42,7 +42,7 @@ export class ThreadLoop {
   longestIterationMs = 0
   iterations = 0
 
-  /** `work` drains the rings and handles the frames. */
+  /** `work` drains the ring buffers and handles the frames. */
   constructor(links: ThreadLinks, bell: Doorbell, work: () => IterationResult) {
     this.#links = links
     this.#work = work

@@ -6,7 +6,7 @@ import type { SunwiseError } from '../../base/errors.ts'
 import type { ClusterRequests } from '../../cluster/admin-requests.ts'
 import { Coordinator } from '../../replication/coordinator/coordinator.ts'
 import type { Quorums } from '../../replication/coordinator/quorums.ts'
-import { ringOfOne } from '../../replication/coordinator/ring-of-one.ts'
+import { standalone } from '../../replication/coordinator/standalone.ts'
 import { LocalShards } from '../../replication/replica/local-shards.ts'
 import { SharedRouting } from '../../replication/replica/shared-routing.ts'
 import type { Coordinate } from '../../replication/requests.ts'
@@ -42,7 +42,7 @@ export class ThreadRuntime {
   /** Undefined if the node is in no cluster. */
   readonly cluster: ClusterRequests | undefined
   readonly localShards: LocalShards
-  /** Set in a ring of one. */
+  /** Set on a standalone node. */
   readonly #quorums: Quorums | undefined
   /** Set in a cluster member, except on its node thread. */
   readonly #toNode: RequestLink | undefined
@@ -71,15 +71,15 @@ export class ThreadRuntime {
     this.buckets = new BucketTable(init.buckets, post)
     const { clock, links } = this
     const { member, hashSeed, clusterKey, durability } = init
-    // On the node thread the rings belong to the `Node`, which gets all their replies.
+    // On the node thread the ring buffers belong to the `Node`, which gets all their replies.
     const shards = askNode === undefined ? links : new ThreadLinks(init.shards, this.bell, () => false)
     const readerOf = (shard: number): ShardReader => this.readers[shard]!
     this.localShards = new LocalShards({ clock, shards, hashSeed, readerOf, isStandalone: member === undefined })
     const own = { clock, localShards: this.localShards, durability, allocate }
     if (member === undefined) {
-      const ring = ringOfOne({ ...own, clusterKey })
-      this.#quorums = ring.quorums
-      this.coordinator = new Coordinator({ ...own, ...ring })
+      const single = standalone({ ...own, clusterKey })
+      this.#quorums = single.quorums
+      this.coordinator = new Coordinator({ ...own, ...single })
       return
     }
     if (askNode === undefined) this.#toNode = new RequestLink(links, clock)

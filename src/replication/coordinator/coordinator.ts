@@ -8,7 +8,7 @@
  *
  * The shared routing says which partitions allow the first two paths. In a cluster only the node
  * thread has a `Quorums`, and other threads forward the remaining requests to it. A node outside a
- * cluster is a ring of one (ring-of-one.ts), and each serving thread has its own `Quorums`.
+ * cluster is its only member (standalone.ts), and each serving thread has its own `Quorums`.
  *
  * The class has no thread. Its owner drives the replica and the quorums.
  */

@@ -65,7 +65,7 @@ export type ReplicaInputs = {
 }
 
 /** The part of a topology that concerns every replica. `counts` are the buckets' replica counts. */
-export type Ring = Pick<Topology, 'epoch' | 'members'> & { readonly counts: readonly number[] }
+export type TopologySummary = Pick<Topology, 'epoch' | 'members'> & { readonly counts: readonly number[] }
 
 /**
  * How a dot set starts: it covers all data here, covers nothing, or covers nothing and is
@@ -89,7 +89,7 @@ export class PartitionReplica {
   readonly partition: number
   readonly #inputs: ReplicaInputs
   #state: ReplicaState = 'empty'
-  #ring!: Ring
+  #topology!: TopologySummary
   #assignment!: PartitionState
   /** Whether a move is still bringing the partition here. */
   #isNew = false
@@ -150,11 +150,11 @@ export class PartitionReplica {
   // The topology and the shard.
 
   /** Adopts the partition's state in a new topology. */
-  adopt(assignment: PartitionState, ring: Ring): void {
+  adopt(assignment: PartitionState, topology: TopologySummary): void {
     const { self } = this.#inputs
     const before = this.#assignment
     this.#assignment = assignment
-    this.#ring = ring
+    this.#topology = topology
     this.others = []
     this.initialDotSet = undefined
     const holders = replicasOf(assignment, 'stability')
@@ -163,7 +163,7 @@ export class PartitionReplica {
     this.others = holders.filter((other) => other !== self)
     this.#isNew = !assignment.old.includes(self) && !readSet(assignment).includes(self)
     if (!this.isAlone && !this.isTracked) this.initialDotSet = this.#chooseInitialDotSet()
-    const work = this.isAlone ? undefined : workOf(assignment, self, ring.counts)
+    const work = this.isAlone ? undefined : workOf(assignment, self, topology.counts)
     const isHandingOver = assignment.stage === 'cleanUp'
     this.wanted = work && { partition: this.partition, work, since: assignment.since, isHandingOver }
   }
@@ -186,7 +186,7 @@ export class PartitionReplica {
     if (this.#tracked === 'no') return this.#on('withdrawn')
     this.#on('unassigned')
     // In the clean-up stage, some of the data may already have been handed over.
-    this.#handOverSince(before.stage === 'cleanUp' ? before.since : this.#ring.epoch)
+    this.#handOverSince(before.stage === 'cleanUp' ? before.since : this.#topology.epoch)
   }
 
   /** Notes that the shard has a dot set: one from a track command, or one from an earlier run. */
@@ -198,7 +198,7 @@ export class PartitionReplica {
     if (!needsResync) this.initialDotSet = undefined
     if (this.isHeld) return
     this.#on('found')
-    this.#handOverSince(this.#ring.epoch)
+    this.#handOverSince(this.#topology.epoch)
   }
 
   /** Makes the next `adopt` tell the shard again, because it restarted or its files are old. */
@@ -228,7 +228,7 @@ export class PartitionReplica {
   }
 
   #isGoing(node: string): boolean {
-    return this.#ring.members.some(
+    return this.#topology.members.some(
       ({ nodeId, state, replaces }) => replaces === node || (nodeId === node && state === 'leaving'),
     )
   }
@@ -281,7 +281,7 @@ export class PartitionReplica {
    * rule the dead node could never be replaced: its replacement waits for whole replicas.
    */
   canSpare(dead: string): boolean {
-    const { counts } = this.#ring
+    const { counts } = this.#topology
     if (!this.#isGoing(dead) || this.#inputs.isAlive(dead)) return false
     const isWhole = (peer: string): boolean => this.hasResyncedFrom(peer) && this.#resync!.sources.get(peer)!.isWhole
     return counts

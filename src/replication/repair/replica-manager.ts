@@ -84,11 +84,11 @@ export class ReplicaManager implements ComparedPartitions {
   adopt(topology: Topology): void {
     const { localShards } = this.#options
     this.#topology = topology
-    const ring = { epoch: topology.epoch, members: topology.members, counts: replicaCountsOf(topology) }
+    const topologySummary = { epoch: topology.epoch, members: topology.members, counts: replicaCountsOf(topology) }
     for (const [partition, assignment] of topology.partitions.entries()) {
       const each = this.replicaOf(partition)
       const wasAlone = each.isAlone
-      each.adopt(assignment, ring)
+      each.adopt(assignment, topologySummary)
       // Any thread may have written to a partition that this node held alone.
       if (each.initialDotSet === 'all' || (wasAlone && each.initialDotSet !== undefined)) localShards.touch(partition)
     }

@@ -33,7 +33,7 @@ export class RepeatedRequests {
 }
 
 /**
- * A fixed-size set of recent ids. A ring keeps their order, because
+ * A fixed-size set of recent ids. A ring buffer keeps their order, because
  * finding the oldest entry of a `Set` scans all entries deleted before it.
  */
 export class RecentIds {

@@ -1,8 +1,8 @@
 /**
  * Records that wait for publication. They are in memory, and soon in the log, but not in the index
  * yet. Readers do not see them, but the shard thread finds them when it writes the same key again.
- * They are stored in a ring by ordinal. A hash table over it chains the records of each bucket,
- * newest first.
+ * They are stored in a ring buffer by ordinal. A hash table over it chains the records of each
+ * bucket, newest first.
  *
  *   ordinals:   published <= staged records < end
  */

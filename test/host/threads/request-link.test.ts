@@ -1,4 +1,4 @@
-/** Requests to the node thread and their answers, over plain memory instead of rings. */
+/** Requests to the node thread and their answers, over plain memory instead of ring buffers. */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { test } from 'node:test'
@@ -10,12 +10,12 @@ import { type NodeRequest, RequestLink, requestServer } from '../../../src/host/
 import type { Callback, WriteOptions } from '../../../src/replication/requests.ts'
 import { fc } from '../../support/property.ts'
 
-/** Both ends of a link. A frame is overwritten once it was read, as in a ring. */
+/** Both ends of a link. A frame is overwritten once it was read, as in a ring buffer. */
 class Rig {
   /** Close to where the send time of a frame wraps around. */
   nowMs = 2 ** 32 - 100.5
   isFull = false
-  /** Time that a request waits in the ring. */
+  /** Time that a request waits in the ring buffer. */
   waitMs = 0
   readonly asked: { readonly request: NodeRequest; readonly done: Callback<unknown> }[] = []
   readonly answers: unknown[] = []
@@ -115,7 +115,7 @@ test('RequestLink settles each request exactly once, even when the answer is los
   assert.equal(rig.link.pendingCount, 0)
 })
 
-test('RequestLink refuses a request that is too large for a ring', () => {
+test('RequestLink refuses a request that is too large for a ring buffer', () => {
   const rig = new Rig()
   const operation = { op: 'put', key, value: new Uint8Array(Limits.ringMessageBytesMax / 2) } as const
   rig.ask({ op: 'batch', bucketId: 7, operations: [operation, operation], options: {} })
@@ -123,7 +123,7 @@ test('RequestLink refuses a request that is too large for a ring', () => {
   assert.deepEqual([rig.asked.length, rig.link.pendingCount], [0, 0])
 })
 
-test('RequestLink: the time that a request waited in its ring counts towards its deadline', () => {
+test('RequestLink: the time that a request waited in its ring buffer counts towards its deadline', () => {
   const rig = new Rig()
   for (const [timeoutMs, waitMs] of [
     [3000, 0],

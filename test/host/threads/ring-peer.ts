@@ -1,6 +1,6 @@
 /**
- * One end of a ring, for tests across real threads: a producer or a consumer that sleeps on its
- * doorbell and checks every byte. A test calls it on its own thread, or starts this file as a
+ * One end of a ring buffer, for tests across real threads: a producer or a consumer that sleeps on
+ * its doorbell and checks every byte. A test calls it on its own thread, or starts this file as a
  * worker.
  */
 import assert from 'node:assert/strict'
@@ -152,7 +152,7 @@ export class Bell {
   }
 }
 
-/** Sends all messages. Returns when the ring has taken them. */
+/** Sends all messages. Returns when the ring buffer has taken them. */
 export async function produce(region: RingRegion, bell: Bell, traffic: Traffic): Promise<Summary> {
   const producer = new RingProducer(region, { outboxBytesMax: 80 * MiB, messageBytesMax })
   const lengths = new Draw(traffic.seed)
@@ -219,7 +219,7 @@ export class CheckingConsumer {
   }
 }
 
-/** Takes `traffic.messages` messages. Sleeps whenever the ring is empty. */
+/** Takes `traffic.messages` messages. Sleeps whenever the ring buffer is empty. */
 export async function consume(region: RingRegion, bell: Bell, traffic: Traffic): Promise<Summary> {
   const end = new CheckingConsumer(region, traffic)
   while (end.messages < traffic.messages) {

@@ -1,7 +1,7 @@
 /**
- * The ring across real threads, because the simulator cannot cover shared memory. Tests content and
- * order at every mix of speeds, threads that die in mid-stream, and lost wake-ups. A lost wake-up
- * shows as a test that hangs until its deadline.
+ * The ring buffer across real threads, because the simulator cannot cover shared memory. Tests
+ * content and order at every mix of speeds, threads that die in mid-stream, and lost wake-ups. A
+ * lost wake-up shows as a test that hangs until its deadline.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -18,7 +18,7 @@ const MiB = 1 << 20
 const runs: readonly { readonly name: string; readonly capacityBytes: number; readonly traffic: Partial<Traffic> }[] = [
   { name: '10^6 messages of random lengths', capacityBytes: MiB, traffic: { messages: 1_000_000 } },
   {
-    name: 'a slow consumer, so that the ring is always full',
+    name: 'a slow consumer, so that the ring buffer is always full',
     capacityBytes: 16 * 1024,
     traffic: { messages: 100_000, consumerPauseMax: 50_000 },
   },
@@ -28,12 +28,12 @@ const runs: readonly { readonly name: string; readonly capacityBytes: number; re
     traffic: { messages: 20_000, producerPauseMax: 50_000, batchMax: 1 },
   },
   {
-    name: 'a ring so small that both sleep all the time',
+    name: 'a ring buffer so small that both sleep all the time',
     capacityBytes: 256,
     traffic: { messages: 50_000, bytesMax: 56, batchMax: 4 },
   },
   {
-    name: 'a small ring where most messages travel in pieces',
+    name: 'a small ring buffer where most messages travel in pieces',
     capacityBytes: 1024,
     traffic: { messages: 30_000, bytesMax: 1500 },
   },
@@ -75,7 +75,10 @@ for (const { name, capacityBytes, traffic: part } of runs) {
   }
 }
 
-/** Strict alternation over two rings: each side publishes a message and waits for the other one. */
+/**
+ * Strict alternation over two ring buffers: each side publishes a message and waits for the other
+ * one.
+ */
 async function alternate(role: Role, rounds: number, part: Partial<Traffic>): Promise<number> {
   const there = createRing(256)
   const back = createRing(256)
@@ -137,7 +140,7 @@ test(
   },
 )
 
-test('A terminated producer leaves only whole messages, and a new ring works', deadline, async () => {
+test('A terminated producer leaves only whole messages, and a new ring buffer works', deadline, async () => {
   const draw = new Draw(9)
   let total = 0
   for (let epoch = 1; epoch <= Math.ceil(10 * scale); epoch++) {
@@ -164,7 +167,7 @@ test('A terminated producer leaves only whole messages, and a new ring works', d
     const ended = peer.worker.terminate().finally(() => {
       isOver = true
     })
-    // Keep draining, so that the producer dies at work and not asleep at a full ring.
+    // Keep draining, so that the producer dies at work and not asleep at a full ring buffer.
     while (!isOver) {
       end.drain()
       if (end.consumer.mustWakeProducer()) peer.bell.ring()
@@ -183,7 +186,7 @@ test('A terminated producer leaves only whole messages, and a new ring works', d
   console.log(`terminated producers: ${total} whole messages`)
 })
 
-test('A terminated consumer lets the ring fill up, and a new ring works', deadline, async () => {
+test('A terminated consumer lets the ring buffer fill up, and a new ring buffer works', deadline, async () => {
   for (let epoch = 1; epoch <= Math.ceil(5 * scale); epoch++) {
     const traffic = { ...defaultTraffic, seed: epoch, messages: 1e9 }
     const region = createRing(64 * 1024)

@@ -1,6 +1,6 @@
 /**
  * Checks ThreadLinks against the contract of `Shards` in env.ts. All ends live on this thread,
- * which makes no difference to the rings.
+ * which makes no difference to the ring buffers.
  */
 import type { TestContext } from 'node:test'
 import { createRing } from '../../../src/base/ring-buffer.ts'

@@ -1,6 +1,6 @@
 /**
  * ThreadLinks between peers: frames, replies, bells and limits. Both ends live on this thread,
- * which makes no difference to the rings.
+ * which makes no difference to the ring buffers.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -190,7 +190,7 @@ test('ThreadLinks rings only the bell of a sleeping peer', async () => {
   assert.equal(front.bell.bellsRung, 1)
 })
 
-test('ThreadLinks.drain() stops between rings when it may not continue', () => {
+test('ThreadLinks.drain() stops between ring buffers when it may not continue', () => {
   using pair = connectedPair()
   const { front, worker } = pair
   send(front, 1)
@@ -202,7 +202,7 @@ test('ThreadLinks.drain() stops between rings when it may not continue', () => {
   assert.equal(worker.links.drain(always), 1)
 })
 
-test('ThreadLinks refuses frames while ring and outbox are full and accepts them afterwards', () => {
+test('ThreadLinks refuses frames while ring buffer and outbox are full and accepts them afterwards', () => {
   using pair = connectedPair()
   const { front, worker } = pair
   const bytes = 1024 * 1024
@@ -283,7 +283,7 @@ test('ThreadLinks drops replies to a peer that has restarted', () => {
   )
 })
 
-test('ThreadLinks.drain() stops at its time limit, and the next call starts with another ring', () => {
+test('ThreadLinks.drain() stops at its time limit, and the next call starts with another ring buffer', () => {
   using pair = connectedPair()
   const { front, worker } = pair
   using further = connectFurther(worker, 7)

@@ -20,7 +20,7 @@ class Rig implements Disposable {
   commands = 0
   /** Number of iterations that report work although no message came. */
   busyIterations = 0
-  /** While true, iterations report that the messages in the rings must wait. */
+  /** While true, iterations report that the messages in the ring buffers must wait. */
   isHeldUp = false
   /** Runs between the drain of an iteration and its end, as another thread might. */
   behindDrain: () => void = () => {}

@@ -1,16 +1,16 @@
 /** The coordinator of a node that is in no cluster, with the parts that a test has to drive. */
 import type { Durability } from '../../../src/config.ts'
 import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
-import { ringOfOne } from '../../../src/replication/coordinator/ring-of-one.ts'
+import { standalone } from '../../../src/replication/coordinator/standalone.ts'
 import { LocalShards, type LocalShardsOptions } from '../../../src/replication/replica/local-shards.ts'
 
 export class SingleNode extends LocalShards {
   readonly coordinator: Coordinator
-  readonly #ring: ReturnType<typeof ringOfOne>
+  readonly #ring: ReturnType<typeof standalone>
 
   constructor(options: LocalShardsOptions & { readonly clusterKey: Uint8Array; readonly durability: Durability }) {
     super(options)
-    this.#ring = ringOfOne({ ...options, localShards: this })
+    this.#ring = standalone({ ...options, localShards: this })
     this.coordinator = new Coordinator({ ...options, localShards: this, ...this.#ring })
   }
 

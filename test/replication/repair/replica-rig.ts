@@ -1,7 +1,7 @@
 import type { PartitionState } from '../../../src/cluster/topology/topology.ts'
-import { PartitionReplica, type Ring } from '../../../src/replication/repair/partition-replica.ts'
+import { PartitionReplica, type TopologySummary } from '../../../src/replication/repair/partition-replica.ts'
 
-type Member = Ring['members'][number]
+type Member = TopologySummary['members'][number]
 
 /** The replica of partition 2 on node n0, with inputs that a test sets. */
 export class ReplicaRig {
@@ -23,8 +23,8 @@ export class ReplicaRig {
   /** Places the partition on these nodes, as of `epoch`. */
   assign(old: readonly string[], stage: PartitionState['stage'] = 'stable', added = old): void {
     const { epoch } = this
-    const ring = { epoch, members: this.#members, counts: [5] }
-    this.replica.adopt({ stage, old, new: added, since: epoch, minEpoch: epoch }, ring)
+    const topologySummary = { epoch, members: this.#members, counts: [5] }
+    this.replica.adopt({ stage, old, new: added, since: epoch, minEpoch: epoch }, topologySummary)
   }
 
   /** Starts to remove a member from the cluster. */

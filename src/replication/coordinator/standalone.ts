@@ -1,4 +1,6 @@
-/** A node that is in no cluster: a ring with one member, which holds every partition forever. */
+/**
+ * A node that is in no cluster: a topology with one member, which holds every partition forever.
+ */
 import { assert } from '../../base/assert.ts'
 import { SeededRandom } from '../../base/seeded-random.ts'
 import { Limits } from '../../config.ts'
@@ -25,11 +27,11 @@ const routing: Routing = {
 }
 
 function noPeers(): never {
-  assert(false, 'A ring of one has no other nodes')
+  assert(false, 'A standalone node has no other nodes')
 }
 
-/** Returns what a coordinator needs to know about the ring. */
-export function ringOfOne(
+/** Returns what a coordinator needs to know about the topology. */
+export function standalone(
   options: Pick<QuorumsOptions, 'clock' | 'clusterKey' | 'durability'> & Pick<OwnReplicaOptions, 'localShards'>,
 ): {
   readonly member: undefined
