@@ -9,6 +9,7 @@ import { dirname, join, relative } from 'node:path'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
 import { residentBytesMax } from '../src/config.ts'
+import { forEachConcurrently, range } from './support/concurrency.ts'
 import { temporaryDirectory } from './support/temporary-directory.ts'
 import { TestProcess } from './support/test-process.ts'
 import { within } from './support/wait.ts'
@@ -33,18 +34,13 @@ const memoryBytes = 128 * MiB
 
 /** Writes about twice the memory of the server over HTTP, so that tables are written and merged. */
 async function fillTwice(http: string): Promise<void> {
-  const writes = 8_250
   const value = Buffer.alloc(32_768, 'x')
-  let next = 0
-  const lane = async (): Promise<void> => {
-    while (next < writes) {
-      const key = (next++ * 7919) % 100_003
-      const answer = await fetch(`${http}/v1/kv/default/key${key}`, { method: 'PUT', body: value })
-      await answer.arrayBuffer()
-      assert.equal(answer.status, 204)
-    }
-  }
-  await Promise.all(Array.from({ length: 16 }, lane))
+  await forEachConcurrently(range(8_250), 16, async (index) => {
+    const key = (index * 7919) % 100_003
+    const answer = await fetch(`${http}/v1/kv/default/key${key}`, { method: 'PUT', body: value })
+    await answer.arrayBuffer()
+    assert.equal(answer.status, 204)
+  })
 }
 
 /** Returns the peak memory of a process, or undefined if the system does not report it. */

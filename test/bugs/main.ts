@@ -6,7 +6,7 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { twoAtATime } from '../support/two-at-a-time.ts'
+import { forEachConcurrently } from '../support/concurrency.ts'
 import { bugs, testWithBug, testWithoutBug } from './planting.ts'
 
 const pattern = new RegExp(process.argv[2] ?? '')
@@ -15,6 +15,6 @@ const chosen = bugs.filter(({ list, name }) => pattern.test(`${list}:${name}`))
 test('The named test catches each bug, and passes without it', { concurrency: true }, async (t) => {
   assert.ok(chosen.length > 0, `No bug matches ${pattern}`)
   const onePerTest = new Map(chosen.map((bug) => [bug.test.name, bug]))
-  await twoAtATime(chosen, (bug) => testWithBug(t, bug))
-  await twoAtATime([...onePerTest.values()], (bug) => testWithoutBug(t, bug))
+  await forEachConcurrently(chosen, 2, (bug) => testWithBug(t, bug))
+  await forEachConcurrently([...onePerTest.values()], 2, (bug) => testWithoutBug(t, bug))
 })

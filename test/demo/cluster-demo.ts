@@ -4,6 +4,7 @@ import { parseArgs } from 'node:util'
 import { formatCount, formatDuration } from '../../src/cli/quantity.ts'
 import { type Client, connect } from '../../src/client/connect.ts'
 import { ServerProcess } from '../process/server-process.ts'
+import { forEachConcurrently, range } from '../support/concurrency.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { loadRows, type Row } from './cities.ts'
 
@@ -277,15 +278,7 @@ async function inLanes<Item>(
   size: number,
   work: (batch: readonly Item[]) => Promise<void>,
 ): Promise<void> {
-  let next = 0
-  const lane = async (): Promise<void> => {
-    while (next < items.length) {
-      const batch = items.slice(next, next + size)
-      next += size
-      await work(batch)
-    }
-  }
-  await Promise.all(Array.from({ length: lanes }, lane))
+  await forEachConcurrently(range(items.length, size), lanes, (at) => work(items.slice(at, at + size)))
 }
 
 /** Runs the demo and returns the number of verified records. Throws at the first error. */

@@ -5,6 +5,7 @@ import { formatCount, formatDuration } from '../../src/cli/quantity.ts'
 import type { Terminal } from '../../src/cli/terminal.ts'
 import { HttpClient } from '../../src/client/http-client.ts'
 import { ServerProcess } from '../process/server-process.ts'
+import { forEachConcurrently, range } from '../support/concurrency.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { loadRows, type Row } from './cities.ts'
 
@@ -40,15 +41,9 @@ function speedLine(what: string, records: number, elapsedMs: number, requestMs: 
 
 /** Runs `work` over `items` in batches, several at a time. */
 async function eachBatch<Item>(items: readonly Item[], work: (batch: readonly Item[]) => Promise<void>): Promise<void> {
-  let next = 0
-  const worker = async (): Promise<void> => {
-    while (next < items.length) {
-      const batch = items.slice(next, next + READ_BATCH)
-      next += READ_BATCH
-      await work(batch)
-    }
-  }
-  await Promise.all(Array.from({ length: CONCURRENCY }, worker))
+  await forEachConcurrently(range(items.length, READ_BATCH), CONCURRENCY, (at) =>
+    work(items.slice(at, at + READ_BATCH)),
+  )
 }
 
 /** Reads all rows and checks each with `isRight`. Returns the wrong keys and the request times. */

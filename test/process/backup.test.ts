@@ -52,7 +52,7 @@ test('sunwise backup: killing the backup process or the server under load damage
   for (let round = 0; round < Math.ceil(2 * scale); round++) {
     await using server = await ServerProcess.start(data, { flags })
     assert.deepEqual(await readBack(server, witness), [], `Round ${round}; ${root} is kept`)
-    const load = startLoad(server, witness, 8, '', bulky)
+    const load = startLoad(server, witness, 8, bulky)
     await until('four tables are written', () => readdirSync(join(data, 'tables')).length >= 4)
 
     for (let kill = 0; kill < 3; kill++) {

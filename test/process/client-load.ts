@@ -4,6 +4,7 @@
 import assert from 'node:assert/strict'
 import { type Client, SunwiseError } from '../../src/client/connect.ts'
 import { textOf } from '../support/bytes.ts'
+import { Load } from '../support/load.ts'
 
 /** Returns a merge function that joins the words of all siblings and `word`, without duplicates. */
 export const union =
@@ -19,15 +20,14 @@ export class ClientLoad implements AsyncDisposable {
   readonly #timeoutMs: number
   readonly #failures: Failure[] = []
   readonly #acknowledged = new Map<string, string>()
-  readonly #lanes: Promise<void>[]
-  #isOver = false
+  readonly #load: Load
   done = 0
 
   /** `timeoutMs` is the timeout of `client`. */
   constructor(client: Client, timeoutMs: number, lanes: number) {
     this.#client = client
     this.#timeoutMs = timeoutMs
-    this.#lanes = Array.from({ length: lanes }, (_, lane) => this.#run(lane))
+    this.#load = new Load(lanes, (lane, index) => this.#step(lane, index))
   }
 
   /** Descriptions of all failures so far. */
@@ -38,16 +38,14 @@ export class ClientLoad implements AsyncDisposable {
     )
   }
 
-  async #run(lane: number): Promise<void> {
-    for (let index = 0; !this.#isOver; index++) {
-      const [key, value] = [`lane ${lane} ${index}`, `value ${index}`]
-      await this.#attempt(`put ${key}`, async () => {
-        await this.#client.put(key, value)
-        this.#acknowledged.set(key, value)
-      })
-      await this.#attempt(`get ${key}`, () => this.#client.get(key))
-      await this.#attempt(`update ${lane}`, () => this.#client.update(`set ${lane}`, union(`${index % 10}`)))
-    }
+  async #step(lane: number, index: number): Promise<void> {
+    const [key, value] = [`lane ${lane} ${index}`, `value ${index}`]
+    await this.#attempt(`put ${key}`, async () => {
+      await this.#client.put(key, value)
+      this.#acknowledged.set(key, value)
+    })
+    await this.#attempt(`get ${key}`, () => this.#client.get(key))
+    await this.#attempt(`update ${lane}`, () => this.#client.update(`set ${lane}`, union(`${index % 10}`)))
   }
 
   async #attempt(what: string, work: () => Promise<unknown>): Promise<void> {
@@ -63,8 +61,7 @@ export class ClientLoad implements AsyncDisposable {
 
   /** Stops the load if a test fails. */
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#isOver = true
-    await Promise.allSettled(this.#lanes)
+    await this.#load[Symbol.asyncDispose]()
   }
 
   /**
@@ -73,8 +70,7 @@ export class ClientLoad implements AsyncDisposable {
    * writes can be read.
    */
   async finish(): Promise<number> {
-    this.#isOver = true
-    await Promise.all(this.#lanes)
+    await this.#load.stop()
     for (const { what, error, afterMs } of this.#failures) {
       const couldNot = error.outcome === 'unknown' || afterMs > this.#timeoutMs / 2
       assert.ok(couldNot, `${what} failed after ${afterMs} ms: ${error.code} ${error.outcome} ${error.message}`)

@@ -117,7 +117,7 @@ test(`Server: ${kills} kills while data goes to tables, and tables are compacted
       await using server = await ServerProcess.start(directory, { flags })
       wrong.push(...(await readBack(server, witness)))
       assert.deepEqual(wrong, [], `After kill ${kill}; the directory ${directory} is kept`)
-      const load = startLoad(server, witness, 8, '', bulky)
+      const load = startLoad(server, witness, 8, bulky)
       // Half of the kills come soon after a new table, the others at any time.
       const isNew = (name: string): boolean => !tables.has(name)
       if (kill % 2 === 1) await underLoad(server, 'a new table is written', () => tablesIn(directory).some(isNew))

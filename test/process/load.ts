@@ -4,15 +4,10 @@
  * checks them with the witness.
  */
 import { randomInt } from 'node:crypto'
+import { forEachConcurrently } from '../support/concurrency.ts'
+import { Load } from '../support/load.ts'
 import { pathOf, problemOf, type Reply, type ServerProcess } from './server-process.ts'
 import type { Held, Witness } from './witness.ts'
-
-export type Load = {
-  /** Stops the load. Resolves when every client has ended. */
-  stop(): Promise<void>
-  /** Number of error responses by code. */
-  readonly refusals: Map<string, number>
-}
 
 /** What the clients write. */
 export type LoadShape = {
@@ -27,42 +22,33 @@ const mixed: LoadShape = { clientKeys: 24, sizesMax: [10, 10, 10, 10, 3000, 3000
 export const bulky: LoadShape = { clientKeys: 150, sizesMax: [10, 3000, 300_000, 300_000] }
 let uniqueValues = 0
 
-/** Starts the clients. They end on `stop`, or when the server has ended. */
+/**
+ * Starts the clients. They end on `stop`, or when the server has ended. `refusals` counts the error
+ * responses by code.
+ */
 export function startLoad(
   server: ServerProcess,
   witness: Witness,
   clients: number,
-  query = '',
   { clientKeys, sizesMax }: LoadShape = mixed,
-): Load {
-  let isStopped = false
+): { readonly stop: () => Promise<void>; readonly refusals: ReadonlyMap<string, number> } {
   const refusals = new Map<string, number>()
-  const run = async (client: number): Promise<void> => {
-    while (!isStopped) {
-      const key = `client ${client} key ${randomInt(clientKeys)}`
-      const isDelete = randomInt(4) === 0
-      const value = isDelete
-        ? undefined
-        : `${++uniqueValues} ${'x'.repeat(randomInt(sizesMax[randomInt(sizesMax.length)]!))}`
-      let reply: Reply
-      try {
-        reply = await server.ask(isDelete ? 'DELETE' : 'PUT', pathOf(key) + query, value)
-      } catch {
-        witness.unknown(key, value)
-        if (server.isGone) return
-        continue
-      }
-      noteReply(witness, key, value, reply, refusals)
+  const load = new Load(clients, async (client) => {
+    const key = `client ${client} key ${randomInt(clientKeys)}`
+    const isDelete = randomInt(4) === 0
+    const value = isDelete
+      ? undefined
+      : `${++uniqueValues} ${'x'.repeat(randomInt(sizesMax[randomInt(sizesMax.length)]!))}`
+    let reply: Reply
+    try {
+      reply = await server.ask(isDelete ? 'DELETE' : 'PUT', pathOf(key), value)
+    } catch {
+      witness.unknown(key, value)
+      return server.isGone && 'done'
     }
-  }
-  const running = Array.from({ length: clients }, (_, client) => run(client))
-  return {
-    refusals,
-    stop: async () => {
-      isStopped = true
-      await Promise.all(running)
-    },
-  }
+    return noteReply(witness, key, value, reply, refusals)
+  })
+  return { refusals, stop: () => load.stop() }
 }
 
 /** Reports the response to a write to the witness. */
@@ -81,19 +67,15 @@ export function noteReply(
 
 /** Reads every key that the witness knows. Returns the problems. */
 export async function readBack(server: ServerProcess, witness: Witness): Promise<string[]> {
-  const keys = [...witness.keys]
   const wrong: string[] = []
-  const run = async (): Promise<void> => {
-    for (let key = keys.pop(); key !== undefined; key = keys.pop()) {
-      const reply = await server.ask('GET', pathOf(key))
-      if (reply.status !== 200 && reply.status !== 404) {
-        wrong.push(`${key} answers ${reply.status}: ${reply.body.toString('utf8').slice(0, 500)}`)
-        continue
-      }
-      const problem = witness.judge(key, reply.status === 200 ? reply.body.toString('utf8') : undefined)
-      if (problem !== undefined) wrong.push(problem)
+  await forEachConcurrently([...witness.keys], 8, async (key) => {
+    const reply = await server.ask('GET', pathOf(key))
+    if (reply.status !== 200 && reply.status !== 404) {
+      wrong.push(`${key} answers ${reply.status}: ${reply.body.toString('utf8').slice(0, 500)}`)
+      return
     }
-  }
-  await Promise.all(Array.from({ length: 8 }, run))
+    const problem = witness.judge(key, reply.status === 200 ? reply.body.toString('utf8') : undefined)
+    if (problem !== undefined) wrong.push(problem)
+  })
   return wrong
 }

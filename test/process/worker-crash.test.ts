@@ -10,6 +10,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { partitionOfSlot, shardOfPartition, slotOfKey } from '../../src/cluster/slots.ts'
 import { createBackup } from '../../src/host/backup/backup-source.ts'
+import { Load } from '../support/load.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { until } from '../support/wait.ts'
 import { faultEnvironment, giveOrder } from './faults.ts'
@@ -80,23 +81,15 @@ for (const [fault, message] of [
     const witness = new Witness()
     const refusals = new Map<string, number>()
     const agent = new Agent({ keepAlive: true, maxSockets: 16 })
-    let isStopped = false
     let values = 0
     // Clients continue over new connections, because those to the dying worker are reset.
-    const clients = Array.from({ length: 12 }, async (_, client) => {
-      const keys = [...keysOf(0, 36), ...keysOf(1, 36)].filter((_key, index) => index % 12 === client)
-      for (let index = 0; !isStopped; index++) {
-        const key = keys[index % keys.length]!
-        const value = `${fault} ${++values}`
-        let reply: Reply
-        try {
-          reply = await askAt(server.ready.port, agent, 'PUT', pathOf(key), value)
-        } catch {
-          witness.unknown(key, value)
-          continue
-        }
-        noteReply(witness, key, value, reply, refusals)
-      }
+    const keys = [...keysOf(0, 36), ...keysOf(1, 36)]
+    await using load = new Load(12, async (client, count) => {
+      const key = keys[(client + 12 * count) % keys.length]!
+      const value = `${fault} ${++values}`
+      const reply = await askAt(server.ready.port, agent, 'PUT', pathOf(key), value).catch(() => undefined)
+      if (reply === undefined) witness.unknown(key, value)
+      else noteReply(witness, key, value, reply, refusals)
     })
     await until('writes are under way', () => witness.acknowledgedWrites > 300)
     await giveOrder(paths.orders, 1, fault)
@@ -104,8 +97,7 @@ for (const [fault, message] of [
     const atCrash = witness.acknowledgedWrites
     await until('the shard is back', isReady(server))
     await until('writes go on', () => witness.acknowledgedWrites > atCrash + 300)
-    isStopped = true
-    await Promise.all(clients)
+    await load.stop()
     agent.destroy()
     assert.match(server.stderr, new RegExp(`Shard 1 crashed: .*${message}`))
     for (const code of refusals.keys()) assert.equal(code, 'SHARD_UNAVAILABLE')

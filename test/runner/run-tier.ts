@@ -12,7 +12,7 @@ import { join, relative, resolve } from 'node:path'
 import { finished } from 'node:stream/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
-import { twoAtATime } from '../support/two-at-a-time.ts'
+import { forEachConcurrently } from '../support/concurrency.ts'
 import { scale, slowTitle } from '../tier.ts'
 import type { TestResult } from './json-reporter.ts'
 
@@ -113,7 +113,7 @@ export async function runTier(options: TierOptions): Promise<TierResult> {
   const startMs = performance.now()
   const tests: TestResult[] = []
   const flaky: TestResult[] = []
-  await twoAtATime(batchesOf(options), async (files) => {
+  await forEachConcurrently(batchesOf(options), 2, async (files) => {
     const first = await runBatch(options, files)
     const mayRepeat = options.tier === 'slow' && files.every((file) => realProcesses.test(file))
     // The whole file repeats, because its tests may build on each other.

@@ -32,6 +32,8 @@ import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { residentBytesMax } from '../../src/config.ts'
 import { problemOf, type Reply, ServerProcess } from '../process/server-process.ts'
 import { sourceUnderTest } from '../source-under-test.ts'
+import { forEachConcurrently, range } from '../support/concurrency.ts'
+import { Load } from '../support/load.ts'
 import { type Outcome, SoakValues, SoakWitness } from './soak-witness.ts'
 
 const MiB = 1024 * 1024
@@ -171,19 +173,15 @@ class Soak {
 
   /** Writes every key once. */
   async #fill(server: ServerProcess): Promise<void> {
-    const next = counter(this.keys)
     let filled = 0
-    const run = async (): Promise<void> => {
-      for (let key = next(); key !== undefined; key = next()) {
-        filled = key
-        while (!(await this.#put(server, key, 0))) await sleep(5)
-      }
-    }
     const ticking = setInterval(() => {
       this.say(`fill: ${filled} of ${this.keys} keys, ${Math.round(this.filledBytes / MiB)} MiB`)
     }, 10_000)
     try {
-      await Promise.all(Array.from({ length: clients }, run))
+      await forEachConcurrently(range(this.keys), clients, async (key) => {
+        filled = key
+        while (!(await this.#put(server, key, 0))) await sleep(5)
+      })
     } finally {
       clearInterval(ticking)
     }
@@ -194,20 +192,17 @@ class Soak {
 
   /** Runs mixed load for `uptimeMs`, then kills or stops the server under load. */
   async #load(server: ServerProcess, uptimeMs: number, isKill: boolean): Promise<void> {
-    let isStopped = false
     const before = this.witness.acknowledgedWrites
     const random = this.#random.fork(`life ${this.stats.lives}`)
-    const run = async (client: number): Promise<void> => {
-      const own = random.fork(`client ${client}`)
-      while (!isStopped && !server.isGone && this.wrong.length === 0) await this.#operate(server, client, own)
-    }
-    const running = Array.from({ length: clients }, (_, client) => run(client))
+    const randoms = Array.from({ length: clients }, (_, client) => random.fork(`client ${client}`))
+    const load = new Load(clients, async (client) =>
+      server.isGone || this.wrong.length > 0 ? 'done' : this.#operate(server, client, randoms[client]!),
+    )
     await Promise.race([sleep(uptimeMs), server.exited])
     if (server.isGone) this.#note(`The server ended under load: ${server.stderr.slice(-2000)}`)
     // A kill interrupts requests. A clean stop answers them and refuses new ones.
     await this.#end(server, isKill)
-    isStopped = true
-    await Promise.all(running)
+    await load.stop()
     const writes = this.witness.acknowledgedWrites - before
     this.say(
       `${isKill ? 'killed' : 'stopped'} after ${Math.round(uptimeMs / 1000)} s: ${writes} writes; disk ${Math.round(this.#diskBytes() / MiB)} MiB`,
@@ -318,25 +313,19 @@ class Soak {
   /** Reads some keys of a server that has just started. */
   async #look(server: ServerProcess, count: number): Promise<void> {
     const keys = Array.from({ length: count }, () => this.#random.below(this.keys))
-    const run = async (): Promise<void> => {
-      for (let key = keys.pop(); key !== undefined; key = keys.pop()) await this.#get(server, key)
-    }
-    await Promise.all(Array.from({ length: clients }, run))
+    await forEachConcurrently(keys, clients, async (key) => void (await this.#get(server, key)))
   }
 
   /** Reads every key by get, then lists all keys. */
   async #verify(server: ServerProcess): Promise<void> {
-    const next = counter(this.keys)
-    const run = async (): Promise<void> => {
-      for (let key = next(); key !== undefined; key = next()) {
-        if (key % 50_000 === 0) this.say(`verify: key ${key} of ${this.keys}`)
-        while (!(await this.#get(server, key))) {
-          if (server.isGone || this.wrong.length > wrongMax) return
-          await sleep(5)
-        }
+    const keys = range(this.keys)
+    await forEachConcurrently(keys, clients, async (key) => {
+      if (key % 50_000 === 0) this.say(`verify: key ${key} of ${this.keys}`)
+      while (!(await this.#get(server, key))) {
+        if (server.isGone || this.wrong.length > wrongMax) return void keys.return(undefined)
+        await sleep(5)
       }
-    }
-    await Promise.all(Array.from({ length: clients }, run))
+    })
     const listed = new Set<string>()
     const fromMs = Date.now() - clockSlackMs
     for (let cursor: string | undefined = ''; cursor !== undefined; ) {
@@ -372,12 +361,6 @@ const bytesOf = ({ value, value64 }: ListedRow): Buffer =>
   value64 === undefined ? Buffer.from(value ?? '') : Buffer.from(value64, 'base64url')
 const nameOf = (key: number): string => `{${Math.floor(key / groupKeys)}}${key % groupKeys}`
 const pathOf = (key: number): string => `/v1/kv/default/${encodeURIComponent(nameOf(key))}`
-
-/** Returns a function that counts from 0 to `count - 1`, then returns `undefined`. */
-function counter(count: number): () => number | undefined {
-  let at = 0
-  return () => (at < count ? at++ : undefined)
-}
 
 /** Returns the parsed arguments, or `undefined` if they are invalid. */
 function planOf(): Plan | undefined {

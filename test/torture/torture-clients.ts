@@ -13,6 +13,7 @@ import type { QuorumLevel, Receipt } from '../../src/replication/requests.ts'
 import { askAt, problemOf, type Reply } from '../process/server-process.ts'
 import { acksAt, acksOf } from '../sim/ring/acks.ts'
 import { type History, HistoryViolation, type Look, type Space, type WriteRecord } from '../sim/ring/history.ts'
+import { Load } from '../support/load.ts'
 import type { TorturedCluster, TorturedNode } from './tortured-cluster.ts'
 
 /** Timeout of a request at the node. Clients wait a little longer, to receive the timeout error. */
@@ -58,8 +59,7 @@ export type ClientsOptions = {
 export class TortureClients {
   readonly #options: ClientsOptions
   readonly #agent = new Agent({ keepAlive: true })
-  #running: Promise<void>[] = []
-  #isOver = false
+  #load: Load | undefined
   #sessions = 0
 
   constructor(options: ClientsOptions) {
@@ -68,7 +68,10 @@ export class TortureClients {
 
   begin(clients: number): void {
     const { random } = this.#options
-    this.#running = Array.from({ length: clients }, (_, client) => this.#run(client, random.fork(`client ${client}`)))
+    const steps = Array.from({ length: clients }, (_, client) =>
+      this.#newClient(client, random.fork(`client ${client}`)),
+    )
+    this.#load = new Load(clients, (client) => steps[client]!())
   }
 
   /**
@@ -76,21 +79,21 @@ export class TortureClients {
    * invalid response.
    */
   async end(): Promise<void> {
-    this.#isOver = true
     try {
-      await Promise.all(this.#running)
+      await this.#load?.stop()
     } finally {
       this.#agent.destroy()
     }
   }
 
-  async #run(client: number, random: SeededRandom): Promise<void> {
+  /** Returns a function that sends the next request of a client. */
+  #newClient(client: number, random: SeededRandom): () => Promise<void> {
     const { cluster, keys } = this.#options
     const seen = new Map<string, Seen>()
     // Several clients share each key, and each client returns to keys that it has seen.
     const own = keys.filter((_, position) => (position + client) % 3 === 0)
     let session = client % sessionsOneIn === 0 ? this.#newSession() : undefined
-    while (!this.#isOver) {
+    return async () => {
       await sleep(random.fraction() * thinkMsMax)
       const { up } = cluster
       const key = random.pick(own)
@@ -99,13 +102,13 @@ export class TortureClients {
       // The replicas with the data of the session may be lost. The client then starts a new
       // session.
       if (session?.token === '') session = this.#newSession()
-      if (up.length === 0) continue
+      if (up.length === 0) return
       const at = random.pick(up)
       const known = seen.get(key)
       if (draw < 45 || (known === undefined && draw < 70)) {
         const found = await this.#read(at, key, session === undefined ? level : 'one', session)
         if (found !== undefined) seen.set(key, found)
-        continue
+        return
       }
       seen.delete(key)
       const isBlind = draw >= 82 && draw % 2 === 0
