@@ -12,21 +12,21 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { type ProcessExit, program, TestProcess } from '../support/test-process.ts'
 import { until } from '../support/wait.ts'
+import { Witness } from '../support/witness.ts'
 import { scale } from '../tier.ts'
 import { bulky, readBack, startLoad } from './load.ts'
 import { ServerProcess } from './server-process.ts'
-import { type Held, Witness } from './witness.ts'
 
 /** Reports later writes to `fork` as unknown: they may or may not be in the backup. */
 class ForkedWitness extends Witness {
   fork: Witness | undefined
 
-  override acknowledged(key: string, value: Held): void {
+  override acknowledged(key: string, value: string | undefined): void {
     super.acknowledged(key, value)
     this.fork?.unknown(key, value)
   }
 
-  override unknown(key: string, value: Held): void {
+  override unknown(key: string, value: string | undefined): void {
     super.unknown(key, value)
     this.fork?.unknown(key, value)
   }

@@ -10,8 +10,8 @@ import { open } from '../../src/index.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { TestProcess } from '../support/test-process.ts'
 import { until } from '../support/wait.ts'
+import { Witness } from '../support/witness.ts'
 import { faultEnvironment, giveOrder } from './faults.ts'
-import { Witness } from './witness.ts'
 
 type Line = {
   readonly log?: string

@@ -13,11 +13,11 @@ import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import type { ProcessExit } from '../support/test-process.ts'
+import { Witness } from '../support/witness.ts'
 import { scale, seed } from '../tier.ts'
 import { faultEnvironment } from './faults.ts'
 import { noteReply, readBack } from './load.ts'
 import { pathOf, ServerProcess } from './server-process.ts'
-import { Witness } from './witness.ts'
 
 const runsOfScenario = Math.ceil(3 * scale)
 const allFrom = 20

@@ -16,10 +16,10 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { sourceUnderTest } from '../source-under-test.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { until } from '../support/wait.ts'
+import { Witness } from '../support/witness.ts'
 import { scale } from '../tier.ts'
 import { bulky, readBack, startLoad } from './load.ts'
 import { ServerProcess } from './server-process.ts'
-import { Witness } from './witness.ts'
 
 const kills = Math.ceil(6 * scale)
 const durabilities = ['sync', 'interval', 'os'] as const

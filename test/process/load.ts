@@ -6,8 +6,8 @@
 import { randomInt } from 'node:crypto'
 import { forEachConcurrently } from '../support/concurrency.ts'
 import { Load } from '../support/load.ts'
+import type { Witness } from '../support/witness.ts'
 import { pathOf, problemOf, type Reply, type ServerProcess } from './server-process.ts'
-import type { Held, Witness } from './witness.ts'
 
 /** What the clients write. */
 export type LoadShape = {
@@ -55,7 +55,7 @@ export function startLoad(
 export function noteReply(
   witness: Witness,
   key: string,
-  value: Held,
+  value: string | undefined,
   reply: Reply,
   refusals: Map<string, number>,
 ): void {

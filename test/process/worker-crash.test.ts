@@ -13,11 +13,11 @@ import { createBackup } from '../../src/host/backup/backup-source.ts'
 import { Load } from '../support/load.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { until } from '../support/wait.ts'
+import { Witness } from '../support/witness.ts'
 import { faultEnvironment, giveOrder } from './faults.ts'
 import { foundCluster } from './found-cluster.ts'
 import { noteReply, readBack } from './load.ts'
 import { askAt, pathOf, problemOf, type Reply, ServerProcess } from './server-process.ts'
-import { Witness } from './witness.ts'
 
 const root = temporaryDirectory()
 let directories = 0

@@ -11,7 +11,7 @@
  * The load has puts, overwrites, deletes, expiring puts, gets and lists. The soak also fails if the
  * server uses more memory than `residentBytesMax`.
  *
- * Each client writes only its own keys. So the writes of a key are ordered, and a `SoakWitness`
+ * Each client writes only its own keys. So the writes of a key are ordered, and a `Witness`
  * knows the allowed results. Keys of a group share a hash tag, which keeps the list of a group
  * short.
  *
@@ -34,7 +34,8 @@ import { problemOf, type Reply, ServerProcess } from '../process/server-process.
 import { sourceUnderTest } from '../source-under-test.ts'
 import { forEachConcurrently, range } from '../support/concurrency.ts'
 import { Load } from '../support/load.ts'
-import { type Outcome, SoakValues, SoakWitness } from './soak-witness.ts'
+import { type Interval, Witness } from '../support/witness.ts'
+import { SoakValues } from './soak-values.ts'
 
 const MiB = 1024 * 1024
 const clients = 16
@@ -68,7 +69,7 @@ class Soak {
   readonly directory = mkdtempSync(join(tmpdir(), 'sunwise-soak-'))
   readonly wrong: string[] = []
   readonly refusals = new Map<string, number>()
-  readonly witness = new SoakWitness()
+  readonly witness = new Witness<number, number>()
   readonly stats = { lives: 0, kills: 0, stops: 0, puts: 0, deletes: 0, expiring: 0, gets: 0, lists: 0 }
   readonly keys: number
   memoryBytesMost = 0
@@ -228,15 +229,11 @@ class Soak {
     const value = this.#values.of(write)
     const fromMs = Date.now() - clockSlackMs
     const path = ttlMs === 0 ? pathOf(key) : `${pathOf(key)}?ttl=${ttlMs}ms`
-    const ends = (byMs: number): Outcome => ({
-      write,
-      endsFromMs: ttlMs === 0 ? Infinity : fromMs + ttlMs,
-      endsByMs: ttlMs === 0 ? Infinity : byMs + ttlMs,
-    })
     const reply = await server.ask('PUT', path, value).catch(() => undefined)
     this.stats.puts++
     if (ttlMs > 0) this.stats.expiring++
-    const isKnown = this.#noted(key, ends(Date.now() + clockSlackMs), reply)
+    const expiry = ttlMs === 0 ? undefined : { fromMs: fromMs + ttlMs, toMs: Date.now() + clockSlackMs + ttlMs }
+    const isKnown = this.#noted(key, reply, write, expiry)
     if (isKnown) this.filledBytes += value.length
     return isKnown
   }
@@ -244,16 +241,16 @@ class Soak {
   async #delete(server: ServerProcess, key: number): Promise<void> {
     const reply = await server.ask('DELETE', pathOf(key)).catch(() => undefined)
     this.stats.deletes++
-    this.#noted(key, undefined, reply)
+    this.#noted(key, reply)
   }
 
   /** Records the outcome of a write in the witness. Returns whether it was acknowledged. */
-  #noted(key: number, outcome: Outcome | undefined, reply: Reply | undefined): boolean {
-    if (reply === undefined) this.witness.unknown(key, outcome)
+  #noted(key: number, reply: Reply | undefined, write?: number, expiry?: Interval): boolean {
+    if (reply === undefined) this.witness.unknown(key, write, expiry)
     else if (reply.status < 300) {
-      this.witness.acknowledged(key, outcome)
+      this.witness.acknowledged(key, write, expiry)
       return true
-    } else if (this.#refused(reply)) this.witness.unknown(key, outcome)
+    } else if (this.#refused(reply)) this.witness.unknown(key, write, expiry)
     return false
   }
 
@@ -271,16 +268,16 @@ class Soak {
     const reply = await server.ask('GET', pathOf(key)).catch(() => undefined)
     if (reply === undefined) return false
     this.stats.gets++
-    const byMs = Date.now() + clockSlackMs
+    const toMs = Date.now() + clockSlackMs
     if (reply.status !== 200 && reply.status !== 404) {
       if (reply.status === 300)
         this.#note(`${nameOf(key)} has siblings, though each write of it followed the one before`)
       else this.#refused(reply)
       return false
     }
-    const write = reply.status === 404 ? 0 : this.#values.writeOf(reply.body)
-    const problem = this.witness.judge(key, { write, fromMs, byMs })
-    if (problem !== undefined) this.#note(`${nameOf(key)} ${problem}`)
+    const write = reply.status === 404 ? undefined : this.#values.writeOf(reply.body)
+    const problem = this.witness.judge(key, write, { fromMs, toMs })
+    if (problem !== undefined) this.#note(`${nameOf(key)}: key ${problem}`)
     return true
   }
 
@@ -291,7 +288,7 @@ class Soak {
     const reply = await server.ask('GET', path).catch(() => undefined)
     if (reply === undefined) return
     this.stats.lists++
-    const byMs = Date.now() + clockSlackMs
+    const toMs = Date.now() + clockSlackMs
     if (reply.status !== 200) {
       this.#refused(reply)
       return
@@ -303,9 +300,9 @@ class Soak {
     for (let key = group * groupKeys; key < (group + 1) * groupKeys; key++) {
       const row = shown.get(nameOf(key))
       shown.delete(nameOf(key))
-      const write = row === undefined ? 0 : this.#values.writeOf(bytesOf(row))
-      const problem = this.witness.judge(key, { write, fromMs, byMs })
-      if (problem !== undefined) this.#note(`In a list, ${nameOf(key)} ${problem}`)
+      const write = row === undefined ? undefined : this.#values.writeOf(bytesOf(row))
+      const problem = this.witness.judge(key, write, { fromMs, toMs })
+      if (problem !== undefined) this.#note(`In a list, ${nameOf(key)}: key ${problem}`)
     }
     for (const name of shown.keys()) this.#note(`A list shows ${name}, which was never written`)
   }
@@ -348,7 +345,7 @@ class Soak {
     for (const name of listed) {
       const key = names.get(name)
       if (key === undefined) this.#note(`The list shows ${name}, which was never written`)
-      else if (!this.witness.mayShow(key, fromMs)) this.#note(`The list shows ${name}, which has no value`)
+      else if (!this.witness.mayBeLive(key, fromMs)) this.#note(`The list shows ${name}, which has no value`)
     }
     this.say(`verified: ${this.keys} keys by get, ${shown} by list`)
   }

@@ -1,4 +1,4 @@
-/** One step of a client. `count` is the number of its earlier steps. `'done'` ends the client. */
+/** One step of a client. `count` numbers its steps from 0. The result `'done'` ends the client. */
 export type LoadStep = (client: number, count: number) => Promise<unknown>
 
 /** Runs concurrent clients, each one step after the other, until the load is stopped. */

@@ -13,13 +13,13 @@ import type { ReadAnswer, WriteAnswer } from '../../../src/replication/requests.
 import { compact } from '../../../src/storage/tables/compaction.ts'
 import { flush } from '../../../src/storage/tables/flush.ts'
 import { checkTableFile } from '../../../src/storage/tables/table-check.ts'
-import { Witness } from '../../process/witness.ts'
 import { bucketOf, type Result, ShardRig, send } from '../../shard/shard-rig.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { type DiskCallKind, SimCrash, SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
+import { Witness } from '../../support/witness.ts'
 import { crc32 } from '../store-rig.ts'
 
 /** Seed of the workload. The callers choose the faults. */
