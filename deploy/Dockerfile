@@ -32,7 +32,7 @@ ENV NODE_ENV=production SUNWISE_DATA_DIR=/var/lib/sunwise/node SUNWISE_HTTP=0.0.
 # By number, so that a platform that wants a user other than root can see that it is one.
 USER 1000:1000
 VOLUME /var/lib/sunwise
-EXPOSE 7070 7071/tcp 7071/udp
+EXPOSE 7070 7071
 # Not ready while it recovers, waits for a cluster, or stops.
 HEALTHCHECK --interval=5s --timeout=3s --start-period=10m --retries=3 \
   CMD ["node", "-e", "fetch('http://127.0.0.1:7070/readyz').then(({ ok }) => process.exit(ok ? 0 : 1), () => process.exit(1))"]

@@ -341,10 +341,8 @@ export const Limits = {
    * nothing else waits.
    */
   peerQueueBytesMax: 16 * MiB,
-  /**
-   * The same for the light connection, which carries small messages that do not fit in a datagram.
-   */
-  peerLightQueueBytesMax: 256 * KiB,
+  /** The same for a probe connection. */
+  peerProbeQueueBytesMax: 256 * KiB,
   /** The same for all peers together. */
   peerQueueBytesAllMax: 256 * MiB,
   /**
@@ -357,8 +355,19 @@ export const Limits = {
    * recently used is dropped. If none can be dropped, `send` refuses.
    */
   peerAddressesMax: 4096,
-  /** Peer connections after the handshake: two per member. Further ones are refused. */
+  /** Incoming bulk connections after the handshake: one per node. Further ones are refused. */
   peerConnectionsMax: 2048,
+  /**
+   * Outgoing and incoming probe connections. At a limit, the least recently used one is closed. A
+   * new one is never refused, because that would look like a dead node.
+   */
+  peerProbeConnectionsOutMax: 64,
+  peerProbeConnectionsInMax: 256,
+  /** A probe connection without messages for this long is closed. */
+  peerProbeIdleMs: 30_000,
+  /** Range of the time after which a silent probe connection is replaced (stall-timeout.ts). */
+  peerProbeStallMsMin: 400,
+  peerProbeStallMsMax: 1_600,
   /** Peer connections before the end of the handshake. At the limit, the oldest is closed. */
   peerUnidentifiedMax: 256,
   /** Time limit for each side of the handshake. After it, the connection is closed. */
@@ -368,27 +377,22 @@ export const Limits = {
    * aborts the attempt and dials again.
    */
   peerRedialMs: 500,
-  /** Time between two pings on a connection. */
+  /** Time between two pings on a bulk connection. */
   peerPingMs: 5_000,
   /**
    * A connection is dead if a ping was not answered, or nothing could be written, for this long.
    */
   peerDeadMs: 10_000,
-  /** A connection without messages for this long is closed. */
+  /** A bulk connection without messages for this long is closed. */
   peerIdleMs: 600_000,
   /**
-   * Upper bound of the random pause after a connection was lost. Each failed attempt doubles it, up
-   * to `peerRestMsMax`.
+   * Upper bound of the random pause after a bulk connection was lost. Each failed attempt doubles
+   * it, up to `peerRestMsMax`.
    */
   peerRestMsMin: 100,
   peerRestMsMax: 5_000,
   /** How often the certificate files are read again, to pick up changes. */
   peerCertificatesMs: 10_000,
-  /**
-   * Largest datagram on the wire, including header and authentication code. It is below the
-   * smallest usual MTU minus the overhead of tunnels.
-   */
-  peerDatagramBytesMax: 1_400,
   /** A worker whose last heartbeat is older than this is considered hung and is restarted. */
   workerHangMs: 5_000,
   /** This many worker crashes within `workerCrashWindowMs` end the process. */

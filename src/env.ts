@@ -161,17 +161,21 @@ export type Catalog = {
 }
 
 /**
+ * Each lane has its own connections. The probe lane carries the small messages of the failure
+ * detector, so that they never wait behind data. Everything else uses the bulk lane.
+ */
+export type Lane = 'bulk' | 'probe'
+
+/**
  * Sends messages to other nodes. The implementation adds the checksum, the cluster and the sender,
  * and drops damaged messages.
  */
 export type Network = {
-  /** Largest message that fits in a datagram. Longer ones take a more expensive path. */
-  readonly datagramBytesMax: number
   /**
-   * Queues a message. It arrives once, twice or not at all, and datagrams are lost more easily.
-   * Returns false if the queue of that address is full, and then does not send the message.
+   * Queues a message. It arrives once, twice or not at all. Returns false if the queue of that
+   * address is full, and then does not send the message.
    */
-  send(address: string, bytes: Uint8Array, kind: 'stream' | 'datagram'): boolean
+  send(address: string, bytes: Uint8Array, lane: Lane): boolean
 }
 
 /** The environment of a job. A job runs on a thread that serves no requests, so it may block. */

@@ -45,6 +45,7 @@ import {
   admissionMessage,
   Channel,
   dataBodyStart,
+  framed,
   type Peer,
   PeerNetwork,
   type Respond,
@@ -188,8 +189,8 @@ export class Node {
       incarnation: nextIncarnation(catalog),
       random,
       nowMs,
-      parameters: { ...options.membership, datagramBytesMax: this.#peers.datagramBytesMax },
-      send: (address, bytes, kind) => this.#peers.sendTo(address, Channel.membership, bytes, kind),
+      parameters: options.membership ?? {},
+      send: (address, bytes, lane) => this.#peers.sendTo(address, Channel.membership, bytes, lane),
       refuted: (incarnation) => storeNumber(catalog, incarnationKey, incarnation),
       isWanted: (other) => this.#routing === undefined || this.#peers.members.has(other),
       expected: () => this.#peers.members,
@@ -326,7 +327,7 @@ export class Node {
       remembersVotes: (voters) => this.#rollback.remembersVotes(voters),
       stored: store.read(),
       ...(options.directoryId === undefined ? {} : { directoryId: options.directoryId }),
-      send: (address, bytes) => this.#peers.sendTo(address, Channel.topologyLog, bytes, 'stream'),
+      send: (address, bytes) => this.#peers.sendTo(address, Channel.topologyLog, bytes, 'bulk'),
       addressOf: (other) => this.membership.addressOf(other),
       changed: (topology, before) => this.#adopt(topology, before),
       forked: (epoch, other) => options.forked?.(epoch, other),
@@ -425,8 +426,8 @@ export class Node {
   }
 
   /**
-   * Handles a message of another node that was in transit for at most `ageMs`. `answer` is set if
-   * the message came on a connection.
+   * Handles a message of another node that was in transit for at most `ageMs`. `answer` replies
+   * on the connection of the message.
    */
   receive(from: Peer, bytes: Uint8Array, ageMs: number, answer?: Respond): void {
     if (bytes[0] === Channel.data) return this.#receiveData(from, bytes, ageMs)
@@ -434,7 +435,12 @@ export class Node {
     const body = bytes.subarray(1)
     switch (bytes[0]) {
       case Channel.membership:
-        return this.membership.receive(from.address, body, nowMs)
+        return this.membership.receive(
+          from.address,
+          body,
+          nowMs,
+          answer && ((ack) => answer(framed(Channel.membership, ack))),
+        )
       case Channel.topologyLog:
         return this.#isChecking ? undefined : this.topologyLog.receive(from.address, body, nowMs)
       case Channel.moves:

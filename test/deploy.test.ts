@@ -191,7 +191,7 @@ test('Deploy: the Dockerfile copies existing files, uses the tested Node, and ru
     [{ host: '0.0.0.0', port: Number(httpPort) }, true],
     'The server listens on all interfaces of the container',
   )
-  assert.ok(last.includes(`EXPOSE ${httpPort} ${peerPort}/tcp ${peerPort}/udp`))
+  assert.ok(last.includes(`EXPOSE ${httpPort} ${peerPort}`))
   const probe = last.find((step) => step.startsWith('HEALTHCHECK '))!
   const asked = /http:\/\/127\.0\.0\.1:(\d+)(\/\w+)/.exec(probe)!
   assert.deepEqual([asked[1], asked[2]], [httpPort, '/readyz'])
@@ -359,7 +359,6 @@ test('Deploy: ports, probes, selectors and users in Kubernetes agree', () => {
   assert.deepEqual(ports, [
     ['http', httpPort, 'TCP'],
     ['peer', peerPort, 'TCP'],
-    ['peer-udp', peerPort, 'UDP'],
   ])
   const probes = { startupProbe: '/healthz', livenessProbe: '/healthz', readinessProbe: '/readyz' }
   for (const [probe, path] of Object.entries(probes)) {

@@ -29,9 +29,6 @@ spec:
     - name: peer
       port: 7071
       protocol: TCP
-    - name: peer-udp
-      port: 7071
-      protocol: UDP
 ---
 # For clients: whichever pod is ready.
 apiVersion: v1
@@ -71,8 +68,6 @@ spec:
       ports:
         - port: 7071
           protocol: TCP
-        - port: 7071
-          protocol: UDP
     - from:
         - podSelector: {}
         - namespaceSelector:
@@ -190,9 +185,6 @@ spec:
             - name: peer
               containerPort: 7071
               protocol: TCP
-            - name: peer-udp
-              containerPort: 7071
-              protocol: UDP
           # HTTP answers only after the node has read its logs. This probe allows 15 minutes for that.
           startupProbe:
             httpGet:

@@ -11,6 +11,7 @@
  * rewrites both in place; with `--tables` only the tables. test/readme.test.ts generates and records again and compares.
  * Values that differ between runs (ETags, contexts, ids, times) are masked there.
  */
+
 import { type ChildProcess, spawn } from 'node:child_process'
 import { globSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -213,11 +214,16 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   peerMessageBytesMax: undefined,
   peerFrameBytesMax: undefined,
   peerQueueBytesMax: undefined,
-  peerLightQueueBytesMax: undefined,
+  peerProbeQueueBytesMax: undefined,
   peerQueueBytesAllMax: undefined,
   peerReceiveBytesAllMax: undefined,
   peerAddressesMax: undefined,
   peerConnectionsMax: undefined,
+  peerProbeConnectionsOutMax: 'Connections that a node opens for probes. Above it, the least recently used is closed',
+  peerProbeConnectionsInMax: 'Connections that a node accepts for probes. Above it, the least recently used is closed',
+  peerProbeIdleMs: 'Time after which an unused connection for probes is closed',
+  peerProbeStallMsMin: undefined,
+  peerProbeStallMsMax: undefined,
   peerUnidentifiedMax: undefined,
   peerHandshakeMs: undefined,
   peerRedialMs: undefined,
@@ -227,7 +233,6 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   peerRestMsMin: undefined,
   peerRestMsMax: undefined,
   peerCertificatesMs: undefined,
-  peerDatagramBytesMax: undefined,
   workerHangMs: 'Time after which a shard that does not respond is restarted',
   workerCrashesMax: 'Restarts of shards within `workerCrashWindowMs` that end the process with `WORKERS_FAILED`',
   workerCrashWindowMs: 'See `workerCrashesMax`',

@@ -6,7 +6,7 @@ import { Endpoint } from '../../src/client/endpoint.ts'
 import { HttpSender } from '../../src/client/http-sender.ts'
 import { loadActor } from '../../src/host/directory/data-directory.ts'
 import { isOwnRow } from '../../src/host/directory/node-record.ts'
-import { decodeDatagram } from '../../src/host/peer/datagram.ts'
+import { FrameDecoder, frameHeaderBytes, writeU32 } from '../../src/host/peer/frame.ts'
 import { isCertificateFor } from '../../src/host/peer/peer-certificates.ts'
 import type { Bug } from './bug.ts'
 import { certificateTest, clientTest, topologyRegression } from './catchers.ts'
@@ -112,12 +112,12 @@ export const bugs: readonly Bug[] = [
     test: clientTest('Client.update() retries after conflicting writes until its deadline'),
   },
   {
-    name: 'ignores the checksum of a datagram',
+    name: 'ignores the checksum of a frame',
     plant: () =>
-      wrapFunction(decodeDatagram, (original, bytes, ...rest) => {
-        const sealed = Buffer.from(bytes)
-        if (sealed.length >= 4) sealed.writeUInt32LE(crc32(sealed.subarray(0, -4)), sealed.length - 4)
-        return original(sealed, ...rest)
+      wrap(FrameDecoder, 'push', (original, chunk, take) => {
+        const sealed = Uint8Array.from(chunk)
+        if (sealed.length >= frameHeaderBytes) writeU32(sealed, 4, crc32(sealed.subarray(8)))
+        return original(sealed, take)
       }),
     test: topologyRegression('gossip with a flipped bit. Every single-bit error is detected'),
   },

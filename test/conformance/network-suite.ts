@@ -46,11 +46,11 @@ export function networkSuite(name: string, makeNetwork: (t: TestContext) => Prom
     const lengths = [4, 5, 100, 1400, 4096, 65_535, 65_536, 262_144, 300_000, 1_500_000]
     const sent = lengths.map((length, number) => messageOf(number, length))
     for (const bytes of sent) {
-      assert.ok(a.network.send(b.address, bytes, 'stream'))
+      assert.ok(a.network.send(b.address, bytes, 'bulk'))
       // The sender may reuse its buffer after the call.
       const copy = bytes.slice()
       bytes.fill(0)
-      assert.ok(c.network.send(b.address, copy, 'stream'))
+      assert.ok(c.network.send(b.address, copy, 'bulk'))
     }
     const came: Record<string, { number: number; length: number }[]> = { [a.address]: [], [c.address]: [] }
     await until('all messages have come', () => {
@@ -78,8 +78,8 @@ export function networkSuite(name: string, makeNetwork: (t: TestContext) => Prom
       }
     }
     for (let number = 0; number < 5000; number++) {
-      assert.ok(a.network.send(b.address, messageOf(number, 4 + (number % 200)), 'stream'))
-      assert.ok(b.network.send(a.address, messageOf(number, 4 + (number % 100)), 'stream'))
+      assert.ok(a.network.send(b.address, messageOf(number, 4 + (number % 200)), 'bulk'))
+      assert.ok(b.network.send(a.address, messageOf(number, 4 + (number % 100)), 'bulk'))
     }
     await until('all messages have come', () => {
       takeAll()
@@ -87,13 +87,13 @@ export function networkSuite(name: string, makeNetwork: (t: TestContext) => Prom
     })
   })
 
-  test(`${name}: datagrams arrive whole, sooner or later`, async (t) => {
+  test(`${name}: probes arrive whole, sooner or later`, async (t) => {
     const { nodes, until } = await makeNetwork(t)
     const [a, b] = nodes
     const seen = new Set<number>()
     let number = 0
-    await until('datagrams of all lengths have come', () => {
-      for (const length of [4, 700, 1400]) a.network.send(b.address, messageOf(number++, length), 'datagram')
+    await until('probes of all lengths have come', () => {
+      for (const length of [4, 700, 1400]) a.network.send(b.address, messageOf(number++, length), 'probe')
       for (const { from, bytes } of b.take()) {
         assert.equal(from, a.address)
         numberOf(bytes)
@@ -110,7 +110,7 @@ export function networkSuite(name: string, makeNetwork: (t: TestContext) => Prom
     const length = 100_000
     let number = 0
     for (; number * length < tooManyBytes; number++) {
-      if (a.network.send(b.address, messageOf(number, length), 'stream')) taken.push(number)
+      if (a.network.send(b.address, messageOf(number, length), 'bulk')) taken.push(number)
     }
     assert.ok(taken.length > 0 && taken.length < number, `${taken.length} of ${number} were taken`)
     const came: number[] = []
@@ -122,7 +122,7 @@ export function networkSuite(name: string, makeNetwork: (t: TestContext) => Prom
       came.sort((one, other) => one - other),
       taken,
     )
-    assert.ok(a.network.send(b.address, messageOf(number, length), 'stream'), 'There is room again')
+    assert.ok(a.network.send(b.address, messageOf(number, length), 'bulk'), 'There is room again')
   })
 
   test(`${name}: a node that was down is reached again, and nothing comes twice`, async (t) => {
@@ -140,14 +140,14 @@ export function networkSuite(name: string, makeNetwork: (t: TestContext) => Prom
     }
     const reach = (what: string): Promise<void> =>
       until(what, () => {
-        a.network.send(b.address, messageOf(number++, 200), 'stream')
+        a.network.send(b.address, messageOf(number++, 200), 'bulk')
         return takeAll() > 0
       })
     await reach('the node is reached')
     await takeDown(1)
-    for (let message = 0; message < 100; message++) a.network.send(b.address, messageOf(number++, 200), 'stream')
+    for (let message = 0; message < 100; message++) a.network.send(b.address, messageOf(number++, 200), 'bulk')
     // Connections to other nodes are not affected.
-    a.network.send(c.address, messageOf(0, 50), 'stream')
+    a.network.send(c.address, messageOf(0, 50), 'bulk')
     await until('another node is reached', () => c.take().length > 0)
     takeAll()
     await bringUp(1)
@@ -161,9 +161,9 @@ export function networkSuite(name: string, makeNetwork: (t: TestContext) => Prom
     const { nodes, until } = await makeNetwork(t)
     const [a, b] = nodes
     for (const address of ['127.0.0.1:1', 'nobody', '', 'a:b:c', 'x'.repeat(300)]) {
-      for (const kind of ['stream', 'datagram'] as const) a.network.send(address, messageOf(1, 20), kind)
+      for (const lane of ['bulk', 'probe'] as const) a.network.send(address, messageOf(1, 20), lane)
     }
-    a.network.send(b.address, messageOf(2, 20), 'stream')
+    a.network.send(b.address, messageOf(2, 20), 'bulk')
     await until('others are reached', () => b.take().length > 0)
   })
 }

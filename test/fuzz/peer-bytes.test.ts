@@ -1,14 +1,12 @@
 /**
- * Fuzzes bytes from other nodes: frames in arbitrary pieces, handshakes, datagrams and their
+ * Fuzzes bytes from other nodes: frames in arbitrary pieces, handshakes and
  * messages. Most inputs get correct checksums, so that the code behind the checksum is tested, too.
  */
 import assert from 'node:assert/strict'
 import { crc32 } from 'node:zlib'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
-import { SipHash } from '../../src/base/siphash.ts'
 import { decodeAdmission, encodeAdmission } from '../../src/cluster/membership/admission.ts'
 import { decodeMessage, encodeMessage, type MembershipMessage } from '../../src/cluster/membership/messages.ts'
-import { type Datagram, decodeDatagram, encodeDatagram } from '../../src/host/peer/datagram.ts'
 import {
   encodeFrame,
   FrameDecoder,
@@ -124,7 +122,7 @@ fuzz('frames of any bytes are read alike in whatever pieces they come, or end th
 fuzz('what peers say before all else has one form in bytes, and others are refused', () => ({
   inputs: [
     encodeHello(hello),
-    encodeHello({ ...hello, lane: 'light', clusterId: undefined, address: '[::1]:1' }),
+    encodeHello({ ...hello, lane: 'probe', clusterId: undefined, address: '[::1]:1' }),
     encodeWelcome({ version: 1, clusterId, nodeId }),
     encodeRefused({ reason: 'full', versions: { lowest: 1, highest: 2 } }),
   ],
@@ -138,32 +136,6 @@ fuzz('what peers say before all else has one form in bytes, and others are refus
     return said !== undefined || welcome !== undefined || refused !== undefined
   },
 }))
-
-fuzz('a datagram with the code of the cluster is taken only as it was sent; without a key, only whole ones are', () => {
-  const code = new SipHash(Uint8Array.from({ length: 16 }, (_, index) => index * 5))
-  const datagram: Datagram = { clusterId, nodeId, address, mark: 7, kind: 'message', message: Uint8Array.of(1, 2, 3) }
-  const coded = [datagram, { ...datagram, kind: 'messageWithEcho', message: new Uint8Array(1200) } as const].map(
-    (each) => encodeDatagram(each, code),
-  )
-  const plain = encodeDatagram({ ...datagram, kind: 'echo', message: new Uint8Array(0) }, undefined)
-  return {
-    inputs: [...coded, plain],
-    look: (input, random) => {
-      const bytes = input.slice()
-      if (bytes.length > 4 && random.chance(7, 8)) writeU32(bytes, bytes.length - 4, crc32(bytes.subarray(0, -4)))
-      const isCoded = typeof decodeDatagram(bytes, code) !== 'string'
-      assert.equal(
-        isCoded,
-        coded.some((one) => equal(one, bytes)),
-        'It has the code of the cluster, and was sent',
-      )
-      const taken = decodeDatagram(bytes, undefined)
-      if (typeof taken === 'string') return false
-      assert.deepEqual(decodeDatagram(encodeDatagram(taken, undefined), undefined), taken)
-      return true
-    },
-  }
-})
 
 fuzz('an admission has one form in bytes, and others are refused', () => {
   const nonce = new Uint8Array(16).fill(9)

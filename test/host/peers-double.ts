@@ -2,7 +2,6 @@
  * An in-process double of the peer network, for tests. Messages arrive a little later, unless an
  * address is cut off.
  */
-import { Limits } from '../../src/config.ts'
 import type { OpenPeers } from '../../src/host/member/cluster-member.ts'
 import { PeerCounters } from '../../src/host/peer/peer-counters.ts'
 import type { Peer, Respond } from '../../src/replication/replica/peer-network.ts'
@@ -34,7 +33,6 @@ export class PeersDouble {
       this.#byAddress.set(address, { nodeId, received })
       return {
         address,
-        datagramBytesMax: Limits.peerDatagramBytesMax,
         send: (to, bytes) => {
           this.#carry({ nodeId, address }, to, bytes, (answer) => {
             const from = this.#byAddress.get(to)

@@ -3,12 +3,12 @@
  * separately, in one direction or both.
  *
  * Each node listens on its own port but advertises a port of this proxy (`--advertise`). The proxy
- * identifies the sender of a connection by its hello, and the sender of a datagram by its port.
+ * identifies the sender of a connection by its hello.
  *
  * On a cut link, the data and the end of a connection wait, because TCP would retransmit them.
- * Datagrams are dropped. The proxy needs no privileges or system tools.
+ * The proxy needs no privileges or system tools.
  */
-import { createSocket, type Socket as DatagramSocket } from 'node:dgram'
+
 import { connect, createServer, type Server, type Socket } from 'node:net'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import { frameHeaderBytes, readU32 } from '../../src/host/peer/frame.ts'
@@ -29,7 +29,6 @@ type Endpoint = {
   readonly port: number
   readonly advertised: string
   readonly server: Server
-  readonly datagrams: DatagramSocket
 }
 
 /** One direction of a connection. */
@@ -86,9 +85,6 @@ export class PeerLinks implements AsyncDisposable {
   readonly #ways = new Map<string, Way>()
   readonly #flows = new Set<Flow>()
   readonly #sockets = new Set<Socket>()
-  /** One socket per link, so that replies to a datagram return to its sender. */
-  readonly #returns = new Map<string, Promise<DatagramSocket>>()
-  #isClosed = false
 
   constructor(random: SeededRandom) {
     this.#random = random
@@ -97,20 +93,11 @@ export class PeerLinks implements AsyncDisposable {
   /** Adds a node. Returns the flags to start it with. */
   async add(name: string): Promise<readonly string[]> {
     const port = await this.freePort()
-    for (let tries = 0; ; tries++) {
-      const server = createServer({ allowHalfOpen: true }, (socket) => this.#accept(name, socket))
-      await listening(server, 0)
-      const { port: open } = server.address() as { port: number }
-      const datagrams = createSocket('udp4')
-      const isBound = await bound(datagrams, open)
-      if (isBound) {
-        datagrams.on('message', (bytes, from) => this.#forward(bytes, from.port, name))
-        this.#endpoints.set(name, { port, advertised: `${host}:${open}`, server, datagrams })
-        return ['--peer', `${host}:${port}`, '--advertise', `${host}:${open}`]
-      }
-      server.close()
-      if (tries === portTriesMax) throw new Error('No port is free for connections and datagrams')
-    }
+    const server = createServer({ allowHalfOpen: true }, (socket) => this.#accept(name, socket))
+    await listening(server, 0)
+    const advertised = `${host}:${(server.address() as { port: number }).port}`
+    this.#endpoints.set(name, { port, advertised, server })
+    return ['--peer', `${host}:${port}`, '--advertise', advertised]
   }
 
   /** Returns the advertised address of a node. */
@@ -123,10 +110,8 @@ export class PeerLinks implements AsyncDisposable {
     for (let tries = 0; tries < portTriesMax; tries++) {
       const port = this.#random.between(ports.first, ports.last)
       const server = createServer()
-      const datagrams = createSocket('udp4')
-      const isFree = (await listening(server, port)) && (await bound(datagrams, port))
+      const isFree = await listening(server, port)
       server.close()
-      datagrams.close()
       if (isFree) return port
     }
     throw new Error('No port is free')
@@ -152,13 +137,8 @@ export class PeerLinks implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#isClosed = true
     for (const socket of this.#sockets) socket.destroy()
-    for (const { server, datagrams } of this.#endpoints.values()) {
-      server.close()
-      datagrams.close()
-    }
-    for (const socket of await Promise.all(this.#returns.values())) socket.close()
+    for (const { server } of this.#endpoints.values()) server.close()
   }
 
   #way(from: string, to: string): Way {
@@ -212,35 +192,6 @@ export class PeerLinks implements AsyncDisposable {
     socket.on('close', closed)
     target.on('close', closed)
   }
-
-  async #forward(bytes: Uint8Array, fromPort: number, to: string): Promise<void> {
-    const from = [...this.#endpoints].find(([, { port }]) => port === fromPort)?.[0]
-    if (from === undefined) return
-    const socket = await this.#returnOf(from, to)
-    this.#deliver(this.#way(from, to), socket, bytes, this.#endpoints.get(to)!.port)
-  }
-
-  #returnOf(from: string, to: string): Promise<DatagramSocket> {
-    const name = `${from} ${to}`
-    let opened = this.#returns.get(name)
-    if (opened === undefined) {
-      const socket = createSocket('udp4')
-      socket.on('message', (bytes) =>
-        this.#deliver(this.#way(to, from), socket, bytes, this.#endpoints.get(from)!.port),
-      )
-      opened = bound(socket, 0).then(() => socket)
-      this.#returns.set(name, opened)
-    }
-    return opened
-  }
-
-  #deliver(way: Way, socket: DatagramSocket, bytes: Uint8Array, port: number): void {
-    const send = (): void => {
-      if (!way.isCut && !this.#isClosed) socket.send(bytes, port, host, () => {})
-    }
-    if (way.delayMs === 0) send()
-    else setTimeout(send, way.delayMs).unref()
-  }
 }
 
 /** Returns whether the server could bind the port. Port 0 selects a free one. */
@@ -248,12 +199,5 @@ function listening(server: Server, port: number): Promise<boolean> {
   return new Promise((resolve) => {
     server.on('error', () => resolve(false))
     server.listen(port, host, () => resolve(true))
-  })
-}
-
-function bound(socket: DatagramSocket, port: number): Promise<boolean> {
-  return new Promise((resolve) => {
-    socket.on('error', () => resolve(false))
-    socket.bind({ port, address: host, exclusive: true }, () => resolve(true))
   })
 }

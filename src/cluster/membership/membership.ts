@@ -28,7 +28,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import { Limits } from '../../config.ts'
-import type { Random } from '../../env.ts'
+import type { Lane, Random } from '../../env.ts'
 import {
   decodeMessage,
   encodeMessage,
@@ -62,7 +62,8 @@ export type MembershipParameters = {
   readonly pushPullIntervalMs: number
   /** Awareness stays below this. */
   readonly awarenessMax: number
-  readonly datagramBytesMax: number
+  /** Maximum size of a probe or gossip message. The default fits in one TCP segment. */
+  readonly messageBytesMax: number
   /** A longer time between two ticks counts as a pause of this process. */
   readonly pauseMs: number
 }
@@ -81,7 +82,7 @@ export const membershipDefaults: MembershipParameters = {
   gossipToTheDeadMs: 30_000,
   pushPullIntervalMs: 30_000,
   awarenessMax: 8,
-  datagramBytesMax: 1400,
+  messageBytesMax: 1400,
   pauseMs: 1000,
 }
 
@@ -102,11 +103,8 @@ export type MembershipOptions = {
   readonly random: Random
   readonly nowMs: number
   readonly parameters?: Partial<MembershipParameters>
-  /**
-   * Sends bytes to an address. A datagram may be lost. A stream takes any length, and may fail,
-   * too.
-   */
-  send(address: string, bytes: Uint8Array, kind: 'datagram' | 'stream'): void
+  /** Sends bytes to an address. They may be lost. */
+  send(address: string, bytes: Uint8Array, lane: Lane): void
   /** Called when a member is new or its state has changed. `before` is undefined for a new one. */
   changed?(member: Member, before: MemberState | undefined): void
   /** Called with a new incarnation of this node, which must be stored. */
@@ -151,8 +149,14 @@ type Probe = {
   nacks: number
 }
 
+/** Sends bytes on the connection of a received message. Returns false if that is impossible. */
+type Respond = (bytes: Uint8Array) => boolean
+
+/** The sender of a ping, or of a request for one. */
+type Requester = { readonly nodeId: string; readonly address: string; readonly respond: Respond | undefined }
+
 /** A ping on behalf of another member. */
-type Relay = { readonly requester: string; readonly sequence: number; nackAtMs: number; endMs: number }
+type Relay = { readonly requester: Requester; readonly sequence: number; nackAtMs: number; endMs: number }
 
 /** Number of probe intervals between attempts to contact an expected but unknown member. */
 const probesPerUnknownPull = 5
@@ -185,6 +189,8 @@ export class Membership {
   #lastTickMs: number
   #seeds: readonly string[] = []
   #isLeaving = false
+  /** How often a known member became suspect, or was declared dead, by any member. */
+  readonly failures = { suspect: 0, dead: 0 }
 
   constructor(options: MembershipOptions) {
     const { nodeId, address, incarnation, nowMs } = options
@@ -310,17 +316,17 @@ export class Membership {
   }
 
   /** Takes a message and ignores malformed ones. `from` is the address to answer. */
-  receive(from: string, bytes: Uint8Array, nowMs: number): void {
+  receive(from: string, bytes: Uint8Array, nowMs: number, respond?: Respond): void {
     const message = decodeMessage(bytes)
     if (message === undefined || message.sender === this.#self.nodeId) return
     for (const update of message.updates) this.#hear(update, nowMs)
+    const requester = { nodeId: message.sender, address: from, respond }
     switch (message.type) {
       case 'ping':
-        if (message.target === this.#self.nodeId)
-          this.#send(from, { type: 'ack', sequence: message.sequence }, 'datagram')
+        if (message.target === this.#self.nodeId) this.#respond(requester, 'ack', message.sequence)
         return
       case 'pingRequest':
-        this.#pingFor(from, message, nowMs)
+        this.#pingFor(requester, message, nowMs)
         return
       case 'ack':
         this.#acknowledged(message.sequence)
@@ -409,7 +415,9 @@ export class Membership {
       this.#suspects.add(known)
     }
     this.#announce(known, update.from)
-    if (before !== known.state) this.#options.changed?.(memberOf(known), before)
+    if (before === known.state) return
+    if (!isNew && (known.state === 'suspect' || known.state === 'dead')) this.failures[known.state]++
+    this.#options.changed?.(memberOf(known), before)
   }
 
   #announce({ nodeId, state, incarnation, address }: Known, from: string): void {
@@ -429,7 +437,7 @@ export class Membership {
     const sequence = this.#nextSequence()
     const indirectAtMs = nowMs + probeTimeoutMs * factor
     this.#probe = { target, sequence, indirectAtMs, endMs: this.#nextProbeMs, asked: 0, nacks: 0 }
-    this.#ping(target, sequence, 'datagram')
+    this.#ping(target, sequence)
   }
 
   /**
@@ -447,19 +455,15 @@ export class Membership {
     return undefined
   }
 
-  #ping(target: Known, sequence: number, kind: 'datagram' | 'stream'): void {
+  #ping(target: Known, sequence: number): void {
     // Tell a suspected or dead member its own state first, so that it can refute it.
     const told = target.state === 'alive' ? [] : [this.#updateOf(target)]
-    this.#send(target.address, { type: 'ping', sequence, target: target.nodeId }, kind, told)
+    this.#send(target.address, { type: 'ping', sequence, target: target.nodeId }, 'probe', told)
   }
 
-  /**
-   * Pings a dead member, which may only have been cut off. A datagram reaches it as soon as the
-   * network heals. A stream may still be backing off by then.
-   */
+  /** Pings a dead member, which may only have been cut off. */
   #pingLost(): void {
-    for (const lost of this.#pickRandom(1, ({ state }) => state === 'dead'))
-      this.#ping(lost, this.#nextSequence(), 'datagram')
+    for (const lost of this.#pickRandom(1, ({ state }) => state === 'dead')) this.#ping(lost, this.#nextSequence())
   }
 
   #continueProbe(nowMs: number): void {
@@ -478,9 +482,9 @@ export class Membership {
     )
     probe.asked = Math.max(1, helpers.length)
     const request = { type: 'pingRequest', sequence, target: target.nodeId, address: target.address } as const
-    for (const helper of helpers) this.#send(helper.address, request, 'datagram')
-    // A stream may get through where datagrams are lost.
-    this.#ping(target, sequence, 'stream')
+    for (const helper of helpers) this.#send(helper.address, request, 'probe')
+    // If the connection of the first ping has stalled, this one gets a new connection.
+    this.#ping(target, sequence)
   }
 
   #probeFailed({ target, asked, nacks }: Probe, nowMs: number): void {
@@ -502,7 +506,7 @@ export class Membership {
     const relay = this.#relays.get(sequence)
     if (relay !== undefined) {
       this.#relays.delete(sequence)
-      this.#send(relay.requester, { type: 'ack', sequence: relay.sequence }, 'datagram')
+      this.#respond(relay.requester, 'ack', relay.sequence)
       return
     }
     if (this.#probe?.sequence !== sequence) return
@@ -510,7 +514,7 @@ export class Membership {
     this.#awareness = Math.max(0, this.#awareness - 1)
   }
 
-  #pingFor(requester: string, message: MembershipMessage & { readonly type: 'pingRequest' }, nowMs: number): void {
+  #pingFor(requester: Requester, message: MembershipMessage & { readonly type: 'pingRequest' }, nowMs: number): void {
     if (this.#relays.size >= relaysMax) return
     const sequence = this.#nextSequence()
     const { probeTimeoutMs } = this.#parameters
@@ -520,7 +524,7 @@ export class Membership {
       nackAtMs: nowMs + 0.8 * probeTimeoutMs,
       endMs: nowMs + 4 * probeTimeoutMs,
     })
-    this.#send(message.address, { type: 'ping', sequence, target: message.target }, 'datagram')
+    this.#send(message.address, { type: 'ping', sequence, target: message.target }, 'probe')
   }
 
   #relay(nowMs: number): void {
@@ -528,7 +532,7 @@ export class Membership {
       if (nowMs >= relay.endMs) this.#relays.delete(sequence)
       else if (nowMs >= relay.nackAtMs) {
         relay.nackAtMs = Number.POSITIVE_INFINITY
-        this.#send(relay.requester, { type: 'nack', sequence: relay.sequence }, 'datagram')
+        this.#respond(relay.requester, 'nack', relay.sequence)
       }
     }
   }
@@ -565,7 +569,7 @@ export class Membership {
   }
 
   #gossipTo(member: Known): void {
-    if (this.#queue.length > 0) this.#send(member.address, { type: 'gossip' }, 'datagram')
+    if (this.#queue.length > 0) this.#send(member.address, { type: 'gossip' }, 'probe')
   }
 
   #pushPull(nowMs: number): void {
@@ -589,13 +593,13 @@ export class Membership {
   }
 
   #pull(address: string): void {
-    this.#send(address, { type: 'pull', digest: this.#digest() }, 'stream')
+    this.#send(address, { type: 'pull', digest: this.#digest() }, 'bulk')
   }
 
   #sendState(address: string, wantsAnswer: boolean): void {
     const updates = [...this.#members.values()].map((member) => this.#updateOf(member))
     const message = { type: 'state', wantsAnswer, sender: this.#self.nodeId, updates } as const
-    this.#options.send(address, encodeMessage(message), 'stream')
+    this.#options.send(address, encodeMessage(message), 'bulk')
   }
 
   /** Hashes the member list. The result does not depend on the order of the members. */
@@ -619,13 +623,30 @@ export class Membership {
   #send(
     address: string,
     head: DistributiveOmit<MembershipMessage, 'sender' | 'updates'>,
-    kind: 'datagram' | 'stream',
+    lane: Lane,
     first: readonly MemberUpdate[] = [],
   ): void {
+    const message = { ...head, sender: this.#self.nodeId, updates: this.#takeUpdates(first) } as MembershipMessage
+    this.#options.send(address, encodeMessage(message), lane)
+  }
+
+  /**
+   * Responds on the requester's connection if possible. In a large cluster there is rarely one in
+   * the other direction, and opening it would double the time of a probe.
+   */
+  #respond({ nodeId, address, respond }: Requester, type: 'ack' | 'nack', sequence: number): void {
+    const message = { type, sequence, sender: this.#self.nodeId, updates: this.#takeUpdates([]) }
+    // A member that accepts no connections is useless. If it learned of suspicions on its own
+    // connections, it would refute them forever.
+    const updates = message.updates.filter((update) => update.nodeId !== nodeId)
+    if (respond?.(encodeMessage({ ...message, updates })) !== true)
+      this.#options.send(address, encodeMessage(message), 'probe')
+  }
+
+  /** Returns `first`, followed by as many queued updates as fit in a message. */
+  #takeUpdates(first: readonly MemberUpdate[]): MemberUpdate[] {
     const used = first.reduce((sum, update) => sum + updateBytes(update), headBytesMax)
-    const queued = this.#queue.take(this.#parameters.datagramBytesMax - used, this.#reachable)
-    const message = { ...head, sender: this.#self.nodeId, updates: [...first, ...queued] } as MembershipMessage
-    this.#options.send(address, encodeMessage(message), kind)
+    return [...first, ...this.#queue.take(this.#parameters.messageBytesMax - used, this.#reachable)]
   }
 
   #updateOf({ nodeId, state, incarnation, address }: Known): MemberUpdate {

@@ -1,6 +1,6 @@
 /**
- * Messages between members. A datagram holds one message, followed by updates about members.
- * Full state syncs (`pull`, `state`) use streams, because the member list may not fit into one.
+ * Messages between members. Each is followed by updates about members. Full state syncs (`pull`,
+ * `state`) use the bulk lane, because the member list may be long. All others use the probe lane.
  * Numbers are little-endian.
  *
  *   0 u8 version (1)  1 u8 type  2 u64 sender  then by type:
@@ -60,7 +60,7 @@ export function updateBytes({ address }: MemberUpdate): number {
   return 22 + new TextEncoder().encode(address).length
 }
 
-/** Maximum size of a message without its updates, in bytes. Datagrams reserve this much. */
+/** Maximum size of a message without its updates, in bytes. */
 export const headBytesMax = 2 + 8 + 4 + 8 + 1 + addressBytesMax + 2
 
 export function encodeMessage(message: MembershipMessage): Uint8Array {

@@ -16,6 +16,7 @@
  *
  * member-lifecycle.ts handles what happens to the membership after that.
  */
+
 import { setTimeout as delay } from 'node:timers/promises'
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -72,14 +73,14 @@ export type Peers = Network & {
    */
   hasDuplicateAt(address: string): Promise<boolean>
   /** Called when the node has joined a cluster. It then refuses nodes of other clusters. */
-  setCluster(clusterId: string, clusterKey: Uint8Array): void
+  setCluster(clusterId: string): void
   close(): Promise<void>
 }
 
 export type OpenPeers = (options: {
   readonly nodeId: string
   /** Undefined if the node has not joined a cluster. */
-  readonly cluster: ClusterIdentity | undefined
+  readonly clusterId: string | undefined
   /** `ageMs`: upper bound of the time that the message was in transit. */
   readonly received: (from: Peer, bytes: Uint8Array, ageMs: number, answer: Respond | undefined) => void
   /**
@@ -184,7 +185,7 @@ export class ClusterMember {
     try {
       member.#peers = await openPeers({
         nodeId: host.identity.nodeId,
-        cluster: stored === undefined && join.length > 0 ? undefined : identityOf(host),
+        clusterId: stored === undefined && join.length > 0 ? undefined : host.identity.clusterId,
         received: (from, bytes, ageMs, answer) => member.#receivePeer(from, bytes, ageMs, answer),
         returned: (address, bytes) => {
           member.#node?.returned(address, bytes)
@@ -382,7 +383,7 @@ export class ClusterMember {
           () => {
             // If the member was closed meanwhile, its threads and files are gone.
             if (this.#isClosed) return
-            this.#enter({ clusterId, clusterKey }, undefined, isNew)
+            this.#enter(clusterId, undefined, isNew)
           },
           (error: unknown) => this.#fail(error),
         )
@@ -403,8 +404,8 @@ export class ClusterMember {
    * Starts the node in a cluster that it has joined or is founding. `isClusterNew`: see
    * NodeOptions.
    */
-  #enter({ clusterId, clusterKey }: ClusterIdentity, founds: Topology | undefined, isClusterNew = false): void {
-    this.#peers?.setCluster(clusterId, clusterKey)
+  #enter(clusterId: string, founds: Topology | undefined, isClusterNew = false): void {
+    this.#peers?.setCluster(clusterId)
     this.#sharedStatus.memberStatus = 'waiting'
     this.#startNode(founds, isClusterNew)
   }
@@ -423,7 +424,7 @@ export class ClusterMember {
       admission.claim(this.#runtime.clock.monotonicMs(), (error, others) => {
         if (error !== undefined) return reject(error)
         const founded = this.#foundedWith(others)
-        if (!this.#isClosed) this.#enter(identity, founded)
+        if (!this.#isClosed) this.#enter(identity.clusterId, founded)
         resolve(founded)
       })
     })
@@ -451,7 +452,7 @@ export class ClusterMember {
       placement: isStaged ? undefined : { weight, zone },
       seeds: this.#seeds,
       random: new HostRandom(),
-      send: (address, bytes) => this.#peers?.send(address, admissionMessage(bytes), 'stream'),
+      send: (address, bytes) => this.#peers?.send(address, admissionMessage(bytes), 'bulk'),
       admitted,
     })
   }
@@ -492,8 +493,7 @@ export class ClusterMember {
       random: new HostRandom(),
       catalog: host.catalog,
       network: {
-        datagramBytesMax: this.#peers!.datagramBytesMax,
-        send: (address, bytes, kind) => this.#peers?.send(address, bytes, kind) ?? false,
+        send: (address, bytes, lane) => this.#peers?.send(address, bytes, lane) ?? false,
       },
       shards: links,
       readerOf: (shard) => readers[shard]!,
@@ -605,7 +605,7 @@ export class ClusterMember {
         if (host.hasApplicationBuckets) this.#appliedEpoch = this.#workersEpoch
         return this.#appliedEpoch
       },
-      send: (address, bytes) => this.#peers?.send(address, bytes, 'stream'),
+      send: (address, bytes) => this.#peers?.send(address, bytes, 'bulk'),
     })
     return this.#gate
   }

@@ -86,6 +86,15 @@ const gauges: readonly Gauge[] = [
     read: ({ node }) => node.topology!.epoch,
   },
   ...membersByState,
+  ...(['suspect', 'dead'] as const).map(
+    (state): Gauge => ({
+      name: 'sunwise_cluster_member_failures_total',
+      help: 'Times that a member became suspect, or was declared dead',
+      type: 'counter',
+      labels: `state="${state}"`,
+      read: ({ node }) => node.membership.failures[state],
+    }),
+  ),
   {
     name: 'sunwise_cluster_moves_left',
     help: 'Partitions that are moving or planned to move',
@@ -202,12 +211,6 @@ const gauges: readonly Gauge[] = [
       help: `Messages ${way.toLowerCase()} over connections between nodes`,
       type: 'counter',
       read: ({ traffic }) => traffic.counters[`messages${way}`],
-    },
-    {
-      name: `sunwise_peer_datagrams_${way.toLowerCase()}_total`,
-      help: `Datagrams ${way.toLowerCase()}`,
-      type: 'counter',
-      read: ({ traffic }) => traffic.counters[`datagrams${way}`],
     },
   ]),
   {

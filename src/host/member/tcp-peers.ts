@@ -27,12 +27,11 @@ export type TcpPeersOptions = {
 
 export function tcpPeers(options: TcpPeersOptions): OpenPeers {
   const { listed = [], certificates, insecure = false, warn } = options
-  return async ({ nodeId, cluster, received, returned, lost, foundOtherCluster }) => {
+  return async ({ nodeId, clusterId, received, returned, lost, foundOtherCluster }) => {
     const { listen, advertise } = await ownAddress(options.listen, options.advertise ?? '', listed)
     const transport = await PeerTransport.listen({
       nodeId,
-      clusterId: cluster?.clusterId,
-      clusterKey: cluster?.clusterKey,
+      clusterId,
       ...listen,
       ...(advertise === '' ? {} : { advertised: advertise }),
       certificates,
@@ -47,8 +46,7 @@ export function tcpPeers(options: TcpPeersOptions): OpenPeers {
     })
     return {
       address: transport.address,
-      datagramBytesMax: transport.datagramBytesMax,
-      send: (address, bytes, kind) => transport.send(address, bytes, kind),
+      send: (address, bytes, lane) => transport.send(address, bytes, lane),
       traffic: () => {
         const peers = transport.peers()
         const connected = peers.filter(({ isConnected }) => isConnected).length
@@ -57,7 +55,7 @@ export function tcpPeers(options: TcpPeersOptions): OpenPeers {
       },
       protocolWith: (address) => transport.protocolWith(address),
       hasDuplicateAt: (address) => transport.hasDuplicateAt(address),
-      setCluster: (clusterId, clusterKey) => transport.setCluster(clusterId, clusterKey),
+      setCluster: (id) => transport.setCluster(id),
       close: () => transport.close(),
     }
   }

@@ -34,7 +34,9 @@ export const frameHeaderBytes = 16
  * Protocol versions that this program supports. Two nodes use the highest version that both
  * support.
  */
-export const protocolVersions = { lowest: 5, highest: 5 } as const
+export const protocolVersions = { lowest: 6, highest: 6 } as const
+/** Maximum length of a reply on the connection of a message. The ack of a probe must fit. */
+export const answerBytesMax = 2048
 
 export const FrameType = {
   hello: 1,

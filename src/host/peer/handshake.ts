@@ -3,7 +3,7 @@
  * (frame.ts). The dialing node sends hello, and the other one answers with welcome or refused.
  * Numbers are little-endian. These formats never change.
  *
- *   hello     0 u8 lowest version   1 u8 highest version   2 u8 lane: 0 bulk, 1 light   3 u8 0
+ *   hello     0 u8 lowest version   1 u8 highest version   2 u8 lane: 0 bulk, 1 probe   3 u8 0
  *             4 u64 cluster, 0 if unknown   12 u64 node
  *             20 u8 length of the sender's address, then the address in ASCII
  *   welcome   0 u8 version to use   1 u64 cluster, 0 if unknown   9 u64 node
@@ -14,13 +14,8 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.ts'
 import { noId, readId, writeId } from '../../base/hex-id.ts'
 import { Limits } from '../../config.ts'
+import type { Lane } from '../../env.ts'
 import { parsePeerAddress } from './peer-address.ts'
-
-/**
- * Replicas exchange data on the bulk lane. Membership messages have their own connection, so that
- * bulk data does not delay them.
- */
-export type Lane = 'bulk' | 'light'
 
 export type Versions = { readonly lowest: number; readonly highest: number }
 
@@ -49,7 +44,7 @@ export function encodeHello({ versions, lane, clusterId, nodeId, address }: Hell
   const writer = new ByteWriter()
   writer.u8(versions.lowest)
   writer.u8(versions.highest)
-  writer.u8(lane === 'light' ? 1 : 0)
+  writer.u8(lane === 'probe' ? 1 : 0)
   writer.u8(0)
   writeId(writer, clusterId ?? noId)
   writeId(writer, nodeId)
@@ -68,7 +63,7 @@ export function decodeHello(bytes: Uint8Array): Hello | undefined {
   const address = Buffer.from(reader.raw(reader.u8())).toString('latin1')
   if (reader.failed || reader.remaining > 0 || lane > 1 || reserved !== 0 || !areVersions(versions)) return undefined
   if (nodeId === noId || parsePeerAddress(address) === undefined) return undefined
-  return { versions, lane: lane === 1 ? 'light' : 'bulk', clusterId: knownId(clusterId), nodeId, address }
+  return { versions, lane: lane === 1 ? 'probe' : 'bulk', clusterId: knownId(clusterId), nodeId, address }
 }
 
 export function encodeWelcome({ version, clusterId, nodeId }: Welcome): Uint8Array {
@@ -99,9 +94,11 @@ export function decodeRefused(bytes: Uint8Array): Refused | undefined {
   return reason === undefined || reason === '' || !areVersions(versions) ? undefined : { reason, versions }
 }
 
-/** Describes a range of versions in words. */
-export function wordsOf({ lowest, highest }: Versions): string {
-  return lowest === highest ? `version ${lowest}` : `versions ${lowest} to ${highest}`
+/** Describes the versions of two nodes that have none in common. */
+export function versionMismatch(own: Versions, other: Versions): string {
+  const text = ({ lowest, highest }: Versions): string =>
+    lowest === highest ? `version ${lowest}` : `versions ${lowest} to ${highest}`
+  return `it speaks ${text(other)}, this node ${text(own)}`
 }
 
 /** Returns the highest version that both support, if any. */
@@ -127,6 +124,6 @@ function areVersions({ lowest, highest }: Versions): boolean {
   return lowest > 0 && lowest <= highest
 }
 
-export function knownId(id: string): string | undefined {
+function knownId(id: string): string | undefined {
   return id === noId ? undefined : id
 }

@@ -8,6 +8,7 @@ import { plainBytes } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
 import type { Respond } from '../../replication/replica/peer-network.ts'
 import {
+  answerBytesMax,
   encodeFrame,
   FrameDecoder,
   type FrameFault,
@@ -25,13 +26,18 @@ import {
   type Hello,
   handshakeBytesMax,
   identityMismatch,
-  wordsOf,
+  versionMismatch,
 } from './handshake.ts'
 import { MessageReader } from './message-reader.ts'
 import type { PeerContext } from './peer-context.ts'
 import type { PeerProblem } from './peer-counters.ts'
 
 const unreadBytesMax = 16 * 1024
+/** A peer that runs pings its bulk connection, and closes its idle probe connection, before this. */
+const silenceMsMax = {
+  bulk: Limits.peerPingMs + 2 * Limits.peerDeadMs,
+  probe: Limits.peerProbeIdleMs + Limits.peerDeadMs,
+} as const
 /**
  * Maximum milliseconds by which a time from the peer may be ahead of this node's clock. The two
  * clocks drift.
@@ -80,10 +86,15 @@ export class InboundConnection {
     socket.on('data', (chunk: Buffer) => this.#take(plainBytes(chunk)))
   }
 
+  /** Time at which the peer last sent anything. */
+  get heardMs(): number {
+    return this.#heardMs
+  }
+
   tick(nowMs: number): void {
     if (this.peer === undefined) {
       if (nowMs - this.#openedMs > Limits.peerHandshakeMs) this.close('handshakeTimeout')
-    } else if (nowMs - this.#heardMs > Limits.peerPingMs + 2 * Limits.peerDeadMs) this.close('dead')
+    } else if (nowMs - this.#heardMs > silenceMsMax[this.peer.lane]) this.close('dead')
     else if (nowMs - this.#leftMs > Limits.peerHandshakeMs) this.close('overstays')
   }
 
@@ -160,7 +171,7 @@ export class InboundConnection {
   /** Created once per connection, because it is passed along with every message. */
   readonly #answer: Respond = (message) => {
     const isRead = this.#socket.writableLength <= unreadBytesMax
-    if (this.#isEnded || !this.#socket.writable || !isRead || message.length > handshakeBytesMax) return false
+    if (this.#isEnded || !this.#socket.writable || !isRead || message.length > answerBytesMax) return false
     this.#write(encodeFrame(this.#decoder.version, FrameType.answer, message))
     return true
   }
@@ -195,7 +206,7 @@ export class InboundConnection {
     if (isSelf) counters.selfGreetings++
     const version = commonVersion(versions, hello.versions)
     if (version === undefined) {
-      this.#refuse('version', `${wordsOf(hello.versions)}, not ${wordsOf(versions)}`)
+      this.#refuse('version', versionMismatch(versions, hello.versions))
       return undefined
     }
     const reason =

@@ -1,10 +1,9 @@
 /** State and callbacks that the connections of a transport share. */
 import type { Socket } from 'node:net'
-import type { Random } from '../../env.ts'
+import type { Lane, Random } from '../../env.ts'
 import type { Peer, Respond } from '../../replication/replica/peer-network.ts'
 import type { Versions } from './handshake.ts'
 import type { MemoryBudget } from './memory-budget.ts'
-import type { NameLookup } from './name-lookup.ts'
 import type { PeerAddress } from './peer-address.ts'
 import type { PeerCounters, PeerProblem } from './peer-counters.ts'
 
@@ -17,7 +16,6 @@ export type PeerContext = {
   readonly clusterId: () => string | undefined
   readonly nowMs: () => number
   readonly random: Random
-  readonly names: NameLookup
   readonly counters: PeerCounters
   readonly sendRoom: MemoryBudget
   readonly receiveRoom: MemoryBudget
@@ -25,7 +23,7 @@ export type PeerContext = {
    * Opens a connection. `ready` is called once it is writable. It ends only when both sides have
    * ended it.
    */
-  readonly dial: (address: PeerAddress, ready: () => void) => Socket
+  readonly dial: (address: PeerAddress, lane: Lane, ready: () => void) => Socket
   /**
    * Returns whether the other end's certificate allows it to be this node. Always true without
    * certificates.
@@ -33,8 +31,8 @@ export type PeerContext = {
   readonly isProven: (socket: Socket, nodeId: string) => boolean
   /**
    * `ageMs`: upper bound of the time that the message was in transit, including queues and sockets.
-   * 0 if the peer cannot tell. `answer` replies on the message's connection. Undefined if the
-   * message did not come on one that allows it.
+   * `answer` replies on the message's connection. A message that is itself such a reply has the
+   * age 0 and no `answer`.
    */
   readonly receive: (from: Peer, message: Uint8Array, ageMs: number, answer: Respond | undefined) => void
   /** Called with each accepted message that never left this process. */

@@ -2,7 +2,7 @@
 import type { FrameFault } from './frame.ts'
 import type { HandshakeRefusal } from './handshake.ts'
 
-/** Reasons for closing a connection, or for dropping a datagram or message. */
+/** Reasons for closing a connection. */
 export type PeerProblem =
   | FrameFault
   | HandshakeRefusal
@@ -13,7 +13,6 @@ export type PeerProblem =
   | 'replaced'
   | 'overstays'
   | 'tls'
-  | 'code'
 
 export class PeerCounters {
   bytesSent = 0
@@ -26,8 +25,6 @@ export class PeerCounters {
   messagesDropped = 0
   /** Messages that were not accepted. */
   messagesRefused = 0
-  datagramsSent = 0
-  datagramsReceived = 0
   /** Established connections, and connections that ended or failed to open. */
   connects = 0
   disconnects = 0
@@ -37,13 +34,13 @@ export class PeerCounters {
   renewals = 0
   readonly #problems = new Map<string, number>()
 
-  count(direction: 'in' | 'out' | 'datagram', problem: PeerProblem): void {
+  count(direction: 'in' | 'out', problem: PeerProblem): void {
     const name = `${direction} ${problem}`
     this.#problems.set(name, (this.#problems.get(name) ?? 0) + 1)
   }
 
   /** Returns how often a problem occurred in one direction. */
-  problems(direction: 'in' | 'out' | 'datagram', problem: PeerProblem): number {
+  problems(direction: 'in' | 'out', problem: PeerProblem): number {
     return this.#problems.get(`${direction} ${problem}`) ?? 0
   }
 }

@@ -17,11 +17,17 @@
  * Either side may end a connection on purpose. Messages already written are still delivered, and
  * the connection never ends in the middle of a message. The link connects again when the other side
  * has closed the connection, too, and sends what was queued meanwhile. So no message is lost.
+ *
+ * A link of the probe lane prefers a new connection to waiting. It never backs off, and a ping
+ * follows its messages. If that ping or a step of the handshake is overdue (stall-timeout.ts), the
+ * next message drops the connection and its queue, and dials again. TCP doubles its pause after
+ * each lost packet, so after a partition the old connection may stay silent for minutes.
  */
 import type { Socket } from 'node:net'
 import { plainBytes } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
-import { encodeFrame, FrameDecoder, type FrameFault, FrameType, readTime } from './frame.ts'
+import type { Lane } from '../../env.ts'
+import { answerBytesMax, encodeFrame, FrameDecoder, type FrameFault, FrameType, readTime } from './frame.ts'
 import {
   commonVersion,
   decodeRefused,
@@ -29,14 +35,14 @@ import {
   encodeHello,
   handshakeBytesMax,
   identityMismatch,
-  type Lane,
-  wordsOf,
+  versionMismatch,
 } from './handshake.ts'
 import { parsePeerAddress } from './peer-address.ts'
 import { PeerClock } from './peer-clock.ts'
 import type { PeerContext } from './peer-context.ts'
 import type { PeerProblem } from './peer-counters.ts'
 import { SendQueue } from './send-queue.ts'
+import { StallTimeout } from './stall-timeout.ts'
 
 /**
  * Maximum number of consecutive connections that may be closed cleanly soon after they opened.
@@ -64,6 +70,9 @@ export class PeerLink {
   /** Time at which the current state began, and time at which the link last came up. */
   #sinceMs = 0
   #upMs = 0
+  /** Time at which the last step of opening or ending the connection began. */
+  #stepMs = 0
+  readonly #stallTimeout = new StallTimeout()
   #failures = 0
   #restUntilMs = 0
   #flushIsDue = false
@@ -98,7 +107,7 @@ export class PeerLink {
     this.#lane = lane
     this.#usedMs = context.nowMs()
     this.#decoder = new FrameDecoder(handshakeBytesMax, context.receiveRoom)
-    const queueBytesMax = lane === 'light' ? Limits.peerLightQueueBytesMax : Limits.peerQueueBytesMax
+    const queueBytesMax = lane === 'probe' ? Limits.peerProbeQueueBytesMax : Limits.peerQueueBytesMax
     this.#queue = new SendQueue(
       { frameBytesMax: Limits.peerFrameBytesMax, messageBytesMax: Limits.peerMessageBytesMax, queueBytesMax },
       context.sendRoom,
@@ -125,6 +134,7 @@ export class PeerLink {
   /** Queues a copy of a message. Returns false if it was not accepted. */
   send(message: Uint8Array): boolean {
     const { counters } = this.#context
+    if (this.#lane === 'probe') this.#dropIfStalled()
     if (this.#state === 'resting' && !this.#begin()) {
       counters.messagesRefused++
       return false
@@ -138,6 +148,14 @@ export class PeerLink {
     counters.messagesSent++
     this.#flushSoon()
     return true
+  }
+
+  #dropIfStalled(): void {
+    if (this.#state === 'resting') return
+    const sinceMs = this.#state === 'up' ? this.#ping?.atMs : this.#stepMs
+    if (sinceMs === undefined || this.#context.nowMs() - sinceMs <= this.#stallTimeout.ms) return
+    this.#stallTimeout.expired()
+    this.close()
   }
 
   /** Must be called about every 100 ms. */
@@ -215,13 +233,17 @@ export class PeerLink {
     if (nowMs < this.#restUntilMs || to === undefined) return false
     this.#state = 'dialing'
     this.#sinceMs = nowMs
+    this.#stepMs = nowMs
     this.#isOutdated = false
     this.#isSilent = false
     this.#clock = new PeerClock()
     this.#decoder = new FrameDecoder(handshakeBytesMax, this.#context.receiveRoom)
-    const socket = this.#context.dial(to, () => this.#greet(socket))
+    const socket = this.#context.dial(to, this.#lane, () => this.#greet(socket))
     this.#socket = socket
     socket.setNoDelay(true)
+    socket.on('connect', () => {
+      this.#stepMs = this.#context.nowMs()
+    })
     // The `close` event handles the error.
     socket.on('error', ({ code }: NodeJS.ErrnoException) => {
       if (this.#socket === socket && !endingErrors.has(code)) this.#isSilent = true
@@ -237,6 +259,7 @@ export class PeerLink {
     if (this.#socket !== socket || this.#state !== 'dialing') return
     const { nodeId, address, clusterId, versions, counters } = this.#context
     this.#state = 'greeting'
+    this.#stepMs = this.#context.nowMs()
     this.#selfGreetings = counters.selfGreetings
     const hello = { versions, lane: this.#lane, clusterId: clusterId(), nodeId, address: address() }
     this.#write(encodeFrame(0, FrameType.hello, encodeHello(hello)))
@@ -262,7 +285,7 @@ export class PeerLink {
       const refused = decodeRefused(payload)
       if (refused === undefined) return 'content'
       const { reason, versions } = refused
-      this.#fail(reason, reason === 'version' ? `${wordsOf(versions)}, not ${wordsOf(this.#context.versions)}` : '')
+      this.#fail(reason, reason === 'version' ? versionMismatch(this.#context.versions, versions) : '')
       return undefined
     }
     return type === FrameType.welcome ? this.#takeWelcome(payload) : 'type'
@@ -284,6 +307,7 @@ export class PeerLink {
     this.#isPeerInDoubt = false
     this.#version = version
     this.#decoder.version = version
+    this.#decoder.payloadBytesMax = answerBytesMax
     this.peerNodeId = welcome.nodeId
     this.peerClusterId = welcome.clusterId
     this.#upMs = nowMs
@@ -301,6 +325,7 @@ export class PeerLink {
     if (new DataView(payload.buffer, payload.byteOffset).getUint32(0, true) !== ping.sequence) return 'content'
     this.#ping = undefined
     this.roundTripMs = this.#context.nowMs() - ping.atMs
+    this.#stallTimeout.measured(this.roundTripMs)
     return undefined
   }
 
@@ -317,21 +342,24 @@ export class PeerLink {
   }
 
   #tickUp(nowMs: number): void {
-    if (this.#queue.isEmpty && nowMs - this.#usedMs > Limits.peerIdleMs) return this.#leave()
+    const idleMs = this.#lane === 'probe' ? Limits.peerProbeIdleMs : Limits.peerIdleMs
+    if (this.#queue.isEmpty && nowMs - this.#usedMs > idleMs) return this.#leave()
     const ping = this.#ping
     if (ping !== undefined) {
       const sinceMs = ping.isWritten ? ping.atMs : this.#progressMs
       if (nowMs - Math.max(ping.atMs, sinceMs) > Limits.peerDeadMs) this.#fail('dead')
-    } else if (nowMs >= this.#pingDueMs) {
-      const next = { sequence: ++this.#pings, atMs: nowMs, isWritten: false }
-      this.#ping = next
-      this.#pingDueMs = nowMs + Limits.peerPingMs
-      const payload = new Uint8Array(4)
-      new DataView(payload.buffer).setUint32(0, next.sequence, true)
-      this.#write(encodeFrame(this.#version, FrameType.ping, payload), () => {
-        next.isWritten = true
-      })
-    }
+    } else if (nowMs >= this.#pingDueMs) this.#sendPing(nowMs)
+  }
+
+  #sendPing(nowMs: number): void {
+    const ping = { sequence: ++this.#pings, atMs: nowMs, isWritten: false }
+    this.#ping = ping
+    this.#pingDueMs = this.#lane === 'probe' ? Number.POSITIVE_INFINITY : nowMs + Limits.peerPingMs
+    const payload = new Uint8Array(4)
+    new DataView(payload.buffer).setUint32(0, ping.sequence, true)
+    this.#write(encodeFrame(this.#version, FrameType.ping, payload), () => {
+      ping.isWritten = true
+    })
   }
 
   /** Sends queued messages at the end of this event loop iteration, so that they go out together. */
@@ -357,6 +385,9 @@ export class PeerLink {
       if (this.#queue.isEmpty) this.#notifyDrained()
       if (this.#state === 'up') this.#flush()
     })
+    if (this.#lane !== 'probe') return
+    if (this.#ping === undefined) this.#sendPing(this.#context.nowMs())
+    else this.#pingDueMs = 0
   }
 
   #write(frame: Uint8Array, written: () => void = () => {}): void {
@@ -389,6 +420,7 @@ export class PeerLink {
   #leave(): void {
     this.#state = 'leaving'
     this.#sinceMs = this.#context.nowMs()
+    this.#stepMs = this.#sinceMs
     this.#socket!.end()
   }
 
@@ -412,8 +444,8 @@ export class PeerLink {
     this.#forget()
     this.#context.counters.disconnects++
     // The connection ended between two messages, so the queued ones are complete. If the peer ended
-    // it, always reconnect: a killed process looks just like a peer that wants a new connection.
-    if (!this.#queue.isEmpty || this.#isPeerInDoubt) this.#begin()
+    // a bulk connection, reconnect: a killed process looks just like a peer that wants a new one.
+    if (!this.#queue.isEmpty || (this.#isPeerInDoubt && this.#lane === 'bulk')) this.#begin()
   }
 
   /** Handles a lost connection. Messages in flight are lost with it. */
@@ -423,7 +455,7 @@ export class PeerLink {
     const wasUp = this.#state === 'up' || this.#state === 'leaving'
     this.#failures = this.#state === 'up' && this.#wasGood() ? 0 : this.#failures + 1
     const restMsMax = Math.min(Limits.peerRestMsMax, Limits.peerRestMsMin * 2 ** Math.min(16, this.#failures))
-    this.#restUntilMs = nowMs() + (random.u32() / 0x1_0000_0000) * restMsMax
+    if (this.#lane === 'bulk') this.#restUntilMs = nowMs() + (random.u32() / 0x1_0000_0000) * restMsMax
     this.#forget()
     counters.disconnects++
     const back = wasUp ? [] : this.#queue.giveBack()

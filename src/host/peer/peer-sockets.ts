@@ -20,7 +20,6 @@ import { isCertificateFor, type PeerCertificates } from './peer-certificates.ts'
 export type PeerSocketsOptions = {
   /** Undefined: connections are not encrypted. */
   readonly certificates: PeerCertificates | undefined
-  readonly lookup: LookupFunction
   /** Called with each connection that another node has opened. */
   readonly accepted: (socket: Socket) => void
   /** Called if one side has no certificate, or one that the other side rejects. */
@@ -74,8 +73,8 @@ export class PeerSockets {
    * Opens a connection, and calls `ready` once it is writable. The socket allows half-open
    * connections.
    */
-  dial({ host, port }: PeerAddress, ready: () => void): Socket {
-    const { certificates, lookup, unproven } = this.#options
+  dial({ host, port }: PeerAddress, lookup: LookupFunction, ready: () => void): Socket {
+    const { certificates, unproven } = this.#options
     const way = { host, port, lookup, allowHalfOpen: true }
     if (certificates === undefined) return this.#keep(connect(way, ready))
     // The CA signs only certificates of this cluster's nodes, so the host name is not checked.

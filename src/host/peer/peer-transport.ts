@@ -1,29 +1,26 @@
 /**
- * Exchanges messages with other nodes. Implements `Network` over TCP (frame.ts, handshake.ts) and
- * UDP (datagram.ts), both on one port.
+ * Exchanges messages with other nodes. Implements `Network` over TCP, on one port (frame.ts,
+ * handshake.ts).
  *
- * Each node dials the nodes that it sends to, and a connection carries messages in one direction.
- * Bulk data and membership messages use separate connections. Membership messages are datagrams
- * over UDP. They use the light connection if they are too long, or if datagrams do not get through.
- * All queues are bounded (config.ts). Data from a peer is checked before it is used, and the first
- * error closes the connection.
+ * Each node dials the nodes that it sends to. A connection carries messages in one direction, and
+ * short replies in the other. The bulk lane and the probe lane have separate connections and
+ * limits. All queues are bounded (config.ts). Data from a peer is checked before it is used, and
+ * the first error closes the connection.
  *
- * With certificates (peer-certificates.ts), all messages use TLS, including those that would
- * otherwise be datagrams. Only nodes of the cluster are admitted. Without certificates, nothing is
- * encrypted or authenticated. Such a node listens on addresses other than loopback only if its
- * operator allows it.
+ * With certificates (peer-certificates.ts), all connections use TLS, and only nodes of the cluster
+ * are admitted. Without certificates, nothing is encrypted or authenticated. Such a node listens on
+ * addresses other than loopback only if its operator allows it.
  */
+
 import type { Socket } from 'node:net'
 import { SunwiseError } from '../../base/errors.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import { type CertificateFiles, Limits } from '../../config.ts'
-import type { Clock, Network, Random } from '../../env.ts'
+import type { Clock, Lane, Network, Random } from '../../env.ts'
 import type { Peer, Respond } from '../../replication/replica/peer-network.ts'
 import { isLoopback } from '../../server/http/address.ts'
-import { datagramHeadBytes } from './datagram.ts'
-import { DatagramPort } from './datagram-port.ts'
 import { protocolVersions } from './frame.ts'
-import type { HandshakeRefusal, Hello, Lane, Versions } from './handshake.ts'
+import type { HandshakeRefusal, Hello, Versions } from './handshake.ts'
 import { InboundConnection } from './inbound-connection.ts'
 import { MemoryBudget } from './memory-budget.ts'
 import { NameLookup } from './name-lookup.ts'
@@ -40,8 +37,6 @@ export type PeerTransportOptions = {
   readonly nodeId: string
   /** Same format as `nodeId`. Undefined until the node has joined a cluster. */
   readonly clusterId?: string | undefined
-  /** 16-byte key that authenticates datagrams. Undefined: they are not authenticated. */
-  readonly clusterKey?: Uint8Array | undefined
   readonly host: string
   /** 0 takes any free port. */
   readonly port: number
@@ -52,8 +47,6 @@ export type PeerTransportOptions = {
   readonly insecure: boolean
   /** Supported protocol versions. Default: those of this program. */
   readonly versions?: Versions
-  /** False: sends no datagrams and uses only TCP. With certificates, UDP is never used. */
-  readonly udp?: boolean
   readonly clock: Clock
   readonly random: Random
   /**
@@ -80,7 +73,7 @@ export type PeerTransportOptions = {
   readonly warn?: (text: string) => void
 }
 
-/** State of the connections to one address. */
+/** State of the bulk connection to one address. */
 export type PeerStatus = {
   readonly address: string
   readonly nodeId: string | undefined
@@ -91,32 +84,31 @@ export type PeerStatus = {
   readonly roundTripMs: number | undefined
 }
 
-type Links = { readonly bulk: PeerLink; light: PeerLink | undefined }
-
 const tickMs = 100
+const linksMax = { bulk: Limits.peerAddressesMax, probe: Limits.peerProbeConnectionsOutMax } as const
+const inboundMax = { bulk: Limits.peerConnectionsMax, probe: Limits.peerProbeConnectionsInMax } as const
 /**
  * Time before the expiry of the certificate at which warnings start, and the interval between them.
  */
 const certificateWarnMs = 7 * 86_400_000
 const certificateWarnRestMs = 3_600_000
-const bindTriesMax = 10
 
 export class PeerTransport implements Network {
   readonly counters = new PeerCounters()
   readonly #options: PeerTransportOptions
   readonly #context: PeerContext
-  readonly #links = new Map<string, Links>()
+  /** Outgoing connections by address. */
+  readonly #links = { bulk: new Map<string, PeerLink>(), probe: new Map<string, PeerLink>() }
   /**
-   * Incoming connections: unidentified ones, oldest first, and identified ones by node and lane.
+   * Incoming connections: unidentified ones, oldest first, and identified ones by lane and node.
    */
   readonly #unidentified = new Set<InboundConnection>()
-  readonly #inbound = new Map<string, InboundConnection>()
+  readonly #inbound = { bulk: new Map<string, InboundConnection>(), probe: new Map<string, InboundConnection>() }
   /** Incoming connections that are ending, whose peers have already opened new ones. */
   readonly #leaving = new Set<InboundConnection>()
   readonly #sockets: PeerSockets
   readonly #certificates: PeerCertificates | undefined
   readonly #warnings: PeerWarnings
-  #datagrams: DatagramPort | undefined
   #timer: NodeJS.Timeout | undefined
   #clusterId: string | undefined
   #address = ''
@@ -135,7 +127,6 @@ export class PeerTransport implements Network {
     this.#warnings = new PeerWarnings(clock, options.warn)
     this.#sockets = new PeerSockets({
       certificates,
-      lookup: names.lookup,
       accepted: (socket) => this.#accept(socket),
       unproven: (direction, where, why) => {
         this.counters.count(direction, 'tls')
@@ -149,17 +140,16 @@ export class PeerTransport implements Network {
       clusterId: () => this.#clusterId,
       nowMs: () => clock.monotonicMs(),
       random,
-      names,
       counters: this.counters,
       sendRoom: new MemoryBudget(Limits.peerQueueBytesAllMax),
       receiveRoom: new MemoryBudget(Limits.peerReceiveBytesAllMax),
-      dial: (address, ready) => this.#sockets.dial(address, ready),
+      dial: (address, lane, ready) =>
+        this.#sockets.dial(address, lane === 'probe' ? names.lookupCached : names.lookup, ready),
       isProven: (socket, id) => this.#sockets.isProven(socket, id),
       receive: (from, message, ageMs, answer) => {
         if (this.#isClosing) return
-        const links = this.#links.get(from.address)
-        links?.bulk.heard()
-        links?.light?.heard()
+        this.#links.bulk.get(from.address)?.heard()
+        this.#links.probe.get(from.address)?.heard()
         receive(from, message, ageMs, answer)
       },
       returned: (address, message) => {
@@ -207,45 +197,32 @@ export class PeerTransport implements Network {
     return this.#port
   }
 
-  /** Maximum length of a message sent as a datagram. Longer ones use the light connection. */
-  get datagramBytesMax(): number {
-    return Limits.peerDatagramBytesMax - datagramHeadBytes - this.#address.length
-  }
-
   /**
    * Queues a copy of a message for an address. Returns false if it was not accepted: the queue is
    * full, the message is too long, or the address was unreachable a moment ago.
    */
-  send(address: string, bytes: Uint8Array, kind: 'stream' | 'datagram'): boolean {
-    if (this.#isClosing) return false
-    if (kind === 'stream') return this.#linksOf(address)?.bulk.send(bytes) ?? false
-    const datagrams = this.#datagrams
-    const isSent = datagrams?.send(address, bytes) ?? false
-    if (isSent && !datagrams!.missesEchoes(address)) return true
-    return this.#light(address, bytes) || isSent
+  send(address: string, bytes: Uint8Array, lane: Lane): boolean {
+    BUG: if (plantedBug === 'queues gossip behind bulk data') return this.#linkTo(address, 'bulk')?.send(bytes) ?? false
+    return this.#linkTo(address, lane)?.send(bytes) ?? false
   }
 
   /** Sets the node's cluster. Closes connections with nodes of other clusters. */
-  setCluster(clusterId: string, clusterKey: Uint8Array | undefined): void {
+  setCluster(clusterId: string): void {
     this.#clusterId = clusterId
-    this.#datagrams?.setKey(clusterKey)
     const isOther = (id: string | undefined): boolean => id !== undefined && id !== clusterId
-    for (const connection of [...this.#inbound.values(), ...this.#leaving])
-      if (isOther(connection.peer?.clusterId)) connection.close('cluster')
-    for (const { bulk, light } of this.#links.values()) {
-      for (const link of [bulk, light]) if (link?.isUp === true && isOther(link.peerClusterId)) link.close()
-    }
+    for (const connection of this.#allInbound()) if (isOther(connection.peer?.clusterId)) connection.close('cluster')
+    for (const link of this.#allLinks()) if (link.isUp && isOther(link.peerClusterId)) link.close()
   }
 
-  /** Returns the state of all addresses that this node sends to. */
+  /** Returns the state of all addresses that this node sends bulk messages to. */
   peers(): PeerStatus[] {
-    return [...this.#links.values()].map(({ bulk, light }) => ({
-      address: bulk.address,
-      nodeId: bulk.peerNodeId ?? light?.peerNodeId,
-      isConnected: bulk.isUp,
-      version: this.protocolWith(bulk.address),
-      queueBytes: bulk.queueBytes + (light?.queueBytes ?? 0),
-      roundTripMs: bulk.roundTripMs ?? light?.roundTripMs,
+    return [...this.#links.bulk.values()].map((link) => ({
+      address: link.address,
+      nodeId: link.peerNodeId,
+      isConnected: link.isUp,
+      version: link.version,
+      queueBytes: link.queueBytes,
+      roundTripMs: link.roundTripMs,
     }))
   }
 
@@ -253,8 +230,7 @@ export class PeerTransport implements Network {
    * Returns the protocol version used with the node at an address. Undefined while not connected.
    */
   protocolWith(address: string): number | undefined {
-    const links = this.#links.get(address)
-    return links?.bulk.version ?? links?.light?.version
+    return this.#links.bulk.get(address)?.version ?? this.#links.probe.get(address)?.version
   }
 
   /**
@@ -263,19 +239,16 @@ export class PeerTransport implements Network {
    */
   hasDuplicateAt(address: string): Promise<boolean> {
     return new Promise((resolve) => {
-      const links = this.#isClosing ? undefined : this.#linksOf(address)
-      if (links === undefined) resolve(false)
-      else links.bulk.findDuplicateNode(resolve)
+      const link = this.#linkTo(address, 'bulk')
+      if (link === undefined) resolve(false)
+      else link.findDuplicateNode(resolve)
     })
   }
 
   /** Checks timeouts of connections and renews certificates. Called by a timer. */
   tick(): void {
     const nowMs = this.#context.nowMs()
-    for (const { bulk, light } of this.#links.values()) {
-      bulk.tick(nowMs)
-      light?.tick(nowMs)
-    }
+    for (const link of this.#allLinks()) link.tick(nowMs)
     for (const connection of this.#allInbound()) connection.tick(nowMs)
     if (this.#certificates === undefined || nowMs < this.#nextCertificatesMs) return
     this.#nextCertificatesMs = nowMs + Limits.peerCertificatesMs
@@ -289,7 +262,7 @@ export class PeerTransport implements Network {
   async close(graceMs = 1_000): Promise<void> {
     if (this.#isClosing) return
     this.#isClosing = true
-    const links = [...this.#links.values()].flatMap(({ bulk, light }) => (light === undefined ? [bulk] : [bulk, light]))
+    const links = this.#allLinks()
     await within(graceMs, Promise.all(links.map((link) => new Promise<void>((resolve) => link.drained(resolve)))))
     for (const link of links) link.end()
     const closed = this.#sockets.closed()
@@ -298,32 +271,17 @@ export class PeerTransport implements Network {
     for (const link of links) link.close()
     clearInterval(this.#timer)
     this.#sockets.destroyAll()
-    await Promise.all([this.#datagrams?.close(), this.#sockets.stopListening()])
+    await this.#sockets.stopListening()
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close()
   }
 
-  /**
-   * Opens TCP and UDP on the same port. If the system chooses the port, it may be free for TCP and
-   * taken for UDP, so this retries.
-   */
   async #open(): Promise<void> {
-    const { host, port, advertised, udp = true, clusterKey } = this.#options
-    for (let tries = 1; ; tries++) {
-      this.#port = await this.#sockets.listen(host, port)
-      this.#address = advertised ?? formatPeerAddress({ host, port: this.#port })
-      if (!udp || this.#certificates !== undefined) break
-      try {
-        this.#datagrams = await DatagramPort.open(this.#context, host, this.#port)
-        this.#datagrams.setKey(clusterKey)
-        break
-      } catch (error) {
-        await this.#sockets.stopListening()
-        if (port !== 0 || tries === bindTriesMax) throw error
-      }
-    }
+    const { host, port, advertised } = this.#options
+    this.#port = await this.#sockets.listen(host, port)
+    this.#address = advertised ?? formatPeerAddress({ host, port: this.#port })
     // Run after pending input. After a pause of this process, answers may be waiting, and their
     // peers are not dead.
     this.#timer = setInterval(() => setImmediate(() => this.tick()), tickMs)
@@ -338,11 +296,8 @@ export class PeerTransport implements Network {
       if (await certificates.renew()) {
         this.counters.renewals++
         this.#sockets.renew()
-        for (const { bulk, light } of this.#links.values()) {
-          bulk.renew()
-          light?.renew()
-        }
-        for (const connection of this.#inbound.values()) connection.renew()
+        for (const link of this.#allLinks()) link.renew()
+        for (const connection of this.#admittedInbound()) connection.renew()
       }
     } catch (error) {
       this.#warnings.say(`${error instanceof Error ? error.message : error}; the previous certificates stay in use`)
@@ -355,8 +310,16 @@ export class PeerTransport implements Network {
       )
   }
 
+  #allLinks(): readonly PeerLink[] {
+    return [...this.#links.bulk.values(), ...this.#links.probe.values()]
+  }
+
+  #admittedInbound(): readonly InboundConnection[] {
+    return [...this.#inbound.bulk.values(), ...this.#inbound.probe.values()]
+  }
+
   #allInbound(): readonly InboundConnection[] {
-    return [...this.#unidentified, ...this.#inbound.values(), ...this.#leaving]
+    return [...this.#unidentified, ...this.#admittedInbound(), ...this.#leaving]
   }
 
   #accept(socket: Socket): void {
@@ -375,7 +338,8 @@ export class PeerTransport implements Network {
       this.#unidentified.delete(connection)
       this.#leaving.delete(connection)
       const { peer } = connection
-      if (peer !== undefined && this.#inbound.get(keyOf(peer)) === connection) this.#inbound.delete(keyOf(peer))
+      if (peer !== undefined && this.#inbound[peer.lane].get(peer.nodeId) === connection)
+        this.#inbound[peer.lane].delete(peer.nodeId)
     })
   }
 
@@ -385,62 +349,55 @@ export class PeerTransport implements Network {
    */
   #admit(connection: InboundConnection, hello: Hello): HandshakeRefusal | undefined {
     if (this.#isClosing) return 'closing'
-    const key = keyOf(hello)
-    const before = this.#inbound.get(key)
-    if (before === undefined && this.#inbound.size >= Limits.peerConnectionsMax) return 'full'
+    const inbound = this.#inbound[hello.lane]
+    const before = inbound.get(hello.nodeId)
+    if (before === undefined && inbound.size >= inboundMax[hello.lane]) {
+      if (hello.lane === 'bulk') return 'full'
+      const [nodeId, oldest] = [...inbound].reduce((a, b) => (b[1].heardMs < a[1].heardMs ? b : a))
+      inbound.delete(nodeId)
+      oldest.close()
+    }
     this.#unidentified.delete(connection)
-    this.#inbound.set(key, connection)
+    inbound.set(hello.nodeId, connection)
     if (before?.isLeft === true && this.#leaving.size < Limits.peerConnectionsMax) {
       this.#leaving.add(before)
       connection.follow(before)
     } else before?.close('replaced')
     // If another node had this address before, messages for the new node must not go to the old
     // one.
-    const links = this.#links.get(hello.address)
-    for (const link of [links?.bulk, links?.light]) {
+    for (const link of [this.#links.bulk.get(hello.address), this.#links.probe.get(hello.address)]) {
       if (link?.isUp === true && link.peerNodeId !== hello.nodeId) link.renew()
     }
     return undefined
   }
 
-  #light(address: string, bytes: Uint8Array): boolean {
-    const links = this.#linksOf(address)
-    if (links === undefined) return false
-    links.light ??= new PeerLink(this.#context, address, 'light')
-    BUG: if (plantedBug === 'queues gossip behind bulk data') return links.bulk.send(bytes)
-    return links.light.send(bytes)
-  }
-
-  #linksOf(address: string): Links | undefined {
-    const found = this.#links.get(address)
+  #linkTo(address: string, lane: Lane): PeerLink | undefined {
+    if (this.#isClosing) return undefined
+    const links = this.#links[lane]
+    const found = links.get(address)
     if (found !== undefined) return found
-    if (parsePeerAddress(address) === undefined || (this.#links.size >= Limits.peerAddressesMax && !this.#evictLink()))
+    if (parsePeerAddress(address) === undefined || (links.size >= linksMax[lane] && !this.#evictLink(lane)))
       return undefined
-    const links: Links = { bulk: new PeerLink(this.#context, address, 'bulk'), light: undefined }
-    this.#links.set(address, links)
-    return links
+    const link = new PeerLink(this.#context, address, lane)
+    links.set(address, link)
+    return link
   }
 
   /**
-   * Forgets the least recently used address without queued messages. Returns false if there is
-   * none.
+   * Closes and forgets the least recently used link, but no bulk link with queued messages. Returns
+   * false if there is none.
    */
-  #evictLink(): boolean {
-    const usedMs = ({ bulk, light }: Links): number => Math.max(bulk.usedMs, light?.usedMs ?? 0)
-    const isIdle = ({ bulk, light }: Links): boolean => bulk.queueBytes + (light?.queueBytes ?? 0) === 0
-    let oldest: Links | undefined
-    for (const links of this.#links.values()) {
-      if (isIdle(links) && (oldest === undefined || usedMs(links) < usedMs(oldest))) oldest = links
+  #evictLink(lane: Lane): boolean {
+    let oldest: PeerLink | undefined
+    for (const link of this.#links[lane].values()) {
+      if (lane === 'bulk' && link.queueBytes > 0) continue
+      if (oldest === undefined || link.usedMs < oldest.usedMs) oldest = link
     }
     if (oldest === undefined) return false
-    oldest.bulk.close()
-    oldest.light?.close()
-    return this.#links.delete(oldest.bulk.address)
+    this.#links[lane].delete(oldest.address)
+    oldest.close()
+    return true
   }
-}
-
-function keyOf({ nodeId, lane }: { readonly nodeId: string; readonly lane: Lane }): string {
-  return `${nodeId} ${lane}`
 }
 
 /** Waits for `work`, but at most `limitMs`. */

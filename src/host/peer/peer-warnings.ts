@@ -4,6 +4,8 @@ import type { PeerProblem } from './peer-counters.ts'
 
 const restMsDefault = 60_000
 const textsMax = 256
+const versionAdvice =
+  'Run the same release on both, or move the data to a new cluster with "sunwise export" and "sunwise import"'
 
 export class PeerWarnings {
   readonly #clock: Clock
@@ -18,7 +20,8 @@ export class PeerWarnings {
 
   /** Logs a problem with the peer at `where`. */
   warn(where: string, problem: PeerProblem, more = ''): void {
-    this.say(`Peer ${where}: ${problemTexts[problem]}${more === '' ? '' : ` (${more})`}`)
+    const advice = problem === 'version' ? `. ${versionAdvice}` : ''
+    this.say(`Peer ${where}: ${problemTexts[problem]}${more === '' ? '' : ` (${more})`}${advice}`)
   }
 
   /** Logs a text, unless it was logged within the last `restMs`. */
@@ -55,5 +58,4 @@ const problemTexts: { readonly [Problem in PeerProblem]: string } = {
   replaced: 'it has connected again',
   overstays: 'it kept using a connection that this node has closed',
   tls: 'one of the two nodes has no certificate that the other trusts',
-  code: 'its datagrams do not have the authentication code of this cluster',
 }

@@ -23,10 +23,7 @@ export type SendQueueLimits = {
  */
 type Frame = { readonly bytes: Uint8Array; readonly end: number; readonly messages: number; readonly sinceMs: number }
 
-/**
- * Length of the time before the entries. In versions without a time, frames start this many bytes
- * later in their buffer.
- */
+/** Length of the time before the entries. */
 const timeBytes = 8
 const entriesStart = frameHeaderBytes + timeBytes
 /** Milliseconds during which a frame accepts messages. */

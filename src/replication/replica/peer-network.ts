@@ -19,7 +19,7 @@
  *   0 u8 channel   1 u32 run   5 u64 position   13 body
  */
 import { pooledBytes } from '../../base/byte-pool.ts'
-import type { Network } from '../../env.ts'
+import type { Lane, Network } from '../../env.ts'
 
 export type PeerNetworkOptions = {
   readonly network: Network
@@ -67,11 +67,6 @@ export class PeerNetwork {
     return this.#members
   }
 
-  /** Maximum size of a datagram without its channel byte. */
-  get datagramBytesMax(): number {
-    return this.#options.network.datagramBytesMax - 1
-  }
-
   adopt(members: readonly Peer[]): void {
     this.#members = new Map(members.map(({ nodeId, address }) => [nodeId, address]))
   }
@@ -92,15 +87,15 @@ export class PeerNetwork {
   /** Queues a message for a node. Returns false if it cannot be sent now. */
   send(nodeId: string, channel: number, bytes: Uint8Array): boolean {
     const address = this.#addressOf(nodeId)
-    return address !== undefined && this.sendTo(address, channel, bytes, 'stream')
+    return address !== undefined && this.sendTo(address, channel, bytes, 'bulk')
   }
 
   /** Like `send`, for an address. */
-  sendTo(address: string, channel: number, bytes: Uint8Array, kind: Parameters<Network['send']>[2]): boolean {
+  sendTo(address: string, channel: number, bytes: Uint8Array, lane: Lane): boolean {
     const { network, progress } = this.#options
-    if (channel !== Channel.data) return network.send(address, framed(channel, bytes), kind)
+    if (channel !== Channel.data) return network.send(address, framed(channel, bytes), lane)
     const { run, position } = progress()
-    return network.send(address, dataMessage(run, position, bytes), kind)
+    return network.send(address, dataMessage(run, position, bytes), lane)
   }
 
   #addressOf(nodeId: string): string | undefined {

@@ -15,8 +15,10 @@ export type MembershipFigures = {
   readonly deadMs: number
   /** Time between the first and the last member that marked the node dead. */
   readonly spreadMs: number
+  /** Per member, while nothing changes. The bytes are those of messages, without handshakes. */
   readonly bytesPerSecond: number
-  /** Live members marked dead, with 5 % of datagrams lost and 5 % of members stalled 5 s of 20. */
+  readonly connectionsPerSecond: number
+  /** Live members marked dead, with 5 % of packets lost and 5 % of members stalled 5 s of 20. */
   readonly wronged: number
 }
 
@@ -30,7 +32,9 @@ export function figuresOf(count: number, seed = `report ${count}`): MembershipFi
   while (!sim.hasConverged()) sim.run(seconds)
   sim.run(20 * seconds)
   for (const member of sim.members) member.bytesSent = 0
+  sim.network.dials = 0
   sim.run(30 * seconds)
+  const connectionsPerSecond = sim.network.dials / count / 30
   const bytesPerSecond = sim.members.reduce((sum, { bytesSent }) => sum + bytesSent, 0) / count / 30
   const suspectedMs: number[] = []
   const deadMs: number[] = []
@@ -51,7 +55,7 @@ export function figuresOf(count: number, seed = `report ${count}`): MembershipFi
     while (!sim.hasConverged()) sim.run(seconds)
   }
   sim.observations.length = 0
-  sim.lossOneIn = 20
+  sim.network.lossOneIn = 20
   for (let round = 0; round < 5; round++) {
     for (const member of sim.members) {
       if (sim.random.chance(1, 20)) member.stalledUntilMs = sim.nowMs + 5 * seconds
@@ -65,6 +69,7 @@ export function figuresOf(count: number, seed = `report ${count}`): MembershipFi
     deadMs: median(deadMs),
     spreadMs: median(spreadMs),
     bytesPerSecond,
+    connectionsPerSecond,
     wronged,
   }
 }

@@ -1,14 +1,13 @@
 /**
- * Simulates many members over a network. Messages are delayed and lost. Members stall, crash,
- * restart and lose connections. A seed determines all events. Time advances in ticks.
+ * Simulates many members over TCP (tcp-sim.ts). Members stall, crash, restart and lose connections.
+ * A seed determines all events.
  */
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { type Member, Membership, type MembershipParameters } from '../../../src/cluster/membership/membership.ts'
 import type { MemberState } from '../../../src/cluster/membership/messages.ts'
+import { SimHost, TcpSim } from './tcp-sim.ts'
 
 const tickMs = 50
-
-type Flight = { readonly atMs: number; readonly from: string; readonly to: string; readonly bytes: Uint8Array }
 
 export type SimMember = {
   readonly nodeId: string
@@ -18,7 +17,7 @@ export type SimMember = {
   isUp: boolean
   /** The highest incarnation that the member stored. */
   incarnation: number
-  readonly inbox: { readonly from: string; readonly bytes: Uint8Array }[]
+  host: SimHost
   bytesSent: number
 }
 
@@ -34,17 +33,12 @@ export class MembershipSim {
   readonly members: SimMember[] = []
   readonly observations: Observation[] = []
   nowMs = 0
-  /** One in this many datagrams is lost. 0 disables losses. */
-  lossOneIn = 0
-  /** Returns whether messages from one address reach the other. */
-  reaches: (from: string, to: string) => boolean = () => true
+  readonly network: TcpSim
   readonly #parameters: Partial<MembershipParameters>
-  readonly #byAddress = new Map<string, SimMember>()
-  /** Messages by the tick in which they arrive. */
-  readonly #flights = new Map<number, Flight[]>()
 
   constructor(seed: number | string, parameters: Partial<MembershipParameters> = {}) {
     this.random = new SeededRandom(seed)
+    this.network = new TcpSim(this.random.fork('network'))
     this.#parameters = parameters
   }
 
@@ -63,16 +57,25 @@ export class MembershipSim {
       stalledUntilMs: 0,
       isUp: true,
       incarnation: 1,
-      inbox: [],
+      host: undefined as never,
       bytesSent: 0,
     }
     this.members.push(member)
-    this.#byAddress.set(member.address, member)
     this.#begin(member)
     return member
   }
 
   #begin(member: SimMember): void {
+    const { network } = this
+    const host = new SimHost(member.address, (from, bytes, respond) => {
+      const counted = (response: Uint8Array): boolean => {
+        member.bytesSent += response.length
+        return respond!(response)
+      }
+      member.membership.receive(from, bytes, network.events.nowMs, respond && counted)
+    })
+    member.host = host
+    network.hosts.set(member.address, host)
     member.membership = new Membership({
       nodeId: member.nodeId,
       address: member.address,
@@ -80,15 +83,9 @@ export class MembershipSim {
       random: this.random.fork(`${member.nodeId} ${member.incarnation}`),
       nowMs: this.nowMs,
       parameters: this.#parameters,
-      send: (to, bytes, kind) => {
+      send: (to, bytes, lane) => {
         member.bytesSent += bytes.length
-        if (kind === 'datagram' && this.lossOneIn > 0 && this.random.chance(1, this.lossOneIn)) return
-        const atMs = this.nowMs + this.random.between(1, 3)
-        const step = Math.ceil(atMs / tickMs)
-        const flights = this.#flights.get(step)
-        const flight = { atMs, from: member.address, to, bytes: bytes.slice() }
-        if (flights === undefined) this.#flights.set(step, [flight])
-        else flights.push(flight)
+        network.send(host, to, bytes, lane)
       },
       changed: ({ nodeId, state }: Member) =>
         this.observations.push({ atMs: this.nowMs, observer: member.nodeId, nodeId, state }),
@@ -102,13 +99,12 @@ export class MembershipSim {
 
   crash(member: SimMember): void {
     member.isUp = false
-    member.inbox.length = 0
+    member.host.isUp = false
   }
 
   /** Restarts a member with its stored incarnation. Nothing answers at an address that it leaves. */
   restart(member: SimMember, address = member.address): void {
-    this.#byAddress.delete(member.address)
-    this.#byAddress.set(address, member)
+    this.crash(member)
     member.address = address
     member.isUp = true
     member.incarnation++
@@ -117,23 +113,20 @@ export class MembershipSim {
 
   /** Advances the simulated time. */
   run(durationMs: number, each?: () => void): void {
+    const { events } = this.network
     for (const endMs = this.nowMs + durationMs; this.nowMs < endMs; ) {
       this.nowMs += tickMs
-      const step = Math.round(this.nowMs / tickMs)
-      const arrived = this.#flights.get(step) ?? []
-      this.#flights.delete(step)
-      arrived.sort((a, b) => a.atMs - b.atMs)
-      for (const { from, to, bytes } of arrived) {
-        const member = this.#byAddress.get(to)
-        if (member === undefined || !member.isUp || !this.reaches(from, to)) continue
-        // A stalled member reads its messages when it resumes.
-        if (this.nowMs < member.stalledUntilMs) member.inbox.push({ from, bytes })
-        else member.membership.receive(from, bytes, this.nowMs)
-      }
-      for (const member of this.members) {
-        if (!member.isUp || this.nowMs < member.stalledUntilMs) continue
-        member.membership.tick(this.nowMs)
-        for (const { from, bytes } of member.inbox.splice(0)) member.membership.receive(from, bytes, this.nowMs)
+      for (const { host, stalledUntilMs } of this.members) if (this.nowMs < stalledUntilMs) host.backlog ??= []
+      while (events.step(this.nowMs));
+      events.nowMs = this.nowMs
+      for (const { isUp, stalledUntilMs, membership, host } of this.members) {
+        if (!isUp || this.nowMs < stalledUntilMs) continue
+        // As in Node, a process that resumes runs its timers before it reads its sockets.
+        membership.tick(this.nowMs)
+        const { backlog = [] } = host
+        host.backlog = undefined
+        for (const work of backlog) work()
+        if (this.nowMs % 1000 === 0) this.network.expire(host)
       }
       each?.()
     }

@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Membership, membershipDefaults } from '../../../src/cluster/membership/membership.ts'
-import { decodeMessage, encodeMessage } from '../../../src/cluster/membership/messages.ts'
+import { decodeMessage, encodeMessage, headBytesMax } from '../../../src/cluster/membership/messages.ts'
 import { suspicionMs } from '../../../src/cluster/membership/suspicion.ts'
 import { Limits } from '../../../src/config.ts'
 import { scale } from '../../tier.ts'
@@ -76,19 +76,79 @@ test('Membership: a member that stalls repeatedly marks no other member dead, an
   assert.ok(sim.runUntil(() => sim.hasConverged(), 60 * seconds) !== undefined)
 })
 
-test('Membership: no member is marked dead when 10 % of the datagrams are lost', (t) => {
+test('Membership: no member is marked dead when 10 % of the packets are lost', (t) => {
   const sim = cluster('loss', 30)
-  sim.lossOneIn = 10
+  sim.network.lossOneIn = 10
   sim.run(300 * seconds)
   const dead = sim.observations.filter(({ state }) => state === 'dead')
   t.diagnostic(`${sim.observations.filter(({ state }) => state === 'suspect').length} suspicions heard in 300 s`)
   assert.deepEqual(dead, [])
 })
 
+test('Membership: no member is marked dead under loss and stalls when probes need new connections (slow)', () => {
+  const sim = cluster('connections', 100)
+  sim.network.roundTripMs = 40
+  sim.network.lossOneIn = 20
+  sim.network.dials = 0
+  for (let round = 0; round < 3; round++) {
+    for (const member of sim.members) if (sim.random.chance(1, 20)) member.stalledUntilMs = sim.nowMs + 5 * seconds
+    sim.run(20 * seconds)
+  }
+  assert.ok(sim.network.dials > 60 * sim.members.length, `Only ${sim.network.dials} connections were opened`)
+  assert.ok(
+    sim.observations.some(({ state }) => state === 'suspect'),
+    'The faults must cause suspicions',
+  )
+  assert.deepEqual(
+    sim.observations.filter(({ state }) => state === 'dead'),
+    [],
+  )
+})
+
+test('Membership: probes on new TLS connections cause no suspicion at a round trip of 220 ms', () => {
+  const sim = cluster('distant', 40)
+  sim.network.roundTripMs = 220
+  sim.run(60 * seconds)
+  assert.deepEqual(sim.observations, [])
+})
+
+test('Membership: a member that can connect to others but accepts no connections is marked dead', () => {
+  const sim = cluster('firewall', 5)
+  const hidden = sim.members[2]!
+  const send = sim.network.send.bind(sim.network)
+  sim.network.send = (from, to, ...rest) => to === hidden.address || send(from, to, ...rest)
+  assert.ok(sim.runUntil(() => sim.allSee(hidden.nodeId, ['dead']), 60 * seconds) !== undefined)
+  sim.observations.length = 0
+  sim.run(60 * seconds)
+  assert.deepEqual(sim.observations, [])
+})
+
+test('Membership: updates fill a message but never exceed its limit', () => {
+  const lengths: number[] = []
+  const membership = new Membership({
+    nodeId: '00000000000000aa',
+    address: 'a:1',
+    incarnation: 1,
+    random: new SeededRandom('full'),
+    nowMs: 0,
+    send: (_, bytes, lane) => lane === 'probe' && lengths.push(bytes.length),
+  })
+  for (let index = 0; index < 200; index++) {
+    const nodeId = (0x1000 + index).toString(16).padStart(16, '0')
+    const address = `b${'x'.repeat(index % 40)}:1`
+    const update = { nodeId, state: 'alive', incarnation: 1, from: nodeId, address } as const
+    membership.receive('b:1', encodeMessage({ type: 'gossip', sender: nodeId, updates: [update] }), 0)
+  }
+  for (let nowMs = 50; nowMs < 5000; nowMs += 50) membership.tick(nowMs)
+  const { messageBytesMax } = membershipDefaults
+  const longest = Math.max(...lengths)
+  assert.ok(longest <= messageBytesMax && longest > messageBytesMax - headBytesMax - 50, `${longest} bytes`)
+})
+
 test('Membership: both sides of a network partition see the other down, and reunite later', () => {
   const sim = cluster('partition', 10)
   const side = (address: string): boolean => Number(/\d+/.exec(address)![0]) < 4
-  sim.reaches = (from, to) => side(from) === side(to)
+  sim.network.reaches = (from, to) => side(from) === side(to)
   sim.run(60 * seconds)
   for (const observer of sim.members) {
     for (const member of sim.members) {
@@ -96,7 +156,7 @@ test('Membership: both sides of a network partition see the other down, and reun
       assert.equal(observer.membership.member(member.nodeId)!.state, wanted)
     }
   }
-  sim.reaches = () => true
+  sim.network.reaches = () => true
   assert.ok(sim.runUntil(() => sim.hasConverged(), 120 * seconds) !== undefined)
 })
 
@@ -108,10 +168,10 @@ test('Membership: a member that was cut off is alive for all within 3 s after re
   ] as const) {
     const sim = cluster(`cut off ${count}`, count)
     const alone = sim.members[0]!.address
-    sim.reaches = (from, to) => (from === alone) === (to === alone)
+    sim.network.reaches = (from, to) => (from === alone) === (to === alone)
     sim.run(cutMs * seconds)
     assert.equal(sim.members[1]!.membership.member(sim.members[0]!.nodeId)!.state, 'dead')
-    sim.reaches = () => true
+    sim.network.reaches = () => true
     const tookMs = sim.runUntil(() => sim.hasConverged(), 60 * seconds)
     assert.ok(tookMs !== undefined && tookMs <= 3 * seconds, `${count} members after ${cutMs} s: ${tookMs} ms`)
   }
@@ -119,7 +179,7 @@ test('Membership: a member that was cut off is alive for all within 3 s after re
 
 test('Membership: a broken link between two members causes no suspicion', () => {
   const sim = cluster('one way', 10)
-  sim.reaches = (from, to) => !(from === sim.members[2]!.address && to === sim.members[3]!.address)
+  sim.network.reaches = (from, to) => !(from === sim.members[2]!.address && to === sim.members[3]!.address)
   sim.run(120 * seconds)
   assert.deepEqual(sim.observations, [])
 })
@@ -130,7 +190,7 @@ test('Membership: a member with a bad connection suspects others less often', (t
     sim.start(30)
     assert.ok(sim.runUntil(() => sim.hasConverged(), 120 * seconds) !== undefined)
     const deaf = sim.members[4]!
-    sim.reaches = (from, to) => (from !== deaf.address && to !== deaf.address) || sim.random.chance(1, 4)
+    sim.network.reaches = (from, to) => (from !== deaf.address && to !== deaf.address) || sim.random.chance(1, 4)
     sim.observations.length = 0
     sim.run(300 * seconds)
     return sim.observations.filter(

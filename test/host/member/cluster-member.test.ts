@@ -682,7 +682,7 @@ test('A member logs once that another node has a different topology of the same 
   const sender = 'f0f0f0f0f0f0f0f0'
   const other = await peers.at('other:1')({
     nodeId: sender,
-    cluster: undefined,
+    clusterId: undefined,
     received: () => {},
     returned: () => {},
     lost: () => {},
@@ -690,7 +690,7 @@ test('A member logs once that another node has a different topology of the same 
   })
   const have = encodeTopologyLogMessage({ type: 'have', clusterId, sender, acceptor: sender, epoch, digest: sender })
   const topologyLogChannel = 3
-  for (let times = 0; times < 3; times++) other.send('forked:1', Buffer.of(topologyLogChannel, ...have), 'stream')
+  for (let times = 0; times < 3; times++) other.send('forked:1', Buffer.of(topologyLogChannel, ...have), 'bulk')
   await until('it is told', async () => log.some((line) => line.includes(sender)))
   await ask(server, 'GET', '/v1/cluster')
   const told = log.filter((line) => line.includes(sender))

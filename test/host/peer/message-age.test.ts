@@ -54,7 +54,7 @@ async function relayed(t: TestContext, options: readonly Partial<PeerTransportOp
     far.pipe(near)
   })
   const address = await listening(t, relay)
-  const send = (text: string): boolean => from.transport.send(address, textOf(text), 'stream')
+  const send = (text: string): boolean => from.transport.send(address, textOf(text), 'bulk')
   const withhold = (): void => {
     for (const socket of sockets) socket.unpipe().pause()
   }

@@ -3,18 +3,22 @@ import assert from 'node:assert/strict'
 import dns, { type LookupAddress, type LookupOptions } from 'node:dns'
 import { syncBuiltinESMExports } from 'node:module'
 import { after, test } from 'node:test'
+import type { Lane } from '../../../src/env.ts'
 import { until } from '../../support/wait.ts'
-import { idOf, openPeer, textOf } from './peer-rig.ts'
+import { idOf, openPeer, pair, textOf } from './peer-rig.ts'
 
 /** The records of the fake DNS. A name without an entry cannot be resolved. */
 const zone = new Map<string, readonly string[]>()
 let questions = 0
+/** Whether the fake DNS never responds. */
+let hangs = false
 const { lookup } = dns
 type Done = (error: Error | null, addresses: LookupAddress[]) => void
 const fake = (name: string, options: LookupOptions, done: Done): void => {
   // Servers resolve their listen address with the real lookup.
   if (!name.endsWith('.test')) return Reflect.apply(lookup, dns, [name, options, done])
   questions++
+  if (hangs) return
   const addresses = (zone.get(name) ?? []).map((address) => ({ address, family: 4 }))
   setImmediate(() => done(addresses.length === 0 ? new Error('The name service is down') : null, addresses))
 }
@@ -31,25 +35,42 @@ test('PeerTransport resolves names for each connection and falls back to the las
   const b = await openPeer({ nodeId: idOf(2), host: '127.0.0.1' })
   t.after(() => Promise.all([a.transport.close(0), b.transport.close(0)]))
   const address = `node.test:${b.transport.port}`
-  const reach = (kind: 'stream' | 'datagram'): Promise<void> => {
+  const reach = (lane: Lane): Promise<void> => {
     const before = b.come.length
-    return until(`a ${kind} has come`, () => {
-      a.transport.send(address, textOf('x'), kind)
+    return until(`a message has arrived on the ${lane} lane`, () => {
+      a.transport.send(address, textOf('x'), lane)
       return b.come.length > before
     })
   }
-  a.transport.send(address, textOf('lost'), 'stream')
+  a.transport.send(address, textOf('lost'), 'bulk')
   await until('nobody is there', () => a.transport.counters.disconnects === 1)
   zone.set('node.test', ['127.0.0.1'])
-  await reach('stream')
-  await reach('datagram')
+  await reach('bulk')
+  await reach('probe')
   zone.clear()
   const asked = questions
   a.transport.peers()
-  a.transport.setCluster('00000000000000cc', undefined)
-  b.transport.setCluster('00000000000000cc', undefined)
-  await reach('stream')
+  a.transport.setCluster('00000000000000cc')
+  b.transport.setCluster('00000000000000cc')
+  await reach('bulk')
   assert.ok(questions > asked, 'The name was resolved again')
+})
+
+test('PeerTransport: probes do not wait for a name service that hangs, and start one lookup', async (t) => {
+  zone.set('node.test', ['127.0.0.1'])
+  const [a, b] = await pair(t)
+  const address = `node.test:${b.transport.port}`
+  a.transport.send(address, textOf('x'), 'bulk')
+  await until('the name is known', () => b.come.length === 1)
+  hangs = true
+  t.after(() => {
+    hangs = false
+  })
+  const before = questions
+  a.transport.send(address, textOf('x'), 'probe')
+  a.transport.send('node.test:1', textOf('x'), 'probe')
+  await until('the probe has arrived', () => b.come.length === 2)
+  assert.equal(questions, before + 1)
 })
 
 test('PeerTransport warns once about an unresolvable name and connects when it resolves', async (t) => {
@@ -58,7 +79,7 @@ test('PeerTransport warns once about an unresolvable name and connects when it r
   const b = await openPeer({ nodeId: idOf(2), host: '127.0.0.1' })
   t.after(() => Promise.all([a.transport.close(0), b.transport.close(0)]))
   const address = `later.test:${b.transport.port}`
-  const send = (): unknown => a.transport.send(address, textOf('x'), 'stream')
+  const send = (): unknown => a.transport.send(address, textOf('x'), 'bulk')
   await until('two tries have failed', () => {
     send()
     return a.transport.counters.disconnects >= 2
@@ -77,7 +98,7 @@ test('PeerTransport reaches other nodes behind a service name that also resolves
   t.after(() => Promise.all([a.transport.close(0), b.transport.close(0)]))
   zone.set('service.test', ['127.0.0.1', '127.0.0.2'])
   await until('another one than itself is reached', () => {
-    a.transport.send(`service.test:${a.transport.port}`, textOf('anybody?'), 'stream')
+    a.transport.send(`service.test:${a.transport.port}`, textOf('anybody?'), 'bulk')
     return b.come.length > 0
   })
 })
@@ -90,13 +111,13 @@ test('PeerTransport: when a name moves to another node, messages go to the new n
   const c = await openPeer({ nodeId: idOf(3), host: '127.0.0.2', port, advertised: address })
   t.after(() => Promise.all([a, b, c].map(({ transport }) => transport.close(0))))
   zone.set('moves.test', ['127.0.0.1'])
-  a.transport.send(address, textOf('x'), 'stream')
+  a.transport.send(address, textOf('x'), 'bulk')
   await until('b is there', () => b.come.length === 1)
   zone.set('moves.test', ['127.0.0.2'])
   // Node c advertises its address to a.
-  c.transport.send(a.transport.address, textOf('x'), 'stream')
+  c.transport.send(a.transport.address, textOf('x'), 'bulk')
   await until('c is reached', () => {
-    a.transport.send(address, textOf('y'), 'stream')
+    a.transport.send(address, textOf('y'), 'bulk')
     return c.come.length > 0
   })
 })

@@ -1,8 +1,6 @@
 /** Golden bytes of the peer protocol. Other releases must be able to read them. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { SipHash } from '../../../src/base/siphash.ts'
-import { type Datagram, decodeDatagram, encodeDatagram } from '../../../src/host/peer/datagram.ts'
 import { encodeFrame, FrameDecoder, FrameType } from '../../../src/host/peer/frame.ts'
 import {
   decodeHello,
@@ -26,7 +24,7 @@ const addressHex = '06 6e3a37303731'
 const hexOf = (text: string): string => text.replaceAll(' ', '')
 
 test('Handshake: wire format of each part (golden)', () => {
-  const hello = { versions: { lowest: 1, highest: 3 }, lane: 'light', clusterId, nodeId, address } as const
+  const hello = { versions: { lowest: 1, highest: 3 }, lane: 'probe', clusterId, nodeId, address } as const
   const newcomer = { ...hello, lane: 'bulk', clusterId: undefined } as const
   for (const [said, hex] of [
     [hello, `01 03 01 00 ${clusterHex} ${nodeHex} ${addressHex}`],
@@ -84,30 +82,4 @@ test('Frames: short messages share a frame and long ones are split (golden)', ()
       `53576e31 e5803e17 02 04 0000 0d000000  ${timeHex}  01000000 ee`,
     ].map(hexOf),
   )
-})
-
-test('Datagrams: wire format of each kind (golden)', () => {
-  const code = new SipHash(Uint8Array.from({ length: 16 }, (_, index) => index))
-  const versions = { lowest: 1, highest: 1 }
-  const message = Uint8Array.of(0xd1, 0xd2)
-  const datagram: Datagram = { clusterId, nodeId, address, mark: 0x01020304, kind: 'message', message }
-  const headOf = (flags: string, bytes: string, cluster: string): string =>
-    `53576431 01 ${flags} ${bytes} ${cluster} ${nodeHex} 04030201 ${addressHex}`
-  for (const [sent, key, hex] of [
-    [datagram, undefined, `${headOf('00', '0200', clusterHex)} d1d2 51d36d05`],
-    [
-      { ...datagram, kind: 'messageWithEcho' },
-      code,
-      `${headOf('03', '0200', clusterHex)} d1d2 f5ce1c94d5053804 ff583b4c`,
-    ],
-    [
-      { ...datagram, clusterId: undefined, kind: 'echo', message: new Uint8Array(0) },
-      undefined,
-      `${headOf('04', '0000', '0000000000000000')} a626b9ee`,
-    ],
-  ] as const) {
-    const bytes = encodeDatagram(sent, key, versions)
-    assert.equal(bytes.toHex(), hexOf(hex))
-    assert.deepEqual(decodeDatagram(bytes, key, versions), sent)
-  }
 })

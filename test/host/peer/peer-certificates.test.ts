@@ -104,7 +104,7 @@ test('PeerTransport: only nodes with a certificate of the cluster are heard, eac
   const hasNoWay = async (options: Partial<PeerTransportOptions>, trouble: 'tls' | 'certificate'): Promise<PeerRig> => {
     const before = counters.problems('in', trouble)
     const rig = await open(t, 2, options)
-    for (const kind of ['stream', 'datagram'] as const) rig.transport.send(address, textOf('let me in'), kind)
+    for (const lane of ['bulk', 'probe'] as const) rig.transport.send(address, textOf('let me in'), lane)
     await until(`it is turned away: ${trouble}`, () => counters.problems('in', trouble) > before)
     await until('it hears of it', () => rig.warnings.length > 0)
     return rig
@@ -117,11 +117,10 @@ test('PeerTransport: only nodes with a certificate of the cluster are heard, eac
   assert.equal(a.come.length, 0)
 
   const good = await open(t, 2, { certificates: certify(cluster, [idOf(2)]) })
-  good.transport.send(address, textOf('known'), 'stream')
-  good.transport.send(address, textOf('alive'), 'datagram')
+  good.transport.send(address, textOf('known'), 'bulk')
+  good.transport.send(address, textOf('alive'), 'probe')
   await until('a member is heard', () => a.come.length === 2)
   assert.equal(a.come[0]!.nodeId, idOf(2))
-  assert.equal(counters.datagramsReceived + good.transport.counters.datagramsSent, 0, 'Nothing goes in the clear')
 })
 
 test('PeerTransport: a node with the certificate of another node is refused in both directions', async (t) => {
@@ -132,7 +131,7 @@ test('PeerTransport: a node with the certificate of another node is refused in b
   const impostor = await impersonate(t, filesOf(2), idOf(3))
   impostor.dial(a.transport.port)
   await until('it is turned away', () => a.transport.counters.problems('in', 'certificate') === 1)
-  a.transport.send(impostor.address, textOf('secret'), 'stream')
+  a.transport.send(impostor.address, textOf('secret'), 'bulk')
   await until('it is not spoken to', () => a.transport.counters.problems('out', 'certificate') === 1)
   assert.equal(impostor.heard(), 0)
 })
@@ -156,14 +155,14 @@ test('PeerTransport reloads certificates without a restart and loses no messages
   })
   const { address } = b.transport
   const leaver = await open(t, 3, { clock, certificates: write(3, first, [first, second]) })
-  leaver.transport.send(address, textOf('here'), 'stream')
+  leaver.transport.send(address, textOf('here'), 'bulk')
   await until('a third one is heard', () => fromOthers === 1)
   const sent: number[] = []
   /** Sends one long message, in many frames, and three short ones. */
   const say = (): void => {
     for (const length of [3_000_000, 1, 2, 3]) {
       sent.push(length + sent.length)
-      assert.ok(a.transport.send(address, new Uint8Array(sent.at(-1)!), 'stream'))
+      assert.ok(a.transport.send(address, new Uint8Array(sent.at(-1)!), 'bulk'))
     }
   }
   const look = async (what: string): Promise<void> => {
@@ -194,7 +193,7 @@ test('PeerTransport reloads certificates without a restart and loses no messages
   await until('their connection has ended', () => !leaver.transport.peers()[0]!.isConnected)
   await until('who has an old one is turned away', () => {
     clock.advance(100)
-    leaver.transport.send(address, textOf('still here?'), 'stream')
+    leaver.transport.send(address, textOf('still here?'), 'bulk')
     return b.transport.counters.problems('in', 'tls') > 0
   })
   assert.equal(fromOthers, 1)
@@ -210,7 +209,7 @@ test('PeerTransport keeps its certificates if new ones are invalid, and warns be
   await until('it says so', () => a.warnings.some((text) => /the previous certificates stay in use/.test(text)))
   assert.ok(a.warnings.some((text) => /The certificate of this node expires at/.test(text)))
   const b = await open(t, 2, { certificates: writeCertificates(join(directory, 'b'), cluster.issue(), [cluster]) })
-  b.transport.send(a.transport.address, textOf('x'), 'stream')
+  b.transport.send(a.transport.address, textOf('x'), 'bulk')
   await until('it goes on', () => a.come.length === 1)
 })
 
@@ -229,6 +228,6 @@ test('PeerTransport: unauthenticated connections are limited and yield to member
   }
   await until('one gives way', () => closed > 0)
   const b = await open(t, 2, { certificates: filesOf(2) })
-  b.transport.send(a.transport.address, textOf('x'), 'stream')
+  b.transport.send(a.transport.address, textOf('x'), 'bulk')
   await until('a member is heard all the same', () => a.come.length === 1)
 })

@@ -3,11 +3,14 @@ import { EventEmitter } from 'node:events'
 import type { Socket } from 'node:net'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { membershipDefaults } from '../../../src/cluster/membership/membership.ts'
 import { Limits } from '../../../src/config.ts'
+import type { Lane } from '../../../src/env.ts'
 import { MemoryBudget } from '../../../src/host/peer/memory-budget.ts'
 import type { PeerContext } from '../../../src/host/peer/peer-context.ts'
 import { PeerCounters } from '../../../src/host/peer/peer-counters.ts'
 import { PeerLink } from '../../../src/host/peer/peer-link.ts'
+import { SimClock } from '../../sim/sim-clock.ts'
 
 /** A socket that never connects. Everything written to it is lost. */
 class LostSocket extends EventEmitter {
@@ -19,12 +22,13 @@ class LostSocket extends EventEmitter {
   }
 }
 
-test('PeerLink redials when the peer is heard again after a cut, and keeps queued messages', async () => {
-  let nowMs = 1000
+/** Returns a link whose connection attempts hang, and the clock that it reads. */
+function hangingLink(lane: Lane) {
+  const clock = new SimClock()
   const dialed: LostSocket[] = []
   const returned: Uint8Array[] = []
   const context: Partial<PeerContext> = {
-    nowMs: () => nowMs,
+    nowMs: () => clock.monotonicMs(),
     random: new SeededRandom('dial'),
     counters: new PeerCounters(),
     sendRoom: new MemoryBudget(1 << 20),
@@ -37,12 +41,37 @@ test('PeerLink redials when the peer is heard again after a cut, and keeps queue
     returned: (_, message) => returned.push(message),
     lost: () => {},
   }
-  const link = new PeerLink(context as PeerContext, '10.0.0.2:7071', 'bulk')
+  return { link: new PeerLink(context as PeerContext, '10.0.0.2:7071', lane), clock, dialed, returned }
+}
+
+test('PeerLink replaces a connection attempt that hangs for the timeout of a probe', () => {
+  const { link, clock, dialed } = hangingLink('probe')
   assert.ok(link.send(Uint8Array.of(1)))
-  nowMs += Limits.peerRedialMs
+  clock.advance(membershipDefaults.probeTimeoutMs)
+  assert.ok(link.send(Uint8Array.of(2)))
+  assert.deepEqual(
+    dialed.map(({ isDestroyed }) => isDestroyed),
+    [true, false],
+  )
+})
+
+test('PeerLink keeps a slow probe connection whose handshake makes progress', () => {
+  const { link, clock, dialed } = hangingLink('probe')
+  assert.ok(link.send(Uint8Array.of(1)))
+  clock.advance(0.6 * membershipDefaults.probeTimeoutMs)
+  dialed[0]!.emit('connect')
+  clock.advance(0.4 * membershipDefaults.probeTimeoutMs)
+  assert.ok(link.send(Uint8Array.of(2)))
+  assert.equal(dialed.length, 1)
+})
+
+test('PeerLink redials when the peer is heard again after a cut, and keeps queued messages', async () => {
+  const { link, clock, dialed, returned } = hangingLink('bulk')
+  assert.ok(link.send(Uint8Array.of(1)))
+  clock.advance(Limits.peerRedialMs)
   link.heard()
   assert.equal(dialed.length, 1, 'No second connection is opened while the first is pending')
-  nowMs += 1
+  clock.advance(1)
   link.heard()
   await new Promise((resolve) => setImmediate(resolve))
   assert.deepEqual(

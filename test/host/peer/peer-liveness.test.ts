@@ -18,16 +18,16 @@ for (const [way, optionsOf] of ways) {
   test(`PeerTransport ${way}: who is alive is heard past all that waits to be sent`, async (t) => {
     const [a, b] = await pair(t, [optionsOf(1), optionsOf(2)])
     const { address } = b.transport
-    a.transport.send(address, textOf('bulk'), 'stream')
-    a.transport.send(address, textOf('light'), 'datagram')
+    a.transport.send(address, textOf('bulk'), 'bulk')
+    a.transport.send(address, textOf('probe'), 'probe')
     await until('both ways are open', () => b.come.length === 2)
     const bulk = new Uint8Array(1_000_000)
     for (let probe = 0; probe < 5; probe++) {
       b.come.length = 0
       let waiting = 0
-      while (a.transport.send(address, bulk, 'stream')) waiting++
+      while (a.transport.send(address, bulk, 'bulk')) waiting++
       assert.ok(waiting >= 14, `${waiting} messages wait`)
-      a.transport.send(address, textOf('alive'), 'datagram')
+      a.transport.send(address, textOf('alive'), 'probe')
       const indexOfProbe = (): number => b.come.findIndex(({ bytes }) => bytes.length === 5)
       await until('the probe has come', () => indexOfProbe() >= 0)
       assert.ok(indexOfProbe() < waiting / 2, `${indexOfProbe()} of ${waiting} came before it`)
@@ -59,13 +59,13 @@ test('PeerTransport: a peer that stops reading uses bounded memory and is declar
     })
   })
   const address = await listening(t, server)
-  a.transport.send(address, textOf('x'), 'stream')
+  a.transport.send(address, textOf('x'), 'bulk')
   await until('it is connected', () => a.transport.peers()[0]!.isConnected)
   const bytes = new Uint8Array(1_000_000)
   const before = bufferBytes()
   let refused = 0
   await until('the queue is full', () => {
-    for (let tries = 0; tries < 100; tries++) if (!a.transport.send(address, bytes, 'stream')) refused++
+    for (let tries = 0; tries < 100; tries++) if (!a.transport.send(address, bytes, 'bulk')) refused++
     return refused > 1000
   })
   assert.ok(a.transport.peers()[0]!.queueBytes <= Limits.peerQueueBytesMax)
@@ -121,7 +121,7 @@ test('PeerTransport: a lost peer is reported even if a proxy still accepts conne
     })
   })
   const address = await listening(t, server)
-  assert.ok(a.transport.send(address, textOf('question'), 'stream'))
+  assert.ok(a.transport.send(address, textOf('question'), 'bulk'))
   await until('it is told', () => broken.length > 0)
   assert.deepEqual(broken, [address])
 })

@@ -64,8 +64,7 @@ const authority = new Authority('cluster')
 
 /** Kinds of connections between nodes, each with the transport options of a node. */
 export const ways: readonly (readonly [string, (node: number) => Partial<PeerTransportOptions>])[] = [
-  ['with UDP', () => ({})],
-  ['without UDP', () => ({ udp: false })],
+  ['without certificates', () => ({})],
   [
     'with certificates',
     (node) => {

@@ -1,9 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Limits } from '../../../src/config.ts'
-import { encodeFrame, FrameDecoder, FrameType, protocolVersions } from '../../../src/host/peer/frame.ts'
-import { decodeRefused } from '../../../src/host/peer/handshake.ts'
-import { MemoryBudget } from '../../../src/host/peer/memory-budget.ts'
+import { answerBytesMax, encodeFrame, FrameType, protocolVersions } from '../../../src/host/peer/frame.ts'
 import { networkSuite } from '../../conformance/network-suite.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { until } from '../../support/wait.ts'
@@ -18,7 +16,6 @@ for (const [way, optionsOf] of ways) {
     const underTest = (node: number) => ({
       address: rigs[node]!.transport.address,
       network: {
-        datagramBytesMax: rigs[node]!.transport.datagramBytesMax,
         send: (...args: Parameters<PeerRig['transport']['send']>) => rigs[node]!.transport.send(...args),
       },
       take: () => rigs[node]!.come.splice(0),
@@ -38,7 +35,7 @@ for (const [way, optionsOf] of ways) {
 test('PeerTransport: messages of a connection arrive in order, many per frame', async (t) => {
   const [a, b] = await pair(t)
   const count = 20_000
-  for (let number = 0; number < count; number++) a.transport.send(b.transport.address, textOf(String(number)), 'stream')
+  for (let number = 0; number < count; number++) a.transport.send(b.transport.address, textOf(String(number)), 'bulk')
   await until('all have come', () => b.come.length === count)
   assert.deepEqual(
     b.come.map(({ bytes }) => Number(Buffer.from(bytes).toString())),
@@ -51,29 +48,28 @@ test('PeerTransport: messages of a connection arrive in order, many per frame', 
 
 test('PeerTransport: a node of another cluster is refused, a node without a cluster accepted', async (t) => {
   const [a, b] = await pair(t, [{}, { clusterId: 'ffffffffffffffff' }])
-  a.transport.send(b.transport.address, textOf('x'), 'stream')
-  a.transport.send(b.transport.address, textOf('x'), 'datagram')
-  await until('the dialer is told', () => a.transport.counters.problems('out', 'cluster') === 1)
-  await until('the datagram is dropped', () => b.transport.counters.problems('datagram', 'cluster') === 1)
-  assert.equal(b.transport.counters.problems('in', 'cluster'), 1)
+  a.transport.send(b.transport.address, textOf('x'), 'bulk')
+  a.transport.send(b.transport.address, textOf('x'), 'probe')
+  await until('the dialer is told', () => a.transport.counters.problems('out', 'cluster') === 2)
+  assert.equal(b.transport.counters.problems('in', 'cluster'), 2)
   assert.match(a.warnings[0]!, /another cluster/)
   const c = await openPeer({ nodeId: idOf(3), clusterId: undefined })
   t.after(() => c.transport.close(0))
-  c.transport.send(b.transport.address, textOf('joins'), 'stream')
+  c.transport.send(b.transport.address, textOf('joins'), 'bulk')
   await until('who knows none is let in', () => b.come.length === 1)
   assert.equal(b.come[0]!.nodeId, idOf(3))
   // After c joins the other cluster, its connection closes and the next one is refused.
-  c.transport.setCluster(clusterId, undefined)
+  c.transport.setCluster(clusterId)
   await until('it is refused now', () => {
-    c.transport.send(b.transport.address, textOf('x'), 'stream')
-    return b.transport.counters.problems('in', 'cluster') === 2
+    c.transport.send(b.transport.address, textOf('x'), 'bulk')
+    return b.transport.counters.problems('in', 'cluster') === 3
   })
   assert.equal(b.come.length, 1)
 })
 
 test('PeerTransport: a node with a copy of this directory is refused', async (t) => {
   const [a, b] = await pair(t, [{}, { nodeId: idOf(1) }])
-  a.transport.send(b.transport.address, textOf('x'), 'stream')
+  a.transport.send(b.transport.address, textOf('x'), 'bulk')
   await until('it is refused', () => a.transport.counters.problems('out', 'sameNode') === 1)
   assert.match(a.warnings[0]!, /data directory was copied/)
   assert.equal(b.come.length, 0)
@@ -95,10 +91,10 @@ test('PeerTransport: dialing backs off while a peer is unreachable, and messages
   await b.transport.close(0)
   const { counters } = a.transport
   for (const [failures, restMs] of [200, 400, 800, 1600, 3200, 5000, 5000].entries()) {
-    assert.ok(a.transport.send(address, textOf('x'), 'stream'))
+    assert.ok(a.transport.send(address, textOf('x'), 'bulk'))
     await until('the attempt has failed', () => counters.disconnects === failures + 1)
     clock.advance(restMs - 1)
-    assert.ok(!a.transport.send(address, textOf('x'), 'stream'), `The address is not dialled again for ${restMs} ms`)
+    assert.ok(!a.transport.send(address, textOf('x'), 'bulk'), `The address is not dialled again for ${restMs} ms`)
     clock.advance(1)
   }
   assert.equal(counters.messagesDropped, 7)
@@ -110,21 +106,21 @@ test('PeerTransport: a peer that comes back gets its answer without waiting for 
   const [a, b] = await pair(t, [{ clock, random: { fill: () => {}, u32: () => 0xffff_ffff } }, {}])
   const { address, port } = b.transport
   await b.transport.close(0)
-  assert.ok(a.transport.send(address, textOf('x'), 'stream'))
+  assert.ok(a.transport.send(address, textOf('x'), 'bulk'))
   await until('the attempt has failed', () => a.transport.counters.disconnects === 1)
-  assert.ok(!a.transport.send(address, textOf('x'), 'stream'), 'It rests')
+  assert.ok(!a.transport.send(address, textOf('x'), 'bulk'), 'It rests')
   const again = await openPeer({ nodeId: idOf(2), port })
   t.after(() => again.transport.close(0))
-  again.transport.send(a.transport.address, textOf('question'), 'stream')
+  again.transport.send(a.transport.address, textOf('question'), 'bulk')
   await until('it is back, and asks', () => a.come.length === 1)
-  assert.ok(a.transport.send(address, textOf('answer'), 'stream'))
+  assert.ok(a.transport.send(address, textOf('answer'), 'bulk'))
   await until('it has its answer', () => again.come.length === 1)
 })
 
 test('PeerTransport: pings measure the round trip, and an idle connection is closed', async (t) => {
   const clock = new SimClock()
   const [a, b] = await pair(t, [{ clock }, {}])
-  a.transport.send(b.transport.address, textOf('x'), 'stream')
+  a.transport.send(b.transport.address, textOf('x'), 'bulk')
   await until('it is connected', () => a.transport.peers()[0]!.isConnected)
   a.transport.tick()
   clock.advance(7)
@@ -166,11 +162,11 @@ test('PeerTransport: invalid bytes close their connection and leave others open'
     await until(`${trouble}: the connection is closed`, closed)
     assert.equal(counters.problems('in', trouble), before + 1, trouble)
   }
-  a.transport.send(b.transport.address, textOf('well'), 'stream')
+  a.transport.send(b.transport.address, textOf('well'), 'bulk')
   await until('others go on', () => b.come.length === 1)
 })
 
-test('PeerTransport: two releases speak the latest common version, or report that there is none', async (t) => {
+test('PeerTransport: nodes with overlapping version ranges agree on the highest, and others are refused', async (t) => {
   const speaks = (lowest: number, highest: number) => ({ versions: { lowest, highest } })
   for (const [one, other, version] of [
     [speaks(1, 1), speaks(1, 2), 1],
@@ -180,21 +176,18 @@ test('PeerTransport: two releases speak the latest common version, or report tha
     const rigs = await pair(t, [one, other])
     for (const [from, to] of [rigs, rigs.toReversed()] as [PeerRig, PeerRig][]) {
       const { address } = to.transport
-      from.transport.send(address, textOf('hello'), 'stream')
-      await until('they talk', () => to.come.length === 1)
-      assert.equal(from.transport.peers().find((peer) => peer.address === address)?.version, version)
-      // Datagrams in a version unknown to the receiver eventually go over a connection instead.
-      await until('each hears that the other is alive', () => {
-        from.transport.send(address, textOf('alive'), 'datagram')
-        return to.come.length > 1
-      })
+      for (const lane of ['bulk', 'probe'] as const) from.transport.send(address, textOf('hello'), lane)
+      await until('both messages have arrived', () => to.come.length === 2)
+      assert.equal(from.transport.protocolWith(address), version)
     }
   }
   const [a, b] = await pair(t, [speaks(1, 1), speaks(2, 3)])
-  a.transport.send(b.transport.address, textOf('hello'), 'stream')
-  await until('they do not talk', () => a.warnings.length > 0)
-  assert.match(a.warnings[0]!, /no protocol version in common .* \(versions 2 to 3, not version 1\)$/)
-  assert.match(b.warnings[0]!, /no protocol version in common .* \(version 1, not versions 2 to 3\)$/)
+  a.transport.send(b.transport.address, textOf('hello'), 'bulk')
+  await until('the dialer is refused', () => a.warnings.length > 0)
+  assert.match(a.warnings[0]!, /no protocol version in common .* \(it speaks versions 2 to 3, this node version 1\)/)
+  assert.match(b.warnings[0]!, /no protocol version in common .* \(it speaks version 1, this node versions 2 to 3\)/)
+  for (const { warnings } of [a, b]) assert.match(warnings[0]!, /"sunwise export" and "sunwise import"$/)
+  assert.deepEqual(b.come, [])
 })
 
 test('PeerTransport: an answer uses the connection of the request, not the advertised address', async (t) => {
@@ -202,30 +195,17 @@ test('PeerTransport: an answer uses the connection of the request, not the adver
   const isAnswered: boolean[] = []
   const c = await openPeer({
     nodeId: idOf(3),
-    receive: (_, message, _ageMs, answer) => isAnswered.push(answer!(message), answer!(new Uint8Array(1000))),
+    receive: (_, message, _ageMs, answer) =>
+      isAnswered.push(answer!(message), answer!(new Uint8Array(answerBytesMax + 1))),
   })
   t.after(() => c.transport.close(0))
-  a.transport.send(c.transport.address, textOf('who?'), 'stream')
+  a.transport.send(c.transport.address, textOf('who?'), 'bulk')
   await until('the answer has come', () => a.come.length === 1)
   assert.deepEqual(isAnswered, [true, false])
   const { bytes, ...from } = a.come[0]!
   assert.deepEqual(from, { from: c.transport.address, nodeId: idOf(3) })
   assert.equal(Buffer.from(bytes).toString(), 'who?')
   assert.equal(b.come.length, 0)
-})
-
-test('PeerTransport: a peer with unsupported versions is told the supported ones', async (t) => {
-  const [, b] = await pair(t)
-  const { socket, closed, came } = await rawConnection(t, b.transport.port)
-  socket.write(helloFrame({ versions: { lowest: 7, highest: 9 } }))
-  await until('the connection is closed', closed)
-  let refused: unknown
-  new FrameDecoder(100, new MemoryBudget(1000)).push(Buffer.concat(came), (type, bytes, start, end) => {
-    assert.equal(type, FrameType.refused)
-    refused = decodeRefused(bytes.subarray(start, end))
-    return undefined
-  })
-  assert.deepEqual(refused, { reason: 'version', versions: protocolVersions })
 })
 
 test('PeerTransport: slow and surplus handshakes are closed', async (t) => {
@@ -271,42 +251,20 @@ test('PeerTransport: a peer that reconnects replaces its old connection', async 
   const other = await rawConnection(t, b.transport.port)
   other.socket.write(helloFrame())
   await until('the first one is closed', () => other.came.length === 1 && one.closed())
-  const light = await rawConnection(t, b.transport.port)
-  light.socket.write(helloFrame({ lane: 'light' }))
-  await until('the light one stands beside it', () => light.came.length === 1)
+  const probe = await rawConnection(t, b.transport.port)
+  probe.socket.write(helloFrame({ lane: 'probe' }))
+  await until('the probe connection is admitted, too', () => probe.came.length === 1)
   assert.ok(!other.closed())
 })
 
-test('PeerTransport: with a cluster key, unauthenticated datagrams are dropped', async (t) => {
-  const clusterKey = new Uint8Array(16).fill(7)
-  const [a, b] = await pair(t, [{ clusterKey }, { clusterKey }])
-  a.transport.send(b.transport.address, textOf('coded'), 'datagram')
-  await until('it has come', () => b.come.length === 1)
-  const c = await openPeer({ nodeId: idOf(3) })
-  t.after(() => c.transport.close(0))
-  c.transport.send(b.transport.address, textOf('not coded'), 'datagram')
-  await until('it is dropped', () => b.transport.counters.problems('datagram', 'code') === 1)
-  assert.equal(b.come.length, 1)
-})
-
-test('PeerTransport: if datagrams are lost, the light connection carries them', async (t) => {
-  const clock = new SimClock()
-  const [a, b] = await pair(t, [{ clock }, { udp: false }])
-  for (let sent = 0; sent < 3; sent++) a.transport.send(b.transport.address, textOf('lost'), 'datagram')
-  clock.advance(1001)
-  a.transport.send(b.transport.address, textOf('comes'), 'datagram')
-  await until('it has come', () => b.come.length > 0)
-  assert.equal(Buffer.from(b.come[0]!.bytes).toString(), 'comes')
-})
-
 test('PeerTransport.close() sends queued messages and leaves no handles open', async (t) => {
-  const openHandles = () => process.getActiveResourcesInfo().filter((name) => /TCP|UDP/.test(name)).length
+  const openHandles = () => process.getActiveResourcesInfo().filter((name) => /TCP/.test(name)).length
   const before = openHandles()
   const [a, b] = await pair(t)
-  for (let number = 0; number < 2000; number++) a.transport.send(b.transport.address, textOf(String(number)), 'stream')
+  for (let number = 0; number < 2000; number++) a.transport.send(b.transport.address, textOf(String(number)), 'bulk')
   await a.transport.close()
   await until('all have come', () => b.come.length === 2000)
-  assert.ok(!a.transport.send(b.transport.address, textOf('x'), 'stream'))
+  assert.ok(!a.transport.send(b.transport.address, textOf('x'), 'bulk'))
   await b.transport.close()
   await until(`nothing is left open: ${openHandles()}, not ${before}`, () => openHandles() <= before)
 })
@@ -331,7 +289,7 @@ test('PeerTransport: messages queued for an unreachable peer are returned once, 
   const broken: string[] = []
   const [a, b] = await pair(t, [{ returned, lost: (address) => broken.push(address) }, {}])
   const { address } = b.transport
-  a.transport.send(address, textOf('taken'), 'stream')
+  a.transport.send(address, textOf('taken'), 'bulk')
   await until('it has come', () => b.come.length === 1)
   assert.deepEqual(broken, [])
   await b.transport.close(0)
@@ -339,9 +297,9 @@ test('PeerTransport: messages queued for an unreachable peer are returned once, 
   assert.deepEqual([...new Set(broken)], [address])
   // The first attempts fail at once. During the backoff that follows, no message is accepted.
   const long = 'x'.repeat(3 * Limits.peerFrameBytesMax)
-  await until('it dials again', () => a.transport.send(address, textOf('first'), 'stream'))
-  a.transport.send(address, textOf(long), 'stream')
-  a.transport.send(address, textOf('last'), 'stream')
+  await until('it dials again', () => a.transport.send(address, textOf('first'), 'bulk'))
+  a.transport.send(address, textOf(long), 'bulk')
+  a.transport.send(address, textOf('last'), 'bulk')
   await until('all are back', () => back.length >= 3)
   assert.deepEqual(back, [
     [address, 'first'],

@@ -11,7 +11,6 @@ import { encodeTopology } from '../../../src/cluster/topology/topology-bytes.ts'
 import { forcedEpochStep } from '../../../src/cluster/topology/topology-log.ts'
 import { decodeTopologyLogMessage } from '../../../src/cluster/topology/topology-log-messages.ts'
 import { changeMembers, forceRemove, type MemberChange, putBucket } from '../../../src/cluster/topology/transitions.ts'
-import { decodeDatagram, encodeDatagram } from '../../../src/host/peer/datagram.ts'
 import { encodeFrame, FrameDecoder, FrameType } from '../../../src/host/peer/frame.ts'
 import { MemoryBudget } from '../../../src/host/peer/memory-budget.ts'
 import type { WriteOptions } from '../../../src/replication/requests.ts'
@@ -478,20 +477,6 @@ test('Regression: gossip with a flipped bit. Every single-bit error is detected'
   assert.ok(heard.size > 10, `${[...heard.keys()]}`)
   let flips = 0
   for (const message of heard.values()) {
-    const head = {
-      clusterId: '00000000000000c1',
-      nodeId: idOf('n1'),
-      address: '127.0.0.1:7000',
-      mark: 1,
-      kind: 'message',
-    } as const
-    const datagram = encodeDatagram({ ...head, message }, undefined)
-    for (let bit = 0; bit < datagram.length * 8; bit++) {
-      datagram[bit >>> 3]! ^= 1 << (bit & 7)
-      assert.equal(typeof decodeDatagram(datagram, undefined), 'string', `bit ${bit} of a datagram`)
-      datagram[bit >>> 3]! ^= 1 << (bit & 7)
-      flips++
-    }
     const frame = encodeFrame(1, FrameType.messages, message)
     for (let bit = 0; bit < frame.length * 8; bit++) {
       frame[bit >>> 3]! ^= 1 << (bit & 7)

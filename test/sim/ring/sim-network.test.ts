@@ -5,7 +5,6 @@ import { type NodeUnderTest, networkSuite } from '../../conformance/network-suit
 import { EventQueue } from './event-queue.ts'
 import { cutsOf, partitionShapes } from './partition-shapes.ts'
 import { bytesQueuedMax, SimNetwork } from './sim-network.ts'
-import { simDatagramBytesMax } from './sim-node.ts'
 
 type Arrival = { readonly atMs: number; readonly text: string }
 
@@ -33,7 +32,7 @@ networkSuite('SimNetwork', async () => {
   }
   const nodeOf = (name: string): NodeUnderTest => ({
     address: name,
-    network: { datagramBytesMax: simDatagramBytesMax, send: (to, bytes) => network.send(name, to, bytes) },
+    network: { send: (to, bytes) => network.send(name, to, bytes) },
     take: () => come.get(name)!.splice(0),
   })
   return {

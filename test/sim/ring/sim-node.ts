@@ -41,9 +41,6 @@ import { SimShards } from '../sim-shards.ts'
 import type { EventQueue } from './event-queue.ts'
 import { giveMemory, type MemoryPlan, takeMemory } from './shard-memories.ts'
 
-/** Smaller than the default of membership, which must respect the limit of the network. */
-export const simDatagramBytesMax = 1_000
-
 export type SimNodeOptions = {
   readonly nodeId: string
   /** The name in tests and transcripts, and the address for other nodes. */
@@ -257,7 +254,7 @@ export class SimNode {
       address: this.name,
       random: this.#random.fork(`node ${this.starts}`),
       catalog: this.#catalog,
-      network: { datagramBytesMax: simDatagramBytesMax, send },
+      network: { send },
       founds: this.#founds,
       directoryId: this.#directoryId,
       actor: this.#actor,
