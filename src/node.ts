@@ -6,10 +6,12 @@
  * The class has no thread. Requests go to `coordinator` and `change`. `receive` handles messages of
  * peers, `receiveReply` handles replies of shards, and `tick` runs timers.
  */
-import { ByteReader, ByteWriter } from './base/bytes.ts'
+import { ByteReader } from './base/bytes.ts'
+import { Codec } from './base/codec.ts'
 import type { HashSeed } from './base/key-hash.ts'
+import { uint } from './base/shape.ts'
 import { ClockWatch } from './cluster/clock-watch.ts'
-import { decodeAdmission, encodeAdmission } from './cluster/membership/admission.ts'
+import { admissionCodec } from './cluster/membership/admission.ts'
 import { Membership, type MembershipParameters } from './cluster/membership/membership.ts'
 import { type BarredVoters, barredError, barredVotersOf } from './cluster/topology/barred-voters.ts'
 import { bucketInForce } from './cluster/topology/buckets.ts'
@@ -129,6 +131,7 @@ export type NodeOptions = {
 }
 
 const incarnationKey = 'incarnation'
+export const incarnationCodec = new Codec(1, uint)
 /** Time in which barred voters get their votes back if all members are up. Changes wait for it. */
 const barredWaitMs = 10_000
 
@@ -191,7 +194,7 @@ export class Node {
       nowMs,
       parameters: options.membership ?? {},
       send: (address, bytes, lane) => this.#peers.sendTo(address, Channel.membership, bytes, lane),
-      refuted: (incarnation) => storeNumber(catalog, incarnationKey, incarnation),
+      refuted: (incarnation) => storeIncarnation(catalog, incarnation),
       isWanted: (other) => this.#routing === undefined || this.#peers.members.has(other),
       expected: () => this.#peers.members,
     })
@@ -467,11 +470,11 @@ export class Node {
    */
   #welcome(bytes: Uint8Array, answer: Respond | undefined): void {
     const { topology } = this
-    const message = decodeAdmission(bytes)
+    const message = admissionCodec.decode(bytes)
     if (topology === undefined || message?.type !== 'ask') return
     const { clusterKey } = this.#options
     const { clusterId } = topology
-    answer?.(admissionMessage(encodeAdmission({ type: 'welcome', nonce: message.nonce, clusterId, clusterKey })))
+    answer?.(admissionMessage(admissionCodec.encode({ type: 'welcome', nonce: message.nonce, clusterId, clusterKey })))
   }
 
   /** Returns a bucket of the current topology. */
@@ -669,19 +672,12 @@ export class Node {
  * learns the last number from the other members and picks a higher one.
  */
 function nextIncarnation(catalog: Catalog): number {
-  const incarnation = storedNumber(catalog, incarnationKey) + 1
-  storeNumber(catalog, incarnationKey, incarnation)
+  const stored = incarnationCodec.decodeRow(incarnationKey, catalog.get(incarnationKey))
+  const incarnation = (stored ?? 0) + 1
+  storeIncarnation(catalog, incarnation)
   return incarnation
 }
 
-/** Reads a u32 from a row of the catalog. Returns 0 if there is no row. */
-function storedNumber(catalog: Catalog, key: string): number {
-  const stored = catalog.get(key)
-  return stored === undefined ? 0 : new ByteReader(stored).u32()
-}
-
-function storeNumber(catalog: Catalog, key: string, value: number): void {
-  const writer = new ByteWriter(4)
-  writer.u32(value)
-  catalog.commit([{ op: 'put', key, value: writer.toBytes() }], () => {})
+function storeIncarnation(catalog: Catalog, incarnation: number): void {
+  catalog.commit([{ op: 'put', key: incarnationKey, value: incarnationCodec.encode(incarnation) }], () => {})
 }

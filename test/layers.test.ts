@@ -25,6 +25,8 @@ const mayImport: Record<string, readonly string[]> = {
   'node.ts': ['base', 'versions', 'env.ts', 'config.ts', 'storage', 'cluster', 'shard', 'replication', 'node.ts'],
   server: ['base', 'versions', 'env.ts', 'config.ts', 'storage', 'cluster', 'shard', 'replication', 'server'],
 }
+/** Packages without clock, randomness or I/O, which every layer may import. */
+const purePackages = ['valibot', '@msgpack/msgpack']
 const top = (path: string): string => path.split('/')[0] ?? path
 const isPure = (path: string): boolean => top(path) in mayImport && top(path) !== 'server'
 
@@ -36,11 +38,12 @@ function codeOf(text: string): string {
     .replace(/'(?:[^'\\\n]|\\.)*'/g, "''")
 }
 
+/** Returns what a file imports, except pure packages. */
 function importsOf(path: string): string[] {
   const text = readFileSync(join(root, path), 'utf8')
-  return [
-    ...text.matchAll(/(?:import|export)\s[^'"]*?from\s+'([^']+)'|import\s+'([^']+)'|import\(\s*'([^']+)'\s*\)/g),
-  ].map((match) => match[1] ?? match[2] ?? match[3] ?? '')
+  return [...text.matchAll(/(?:import|export)\s[^'"]*?from\s+'([^']+)'|import\s+'([^']+)'|import\(\s*'([^']+)'\s*\)/g)]
+    .map((match) => match[1] ?? match[2] ?? match[3] ?? '')
+    .filter((target) => !purePackages.includes(target))
 }
 
 test('Layers: every import is from the same layer or a lower one', () => {

@@ -28,6 +28,8 @@ async function modulesOf(...words: readonly string[]): Promise<string[]> {
 }
 
 const isOfServer = (url: string): boolean => /\/node_modules\/fastify\/|\/src\/server\/http\/server\.ts$/.test(url)
+const packagesIn = (urls: readonly string[], name: string): string[] =>
+  urls.filter((url) => url.includes(`/node_modules/${name}/`))
 
 test('An embedded store loads no HTTP server in any thread', async () => {
   const program = join(directory, 'program.mjs')
@@ -43,11 +45,14 @@ test('An embedded store loads no HTTP server in any thread', async () => {
     'Modules of worker threads are recorded, too',
   )
   assert.deepEqual(urls.filter(isOfServer), [])
+  assert.deepEqual(packagesIn(urls, '@msgpack'), [], 'Only members of a cluster load the codec')
+  assert.equal(packagesIn(urls, 'valibot').length, 1, 'Only the node thread checks buckets')
 })
 
 test('`sunwise get` loads neither a server nor other commands', async () => {
   const urls = await modulesOf(join(root, 'src', 'main.ts'), 'get', 'a', '--endpoint', 'http://127.0.0.1:9')
   assert.ok(urls.some((url) => url.endsWith('/src/client/http-client.ts')))
+  assert.deepEqual(packagesIn(urls, 'valibot'), [])
   const others = /\/src\/(host\/(node-host|server)|cli\/(start|doctor|export)-command)\.ts$/
   assert.deepEqual(
     urls.filter((url) => isOfServer(url) || others.test(url)),

@@ -45,6 +45,10 @@ export function equalBytes(a: Uint8Array, aStart: number, b: Uint8Array, bStart:
   return true
 }
 
+export function isSameBytes(a: Uint8Array, b: Uint8Array): boolean {
+  return a.length === b.length && equalBytes(a, 0, b, 0, a.length)
+}
+
 /**
  * Compares two ranges as unsigned bytes. Returns a negative number, 0 or a positive number. A
  * prefix sorts before the longer range.

@@ -17,14 +17,11 @@
  * A node that is off uses the time of the others to decide what has expired (`correctionMs`). With
  * two nodes each uses the earlier time: serving a value for too long is better than losing it.
  *
- * Messages are little-endian, version 1:
- *
- *   ask    u8 version   u8 1   u64 epochMs of the asking node
- *   tell   u8 version   u8 2   u64 epochMs of the asking node, copied   u64 epochMs of the peer
- *
  * The object has no thread or socket of its own: `receive` and `tick` drive it.
  */
-import { ByteReader, ByteWriter } from '../base/bytes.ts'
+import * as v from 'valibot'
+import { Codec } from '../base/codec.ts'
+import { uint } from '../base/shape.ts'
 import { Limits } from '../config.ts'
 import type { Clock, Random } from '../env.ts'
 
@@ -40,35 +37,13 @@ const peersMax = 64
 /** A slower answer is ignored: its offset is too uncertain. */
 const roundTripMsMax = 2000
 
-export type ClockMessage =
-  | { readonly type: 'ask'; readonly askedMs: number }
-  | { readonly type: 'tell'; readonly askedMs: number; readonly epochMs: number }
+/** `askedMs` is the time of the asking node, which the peer copies. `epochMs` is the peer's time. */
+const messageShape = v.variant('type', [
+  v.object({ type: v.literal('ask'), askedMs: uint }),
+  v.object({ type: v.literal('tell'), askedMs: uint, epochMs: uint }),
+])
 
-const version = 1
-const ask = 1
-const tell = 2
-
-export function encodeClockMessage(message: ClockMessage): Uint8Array {
-  const writer = new ByteWriter(18)
-  writer.u8(version)
-  writer.u8(message.type === 'ask' ? ask : tell)
-  writer.u64(message.askedMs)
-  if (message.type === 'tell') writer.u64(message.epochMs)
-  return writer.toBytes()
-}
-
-/** Returns the message, or undefined for bytes that `encodeClockMessage` did not write. */
-export function decodeClockMessage(bytes: Uint8Array): ClockMessage | undefined {
-  const reader = new ByteReader(bytes)
-  if (reader.u8() !== version) return undefined
-  const type = reader.u8()
-  const askedMs = reader.u64()
-  const epochMs = type === tell ? reader.u64() : 0
-  if (reader.failed || reader.remaining > 0 || !Number.isSafeInteger(askedMs) || !Number.isSafeInteger(epochMs))
-    return undefined
-  if (type === ask) return { type: 'ask', askedMs }
-  return type === tell ? { type: 'tell', askedMs, epochMs } : undefined
-}
+export const clockCodec = new Codec(2, messageShape)
 
 /**
  * Returns how many milliseconds the other clocks are ahead of this one: the median of `offsets` and
@@ -129,12 +104,12 @@ export class ClockWatch {
 
   /** Takes a message from another node. */
   receive(from: string, bytes: Uint8Array): void {
-    const message = decodeClockMessage(bytes)
+    const message = clockCodec.decode(bytes)
     if (message === undefined) return
     const { clock } = this.#options
     if (message.type === 'ask') {
       const epochMs = Math.max(0, Math.floor(clock.epochMs()))
-      this.#options.send(from, encodeClockMessage({ type: 'tell', askedMs: message.askedMs, epochMs }))
+      this.#options.send(from, clockCodec.encode({ type: 'tell', askedMs: message.askedMs, epochMs }))
       return
     }
     const asked = this.#asked
@@ -171,7 +146,7 @@ export class ClockWatch {
     const peer = peers[this.#next++ % peers.length]!
     const epochMs = Math.max(0, Math.floor(this.#options.clock.epochMs()))
     this.#asked = { peer, epochMs, monotonicMs: nowMs }
-    this.#options.send(peer, encodeClockMessage({ type: 'ask', askedMs: epochMs }))
+    this.#options.send(peer, clockCodec.encode({ type: 'ask', askedMs: epochMs }))
   }
 
   #judge(): void {

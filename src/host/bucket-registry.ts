@@ -3,18 +3,17 @@
  * threads use it. A single node decides changes itself. A cluster decides them in its topology.
  */
 import { SunwiseError } from '../base/errors.ts'
+import type { BucketProperties } from '../cluster/topology/buckets.ts'
 import {
   type BucketChange,
   type BucketSet,
   bucketInForce,
-  bucketProblem,
   defaultBucketName,
-  newBucketProperties,
   withBucket,
   withoutBucket,
 } from '../cluster/topology/buckets.ts'
 import { errorOfRefusal, isRefusal, type Refusal } from '../cluster/topology/topology.ts'
-import type { Bucket, BucketProperties } from '../replication/requests.ts'
+import type { Bucket } from '../replication/requests.ts'
 import type { NodeRecord } from './directory/node-record.ts'
 
 export class BucketRegistry {
@@ -55,9 +54,11 @@ export class BucketRegistry {
 
   async put(name: string, properties: BucketProperties): Promise<{ bucket: Bucket; created: boolean }> {
     // Check only a newly requested limit. A stored limit that is now too large is capped instead.
-    const limited = { ...newBucketProperties, name, valueBytesMax: properties.valueBytesMax ?? undefined }
-    const problem = bucketProblem(limited, this.#valueBytesMax)
-    if (problem !== undefined) throw new SunwiseError('BAD_BUCKET', `Invalid bucket ${problem}`)
+    const { valueBytesMax } = properties
+    if ((valueBytesMax ?? 0) > this.#valueBytesMax) {
+      const problem = `valueBytesMax=${valueBytesMax}: it must be 1 to ${this.#valueBytesMax}`
+      throw new SunwiseError('BAD_BUCKET', `Invalid bucket ${problem}`)
+    }
     const isNamed = (bucket: { readonly name: string }): boolean => bucket.name === name
     let [created, result] = [false, this.#stored]
     await this.#change((before) => {

@@ -1,7 +1,7 @@
 /** The HTTP listener of one thread, with that thread's coordinator. */
 
 import { setTimeout as delay } from 'node:timers/promises'
-import { clockOffsetMsMax } from '../cluster/clock-watch.ts'
+import { Limits } from '../config.ts'
 import { HttpCounters, renderHttpMetrics } from '../server/http/counters.ts'
 import {
   createHttpServer,
@@ -126,7 +126,7 @@ function diskWarnings(controls: readonly Int32Array[]): string[] {
 }
 
 function clockWarnings(offsetMs: number): string[] {
-  return Math.abs(offsetMs) > clockOffsetMsMax ? [clockWarning(offsetMs)] : []
+  return Math.abs(offsetMs) > Limits.clockOffsetMsMax ? [clockWarning(offsetMs)] : []
 }
 
 /** Only a warning: the node still serves some keys, and other nodes may be no better off. */

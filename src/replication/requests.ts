@@ -10,23 +10,12 @@
  */
 import type { SunwiseError } from '../base/errors.ts'
 import type { BucketId } from '../base/ids.ts'
+import type { BucketProperties } from '../cluster/topology/buckets.ts'
+import type { TopologyBucket } from '../cluster/topology/topology.ts'
 import type { Durability } from '../config.ts'
 
-export type Bucket = {
-  readonly id: BucketId
-  readonly name: string
-  /** Replicas per key, read quorum, write quorum. */
-  readonly n: number
-  readonly r: QuorumLevel
-  readonly w: QuorumLevel
-  readonly sloppy: boolean
-  readonly conflict: 'siblings' | 'lww'
-  /** Undefined: the server's default. */
-  readonly durability: Durability | undefined
-  /** Default time to live of its values. Undefined: they do not expire. */
-  readonly ttlMs: number | undefined
-  readonly valueBytesMax: number
-}
+/** A bucket as requests use it (cluster/topology/buckets.ts: bucketInForce). */
+export type Bucket = TopologyBucket & { readonly id: BucketId; readonly valueBytesMax: number }
 
 /** `one`, `quorum` (majority), `all` (current replicas), or a number of replicas. */
 export type QuorumLevel = 'one' | 'quorum' | 'all' | number
@@ -283,12 +272,4 @@ export type BucketAdmin = {
    * The bucket `default` cannot be deleted (CONFLICT).
    */
   delete(name: string, done: Callback<undefined>): void
-}
-
-/** Properties to set. Those that are missing or undefined stay as they are. */
-export type BucketProperties = Partial<Omit<Bucket, 'id' | 'name' | 'durability' | 'ttlMs'>> & {
-  /** Null: the server's default. */
-  readonly durability?: Durability | null | undefined
-  /** Null: values do not expire. */
-  readonly ttlMs?: number | null | undefined
 }

@@ -1,15 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ByteWriter } from '../../src/base/bytes.ts'
 import type { EpochMs, MonotonicMs } from '../../src/base/ids.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
-import {
-  type ClockMessage,
-  ClockWatch,
-  decodeClockMessage,
-  encodeClockMessage,
-  medianOffset,
-} from '../../src/cluster/clock-watch.ts'
+import { ClockWatch, clockCodec, medianOffset } from '../../src/cluster/clock-watch.ts'
 
 /** Nodes whose wall clocks are off by `offsets` milliseconds. Messages take `delayMs` each way. */
 class Clocks {
@@ -118,7 +111,7 @@ test('ClockWatch: unsolicited replies and malformed messages are ignored', () =>
   const clocks = new Clocks([0, 0], 5)
   clocks.pass(3000)
   const [watch] = clocks.watches
-  watch!.receive('n1', encodeClockMessage({ type: 'tell', askedMs: 77, epochMs: 9_000_000_000 }))
+  watch!.receive('n1', clockCodec.encode({ type: 'tell', askedMs: 77, epochMs: 9_000_000_000 }))
   watch!.receive('n1', new Uint8Array(0))
   watch!.receive('n1', Uint8Array.of(1, 2, 3))
   assert.equal(watch!.isSkewed, false)
@@ -131,28 +124,4 @@ test('medianOffset() counts this node as 0, and takes the larger of two middle o
   assert.equal(medianOffset([800, 10]), 10)
   assert.equal(medianOffset([800, 900]), 800)
   assert.equal(medianOffset([800, 900, 0]), 800)
-})
-
-const messages: readonly ClockMessage[] = [
-  { type: 'ask', askedMs: 1_700_000_000_000 },
-  { type: 'tell', askedMs: 5, epochMs: 6 },
-]
-
-test('Clock messages: the encoding is fixed, and malformed messages are refused', () => {
-  const hex = messages.map((message) => Buffer.from(encodeClockMessage(message)).toString('hex'))
-  assert.deepEqual(hex, ['01010068e5cf8b010000', '010205000000000000000600000000000000'])
-  for (const message of messages) {
-    const bytes = encodeClockMessage(message)
-    assert.deepEqual(decodeClockMessage(bytes), message)
-    for (let end = 0; end < bytes.length; end++) assert.equal(decodeClockMessage(bytes.subarray(0, end)), undefined)
-    assert.equal(decodeClockMessage(Uint8Array.of(...bytes, 0)), undefined)
-    assert.equal(decodeClockMessage(Uint8Array.of(2, ...bytes.subarray(1))), undefined)
-    assert.equal(decodeClockMessage(Uint8Array.of(1, 3, ...bytes.subarray(2))), undefined)
-  }
-  const writer = new ByteWriter(10)
-  writer.u8(1)
-  writer.u8(1)
-  writer.u32(0xffff_ffff)
-  writer.u32(0xffff_ffff)
-  assert.equal(decodeClockMessage(writer.toBytes()), undefined)
 })

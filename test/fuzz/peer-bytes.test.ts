@@ -5,7 +5,6 @@
 import assert from 'node:assert/strict'
 import { crc32 } from 'node:zlib'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
-import { decodeAdmission, encodeAdmission } from '../../src/cluster/membership/admission.ts'
 import { decodeMessage, encodeMessage, type MembershipMessage } from '../../src/cluster/membership/messages.ts'
 import {
   encodeFrame,
@@ -136,23 +135,6 @@ fuzz('what peers say before all else has one form in bytes, and others are refus
     return said !== undefined || welcome !== undefined || refused !== undefined
   },
 }))
-
-fuzz('an admission has one form in bytes, and others are refused', () => {
-  const nonce = new Uint8Array(16).fill(9)
-  return {
-    inputs: [
-      encodeAdmission({ type: 'ask', nonce }),
-      encodeAdmission({ type: 'claim', nonce, clusterId }),
-      encodeAdmission({ type: 'vote', nonce, isGranted: true, placement: { weight: 1.5, zone: 'east' } }),
-      encodeAdmission({ type: 'welcome', nonce, clusterId, clusterKey: new Uint8Array(16).fill(5) }),
-    ],
-    look: (input) => {
-      const message = decodeAdmission(input)
-      if (message !== undefined) assert.ok(equal(encodeAdmission(message), input))
-      return message !== undefined
-    },
-  }
-})
 
 fuzz('news of members of any bytes are read as they would be written, or not at all', () => {
   const updates = [{ nodeId, state: 'suspect', incarnation: 3, from: nodeId, address }] as const

@@ -15,52 +15,56 @@
  * join no other cluster. A node that restarts before it knows the cluster counts as a member that
  * lost its disk. The other nodes join later.
  *
- * Messages are little-endian, version 2:
- *
- *   ask      u8 version  u8 1  16 bytes nonce                               which cluster is this?
- *   welcome  u8 version  u8 2  16 bytes nonce  u64 clusterId  16 bytes key  this one
- *   claim    u8 version  u8 3  16 bytes nonce  u64 clusterId                may this node found it?
- *   vote     u8 version  u8 4  16 bytes nonce  u8 vote, one of:
- *              0 no, another node is founding a cluster
- *              1 yes
- *              2 yes, with the sender as a member: u16 weight in hundredths  text zone
- *
- * The nonce is random and returned in the answer, so that only a node that was asked can admit this
- * one.
- *
- * The decoder accepts only these forms and never throws. The object has no thread, clock or socket
- * of its own: `receive` and `tick` drive it.
+ * The object has no thread, clock or socket of its own: `receive` and `tick` drive it.
  */
-import { ByteReader, ByteWriter, copyOf, equalBytes } from '../../base/bytes.ts'
+import * as v from 'valibot'
+import { equalBytes } from '../../base/bytes.ts'
+import { Codec } from '../../base/codec.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { noId, readId, writeId } from '../../base/hex-id.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
+import { bytes as binary, flag, hexId, type Infer, maybe } from '../../base/shape.ts'
 import type { Random } from '../../env.ts'
-import { readText, writeText } from '../topology/topology-bytes.ts'
+import { stagedMemberShape } from '../topology/topology-shapes.ts'
 import type { NewMember } from '../topology/transitions.ts'
 
+export const clusterKeyBytes = 16
+const nonceBytes = 16
+
 /** Shared by all nodes of a cluster. */
-export type ClusterIdentity = { readonly clusterId: string; readonly clusterKey: Uint8Array }
+const identityShape = v.object({ clusterId: hexId, clusterKey: binary(clusterKeyBytes, clusterKeyBytes) })
+export type ClusterIdentity = Infer<typeof identityShape>
 
 /** The weight and zone of a founding member. */
-export type FounderPlacement = { readonly weight: number; readonly zone: string }
+const placementShape = v.pick(stagedMemberShape, ['weight', 'zone'])
+export type FounderPlacement = Infer<typeof placementShape>
 
-export type AdmissionMessage = { readonly nonce: Uint8Array } & (
-  | { readonly type: 'ask' }
-  | { readonly type: 'claim'; readonly clusterId: string }
-  /** `placement` comes only with a granted vote. Undefined: the voter joins later by itself. */
-  | { readonly type: 'vote'; readonly isGranted: boolean; readonly placement: FounderPlacement | undefined }
-  | ({ readonly type: 'welcome' } & ClusterIdentity)
+/** Random, and returned in the answer, so that only a node that was asked can admit this one. */
+const nonceShape = binary(nonceBytes, nonceBytes)
+
+const messageShape = v.pipe(
+  v.variant('type', [
+    // Which cluster is this?
+    v.object({ type: v.literal('ask'), nonce: nonceShape }),
+    v.object({ type: v.literal('welcome'), nonce: nonceShape, ...identityShape.entries }),
+    // May the sender found this cluster?
+    v.object({ type: v.literal('claim'), nonce: nonceShape, clusterId: hexId }),
+    v.object({
+      type: v.literal('vote'),
+      nonce: nonceShape,
+      /** False: another node is founding a cluster. */
+      isGranted: flag,
+      /** Only with a granted vote. Undefined: the voter joins later by itself. */
+      placement: maybe(placementShape),
+    }),
+  ]),
+  v.check((message) => message.type !== 'vote' || message.isGranted || message.placement === undefined),
 )
-
+export type AdmissionMessage = Infer<typeof messageShape>
 type ClaimMessage = Extract<AdmissionMessage, { readonly type: 'claim' }>
 type VoteMessage = Extract<AdmissionMessage, { readonly type: 'vote' }>
 
-const version = 2
-/** The index is the number on the wire. */
-const types = [undefined, 'ask', 'welcome', 'claim', 'vote'] as const
-export const clusterKeyBytes = 16
-const nonceBytes = 16
+export const admissionCodec = new Codec(3, messageShape)
+
 const askIntervalMs = 500
 /** Used while a cluster is being founded. */
 const askSoonMs = 50
@@ -68,60 +72,6 @@ const askSoonMs = 50
 const claimMs = 3_000
 /** How long a vote is binding. By then the founder has founded its cluster, or has failed. */
 const voteMs = 10_000
-
-export function encodeAdmission(message: AdmissionMessage): Uint8Array {
-  const writer = new ByteWriter(48)
-  writer.u8(version)
-  writer.u8(types.indexOf(message.type))
-  writer.raw(message.nonce)
-  if (message.type === 'claim') writeId(writer, message.clusterId)
-  if (message.type === 'vote') writeVote(writer, message)
-  if (message.type === 'welcome') {
-    writeId(writer, message.clusterId)
-    writer.raw(message.clusterKey)
-  }
-  return writer.toBytes()
-}
-
-function writeVote(writer: ByteWriter, { isGranted, placement }: VoteMessage): void {
-  writer.u8(placement !== undefined ? 2 : isGranted ? 1 : 0)
-  if (placement === undefined) return
-  writer.u16(Math.round(placement.weight * 100))
-  writeText(writer, placement.zone)
-}
-
-/** Returns the message, or undefined for bytes that `encodeAdmission` did not write. */
-export function decodeAdmission(bytes: Uint8Array): AdmissionMessage | undefined {
-  const reader = new ByteReader(bytes)
-  if (reader.u8() !== version) return undefined
-  const type = types[reader.u8()]
-  const nonce = reader.raw(nonceBytes)
-  const message = type === undefined ? undefined : readAnswer(reader, type, nonce)
-  return reader.failed || reader.remaining > 0 ? undefined : message
-}
-
-function readAnswer(
-  reader: ByteReader,
-  type: AdmissionMessage['type'],
-  nonce: Uint8Array,
-): AdmissionMessage | undefined {
-  if (type === 'ask') return { type, nonce }
-  if (type === 'vote') return readVote(reader, nonce)
-  const clusterId = readId(reader)
-  if (type === 'claim') return clusterId === noId ? undefined : { type, nonce, clusterId }
-  const clusterKey = copyOf(reader.raw(clusterKeyBytes))
-  return clusterId === noId ? undefined : { type, nonce, clusterId, clusterKey }
-}
-
-function readVote(reader: ByteReader, nonce: Uint8Array): AdmissionMessage | undefined {
-  const vote = reader.u8()
-  if (vote < 2) return { type: 'vote', nonce, isGranted: vote === 1, placement: undefined }
-  const weight = reader.u16() / 100
-  const zone = readText(reader)
-  return vote > 2 || zone === undefined
-    ? undefined
-    : { type: 'vote', nonce, isGranted: true, placement: { weight, zone } }
-}
 
 export type AdmissionOptions = {
   /** The cluster that this node founds when an operator asks for it. */
@@ -190,10 +140,10 @@ export class Admission {
 
   /** Takes a message from another node. Returns the answer to send, if any. */
   receive(from: Sender, bytes: Uint8Array, nowMs: number): Uint8Array | undefined {
-    const message = decodeAdmission(bytes)
+    const message = admissionCodec.decode(bytes)
     if (message === undefined || this.#isOver) return undefined
     const { nonce } = message
-    if (message.type === 'claim') return encodeAdmission(this.#answerClaim(from, message, nowMs))
+    if (message.type === 'claim') return admissionCodec.encode(this.#answerClaim(from, message, nowMs))
     BUG: if (plantedBug === 'accepts a welcome with any nonce') nonce.set(this.#nonce)
     if (!equalBytes(nonce, 0, this.#nonce, 0, nonceBytes)) return undefined
     if (message.type === 'vote') this.#takeVote(from, message, nowMs)
@@ -202,7 +152,7 @@ export class Admission {
   }
 
   #ask(message: AdmissionMessage): void {
-    const question = encodeAdmission(message)
+    const question = admissionCodec.encode(message)
     for (const seed of this.#options.seeds) this.#options.send(seed, question)
   }
 

@@ -1,7 +1,10 @@
-/** The properties that a bucket may have, and the rules for changing buckets. */
+/** The rules for changing buckets. topology-shapes.ts declares their properties. */
+import * as v from 'valibot'
 import { type BucketId, bucketIdOf } from '../../base/ids.ts'
+import { isEqual, problemOf } from '../../base/shape.ts'
 import { hintBucketId, Limits } from '../../config.ts'
-import { type BucketLevel, type Refusal, refusal, type Topology, type TopologyBucket } from './topology.ts'
+import { type Refusal, refusal, type Topology, type TopologyBucket } from './topology.ts'
+import { bucketPropertiesShape, bucketShape, levelRule } from './topology-shapes.ts'
 
 type Properties = Omit<TopologyBucket, 'id' | 'name'>
 
@@ -19,16 +22,7 @@ export type BucketProperties = {
 /** The bucket that always exists. */
 export const defaultBucketName = 'default'
 
-export const newBucketProperties = {
-  n: 3,
-  r: 'quorum',
-  w: 'quorum',
-  sloppy: false,
-  conflict: 'siblings',
-  durability: undefined,
-  ttlMs: undefined,
-  valueBytesMax: undefined,
-} as const satisfies Omit<TopologyBucket, 'id' | 'name'>
+export const newBucketProperties: Properties = v.parse(bucketPropertiesShape, {})
 
 /** All buckets in the order of their ids, and the id of the next one. */
 export type BucketSet = Pick<Topology, 'buckets' | 'nextBucketId'>
@@ -63,8 +57,7 @@ export function withBucket(
       `Cannot change n or conflict of bucket "${name}": create another bucket and copy the keys`,
     )
   }
-  const names = Object.keys(newBucketProperties) as (keyof BucketProperties)[]
-  if (names.every((property) => bucket[property] === present[property]))
+  if (isEqual(bucketShape, bucket, present))
     return refusal('NO_CHANGE', `Cannot change bucket "${name}": it already has these properties`)
   return { buckets: buckets.map((other) => (other === present ? bucket : other)), nextBucketId }
 }
@@ -93,48 +86,19 @@ export function bucketInForce(
 /** Returns the bucket with the requested properties. */
 export function withProperties<Bucket extends object>(bucket: Bucket, properties: BucketProperties): Bucket {
   const asked = Object.entries(properties).filter(([, value]) => value !== undefined)
-  return { ...bucket, ...Object.fromEntries(asked.map(([name, value]) => [name, value ?? undefined])) }
+  // Null stays in a property that must have a value, so that the check refuses it.
+  const cleared = (name: string): null | undefined =>
+    newBucketProperties[name as keyof Properties] === undefined ? undefined : null
+  return { ...bucket, ...Object.fromEntries(asked.map(([name, value]) => [name, value ?? cleared(name)])) }
 }
 
-export const bucketNameRule = `1 to ${Limits.bucketNameBytesMax} of A-Z a-z 0-9 . _ -, without a dot at the end`
-
-/** A name is a segment of a URL path. Proxies resolve `.` and `..`, and some remove a last dot. */
-export function isBucketName(name: string): boolean {
-  return name.length <= Limits.bucketNameBytesMax && /^[A-Za-z0-9._-]*[A-Za-z0-9_-]$/.test(name)
+/** Returns what is wrong with a bucket, or undefined. */
+export function bucketProblem(bucket: TopologyBucket): string | undefined {
+  return problemOf(bucketShape, bucket) ?? levelProblem(bucket)
 }
 
-/**
- * Returns what is wrong with a bucket, or undefined. `bytesMax` is the limit of `valueBytesMax`.
- */
-export function bucketProblem(
-  bucket: Omit<TopologyBucket, 'id'>,
-  bytesMax: number = Limits.valueBytesMax,
-): string | undefined {
-  const { name, n, r, w, sloppy, conflict, durability, ttlMs, valueBytesMax } = bucket
-  if (!isBucketName(name)) {
-    return `name "${name.slice(0, 200)}": use ${bucketNameRule}`
-  }
-  if (!isWhole(n, 1, Limits.replicasMax)) return `n=${n}: it must be 1 to ${Limits.replicasMax}`
-  if (!isLevel(r, n)) return `r=${r}: it must be one, quorum, all, or 1 to n`
-  if (!isLevel(w, n)) return `w=${w}: it must be one, quorum, all, or 1 to n`
-  if (typeof sloppy !== 'boolean') return `sloppy=${String(sloppy)}: it must be true or false`
-  if (conflict !== 'siblings' && conflict !== 'lww') return `conflict=${String(conflict)}: it must be siblings or lww`
-  if (durability !== undefined && !['sync', 'interval', 'os'].includes(durability)) {
-    return `durability=${String(durability)}: it must be sync, interval or os`
-  }
-  if (ttlMs !== undefined && !isWhole(ttlMs, 1, Limits.ttlMsMax)) {
-    return `ttl=${ttlMs}: it must be a whole number of milliseconds from 1 to ${Limits.ttlMsMax}`
-  }
-  if (valueBytesMax !== undefined && !isWhole(valueBytesMax, 1, bytesMax)) {
-    return `valueBytesMax=${valueBytesMax}: it must be 1 to ${bytesMax}`
-  }
-  return undefined
-}
-
-function isLevel(level: BucketLevel, n: number): boolean {
-  return level === 'one' || level === 'quorum' || level === 'all' || (typeof level === 'number' && isWhole(level, 1, n))
-}
-
-function isWhole(value: number, least: number, most: number): boolean {
-  return Number.isInteger(value) && value >= least && value <= most
+/** Returns which quorum of a bucket is larger than its n, or undefined. */
+export function levelProblem({ n, r, w }: TopologyBucket): string | undefined {
+  if (typeof r === 'number' && r > n) return `r=${r}: ${levelRule}`
+  return typeof w === 'number' && w > n ? `w=${w}: ${levelRule}` : undefined
 }

@@ -12,14 +12,11 @@
  *
  * Questions are repeated on each tick, so the member that responds keeps no state for them.
  *
- * Messages are little-endian, version 1:
- *
- *   u8 version   u8 1: ask, 2: tell   u32 round of the asking node   u32 latest epoch of the sender
- *   u32 applied epoch of the sender
- *
  * The object has no thread, clock or socket of its own: `receive` and `tick` drive it.
  */
-import { ByteReader, ByteWriter } from '../../base/bytes.ts'
+import * as v from 'valibot'
+import { Codec } from '../../base/codec.ts'
+import { type Infer, u32, uint } from '../../base/shape.ts'
 import type { Topology } from './topology.ts'
 
 /** Longest time that a change waits for a member that does not respond. */
@@ -41,12 +38,18 @@ export type EpochSyncOptions = {
   readonly noteEpoch: (epoch: number, nodeId: string) => void
 }
 
-type Message = {
-  readonly type: 'ask' | 'tell'
-  readonly round: number
-  readonly epoch: number
-  readonly applied: number
-}
+const messageShape = v.object({
+  type: v.picklist(['ask', 'tell']),
+  /** The round of the asking node. */
+  round: uint,
+  /** The latest epoch of the sender. */
+  epoch: u32,
+  /** The epoch that the sender has applied. */
+  applied: u32,
+})
+type Message = Infer<typeof messageShape>
+
+export const epochSyncCodec = new Codec(2, messageShape)
 
 type Wait = { readonly epoch: number; readonly untilMs: number; readonly done: (others: readonly string[]) => void }
 
@@ -103,7 +106,7 @@ export class EpochSync {
 
   /** Takes a message from another node, and ignores malformed ones. */
   receive(from: string, bytes: Uint8Array, nowMs: number): void {
-    const message = decode(bytes)
+    const message = epochSyncCodec.decode(bytes)
     const { members } = this.#options.topology()
     if (message === undefined || !members.some(({ nodeId }) => nodeId === from)) return
     for (const known of this.#heard.keys()) {
@@ -162,26 +165,7 @@ export class EpochSync {
 
   #send(to: string, type: Message['type'], round: number): void {
     const { nodeId, topology, appliedEpoch, send } = this.#options
-    if (to !== nodeId) send(to, encode({ type, round, epoch: topology().epoch, applied: appliedEpoch() }))
+    if (to !== nodeId)
+      send(to, epochSyncCodec.encode({ type, round, epoch: topology().epoch, applied: appliedEpoch() }))
   }
-}
-
-const version = 1
-/** The index is the number on the wire. */
-const types = [undefined, 'ask', 'tell'] as const
-
-function encode({ type, round, epoch, applied }: Message): Uint8Array {
-  const writer = new ByteWriter(14)
-  writer.u8(version)
-  writer.u8(types.indexOf(type))
-  for (const number of [round, epoch, applied]) writer.u32(number)
-  return writer.toBytes()
-}
-
-function decode(bytes: Uint8Array): Message | undefined {
-  const reader = new ByteReader(bytes)
-  if (reader.u8() !== version) return undefined
-  const type = types[reader.u8()]
-  const numbers = { round: reader.u32(), epoch: reader.u32(), applied: reader.u32() }
-  return type === undefined || reader.failed || reader.remaining > 0 ? undefined : { type, ...numbers }
 }

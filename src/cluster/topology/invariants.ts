@@ -2,15 +2,14 @@
  * What must hold for every topology, and for every step from one epoch to the next. The decoder
  * rejects topologies that violate it (topology-bytes.ts), and the tests check it.
  */
+import { problemOf } from '../../base/shape.ts'
 import { Limits } from '../../config.ts'
-import { bucketProblem, defaultBucketName } from './buckets.ts'
+import { defaultBucketName, levelProblem } from './buckets.ts'
 import { canBeTakenBack } from './moves.ts'
 import { readSet, replicasOf } from './replica-sets.ts'
 import {
   compareMembers,
   copiesOf,
-  isMemberName,
-  isNodeId,
   isSameList,
   isSettled,
   nodesOfChange,
@@ -20,16 +19,16 @@ import {
   type StagedMember,
   type Topology,
 } from './topology.ts'
+import { stagedMemberShape, topologyShape } from './topology-shapes.ts'
 
 /** Returns the violations in a topology; empty if it is valid. */
 export function invariantsOf(topology: Topology): readonly string[] {
   const problems: string[] = []
-  const { epoch, partitions, changes } = topology
-  if (!isEpoch(epoch) || epoch === 0) problems.push(`Epoch ${epoch}`)
-  const { length } = partitions
+  const problem = problemOf(topologyShape, topology)
+  if (problem !== undefined) problems.push(`The topology has ${problem}`)
+  const { length } = topology.partitions
   if (length < 1 || length > Limits.partitionsMax || (length & (length - 1)) !== 0)
     problems.push(`There are ${length} partitions`)
-  if (changes.length > Limits.topologyChangesMax) problems.push(`The topology lists ${changes.length} changes`)
   checkMembers(topology, problems)
   checkStaged(topology, problems)
   checkBuckets(topology, problems)
@@ -38,26 +37,16 @@ export function invariantsOf(topology: Topology): readonly string[] {
 }
 
 /** Returns what is wrong with a member's own fields, or undefined. */
-export function memberProblem({ nodeId, address, weight, zone }: StagedMember): string | undefined {
-  if (!isNodeId(nodeId)) return `id "${nodeId.slice(0, 100)}": it must be 16 hexadecimal digits`
-  if (!isText(address, 1, Limits.memberAddressBytesMax)) return 'address: it is empty or too long'
-  if (!isText(zone, 0, Limits.zoneBytesMax)) return `zone: it is longer than ${Limits.zoneBytesMax} bytes`
-  const hundredths = Math.round(weight * 100)
-  if (!(hundredths >= 1 && hundredths <= 10_000) || hundredths / 100 !== weight)
-    return `weight=${weight}: it must be 0.01 to 100, in hundredths`
-  return undefined
+export function memberProblem(member: StagedMember): string | undefined {
+  return problemOf(stagedMemberShape, member)
 }
 
 function checkMembers({ members, voters, epoch }: Topology, problems: string[]): void {
-  if (members.length > Limits.clusterMembersMax) problems.push(`There are ${members.length} members`)
   const ids = new Map(members.map((member) => [member.nodeId, member]))
   if (ids.size !== members.length) problems.push('A member is listed twice')
   for (const [index, member] of members.entries()) {
-    const { nodeId, name, joinedAt, replaces } = member
-    if (name !== undefined && !isMemberName(name)) problems.push(`Member ${nodeId} has a bad name`)
-    const problem = memberProblem(member)
-    if (problem !== undefined) problems.push(`Member ${nodeId} has ${problem}`)
-    if (!isEpoch(joinedAt) || joinedAt > epoch) problems.push(`Member ${nodeId} joined in epoch ${joinedAt}`)
+    const { nodeId, joinedAt, replaces } = member
+    if (joinedAt > epoch) problems.push(`Member ${nodeId} joined in epoch ${joinedAt}`)
     if (index > 0 && compareMembers(members[index - 1]!, member) >= 0) problems.push(`Member ${nodeId} is out of order`)
     if (replaces !== undefined && ids.get(replaces)?.state !== 'leaving')
       problems.push(`Member ${nodeId} replaces ${replaces}, which is not leaving`)
@@ -71,30 +60,22 @@ function checkMembers({ members, voters, epoch }: Topology, problems: string[]):
 }
 
 function checkStaged({ staged, members }: Topology, problems: string[]): void {
-  if (staged.length > Limits.stagedChangesMax) problems.push(`${staged.length} changes are staged`)
   const nodes = staged.flatMap(nodesOfChange)
   if (new Set(nodes).size !== nodes.length) problems.push('A node is in two staged changes')
   for (const change of staged) {
     const joiner = change.type === 'join' ? change : change.type === 'replace' ? change.joiner : undefined
-    const problem = joiner === undefined ? undefined : memberProblem(joiner)
-    if (problem !== undefined) problems.push(`A staged join has ${problem}`)
     for (const nodeId of nodesOfChange(change)) {
       const isMember = members.some((member) => member.nodeId === nodeId)
       if (isMember === (nodeId === joiner?.nodeId)) problems.push(`A change is staged that ${nodeId} cannot make`)
     }
-    if (change.type !== 'adjust') continue
-    const wrong = memberProblem({ ...change, address: '-', acceptor: undefined })
-    if (wrong !== undefined) problems.push(`A staged change gives member ${change.nodeId} ${wrong}`)
   }
 }
 
 function checkBuckets({ buckets, nextBucketId }: Topology, problems: string[]): void {
-  if (buckets.length > Limits.bucketsMax) problems.push(`There are ${buckets.length} buckets`)
   if (new Set(buckets.map(({ name }) => name)).size !== buckets.length) problems.push('Two buckets have the same name')
   if (!buckets.some(({ name }) => name === defaultBucketName)) problems.push('The default bucket is missing')
-  if (!isEpoch(nextBucketId)) problems.push(`The next bucket id is ${nextBucketId}`)
   for (const [index, bucket] of buckets.entries()) {
-    const problem = bucketProblem(bucket)
+    const problem = levelProblem(bucket)
     if (problem !== undefined) problems.push(`Bucket ${bucket.id} has ${problem}`)
     if (bucket.id < 1 || bucket.id >= nextBucketId)
       problems.push(`Bucket ${bucket.id} has an id that was never assigned`)
@@ -193,17 +174,11 @@ function partitionStepProblem(
   return after.since === epoch && after.minEpoch === before.since ? undefined : 'does not record its change of stage'
 }
 
-export function isEpoch(value: number): boolean {
+function isEpoch(value: number): boolean {
   return Number.isInteger(value) && value >= 0 && value <= 0xffff_ffff
 }
 
 /** Whether nothing is planned to move, and no member joins or leaves. */
 export function isAtRest({ partitions, members }: Topology): boolean {
   return partitions.every(isSettled) && members.every(({ state }) => state === 'normal')
-}
-
-function isText(text: string, least: number, most: number): boolean {
-  if (text.length < least || text.length > most || !text.isWellFormed()) return false
-  // A UTF-16 unit takes at most three bytes.
-  return text.length * 3 <= most || new TextEncoder().encode(text).length <= most
 }

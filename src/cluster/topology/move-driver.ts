@@ -27,15 +27,10 @@
  * replicas this is impossible. Then the batch waits until the node answers or is removed by force.
  *
  * The object has no thread, clock or socket of its own: `receive` and `tick` drive it.
- *
- * Messages are little-endian, version 1:
- *
- *   ask   u8 version  u8 1  u32 epoch             the sender drives the moves of this epoch
- *   tell  u8 version  u8 2  u32 epoch  u8 isDone  the progress of the sender
  */
-import { ByteReader, ByteWriter } from '../../base/bytes.ts'
+
 import { Limits } from '../../config.ts'
-import { isEpoch } from './invariants.ts'
+import { moveCodec } from './move-messages.ts'
 import {
   abortMoves,
   advanceMoves,
@@ -110,7 +105,7 @@ export class MoveDriver {
 
   /** Takes a message from another node about moves. */
   receive(from: string, bytes: Uint8Array): void {
-    const message = decodeMoveMessage(bytes)
+    const message = moveCodec.decode(bytes)
     if (message === undefined) return
     if (message.type === 'ask') return this.#tell(from, this.#options.progress())
     const before = this.#told.get(from)
@@ -120,7 +115,7 @@ export class MoveDriver {
 
   #tell(driver: string, progress: MoveProgress): void {
     this.#driver = { nodeId: driver, told: progress, untilMs: undefined }
-    if (driver !== this.#options.nodeId) this.#options.send(driver, encodeMoveMessage({ type: 'tell', progress }))
+    if (driver !== this.#options.nodeId) this.#options.send(driver, moveCodec.encode({ type: 'tell', progress }))
     else if (!isSame(this.#told.get(driver), progress)) {
       this.#told.set(driver, progress)
       this.#hasProgress = true
@@ -158,7 +153,7 @@ export class MoveDriver {
     if (asks) this.#tell(nodeId, this.#options.progress())
     for (const member of members) {
       if (asks && member !== nodeId && isAlive(member))
-        this.#options.send(member, encodeMoveMessage({ type: 'ask', epoch: topology.epoch }))
+        this.#options.send(member, moveCodec.encode({ type: 'ask', epoch: topology.epoch }))
     }
     this.#drive(topology, moving, nowMs)
   }
@@ -336,33 +331,4 @@ class BatchSize {
     this.#isBetween = false
     this.#underWay = undefined
   }
-}
-
-export type MoveMessage =
-  | { readonly type: 'ask'; readonly epoch: number }
-  | { readonly type: 'tell'; readonly progress: MoveProgress }
-
-const version = 1
-const ask = 1
-const tell = 2
-
-export function encodeMoveMessage(message: MoveMessage): Uint8Array {
-  const writer = new ByteWriter(8)
-  writer.u8(version)
-  writer.u8(message.type === 'ask' ? ask : tell)
-  writer.u32(message.type === 'ask' ? message.epoch : message.progress.epoch)
-  if (message.type === 'tell') writer.u8(message.progress.isDone ? 1 : 0)
-  return writer.toBytes()
-}
-
-/** Returns the message, or undefined for bytes that `encodeMoveMessage` did not write. */
-export function decodeMoveMessage(bytes: Uint8Array): MoveMessage | undefined {
-  const reader = new ByteReader(bytes)
-  if (reader.u8() !== version) return undefined
-  const type = reader.u8()
-  const epoch = reader.u32()
-  if (type === ask) return reader.failed || reader.remaining > 0 || !isEpoch(epoch) ? undefined : { type: 'ask', epoch }
-  const isDone = reader.u8()
-  if (type !== tell || isDone > 1 || reader.failed || reader.remaining > 0) return undefined
-  return { type: 'tell', progress: { epoch, isDone: isDone === 1 } }
 }

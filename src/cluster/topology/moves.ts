@@ -14,7 +14,9 @@
  */
 
 import { plantedBug } from '../../base/planted-bug.ts'
+import type { Infer } from '../../base/shape.ts'
 import { Limits } from '../../config.ts'
+import type { moveProgressShape } from './move-messages.ts'
 import { majorityOf } from './paxos.ts'
 import {
   isSettled,
@@ -238,19 +240,7 @@ function hasMajority(list: readonly string[], n: number, isCounted: (nodeId: str
   return count * 2 > length
 }
 
-/** A node's progress with the current moves. */
-export type MoveProgress = {
-  /**
-   * The node uses this epoch, and has finished all requests that it accepted under earlier ones. 0:
-   * it uses none yet.
-   */
-  readonly epoch: number
-  /**
-   * Whether the node has done its work for this epoch. A new replica has the data of the old ones,
-   * an old one has handed over its data.
-   */
-  readonly isDone: boolean
-}
+export type MoveProgress = Infer<typeof moveProgressShape>
 
 /**
  * `silent`: the node does not answer, and some partition cannot move without it. `epoch`: it still

@@ -15,27 +15,14 @@
  * replies and returns what to send. Values are opaque; undefined means none.
  */
 import { assert } from '../../base/assert.ts'
+import type { Infer } from '../../base/shape.ts'
+import type { acceptedShape, ballotShape, paxosReplyShape, paxosRequestShape, voterStateShape } from './paxos-shapes.ts'
 
-/** Ballots are ordered by counter, then by proposer, so that no two are equal. */
-export type Ballot = { readonly counter: number; readonly proposer: string }
-
-export type Accepted<Value> = { readonly ballot: Ballot; readonly value: Value }
-
-/** Must be durable: a voter may never forget it. */
-export type VoterState<Value> = {
-  readonly promised: Ballot | undefined
-  readonly accepted: Accepted<Value> | undefined
-}
-
-export type PaxosRequest<Value> =
-  | { readonly type: 'prepare'; readonly ballot: Ballot }
-  | { readonly type: 'accept'; readonly ballot: Ballot; readonly value: Value }
-
-export type PaxosReply<Value> =
-  | { readonly type: 'promised'; readonly ballot: Ballot; readonly accepted: Accepted<Value> | undefined }
-  | { readonly type: 'accepted'; readonly ballot: Ballot }
-  /** The voter has promised a higher ballot. The proposer can retry with one above that. */
-  | { readonly type: 'refused'; readonly ballot: Ballot; readonly promised: Ballot }
+export type Ballot = Infer<typeof ballotShape>
+export type Accepted<Value> = Infer<typeof acceptedShape, Value>
+export type VoterState<Value> = Infer<typeof voterStateShape, Value>
+export type PaxosRequest<Value> = Infer<typeof paxosRequestShape, Value>
+export type PaxosReply<Value> = Infer<typeof paxosReplyShape, Value>
 
 export function compareBallots(a: Ballot, b: Ballot): number {
   return a.counter - b.counter || (a.proposer < b.proposer ? -1 : a.proposer > b.proposer ? 1 : 0)

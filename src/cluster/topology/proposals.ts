@@ -22,7 +22,7 @@ import { Proposer } from './paxos.ts'
 import { isRefusal, type Refusal, signed, type Topology } from './topology.ts'
 import { decodeTopology, encodeTopology } from './topology-bytes.ts'
 import type { TopologyLogReply, TopologyLogRequest } from './topology-log-messages.ts'
-import { encodeCounter, type TopologyLogStore } from './topology-log-store.ts'
+import { counterCodec, type TopologyLogStore } from './topology-log-store.ts'
 
 export type ProposalParameters = {
   /**
@@ -213,7 +213,7 @@ export class Proposals {
     proposal.resends = 0
     proposal.isStoring = true
     this.#counter = proposal.proposer.counter
-    store.save({ ballot: encodeCounter(this.#counter) }, (error) => {
+    store.save({ ballot: counterCodec.encode(this.#counter) }, (error) => {
       proposal.isStoring = false
       if (this.#proposal !== proposal) return
       proposal.nextMs = this.#nowMs + this.#jittered(parameters.resendMs)

@@ -10,7 +10,7 @@
 import { plantedBug } from '../../base/planted-bug.ts'
 import { newVoter, type VoterState, vote } from './paxos.ts'
 import type { TopologyLogReply, TopologyLogRequest } from './topology-log-messages.ts'
-import { encodeVote, type StoredVote, type TopologyLogStore } from './topology-log-store.ts'
+import { type StoredVote, type TopologyLogStore, voteCodec } from './topology-log-store.ts'
 
 /**
  * Maximum number of votes that are being stored. Further requests are dropped; the proposer repeats
@@ -54,7 +54,7 @@ export class TopologyLogVoter {
     if (this.#saves >= savesMax) return
     this.#state = state
     this.#saves++
-    this.#store.save({ vote: encodeVote({ epoch: this.#epoch, state }) }, (error) => {
+    this.#store.save({ vote: voteCodec.encode({ epoch: this.#epoch, state }) }, (error) => {
       this.#saves--
       if (error !== undefined) return
       if (state === this.#state) this.#durable = state

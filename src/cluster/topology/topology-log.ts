@@ -48,22 +48,20 @@ import {
   type TopologyChange,
 } from './proposals.ts'
 import { isRefusal, nextOf, signed, type Topology, type TopologyMember, votersOf } from './topology.ts'
-import { applyDelta, decodeTopology, deltaHead, digestOf, encodeDelta, encodeTopology } from './topology-bytes.ts'
+import { applyDelta, baseEpochOf, decodeTopology, digestOf, encodeDelta, encodeTopology } from './topology-bytes.ts'
 import {
-  decodeTopologyLogMessage,
-  encodeTopologyLogMessage,
   type TopologyLogContent,
   type TopologyLogMessage,
   type TopologyLogReply,
   type TopologyLogRequest,
+  topologyLogCodec,
 } from './topology-log-messages.ts'
 import {
-  decodeAcceptor,
-  decodeCounter,
-  decodeVote,
-  encodeAcceptor,
+  acceptorCodec,
+  counterCodec,
   type TopologyLogRows,
   type TopologyLogStore,
+  voteCodec,
 } from './topology-log-store.ts'
 import { TopologyLogVoter } from './topology-log-voter.ts'
 import { nameAcceptor, withAcceptor } from './transitions.ts'
@@ -176,15 +174,17 @@ export class TopologyLog {
       random: options.random,
       store,
       parameters: this.#parameters,
-      counter: stored.ballot === undefined ? 0 : rowOf('ballot', decodeCounter(stored.ballot)),
+      counter: counterCodec.decodeRow('topology/ballot', stored.ballot) ?? 0,
       present: () => (this.#adopting === 0 ? this.#epoch?.topology : undefined),
       ask: (before, request) => this.#ask(before, request),
       isQuorum: (before, acceptors) => this.#isQuorum(before, acceptors),
       decided: (value) => this.#decided(value),
     })
-    const vote = stored.vote === undefined ? undefined : rowOf('vote', decodeVote(stored.vote))
+    const vote = voteCodec.decodeRow('topology/vote', stored.vote)
     if (stored.topology === undefined) return
-    const topology = rowOf('topology', decodeTopology(stored.topology))
+    const topology = decodeTopology(stored.topology)
+    if (topology === undefined)
+      throw new SunwiseError('CATALOG_CORRUPT', 'Cannot read row "topology/topology" of the catalog; restore a backup')
     this.#epoch = epochOf(topology, stored.topology)
     this.#voter = new TopologyLogVoter(store, topology.epoch + 1, vote)
   }
@@ -308,7 +308,7 @@ export class TopologyLog {
    */
   receive(from: string, bytes: Uint8Array, nowMs: number): void {
     this.#nowMs = nowMs
-    const message = decodeTopologyLogMessage(bytes)
+    const message = topologyLogCodec.decode(bytes)
     if (message === undefined || message.sender === this.#options.nodeId) return
     if (this.#epoch === undefined) return this.#onFirstMessage(from, message)
     const { clusterId } = this.#epoch.topology
@@ -357,8 +357,7 @@ export class TopologyLog {
     if (after !== undefined) return this.#adopt(after, encodeTopology(after))
     // The delta starts from another epoch. If that is later, tell the sender which epoch this node
     // has. If it is earlier, the delta is old.
-    const head = deltaHead(value)
-    if (head !== undefined && head.epoch > topology.epoch) this.#sendHave(from)
+    if ((baseEpochOf(value) ?? 0) > topology.epoch) this.#sendHave(from)
   }
 
   #compare(from: string, sender: string, epoch: number, digest: string): void {
@@ -483,7 +482,7 @@ export class TopologyLog {
 
   #saveAcceptor(): void {
     this.#isNaming = true
-    const row = encodeAcceptor({ id: this.#acceptor, directoryId: this.#options.directoryId ?? '' })
+    const row = acceptorCodec.encode({ id: this.#acceptor, directoryId: this.#options.directoryId ?? '' })
     this.#options.store.save({ acceptor: row }, (error) => {
       this.#isNaming = false
       this.#isAcceptorDurable = error === undefined
@@ -552,7 +551,7 @@ export class TopologyLog {
   #send(address: string, content: TopologyLogContent): void {
     const clusterId = this.#epoch?.topology.clusterId ?? noId
     const { nodeId: sender, send } = this.#options
-    send(address, encodeTopologyLogMessage({ ...content, clusterId, sender, acceptor: this.#acceptor }))
+    send(address, topologyLogCodec.encode({ ...content, clusterId, sender, acceptor: this.#acceptor }))
   }
 }
 
@@ -565,12 +564,6 @@ function epochOf(topology: Topology, bytes: Uint8Array): Epoch {
  * or a copy. @throws CATALOG_CORRUPT
  */
 function rememberedAcceptor({ stored, directoryId = '' }: TopologyLogOptions): string | undefined {
-  if (stored.acceptor === undefined) return undefined
-  const acceptor = rowOf('acceptor', decodeAcceptor(stored.acceptor))
-  return acceptor.directoryId === directoryId ? acceptor.id : undefined
-}
-
-function rowOf<Value>(name: string, value: Value | undefined): Value {
-  if (value !== undefined) return value
-  throw new SunwiseError('CATALOG_CORRUPT', `Cannot read row "${name}" of the topology; restore a backup`)
+  const acceptor = acceptorCodec.decodeRow('topology/acceptor', stored.acceptor)
+  return acceptor?.directoryId === directoryId ? acceptor.id : undefined
 }

@@ -26,49 +26,22 @@
  * Topologies are immutable, and share the parts that they have in common.
  */
 import { SunwiseError } from '../../base/errors.ts'
-import { type Durability, Limits } from '../../config.ts'
+import type { Infer } from '../../base/shape.ts'
+import { Limits } from '../../config.ts'
 import { placeReplicas } from './placement.ts'
+import type {
+  bucketShape,
+  memberShape,
+  stagedChangeShape,
+  stagedMemberShape,
+  topologyShape,
+} from './topology-shapes.ts'
 
-/**
- * A member is `joining` until all data planned for it has moved. A `leaving` member is removed
- * after its data has moved.
- */
-export const memberPhases = ['joining', 'normal', 'leaving'] as const
-export type MemberPhase = (typeof memberPhases)[number]
-
-export type TopologyMember = {
-  /** Sixteen lower-case hexadecimal digits, not all 0. */
-  readonly nodeId: string
-  /** A name for people. Unique among the members that are not leaving. */
-  readonly name?: string
-  readonly address: string
-  /** Its share of the data, relative to other members: a whole number of hundredths. */
-  readonly weight: number
-  readonly zone: string
-  /** The epoch in which it became a member. */
-  readonly joinedAt: number
-  readonly state: MemberPhase
-  /** The leaving member whose replicas it takes over. */
-  readonly replaces: string | undefined
-  /**
-   * The id under which it votes and proposes (topology-log.ts): sixteen digits. A member that may
-   * have forgotten its votes takes a new one. Undefined: it has not announced one yet.
-   */
-  readonly acceptor: string | undefined
-}
-
-/** A node that is planned to join. */
-export type StagedMember = Pick<TopologyMember, 'nodeId' | 'address' | 'weight' | 'zone' | 'acceptor'>
-
-/**
- * A change of members that waits for an operator to commit it (change-plan.ts). `isDown`: the
- * member cannot hand over its data.
- */
-export type StagedChange =
-  | ({ readonly type: 'join' } & StagedMember)
-  | { readonly type: 'leave'; readonly nodeId: string; readonly isDown: boolean }
-  | { readonly type: 'replace'; readonly leaver: string; readonly isDown: boolean; readonly joiner: StagedMember }
-  | { readonly type: 'adjust'; readonly nodeId: string; readonly weight: number; readonly zone: string }
+export type TopologyMember = Infer<typeof memberShape>
+export type MemberPhase = TopologyMember['state']
+export type StagedMember = Infer<typeof stagedMemberShape>
+export type StagedChange = Infer<typeof stagedChangeShape>
+export type TopologyBucket = Infer<typeof bucketShape>
 
 export const stages = ['stable', 'writeBothReadOld', 'streaming', 'writeBothReadNew', 'cleanUp'] as const
 export type Stage = (typeof stages)[number]
@@ -86,64 +59,9 @@ export type PartitionState = {
   readonly minEpoch: number
 }
 
-/** `one`, `quorum` (majority), `all` (current replicas), or a number of replicas. */
-export type BucketLevel = 'one' | 'quorum' | 'all' | number
-
-export type TopologyBucket = {
-  readonly id: number
-  readonly name: string
-  readonly n: number
-  readonly r: BucketLevel
-  readonly w: BucketLevel
-  readonly sloppy: boolean
-  readonly conflict: 'siblings' | 'lww'
-  /** Undefined: the server's default. */
-  readonly durability: Durability | undefined
-  /** Undefined: values do not expire. */
-  readonly ttlMs: number | undefined
-  /** Undefined: the server's default. */
-  readonly valueBytesMax: number | undefined
-}
-
-export type Topology = {
-  readonly clusterId: string
-  readonly epoch: number
-  /** Ordered by the epoch in which they joined, then by id. */
-  readonly members: readonly TopologyMember[]
-  /** The members that decide the next epoch. */
-  readonly voters: readonly string[]
-  /** Ordered by id. */
-  readonly buckets: readonly TopologyBucket[]
-  /** Lower ids without a bucket are retired: all nodes drop their data. */
-  readonly nextBucketId: number
-  /** Planned changes of members. An operator commits them together. No node is in two of them. */
-  readonly staged: readonly StagedChange[]
-  /**
-   * The epoch in which the moves in progress began; 0 if there are none. All are at the same stage.
-   */
-  readonly batch: number
-  /**
-   * Members or buckets have changed since `batch` began. The remaining moves are planned again when
-   * the current ones end.
-   */
-  readonly isPlanDue: boolean
+export type Topology = Infer<typeof topologyShape> & {
   /** Indexed by partition. The length is a power of two. */
   readonly partitions: readonly PartitionState[]
-  /**
-   * Ids of the changes that made the latest epochs, sixteen hexadecimal digits each. The last one
-   * made the current epoch.
-   */
-  readonly changes: readonly string[]
-}
-
-/** Whether this text is a valid node id. */
-export function isNodeId(text: string): boolean {
-  return /^[0-9a-f]{16}$/.test(text) && text !== '0000000000000000'
-}
-
-/** Whether this text is a valid member name. */
-export function isMemberName(text: string): boolean {
-  return /^[A-Za-z0-9._-]+$/.test(text) && text.length <= Limits.memberNameBytesMax
 }
 
 /** Returns the member with this name, unless it is leaving. */

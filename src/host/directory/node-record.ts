@@ -32,7 +32,7 @@ import type { Catalog, CatalogEdit } from '../../env.ts'
 import type { LogPosition, LogSecret } from '../../storage/log/log-group.ts'
 
 /** Format version of the data directory. */
-export const directoryFormatVersion = 3
+export const directoryFormatVersion = 4
 
 export type Identity = {
   readonly format: number

@@ -1,7 +1,7 @@
 /** Validates the options with which an application makes its store a member of a cluster. */
 import { resolve } from 'node:path'
 import { SunwiseError } from '../../base/errors.ts'
-import { isMemberName } from '../../cluster/topology/topology.ts'
+import { isMemberName } from '../../cluster/names.ts'
 import type { CertificateFiles } from '../../config.ts'
 import { parsePeerAddress } from '../peer/peer-address.ts'
 import type { EmbeddedMember } from './embedded-messages.ts'

@@ -36,7 +36,7 @@ import { copyOf } from '../../base/bytes.ts'
 import { type Outcome, SunwiseError } from '../../base/errors.ts'
 import { checkSignal } from '../../base/option-names.ts'
 import { type BytesLike, bytesOfBuffer, bytesOfKey, malformedText, ownBytesOfKey } from '../../base/to-bytes.ts'
-import { isBucketName } from '../../cluster/topology/buckets.ts'
+import { isBucketName } from '../../cluster/names.ts'
 import { Limits } from '../../config.ts'
 import { checkQuorum } from '../../replication/quorum.ts'
 import type {

@@ -11,16 +11,11 @@
  * only if no process with its id answers there.
  */
 import { SunwiseError } from '../../base/errors.ts'
+import { isNodeId } from '../../cluster/names.ts'
 import { type StageableChange, stage } from '../../cluster/topology/change-plan.ts'
 import type { TopologyChange } from '../../cluster/topology/proposals.ts'
 import { quorumsMissing } from '../../cluster/topology/replica-sets.ts'
-import {
-  isNodeId,
-  memberNamed,
-  nodesOfChange,
-  type Topology,
-  type TopologyMember,
-} from '../../cluster/topology/topology.ts'
+import { memberNamed, nodesOfChange, type Topology, type TopologyMember } from '../../cluster/topology/topology.ts'
 import { changeMembers, type MemberChange, type NewMember } from '../../cluster/topology/transitions.ts'
 import type { Clock } from '../../env.ts'
 import type { Node } from '../../node.ts'

@@ -3,7 +3,8 @@
  * changes.
  */
 import { SunwiseError } from '../../base/errors.ts'
-import type { Bucket, BucketAdmin, BucketProperties, Callback } from '../../replication/requests.ts'
+import type { BucketProperties } from '../../cluster/topology/buckets.ts'
+import type { Bucket, BucketAdmin, Callback } from '../../replication/requests.ts'
 import type { AdminRequest, FromThread } from './messages.ts'
 import { errorOf } from './thread-errors.ts'
 

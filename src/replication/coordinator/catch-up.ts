@@ -20,9 +20,11 @@
  * a lost connection between two nodes only after some seconds (`validMs`). And a dropped hint only
  * sets a dirty flag in memory, which a restart clears.
  *
- * Messages: u8 version, u8 type (1 ask, 2 kept, 3 nothing). They announce a state, so they have
- * no request ids or deadlines. `receive` and `tick` drive the class.
+ * Messages announce a state, so they have no request ids or deadlines. `receive` and `tick` drive
+ * the class.
  */
+import * as v from 'valibot'
+import { Codec } from '../../base/codec.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import type { Clock } from '../../env.ts'
 
@@ -39,10 +41,9 @@ export type CatchUpOptions = {
   readonly send: (nodeId: string, bytes: Uint8Array) => boolean
 }
 
-const version = 1
-const ask = 1
-const kept = 2
-const nothing = 3
+/** `kept` and `nothing` say whether the sender keeps anything for the receiver. */
+export const catchUpCodec = new Codec(2, v.picklist(['ask', 'kept', 'nothing']))
+
 const checkMs = 100
 const askAgainMs = 1000
 /**
@@ -109,10 +110,11 @@ export class CatchUp {
   /** Handles a message from another member. */
   receive(from: string, bytes: Uint8Array): void {
     const peer = this.#peers.get(from)
-    if (peer === undefined || bytes.length !== 2 || bytes[0] !== version) return
-    if (bytes[1] === ask) this.#tell(from, peer, this.#options.pendingNow()(from))
-    else if (bytes[1] === kept) peer.isCaughtUp = false
-    else if (bytes[1] === nothing) {
+    if (peer === undefined) return
+    const message = catchUpCodec.decode(bytes)
+    if (message === 'ask') this.#tell(from, peer, this.#options.pendingNow()(from))
+    else if (message === 'kept') peer.isCaughtUp = false
+    else if (message === 'nothing') {
       const { clock } = this.#options
       peer.isCaughtUp = true
       peer.heardMs = clock.monotonicMs()
@@ -140,7 +142,7 @@ export class CatchUp {
       if (hasChanged) this.#tell(nodeId, peer, keeps)
       if (!peer.wasAlive || nowMs < peer.askAtMs) continue
       peer.askAtMs = nowMs + askAgainMs
-      send(nodeId, Uint8Array.of(version, ask))
+      send(nodeId, catchUpCodec.encode('ask'))
     }
   }
 
@@ -175,7 +177,7 @@ export class CatchUp {
   }
 
   #tell(nodeId: string, peer: Peer, keeps: boolean): void {
-    peer.told = this.#options.send(nodeId, Uint8Array.of(version, keeps ? kept : nothing)) ? keeps : undefined
+    peer.told = this.#options.send(nodeId, catchUpCodec.encode(keeps ? 'kept' : 'nothing')) ? keeps : undefined
   }
 }
 

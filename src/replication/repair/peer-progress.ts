@@ -2,25 +2,22 @@
  * The latest progress (run-history.ts) that this node has seen of each other member. It is the
  * evidence by which a member learns that its files were rolled back, so it survives restarts.
  *
- *   catalog row `progress`, little-endian:
- *     u8 version (1)  { u64 node id  u32 run  u32 generation  u64 position }
- *
  * Changes are stored in the background. A crash loses those of the last `saveIntervalMs`.
  */
-import { ByteReader, ByteWriter } from '../../base/bytes.ts'
-import { SunwiseError } from '../../base/errors.ts'
-import { readId, writeId } from '../../base/hex-id.ts'
+import * as v from 'valibot'
+import { Codec } from '../../base/codec.ts'
+import { hex64 } from '../../base/shape.ts'
 import type { Catalog } from '../../env.ts'
-import { noRunProgress, type RunProgress, readRunProgress, writeRunProgress } from './run-history.ts'
+import { noRunProgress, type RunProgress, runProgressShape } from './run-history.ts'
 
 const rowKey = 'progress'
-const version = 1
+export const peerProgressCodec = new Codec(2, v.array(v.tuple([hex64, runProgressShape])))
 /** Minimum time between two commits. */
 export const saveIntervalMs = 250
 
 export class PeerProgress {
   readonly #catalog: Catalog
-  readonly #seen = new Map<string, { -readonly [Field in keyof RunProgress]: number }>()
+  readonly #seen: Map<string, { -readonly [Field in keyof RunProgress]: number }>
   #isChanged = false
   #isSaving = false
   #nextSaveMs = 0
@@ -28,13 +25,7 @@ export class PeerProgress {
   /** @throws CATALOG_CORRUPT */
   constructor(catalog: Catalog) {
     this.#catalog = catalog
-    const row = catalog.get(rowKey)
-    if (row === undefined) return
-    const reader = new ByteReader(row)
-    const isKnown = reader.u8() === version
-    while (!reader.failed && reader.remaining > 0) this.#seen.set(readId(reader), readRunProgress(reader))
-    if (isKnown && !reader.failed) return
-    throw new SunwiseError('CATALOG_CORRUPT', `Cannot read row "${rowKey}" of the catalog; restore a backup`)
+    this.#seen = new Map(peerProgressCodec.decodeRow(rowKey, catalog.get(rowKey)))
   }
 
   of(nodeId: string): RunProgress {
@@ -74,13 +65,7 @@ export class PeerProgress {
     if (!this.#isChanged) return
     this.#isChanged = false
     this.#isSaving = true
-    const writer = new ByteWriter()
-    writer.u8(version)
-    for (const [nodeId, progress] of this.#seen) {
-      writeId(writer, nodeId)
-      writeRunProgress(writer, progress)
-    }
-    this.#catalog.commit([{ op: 'put', key: rowKey, value: writer.toBytes() }], (error) => {
+    this.#catalog.commit([{ op: 'put', key: rowKey, value: peerProgressCodec.encode([...this.#seen]) }], (error) => {
       this.#isSaving = false
       if (error !== undefined) this.#isChanged = true
     })

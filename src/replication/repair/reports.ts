@@ -6,7 +6,7 @@
  * that do not answer in time are missing from the result.
  */
 import type { PeerCalls, SideCalls } from '../replica/peer-calls.ts'
-import { decodeReportMessage, encodeReportMessage, type NodeReport, type ReportIntent } from './node-report.ts'
+import { type NodeReport, type ReportIntent, reportCodec, shortened } from './node-report.ts'
 
 export type ReportsOptions = {
   readonly self: string
@@ -59,7 +59,7 @@ export class Reports {
     if (intent === 'repair') repair()
     if (nodes.includes(self)) reports.set(self, report())
     for (const nodeId of others) {
-      const ask = (question: number): void => send(nodeId, encodeReportMessage({ type: 'ask', question, intent }))
+      const ask = (question: number): void => send(nodeId, reportCodec.encode({ type: 'ask', question, intent }))
       this.#calls.ask(nodeId, answerMs, ask, (_error, reply) => {
         if (reply !== undefined) reports.set(nodeId, reply)
         settle()
@@ -69,12 +69,12 @@ export class Reports {
   }
 
   receive(from: string, bytes: Uint8Array): void {
-    const message = decodeReportMessage(bytes)
+    const message = reportCodec.decode(bytes)
     if (message === undefined) return
     const { question } = message
     if (message.type !== 'ask') return this.#calls.receive(from, question, message.report)
     const { repair, report, send } = this.#options
     if (message.intent === 'repair') repair()
-    send(from, encodeReportMessage({ type: 'answer', question, report: report() }))
+    send(from, reportCodec.encode({ type: 'answer', question, report: shortened(report()) }))
   }
 }

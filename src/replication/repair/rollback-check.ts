@@ -34,7 +34,7 @@ import type { LocalShards } from '../replica/local-shards.ts'
 import type { PeerCalls, SideCalls } from '../replica/peer-calls.ts'
 import type { HintStore } from './hint-store.ts'
 import { PeerProgress } from './peer-progress.ts'
-import { type Announcement, type Counters, decodeRollbackMessage, encodeRollbackMessage } from './rollback-messages.ts'
+import { type Announcement, type Counters, rollbackCodec } from './rollback-messages.ts'
 import { RunHistory, type RunProgress } from './run-history.ts'
 
 export type RollbackVerdict = 'old' | 'current' | 'unknown'
@@ -178,7 +178,7 @@ export class RollbackCheck {
 
   /** Handles a message of another node. */
   receive(from: string, bytes: Uint8Array): void {
-    const message = decodeRollbackMessage(bytes)
+    const message = rollbackCodec.decode(bytes)
     if (message?.type === 'announce') return this.#onAnnouncement(from, message)
     if (message === undefined || !this.#others.has(from)) return
     if (message.type === 'ask') this.#sendCounters(from, message.question, message.actor)
@@ -236,7 +236,7 @@ export class RollbackCheck {
     const { run, storedGeneration: generation } = this.#history
     // After a crash, the evidence of a rollback would be needed again.
     const isChecked = this.#checked.has(to) && !this.#isStoringLoss
-    this.#options.send(to, encodeRollbackMessage({ type: 'announce', run, generation, isChecked }))
+    this.#options.send(to, rollbackCodec.encode({ type: 'announce', run, generation, isChecked }))
   }
 
   /** Responds to any node, because a member that this node does not know yet waits for that. */
@@ -247,7 +247,7 @@ export class RollbackCheck {
       // The member has restarted, and may have lost what it had seen of this run.
       if (!isChecked && this.#checked.has(from)) this.#checked.set(from, 0)
     }
-    this.#options.send(from, encodeRollbackMessage({ type: 'seen', run, progress: this.peers.of(from) }))
+    this.#options.send(from, rollbackCodec.encode({ type: 'seen', run, progress: this.peers.of(from) }))
   }
 
   /** Compares what a member has seen of this node with the history. */
@@ -266,7 +266,7 @@ export class RollbackCheck {
 
   #askCounters(other: string): void {
     const { actor, send } = this.#options
-    const request = (question: number): void => send(other, encodeRollbackMessage({ type: 'ask', question, actor }))
+    const request = (question: number): void => send(other, rollbackCodec.encode({ type: 'ask', question, actor }))
     this.#calls.ask(other, replyMs, request, (_error, counters) => {
       if (counters !== undefined) this.#compare(other, counters)
     })
@@ -283,7 +283,7 @@ export class RollbackCheck {
         const highest = Math.max(counter, hinted.get(partition) ?? 0)
         return highest === 0 ? [] : [[partition, highest]]
       })
-      send(to, encodeRollbackMessage({ type: 'tell', question, counters }))
+      send(to, rollbackCodec.encode({ type: 'tell', question, counters }))
     })
   }
 

@@ -2,40 +2,30 @@
  * The latest runs of this node, and how far each got. Other members report what they have seen of
  * this node (peer-progress.ts). If that is not in the history, the files were rolled back.
  *
- *   catalog row `runs`, little-endian, oldest run first:
- *     u8 version (1)  { u32 run  u32 generation  u64 position }
- *
  * The position of a run is stored by the next run, which reads it from the logs.
  */
-import { ByteReader, ByteWriter } from '../../base/bytes.ts'
-import { SunwiseError } from '../../base/errors.ts'
+import * as v from 'valibot'
+import { Codec } from '../../base/codec.ts'
+import { type Infer, list, u32, uint } from '../../base/shape.ts'
 import { Limits } from '../../config.ts'
 import type { Catalog, Done } from '../../env.ts'
 
 /** How far a node got in one run. */
-export type RunProgress = {
+export const runProgressShape = v.object({
   /** Random id of the run, never 0. Runs that start from the same snapshot have different ids. */
-  readonly run: number
+  run: u32,
   /** Grows with each start and each vote of the node. */
-  readonly generation: number
+  generation: uint,
   /** Sum of the positions up to which the node's logs were on stable storage. */
-  readonly position: number
-}
+  position: uint,
+})
+export type RunProgress = Infer<typeof runProgressShape>
 
 export const noRunProgress: RunProgress = { run: 0, generation: 0, position: 0 }
 
 const rowKey = 'runs'
-const version = 1
-
-export function writeRunProgress(writer: ByteWriter, { run, generation, position }: RunProgress): void {
-  writer.u32(run)
-  writer.u32(generation)
-  writer.u64(position)
-}
-
-export function readRunProgress(reader: ByteReader): RunProgress {
-  return { run: reader.u32(), generation: reader.u32(), position: reader.u64() }
-}
+/** The catalog row, oldest run first. */
+export const runsCodec = new Codec(2, list(runProgressShape, Limits.runHistoryMax))
 
 export class RunHistory {
   readonly #catalog: Catalog
@@ -53,7 +43,7 @@ export class RunHistory {
   constructor(catalog: Catalog, run: number) {
     this.#catalog = catalog
     this.run = run
-    this.#earlier = storedRuns(catalog)
+    this.#earlier = runsCodec.decodeRow(rowKey, catalog.get(rowKey)) ?? []
     this.#generation = this.#earlier.at(-1)?.generation ?? 0
   }
 
@@ -76,24 +66,11 @@ export class RunHistory {
   advance(above: number, done: Done): void {
     const generation = Math.max(this.#generation, above) + 1
     this.#generation = generation
-    const writer = new ByteWriter()
-    writer.u8(version)
     const runs = [...this.#earlier, { run: this.run, generation, position: 0 }]
-    for (const progress of runs.slice(-Limits.runHistoryMax)) writeRunProgress(writer, progress)
-    this.#catalog.commit([{ op: 'put', key: rowKey, value: writer.toBytes() }], (error) => {
+    const value = runsCodec.encode(runs.slice(-Limits.runHistoryMax))
+    this.#catalog.commit([{ op: 'put', key: rowKey, value }], (error) => {
       if (error === undefined) this.storedGeneration = generation
       done(error)
     })
   }
-}
-
-function storedRuns(catalog: Catalog): RunProgress[] {
-  const row = catalog.get(rowKey)
-  if (row === undefined) return []
-  const reader = new ByteReader(row)
-  const isKnown = reader.u8() === version
-  const runs: RunProgress[] = []
-  while (!reader.failed && reader.remaining > 0) runs.push(readRunProgress(reader))
-  if (isKnown && !reader.failed) return runs
-  throw new SunwiseError('CATALOG_CORRUPT', `Cannot read row "${rowKey}" of the catalog; restore a backup`)
 }

@@ -13,19 +13,13 @@
  * merged key, even with another replica or after a restart. If no replica returns a page, the
  * exchange does the rest. It skips what cannot be read.
  *
- *   row `transfers` of the catalog, little-endian:
- *     u8 version (1)   u16 count
- *     count x { u16 partition, u32 since, u8 isDone, u32 bucketId, u16 keyBytes, key }
- *
- * `since` is the epoch in which the partition entered its stage. An entry of another epoch is
- * ignored, because the partition may have been dropped in between. An empty key means the start of
- * the bucket.
- *
  * Each page waits for the repair budget. At most `transfersMax` partitions are filled at a time.
  * Has no thread of its own: the caller drives it with `adopt` and `tick`.
  */
-import { ByteReader, ByteWriter } from '../../base/bytes.ts'
+import * as v from 'valibot'
+import { Codec } from '../../base/codec.ts'
 import type { SunwiseError } from '../../base/errors.ts'
+import { bytes, type Infer, integer, list, maybe, u32 } from '../../base/shape.ts'
 import type { PartitionState, Topology } from '../../cluster/topology/topology.ts'
 import { type Durability, Limits } from '../../config.ts'
 import type { Catalog, Clock } from '../../env.ts'
@@ -68,14 +62,23 @@ export type TransferProgress = {
  * A position after a key of a bucket, or at the beginning of the bucket. Buckets with lower ids are
  * complete.
  */
-export type TransferCursor = { readonly bucketId: number; readonly after: Uint8Array | undefined }
+const cursorShape = v.object({ bucketId: u32, after: maybe(bytes(1, Limits.keyBytesMax)) })
+export type TransferCursor = Infer<typeof cursorShape>
 
-/** A transfer in the catalog. It is complete if `cursor` is undefined. */
-export type StoredTransfer = {
-  readonly partition: number
-  readonly since: number
-  readonly cursor: TransferCursor | undefined
-}
+const storedShape = v.object({
+  partition: integer(0, Limits.partitions - 1),
+  /**
+   * The epoch in which the partition entered its stage. An entry of another epoch is ignored,
+   * because the partition may have been dropped in between.
+   */
+  since: u32,
+  /** Undefined: the transfer is complete. */
+  cursor: maybe(cursorShape),
+})
+export type StoredTransfer = Infer<typeof storedShape>
+
+/** The catalog row. If it cannot be decoded, all transfers start again. */
+export const transfersCodec = new Codec(2, list(storedShape, Limits.partitions))
 
 type Transfer = {
   readonly partition: number
@@ -90,7 +93,6 @@ type Transfer = {
 }
 
 const rowKey = 'transfers'
-const rowVersion = 1
 /** Enough parallel transfers to hide the network latency and the sync of each page. */
 const transfersMax = 8
 /** A shard needs about a millisecond to return this number of keys. */
@@ -127,7 +129,7 @@ export class Transfers {
     this.#options = options
     this.#call = { purpose: 'repair', timeoutMs: answerMs, throttle: options.budget.throttle('moves') }
     const row = options.catalog.get(rowKey)
-    const stored = row === undefined ? undefined : decodeTransfers(row)
+    const stored = row === undefined ? undefined : transfersCodec.decode(row)
     this.#stored = new Map((stored ?? []).map((each) => [each.partition, each]))
   }
 
@@ -334,7 +336,7 @@ export class Transfers {
     this.#isSaving = true
     this.#isChanged = false
     this.#nextSaveMs = nowMs + saveIntervalMs
-    const value = encodeTransfers([...this.#transfers.values()])
+    const value = transfersCodec.encode([...this.#transfers.values()])
     const edit =
       this.#transfers.size === 0
         ? ({ op: 'delete', key: rowKey } as const)
@@ -350,41 +352,4 @@ export class Transfers {
 function isNewTo({ stage, old, new: added }: PartitionState, nodeId: string): boolean {
   const isOpen = stage === 'stable' || stage === 'writeBothReadOld' || stage === 'streaming'
   return isOpen && added.includes(nodeId) && !old.includes(nodeId)
-}
-
-export function encodeTransfers(transfers: readonly StoredTransfer[]): Uint8Array {
-  const writer = new ByteWriter()
-  writer.u8(rowVersion)
-  writer.u16(transfers.length)
-  for (const { partition, since, cursor } of transfers) {
-    writer.u16(partition)
-    writer.u32(since)
-    writer.u8(cursor === undefined ? 1 : 0)
-    writer.u32(cursor?.bucketId ?? 0)
-    writer.u16(cursor?.after?.length ?? 0)
-    writer.raw(cursor?.after ?? noBytes)
-  }
-  return writer.toBytes()
-}
-
-/**
- * Decodes a row of `encodeTransfers`. Returns undefined for other bytes. Then all transfers start
- * again.
- */
-export function decodeTransfers(bytes: Uint8Array): readonly StoredTransfer[] | undefined {
-  const reader = new ByteReader(bytes)
-  if (reader.u8() !== rowVersion) return undefined
-  const count = reader.u16()
-  const transfers: StoredTransfer[] = []
-  for (let index = 0; index < count && !reader.failed; index++) {
-    const partition = reader.u16()
-    const since = reader.u32()
-    const isDone = reader.u8()
-    const bucketId = reader.u32()
-    const after = reader.raw(reader.u16())
-    if (partition >= Limits.partitions || isDone > 1) return undefined
-    const cursor = { bucketId, after: after.length === 0 ? undefined : after }
-    transfers.push({ partition, since, cursor: isDone === 1 ? undefined : cursor })
-  }
-  return reader.failed || reader.remaining > 0 ? undefined : transfers
 }

@@ -6,7 +6,7 @@
  *   1 data         replication/replica/peer-message.ts
  *   2 membership   cluster/membership/messages.ts
  *   3 topologyLog  cluster/topology/topology-log-messages.ts
- *   4 moves        cluster/topology/move-driver.ts
+ *   4 moves        cluster/topology/move-messages.ts
  *   5 admission    cluster/membership/admission.ts; from nodes that have not joined yet
  *   6 clock        cluster/clock-watch.ts
  *   7 reports      replication/repair/node-report.ts

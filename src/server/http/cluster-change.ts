@@ -2,7 +2,7 @@
 import { SunwiseError } from '../../base/errors.ts'
 import { quote, suggest } from '../../base/suggestion.ts'
 import { type ChangeMode, type ClusterChange, changeModes, type MemberIntent } from '../../cluster/admin-requests.ts'
-import { isNodeId } from '../../cluster/topology/topology.ts'
+import { isNodeId } from '../../cluster/names.ts'
 import { Limits } from '../../config.ts'
 
 /** The last part of the path of each cluster change. */

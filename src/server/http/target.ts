@@ -6,7 +6,7 @@
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { quote } from '../../base/suggestion.ts'
-import { bucketNameRule, isBucketName } from '../../cluster/topology/buckets.ts'
+import { bucketNameRule, isBucketName } from '../../cluster/names.ts'
 import { Limits } from '../../config.ts'
 import { decodeBase64Url } from './base64.ts'
 

@@ -2,10 +2,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
   Admission,
-  type AdmissionMessage,
+  admissionCodec,
   type ClusterIdentity,
-  decodeAdmission,
-  encodeAdmission,
   type FounderPlacement,
 } from '../../../src/cluster/membership/admission.ts'
 
@@ -14,48 +12,8 @@ const identity: ClusterIdentity = {
   clusterKey: Uint8Array.from({ length: 16 }, (_, index) => index),
 }
 const nonce = Uint8Array.from({ length: 16 }, (_, index) => 0xf0 + index)
-const messages: readonly AdmissionMessage[] = [
-  { type: 'ask', nonce },
-  { type: 'welcome', nonce, ...identity },
-  { type: 'claim', nonce, clusterId: identity.clusterId },
-  { type: 'vote', nonce, isGranted: true, placement: undefined },
-  { type: 'vote', nonce, isGranted: false, placement: undefined },
-  { type: 'vote', nonce, isGranted: true, placement: { weight: 1.5, zone: 'east' } },
-]
 /** Always generates the nonce above. */
 const random = { fill: (into: Uint8Array): void => into.set(nonce), u32: () => 0 }
-
-test('encodeAdmission() is part of the protocol between nodes: its bytes never change', () => {
-  assert.deepEqual(
-    messages.map((message) => Buffer.from(encodeAdmission(message)).toString('hex')),
-    [
-      '0201f0f1f2f3f4f5f6f7f8f9fafbfcfdfeff',
-      '0202f0f1f2f3f4f5f6f7f8f9fafbfcfdfeffefcdab8967452301000102030405060708090a0b0c0d0e0f',
-      '0203f0f1f2f3f4f5f6f7f8f9fafbfcfdfeffefcdab8967452301',
-      '0204f0f1f2f3f4f5f6f7f8f9fafbfcfdfeff01',
-      '0204f0f1f2f3f4f5f6f7f8f9fafbfcfdfeff00',
-      '0204f0f1f2f3f4f5f6f7f8f9fafbfcfdfeff0296000465617374',
-    ],
-  )
-})
-
-test('decodeAdmission() accepts encoded messages and refuses malformed ones', () => {
-  for (const message of messages) {
-    const bytes = encodeAdmission(message)
-    assert.deepEqual(decodeAdmission(bytes), message)
-    for (let end = 0; end < bytes.length; end++) assert.equal(decodeAdmission(bytes.subarray(0, end)), undefined)
-    assert.equal(decodeAdmission(Uint8Array.of(...bytes, 0)), undefined)
-    for (const [at, value] of [
-      [0, 1],
-      [1, 0],
-      [1, 5],
-    ] as const) {
-      const other = bytes.slice()
-      other[at] = value
-      assert.equal(decodeAdmission(other), undefined)
-    }
-  }
-})
 
 const clusterOf = (founder: string): string => Buffer.from(founder).toString('hex').padStart(16, 'c')
 /** The node named "staged" waits to be admitted, so it has no placement. */
@@ -93,7 +51,7 @@ class Waiting {
   /** Sends a waiting node the welcome of the cluster that `founder` founded. */
   welcome(name: string, founder: string): void {
     const from = { nodeId: founder, address: `${founder}:1` }
-    const welcome = encodeAdmission({ type: 'welcome', nonce, ...identity, clusterId: clusterOf(founder) })
+    const welcome = admissionCodec.encode({ type: 'welcome', nonce, ...identity, clusterId: clusterOf(founder) })
     this.nodes.get(`${name}:1`)!.receive(from, welcome, this.nowMs)
   }
 
@@ -211,12 +169,16 @@ test('Admission: a node whose listed peer is in a cluster joins that one instead
     seeds: ['a:1', 'b:1'],
     random,
     send: (address, bytes) => {
-      const message = decodeAdmission(bytes)!
+      const message = admissionCodec.decode(bytes)!
       const from = { nodeId: address, address }
       if (message.type === 'claim' && address === 'b:1')
-        admission.receive(from, encodeAdmission({ type: 'vote', nonce, isGranted: true, placement: undefined }), 0)
+        admission.receive(
+          from,
+          admissionCodec.encode({ type: 'vote', nonce, isGranted: true, placement: undefined }),
+          0,
+        )
       if (message.type === 'ask' && address === 'a:1')
-        admission.receive(from, encodeAdmission({ type: 'welcome', nonce, ...identity }), 0)
+        admission.receive(from, admissionCodec.encode({ type: 'welcome', nonce, ...identity }), 0)
     },
     admitted: (each) => admitted.push(each),
   })
@@ -234,7 +196,7 @@ test('Admission asks all seeds repeatedly, and accepts the first welcome with it
     seeds: ['a:1', 'b:2'],
     random,
     send: (address, bytes) => {
-      assert.deepEqual(decodeAdmission(bytes), { type: 'ask', nonce })
+      assert.deepEqual(admissionCodec.decode(bytes), { type: 'ask', nonce })
       asked.push(address)
     },
     admitted: (each) => admitted.push(each),
@@ -246,16 +208,20 @@ test('Admission asks all seeds repeatedly, and accepts the first welcome with it
   assert.equal(asked.length, 4)
   const from = { nodeId: 'b', address: 'b:2' }
   admission.receive(from, Uint8Array.of(9), 600)
-  admission.receive(from, encodeAdmission({ type: 'ask', nonce }), 600)
+  admission.receive(from, admissionCodec.encode({ type: 'ask', nonce }), 600)
   // An unsolicited welcome: it has another nonce.
   admission.receive(
     from,
-    encodeAdmission({ type: 'welcome', ...identity, nonce: new Uint8Array(16), clusterId: '00000000000000ee' }),
+    admissionCodec.encode({ type: 'welcome', ...identity, nonce: new Uint8Array(16), clusterId: '00000000000000ee' }),
     600,
   )
   assert.deepEqual(admitted, [])
-  admission.receive(from, encodeAdmission({ type: 'welcome', nonce, ...identity }), 600)
-  admission.receive(from, encodeAdmission({ type: 'welcome', nonce, ...identity, clusterId: '00000000000000ff' }), 600)
+  admission.receive(from, admissionCodec.encode({ type: 'welcome', nonce, ...identity }), 600)
+  admission.receive(
+    from,
+    admissionCodec.encode({ type: 'welcome', nonce, ...identity, clusterId: '00000000000000ff' }),
+    600,
+  )
   assert.deepEqual(
     admitted.map(({ clusterId }) => clusterId),
     [identity.clusterId],

@@ -1,7 +1,7 @@
 /** Changes that wait for all members, and members that catch up with changes that they missed. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { catchUpMs, EpochSync, pauseMs, waitMs } from '../../../src/cluster/topology/epoch-sync.ts'
+import { catchUpMs, EpochSync, epochSyncCodec, pauseMs, waitMs } from '../../../src/cluster/topology/epoch-sync.ts'
 import type { TopologyMember } from '../../../src/cluster/topology/topology.ts'
 
 const names = ['a', 'b', 'c']
@@ -113,7 +113,8 @@ test('EpochSync: a member that gets no response stops catching up, and ignores m
   const { state, c, pass } = cluster()
   state.cut.add('c')
   pass(catchUpMs)
-  for (const bytes of [[], [1, 2], [2, ...Array(13).fill(2)], [1, ...Array(13).fill(3)], [1, ...Array(14).fill(2)]])
+  const valid = epochSyncCodec.encode({ type: 'tell', round: 1, epoch: 2, applied: 2 })
+  for (const bytes of [[], valid.subarray(0, -1), valid.with(0, 0), [...valid, 0]])
     c.sync.receive('a', Uint8Array.from(bytes), state.nowMs)
   assert.equal(c.noted, 0)
   assert.ok(c.sync.isCatchingUp(state.nowMs))

@@ -4,93 +4,108 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { decode, encode } from '@msgpack/msgpack'
+import * as v from 'valibot'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { integer, maybe } from '../../../src/base/shape.ts'
 import { invariantsOf } from '../../../src/cluster/topology/invariants.ts'
 import { beginMoves } from '../../../src/cluster/topology/moves.ts'
-import { signed, type Topology } from '../../../src/cluster/topology/topology.ts'
+import type { Topology } from '../../../src/cluster/topology/topology.ts'
 import {
   applyDelta,
   decodeTopology,
   digestOf,
   digestOfBytes,
+  digestOfStaged,
   encodeDelta,
   encodeTopology,
 } from '../../../src/cluster/topology/topology-bytes.ts'
+import { bucketShape, memberShape } from '../../../src/cluster/topology/topology-shapes.ts'
 import { changeMembers, finish, putBucket } from '../../../src/cluster/topology/transitions.ts'
 import { Limits } from '../../../src/config.ts'
 import { fuzz } from '../../fuzz/fuzzing.ts'
 import { scale } from '../../tier.ts'
-import { clusterOf, created, given, idOf, joinOf, memberOf, settled, stepped, walk } from './topology-rig.ts'
+import { clusterOf, created, given, goldenTopology, idOf, joinOf, settled, stepped, walk } from './topology-rig.ts'
 
 const deltaOf = (before: Topology, after: Topology): Uint8Array =>
   encodeDelta(before, digestOf(before), after, digestOf(after))
 
-/** Two members, one of them joining, one partition of each kind, and staged changes. */
-function goldenTopology(): Topology {
-  const joined = stepped(created(2), (before) =>
-    changeMembers(before, [{ type: 'join', ...memberOf(1, 'b'), acceptor: '000000eff0f1f2f3' }]),
-  )
-  const moving = stepped(signed(joined, '1122334455667788'), (before) => beginMoves(before, 1))
-  const staged = [
-    { type: 'adjust', nodeId: idOf(0), weight: 2, zone: 'c' },
-    { type: 'join', ...memberOf(2), weight: 1, zone: '', acceptor: undefined },
-    { type: 'leave', nodeId: idOf(1), isDown: true },
-  ] as const
-  const waiting = { ...moving, staged }
-  return given(putBucket(waiting, 'x', { n: 2, w: 1, conflict: 'lww', durability: 'os', ttlMs: 1000 }))
+/** Returns a copy in which the fields of every object are in reverse order. */
+function reversed<Value>(value: Value): Value {
+  if (Array.isArray(value)) return value.map(reversed) as Value
+  if (typeof value !== 'object' || value === null || value instanceof Uint8Array) return value
+  const fields = Object.entries(value).map(([name, field]) => [name, reversed(field)])
+  return Object.fromEntries(fields.reverse()) as Value
 }
 
-test('Topology bytes: a topology matches its golden encoding', () => {
-  const hex = [
-    // version, whole, cluster, epoch 4, 2 partitions, batch 3, next bucket 3
-    '03 00 c8c7c6c5c4c3c2c1 04000000 01 00 03000000 03000000',
-    '01 a000000000000000 01 8877665544332211', // one voter, one change
-    '0200', // two members
-    // normal, weight 1, joined at 1
-    'a000000000000000 01 6400 01000000 0000000000000000 0000000000000000 0b 6e6f64652d303a37303731 00',
-    // joining at 2, zone b
-    'a100000000000000 00 6400 02000000 0000000000000000 f3f2f1f0ef000000 0b 6e6f64652d313a37303731 01 62',
-    '0200', // two buckets
-    // default: 3, quorum, quorum
-    '01000000 07 64656661756c74 03 07 07 00 00 0000000000000000 00000000',
-    '02000000 01 78 02 07 01 02 01 e803000000000000 00000000', // x: 2, quorum, 1, lww, os, 1 s
-    '03', // three staged changes
-    '03 a000000000000000 c800 01 63', // a0 is to have weight 2 and zone c
-    '00 a200000000000000 6400 0000000000000000 0b 6e6f64652d323a37303731 00', // a2 is to join
-    '01 a100000000000000 01', // a1 is to leave, and is down
-    '49 00 02 0100 03 02', // writeBothReadOld: 0 to 1 0, since 3, minEpoch 1
-    '48 00 02 0001 01 00', // stable, planned: 0 to 0 1, since 1
-  ]
-  assert.equal(encodeTopology(goldenTopology()).toHex(), hex.join('').replaceAll(' ', ''))
-  assert.equal(digestOf(goldenTopology()), 'bf9ce0c483dd418d')
+test('Topology bytes: the digest does not depend on the order of fields in objects', () => {
+  const topology = goldenTopology()
+  const other = reversed(topology)
+  assert.notEqual(JSON.stringify(other), JSON.stringify(topology))
+  assert.equal(digestOf(other), digestOf(topology))
+  assert.equal(digestOfStaged(other), digestOfStaged(topology))
+  assert.deepEqual(deltaOf(reversed(created(2)), other), deltaOf(created(2), topology))
 })
 
-test('Topology bytes: a member name follows the zone and is flagged by bit 7 of the state', () => {
-  const golden = goldenTopology()
-  const named = given(changeMembers(golden, [{ type: 'adjust', nodeId: idOf(0), name: 'db1' }]))
-  const hex =
-    'a000000000000000 81 6400 01000000 0000000000000000 0000000000000000 0b 6e6f64652d303a37303731 00 03 646231'
-  assert.ok(encodeTopology(named).toHex().includes(hex.replaceAll(' ', '')))
-  assert.equal(decodeTopology(encodeTopology(named))!.members[0]!.name, 'db1')
-  assert.deepEqual(applyDelta(golden, digestOf(golden), deltaOf(golden, named)), named)
+test('Topology bytes: the digest does not depend on the order of fields in declarations', (t) => {
+  const expected = digestOf(goldenTopology())
+  const fieldsOf = (): string[] => Object.keys(v.parse(bucketShape, goldenTopology().buckets[0]))
+  const fields = fieldsOf()
+  for (const shape of [bucketShape, memberShape]) {
+    const entries = Object.fromEntries(Object.entries(shape.entries).reverse())
+    t.mock.property(shape as { entries: object }, 'entries', entries)
+  }
+  assert.deepEqual(fieldsOf(), fields.toReversed())
+  assert.equal(digestOf(goldenTopology()), expected)
 })
 
-test('Topology bytes: a delta matches its golden encoding', () => {
-  const before = created(2)
-  const after = stepped(before, (topology) => putBucket(topology, 'x', { n: 1, sloppy: true }))
-  const hex = [
-    // version, delta, from epoch 1, digests
-    `03 01 01000000 ${swapped(digestOf(before))} ${swapped(digestOf(after))}`,
-    'c8c7c6c5c4c3c2c1 02000000 01 00 00000000 03000000 01 a000000000000000 00', // frame
-    '02 0200', // buckets only
-    '01000000 07 64656661756c74 03 07 07 00 00 0000000000000000 00000000',
-    '02000000 01 78 01 07 07 01 00 0000000000000000 00000000',
-    '0000', // no partitions
-  ]
-  assert.equal(deltaOf(before, after).toHex(), hex.join('').replaceAll(' ', ''))
+test('Topology bytes: fields in another order on the wire are refused, so they give no second digest', () => {
+  const bytes = encodeTopology(goldenTopology())
+  const content = decode(bytes.subarray(1))
+  const framed = (value: unknown): Uint8Array => Uint8Array.of(bytes[0]!, ...encode(value))
+  assert.deepEqual(decodeTopology(framed(content)), goldenTopology())
+  assert.equal(decodeTopology(framed(reversed(content))), undefined)
 })
 
-const swapped = (id: string): string => id.match(/../g)!.reverse().join('')
+test('Topology bytes: one declared field of a bucket is checked, compared, encoded and part of the digest', (t) => {
+  const entries = { ...bucketShape.entries, quota: maybe(integer(1, 9)) }
+  t.mock.property(bucketShape as { entries: object }, 'entries', entries)
+  const withQuota = (topology: Topology, quota: number) => putBucket(topology, 'default', { quota } as object)
+  const before = given(withQuota(created(2), 1))
+  const after = given(withQuota(before, 2))
+  assert.deepEqual(decodeTopology(encodeTopology(after)), after)
+  assert.deepEqual(applyDelta(before, digestOf(before), deltaOf(before, after)), after)
+  assert.notEqual(digestOf(after), digestOf(given(withQuota(before, 3))))
+  assert.partialDeepStrictEqual(withQuota(after, 2), { refused: 'NO_CHANGE' })
+  assert.partialDeepStrictEqual(withQuota(after, 10), { refused: 'BAD_BUCKET' })
+})
+
+test('Topology bytes: the longest lists and texts fit the limits of the codec', () => {
+  const base = created(2)
+  const longest = { address: 'a'.repeat(Limits.memberAddressBytesMax), zone: 'z'.repeat(Limits.zoneBytesMax) }
+  const nodeOf = (node: number) => ({ ...longest, nodeId: idOf(node), weight: 0.01, acceptor: idOf(node) })
+  const members = Array.from({ length: Limits.clusterMembersMax }, (_, node) => ({
+    ...nodeOf(node),
+    name: 'n'.repeat(Limits.memberNameBytesMax),
+    joinedAt: 1,
+    state: 'normal' as const,
+    replaces: undefined,
+  }))
+  const limits = { durability: 'interval', ttlMs: Limits.ttlMsMax, valueBytesMax: Limits.valueBytesMax } as const
+  const buckets = Array.from({ length: Limits.bucketsMax }, (_, index) => {
+    const name = index === 0 ? 'default' : String(index).padEnd(Limits.bucketNameBytesMax, 'b')
+    return { ...base.buckets[0]!, ...limits, n: 1, id: index + 1, name }
+  })
+  const staged = Array.from({ length: Limits.stagedChangesMax }, (_, node) => {
+    return { type: 'replace', leaver: idOf(node), isDown: true, joiner: nodeOf(members.length + node) } as const
+  })
+  const changes = Array(Limits.topologyChangesMax).fill(idOf(0))
+  const topology = { ...base, members, buckets, staged, changes, nextBucketId: buckets.length + 1 }
+  const bytes = encodeTopology(topology)
+  assert.deepEqual(decodeTopology(bytes), topology)
+  const largest = bytes.length + Limits.partitionsMax * 32
+  assert.ok(largest < Limits.topologyBytesMax, `The largest topology takes ${largest} bytes`)
+})
 
 test('Topology bytes: topologies and deltas survive encoding and decoding', (t) => {
   const random = new SeededRandom('topology bytes')
@@ -129,7 +144,7 @@ function settledAtOnce(nodes: number, partitions: number): Topology {
   return given(finish({ ...planned, partitions: moved }))
 }
 
-test('Topology bytes: the largest topology fits the size limit (slow)', (t) => {
+test('Topology bytes: large partition tables survive encoding and decoding (slow)', (t) => {
   for (const [nodes, partitions] of [
     [1, 1024],
     [3, 1024],
@@ -150,8 +165,6 @@ test('Topology bytes: the largest topology fits the size limit (slow)', (t) => {
       `${nodes} nodes, ${partitions} partitions: ${bytes.length} B, decoded in ${tookMs.toFixed(1)} ms; while one joins ${encodeTopology(moving).length} B, ${begun.length} B as a delta`,
     )
   }
-  const largest = Limits.clusterMembersMax * 350 + Limits.bucketsMax * 160 + Limits.partitionsMax * 32
-  assert.ok(largest < Limits.topologyBytesMax)
 })
 
 test('Topology bytes: more than 256 members are encoded with two-byte indexes (slow)', () => {

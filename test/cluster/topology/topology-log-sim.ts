@@ -20,16 +20,12 @@ import {
   encodeTopology,
 } from '../../../src/cluster/topology/topology-bytes.ts'
 import { TopologyLog, type TopologyLogParameters } from '../../../src/cluster/topology/topology-log.ts'
+import { type TopologyLogMessage, topologyLogCodec } from '../../../src/cluster/topology/topology-log-messages.ts'
 import {
-  decodeTopologyLogMessage,
-  type TopologyLogMessage,
-} from '../../../src/cluster/topology/topology-log-messages.ts'
-import {
-  decodeAcceptor,
-  decodeCounter,
-  decodeVote,
-  encodeAcceptor,
+  acceptorCodec,
+  counterCodec,
   type TopologyLogRows,
+  voteCodec,
 } from '../../../src/cluster/topology/topology-log-store.ts'
 import { putBucket } from '../../../src/cluster/topology/transitions.ts'
 import { acceptorOf, addressOf, type Change, clusterOf, created, idOf, withAcceptors } from './topology-rig.ts'
@@ -124,7 +120,7 @@ export class TopologyLogSim {
       isUp: true,
       boot: 0,
       directoryId: '',
-      durable: { ...durable, acceptor: encodeAcceptor({ id: acceptorOf(index), directoryId: '' }) },
+      durable: { ...durable, acceptor: acceptorCodec.encode({ id: acceptorOf(index), directoryId: '' }) },
       saves: [],
     }
     this.nodes.push(node)
@@ -168,7 +164,7 @@ export class TopologyLogSim {
 
   /** Returns whether a node has lost no data since an epoch named its current acceptor id. */
   #isIntact({ nodeId, durable, directoryId }: SimNode): boolean {
-    const acceptor = durable.acceptor === undefined ? undefined : decodeAcceptor(durable.acceptor)
+    const acceptor = durable.acceptor === undefined ? undefined : acceptorCodec.decode(durable.acceptor)
     const member = this.book.latest.members.find((other) => other.nodeId === nodeId)
     return member !== undefined && member.acceptor === acceptor?.id && acceptor?.directoryId === directoryId
   }
@@ -310,11 +306,11 @@ export class TopologyLogSim {
   /** Checks that a node sends no state before it is durable. */
   #checkSent(node: SimNode, bytes: Uint8Array): void {
     const { nodeId, durable } = node
-    const message = decodeTopologyLogMessage(bytes)!
+    const message = topologyLogCodec.decode(bytes)!
     this.sent(node, message)
     if (message.type === 'request') {
       const { ballot } = message.request
-      const counter = durable.ballot === undefined ? 0 : decodeCounter(durable.ballot)!
+      const counter = durable.ballot === undefined ? 0 : counterCodec.decode(durable.ballot)!
       assert.ok(counter >= ballot.counter, `${nodeId} uses ballot ${ballot.counter} before it is stored`)
       const boot = this.#ballots.get(`${ballot.proposer} ${ballot.counter}`) ?? node.boot
       assert.equal(boot, node.boot, `${nodeId} uses ballot ${ballot.counter} again after a restart`)
@@ -323,7 +319,7 @@ export class TopologyLogSim {
     }
     if (message.type !== 'reply' || message.reply.type === 'refused') return
     const { epoch, reply } = message
-    const vote = durable.vote === undefined ? undefined : decodeVote(durable.vote)
+    const vote = durable.vote === undefined ? undefined : voteCodec.decode(durable.vote)
     // A vote on a later epoch implies that this epoch is decided and stored.
     if (vote !== undefined && vote.epoch > epoch) return
     const isPromised =
@@ -365,7 +361,10 @@ export class TopologyLogSim {
     if (rows.vote === undefined) return
     this.book.voted(node.nodeId, acceptor, rows.vote)
     const has = decodeTopology(node.durable.topology!)!.epoch
-    assert.ok(has >= decodeVote(rows.vote)!.epoch - 1, `${node.nodeId} votes without having stored the previous epoch`)
+    assert.ok(
+      has >= voteCodec.decode(rows.vote)!.epoch - 1,
+      `${node.nodeId} votes without having stored the previous epoch`,
+    )
   }
 }
 
@@ -387,7 +386,7 @@ export class EpochBook {
 
   /** Records a durable vote. */
   voted(nodeId: string, acceptor: string | undefined, row: Uint8Array): void {
-    const { epoch, state } = decodeVote(row)!
+    const { epoch, state } = voteCodec.decode(row)!
     if (state.accepted === undefined) return
     const { ballot, value } = state.accepted
     const before = this.epochs.get(epoch - 1)

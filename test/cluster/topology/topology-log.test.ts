@@ -8,7 +8,7 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { isAtRest } from '../../../src/cluster/topology/invariants.ts'
 import { encodeTopology } from '../../../src/cluster/topology/topology-bytes.ts'
 import { forcedEpochStep, TopologyLog } from '../../../src/cluster/topology/topology-log.ts'
-import { encodeTopologyLogMessage } from '../../../src/cluster/topology/topology-log-messages.ts'
+import { topologyLogCodec } from '../../../src/cluster/topology/topology-log-messages.ts'
 import { changeMembers, forceRemove, putBucket } from '../../../src/cluster/topology/transitions.ts'
 import { Limits } from '../../../src/config.ts'
 import { scale, seed } from '../../tier.ts'
@@ -318,7 +318,7 @@ test('TopologyLog: messages of another cluster and malformed messages are ignore
   const own = encodeTopology({ ...sim.book.latest, epoch: 1000 })
   const tell = (clusterId: string, value: Uint8Array): void => {
     const message = { clusterId, sender: idOf(1), acceptor: idOf(1), type: 'whole', value } as const
-    node.topologyLog.receive(addressOf(1), encodeTopologyLogMessage(message), sim.nowMs)
+    node.topologyLog.receive(addressOf(1), topologyLogCodec.encode(message), sim.nowMs)
   }
   tell('00000000000000ff', other)
   tell(clusterId, other)

@@ -4,7 +4,7 @@ import type { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { commitStaged, type StageableChange, stage, unstage } from '../../../src/cluster/topology/change-plan.ts'
 import { invariantsOf, stepInvariantsOf } from '../../../src/cluster/topology/invariants.ts'
 import { abortMoves, advanceMoves, beginMoves, stageOfMoves } from '../../../src/cluster/topology/moves.ts'
-import { isRefusal, type Refusal, type Topology } from '../../../src/cluster/topology/topology.ts'
+import { isRefusal, type Refusal, signed, type Topology } from '../../../src/cluster/topology/topology.ts'
 import {
   changeMembers,
   create,
@@ -74,6 +74,22 @@ export function clusterOf(nodes: number, partitions = 16, zones = 1): Topology {
   const joins = Array.from({ length: nodes - 1 }, (_, index) => joinOf(index + 1, zoneOf(index + 1)))
   const first = created(partitions, zoneOf(0))
   return joins.length === 0 ? first : settled(stepped(first, (before) => changeMembers(before, joins)))
+}
+
+/** Two members, one of them joining, one partition of each kind, and staged changes. */
+export function goldenTopology(): Topology {
+  const joined = stepped(created(2), (before) =>
+    changeMembers(before, [{ type: 'join', ...memberOf(1, 'b'), acceptor: '000000eff0f1f2f3' }]),
+  )
+  const moving = stepped(signed(joined, '1122334455667788'), (before) => beginMoves(before, 1))
+  const staged = [
+    { type: 'adjust', nodeId: idOf(0), weight: 2, zone: 'c' },
+    { type: 'join', ...memberOf(2), weight: 1, zone: '', acceptor: undefined },
+    { type: 'leave', nodeId: idOf(1), isDown: true },
+  ] as const
+  const members = moving.members.with(0, { ...moving.members[0]!, name: 'db1' })
+  const waiting = { ...moving, members, staged }
+  return given(putBucket(waiting, 'x', { n: 2, w: 1, conflict: 'lww', durability: 'os', ttlMs: 1000 }))
 }
 
 /** Returns the topology with the acceptor ids of its members. */

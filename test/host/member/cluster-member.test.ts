@@ -9,8 +9,8 @@ import { test } from 'node:test'
 import { crc32 } from 'node:zlib'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { connect } from '../../../src/client/connect.ts'
-import { decodeAdmission } from '../../../src/cluster/membership/admission.ts'
-import { encodeTopologyLogMessage } from '../../../src/cluster/topology/topology-log-messages.ts'
+import { admissionCodec } from '../../../src/cluster/membership/admission.ts'
+import { topologyLogCodec } from '../../../src/cluster/topology/topology-log-messages.ts'
 import type { OpenPeers } from '../../../src/host/member/cluster-member.ts'
 import { tcpPeers } from '../../../src/host/member/tcp-peers.ts'
 import { HostCatalog } from '../../../src/host/os/catalog.ts'
@@ -102,7 +102,7 @@ async function found(setup: Setup, names: readonly string[], shards: readonly nu
 /** The same network for a node that never receives the welcome to a cluster. */
 function withoutWelcome(peers: PeersDouble): Setup['peers'] {
   const isWelcome = (bytes: Uint8Array): boolean =>
-    decodeAdmission(admissionOf(bytes) ?? new Uint8Array())?.type === 'welcome'
+    admissionCodec.decode(admissionOf(bytes) ?? new Uint8Array())?.type === 'welcome'
   return {
     at: (address) => (options) => {
       const received: typeof options.received = (from, bytes, ageMs, answer) => {
@@ -688,7 +688,7 @@ test('A member logs once that another node has a different topology of the same 
     lost: () => {},
     foundOtherCluster: () => {},
   })
-  const have = encodeTopologyLogMessage({ type: 'have', clusterId, sender, acceptor: sender, epoch, digest: sender })
+  const have = topologyLogCodec.encode({ type: 'have', clusterId, sender, acceptor: sender, epoch, digest: sender })
   const topologyLogChannel = 3
   for (let times = 0; times < 3; times++) other.send('forked:1', Buffer.of(topologyLogChannel, ...have), 'bulk')
   await until('it is told', async () => log.some((line) => line.includes(sender)))

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { CatchUp } from '../../../src/replication/coordinator/catch-up.ts'
+import { CatchUp, catchUpCodec } from '../../../src/replication/coordinator/catch-up.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 
 /** Nodes that receive each other's messages at once, except for silent nodes. */
@@ -209,13 +209,15 @@ test('CatchUp: comparisons from before a node was cut off again do not count', (
 test('CatchUp: ignores malformed messages and messages of unknown nodes', () => {
   const peers = new Peers(['a', 'b'])
   const node = peers.nodes.get('a')!
-  node.receive('b', Uint8Array.of(1, 3))
+  const nothing = catchUpCodec.encode('nothing')
+  node.receive('b', nothing)
   assert.ok(peers.isBehind('a'), 'The peer does not know this node yet')
   peers.kept.add('b a')
   peers.pass()
-  for (const bytes of [[], [1], [0, 3], [1, 4], [1, 3, 0]]) node.receive('b', Uint8Array.from(bytes))
-  node.receive('c', Uint8Array.of(1, 3))
+  for (const bytes of [[], nothing.subarray(0, -1), nothing.with(0, 0), nothing.with(2, 0), [...nothing, 0]])
+    node.receive('b', Uint8Array.from(bytes))
+  node.receive('c', nothing)
   assert.ok(peers.isBehind('a'))
-  node.receive('b', Uint8Array.of(1, 3))
+  node.receive('b', nothing)
   assert.equal(peers.isBehind('a'), false)
 })

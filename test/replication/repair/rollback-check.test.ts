@@ -3,12 +3,9 @@ import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Limits } from '../../../src/config.ts'
 import { HintedCounters } from '../../../src/replication/repair/hinted-counters.ts'
+import { peerProgressCodec } from '../../../src/replication/repair/peer-progress.ts'
 import { RollbackCheck, type RollbackVerdict } from '../../../src/replication/repair/rollback-check.ts'
-import {
-  decodeRollbackMessage,
-  encodeRollbackMessage,
-  type RollbackMessage,
-} from '../../../src/replication/repair/rollback-messages.ts'
+import { runsCodec } from '../../../src/replication/repair/run-history.ts'
 import { PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
@@ -251,16 +248,19 @@ test('RollbackCheck: a member that joined after the snapshot shows the rollback'
   assert.deepEqual(members.verdicts, ['current', 'current', 'old'])
 })
 
-test('RollbackCheck: the rows of the catalog have a fixed encoding, and a malformed one is CATALOG_CORRUPT', () => {
+test('RollbackCheck: the catalog has the runs of the node and its peers, and a malformed row is CATALOG_CORRUPT', () => {
   const { members, files } = withSnapshot()
-  const runHex = (name: string): string =>
-    Buffer.from(Uint32Array.of(members.checks.get(name)!.run).buffer).toString('hex')
-  const first = runHex(a)
+  const runOf = (name: string): number => members.checks.get(name)!.run
+  const first = runOf(a)
   members.start(a, files)
   members.pass(500)
-  const rowHex = (key: string): string => files.catalog.get(key)!.toHex()
-  assert.equal(rowHex('runs'), `01${first}010000006500000000000000${runHex(a)}020000000000000000000000`)
-  assert.equal(rowHex('progress'), `01${b}${runHex(b)}010000000000000000000000`)
+  assert.deepEqual(runsCodec.decode(files.catalog.get('runs')!), [
+    { run: first, generation: 1, position: 101 },
+    { run: runOf(a), generation: 2, position: 0 },
+  ])
+  assert.deepEqual(peerProgressCodec.decode(files.catalog.get('progress')!), [
+    [b, { run: runOf(b), generation: 1, position: 0 }],
+  ])
   for (const key of ['runs', 'progress']) {
     const damaged = copyOf(files)
     damaged.catalog.commit([{ op: 'put', key, value: files.catalog.get(key)!.subarray(0, -1) }], () => {})
@@ -290,28 +290,6 @@ test('RollbackCheck: a node with an empty disk is current, and the members recor
   assert.ok(check.remembersVotes([a, b]))
   assert.deepEqual(members.verdicts, ['current'])
   assert.equal(members.checks.get(b)!.peers.of(a).run, check.run)
-})
-
-test('RollbackCheck: messages have a fixed encoding, and other bytes are refused', () => {
-  const messages: readonly (readonly [RollbackMessage, string])[] = [
-    [{ type: 'ask', question: 1, actor }, '0201010000000700000009000000'],
-    [{ type: 'tell', question: 2, counters: [[3, 4]] }, '02020200000003000400000000000000'],
-    [{ type: 'announce', run: 5, generation: 6, isChecked: true }, '0203050000000600000001'],
-    [
-      { type: 'seen', run: 5, progress: { run: 6, generation: 7, position: 8 } },
-      '02040500000006000000070000000800000000000000',
-    ],
-  ]
-  for (const [message, hex] of messages) {
-    const bytes = encodeRollbackMessage(message)
-    assert.equal(Buffer.from(bytes).toString('hex'), hex)
-    assert.deepEqual(decodeRollbackMessage(bytes), message)
-    for (let length = 0; length < bytes.length; length++) {
-      if (message.type === 'tell' && length === 6) continue
-      assert.equal(decodeRollbackMessage(bytes.subarray(0, length)), undefined)
-    }
-    assert.equal(decodeRollbackMessage(Uint8Array.of(1, ...bytes.subarray(1))), undefined)
-  }
 })
 
 test('RollbackCheck: writes of a new actor do not make the files look old to a late member', () => {

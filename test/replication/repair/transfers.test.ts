@@ -8,7 +8,7 @@ import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import type { PartitionState, Stage, Topology } from '../../../src/cluster/topology/topology.ts'
 import { Limits } from '../../../src/config.ts'
 import { RepairBudget } from '../../../src/replication/repair/repair-budget.ts'
-import { decodeTransfers, encodeTransfers, Transfers } from '../../../src/replication/repair/transfers.ts'
+import { Transfers } from '../../../src/replication/repair/transfers.ts'
 import { PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
 import { decodePeerMessage, type ListMessage } from '../../../src/replication/replica/peer-message.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
@@ -228,28 +228,4 @@ test('Transfers: an unreachable bucket that this node will not hold does not blo
     rig.merged,
     keys.map((key) => `1 ${key}`),
   )
-})
-
-test('Transfers: the catalog row has a fixed encoding, and other bytes are refused', () => {
-  const transfers = [
-    { partition: 513, since: 7, cursor: { bucketId: 3, after: Uint8Array.of(0xaa, 0xbb) } },
-    { partition: 2, since: 0x01020304, cursor: { bucketId: 0, after: undefined } },
-    { partition: 3, since: 9, cursor: undefined },
-  ]
-  const bytes = encodeTransfers(transfers)
-  assert.equal(
-    bytes.toHex(),
-    [
-      '01 0300',
-      '0102 07000000 00 03000000 0200 aabb',
-      '0200 04030201 00 00000000 0000',
-      '0300 09000000 01 00000000 0000',
-    ]
-      .join('')
-      .replaceAll(' ', ''),
-  )
-  assert.deepEqual(decodeTransfers(bytes), transfers)
-  for (let end = 0; end < bytes.length; end++) assert.equal(decodeTransfers(bytes.subarray(0, end)), undefined)
-  assert.equal(decodeTransfers(Uint8Array.of(...bytes, 0)), undefined)
-  assert.equal(decodeTransfers(Uint8Array.of(2, ...bytes.subarray(1))), undefined)
 })

@@ -6,13 +6,13 @@
  */
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { bucketIdOf } from '../../../src/base/ids.ts'
+import type { BucketProperties } from '../../../src/cluster/topology/buckets.ts'
 import { withProperties } from '../../../src/cluster/topology/buckets.ts'
 import type {
   BatchOperation,
   BatchResult,
   Bucket,
   BucketAdmin,
-  BucketProperties,
   Callback,
   DataRequests,
   ListOptions,

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { isBucketName } from '../../../src/cluster/topology/buckets.ts'
+import { isBucketName } from '../../../src/cluster/names.ts'
 import { Limits } from '../../../src/config.ts'
 import {
   bucketNameOf,

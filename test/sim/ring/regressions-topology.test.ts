@@ -9,7 +9,7 @@ import { stageOfMoves } from '../../../src/cluster/topology/moves.ts'
 import type { ChangeOutcome, TopologyChange } from '../../../src/cluster/topology/proposals.ts'
 import { encodeTopology } from '../../../src/cluster/topology/topology-bytes.ts'
 import { forcedEpochStep } from '../../../src/cluster/topology/topology-log.ts'
-import { decodeTopologyLogMessage } from '../../../src/cluster/topology/topology-log-messages.ts'
+import { topologyLogCodec } from '../../../src/cluster/topology/topology-log-messages.ts'
 import { changeMembers, forceRemove, type MemberChange, putBucket } from '../../../src/cluster/topology/transitions.ts'
 import { encodeFrame, FrameDecoder, FrameType } from '../../../src/host/peer/frame.ts'
 import { MemoryBudget } from '../../../src/host/peer/memory-budget.ts'
@@ -519,7 +519,7 @@ function fetchRing(seed: string): { readonly wholes: number; readonly topologies
   // that there is a newer epoch.
   const end = tap(sim, ({ channel, body, from, to }) => {
     if (channel !== Channel.topologyLog) return true
-    const { type } = decodeTopologyLogMessage(body)!
+    const { type } = topologyLogCodec.decode(body)!
     if (type === 'have') askedAtMs.get(from)?.push(sim.events.nowMs)
     if (isHeld) return isLeft(from) === isLeft(to)
     bytes += body.length
@@ -623,7 +623,7 @@ function halfDecided(seed: string, hearers: readonly string[], hearsAnswers: boo
   const watch = new EpochWatch(sim)
   const end = tap(sim, ({ channel, body, from, to }) => {
     if (channel !== Channel.topologyLog) return true
-    const message = decodeTopologyLogMessage(body)!
+    const message = topologyLogCodec.decode(body)!
     if (message.type === 'request' && message.request.type === 'accept') return hearers.includes(to)
     if (message.type === 'reply' && message.reply.type === 'accepted') return hearsAnswers
     return message.type !== 'whole' && message.type !== 'delta' && !(message.type === 'have' && from === first!.name)

@@ -9,7 +9,7 @@ import { plantedBug } from '../../../src/base/planted-bug.ts'
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfSlot } from '../../../src/cluster/slots.ts'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
-import { encodeAcceptor } from '../../../src/cluster/topology/topology-log-store.ts'
+import { acceptorCodec } from '../../../src/cluster/topology/topology-log-store.ts'
 import { type Durability, Limits } from '../../../src/config.ts'
 import { zstd } from '../../../src/host/os/native-codes.ts'
 import { Node } from '../../../src/node.ts'
@@ -178,7 +178,7 @@ export class SimNode {
     this.disk = new SimDisk({ random: options.random.fork('disk') })
     this.#catalog = new SimCatalog({ random: options.random.fork('catalog') })
     this.clock = new SimClock()
-    const acceptor = encodeAcceptor({ id: options.acceptor, directoryId: this.#directoryId })
+    const acceptor = acceptorCodec.encode({ id: options.acceptor, directoryId: this.#directoryId })
     this.#catalog.commit([{ op: 'put', key: 'topology/acceptor', value: acceptor }], () => {})
     this.#actor = this.#newActor()
   }

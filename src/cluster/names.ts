@@ -1,0 +1,19 @@
+/** The rules for names and ids. Clients check them too, so this file loads no library. */
+import { Limits } from '../config.ts'
+
+export const bucketNameRule = `1 to ${Limits.bucketNameBytesMax} of A-Z a-z 0-9 . _ -, without a dot at the end`
+
+/** A name is a segment of a URL path. Proxies resolve `.` and `..`, and some remove a last dot. */
+export function isBucketName(name: string): boolean {
+  return name.length <= Limits.bucketNameBytesMax && /^[A-Za-z0-9._-]*[A-Za-z0-9_-]$/.test(name)
+}
+
+/** Whether this text is a valid node id. */
+export function isNodeId(text: string): boolean {
+  return /^[0-9a-f]{16}$/.test(text) && text !== '0000000000000000'
+}
+
+/** Whether this text is a valid member name. */
+export function isMemberName(text: string): boolean {
+  return /^[A-Za-z0-9._-]+$/.test(text) && text.length <= Limits.memberNameBytesMax
+}

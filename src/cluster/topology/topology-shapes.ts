@@ -1,0 +1,108 @@
+/**
+ * The records of a topology. A field that is declared here is typed, checked, encoded, compared and
+ * part of the digest and of deltas. After a change, raise the version in topology-bytes.ts. Rules
+ * that relate several records are in invariants.ts.
+ */
+import * as v from 'valibot'
+import { flag, hex64, hexId, integer, list, maybe, oneOf, text, textWhere, u32 } from '../../base/shape.ts'
+import { Limits } from '../../config.ts'
+import { bucketNameRule, isBucketName, isMemberName } from '../names.ts'
+
+const isWeight = (weight: unknown): boolean =>
+  typeof weight === 'number' && weight >= 0.01 && weight <= 100 && Math.round(weight * 100) / 100 === weight
+
+/** A node that is planned to join. */
+export const stagedMemberShape = v.object({
+  nodeId: hexId,
+  address: text(1, Limits.memberAddressBytesMax),
+  /** Its share of the data, relative to other members: a whole number of hundredths. */
+  weight: v.custom<number>(isWeight, 'it must be 0.01 to 100, in hundredths'),
+  zone: text(0, Limits.zoneBytesMax),
+  /**
+   * The id under which it votes and proposes (topology-log.ts). A member that may have forgotten its votes
+   * takes a new one. Undefined: it has not announced one yet.
+   */
+  acceptor: maybe(hexId),
+})
+
+export const memberShape = v.object({
+  ...stagedMemberShape.entries,
+  /** A name for people. Unique among the members that are not leaving. */
+  name: v.exactOptional(textWhere(isMemberName, 'it is not a valid name')),
+  /** The epoch in which it became a member. */
+  joinedAt: u32,
+  /**
+   * A member is `joining` until all data planned for it has moved. A `leaving` member is removed
+   * after its data has moved.
+   */
+  state: oneOf(['joining', 'normal', 'leaving']),
+  /** The leaving member whose replicas it takes over. */
+  replaces: maybe(hexId),
+})
+
+/**
+ * A change of members that waits for an operator to commit it (change-plan.ts). `isDown`: the
+ * member cannot hand over its data.
+ */
+export const stagedChangeShape = v.variant('type', [
+  v.object({ type: v.literal('join'), ...stagedMemberShape.entries }),
+  v.object({ type: v.literal('leave'), nodeId: hexId, isDown: flag }),
+  v.object({ type: v.literal('replace'), leaver: hexId, isDown: flag, joiner: stagedMemberShape }),
+  v.object({ type: v.literal('adjust'), ...v.pick(stagedMemberShape, ['nodeId', 'weight', 'zone']).entries }),
+])
+
+const replicaCount = integer(1, Limits.replicasMax)
+export const levelRule = 'it must be one, quorum, all, or 1 to n'
+const level = v.union([oneOf(['one', 'quorum', 'all']), replicaCount], levelRule)
+
+/** What users can set for a bucket, with the defaults for a new one. */
+export const bucketPropertiesShape = v.object({
+  /** Replicas of each key. */
+  n: v.optional(replicaCount, 3),
+  /** Read quorum: `one`, `quorum` (majority), `all` (current replicas), or a number of replicas. */
+  r: v.optional(level, 'quorum'),
+  /** Write quorum, like `r`. */
+  w: v.optional(level, 'quorum'),
+  sloppy: v.optional(flag, false),
+  conflict: v.optional(oneOf(['siblings', 'lww']), 'siblings'),
+  /** Undefined: the server's default. */
+  durability: maybe(oneOf(['sync', 'interval', 'os'])),
+  /** Default time to live of its values. Undefined: they do not expire. */
+  ttlMs: maybe(integer(1, Limits.ttlMsMax)),
+  /** Undefined: the server's default. */
+  valueBytesMax: maybe(integer(1, Limits.valueBytesMax)),
+})
+
+export const bucketShape = v.object({
+  id: u32,
+  name: textWhere(isBucketName, `use ${bucketNameRule}`),
+  ...bucketPropertiesShape.entries,
+})
+
+/**
+ * A topology without its partition table. No field may be undefined, because a delta leaves out the
+ * fields that have not changed.
+ */
+export const topologyShape = v.object({
+  clusterId: hex64,
+  epoch: integer(1, 0xffff_ffff),
+  /** Ordered by the epoch in which they joined, then by id. */
+  members: list(memberShape, Limits.clusterMembersMax),
+  /** The members that decide the next epoch. */
+  voters: list(hexId, 5),
+  /** Ordered by id. */
+  buckets: list(bucketShape, Limits.bucketsMax),
+  /** Lower ids without a bucket are retired: all nodes drop their data. */
+  nextBucketId: u32,
+  /** Planned changes of members. An operator commits them together. No node is in two of them. */
+  staged: list(stagedChangeShape, Limits.stagedChangesMax),
+  /** The epoch in which the current moves began, or 0 without moves. All are at the same stage. */
+  batch: u32,
+  /**
+   * Members or buckets have changed since `batch` began. The remaining moves are planned again when
+   * the current ones end.
+   */
+  isPlanDue: flag,
+  /** Ids of the changes that made the latest epochs. The last one made the current epoch. */
+  changes: list(hex64, Limits.topologyChangesMax),
+})

@@ -1,0 +1,217 @@
+/**
+ * Golden vectors and fuzzing for every declared message and record (src/base/codec.ts). The vectors
+ * are in the snapshot file beside this one. If a shape changes, even by a renamed field, raise its
+ * version and record them again:
+ *
+ *   node --test --test-update-snapshots test/declared-formats.test.ts
+ */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { noId } from '../src/base/hex-id.ts'
+import { clockCodec } from '../src/cluster/clock-watch.ts'
+import { admissionCodec } from '../src/cluster/membership/admission.ts'
+import { epochSyncCodec } from '../src/cluster/topology/epoch-sync.ts'
+import { moveCodec } from '../src/cluster/topology/move-messages.ts'
+import { digestOf, encodeDelta, encodeTopology } from '../src/cluster/topology/topology-bytes.ts'
+import { topologyLogCodec } from '../src/cluster/topology/topology-log-messages.ts'
+import { acceptorCodec, counterCodec, voteCodec } from '../src/cluster/topology/topology-log-store.ts'
+import { Limits } from '../src/config.ts'
+import { incarnationCodec } from '../src/node.ts'
+import { catchUpCodec } from '../src/replication/coordinator/catch-up.ts'
+import { type NodeReport, reportCodec, reportEntriesMax, shortened } from '../src/replication/repair/node-report.ts'
+import { peerProgressCodec } from '../src/replication/repair/peer-progress.ts'
+import { rollbackCodec } from '../src/replication/repair/rollback-messages.ts'
+import { runsCodec } from '../src/replication/repair/run-history.ts'
+import { transfersCodec } from '../src/replication/repair/transfers.ts'
+import { created, goldenTopology } from './cluster/topology/topology-rig.ts'
+import { fuzz } from './fuzz/fuzzing.ts'
+
+type Format<Value> = { encode(value: Value): Uint8Array; decode(bytes: Uint8Array): unknown }
+
+/** Defines the tests of a format. `invalid` values have the right type, but break a rule. */
+function format<Value>(
+  name: string,
+  codec: Format<Value>,
+  valid: readonly NoInfer<Value>[],
+  invalid: readonly NoInfer<Value>[] = [],
+): void {
+  const inputs = valid.map((value) => codec.encode(value))
+  test(`Format of ${name}: the encoding is fixed, and malformed bytes are refused`, (t) => {
+    t.assert.snapshot(inputs.map((bytes) => bytes.toHex()))
+    for (const [index, bytes] of inputs.entries()) {
+      assert.deepEqual(codec.decode(bytes), valid[index])
+      for (let end = 0; end < bytes.length; end++) assert.equal(codec.decode(bytes.subarray(0, end)), undefined)
+      assert.equal(codec.decode(Uint8Array.of(...bytes, 0)), undefined, 'A trailing byte is refused')
+      assert.equal(codec.decode(bytes.with(0, bytes[0]! + 1)), undefined, 'Another version is refused')
+    }
+    for (const value of invalid) assert.equal(codec.decode(codec.encode(value)), undefined)
+  })
+  fuzz(`${name} have one form in bytes, and others are refused`, () => ({
+    inputs,
+    look: (input) => {
+      const decoded = codec.decode(input)
+      if (decoded !== undefined) assert.equal(Buffer.compare(codec.encode(decoded as Value), input), 0)
+      return decoded !== undefined
+    },
+  }))
+}
+
+const a = '00000000000000a0'
+const b = 'b1b2b3b4b5b6b7b8'
+const clusterId = 'c1c2c3c4c5c6c7c8'
+
+test('Format of topologies: the encodings of a topology and a delta, and the digest, are fixed', (t) => {
+  const [before, after] = [created(2), goldenTopology()]
+  t.assert.snapshot({
+    whole: encodeTopology(after).toHex(),
+    delta: encodeDelta(before, digestOf(before), after, digestOf(after)).toHex(),
+    digest: digestOf(after),
+  })
+})
+
+const header = { clusterId, sender: a, acceptor: b }
+const ballot = { counter: 0x0102, proposer: a }
+const higher = { counter: 0x0103, proposer: b }
+const value = Uint8Array.of(7, 8, 9)
+
+format(
+  'topology log messages',
+  topologyLogCodec,
+  [
+    { ...header, type: 'have', epoch: 5, digest: '1122334455667788' },
+    { ...header, clusterId: noId, type: 'have', epoch: 0, digest: noId },
+    { ...header, type: 'whole', value },
+    { ...header, type: 'delta', value },
+    { ...header, type: 'request', epoch: 5, request: { type: 'prepare', ballot } },
+    { ...header, type: 'request', epoch: 5, request: { type: 'accept', ballot, value } },
+    { ...header, type: 'reply', epoch: 5, reply: { type: 'promised', ballot, accepted: undefined } },
+    { ...header, type: 'reply', epoch: 5, reply: { type: 'promised', ballot: higher, accepted: { ballot, value } } },
+    { ...header, type: 'reply', epoch: 5, reply: { type: 'accepted', ballot } },
+    { ...header, type: 'reply', epoch: 5, reply: { type: 'refused', ballot, promised: higher } },
+  ],
+  [
+    { ...header, type: 'whole', value: new Uint8Array(Limits.topologyBytesMax + 1) },
+    { ...header, type: 'whole', value, acceptor: noId },
+    { ...header, type: 'request', epoch: 1, request: { type: 'prepare', ballot: { counter: 2 ** 48, proposer: a } } },
+  ],
+)
+
+format('stored votes', voteCodec, [
+  { epoch: 6, state: { promised: undefined, accepted: undefined } },
+  { epoch: 6, state: { promised: higher, accepted: { ballot, value } } },
+])
+
+format('stored ballot counters', counterCodec, [0, 0x0102, 2 ** 40], [-1])
+
+format('stored acceptors', acceptorCodec, [{ id: a, directoryId: '7 8' }], [{ id: noId, directoryId: '' }])
+
+format('stored incarnations', incarnationCodec, [1, 70_000])
+
+format(
+  'move messages',
+  moveCodec,
+  [
+    { type: 'ask', epoch: 7 },
+    { type: 'tell', progress: { epoch: 0xffff_fffe, isDone: true } },
+    { type: 'tell', progress: { epoch: 0, isDone: false } },
+  ],
+  [{ type: 'ask', epoch: 2 ** 32 }],
+)
+
+format('epoch sync messages', epochSyncCodec, [
+  { type: 'ask', round: 1, epoch: 3, applied: 2 },
+  { type: 'tell', round: 1, epoch: 4, applied: 4 },
+])
+
+format(
+  'clock messages',
+  clockCodec,
+  [
+    { type: 'ask', askedMs: 1_700_000_000_000 },
+    { type: 'tell', askedMs: 5, epochMs: 6 },
+  ],
+  [{ type: 'ask', askedMs: 2 ** 64 }],
+)
+
+format('catch-up messages', catchUpCodec, ['ask', 'kept', 'nothing'])
+
+const nonce = new Uint8Array(16).fill(9)
+
+format(
+  'admission messages',
+  admissionCodec,
+  [
+    { type: 'ask', nonce },
+    { type: 'welcome', nonce, clusterId, clusterKey: new Uint8Array(16).fill(5) },
+    { type: 'claim', nonce, clusterId },
+    { type: 'vote', nonce, isGranted: true, placement: undefined },
+    { type: 'vote', nonce, isGranted: false, placement: undefined },
+    { type: 'vote', nonce, isGranted: true, placement: { weight: 1.5, zone: 'east' } },
+  ],
+  [
+    { type: 'ask', nonce: nonce.subarray(1) },
+    { type: 'welcome', nonce, clusterId, clusterKey: new Uint8Array(17) },
+    { type: 'claim', nonce, clusterId: noId },
+    { type: 'vote', nonce, isGranted: false, placement: { weight: 1, zone: '' } },
+    { type: 'vote', nonce, isGranted: true, placement: { weight: Number.NaN, zone: '' } },
+  ],
+)
+
+const progress = { run: 6, generation: 7, position: 2 ** 40 }
+
+format(
+  'rollback messages',
+  rollbackCodec,
+  [
+    { type: 'ask', question: 1, actor: { low: 7, high: 0xffff_ffff } },
+    { type: 'tell', question: 2, counters: [[3, 4]] },
+    { type: 'announce', run: 5, generation: 6, isChecked: true },
+    { type: 'seen', run: 5, progress },
+  ],
+  [{ type: 'tell', question: 2, counters: [[Limits.partitions, 4]] }],
+)
+
+format('stored runs', runsCodec, [[progress, { run: 9, generation: 8, position: 0 }]])
+
+format('stored runs of peers', peerProgressCodec, [[], [[a, progress]]])
+
+format('stored transfers', transfersCodec, [
+  [
+    { partition: 513, since: 7, cursor: { bucketId: 3, after: Uint8Array.of(0xaa, 0xbb) } },
+    { partition: 2, since: 0x01020304, cursor: { bucketId: 0, after: undefined } },
+    { partition: 3, since: 9, cursor: undefined },
+  ],
+])
+
+const report: NodeReport = {
+  epoch: 7,
+  dataBytes: 2 ** 40,
+  diskFreeBytes: 3,
+  problems: ['diskFull', 'keyTooLarge'],
+  leftOver: { left: 5, total: 12, sinceMs: 2 },
+  resync: { left: 6, total: 14, sinceMs: 4 },
+  waits: [{ nodeId: a, reason: 'data' }],
+  transfers: [{ partition: 300, isHandingOver: true, compared: 1, needed: 2, keys: 9 }],
+  hints: [{ target: b, left: 4, total: 13, sinceMs: 3 }],
+  repair: {
+    pairs: { unknown: 1, equal: 2, behind: 3, dirty: 4 },
+    oldestEqualMs: 6,
+    run: { beganMs: 8, pairs: 10, done: 6, blocked: 1 },
+    worst: [{ partition: 2, peer: a, state: 'dirty', equalAsOfMs: undefined, isUnderWay: true }],
+  },
+}
+
+format('report messages', reportCodec, [
+  { type: 'ask', question: 5, intent: 'know' },
+  { type: 'ask', question: 0xffff_ffff, intent: 'repair' },
+  { type: 'answer', question: 7, report },
+])
+
+test('A report contains at most reportEntriesMax entries of each kind', () => {
+  const many = <Entry>([entry]: readonly Entry[]): Entry[] => Array(100).fill(entry)
+  const long = { ...report, waits: many(report.waits), transfers: many(report.transfers), hints: many(report.hints) }
+  const message = reportCodec.decode(reportCodec.encode({ type: 'answer', question: 1, report: shortened(long) }))
+  assert.ok(message?.type === 'answer')
+  const { waits, transfers, hints } = message.report
+  for (const entries of [waits, transfers, hints]) assert.equal(entries.length, reportEntriesMax)
+})
