@@ -15,6 +15,7 @@ import { FrameKind, writeCommandBytes, writeReplyBytes } from '../../src/shard/c
 import { Shard } from '../../src/shard/shard.ts'
 import { ResidentReader } from '../../src/storage/memory/resident-reader.ts'
 import { ControlWord, createShardMemory, planShard, ShardState } from '../../src/storage/shard-memory.ts'
+import { emptyTables } from '../../test/storage/sim-tables.ts'
 import { KeySet, keyBytes, valueBytes, writeKey } from '../key-set.ts'
 
 const budgetBytesLeast = 2 ** 30
@@ -69,6 +70,8 @@ export class Engine {
         syncIntervalMs: 100,
         partitionOfSlot,
         isRetiredBucket: () => false,
+        // The budget holds all keys, so nothing is flushed.
+        tables: emptyTables(),
       },
       this.#clock,
       {

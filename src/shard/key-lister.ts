@@ -14,15 +14,7 @@ import { plantedBug } from '../base/planted-bug.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
 import type { HashIndex } from '../storage/memory/hash-index.ts'
 import { compareRecords, type KeyOrder, type KeyPosition } from '../storage/memory/key-order.ts'
-import {
-  decodeRecord,
-  RecordFlag,
-  recordBucket,
-  recordBytesAt,
-  recordHeaderBytes,
-  recordKeyBytes,
-  simpleExpiry,
-} from '../storage/record.ts'
+import { decodeRecord, RecordFlag, recordBucket, recordBytesAt, recordHeaderBytes, recordKeyBytes, simpleExpiry } from '../storage/record.ts'
 import { MergingIterator } from '../storage/tables/merging-iterator.ts'
 import type { PageReads } from '../storage/tables/page-reads.ts'
 import { compareRecordKey } from '../storage/tables/sstable.ts'
@@ -79,13 +71,13 @@ const copiesBytes = 64 * 1024
 export class KeyLister {
   readonly #arena: Arena
   readonly #index: HashIndex
-  readonly #tables: Tables | undefined
+  readonly #tables: Tables
   readonly #copies = new RecordCopies()
   #found: number[] = []
   /** Address of the greatest key that can still be chosen, or 0 if there is no bound yet. */
   #bound = 0
 
-  constructor(arena: Arena, index: HashIndex, tables: Tables | undefined) {
+  constructor(arena: Arena, index: HashIndex, tables: Tables) {
     this.#arena = arena
     this.#index = index
     this.#tables = tables
@@ -98,7 +90,7 @@ export class KeyLister {
    * @throws TABLE_CORRUPT, DISK_FAILED
    */
   smallest(partition: number, range: KeyRange, order?: KeyOrder, reads?: PageReads): KeyPage | undefined {
-    const inputs = this.#tables?.reads.sourcesOf(partition, range.bucketId, firstKeyOf(range), reads) ?? []
+    const inputs = this.#tables.reads.sourcesOf(partition, range.bucketId, firstKeyOf(range), reads)
     const tables = inputs.length === 0 ? undefined : new MergingIterator({ ...neverDrops, inputs })
     if (reads?.isCut === true) return undefined
     // Dead records in memory hide records in tables.

@@ -198,7 +198,7 @@ export class Lists {
       }
       let page: KeyPage | undefined
       try {
-        const reads = store.tables?.reads.pageReads(isFirst ? wanted.fetched : undefined)
+        const reads = store.tables.reads.pageReads(isFirst ? wanted.fetched : undefined)
         page = this.#lister.smallest(partition, range, order, reads)
         // The fetched blocks did not help, because the tables have changed. Read directly.
         if (page === undefined && isFirst && wanted.fetched !== undefined)
@@ -256,7 +256,7 @@ export class Lists {
     while (this.#fetches < fetchesMax && this.#toFetch.length > 0) {
       const wanted = this.#toFetch.shift()!
       this.#fetches++
-      this.#options.store.tables!.reads.fetchPage(
+      this.#options.store.tables.reads.fetchPage(
         wanted.partitions[0]!,
         wanted.bucketId,
         firstKeyOf(wanted),

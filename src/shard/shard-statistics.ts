@@ -35,22 +35,20 @@ export function publishStatistics(control: Int32Array, store: Store, counts: Sha
   control[ControlWord.treeChecks] = store.partitions.trees.checks
   control[ControlWord.treeDifferences] = store.partitions.trees.differences
   const { tables } = store
-  if (tables !== undefined) {
-    control[ControlWord.tables] = tables.tableCount
-    control[ControlWord.tablesDamaged] = tables.damagedTables
-    control[ControlWord.compactionsOverLimit] = tables.compactionsOverLimit
-    control[ControlWord.checkedKiB] = Math.floor(tables.scrubber.bytesChecked / 1024)
-    control[ControlWord.scrubPasses] = tables.scrubPasses
-    control[ControlWord.tableKiB] = Math.floor(tables.fileBytes / 1024)
-    control[ControlWord.tableMetaKiB] = (tables.bytesUsed - tables.cacheBytes) >>> 10
-    control[ControlWord.tableCacheKiB] = tables.cacheBytes >>> 10
-    control[ControlWord.tableLoads] = tables.reads.loads
-    control[ControlWord.debtPermille] = Math.round(tables.debt * 1000)
-    control[ControlWord.tableRuns] = tables.runs
-    control[ControlWord.flushes] = tables.flushes
-    control[ControlWord.compactions] = tables.compactions
-    control[ControlWord.flushedKiB] = Math.floor(tables.bytesFlushed / 1024)
-    control[ControlWord.compactedKiB] = Math.floor(tables.bytesCompacted / 1024)
-  }
+  control[ControlWord.tables] = tables.tableCount
+  control[ControlWord.tablesDamaged] = tables.damagedTables
+  control[ControlWord.compactionsOverLimit] = tables.compactionsOverLimit
+  control[ControlWord.checkedKiB] = Math.floor(tables.scrubber.bytesChecked / 1024)
+  control[ControlWord.scrubPasses] = tables.scrubPasses
+  control[ControlWord.tableKiB] = Math.floor(tables.fileBytes / 1024)
+  control[ControlWord.tableMetaKiB] = (tables.bytesUsed - tables.cacheBytes) >>> 10
+  control[ControlWord.tableCacheKiB] = tables.cacheBytes >>> 10
+  control[ControlWord.tableLoads] = tables.reads.loads
+  control[ControlWord.debtPermille] = Math.round(tables.debt * 1000)
+  control[ControlWord.tableRuns] = tables.runs
+  control[ControlWord.flushes] = tables.flushes
+  control[ControlWord.compactions] = tables.compactions
+  control[ControlWord.flushedKiB] = Math.floor(tables.bytesFlushed / 1024)
+  control[ControlWord.compactedKiB] = Math.floor(tables.bytesCompacted / 1024)
   Atomics.add(control, ControlWord.published, 1)
 }

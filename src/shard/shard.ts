@@ -18,37 +18,15 @@ import { plantedBug } from '../base/planted-bug.ts'
 import { firstPartitionOfShard } from '../cluster/slots.ts'
 import { DurabilityNumber, hintBucketId, Limits } from '../config.ts'
 import { slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
-import {
-  encodeRecord,
-  encodeSimple,
-  RecordFlag,
-  recordBytesOf,
-  simpleActor,
-  simpleCounter,
-  simpleRecordBytes,
-  simpleTimestamp,
-} from '../storage/record.ts'
+import { encodeRecord, encodeSimple, RecordFlag, recordBytesOf, simpleActor, simpleCounter, simpleRecordBytes, simpleTimestamp } from '../storage/record.ts'
 import { ControlWord, type ShardMemory } from '../storage/shard-memory.ts'
 import { Store, type StoreOptions } from '../storage/store.ts'
 import { Seek } from '../storage/tables/table-finder.ts'
 import { DotSet } from '../versions/dot-set.ts'
 import { decodeSet } from '../versions/set-codec.ts'
-import {
-  counterOf,
-  digest,
-  hasLiveOthers,
-  latestOf,
-  liveVersions,
-  resolveLastWriteWins,
-  syncWithDotSet,
-  syncWithDotSets,
-  update,
-  type Vector,
-  type VectorEntry,
-  type VersionSet,
-} from '../versions/version-set.ts'
-import { CommandFlag, dotBit, FrameKind, joinHalves, vectorEntryBytes, writeCommandBytes } from './command.ts'
+import { counterOf, digest, hasLiveOthers, latestOf, liveVersions, resolveLastWriteWins, syncWithDotSet, syncWithDotSets, update, type Vector, type VectorEntry, type VersionSet } from '../versions/version-set.ts'
 import { readContext, readVersion } from './command-codec.ts'
+import { CommandFlag, dotBit, FrameKind, joinHalves, vectorEntryBytes, writeCommandBytes } from './command.ts'
 import { isHintValue, mergeHintValues } from './hint-record.ts'
 import { Lists } from './lists.ts'
 import { PartitionCommands } from './partition-commands.ts'
@@ -253,15 +231,15 @@ export class Shard {
     if (u8[start + 1] === 1 && !this.store.isPublished) {
       // The read must see earlier writes, so it waits until their staged records are visible.
       const staged = this.store.find(partition, hash, bucketId, u8, keyStart, keyBytes)
-      if (staged !== 0 || tables === undefined) {
+      if (staged !== 0) {
         this.#answers.whenPublished(thread, requestId, readOrdinal, staged, 0, true)
         return
       }
     }
     const address = this.store.index.find(partition, hash, bucketId, u8, keyStart, keyBytes)
-    if (address !== 0 || tables === undefined) return this.#answers.record(thread, requestId, address)
+    if (address !== 0) return this.#answers.record(thread, requestId, address)
     try {
-      const found = this.store.tables!.finder.seek(partition, bucketId, u8, keyStart, keyBytes, this.#waiting.blocks)
+      const found = tables.finder.seek(partition, bucketId, u8, keyStart, keyBytes, this.#waiting.blocks)
       if (found === Seek.waits) return this.#waiting.waitForBlock(thread, u8, i32, start)
       if (found === Seek.absent) return this.#answers.record(thread, requestId, 0)
     } catch (error) {
@@ -299,7 +277,7 @@ export class Shard {
       return this.#refuse(thread, requestId, new SunwiseError('NOT_READY', message))
     }
     let old = this.store.find(partition, hash, bucketId, u8, keyStart, keyBytes)
-    if (old === 0 && flags !== 0 && this.store.tables !== undefined) {
+    if (old === 0 && flags !== 0) {
       old = this.#fetch(thread, requestId, u8, i32, start, partition, hash, bucketId, keyStart, keyBytes, isDelete)
       if (old < 0) return
     }
@@ -523,7 +501,7 @@ export class Shard {
     }
     let old = this.store.find(partition, hash, bucketId, u8, keyStart, keyBytes)
     const dotSetBytes = i32[word + 8]! >>> 0
-    if (old === 0 && this.store.tables !== undefined) {
+    if (old === 0) {
       old = this.#fetch(thread, requestId, u8, i32, start, partition, hash, bucketId, keyStart, keyBytes, false)
       if (old < 0) return
     }
@@ -590,7 +568,7 @@ export class Shard {
       return this.#refuse(thread, requestId, new SunwiseError('UNPROCESSABLE', 'The versions are malformed'))
     }
     let old = this.store.find(partition, hash, bucketId, u8, keyStart, keyBytes)
-    if (old === 0 && this.store.tables !== undefined) {
+    if (old === 0) {
       old = this.#fetch(thread, requestId, u8, i32, start, partition, hash, bucketId, keyStart, keyBytes, false)
       if (old < 0) return
     }

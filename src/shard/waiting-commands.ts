@@ -144,7 +144,7 @@ export class WaitingCommands {
   }
 
   #load(cold: ColdKey): void {
-    this.#store.tables!.reads.load((error, loaded) => this.#resume(cold, error, loaded))
+    this.#store.tables.reads.load((error, loaded) => this.#resume(cold, error, loaded))
   }
 
   /**
@@ -170,11 +170,11 @@ export class WaitingCommands {
     }
     this.#resuming = undefined
     BUG: if (plantedBug === 'releases a block that is in use' && this.#mustLoadMore)
-      this.#store.tables!.reads.takeBack(cold.loaded)
+      this.#store.tables.reads.takeBack(cold.loaded)
     if (this.#mustLoadMore) this.#load(cold)
     else {
       this.#cold.delete(cold.hash)
-      this.#store.tables!.reads.takeBack(cold.loaded)
+      this.#store.tables.reads.takeBack(cold.loaded)
     }
     this.#continuation.resumed()
   }

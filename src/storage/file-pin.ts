@@ -8,15 +8,7 @@ import type { Disk } from '../env.ts'
 import { type CommitLog, segmentFileName } from './log/commit-log.ts'
 import { listSegments } from './log/log-recovery.ts'
 import { flushedEdit } from './tables/table-catalog.ts'
-import {
-  encodeStats,
-  type PartitionRange,
-  rowEdits,
-  statsKey,
-  type TableRow,
-  TableRows,
-  type TableStats,
-} from './tables/table-rows.ts'
+import { encodeStats, type PartitionRange, rowEdits, statsKey, type TableRow, TableRows, type TableStats } from './tables/table-rows.ts'
 import type { Tables } from './tables/tables.ts'
 
 /** A log file as the backup must contain it. */
@@ -51,7 +43,7 @@ export type PinnableStore = {
   readonly options: { readonly disk: Disk; readonly directory: string }
   readonly hasRecovered: boolean
   readonly log: CommitLog
-  readonly tables: Tables | undefined
+  readonly tables: Tables
   flush(): void
   whenSynced(done: (error: SunwiseError | undefined) => void): void
 }
@@ -76,14 +68,14 @@ export class FilePin {
     store.flush()
     if (log.failure !== undefined) return done(log.failure, undefined)
     log.pin()
-    tables?.pin()
+    tables.pin()
     let segments: readonly PinnedSegment[]
     try {
       segments = this.#segments()
     } catch (error) {
       return done(error as SunwiseError, undefined)
     }
-    const { rows = [], stats = [], flushedThrough = 0 } = tables?.snapshot ?? {}
+    const { rows, stats, flushedThrough } = tables.snapshot
     store.whenSynced((error) =>
       error === undefined ? done(undefined, { segments, rows, stats, flushedThrough }) : done(error, undefined),
     )
@@ -100,7 +92,7 @@ export class FilePin {
   /** Ends the pin. */
   end(): void {
     this.releaseLog()
-    this.#store.tables?.release()
+    this.#store.tables.release()
   }
 
   /** @throws DISK_FAILED */

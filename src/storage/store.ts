@@ -12,7 +12,7 @@
  * that a crash could undo.
  *
  * Two parts free memory in the background: the recycler copies live records out of the oldest
- * segment, and the flusher moves the oldest segments into a table. When the budget is used up, the
+ * segment, and the flusher moves the oldest segments into a table. While neither can, the
  * store refuses to grow. It still serves reads, and it accepts deletes from a reserve.
  */
 import { assert } from '../base/assert.ts'
@@ -27,13 +27,13 @@ import type { Disk } from '../env.ts'
 import type { DotSet } from '../versions/dot-set.ts'
 import { emptyVersionSet, type VersionSet } from '../versions/version-set.ts'
 import { FilePin } from './file-pin.ts'
+import { replayControl, segmentHead } from './log-metadata.ts'
 import { CommitLog } from './log/commit-log.ts'
 import { LogActors } from './log/log-actors.ts'
 import { type ActorId, encodeActors, encodeTimestamps, isControl, recordBytesMaxOf } from './log/log-control.ts'
 import type { LogPosition, LogSeal, LogSecret } from './log/log-group.ts'
 import { type RecoveredLog, recoverLog } from './log/log-recovery.ts'
 import { ReservedTimes } from './log/reserved-times.ts'
-import { replayControl, segmentHead } from './log-metadata.ts'
 import { Arena, slabWordMask, wordsPerSlabBits } from './memory/arena.ts'
 import { ExpirySweep } from './memory/expiry-sweep.ts'
 import { HashIndex } from './memory/hash-index.ts'
@@ -78,11 +78,8 @@ export type StoreOptions = {
   readonly isRetiredBucket: (bucketId: number) => boolean
   /** Partitions that may lack data that other nodes have: see shard-partitions.ts. */
   readonly resyncList?: readonly number[]
-  /**
-   * Tables hold the data that does not fit into memory. Without them the store is limited to
-   * memory.
-   */
-  readonly tables?: TablesOptions | undefined
+  /** Tables hold the data that does not fit into memory. */
+  readonly tables: TablesOptions
 }
 
 /** Callbacks to the shard of a store. */
@@ -131,9 +128,9 @@ export class Store {
   #synced = 0
   #lastIntervalSyncMs = 0
 
-  /** The shard's tables. Undefined if the store is limited to memory. */
-  readonly tables: Tables | undefined
-  #flusher: Flusher | undefined
+  readonly tables: Tables
+  /** Exists once the store has recovered. */
+  #flusher!: Flusher
 
   /** Computes what a record adds to hash trees. */
   readonly recordHasher: RecordHasher
@@ -181,7 +178,7 @@ export class Store {
     this.room = new StoreRoom(this)
     this.sweep = new ExpirySweep(this)
     this.pin = new FilePin(this)
-    if (options.tables !== undefined) this.tables = new Tables(options.tables, this)
+    this.tables = new Tables(options.tables, this)
   }
 
   /** The commit log. It exists once the store has recovered. */
@@ -231,7 +228,7 @@ export class Store {
 
   /** Whether nothing is staged or in flight. */
   get isIdle(): boolean {
-    const isBusyWithTables = this.passes.isReading || this.tables?.isCommitting === true
+    const isBusyWithTables = this.passes.isReading || this.tables.isCommitting
     return this.isPublished && !this.log.syncing && !this.log.retiring && !isBusyWithTables
   }
 
@@ -247,17 +244,17 @@ export class Store {
    * `step` does not help.
    */
   get waitsForJob(): boolean {
-    return this.#flusher?.isWaiting ?? false
+    return this.hasRecovered && this.#flusher.isWaiting
   }
 
   /** Whether a flush is running that may have read the index earlier. */
   get isFlushing(): boolean {
-    return this.#flusher?.isFlushing ?? false
+    return this.hasRecovered && this.#flusher.isFlushing
   }
 
   /** Number of times that the log or the tables ran out of disk space. */
   get spaceErrors(): number {
-    return this.log.spaceErrors + (this.tables?.spaceWants ?? 0) + (this.#flusher?.spaceWants ?? 0)
+    return this.log.spaceErrors + this.tables.spaceWants + this.#flusher.spaceWants
   }
 
   /** Maximum size of a record, in bytes. */
@@ -295,7 +292,7 @@ export class Store {
       (error, log) => {
         if (error !== undefined || damage !== undefined) return done(error ?? damage, undefined)
         try {
-          this.tables?.open()
+          this.tables.open()
         } catch (cause) {
           return done(cause as SunwiseError, undefined)
         }
@@ -312,7 +309,7 @@ export class Store {
           retired: log!.retired,
           // A restored log may lack the markers of flushed segments. Their sequences must not be
           // reused.
-          sequenceMax: Math.max(log!.sequenceMax, this.tables?.flushedThrough ?? 0),
+          sequenceMax: Math.max(log!.sequenceMax, this.tables.flushedThrough),
           preallocate: this.options.preallocate,
           mayTakeSegment: () => this.log.segmentsUsed < this.room.segmentsAllowed(),
           segmentHead: (previousSequence, previousBytes, oldestSequence) =>
@@ -320,7 +317,7 @@ export class Store {
         })
         this.#positions[ControlWord.recoveredPosition / 2] = this.#log.syncedPosition
         this.#positions[ControlWord.syncedPosition / 2] = this.#log.syncedPosition
-        if (this.tables !== undefined) this.#flusher = new Flusher(this, this.tables)
+        this.#flusher = new Flusher(this, this.tables)
         this.room.begin({ log: this.#log, tables: this.tables, flusher: this.#flusher })
         this.partitions.noteDamage()
         for (const partition of this.options.resyncList ?? []) this.partitions.ensureResync(partition)
@@ -337,7 +334,7 @@ export class Store {
     this.partitions.dotSets.noteReplayed(partition, u8, i32, at)
     // A table has this record or a newer one. In memory it would hide records that were written to
     // tables later.
-    if (this.tables !== undefined && sequence <= this.tables.flushedThrough) return undefined
+    if (sequence <= this.tables.flushedThrough) return undefined
     // All versions of a key are in one bucket, so skipping the record reveals nothing older.
     const bucketId = recordBucket(i32, at)
     if (this.options.isRetiredBucket(bucketId)) return undefined
@@ -385,8 +382,8 @@ export class Store {
    * Whether a table may have the key, judged by the filters alone. There are no false negatives.
    */
   mayBeInTables(partition: number, bucketId: number, key: Uint8Array, keyStart: number, keyBytes: number): boolean {
-    const finder = this.tables?.finder
-    return finder !== undefined && !finder.isEmpty && finder.mayHold(partition, bucketId, key, keyStart, keyBytes)
+    const { finder } = this.tables
+    return !finder.isEmpty && finder.mayHold(partition, bucketId, key, keyStart, keyBytes)
   }
 
   /**
@@ -411,8 +408,8 @@ export class Store {
     loaded: readonly LoadedBlock[],
     isForDelete: boolean,
   ): number {
-    const finder = this.tables?.finder
-    if (finder === undefined || finder.isEmpty) return 0
+    const { finder } = this.tables
+    if (finder.isEmpty) return 0
     const found = finder.seek(partition, bucketId, key, keyStart, keyBytes, loaded)
     if (found !== Seek.found) return found === Seek.absent ? 0 : -2
     const bytes = recordBytesAt(finder.i32, finder.at)
@@ -564,7 +561,7 @@ export class Store {
    */
   flush(): void {
     const log = this.log
-    this.#flusher?.sweep()
+    this.#flusher.sweep()
     log.prepare()
     if (this.staged.published === this.staged.end && log.openBytes === 0) return
     if (this.#written !== this.staged.end || log.openBytes > 0) {
@@ -800,23 +797,19 @@ export class Store {
     this.sweep.step(removalMs)
     this.partitions.trees.tick(monotonicMs)
     this.partitions.dropped.step()
-    if (this.tables === undefined)
-      for (const partition of this.partitions.dropped.inTables) this.partitions.dropped.cut(partition)
-    this.tables?.step(monotonicMs, epochMs, removalMs, {
+    this.tables.step(monotonicMs, epochMs, removalMs, {
       roomBytes: this.room.diskBytes,
       isScarce: Atomics.load(this.#control, ControlWord.diskScarce) === 1,
       isFull: this.room.isDiskFull,
     })
     this.room.growCaches(monotonicMs)
     this.#noteFull()
-    if (this.#flusher !== undefined) {
-      // Recycling and flushing exclude each other. A recycling pass that has begun ends first.
-      if (!this.recycler.isBusy) {
-        this.#flusher.step(monotonicMs)
-        if (!this.#flusher.isResting || this.#flusher.isDue) return
-      }
+    // Recycling and flushing exclude each other. A recycling pass that has begun ends first.
+    if (!this.recycler.isBusy) {
+      this.#flusher.step(monotonicMs)
+      if (!this.#flusher.isResting || this.#flusher.isDue) return
     }
-    BUG: if (plantedBug === 'deadlocks a flush with recycling' && this.#flusher?.isDue) return
+    BUG: if (plantedBug === 'deadlocks a flush with recycling' && this.#flusher.isDue) return
     this.recycler.step(removalMs)
   }
 
@@ -826,14 +819,14 @@ export class Store {
     if (version === this.#diskVersion) return
     this.#diskVersion = version
     this.log.retrySpace()
-    this.#flusher?.retrySpace()
-    this.tables?.retrySpace()
+    this.#flusher.retrySpace()
+    this.tables.retrySpace()
   }
 
   /** Reports once that tables leave no room to grow. */
   #noteFull(): void {
     const isFull = this.room.isFullOfTables
-    if (isFull && !this.#wasFull) this.options.tables!.report(this.room.fullOfTables())
+    if (isFull && !this.#wasFull) this.options.tables.report(this.room.fullOfTables())
     this.#wasFull = isFull
   }
 
@@ -855,10 +848,10 @@ export class Store {
       'Everything must be published before the store closes',
     )
     // A job that ends during the sync must not change the catalog any more.
-    this.tables?.freeze()
+    this.tables.freeze()
     log.sync((error) => {
       log.close()
-      this.tables?.close()
+      this.tables.close()
       done(error, log.syncedEnd)
     })
   }

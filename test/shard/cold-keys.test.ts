@@ -196,8 +196,8 @@ test('Shard: commands on a cold key stay in their order, while those on other ke
     tally.judged += run.judged
     tally.refused += run.refused
     for (const { store } of run.rig.shards) {
-      tally.loads += store.tables!.reads.loads
-      tally.flushes += store.tables!.flushes
+      tally.loads += store.tables.reads.loads
+      tally.flushes += store.tables.flushes
     }
   }
   assert.ok(tally.judged > 10_000 && tally.loads > 1000 && tally.flushes > 10, JSON.stringify(tally))
@@ -205,7 +205,7 @@ test('Shard: commands on a cold key stay in their order, while those on other ke
 
 test('Shard: keeps a table block while a command needs it, then reuses its buffer', () => {
   const run = new Run(1)
-  const watch = new BlockWatch(run.rig.shards[0]!.store.tables!)
+  const watch = new BlockWatch(run.rig.shards[0]!.store.tables)
   run.slowPercent = 90
   for (let round = 0; round < 2000; round++) {
     const key = `{${run.random.below(29)}}key${run.random.below(10)}`
@@ -224,7 +224,7 @@ test('Shard: keeps a table block while a command needs it, then reuses its buffe
 test('Shard: damage found by the slow read of a write starts a check of the table', () => {
   const run = new Run(7)
   const { store } = run.rig.shards[0]!
-  const tables = store.tables!
+  const tables = store.tables
   run.slowPercent = 100
   run.mayCompact = false
   const write = (index: number, options: { readonly ifNoneMatch?: '*' }): void => {

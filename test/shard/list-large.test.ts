@@ -1,11 +1,11 @@
 /** Lists of large hash tags, and lists that read tables from a slow disk. */
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
 import { bytesOf } from '../support/bytes.ts'
 import { scale } from '../tier.ts'
 import { ListRig } from './list-rig.ts'
+import { test } from 'node:test'
 
 /**
  * Maximum number of records in memory that an iteration may visit: those of a page, of the last partition
@@ -70,7 +70,7 @@ test('Lists with a prefix that matches no key visit a bounded number of records 
   const tags = Array.from({ length: 1000 }, (_, tag) => `{${tag}}`).filter((tag) => partitionOfKey(bytesOf(tag)) < 64)
   const names = tags.slice(0, 40).flatMap((tag) => Array.from({ length: 600 }, (_, index) => `${tag}${index}`))
   rig.put(names, 40)
-  assert.ok(rig.store.tables!.flushes > 0 && rig.store.index.entries > 1.5 * visitsPerIterationMax)
+  assert.ok(rig.store.tables.flushes > 0 && rig.store.index.entries > 1.5 * visitsPerIterationMax)
   const visits = new Visits(rig)
   assert.deepEqual(rig.list('none', 1000), [])
   assert.ok(visits.most > 0 && visits.most < visitsPerIterationMax, `${visits.most} entries in one iteration`)
@@ -123,7 +123,7 @@ test('Lists of large hash tags miss no key and invent none while keys are writte
       change(2000)
     }
     assert.ok(rig.store.room.listBytes > 0, `Seed ${seed}: a page took the order of a partition`)
-    flushes += rig.store.tables!.flushes
+    flushes += rig.store.tables.flushes
   }
   assert.ok(iterations > 5 && flushes > 3, `${iterations} iterations for one page, ${flushes} flushes`)
 })
@@ -141,7 +141,7 @@ test('Lists do not block on reads of a slow disk', () => {
   rig.delete(small.filter((_, index) => index % 3 === 0))
   const left = small.filter((_, index) => index % 3 !== 0)
   for (let round = 0; round < 200; round++) rig.step()
-  assert.ok(rig.store.tables!.tableCount > 2)
+  assert.ok(rig.store.tables.tableCount > 2)
   for (const slow of [false, true]) {
     isSlow = slow
     const readsBefore = rig.disk.readsNow

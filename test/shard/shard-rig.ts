@@ -29,6 +29,7 @@ import type { SimClock } from '../sim/sim-clock.ts'
 import type { SimDisk } from '../sim/sim-disk.ts'
 import type { SimJobs } from '../sim/sim-jobs.ts'
 import { logSecret } from '../storage/seal.ts'
+import { simTables, tablesDirectory } from '../storage/sim-tables.ts'
 import { crc32 } from '../storage/store-rig.ts'
 import { bucketOf as anyBucketOf } from '../support/bucket.ts'
 
@@ -58,7 +59,7 @@ export type ShardRigOptions = {
    * synced.
    */
   readonly unsyncedNoted?: boolean
-  /** Flushes data to tables when memory is full. */
+  /** Without it, the rig has a catalog for each disk, and runs the waiting jobs before each turn. */
   readonly tables?:
     | {
         readonly catalog: SimCatalog
@@ -83,7 +84,6 @@ export type Result<Answer> = { error: SunwiseError | undefined; answer: Answer |
 const framesPerPortion = 64
 const replicaThread = 1
 
-const tablesDirectory = 'tables'
 export const directoryOf = (shard: number, generation = 0): string =>
   `log${generation === 0 ? '' : generation}/${shard}`
 
@@ -104,6 +104,7 @@ export class ShardRig {
   /** Errors that tables reported outside of requests. */
   readonly reports: SunwiseError[] = []
   actorIsStale = 0
+  readonly #tableParts: NonNullable<ShardRigOptions['tables']>
   readonly #inboxes: Frame[][] = []
   readonly #queuedBytes: number[] = []
   #replies: Frame[] = []
@@ -118,7 +119,8 @@ export class ShardRig {
     const segmentBytes = options.segmentBytes ?? 8192
     const segments = options.segments ?? 48
     const budgetBytes = options.budgetBytes ?? segments * segmentBytes
-    if (options.tables !== undefined) disk.makeDirectoryNow(tablesDirectory)
+    this.#tableParts = options.tables ?? simTables(disk)
+    disk.makeDirectoryNow(tablesDirectory)
     const logDirectory = options.logDirectory ?? ((shard: number) => directoryOf(shard, options.generation))
     for (let shard = 0; shard < count; shard++) {
       disk.makeDirectoryNow(logDirectory(shard))
@@ -206,8 +208,8 @@ export class ShardRig {
   }
 
   #tables(shard: number, shards: number): StoreOptions['tables'] {
-    const { disk, tables } = this.options
-    if (tables === undefined) return undefined
+    const { disk } = this.options
+    const tables = this.#tableParts
     const { catalog, jobs, random, readPolicy, compresses = false, scrubBytesPerSecond = 0, sliceBytesMin } = tables
     const { compactionThreads = 1 } = tables
     const range = {
@@ -301,6 +303,7 @@ export class ShardRig {
    * its middle. Returns the number of frames taken.
    */
   iterateShards(): number {
+    if (this.options.tables === undefined) while (this.#tableParts.jobs.runNext(this.#tableParts.random));
     let taken = 0
     for (const [index, shard] of this.shards.entries()) {
       const inbox = this.#inboxes[index]!

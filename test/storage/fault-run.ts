@@ -220,7 +220,7 @@ export class FaultRun {
         preallocate: this.options.preallocate,
         segmentBytes,
         segments: 20,
-        budgetBytes: 8 * segmentBytes,
+        budgetBytes: 12 * segmentBytes,
         actor: { low: this.#actor, high: 7 },
         unsyncedNoted: this.options.durabilities.some((durability) => durability !== 'sync'),
       })

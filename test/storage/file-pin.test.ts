@@ -3,7 +3,6 @@
  * that recovers. In it, each key has its last value acknowledged before the pin, or a later one.
  */
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { firstPartitionOfShard } from '../../src/cluster/slots.ts'
 import { Limits } from '../../src/config.ts'
@@ -24,6 +23,7 @@ import { bytesOf, textOf } from '../support/bytes.ts'
 import { fc } from '../support/property.ts'
 import { scale } from '../tier.ts'
 import { crc32 } from './store-rig.ts'
+import { test } from 'node:test'
 
 type Key = {
   readonly name: Uint8Array
@@ -200,7 +200,7 @@ class PinRun {
       put(image, path, disk.bytesOf(path))
       tally.tables++
     }
-    if (this.rig.shards.some(({ store }) => store.tables!.removalsDeferred > 0)) tally.removalsDeferred++
+    if (this.rig.shards.some(({ store }) => store.tables.removalsDeferred > 0)) tally.removalsDeferred++
     for (const { store } of this.rig.shards) store.pin.end()
     this.live(20)
     image.syncDirectoryNow('tables')

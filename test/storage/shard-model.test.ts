@@ -77,8 +77,8 @@ type RunOptions = {
   readonly keys: number
   /** Maximum length of most values. */
   readonly valueBytes?: number
-  /** Whether data that exceeds memory goes to tables. */
-  readonly hasTables?: boolean
+  /** Whether the data is larger than memory, so that it goes to tables. */
+  readonly exceedsMemory?: boolean
   /** Whether some starts redistribute the log to another number of shards, at most `shards`. */
   readonly changesShards?: boolean
 }
@@ -149,9 +149,9 @@ class ModelRun {
     this.catalog = new SimCatalog({ random: this.random.fork('catalog'), completions: options.completions })
     this.jobs = this.makeJobs()
     this.keys = Array.from({ length: options.keys }, (_, index) => ({
-      // With tables, keys use many partitions, which compactions split and join. Otherwise they use
+      // Beyond memory, keys use many partitions, which compactions split and join. Otherwise they use
       // a few, which fill up.
-      name: bytesOf(options.hasTables === true ? `{${index % 29}}key${index}` : `{${'abc'[index % 3]}}key${index}`),
+      name: bytesOf(options.exceedsMemory === true ? `{${index % 29}}key${index}` : `{${'abc'[index % 3]}}key${index}`),
       model: new ModelKey(),
     }))
     this.rig = this.start()
@@ -194,7 +194,7 @@ class ModelRun {
       budgetBytes: this.budgetBytes(),
       actor: { low: this.actor, high: 9 },
       unsyncedNoted: this.options.durabilities.some((durability) => durability !== 'sync'),
-      tables: this.options.hasTables === true ? tables : undefined,
+      tables,
     })
     this.isDiskFull = false
     return rig.open(() => this.disk.drain(this.random))
@@ -202,8 +202,8 @@ class ModelRun {
 
   /** Returns the memory budget of one shard. All shards share the memory of the node. */
   budgetBytes(): number {
-    const { changesShards, hasTables, shards } = this.options
-    const segments = hasTables === true ? 8 : 12
+    const { changesShards, exceedsMemory, shards } = this.options
+    const segments = exceedsMemory === true ? 8 : 20
     return (changesShards === true ? Math.floor((segments * shards) / this.shards) : segments) * segmentBytes
   }
 
@@ -279,9 +279,9 @@ class ModelRun {
   countRecycled(): void {
     for (const { store } of this.rig.shards) {
       this.tally.recycled += store.recycler.segments
-      this.tally.flushes += store.tables?.flushes ?? 0
-      this.tally.compactions += store.tables?.compactions ?? 0
-      this.tally.loads += store.tables?.reads.loads ?? 0
+      this.tally.flushes += store.tables.flushes
+      this.tally.compactions += store.tables.compactions
+      this.tally.loads += store.tables.reads.loads
     }
   }
 
@@ -310,7 +310,7 @@ class ModelRun {
         'STORE_FULL',
         'OVERLOADED',
         'DISK_FULL',
-        ...(this.options.hasTables === true ? ['DISK_FAILED'] : []),
+        ...(this.options.exceedsMemory === true ? ['DISK_FAILED'] : []),
       ]
       assert.ok(codes.includes(error.code), `${error.code}: ${error.message}`)
       return
@@ -433,7 +433,7 @@ class ModelRun {
   readNow(name: Uint8Array): ReadAnswer {
     this.tally.reads++
     const result = send<ReadAnswer>((done) => this.rig.coordinator.get(bucketOf(), name, {}, done))
-    assert.ok(result.calls === 1 || this.options.hasTables === true, 'A read of memory is answered at once')
+    assert.ok(result.calls === 1 || this.options.exceedsMemory === true, 'A read of memory is answered at once')
     for (let round = 0; result.calls === 0; round++) {
       assert.ok(round < 3000, 'Every read completes eventually')
       this.iterate(true)
@@ -605,12 +605,12 @@ class ModelRun {
   run(): void {
     const { random } = this
     // Memory must fill up before data goes to tables.
-    const endsPerThousand = this.options.hasTables === true ? 2 : 8
+    const endsPerThousand = this.options.exceedsMemory === true ? 2 : 8
     for (let step = 0; step < this.options.steps; step++) {
       const draw = random.below(1000)
       if (this.jobs.waitingCount > 0 && random.chance(1, 30)) this.crashInJob()
       if (this.jobs.waitingCount > 0 && random.chance(1, 15)) this.faultInJob()
-      if (this.options.hasTables === true && random.chance(1, this.isDiskFull ? 60 : 400)) this.changeDisk()
+      if (this.options.exceedsMemory === true && random.chance(1, this.isDiskFull ? 60 : 400)) this.changeDisk()
       if (draw < 560) this.write()
       else if (draw < 760) this.read()
       else if (draw < 800) this.precondition()
@@ -641,7 +641,7 @@ function runModel(name: string, runs: number, steps: number, options: Omit<RunOp
     fc.assert(
       fc.property(
         fc.integer(),
-        fc.integer({ min: options.hasTables === true ? steps / 2 : 1, max: steps }),
+        fc.integer({ min: options.exceedsMemory === true ? steps / 2 : 1, max: steps }),
         (seed, drawn) => {
           const run = new ModelRun({ seed, steps: drawn, ...options })
           try {
@@ -653,8 +653,8 @@ function runModel(name: string, runs: number, steps: number, options: Omit<RunOp
           for (const [key, count] of Object.entries(run.tally)) sum[key] = (sum[key] ?? 0) + count
         },
       ),
-      // Runs with tables are long. Shrinking them would take minutes, and the seed is enough.
-      { numRuns: Math.ceil(runs * scale), ...(options.hasTables ? { endOnFailure: true } : {}) },
+      // Runs beyond memory are long. Shrinking them would take minutes, and the seed is enough.
+      { numRuns: Math.ceil(runs * scale), ...(options.exceedsMemory ? { endOnFailure: true } : {}) },
     )
     t.diagnostic(JSON.stringify(sum))
     for (const [key, count] of Object.entries(sum)) {
@@ -667,7 +667,7 @@ function runModel(name: string, runs: number, steps: number, options: Omit<RunOp
         'faultsInJobs',
         'fullDisks',
       ].includes(key)
-      if (isOfTables && options.hasTables !== true) assert.equal(count, 0, `No ${key}`)
+      if (isOfTables && options.exceedsMemory !== true) assert.equal(count, 0, `No ${key}`)
       else if (key === 'deals') assert.equal(count > 0, options.changesShards === true, `${count} deals`)
       else if (key !== 'refused') assert.ok(count > 0, `Some ${key}`)
     }
@@ -694,26 +694,26 @@ runModel('syncs that end later change nothing', 20, 1500, {
   completions: 'queued',
   durabilities: ['sync', 'os'],
 })
-const withTables = { ...common, hasTables: true, keys: 400, valueBytes: 400 } as const
+const beyondMemory = { ...common, exceedsMemory: true, keys: 400, valueBytes: 400 } as const
 
-runModel('data beyond memory, synced, equals the model (slow)', 6, 6000, { ...withTables, durabilities: ['sync'] })
+runModel('data beyond memory, synced, equals the model (slow)', 6, 6000, { ...beyondMemory, durabilities: ['sync'] })
 runModel('data beyond memory, of all durabilities, loses no more than it may (slow)', 6, 6000, {
-  ...withTables,
+  ...beyondMemory,
   durabilities: ['sync', 'interval', 'os'],
 })
 runModel('data beyond memory, with a slow disk and catalog (slow)', 6, 6000, {
-  ...withTables,
+  ...beyondMemory,
   completions: 'queued',
   durabilities: ['sync', 'os'],
 })
 runModel('data beyond memory in two shards (slow)', 4, 8000, {
-  ...withTables,
+  ...beyondMemory,
   shards: 2,
   keys: 800,
   durabilities: ['sync', 'os'],
 })
 runModel('data beyond memory, dealt to one to three shards at starts, loses no more than it may (slow)', 4, 8000, {
-  ...withTables,
+  ...beyondMemory,
   shards: 3,
   keys: 800,
   changesShards: true,

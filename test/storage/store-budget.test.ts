@@ -1,7 +1,4 @@
-/**
- * The memory budget: what is refused at the limit, what continues, and that overwrites and deletes
- * never use it up.
- */
+/** The memory budget: the store stays within it, and overwrites and deletes never use it up. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ErrorCode } from '../../src/base/errors.ts'
@@ -15,8 +12,8 @@ import { fc } from '../support/property.ts'
 import { scale } from '../tier.ts'
 
 const segmentBytes = 8192
-/** Nine segments, and the index of one partition. */
-const budgetBytes = 10 * segmentBytes
+/** Allows ten segments. */
+const budgetBytes = 16 * segmentBytes
 const options = { segmentBytes, segments: 24, budgetBytes, unsyncedNoted: true }
 
 function openRig(
@@ -55,43 +52,32 @@ function put(rig: ShardRig, key: string, text: string): Refusal {
   }
 }
 
-/** Fills the store until it refuses new keys for good. Returns its content. */
+/** Writes new keys until memory has been flushed twice. Returns them. */
 function fill(rig: ShardRig, bytes: number): Map<string, string> {
   const held = new Map<string, string>()
-  for (let index = 0; ; index++) {
-    assert.ok(index < 10_000, 'The memory budget fills up')
+  const { store } = rig.shards[0]!
+  const flushes = store.tables.flushes + 2
+  for (let index = 0; store.tables.flushes < flushes; index++) {
+    assert.ok(index < 10_000, 'Memory is flushed when it runs short')
     const key = `{one}${index}`
     const text = `${index} ${'v'.repeat(bytes)}`
-    const refusal = put(rig, key, text)
-    if (refusal !== undefined) {
-      assert.deepEqual(refusal, { code: 'STORE_FULL', outcome: 'none' })
-      assert.equal(textAt(rig, key), undefined, 'The refused write is not stored')
-      return held
-    }
+    assert.equal(put(rig, key, text), undefined)
+    assert.ok(store.room.bytesUsed <= budgetBytes, `${store.room.bytesUsed} bytes are used of ${budgetBytes}`)
     held.set(key, text)
     if (index % 8 === 0) tick(rig)
   }
+  return held
 }
 
 function assertHolds(rig: ShardRig, held: ReadonlyMap<string, string>, keys: Iterable<string> = held.keys()): void {
   for (const key of keys) assert.equal(textAt(rig, key), held.get(key), key)
 }
 
-test('Store: at its memory budget it refuses growth, serves reads and stays within the budget', () => {
+test('Store: at its memory budget it flushes, serves reads and stays within the budget', () => {
   for (const bytes of [0, 60, 700, 3500]) {
     const { rig } = openRig()
     const held = fill(rig, bytes)
-    const { store } = rig.shards[0]!
-    const records = [...held].reduce((sum, [key, text]) => sum + 24 + key.length + text.length, 0)
-    assert.ok(records > budgetBytes * 0.35, `Records use too little of the budget: ${records} of ${budgetBytes} bytes`)
     assertHolds(rig, held)
-    for (let round = 0; round < 30; round++) {
-      assert.equal(put(rig, `{one}new ${round}`, 'v'.repeat(bytes))?.code, 'STORE_FULL')
-      tick(rig)
-      assert.ok(store.room.bytesUsed <= budgetBytes, `${store.room.bytesUsed} bytes are used of ${budgetBytes}`)
-    }
-    assertHolds(rig, held)
-    assert.equal(store.room.writeRefusal, bytes >= 700 ? 'memory' : store.room.writeRefusal)
     rig.close()
   }
 })
@@ -116,8 +102,7 @@ test('Store: at its memory budget every key can be deleted, and the space is usa
     const { rig, disk } = openRig(durability)
     for (let round = 0; round < 3; round++) {
       const held = fill(rig, [40, 300, 2000][round]!)
-      const before = held.size
-      assert.ok(before > 10)
+      assert.ok(held.size > 10)
       for (const key of held.keys()) {
         const { error } = rig.delete(bytesOf(key))
         assert.equal(error, undefined, `Deleting ${key} in round ${round}: ${error?.message}`)
@@ -126,7 +111,7 @@ test('Store: at its memory budget every key can be deleted, and the space is usa
       tick(rig, 50)
       for (const key of held.keys()) assert.equal(textAt(rig, key), undefined)
       const again = fill(rig, [40, 300, 2000][round]!)
-      assert.ok(again.size >= before * 0.9, `${again.size} keys fit after ${before} were deleted`)
+      assertHolds(rig, again)
       for (const key of again.keys()) assert.equal(rig.delete(bytesOf(key)).error, undefined)
       tick(rig, 50)
     }
@@ -134,25 +119,6 @@ test('Store: at its memory budget every key can be deleted, and the space is usa
     const next = openRig(durability, disk, 2).rig
     for (let index = 0; index < 100; index++) assert.equal(textAt(next, `{one}${index}`), undefined)
   }
-})
-
-test('Store: deleting keys of a full store makes room for new ones', () => {
-  const { rig } = openRig()
-  const held = fill(rig, 250)
-  const gone = [...held.keys()].filter((_, index) => index % 3 === 0)
-  for (const key of gone) {
-    assert.equal(rig.delete(bytesOf(key)).error, undefined)
-    held.delete(key)
-  }
-  tick(rig, 20)
-  let taken = 0
-  while (put(rig, `{one}after ${taken}`, 'n'.repeat(250)) === undefined) {
-    held.set(`{one}after ${taken}`, 'n'.repeat(250))
-    taken++
-    tick(rig)
-  }
-  assert.ok(taken > gone.length / 2 && taken <= gone.length + 4, `${taken} keys for ${gone.length}`)
-  assertHolds(rig, held)
 })
 
 test('Store: memory and file count stay bounded while a few keys are overwritten', () => {
@@ -200,19 +166,16 @@ test('Store: random writes near the memory budget never block the store or lose 
       const { rig, disk } = openRig()
       const random = new SeededRandom(seed)
       const held = new Map<string, string>()
-      let refused = 0
       for (let write = 0; write < 400; write++) {
         const key = `{one}${random.below(120)}`
-        if (random.chance(1, refused > 0 ? 3 : 10)) {
+        if (random.chance(1, 6)) {
           const { error } = rig.delete(bytesOf(key))
           assert.equal(error, undefined, `A delete is always admitted: ${error?.message}`)
           held.delete(key)
         } else {
           const text = `${write} ${'v'.repeat(random.below(sizeMax))}`
-          const refusal = put(rig, key, text)
-          if (refusal === undefined) held.set(key, text)
-          else assert.equal(refusal.code, 'STORE_FULL')
-          refused += refusal === undefined ? 0 : 1
+          assert.equal(put(rig, key, text), undefined)
+          held.set(key, text)
         }
         if (random.chance(1, 3)) tick(rig)
       }
@@ -227,7 +190,6 @@ test('Store: random writes near the memory budget never block the store or lose 
       tick(next, 30)
       assert.equal(put(next, '{one}last', 'value'), undefined)
     }),
-    // The example gets stuck if deletes may not borrow space from the idle recycler.
     { numRuns: 40 * scale, examples: [[2122798583, 3989]] },
   )
 })

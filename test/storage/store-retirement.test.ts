@@ -20,7 +20,7 @@ import { seal } from './seal.ts'
 import { logDirectory, readLog, StoreRig } from './store-rig.ts'
 
 const keys = ['a', 'b', 'c', 'd']
-const options = { segments: 12, budgetBytes: 10 * 8192 }
+const options = { segments: 12, budgetBytes: 15 * 8192 }
 
 function put(rig: StoreRig, key: string, version: number, sync: boolean, bytes = 600): void {
   const ordinal = rig.put(key, bytesOf(`${version}:${'x'.repeat(bytes)}`), { sync })
@@ -123,7 +123,7 @@ test('CommitLog: the last retirement marker stays until newer data is synced', (
   const rig = new StoreRig(disk, options).open()
   for (let version = 0; rig.store.log.segmentsUsed < 3; version++) {
     put(rig, `key${version}`, version, true)
-    rig.store.step(0, 1)
+    rig.store.recycler.step(1)
   }
   rig.close()
   // Retires all segments before the first write, as a flush of the whole log does.

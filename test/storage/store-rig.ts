@@ -28,6 +28,7 @@ import { Store } from '../../src/storage/store.ts'
 import type { VersionSet } from '../../src/versions/version-set.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
 import { logSecret, seal } from './seal.ts'
+import { emptyTables } from './sim-tables.ts'
 
 export const crc32 = (bytes: Uint8Array, start: number, end: number): number => nativeCrc32(bytes.subarray(start, end))
 
@@ -54,18 +55,20 @@ export class StoreRig {
   constructor(disk: Disk, options: StoreRigOptions = {}) {
     const segmentBytes = options.segmentBytes ?? 8192
     const segments = options.segments ?? 64
+    // By default the budget allows all segments.
+    const budgetBytes = options.budgetBytes ?? 2 * segments * segmentBytes
     this.memory = createShardMemory({
       segmentBytes,
       segments,
       chunksMax: 4096,
-      budgetBytes: options.budgetBytes ?? segments * segmentBytes,
+      budgetBytes,
     })
     this.store = new Store(
       {
         disk,
         directory: logDirectory,
         memory: this.memory,
-        budgetBytes: options.budgetBytes ?? segments * segmentBytes,
+        budgetBytes,
         crc32,
         logSecret,
         hashSeed: { low: 11, high: 22 },
@@ -76,6 +79,7 @@ export class StoreRig {
         syncIntervalMs: 100,
         partitionOfSlot,
         isRetiredBucket: (bucketId) => options.retiredBuckets?.has(bucketId) ?? false,
+        tables: emptyTables(),
       },
       {
         published: (through) => {

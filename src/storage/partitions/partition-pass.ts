@@ -37,7 +37,7 @@ export type Gathered = {
 export type PassSource = {
   readonly arena: Arena
   readonly index: HashIndex
-  readonly tables: Tables | undefined
+  readonly tables: Tables
   readonly options: { readonly hashSeed: HashSeed }
 }
 
@@ -149,10 +149,10 @@ export class PartitionPass {
   /** Opens the current tables at the position of the pass. */
   #openIterator(): MergingIterator {
     const { tables } = this.#source
-    const version = tables?.version ?? 0
+    const { version } = tables
     if (this.#iterator !== undefined && this.#tablesVersion === version) return this.#iterator
     this.#tablesVersion = version
-    const inputs = tables?.reads.sourcesOf(this.partition, this.#bucketId, this.#key ?? noKey) ?? []
+    const inputs = tables.reads.sourcesOf(this.partition, this.#bucketId, this.#key ?? noKey)
     this.#iterator = new MergingIterator({ ...neverDrops, inputs })
     return this.#iterator
   }

@@ -137,14 +137,14 @@ export class PartitionPasses {
   /** Whether the next slice would block on a slow disk. */
   #mustFetch(pass: PartitionPass): boolean {
     const { tables } = this.#source
-    return tables !== undefined && this.#fetched !== pass && pass.nextInTables !== undefined && !tables.reads.mayWait
+    return this.#fetched !== pass && pass.nextInTables !== undefined && !tables.reads.mayWait
   }
 
   #fetch(pass: PartitionPass, done: () => void): void {
     const { bucketId, key } = pass.nextInTables!
     this.#isReading = true
     // This puts the data into the kernel's cache, so reading it again does not block for long.
-    this.#source.tables!.reads.fetchPage(pass.partition, bucketId, key, () => {
+    this.#source.tables.reads.fetchPage(pass.partition, bucketId, key, () => {
       this.#isReading = false
       this.#fetched = pass
       done()

@@ -27,13 +27,13 @@ import type { RecordHasher } from './record-hasher.ts'
 export type PartitionedStore = DroppedStore & {
   readonly options: {
     readonly memory: ShardMemory
-    readonly tables?: { readonly report: (error: SunwiseError) => void } | undefined
+    readonly tables: { readonly report: (error: SunwiseError) => void }
   }
   readonly actors: LogActors
   readonly recordHasher: RecordHasher
   readonly passes: PartitionPasses
   readonly log: CommitLog
-  readonly tables: Tables | undefined
+  readonly tables: Tables
   logControl(encode: () => Uint8Array): boolean
 }
 
@@ -71,7 +71,7 @@ export class ShardPartitions {
   constructor(store: PartitionedStore) {
     this.#store = store
     const { memory, tables } = store.options
-    this.trees = new PartitionTrees(store.passes, store.recordHasher, (error) => tables?.report(error))
+    this.trees = new PartitionTrees(store.passes, store.recordHasher, (error) => tables.report(error))
     this.dropped = new DroppedPartitions(store)
     this.#flags = new PartitionFlags(memory.tables.control)
   }
@@ -196,7 +196,7 @@ export class ShardPartitions {
    */
   hasWrites(partition: number): boolean {
     if (this.dotSets.hasDots(partition) || this.#hadWrites.has(partition)) return true
-    return this.#store.tables?.reads.hasBlocksOf(partition) === true
+    return this.#store.tables.reads.hasBlocksOf(partition)
   }
 
   /** Starts a resync of a tracked partition in a new generation, and empties its dot set. */
@@ -234,7 +234,7 @@ export class ShardPartitions {
   /** Starts a resync of the partitions that were found damaged since the last call. */
   noteDamage(): void {
     const { tables } = this.#store
-    if (tables === undefined || tables.damageVersion === this.#damageVersionSeen) return
+    if (tables.damageVersion === this.#damageVersionSeen) return
     this.#damageVersionSeen = tables.damageVersion
     const before = this.#damaged
     this.#damaged = new Set(tables.damagedPartitions())
@@ -257,7 +257,7 @@ export class ShardPartitions {
   salvage(partition: number, mayDiscard = false): void {
     if (!this.#damaged.has(partition)) return
     this.ensureResync(partition)
-    if (!mayDiscard && this.#store.tables!.hasUnreadable(partition)) return
+    if (!mayDiscard && this.#store.tables.hasUnreadable(partition)) return
     // Wait for a new actor. A write of the old one would replace its lost versions of the key.
     if (!this.dotSets.isReset(partition)) this.salvageable.add(partition)
   }
@@ -274,7 +274,7 @@ export class ShardPartitions {
   }
 
   #mayLose(partition: number): boolean {
-    return this.salvageable.has(partition) || this.#store.tables?.salvaging.includes(partition) === true
+    return this.salvageable.has(partition) || this.#store.tables.salvaging.includes(partition)
   }
 
   /**

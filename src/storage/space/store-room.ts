@@ -16,7 +16,6 @@ import type { Recycler } from './recycler.ts'
 import { WriteThrottle } from './write-throttle.ts'
 
 type StoreRoomOptions = {
-  readonly shard: number
   readonly shards: number
   readonly budgetBytes: number
   /**
@@ -39,7 +38,7 @@ export type StoreParts = {
 }
 
 /** Parts of the store that exist only after recovery. */
-type Open = { readonly log: CommitLog; readonly tables: Tables | undefined; readonly flusher: Flusher | undefined }
+type Open = { readonly log: CommitLog; readonly tables: Tables; readonly flusher: Flusher }
 
 /** What a record is for. It decides how much of the segment reserve the record may use. */
 export type AllocationKind = 'grow' | 'delete' | 'recycle'
@@ -49,7 +48,7 @@ export type AllocationKind = 'grow' | 'delete' | 'recycle'
  */
 const reservedSegments: Record<AllocationKind, number> = { grow: growthReserve, delete: 2, recycle: 0 }
 const segmentsAllowedMin = 6
-/** Maximum share of the budget for segments in a store with tables. */
+/** Maximum share of the budget for segments. */
 const segmentsShareMax = 5 / 8
 /**
  * Memory that table caches leave free: `spareShare` of the budget, at most `spareBytesMax`, but at
@@ -68,11 +67,6 @@ const debtFree = 0.5
 const marginShare = 1 / 8
 /** Maximum delay of writers while the disk is full. */
 const fullDiskDelayMs = 250
-/**
- * Maximum share of live data in the segments. Above it recycling would cost too much, so growth is
- * refused.
- */
-const liveShareMax = 0.9
 /** The shard thread waits if the active segment has less room than this and a new one is coming. */
 const waitRoomBytes = 128 * 1024
 
@@ -86,8 +80,8 @@ export class StoreRoom {
   readonly #control: Int32Array
   readonly #budgetBytes: number
   #log!: CommitLog
-  #tables: Tables | undefined
-  #flusher: Flusher | undefined
+  #tables!: Tables
+  #flusher!: Flusher
   /** Memory that lists use to keep keys in order, in bytes. It counts against the budget. */
   listBytes = 0
   readonly #indexBytesMax: number
@@ -123,15 +117,14 @@ export class StoreRoom {
 
   /** Like `bytesUsed`, but without segments. */
   #otherBytes(): number {
-    return this.#index.bytesUsed + this.listBytes + (this.#tables?.bytesUsed ?? 0)
+    return this.#index.bytesUsed + this.listBytes + this.#tables.bytesUsed
   }
 
   /** Returns how many segments the budget allows. */
   segmentsAllowed(): number {
     // The process never releases memory that it has touched. So segments must leave room from the
     // start for the index and the table metadata.
-    const share = this.#tables === undefined ? 1 : segmentsShareMax
-    const bytes = Math.min(this.#budgetBytes - this.#otherBytes(), this.#budgetBytes * share)
+    const bytes = Math.min(this.#budgetBytes - this.#otherBytes(), this.#budgetBytes * segmentsShareMax)
     const allowed = Math.max(segmentsAllowedMin, Math.floor(bytes / this.#arena.segmentBytes))
     return Math.min(allowed, this.#arena.segments)
   }
@@ -141,20 +134,11 @@ export class StoreRoom {
     return this.segmentsAllowed() - reservedSegments.grow
   }
 
-  /** Whether live data leaves no room to grow by `bytes`, even after recycling. */
-  #isFull(bytes: number): boolean {
-    if (this.#flusher !== undefined) return false
-    if (!this.#index.hasRoom()) return true
-    // On a full disk the recycler reaches its limit long before memory is short.
-    if (this.#log.segmentsUsed >= this.#segmentsUsable() && this.#recycler.isExhausted) return true
-    return this.#live.bytes + bytes > this.#segmentsUsable() * this.#arena.segmentBytes * liveShareMax
-  }
-
   /** Whether a new segment is coming, so that waiting helps. */
   willCome(): boolean {
     if (this.#log.failure !== undefined || this.#log.spaceError !== undefined) return false
     if (this.#log.segmentsUsed < this.#segmentsUsable()) return !this.#log.hasSpare
-    return this.#flusher?.willHelp ?? this.#recycler.willHelp
+    return this.#flusher.willHelp
   }
 
   /**
@@ -162,7 +146,7 @@ export class StoreRoom {
    */
   get mayContinue(): boolean {
     const isInReserve = this.#log.segmentsUsed > this.#segmentsUsable()
-    return (!isInReserve && this.#log.roomBytes >= waitRoomBytes) || !this.willCome() || this.#isFull(waitRoomBytes)
+    return (!isInReserve && this.#log.roomBytes >= waitRoomBytes) || !this.willCome()
   }
 
   /**
@@ -194,19 +178,15 @@ export class StoreRoom {
       const message = `Cannot store ${bytes} bytes: the disk is full. Free some space or delete data; writes then resume automatically`
       return new SunwiseError('DISK_FULL', message)
     }
-    if (this.#flusher?.failure !== undefined && this.#log.segmentsUsed >= this.#segmentsUsable()) {
+    if (this.#flusher.failure !== undefined && this.#log.segmentsUsed >= this.#segmentsUsable()) {
       const { failure } = this.#flusher
       return failure.code === 'STORE_FULL' ? this.fullOfTables() : refusalOf(failure)
     }
     if (growthBytes > 0 && this.isFullOfTables) return this.fullOfTables()
-    if (this.#flusher !== undefined && !this.#index.hasRoom()) {
+    if (!this.#index.hasRoom()) {
       const message =
         'Cannot store the value now: the in-memory index is full until older records are flushed to disk; try again'
       return new SunwiseError('OVERLOADED', message)
-    }
-    if (growthBytes > 0 && this.#isFull(growthBytes)) {
-      const message = `Cannot store ${bytes} bytes: the memory budget of shard ${this.#options.shard} (${this.#budgetBytes} bytes) is used up; delete data or start with more --memory`
-      return new SunwiseError('STORE_FULL', message)
     }
     if (growthBytes > 0 && this.#log.isScarce && !this.#log.hasSpare) {
       // The rest of the last segment is for deletes and the recycler, which free memory by
@@ -221,11 +201,11 @@ export class StoreRoom {
   /** Why growth is refused now, for readiness checks and metrics. Undefined if it is not. */
   get writeRefusal(): 'memory' | 'disk' | undefined {
     if (this.isDiskFull || (this.#log.spaceError?.code === 'DISK_FULL' && !this.#log.hasSpare)) return 'disk'
-    const failure = this.#flusher?.failure
+    const failure = this.#flusher.failure
     if (failure !== undefined && this.#log.segmentsUsed >= this.#segmentsUsable()) {
       return failure.code === 'DISK_FULL' ? 'disk' : 'memory'
     }
-    return this.isFullOfTables || this.#isFull(4096) ? 'memory' : undefined
+    return this.isFullOfTables ? 'memory' : undefined
   }
 
   // Filters and indexes of tables.
@@ -235,9 +215,7 @@ export class StoreRoom {
    * in memory.
    */
   get #indexBytesWanted(): number {
-    return this.#tables === undefined
-      ? 0
-      : this.#tables.indexBytes - this.#live.tombstones * this.#tables.indexBytesOfRecord
+    return this.#tables.indexBytes - this.#live.tombstones * this.#tables.indexBytesOfRecord
   }
 
   /** Whether table filters and indexes exceed their limit. */
@@ -267,7 +245,6 @@ export class StoreRoom {
 
   /** Lets table caches grow into memory that nothing else has ever used. */
   growCaches(monotonicMs: number): void {
-    if (this.#tables === undefined) return
     this.#segmentsTouched = Math.max(this.#segmentsTouched, this.#log.segmentsUsed)
     if (monotonicMs < this.#cachesGrowMs) return
     this.#cachesGrowMs = monotonicMs + cachesGrowMs
@@ -304,8 +281,8 @@ export class StoreRoom {
    * iteration.
    */
   isDelayed(nowMs: number): boolean {
-    if (this.#tables === undefined || this.#log.failure !== undefined) return false
-    const pressure = this.#pressure(this.#tables)
+    if (this.#log.failure !== undefined) return false
+    const pressure = this.#pressure()
     this.#control[ControlWord.writersWait] = pressure > 0 ? 1 : 0
     if (!this.#writeThrottle.isBehind(pressure, this.#log.position, nowMs)) {
       this.#delayedSinceMs = nowMs
@@ -319,9 +296,9 @@ export class StoreRoom {
   }
 
   /** Returns how close writers are to a full stop, from 0 to 1. */
-  #pressure({ debt }: Tables): number {
-    const merging = (debt - debtFree) / (1 - debtFree)
-    if (this.#flusher?.hasNothingDue === true) return Math.max(0, Math.min(1, merging))
+  #pressure(): number {
+    const merging = (this.#tables.debt - debtFree) / (1 - debtFree)
+    if (this.#flusher.hasNothingDue) return Math.max(0, Math.min(1, merging))
     const usable = this.#segmentsUsable()
     const leftBytes = (usable - this.#log.segmentsUsed) * this.#arena.segmentBytes + this.#log.roomBytes
     const memory = 1 - leftBytes / (usable * this.#arena.segmentBytes * marginShare)

@@ -84,7 +84,7 @@ test('Moves: after a join and a leave all data is intact, and former replicas ha
   const value = 'v'.repeat(200)
   for (const key of keys) client.put(sim.random.pick(sim.nodes.slice(0, 3)), key, value, { w: 'all' })
   sim.pass(30_000)
-  const bytesOf = ({ shard: { store } }: SimNode): number => store.tables!.fileBytes
+  const bytesOf = ({ shard: { store } }: SimNode): number => store.tables.fileBytes
   const old = sim.nodes.slice(0, 3)
   const before = old.map(bytesOf)
   for (const node of old) assert.deepEqual(recordsOf(client, node), { held: keys.length, others: 0 })

@@ -3,12 +3,12 @@
  * as deleted.
  */
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import { partitionOfSlot, slotOfKey } from '../../../src/cluster/slots.ts'
 import { CompareVerb } from '../../../src/shard/command.ts'
 import { RingClient } from './ring-client.ts'
 import { RingSim, type RingSimOptions } from './ring-sim.ts'
 import type { SimNode } from './sim-node.ts'
+import { test } from 'node:test'
 
 const keys = Array.from({ length: 400 }, (_, index) => `{tag${index % 4}}key${index}`)
 const contentOf = (key: string, round = 0): string => `${key} ${round}`.padEnd(100)
@@ -134,16 +134,16 @@ test('Regression: damaged data that is still cached is repaired and counted once
   const readAll = (): void => {
     for (const key of keys) said(client, bad, key)
   }
-  store.tables!.growCaches(1 << 20)
+  store.tables.growCaches(1 << 20)
   for (let times = 0; times < 3; times++) readAll()
   damage(bad, 2000)
   assert.ok(
-    sim.passUntil(() => store.tables!.damagedTables > 0, 120_000),
+    sim.passUntil(() => store.tables.damagedTables > 0, 120_000),
     'The damage is found',
   )
   sim.passUntilNoticed()
   passUntilWhole(client, bad)
-  assert.ok(bad.shard.store === store && store.tables!.damagedTables === 0, 'The table is repaired without a restart')
+  assert.ok(bad.shard.store === store && store.tables.damagedTables === 0, 'The table is repaired without a restart')
   for (const key of keys) assert.equal(client.held(bad, key), contentOf(key))
   readAll()
   const checks = store.partitions.trees.checks + 2 * new Set(keys.map(partitionOf)).size
@@ -172,7 +172,7 @@ function damageWhileAlone(share: number): void {
     for (const key of keys) if (tagOf(key) === tag) assert.ok(refused.includes(key), `${key} is refused, too`)
     assert.equal(attestedBytes(client, bad, tag), 0, 'A damaged replica attests nothing')
   }
-  assert.ok(bad.shard.store.tables!.damagedTables > 0, 'The damaged table stays while no other replica is reachable')
+  assert.ok(bad.shard.store.tables.damagedTables > 0, 'The damaged table stays while no other replica is reachable')
   first.start()
   sim.passUntilNoticed()
   sim.pass(60_000)
@@ -352,7 +352,7 @@ test('Regression: damaged tables are replaced by clean ones, and the node works 
   for (const key of rewritten) client.put(first, key, contentOf(key, 1))
   bad.start()
   sim.passUntilNoticed()
-  const isMended = (): boolean => bad.damageNoted === 0 && bad.shard.store.tables!.damagedTables === 0
+  const isMended = (): boolean => bad.damageNoted === 0 && bad.shard.store.tables.damagedTables === 0
   sim.pass(10_000)
   assert.ok(sim.passUntil(isMended, 300_000), 'The catalog knows of no damage any more')
   client.settle()
@@ -374,7 +374,7 @@ test('Regression: damaged tables are replaced by clean ones, and the node works 
   bad.start()
   sim.pass(20_000)
   holds()
-  assert.equal(bad.shard.store.tables!.damagedTables, 0)
+  assert.equal(bad.shard.store.tables.damagedTables, 0)
 })
 
 for (const met of ['by the compaction', 'by reads']) {
@@ -394,7 +394,7 @@ for (const met of ['by the compaction', 'by reads']) {
       if (met === 'by reads') for (const key of keys) localShards.read(1, Buffer.from(key), 1000, () => {})
     })
     sim.pass(60_000)
-    const isMended = (): boolean => bad.damageNoted === 0 && bad.shard.store.tables!.damagedTables === 0
+    const isMended = (): boolean => bad.damageNoted === 0 && bad.shard.store.tables.damagedTables === 0
     assert.ok(sim.passUntil(isMended, 600_000), 'All damage is repaired')
     for (const key of keys) {
       for (const node of [first, second, bad]) assert.equal(client.held(node, key), contentOf(key), node.name)

@@ -1,5 +1,4 @@
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { retirementMarker, sealGroup, secondMarkerOffset } from '../../../src/storage/log/log-group.ts'
@@ -10,6 +9,7 @@ import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 import { seal } from '../seal.ts'
 import { decodeLogged, type LogReading, logDirectory, readLog, StoreRig } from '../store-rig.ts'
+import { test } from 'node:test'
 
 /**
  * One group of an undamaged log. It is parsed as log-group.ts describes it, without the code under
@@ -361,7 +361,7 @@ test('Log recovery: records dropped after a torn group stay dropped across resta
 test('Log recovery: old groups in a recycled file are ignored', () => {
   const disk = new SimDisk()
   disk.makeDirectoryNow(logDirectory)
-  const options = { segments: 12, budgetBytes: 12 * 8192 - 4096 * 4, preallocate: true }
+  const options = { segments: 12, budgetBytes: 15 * 8192, preallocate: true }
   const rig = new StoreRig(disk, options).open()
   let iteration = 0
   const write = (): void => {
@@ -400,7 +400,7 @@ for (const { files, recycled } of [
   test(`Log recovery: a power cut with several unsynced segments in ${files} files leaves a prefix`, () => {
     const disk = new SimDisk()
     disk.makeDirectoryNow(logDirectory)
-    const rig = new StoreRig(disk, { segments: 12, budgetBytes: 10 * 8192, preallocate: true }).open()
+    const rig = new StoreRig(disk, { segments: 12, budgetBytes: 15 * 8192, preallocate: true }).open()
     const { log, recycler } = rig.store
     let iteration = 0
     const write = (sync: boolean): void => {
@@ -626,7 +626,7 @@ for (const { who, secret, code } of [
       sealGroup(value, words, at, 32, at / 32 + 1, 1, 0x7fff_ffff, 0, forged)
     const disk = new SimDisk({ random: new SeededRandom(1) })
     disk.makeDirectoryNow(logDirectory)
-    const rig = new StoreRig(disk, { segments: 12, budgetBytes: 10 * 8192, preallocate: true }).open()
+    const rig = new StoreRig(disk, { segments: 12, budgetBytes: 15 * 8192, preallocate: true }).open()
     for (let iteration = 0; rig.store.recycler.segments < 12; iteration++) {
       assert.ok(iteration < 100, 'Files are used again')
       rig.put('planted', value, { sync: true })

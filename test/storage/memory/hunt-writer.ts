@@ -4,9 +4,6 @@
  * new memory. The disk discards all data, because only memory is tested.
  */
 import assert from 'node:assert/strict'
-import { availableParallelism } from 'node:os'
-import { Worker } from 'node:worker_threads'
-import { crc32 as nativeCrc32 } from 'node:zlib'
 import { KeyHash } from '../../../src/base/key-hash.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfSlot, slotOfKey } from '../../../src/cluster/slots.ts'
@@ -17,18 +14,14 @@ import { encodeSimple, RecordFlag, recordBytesAt, simpleRecordBytes } from '../.
 import { ControlWord, createShardMemory, type ShardMemory, ShardState } from '../../../src/storage/shard-memory.ts'
 import { Store } from '../../../src/storage/store.ts'
 import { logSecret } from '../seal.ts'
+import { emptyTables } from '../sim-tables.ts'
 import { type HuntReport, type HuntRound, hashSeed } from './hunt-reader.ts'
-import {
-  fillValue,
-  HuntFlag,
-  type HuntShared,
-  isDeletion,
-  keyName,
-  valueBytesMax,
-  valueBytesOf,
-} from './hunt-values.ts'
+import { fillValue, HuntFlag, type HuntShared, isDeletion, keyName, valueBytesMax, valueBytesOf } from './hunt-values.ts'
 import type { ReaderFaults } from './hunted-reader.ts'
 import { workedMs } from './worked-ms.ts'
+import { availableParallelism } from 'node:os'
+import { Worker } from 'node:worker_threads'
+import { crc32 as nativeCrc32 } from 'node:zlib'
 
 const bucketId = 3
 const noBytes = new Uint8Array(0)
@@ -69,7 +62,6 @@ function forgetfulDisk(): Disk {
  */
 type Shape = {
   readonly segmentBytes: number
-  /** Segments that the budget allows; the arena has one more. */
   readonly segments: number
   readonly keys: number
   readonly tags: number
@@ -101,15 +93,14 @@ class HuntedStore {
   readonly #batch: number[] = []
   readonly #firstChunks: number
   #keys = 0
-  #nowMs = 0
   writes = 0
 
   constructor(shape: Shape, round: number, random: SeededRandom) {
     this.shape = shape
     this.#random = random
     const { segmentBytes, segments, keys } = shape
-    const budgetBytes = segments * segmentBytes + (shape.growth > 100 ? 512 * 1024 : 16 * 1024)
-    this.memory = createShardMemory({ segmentBytes, segments: segments + 1, chunksMax: 4096, budgetBytes })
+    const budgetBytes = 2 * segments * segmentBytes
+    this.memory = createShardMemory({ segmentBytes, segments, chunksMax: 4096, budgetBytes })
     this.shared = {
       staged: new SharedArrayBuffer(keys * 4),
       published: new SharedArrayBuffer(keys * 4),
@@ -135,6 +126,7 @@ class HuntedStore {
         syncIntervalMs: 100,
         partitionOfSlot,
         isRetiredBucket: () => false,
+        tables: emptyTables(),
       },
       { published: () => {}, failed: (_from, error) => assert.fail(error) },
     )
@@ -196,8 +188,8 @@ class HuntedStore {
     this.store.flush()
     for (const key of this.#batch) Atomics.store(this.#published, key, this.#staged[key]!)
     this.#batch.length = 0
-    this.#nowMs += 1
-    this.store.step(this.#nowMs, 1)
+    // `Store.step` would also flush to tables, which these readers do not read.
+    this.store.recycler.step(1)
     this.store.flush()
   }
 

@@ -179,7 +179,7 @@ for (const hasTables of [true, false]) {
     run.fill(hasTables ? 700 : 200)
     for (let index = 0; index < 40; index++) run.keepHint(index)
     run.rest(10)
-    if (hasTables) assert.ok(run.store.tables!.flushes > 2)
+    if (hasTables) assert.ok(run.store.tables.flushes > 2)
     const before = run.store.live.bytes
     assert.ok(run.recordsLeft() >= 150)
     assert.equal(run.store.partitions.drop([moved]), false, 'The drop waits until its log entry is synced')

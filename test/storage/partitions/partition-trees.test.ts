@@ -125,8 +125,8 @@ class Run {
   }
 
   noteTables(): void {
-    this.tally.flushes += this.store.tables!.flushes
-    this.tally.compactions += this.store.tables!.compactions
+    this.tally.flushes += this.store.tables.flushes
+    this.tally.compactions += this.store.tables.compactions
   }
 
   step(): void {

@@ -128,7 +128,7 @@ export class DiskFullRig {
   }
 
   get bytesOfTables(): number {
-    return this.rig.shards.reduce((sum, { store }) => sum + store.tables!.fileBytes, 0)
+    return this.rig.shards.reduce((sum, { store }) => sum + store.tables.fileBytes, 0)
   }
 
   /** Advances the clock, and runs ticks and jobs. Checks the disk twice a second. */

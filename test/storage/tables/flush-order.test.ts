@@ -1,6 +1,5 @@
 /** Tests the order of a flush and the log's syncs and retirements, one disk operation at a time. */
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import { KeyHash } from '../../../src/base/key-hash.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfSlot, slotOfKey } from '../../../src/cluster/slots.ts'
@@ -18,6 +17,7 @@ import { bytesOf, textOf } from '../../support/bytes.ts'
 import { logSecret } from '../seal.ts'
 import { crc32, logDirectory } from '../store-rig.ts'
 import { valueSet } from './table-rig.ts'
+import { test } from 'node:test'
 
 const segmentBytes = 16_384
 /** Room for 12 segments besides the memory of tables. */
@@ -169,7 +169,7 @@ class SlowStore {
     const partition = partitionOfSlot(slotOfKey(key, 0, key.length))
     this.#hash.update(1, key, 0, key.length)
     const address = this.store.index.find(partition, this.#hash.low, 1, key, 0, key.length)
-    const { finder } = this.store.tables!
+    const { finder } = this.store.tables
     if (address === 0 && !finder.find(partition, 1, key, 0, key.length)) return undefined
     const { u8, i32, at } = address === 0 ? finder : this.#locationOf(address)
     return textOf(decodeRecord(u8, i32, at).versions[0]!.value)
@@ -205,7 +205,7 @@ test('Store: a flush that starts during a retirement leaves the retiring segment
   for (let index = 0; index < 40; index++) run.put(`a${index % 8}`)
   assert.deepEqual(run.lost(), [])
   run.settle()
-  assert.equal(store.tables!.flushes, 1)
+  assert.equal(store.tables.flushes, 1)
   assert.deepEqual(run.lost(), [], 'Acknowledged writes are missing')
 })
 

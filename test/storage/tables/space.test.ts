@@ -6,7 +6,6 @@
  * The bound compares the size of files on disk with the records of live keys.
  */
 import assert from 'node:assert/strict'
-import { type TestContext, test } from 'node:test'
 import { bucketIdOf } from '../../../src/base/ids.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Limits } from '../../../src/config.ts'
@@ -21,6 +20,7 @@ import { bytesOf } from '../../support/bytes.ts'
 import { scale } from '../../tier.ts'
 import { crc32 } from '../store-rig.ts'
 import { zstd } from './table-rig.ts'
+import { type TestContext, test } from 'node:test'
 
 const KiB = 1024
 const valueBytes = 900
@@ -118,7 +118,7 @@ class SpaceRun {
 
   measure(): void {
     this.diskBytesMost = Math.max(this.diskBytesMost, this.tableBytes)
-    this.memoryBytesMost = Math.max(this.memoryBytesMost, this.rig.shards[0]!.store.tables!.bytesUsed)
+    this.memoryBytesMost = Math.max(this.memoryBytesMost, this.rig.shards[0]!.store.tables.bytesUsed)
   }
 
   /** Runs compactions until there is nothing to do for a minute. */
@@ -145,7 +145,7 @@ function spaceTest(name: string, body: (run: SpaceRun, t: TestContext) => void):
     run.settle()
     t.diagnostic(run.figures)
     assert.deepEqual(run.rig.reports, [])
-    const { flushes, compactions } = run.rig.shards[0]!.store.tables!
+    const { flushes, compactions } = run.rig.shards[0]!.store.tables
     assert.ok(
       flushes > 3 && compactions <= 4 * flushes,
       `A small shard does not run many tiny compactions: ${run.figures}`,

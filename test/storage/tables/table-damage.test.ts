@@ -6,13 +6,12 @@
  * survives a restart.
  */
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { firstPartitionOfShard } from '../../../src/cluster/slots.ts'
 import { zstd } from '../../../src/host/os/native-codes.ts'
-import { compact } from '../../../src/storage/tables/compaction.ts'
 import { runsMax } from '../../../src/storage/tables/compaction-policy.ts'
+import { compact } from '../../../src/storage/tables/compaction.ts'
 import { flush } from '../../../src/storage/tables/flush.ts'
 import { reshardTables } from '../../../src/storage/tables/table-catalog.ts'
 import { checkTableFile } from '../../../src/storage/tables/table-check.ts'
@@ -25,6 +24,7 @@ import { SimJobs } from '../../sim/sim-jobs.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
 import { scale } from '../../tier.ts'
 import { crc32 } from '../store-rig.ts'
+import { test } from 'node:test'
 
 const tools = { crc32, codec: zstd }
 
@@ -97,13 +97,13 @@ class DamageRun {
   /** Returns per shard whether it knows of a damaged table: in memory, and in the catalog. */
   known(): (readonly [boolean, boolean])[] {
     return this.rig.shards.map(({ store }, shard) => [
-      store.tables!.damagedTables > 0,
+      store.tables.damagedTables > 0,
       this.catalog.scan(`damaged/${shard}/`).length > 0,
     ])
   }
 
   get tables() {
-    return this.rig.shards[0]!.store.tables!
+    return this.rig.shards[0]!.store.tables
   }
 
   get paths(): string[] {
@@ -442,7 +442,7 @@ test('Tables: a shard records damage of a shared table only for its own partitio
   const scrub = (): void => {
     run.restart()
     for (const { store } of run.rig.shards) {
-      const hasRow = [...store.tables!.snapshot.rows].some(({ tableId }) => run.paths[0]!.includes(tableId))
+      const hasRow = [...store.tables.snapshot.rows].some(({ tableId }) => run.paths[0]!.includes(tableId))
       assert.ok(hasRow, 'Both shards use the table')
     }
     for (const name of run.values.keys())

@@ -50,7 +50,7 @@ class LimitRun {
   }).open()
 
   get tables() {
-    return this.rig.shards[0]!.store.tables!
+    return this.rig.shards[0]!.store.tables
   }
 
   /** Writes keys of one partition until `times` more flushes have completed. */

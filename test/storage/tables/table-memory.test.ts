@@ -62,7 +62,7 @@ class MemoryRun {
   }
 
   get tables() {
-    return this.store.tables!
+    return this.store.tables
   }
 
   pass(ms: number): void {

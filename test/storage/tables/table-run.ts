@@ -349,8 +349,8 @@ export class TableRun {
 
   #countTables(): void {
     for (const { store } of this.rig.shards) {
-      this.tally.flushes += store.tables!.flushes
-      this.tally.compactions += store.tables!.compactions
+      this.tally.flushes += store.tables.flushes
+      this.tally.compactions += store.tables.compactions
     }
   }
 
