@@ -23,7 +23,7 @@ import {
   encodeRefused,
   encodeWelcome,
 } from '../../src/host/peer/handshake.ts'
-import { MemoryBudget } from '../../src/host/peer/memory-budget.ts'
+import { ByteBudget } from '../../src/base/byte-budget.ts'
 import { MessageReader, pieceBytesMin } from '../../src/host/peer/message-reader.ts'
 import { SendQueue } from '../../src/host/peer/send-queue.ts'
 import { decodePeerMessage, encodePeerMessage, type PeerMessage } from '../../src/replication/replica/peer-message.ts'
@@ -38,7 +38,7 @@ const hello = { versions: { lowest: 1, highest: 3 }, lane: 'bulk', clusterId, no
 /** Returns frames with messages of these lengths, as a send queue creates them. */
 function framesOf(...lengths: readonly number[]): Uint8Array {
   const limits = { frameBytesMax: pieceBytesMin + 100, messageBytesMax: 2 ** 20, queueBytesMax: 2 ** 20 }
-  const queue = new SendQueue(limits, new MemoryBudget(2 ** 22))
+  const queue = new SendQueue(limits, new ByteBudget(2 ** 22))
   for (const length of lengths) assert.ok(queue.push(new Uint8Array(length).fill(length), 0))
   const frames: Uint8Array[] = []
   for (let frame = queue.take(1, 0); frame !== undefined; frame = queue.take(1, 0)) {
@@ -63,7 +63,7 @@ const messageBytesMax = 10_000
 
 /** Returns a summary of what a connection reads from these pieces. */
 function readAll(pieces: readonly Uint8Array[]): string {
-  const room = new MemoryBudget(roomBytes)
+  const room = new ByteBudget(roomBytes)
   const decoder = new FrameDecoder(8192, room)
   decoder.version = 1
   const messages = new MessageReader(messageBytesMax, room)

@@ -27,7 +27,7 @@
  */
 import { crc32 } from 'node:zlib'
 import { assert } from '../../base/assert.ts'
-import type { MemoryBudget } from './memory-budget.ts'
+import type { ByteBudget } from '../../base/byte-budget.ts'
 
 export const frameHeaderBytes = 16
 /**
@@ -89,16 +89,16 @@ export class FrameDecoder {
   version = 0
   /** Maximum payload length. */
   payloadBytesMax: number
-  readonly #room: MemoryBudget
+  readonly #budget: ByteBudget
   /** A partly received frame, and the number of bytes received. */
   #held: Uint8Array = new Uint8Array(frameHeaderBytes)
   #heldBytes = 0
-  #roomTaken = 0
+  #reservedBytes = 0
   #isEnded = false
 
-  constructor(payloadBytesMax: number, room: MemoryBudget) {
+  constructor(payloadBytesMax: number, budget: ByteBudget) {
     this.payloadBytesMax = payloadBytesMax
-    this.#room = room
+    this.#budget = budget
   }
 
   /** Stops decoding and releases the partly received frame. */
@@ -146,8 +146,8 @@ export class FrameDecoder {
 
   /** Allocates memory for a whole frame of this size. */
   #hold(bytes: number): FrameFault | undefined {
-    if (!this.#room.take(bytes, 0)) return 'memory'
-    this.#roomTaken += bytes
+    if (!this.#budget.tryReserve(bytes, 0)) return 'memory'
+    this.#reservedBytes += bytes
     const held = new Uint8Array(bytes)
     held.set(this.#held.subarray(0, this.#heldBytes))
     this.#held = held
@@ -163,7 +163,7 @@ export class FrameDecoder {
 
   #gathered(take: TakeFrame): FrameFault | undefined {
     if (this.#heldBytes < this.#held.length) return undefined
-    if (this.#roomTaken === 0) {
+    if (this.#reservedBytes === 0) {
       const fault = this.#headFault(this.#held, 0)
       if (fault !== undefined) return fault
       const bytes = frameHeaderBytes + readU32(this.#held, 12)
@@ -176,8 +176,8 @@ export class FrameDecoder {
   }
 
   #forget(): void {
-    this.#room.release(this.#roomTaken)
-    this.#roomTaken = 0
+    this.#budget.release(this.#reservedBytes)
+    this.#reservedBytes = 0
     this.#held = new Uint8Array(frameHeaderBytes)
     this.#heldBytes = 0
   }

@@ -75,8 +75,8 @@ export class InboundConnection {
     this.#context = context
     this.#socket = socket
     this.#admit = admit
-    this.#decoder = new FrameDecoder(handshakeBytesMax, context.receiveRoom)
-    this.#messages = new MessageReader(Limits.peerMessageBytesMax, context.receiveRoom)
+    this.#decoder = new FrameDecoder(handshakeBytesMax, context.receiveBudget)
+    this.#messages = new MessageReader(Limits.peerMessageBytesMax, context.receiveBudget)
     this.#openedMs = context.nowMs()
     this.#heardMs = this.#openedMs
     socket.setNoDelay(true)

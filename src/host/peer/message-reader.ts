@@ -5,7 +5,7 @@
  */
 import { copyOf } from '../../base/bytes.ts'
 import { type FrameFault, readU32 } from './frame.ts'
-import type { MemoryBudget } from './memory-budget.ts'
+import type { ByteBudget } from '../../base/byte-budget.ts'
 
 export const pieceBytesMin = 4096
 /** Size of the header of each entry. */
@@ -14,14 +14,14 @@ export const continuationBit = 0x8000_0000
 
 export class MessageReader {
   readonly #messageBytesMax: number
-  readonly #room: MemoryBudget
+  readonly #budget: ByteBudget
   #pieces: Uint8Array[] = []
   #piecesBytes = 0
   #isEnded = false
 
-  constructor(messageBytesMax: number, room: MemoryBudget) {
+  constructor(messageBytesMax: number, budget: ByteBudget) {
     this.#messageBytesMax = messageBytesMax
-    this.#room = room
+    this.#budget = budget
   }
 
   /** Stops delivering messages and releases the pieces of an incomplete one. */
@@ -58,7 +58,7 @@ export class MessageReader {
 
   #keep(piece: Uint8Array): FrameFault | undefined {
     if (this.#piecesBytes + piece.length > this.#messageBytesMax) return 'length'
-    if (!this.#room.take(piece.length, this.#piecesBytes)) return 'memory'
+    if (!this.#budget.tryReserve(piece.length, this.#piecesBytes)) return 'memory'
     this.#pieces.push(copyOf(piece))
     this.#piecesBytes += piece.length
     return undefined
@@ -76,7 +76,7 @@ export class MessageReader {
   }
 
   #forget(): void {
-    this.#room.release(this.#piecesBytes)
+    this.#budget.release(this.#piecesBytes)
     this.#pieces = []
     this.#piecesBytes = 0
   }

@@ -1,11 +1,11 @@
 /** State and callbacks that the connections of a transport share. */
-import type { Socket } from 'node:net'
+import type { ByteBudget } from '../../base/byte-budget.ts'
 import type { Lane, Random } from '../../env.ts'
 import type { Peer, Respond } from '../../replication/replica/peer-network.ts'
 import type { Versions } from './handshake.ts'
-import type { MemoryBudget } from './memory-budget.ts'
 import type { PeerAddress } from './peer-address.ts'
 import type { PeerCounters, PeerProblem } from './peer-counters.ts'
+import type { Socket } from 'node:net'
 
 export type PeerContext = {
   readonly nodeId: string
@@ -17,8 +17,8 @@ export type PeerContext = {
   readonly nowMs: () => number
   readonly random: Random
   readonly counters: PeerCounters
-  readonly sendRoom: MemoryBudget
-  readonly receiveRoom: MemoryBudget
+  readonly sendBudget: ByteBudget
+  readonly receiveBudget: ByteBudget
   /**
    * Opens a connection. `ready` is called once it is writable. It ends only when both sides have
    * ended it.

@@ -23,26 +23,18 @@
  * next message drops the connection and its queue, and dials again. TCP doubles its pause after
  * each lost packet, so after a partition the old connection may stay silent for minutes.
  */
-import type { Socket } from 'node:net'
 import { plainBytes } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
 import type { Lane } from '../../env.ts'
 import { answerBytesMax, encodeFrame, FrameDecoder, type FrameFault, FrameType, readTime } from './frame.ts'
-import {
-  commonVersion,
-  decodeRefused,
-  decodeWelcome,
-  encodeHello,
-  handshakeBytesMax,
-  identityMismatch,
-  versionMismatch,
-} from './handshake.ts'
+import { commonVersion, decodeRefused, decodeWelcome, encodeHello, handshakeBytesMax, identityMismatch, versionMismatch } from './handshake.ts'
 import { parsePeerAddress } from './peer-address.ts'
 import { PeerClock } from './peer-clock.ts'
 import type { PeerContext } from './peer-context.ts'
 import type { PeerProblem } from './peer-counters.ts'
 import { SendQueue } from './send-queue.ts'
 import { StallTimeout } from './stall-timeout.ts'
+import type { Socket } from 'node:net'
 
 /**
  * Maximum number of consecutive connections that may be closed cleanly soon after they opened.
@@ -106,11 +98,11 @@ export class PeerLink {
     this.address = address
     this.#lane = lane
     this.#usedMs = context.nowMs()
-    this.#decoder = new FrameDecoder(handshakeBytesMax, context.receiveRoom)
+    this.#decoder = new FrameDecoder(handshakeBytesMax, context.receiveBudget)
     const queueBytesMax = lane === 'probe' ? Limits.peerProbeQueueBytesMax : Limits.peerQueueBytesMax
     this.#queue = new SendQueue(
       { frameBytesMax: Limits.peerFrameBytesMax, messageBytesMax: Limits.peerMessageBytesMax, queueBytesMax },
-      context.sendRoom,
+      context.sendBudget,
     )
   }
 
@@ -237,7 +229,7 @@ export class PeerLink {
     this.#isOutdated = false
     this.#isSilent = false
     this.#clock = new PeerClock()
-    this.#decoder = new FrameDecoder(handshakeBytesMax, this.#context.receiveRoom)
+    this.#decoder = new FrameDecoder(handshakeBytesMax, this.#context.receiveBudget)
     const socket = this.#context.dial(to, this.#lane, () => this.#greet(socket))
     this.#socket = socket
     socket.setNoDelay(true)

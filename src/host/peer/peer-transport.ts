@@ -12,7 +12,7 @@
  * addresses other than loopback only if its operator allows it.
  */
 
-import type { Socket } from 'node:net'
+import { ByteBudget } from '../../base/byte-budget.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import { type CertificateFiles, Limits } from '../../config.ts'
@@ -22,7 +22,6 @@ import { isLoopback } from '../../server/http/address.ts'
 import { protocolVersions } from './frame.ts'
 import type { HandshakeRefusal, Hello, Versions } from './handshake.ts'
 import { InboundConnection } from './inbound-connection.ts'
-import { MemoryBudget } from './memory-budget.ts'
 import { NameLookup } from './name-lookup.ts'
 import { formatPeerAddress, parsePeerAddress } from './peer-address.ts'
 import { PeerCertificates } from './peer-certificates.ts'
@@ -31,6 +30,7 @@ import { PeerCounters } from './peer-counters.ts'
 import { PeerLink } from './peer-link.ts'
 import { PeerSockets } from './peer-sockets.ts'
 import { PeerWarnings } from './peer-warnings.ts'
+import type { Socket } from 'node:net'
 
 export type PeerTransportOptions = {
   /** Sixteen lower-case hexadecimal digits. */
@@ -141,8 +141,8 @@ export class PeerTransport implements Network {
       nowMs: () => clock.monotonicMs(),
       random,
       counters: this.counters,
-      sendRoom: new MemoryBudget(Limits.peerQueueBytesAllMax),
-      receiveRoom: new MemoryBudget(Limits.peerReceiveBytesAllMax),
+      sendBudget: new ByteBudget(Limits.peerQueueBytesAllMax),
+      receiveBudget: new ByteBudget(Limits.peerReceiveBytesAllMax),
       dial: (address, lane, ready) =>
         this.#sockets.dial(address, lane === 'probe' ? names.lookupCached : names.lookup, ready),
       isProven: (socket, id) => this.#sockets.isProven(socket, id),

@@ -7,7 +7,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import { FrameType, frameHeaderBytes, sealFrame, writeTime, writeU32 } from './frame.ts'
-import { MemoryBudget } from './memory-budget.ts'
+import { ByteBudget } from '../../base/byte-budget.ts'
 import { continuationBit, entryHeaderBytes, MessageReader } from './message-reader.ts'
 
 export type SendQueueLimits = {
@@ -34,7 +34,7 @@ const spareBytesMax = 64 * 1024
 
 export class SendQueue {
   readonly #limits: SendQueueLimits
-  readonly #room: MemoryBudget
+  readonly #budget: ByteBudget
   readonly #whole: Frame[] = []
   #open: Uint8Array | undefined
   #end = entriesStart
@@ -52,10 +52,10 @@ export class SendQueue {
    */
   isWithinMessage = false
 
-  constructor(limits: SendQueueLimits, room: MemoryBudget) {
+  constructor(limits: SendQueueLimits, budget: ByteBudget) {
     assert(limits.frameBytesMax > 2 * bufferBytesMin, 'The frame limit must exceed two minimum buffers')
     this.#limits = limits
-    this.#room = room
+    this.#budget = budget
   }
 
   get isEmpty(): boolean {
@@ -73,7 +73,7 @@ export class SendQueue {
     const pieces = Math.max(1, Math.ceil(message.length / pieceBytesMax))
     const bytes = message.length + pieces * entryHeaderBytes
     if (this.bytes > 0 && this.bytes + bytes > queueBytesMax) return false
-    if (!this.#room.take(bytes, this.bytes)) return false
+    if (!this.#budget.tryReserve(bytes, this.bytes)) return false
     this.bytes += bytes
     this.messages++
     if (nowMs - this.#openSinceMs > gatherMsMax) this.#close()
@@ -130,7 +130,7 @@ export class SendQueue {
   giveBack(): Uint8Array[] {
     this.#close()
     const messages: Uint8Array[] = []
-    const reader = new MessageReader(this.#limits.messageBytesMax, new MemoryBudget(Number.POSITIVE_INFINITY))
+    const reader = new MessageReader(this.#limits.messageBytesMax, new ByteBudget(Number.POSITIVE_INFINITY))
     for (const { bytes, end } of this.#whole) reader.read(bytes, entriesStart, end, (message) => messages.push(message))
     this.clear()
     return messages
@@ -154,7 +154,7 @@ export class SendQueue {
   #release({ end, messages }: Frame): void {
     this.messages -= messages
     this.bytes -= end - entriesStart
-    this.#room.release(end - entriesStart)
+    this.#budget.release(end - entriesStart)
   }
 
   #append(message: Uint8Array, start: number, end: number, goesOn: boolean, nowMs: number): void {

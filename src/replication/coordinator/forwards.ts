@@ -17,14 +17,14 @@ import type { ForwardReplyMessage } from '../replica/peer-message.ts'
 import type { ForwardRequest } from '../replica/remote-replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Callback } from '../requests.ts'
-import type { PendingRoom } from './pending-room.ts'
+import type { ByteBudget } from '../../base/byte-budget.ts'
 import type { WriteResult } from './quorum-write.ts'
 
 export type ForwardsOptions = {
   readonly clock: Clock
   readonly actors: ActorRegistry
   readonly replicas: Pick<Replicas, 'remote'>
-  readonly room: PendingRoom
+  readonly budget: ByteBudget
   /**
    * Returns why a request that holds this many bytes is refused, or undefined if it is accepted.
    */
@@ -43,7 +43,7 @@ export class Forwards {
    * unreachable and nothing was sent.
    */
   send(to: string, request: ForwardRequest, deadlineMs: number, done: Callback<WriteResult>): boolean {
-    const { clock, replicas, room, refusal } = this.#options
+    const { clock, replicas, budget, refusal } = this.#options
     const heldBytes = request.key.length + request.value.length
     const full = refusal(heldBytes)
     if (full !== undefined) {
@@ -56,9 +56,9 @@ export class Forwards {
       return true
     }
     let isSent = true
-    room.enter(heldBytes)
+    budget.enter(heldBytes)
     replicas.remote(to).forward(request, { purpose: 'client', timeoutMs }, (error, reply) => {
-      room.leave(heldBytes)
+      budget.leave(heldBytes)
       if (reply !== undefined) this.#decode(reply, done)
       else if (error instanceof CallError && error.reason === 'unreachable') isSent = false
       else done(error, undefined)

@@ -46,7 +46,7 @@ import { allSeen, aloneBit } from '../replica/seen-dots.ts'
 import type { Bucket, Callback, QuorumLevel, Receipt, ReceiptNode } from '../requests.ts'
 import { LatencyEstimate } from './latency-estimate.ts'
 import { NodeMap } from './node-map.ts'
-import type { PendingRoom } from './pending-room.ts'
+import type { ByteBudget } from '../../base/byte-budget.ts'
 
 export type QuorumReadsOptions = {
   /** This node. */
@@ -57,7 +57,7 @@ export type QuorumReadsOptions = {
   readonly actors: ActorRegistry
   /** Durability of repairs in buckets that do not set one. */
   readonly durability: Durability
-  readonly room: PendingRoom
+  readonly budget: ByteBudget
   /** Returns why a request of this size is refused, or undefined if it is accepted. */
   readonly refusal: (bytes: number) => SunwiseError | undefined
 }
@@ -311,7 +311,7 @@ export class QuorumReads {
     read.replies.set(from, reply)
     // A reply is kept even if it exceeds the memory limit, which only refuses new requests.
     read.heldBytes += reply.bytes
-    this.#options.room.grow(reply.bytes)
+    this.#options.budget.reserve(reply.bytes)
     this.#judge(id, read)
   }
 
@@ -487,11 +487,11 @@ export class QuorumReads {
 
   #add(id: number, read: Read): void {
     this.#reads.set(id, read)
-    this.#options.room.enter(read.heldBytes)
+    this.#options.budget.enter(read.heldBytes)
   }
 
   #remove(id: number, read: Read): void {
-    if (this.#reads.delete(id)) this.#options.room.leave(read.heldBytes)
+    if (this.#reads.delete(id)) this.#options.budget.leave(read.heldBytes)
   }
 }
 

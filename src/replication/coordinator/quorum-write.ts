@@ -22,6 +22,7 @@
  * least one replica has the write.
  */
 
+import type { ByteBudget } from '../../base/byte-budget.ts'
 import { keptBytesOf } from '../../base/byte-pool.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { IntMap } from '../../base/int-map.ts'
@@ -32,30 +33,19 @@ import type { Clock, Random } from '../../env.ts'
 import { type ContextEntry, contextTimeOf } from '../../versions/context.ts'
 import { encodeSet } from '../../versions/set-codec.ts'
 import type { VersionSet } from '../../versions/version-set.ts'
-import {
-  acksNeeded,
-  decodedSet,
-  isTransient,
-  lacksCapacity,
-  nodesOf,
-  quorumNotMet,
-  type ReplicaRefusal,
-  retryDelayMs,
-  tooLate,
-} from '../quorum.ts'
+import { acksNeeded, decodedSet, isTransient, lacksCapacity, nodesOf, quorumNotMet, type ReplicaRefusal, retryDelayMs, tooLate } from '../quorum.ts'
 import type { ForwardMessage } from '../replica/peer-message.ts'
 import { clientCall, type HintSink, type MergeReply } from '../replica/replica.ts'
 import type { Routing } from '../replica/routing.ts'
 import type { Bucket, Callback, QuorumLevel, Receipt, ReceiptNode, WriteOptions } from '../requests.ts'
 import { FallbackVersions, type FallbackWrite } from './fallback-versions.ts'
 import { NodeMap } from './node-map.ts'
-import type { PendingRoom } from './pending-room.ts'
 import { PriorReads, type PriorReadsOptions } from './prior-reads.ts'
 
 export type QuorumWritesOptions = PriorReadsOptions & {
   readonly random: Random
   readonly hints: HintSink
-  readonly room: PendingRoom
+  readonly budget: ByteBudget
   /** Returns why a request of this size is refused, or undefined if it is accepted. */
   readonly refusal: (bytes: number) => SunwiseError | undefined
   /**
@@ -236,10 +226,10 @@ export class QuorumWrites {
     done: Callback<WriteResult>,
   ): void {
     const { bucket, key, durability, groups, sloppy, deadlineMs } = asked
-    const { self, room, actors } = this.#options
+    const { self, budget, actors } = this.#options
     const bytes = key.length + request.value.length
     if (!sloppy) this.#hintBefore(bucket, key, groups)
-    room.enter(bytes)
+    budget.enter(bytes)
     this.#options.replicas.own.write(
       {
         isDelete: request.operation === 'delete',
@@ -258,7 +248,7 @@ export class QuorumWrites {
       },
       clientCall(this.#options.clock, deadlineMs),
       (error, written) => {
-        room.leave(bytes)
+        budget.leave(bytes)
         if (written === undefined) return done(error, undefined)
         const set = decodedSet(written.set, actors)
         if (set instanceof SunwiseError) return done(set, undefined)
@@ -357,7 +347,7 @@ export class QuorumWrites {
     this.#lastId = (this.#lastId + 1) | 0
     const id = this.#lastId
     this.#writes.set(id, operation)
-    this.#options.room.enter(operation.heldBytes)
+    this.#options.budget.enter(operation.heldBytes)
     this.#spread(id, operation)
     this.#judge(id, operation)
   }
@@ -611,7 +601,7 @@ export class QuorumWrites {
   }
 
   #remove(id: number, operation: WriteOperation): void {
-    if (this.#writes.delete(id)) this.#options.room.leave(operation.heldBytes)
+    if (this.#writes.delete(id)) this.#options.budget.leave(operation.heldBytes)
   }
 }
 

@@ -54,7 +54,7 @@ import type {
 import { checkedContext } from './answers.ts'
 import { Forwards } from './forwards.ts'
 import { type InspectedReplica, KeyInspector } from './key-inspector.ts'
-import { PendingRoom } from './pending-room.ts'
+import { ByteBudget } from '../../base/byte-budget.ts'
 import { type FoundPage, QuorumList } from './quorum-list.ts'
 import { type Found, QuorumReads } from './quorum-read.ts'
 import { QuorumWrites, type WriteRequest, type WriteResult } from './quorum-write.ts'
@@ -122,7 +122,7 @@ export class Quorums {
   readonly #mac: SipHash
   /** Resolves the actor indexes in returned version sets. */
   readonly actors = new ActorRegistry()
-  readonly #room: PendingRoom
+  readonly #budget: ByteBudget
   readonly #reads: QuorumReads
   readonly #writes: QuorumWrites
   readonly #forwards: Forwards
@@ -133,11 +133,11 @@ export class Quorums {
   constructor(options: QuorumsOptions) {
     this.#options = options
     this.#mac = new SipHash(options.clusterKey)
-    this.#room = new PendingRoom(options.pendingBytesMax ?? Limits.pendingBytesMax)
+    this.#budget = new ByteBudget(options.pendingBytesMax ?? Limits.pendingBytesMax)
     const common = {
       ...options,
       actors: this.actors,
-      room: this.#room,
+      budget: this.#budget,
       refusal: (bytes: number) => this.#refusal(bytes),
     }
     this.#reads = new QuorumReads(common)
@@ -153,12 +153,12 @@ export class Quorums {
 
   /** Number of unfinished requests, including answered writes that still wait for replicas. */
   get pendingCount(): number {
-    return this.#room.count + this.#lists.pendingCount
+    return this.#budget.requests + this.#lists.pendingCount
   }
 
   /** Bytes of keys, values and version sets that unfinished requests hold. */
   get pendingBytes(): number {
-    return this.#room.bytes
+    return this.#budget.bytes
   }
 
   /** Reads a key. The caller must have validated the request, and must not modify `key`. */
@@ -366,7 +366,7 @@ export class Quorums {
   #postpone(heldBytes: number, deadlineMs: number, begin: () => void): boolean {
     const atMs = this.#options.clock.monotonicMs() + retryDelayMs
     if (atMs >= deadlineMs || this.#refusal(heldBytes) !== undefined) return false
-    this.#room.enter(heldBytes)
+    this.#budget.enter(heldBytes)
     this.#postponed.push({ atMs, heldBytes, begin })
     return true
   }
@@ -376,7 +376,7 @@ export class Quorums {
     const due = this.#postponed.filter(({ atMs }) => atMs <= nowMs)
     this.#postponed = this.#postponed.filter(({ atMs }) => atMs > nowMs)
     for (const { heldBytes, begin } of due) {
-      this.#room.leave(heldBytes)
+      this.#budget.leave(heldBytes)
       begin()
     }
   }
@@ -418,8 +418,19 @@ export class Quorums {
     return checkLevel(level, bucket.n, replicas, name)
   }
 
+  /**
+   * Returns why a new request of this size is refused, or undefined. Requests in progress are never
+   * refused, although they may grow, for example by the responses of replicas.
+   */
   #refusal(bytes: number): SunwiseError | undefined {
-    return this.#room.refusal(bytes, this.#lists.pendingCount)
+    if (this.pendingCount >= Limits.pendingRequestsMax) {
+      const message = `Cannot accept the request: ${Limits.pendingRequestsMax} requests are already in progress; try again`
+      return new SunwiseError('OVERLOADED', message, { outcome: 'none' })
+    }
+    const budget = this.#budget
+    if (budget.admits(bytes)) return undefined
+    const message = `Cannot accept the request: pending requests already use ${budget.bytes} of ${budget.bytesMax} bytes; try again`
+    return new SunwiseError('OVERLOADED', message, { outcome: 'none' })
   }
 
   #deadline(timeoutMs: number | undefined): number {

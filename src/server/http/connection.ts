@@ -10,10 +10,10 @@
  * If a client does not read its answers, its next requests are not started: 64 KiB of pipelined
  * requests can ask for megabytes.
  */
+import type { ByteBudget } from '../../base/byte-budget.ts'
+import type { HttpRequest, RequestConnection } from './http-request.ts'
 import type { ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
-import type { Front } from './front.ts'
-import type { HttpRequest, RequestConnection } from './http-request.ts'
 
 /**
  * If more answer bytes than this may be unsent, no further request of the connection is started.
@@ -44,7 +44,7 @@ export class Connection implements RequestConnection {
   #runningUnsafe = 0
   /** Bytes reserved for unsent answers. All are released when the connection closes. */
   #answerBytes = 0
-  #answerFront: Front | undefined
+  #responseBudget: ByteBudget | undefined
   #isClosed = false
   #advancing = false
   /**
@@ -142,11 +142,12 @@ export class Connection implements RequestConnection {
     this.#advancing = false
   }
 
-  reserveAnswer(front: Front, bytes: number): boolean {
+  reserveAnswer(budget: ByteBudget, bytes: number): boolean {
     // The connection is closed, so the answer is dropped at once.
     if (this.#isClosed) return true
-    if (!front.reserveAnswer(bytes)) return false
-    this.#answerFront = front
+    if (!budget.admits(bytes)) return false
+    budget.reserve(bytes)
+    this.#responseBudget = budget
     this.#answerBytes += bytes
     return true
   }
@@ -154,7 +155,7 @@ export class Connection implements RequestConnection {
   releaseAnswer(bytes: number): void {
     if (this.#isClosed) return
     this.#answerBytes -= bytes
-    this.#answerFront?.releaseAnswer(bytes)
+    this.#responseBudget?.release(bytes)
   }
 
   /**
@@ -182,7 +183,7 @@ export class Connection implements RequestConnection {
   close(): void {
     this.#isClosed = true
     for (const act of [...this.#streams.values()]) act()
-    this.#answerFront?.releaseAnswer(this.#answerBytes)
+    this.#responseBudget?.release(this.#answerBytes)
     const waiting = this.#waiting
     this.#waiting = []
     for (const request of waiting) {

@@ -3,11 +3,12 @@
  * few counters such as the next request id and the bytes of request bodies.
  */
 
+import { ByteBudget } from '../../base/byte-budget.ts'
 import type { ClusterRequests } from '../../cluster/admin-requests.ts'
 import { type Config, httpBytesMax, Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { BucketAdmin, DataRequests } from '../../replication/requests.ts'
-import { AnswerBudget } from './answer-budget.ts'
+import { BudgetQueue } from './budget-queue.ts'
 import type { HttpCounters } from './counters.ts'
 import { PauseWatch } from './pause-watch.ts'
 
@@ -97,15 +98,18 @@ export class Front {
   readonly limits: HttpLimits
   readonly counters: HttpCounters
   readonly logger: HttpLogger | undefined
-  readonly answerBudget: AnswerBudget
+  /** Request bodies in memory. */
+  readonly bodyBudget: ByteBudget
+  /** Finished responses that clients have not received yet. */
+  readonly responseBudget: ByteBudget
+  /** Lists and batches that run, or wait for memory. */
+  readonly budgetQueue: BudgetQueue
   /** Moving average of the bytes returned per read in a batch. */
   batchReadBytes = 0
   /** Whether the server is stopping. Every answer then closes its connection. */
   draining = false
   readonly #requestIdPrefix: string
   #requests = 0
-  #pendingBodyBytes = 0
-  #pendingAnswerBytes = 0
   #waitingRequests = 0
   /** Bodies that can be refused to free memory. */
   readonly arriving = new Set<ArrivingBody>()
@@ -119,7 +123,9 @@ export class Front {
     this.limits = options.limits
     this.counters = options.counters
     this.logger = options.logger
-    this.answerBudget = new AnswerBudget(options.limits.pendingAnswerBytesMax)
+    this.bodyBudget = new ByteBudget(options.limits.pendingBodyBytesMax)
+    this.responseBudget = new ByteBudget(options.limits.pendingAnswerBytesMax)
+    this.budgetQueue = new BudgetQueue(new ByteBudget(options.limits.pendingAnswerBytesMax))
     this.#requestIdPrefix = options.requestIdPrefix
   }
 
@@ -136,9 +142,8 @@ export class Front {
    * slowly.
    */
   hasBodyRoom(bytes: number): boolean {
-    const before = this.limits.pendingBodyBytesMax - bytes
-    if (this.#pendingBodyBytes > before) this.#dismissSlowBodies()
-    return this.#pendingBodyBytes <= before
+    if (!this.bodyBudget.fits(bytes)) this.#dismissSlowBodies()
+    return this.bodyBudget.fits(bytes)
   }
 
   #dismissSlowBodies(): void {
@@ -146,32 +151,6 @@ export class Front {
     for (const body of this.arriving) {
       if (body.bytesIn() < (nowMs - body.sinceMs - bodyGraceMs) * bodyBytesPerMsLeast) body.giveWay()
     }
-  }
-
-  /**
-   * Reserves memory for a request body. Returns false, and reserves nothing, if the limit would be
-   * exceeded.
-   */
-  reserveBody(bytes: number): boolean {
-    if (!this.hasBodyRoom(bytes)) return false
-    this.#pendingBodyBytes += bytes
-    return true
-  }
-
-  /**
-   * Reserves memory for an answer until its client has received it. Returns false, and reserves
-   * nothing, if the limit would be exceeded.
-   */
-  reserveAnswer(bytes: number): boolean {
-    const isFirst = this.#pendingAnswerBytes === 0
-    if (!isFirst && this.#pendingAnswerBytes + bytes > this.limits.pendingAnswerBytesMax) return false
-    this.#pendingAnswerBytes += bytes
-    return true
-  }
-
-  /** Releases what `reserveAnswer` reserved. */
-  releaseAnswer(bytes: number): void {
-    this.#pendingAnswerBytes -= bytes
   }
 
   /**
@@ -186,10 +165,5 @@ export class Front {
 
   releaseWaiting(): void {
     this.#waitingRequests--
-  }
-
-  /** Releases what `reserveBody` reserved. */
-  releaseBody(bytes: number): void {
-    this.#pendingBodyBytes -= bytes
   }
 }

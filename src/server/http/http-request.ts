@@ -14,6 +14,7 @@ import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import { assert } from '../../base/assert.ts'
 import { parseTimeoutMs } from '../../base/duration.ts'
+import type { ByteBudget } from '../../base/byte-budget.ts'
 import { type ErrorCode, ErrorTable, type Outcome, type SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { bufferOf } from './base64.ts'
@@ -50,7 +51,7 @@ export type RequestConnection = {
    * Reserves bytes for an answer until they are released or the connection closes. Returns false if
    * too many are reserved.
    */
-  reserveAnswer(front: Front, bytes: number): boolean
+  reserveAnswer(budget: ByteBudget, bytes: number): boolean
   releaseAnswer(bytes: number): void
   onceCut(request: HttpRequest, act: () => void): void
   /** Called once when the request has ended, with the size of the answer's body. */
@@ -139,12 +140,9 @@ export class HttpRequest {
   reserveBody(bytes: number): boolean {
     const more = bytes - this.#reservedBytes
     if (more <= 0) return true
-    if (!this.front.reserveBody(more)) return false
-    // `front.reserveBody` may have refused this very body for arriving too slowly.
-    if (this.#settled) {
-      this.front.releaseBody(more)
-      return false
-    }
+    // `hasBodyRoom` may refuse this very body for arriving too slowly.
+    if (!this.front.hasBodyRoom(more) || this.#settled) return false
+    this.front.bodyBudget.reserve(more)
     this.#reservedBytes = bytes
     return true
   }
@@ -156,7 +154,7 @@ export class HttpRequest {
    */
   holdAnswer(bytes: number): boolean {
     if (bytes <= joinedBytesMax || this.method === 'HEAD') return true
-    if (!this.#connection.reserveAnswer(this.front, bytes)) return false
+    if (!this.#connection.reserveAnswer(this.front.responseBudget, bytes)) return false
     if (this.#heldAnswerBytes === -1) {
       this.#heldAnswerBytes = 0
       this.response.once('finish', () => this.letAnswerGo())
@@ -171,8 +169,14 @@ export class HttpRequest {
    * half of the request's timeout.
    */
   whenRoom(bytes: number, timeoutMs: number | undefined, act: (ended: () => void) => void): void {
-    const { answerBudget } = this.front
-    const ended = (): void => answerBudget.end(bytes)
+    const { budgetQueue } = this.front
+    let isReserved = true
+    // Runs twice if `act` throws after it has ended.
+    const ended = (): void => {
+      if (!isReserved) return
+      isReserved = false
+      budgetQueue.end(bytes)
+    }
     const begin = (): void => {
       if (this.gone) {
         this.abandon()
@@ -186,7 +190,7 @@ export class HttpRequest {
       }
     }
     const waitMs = (timeoutMs ?? Limits.timeoutMsDefault) / 2
-    answerBudget.take(bytes, waitMs, begin, (error) => this.crash(error))
+    budgetQueue.take(bytes, waitMs, begin, (error) => this.crash(error))
   }
 
   /** Releases what `holdAnswer` reserved. */
@@ -339,7 +343,7 @@ export class HttpRequest {
   #release(bytesOut: number): void {
     this.#settled = true
     if (this.#reservedBytes > 0) {
-      this.front.releaseBody(this.#reservedBytes)
+      this.front.bodyBudget.release(this.#reservedBytes)
       this.#reservedBytes = 0
     }
     this.#connection.settled(this, bytesOut)

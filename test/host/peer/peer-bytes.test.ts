@@ -11,7 +11,7 @@ import {
   encodeWelcome,
   refusals,
 } from '../../../src/host/peer/handshake.ts'
-import { MemoryBudget } from '../../../src/host/peer/memory-budget.ts'
+import { ByteBudget } from '../../../src/base/byte-budget.ts'
 import { SendQueue } from '../../../src/host/peer/send-queue.ts'
 
 const clusterId = 'c1c2c3c4c5c6c7c8'
@@ -53,7 +53,7 @@ test('Frames: wire format of each type (golden)', () => {
   for (const [version, type, payload, hex] of frames) {
     const frame = encodeFrame(version, type, Uint8Array.fromHex(payload))
     assert.equal(frame.toHex(), hexOf(hex))
-    const decoder = new FrameDecoder(100, new MemoryBudget(1000))
+    const decoder = new FrameDecoder(100, new ByteBudget(1000))
     decoder.version = version
     const taken: string[] = []
     decoder.push(frame, (its, bytes, start, end) => void taken.push(`${its} ${bytes.subarray(start, end).toHex()}`))
@@ -64,7 +64,7 @@ test('Frames: wire format of each type (golden)', () => {
 test('Frames: short messages share a frame and long ones are split (golden)', () => {
   const limits = { frameBytesMax: 4128, messageBytesMax: 10_000, queueBytesMax: 10_000 }
   const framesOf = (version: number): string[] => {
-    const queue = new SendQueue(limits, new MemoryBudget(2 ** 16))
+    const queue = new SendQueue(limits, new ByteBudget(2 ** 16))
     for (const length of [2, 0, 4101]) assert.ok(queue.push(new Uint8Array(length).fill(0xee), 1000.9))
     const frames: string[] = []
     for (let frame = queue.take(version, 2 ** 32); frame !== undefined; frame = queue.take(version, 2 ** 32)) {

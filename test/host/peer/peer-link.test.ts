@@ -1,16 +1,16 @@
 import assert from 'node:assert/strict'
-import { EventEmitter } from 'node:events'
-import type { Socket } from 'node:net'
-import { test } from 'node:test'
+import { ByteBudget } from '../../../src/base/byte-budget.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { membershipDefaults } from '../../../src/cluster/membership/membership.ts'
 import { Limits } from '../../../src/config.ts'
 import type { Lane } from '../../../src/env.ts'
-import { MemoryBudget } from '../../../src/host/peer/memory-budget.ts'
 import type { PeerContext } from '../../../src/host/peer/peer-context.ts'
 import { PeerCounters } from '../../../src/host/peer/peer-counters.ts'
 import { PeerLink } from '../../../src/host/peer/peer-link.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
+import { EventEmitter } from 'node:events'
+import type { Socket } from 'node:net'
+import { test } from 'node:test'
 
 /** A socket that never connects. Everything written to it is lost. */
 class LostSocket extends EventEmitter {
@@ -31,8 +31,8 @@ function hangingLink(lane: Lane) {
     nowMs: () => clock.monotonicMs(),
     random: new SeededRandom('dial'),
     counters: new PeerCounters(),
-    sendRoom: new MemoryBudget(1 << 20),
-    receiveRoom: new MemoryBudget(1 << 20),
+    sendBudget: new ByteBudget(1 << 20),
+    receiveBudget: new ByteBudget(1 << 20),
     dial: () => {
       const socket = new LostSocket()
       dialed.push(socket)

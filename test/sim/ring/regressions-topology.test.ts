@@ -12,7 +12,7 @@ import { forcedEpochStep } from '../../../src/cluster/topology/topology-log.ts'
 import { topologyLogCodec } from '../../../src/cluster/topology/topology-log-messages.ts'
 import { changeMembers, forceRemove, type MemberChange, putBucket } from '../../../src/cluster/topology/transitions.ts'
 import { encodeFrame, FrameDecoder, FrameType } from '../../../src/host/peer/frame.ts'
-import { MemoryBudget } from '../../../src/host/peer/memory-budget.ts'
+import { ByteBudget } from '../../../src/base/byte-budget.ts'
 import type { WriteOptions } from '../../../src/replication/requests.ts'
 import { DotLedger } from './dot-ledger.ts'
 import { cutsOf, partitionShapes } from './partition-shapes.ts'
@@ -480,7 +480,7 @@ test('Regression: gossip with a flipped bit. Every single-bit error is detected'
     const frame = encodeFrame(1, FrameType.messages, message)
     for (let bit = 0; bit < frame.length * 8; bit++) {
       frame[bit >>> 3]! ^= 1 << (bit & 7)
-      const decoder = new FrameDecoder(2 ** 20, new MemoryBudget(2 ** 22))
+      const decoder = new FrameDecoder(2 ** 20, new ByteBudget(2 ** 22))
       decoder.version = 1
       // With a wrong length, the decoder may wait for more bytes. It must never deliver the frame.
       decoder.push(frame.slice(), () => assert.fail(`bit ${bit} of a frame`))

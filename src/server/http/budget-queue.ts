@@ -6,6 +6,7 @@
  * Finished answers that a client has not received yet are counted elsewhere
  * (`HttpRequest.holdAnswer`), so a slow client blocks no request here.
  */
+import type { ByteBudget } from '../../base/byte-budget.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 
@@ -15,13 +16,12 @@ type Waiting = {
   readonly timer: NodeJS.Timeout
 }
 
-export class AnswerBudget {
-  readonly #bytesMax: number
-  #bytes = 0
+export class BudgetQueue {
+  readonly #budget: ByteBudget
   readonly #waiting = new Set<Waiting>()
 
-  constructor(bytesMax: number) {
-    this.#bytesMax = bytesMax
+  constructor(budget: ByteBudget) {
+    this.#budget = budget
   }
 
   /**
@@ -30,8 +30,8 @@ export class AnswerBudget {
    * calls `refuse` with OVERLOADED instead.
    */
   take(bytes: number, waitMs: number, begin: () => void, refuse: (error: SunwiseError) => void): void {
-    if (this.#waiting.size === 0 && this.#fits(bytes)) {
-      this.#bytes += bytes
+    if (this.#waiting.size === 0 && this.#budget.admits(bytes)) {
+      this.#budget.reserve(bytes)
       return begin()
     }
     if (this.#waiting.size >= Limits.answerBudgetWaitingMax) return refuse(noRoom())
@@ -47,20 +47,16 @@ export class AnswerBudget {
 
   /** Releases what `take` reserved. */
   end(bytes: number): void {
-    this.#bytes -= bytes
+    this.#budget.release(bytes)
     this.#beginNext()
-  }
-
-  #fits(bytes: number): boolean {
-    return this.#bytes === 0 || this.#bytes + bytes <= this.#bytesMax
   }
 
   #beginNext(): void {
     for (const waiting of this.#waiting) {
-      if (!this.#fits(waiting.bytes)) return
+      if (!this.#budget.admits(waiting.bytes)) return
       this.#waiting.delete(waiting)
       clearTimeout(waiting.timer)
-      this.#bytes += waiting.bytes
+      this.#budget.reserve(waiting.bytes)
       waiting.begin()
     }
   }
