@@ -9,8 +9,8 @@ import type { Readable } from 'node:stream'
 import type { SunwiseError } from '../base/errors.ts'
 import { type CommandContext, clientOf, integerFrom, parsedOption, textOption } from './command-context.ts'
 import { type ExitCode, exitCodeOf, reportFailure } from './failure.ts'
+import { ImportReader, type Piece } from './import-reader.ts'
 import { parseImportRecord } from './import-record.ts'
-import { ImportSplitter, type Piece } from './import-splitter.ts'
 import { Importer } from './importer.ts'
 import { ProgressBar, type ProgressState } from './progress.ts'
 import { formatBytes, formatCount, formatDuration } from './quantity.ts'
@@ -97,17 +97,17 @@ export async function importCommand(context: CommandContext, file: string): Prom
 
   let failure: unknown
   try {
-    const splitter = new ImportSplitter()
+    const reader = new ImportReader()
     try {
       for await (const chunk of input.stream as AsyncIterable<Buffer>) {
-        for (const piece of splitter.push(chunk)) await take(piece)
+        for (const piece of reader.push(chunk)) await take(piece)
         seen.bytes += chunk.length
-        if (interruption.signal.aborted || splitter.isBroken) break
+        if (interruption.signal.aborted || reader.splitter.isStopped) break
       }
     } catch (error) {
       if (!interruption.signal.aborted) throw error
     }
-    if (!interruption.signal.aborted) for (const piece of splitter.end()) await take(piece)
+    if (!interruption.signal.aborted) for (const piece of reader.end()) await take(piece)
     await importer.finish()
   } catch (error) {
     failure = error

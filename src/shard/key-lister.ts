@@ -14,7 +14,15 @@ import { plantedBug } from '../base/planted-bug.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
 import type { HashIndex } from '../storage/memory/hash-index.ts'
 import { compareRecords, type KeyOrder, type KeyPosition } from '../storage/memory/key-order.ts'
-import { decodeRecord, RecordFlag, recordBucket, recordBytesAt, recordHeaderBytes, recordKeyBytes, simpleExpiry } from '../storage/record.ts'
+import {
+  decodeRecord,
+  RecordFlag,
+  recordBucket,
+  recordBytesAt,
+  recordHeaderBytes,
+  recordKeyBytes,
+  simpleExpiry,
+} from '../storage/record.ts'
 import { MergingIterator } from '../storage/tables/merging-iterator.ts'
 import type { PageReads } from '../storage/tables/page-reads.ts'
 import { compareRecordKey } from '../storage/tables/sstable.ts'

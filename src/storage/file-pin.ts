@@ -8,7 +8,15 @@ import type { Disk } from '../env.ts'
 import { type CommitLog, segmentFileName } from './log/commit-log.ts'
 import { listSegments } from './log/log-recovery.ts'
 import { flushedEdit } from './tables/table-catalog.ts'
-import { encodeStats, type PartitionRange, rowEdits, statsKey, type TableRow, TableRows, type TableStats } from './tables/table-rows.ts'
+import {
+  encodeStats,
+  type PartitionRange,
+  rowEdits,
+  statsKey,
+  type TableRow,
+  TableRows,
+  type TableStats,
+} from './tables/table-rows.ts'
 import type { Tables } from './tables/tables.ts'
 
 /** A log file as the backup must contain it. */

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { ImportReader } from '../../src/cli/import-reader.ts'
 import { decodeBase64, exportLine, parseImportRecord } from '../../src/cli/import-record.ts'
-import { ImportSplitter } from '../../src/cli/import-splitter.ts'
 import { fc } from '../support/property.ts'
 
 const NOW_MS = 1_790_000_000_000
@@ -36,8 +36,8 @@ test('exportLine() output parses back to the same record, for any bytes', () => 
       const lines = all.map(({ key, ...value }) =>
         exportLine(key, { values: [value], siblings: 1, etag: 'e', context: 'c', expiresAtMs: undefined, receipt }),
       )
-      const splitter = new ImportSplitter()
-      const pieces = [...splitter.push(Buffer.from(lines.join(''))), ...splitter.end()]
+      const reader = new ImportReader()
+      const pieces = [...reader.push(Buffer.from(lines.join(''))), ...reader.end()]
       assert.equal(pieces.length, all.length)
       for (const [index, { key, value, contentType, expiresAtMs }] of all.entries()) {
         const parsed = parseImportRecord(pieces[index]!.bytes!, undefined, NOW_MS)

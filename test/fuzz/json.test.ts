@@ -6,8 +6,8 @@ import assert from 'node:assert/strict'
 import { isUtf8 } from 'node:buffer'
 import { SunwiseError } from '../../src/base/errors.ts'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
+import { ImportReader } from '../../src/cli/import-reader.ts'
 import { parseImportRecord } from '../../src/cli/import-record.ts'
-import { ImportSplitter } from '../../src/cli/import-splitter.ts'
 import {
   entryIn,
   errorOfReply,
@@ -18,7 +18,8 @@ import {
 } from '../../src/client/http-answer.ts'
 import { Limits } from '../../src/config.ts'
 import { batchOperationOf } from '../../src/server/http/batch-operation.ts'
-import { JsonElements, type JsonLimits, parseJson } from '../../src/server/http/json-elements.ts'
+import { JsonElements, parseJson } from '../../src/server/http/json-elements.ts'
+import type { JsonLimits } from '../../src/server/http/json-splitter.ts'
 import { fuzz } from './fuzzing.ts'
 
 const limits: JsonLimits = { bytesMax: 600, depthMax: 8, membersMax: 40 }
@@ -176,11 +177,11 @@ fuzz('records of an import come whole from any pieces, and are read or named a p
     words,
     bytesMax: 500,
     look: (input, random) => {
-      const splitter = new ImportSplitter(300)
+      const reader = new ImportReader(300)
       let isAny = false
       let tooLong = 0
       let ordinal = 0
-      const take = (pieces: ReturnType<ImportSplitter['push']>): void => {
+      const take = (pieces: ReturnType<ImportReader['push']>): void => {
         for (const { bytes, problem, ordinal: found } of pieces) {
           assert.equal(found, ++ordinal)
           assert.ok((bytes === undefined) !== (problem === undefined))
@@ -197,11 +198,11 @@ fuzz('records of an import come whole from any pieces, and are read or named a p
       }
       for (let at = 0; at < input.length; ) {
         const bytes = 1 + (random.u32() & 63)
-        take(splitter.push(input.slice(at, at + bytes)))
-        assert.ok(splitter.bytesKept <= 300)
+        take(reader.push(Buffer.from(input.slice(at, at + bytes))))
+        assert.ok(reader.splitter.bytesKept <= 300)
         at += bytes
       }
-      take(splitter.end())
+      take(reader.end())
       const isOneLine = input.length > 300 && input[0] === 0x7b && !input.includes(0x0a)
       if (isOneLine) assert.deepEqual([ordinal, tooLong], [1, 1], 'A record that is too long is reported')
       return isAny

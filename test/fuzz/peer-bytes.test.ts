@@ -4,6 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { crc32 } from 'node:zlib'
+import { ByteBudget } from '../../src/base/byte-budget.ts'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import { decodeMessage, encodeMessage, type MembershipMessage } from '../../src/cluster/membership/messages.ts'
 import {
@@ -23,7 +24,6 @@ import {
   encodeRefused,
   encodeWelcome,
 } from '../../src/host/peer/handshake.ts'
-import { ByteBudget } from '../../src/base/byte-budget.ts'
 import { MessageReader, pieceBytesMin } from '../../src/host/peer/message-reader.ts'
 import { SendQueue } from '../../src/host/peer/send-queue.ts'
 import { decodePeerMessage, encodePeerMessage, type PeerMessage } from '../../src/replication/replica/peer-message.ts'

@@ -1,12 +1,23 @@
 /** Tests the encoding of frames between threads: commands of coordinators, replies of shards. */
 import assert from 'node:assert/strict'
+import { test } from 'node:test'
 import { errorNumberOf } from '../../src/base/errors.ts'
 import type { BucketId } from '../../src/base/ids.ts'
 import { KeyHash } from '../../src/base/key-hash.ts'
 import { partitionOfSlot, slotOfKey } from '../../src/cluster/slots.ts'
 import { LocalHints } from '../../src/replication/repair/local-hints.ts'
 import { emptySet } from '../../src/replication/replica/local-shards.ts'
-import { CommandFlag, FrameKind, highHalf, joinHalves, listCommandBytes, recordsReplyBytes, vectorEntryBytes, writeCommandBytes, writeReplyBytes } from '../../src/shard/command.ts'
+import {
+  CommandFlag,
+  FrameKind,
+  highHalf,
+  joinHalves,
+  listCommandBytes,
+  recordsReplyBytes,
+  vectorEntryBytes,
+  writeCommandBytes,
+  writeReplyBytes,
+} from '../../src/shard/command.ts'
 import { Shard } from '../../src/shard/shard.ts'
 import { ReadResult } from '../../src/storage/memory/resident-reader.ts'
 import { createShardMemory } from '../../src/storage/shard-memory.ts'
@@ -19,7 +30,6 @@ import { emptyTables } from '../storage/sim-tables.ts'
 import { crc32 } from '../storage/store-rig.ts'
 import { bytesOf } from '../support/bytes.ts'
 import { bucketOf } from './shard-rig.ts'
-import { test } from 'node:test'
 
 const bucket = bucketOf({ id: 0x8000_0007 as BucketId, valueBytesMax: 0x20_0000 })
 const key = bytesOf('key-1')

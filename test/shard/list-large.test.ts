@@ -1,11 +1,11 @@
 /** Lists of large hash tags, and lists that read tables from a slow disk. */
 import assert from 'node:assert/strict'
+import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
 import { bytesOf } from '../support/bytes.ts'
 import { scale } from '../tier.ts'
 import { ListRig } from './list-rig.ts'
-import { test } from 'node:test'
 
 /**
  * Maximum number of records in memory that an iteration may visit: those of a page, of the last partition

@@ -3,9 +3,10 @@
  * piece but the last has at least `pieceBytesMin` bytes. So a peer cannot make this node use much
  * more memory than the bytes that it sends.
  */
+
+import type { ByteBudget } from '../../base/byte-budget.ts'
 import { copyOf } from '../../base/bytes.ts'
 import { type FrameFault, readU32 } from './frame.ts'
-import type { ByteBudget } from '../../base/byte-budget.ts'
 
 export const pieceBytesMin = 4096
 /** Size of the header of each entry. */

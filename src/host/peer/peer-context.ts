@@ -1,11 +1,12 @@
 /** State and callbacks that the connections of a transport share. */
+
+import type { Socket } from 'node:net'
 import type { ByteBudget } from '../../base/byte-budget.ts'
 import type { Lane, Random } from '../../env.ts'
 import type { Peer, Respond } from '../../replication/replica/peer-network.ts'
 import type { Versions } from './handshake.ts'
 import type { PeerAddress } from './peer-address.ts'
 import type { PeerCounters, PeerProblem } from './peer-counters.ts'
-import type { Socket } from 'node:net'
 
 export type PeerContext = {
   readonly nodeId: string

@@ -23,18 +23,27 @@
  * next message drops the connection and its queue, and dials again. TCP doubles its pause after
  * each lost packet, so after a partition the old connection may stay silent for minutes.
  */
+
+import type { Socket } from 'node:net'
 import { plainBytes } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
 import type { Lane } from '../../env.ts'
 import { answerBytesMax, encodeFrame, FrameDecoder, type FrameFault, FrameType, readTime } from './frame.ts'
-import { commonVersion, decodeRefused, decodeWelcome, encodeHello, handshakeBytesMax, identityMismatch, versionMismatch } from './handshake.ts'
+import {
+  commonVersion,
+  decodeRefused,
+  decodeWelcome,
+  encodeHello,
+  handshakeBytesMax,
+  identityMismatch,
+  versionMismatch,
+} from './handshake.ts'
 import { parsePeerAddress } from './peer-address.ts'
 import { PeerClock } from './peer-clock.ts'
 import type { PeerContext } from './peer-context.ts'
 import type { PeerProblem } from './peer-counters.ts'
 import { SendQueue } from './send-queue.ts'
 import { StallTimeout } from './stall-timeout.ts'
-import type { Socket } from 'node:net'
 
 /**
  * Maximum number of consecutive connections that may be closed cleanly soon after they opened.

@@ -12,6 +12,7 @@
  * addresses other than loopback only if its operator allows it.
  */
 
+import type { Socket } from 'node:net'
 import { ByteBudget } from '../../base/byte-budget.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
@@ -30,7 +31,6 @@ import { PeerCounters } from './peer-counters.ts'
 import { PeerLink } from './peer-link.ts'
 import { PeerSockets } from './peer-sockets.ts'
 import { PeerWarnings } from './peer-warnings.ts'
-import type { Socket } from 'node:net'
 
 export type PeerTransportOptions = {
   /** Sixteen lower-case hexadecimal digits. */

@@ -6,8 +6,8 @@
  * at most `gatherMsMax`, so that their age is overestimated only slightly.
  */
 import { assert } from '../../base/assert.ts'
-import { FrameType, frameHeaderBytes, sealFrame, writeTime, writeU32 } from './frame.ts'
 import { ByteBudget } from '../../base/byte-budget.ts'
+import { FrameType, frameHeaderBytes, sealFrame, writeTime, writeU32 } from './frame.ts'
 import { continuationBit, entryHeaderBytes, MessageReader } from './message-reader.ts'
 
 export type SendQueueLimits = {

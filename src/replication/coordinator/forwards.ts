@@ -7,6 +7,8 @@
  * (node.ts: receive). So a write without an answer fails at its deadline. It fails earlier only if
  * the other node's process has ended, because a node that is paused or cut off may still start it.
  */
+
+import type { ByteBudget } from '../../base/byte-budget.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import type { Clock } from '../../env.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
@@ -17,7 +19,6 @@ import type { ForwardReplyMessage } from '../replica/peer-message.ts'
 import type { ForwardRequest } from '../replica/remote-replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Callback } from '../requests.ts'
-import type { ByteBudget } from '../../base/byte-budget.ts'
 import type { WriteResult } from './quorum-write.ts'
 
 export type ForwardsOptions = {

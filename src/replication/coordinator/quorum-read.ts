@@ -21,6 +21,7 @@
  * others are asked. If they lack it too, the read fails with SESSION_NOT_MET.
  */
 
+import type { ByteBudget } from '../../base/byte-budget.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { IntMap } from '../../base/int-map.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
@@ -46,7 +47,6 @@ import { allSeen, aloneBit } from '../replica/seen-dots.ts'
 import type { Bucket, Callback, QuorumLevel, Receipt, ReceiptNode } from '../requests.ts'
 import { LatencyEstimate } from './latency-estimate.ts'
 import { NodeMap } from './node-map.ts'
-import type { ByteBudget } from '../../base/byte-budget.ts'
 
 export type QuorumReadsOptions = {
   /** This node. */

@@ -33,7 +33,17 @@ import type { Clock, Random } from '../../env.ts'
 import { type ContextEntry, contextTimeOf } from '../../versions/context.ts'
 import { encodeSet } from '../../versions/set-codec.ts'
 import type { VersionSet } from '../../versions/version-set.ts'
-import { acksNeeded, decodedSet, isTransient, lacksCapacity, nodesOf, quorumNotMet, type ReplicaRefusal, retryDelayMs, tooLate } from '../quorum.ts'
+import {
+  acksNeeded,
+  decodedSet,
+  isTransient,
+  lacksCapacity,
+  nodesOf,
+  quorumNotMet,
+  type ReplicaRefusal,
+  retryDelayMs,
+  tooLate,
+} from '../quorum.ts'
 import type { ForwardMessage } from '../replica/peer-message.ts'
 import { clientCall, type HintSink, type MergeReply } from '../replica/replica.ts'
 import type { Routing } from '../replica/routing.ts'

@@ -15,6 +15,8 @@
  * Has no thread of its own: the caller starts requests and drives them with `tick`.
  * Other components decide which nodes are alive and which own a key.
  */
+
+import { ByteBudget } from '../../base/byte-budget.ts'
 import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
@@ -54,7 +56,6 @@ import type {
 import { checkedContext } from './answers.ts'
 import { Forwards } from './forwards.ts'
 import { type InspectedReplica, KeyInspector } from './key-inspector.ts'
-import { ByteBudget } from '../../base/byte-budget.ts'
 import { type FoundPage, QuorumList } from './quorum-list.ts'
 import { type Found, QuorumReads } from './quorum-read.ts'
 import { QuorumWrites, type WriteRequest, type WriteResult } from './quorum-write.ts'

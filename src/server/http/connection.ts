@@ -10,10 +10,11 @@
  * If a client does not read its answers, its next requests are not started: 64 KiB of pipelined
  * requests can ask for megabytes.
  */
-import type { ByteBudget } from '../../base/byte-budget.ts'
-import type { HttpRequest, RequestConnection } from './http-request.ts'
+
 import type { ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
+import type { ByteBudget } from '../../base/byte-budget.ts'
+import type { HttpRequest, RequestConnection } from './http-request.ts'
 
 /**
  * If more answer bytes than this may be unsent, no further request of the connection is started.

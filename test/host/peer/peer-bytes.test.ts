@@ -1,6 +1,7 @@
 /** Golden bytes of the peer protocol. Other releases must be able to read them. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { ByteBudget } from '../../../src/base/byte-budget.ts'
 import { encodeFrame, FrameDecoder, FrameType } from '../../../src/host/peer/frame.ts'
 import {
   decodeHello,
@@ -11,7 +12,6 @@ import {
   encodeWelcome,
   refusals,
 } from '../../../src/host/peer/handshake.ts'
-import { ByteBudget } from '../../../src/base/byte-budget.ts'
 import { SendQueue } from '../../../src/host/peer/send-queue.ts'
 
 const clusterId = 'c1c2c3c4c5c6c7c8'

@@ -1,4 +1,7 @@
 import assert from 'node:assert/strict'
+import { EventEmitter } from 'node:events'
+import type { Socket } from 'node:net'
+import { test } from 'node:test'
 import { ByteBudget } from '../../../src/base/byte-budget.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { membershipDefaults } from '../../../src/cluster/membership/membership.ts'
@@ -8,9 +11,6 @@ import type { PeerContext } from '../../../src/host/peer/peer-context.ts'
 import { PeerCounters } from '../../../src/host/peer/peer-counters.ts'
 import { PeerLink } from '../../../src/host/peer/peer-link.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
-import { EventEmitter } from 'node:events'
-import type { Socket } from 'node:net'
-import { test } from 'node:test'
 
 /** A socket that never connects. Everything written to it is lost. */
 class LostSocket extends EventEmitter {

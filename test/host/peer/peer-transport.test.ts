@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
+import { test } from 'node:test'
 import { Limits } from '../../../src/config.ts'
 import { answerBytesMax, encodeFrame, FrameType, protocolVersions } from '../../../src/host/peer/frame.ts'
 import { networkSuite } from '../../conformance/network-suite.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { until } from '../../support/wait.ts'
 import { clusterId, helloFrame, idOf, openPeer, type PeerRig, pair, rawConnection, textOf, ways } from './peer-rig.ts'
-import { test } from 'node:test'
 
 for (const [way, optionsOf] of ways) {
   networkSuite(`PeerTransport ${way}`, async (t) => {

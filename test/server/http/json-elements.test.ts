@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { SunwiseError } from '../../../src/base/errors.ts'
-import { JsonElements, type JsonLimits, parseJson } from '../../../src/server/http/json-elements.ts'
+import { JsonElements, parseJson } from '../../../src/server/http/json-elements.ts'
+import type { JsonLimits } from '../../../src/server/http/json-splitter.ts'
 import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 

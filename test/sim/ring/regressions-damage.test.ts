@@ -3,12 +3,12 @@
  * as deleted.
  */
 import assert from 'node:assert/strict'
+import { test } from 'node:test'
 import { partitionOfSlot, slotOfKey } from '../../../src/cluster/slots.ts'
 import { CompareVerb } from '../../../src/shard/command.ts'
 import { RingClient } from './ring-client.ts'
 import { RingSim, type RingSimOptions } from './ring-sim.ts'
 import type { SimNode } from './sim-node.ts'
-import { test } from 'node:test'
 
 const keys = Array.from({ length: 400 }, (_, index) => `{tag${index % 4}}key${index}`)
 const contentOf = (key: string, round = 0): string => `${key} ${round}`.padEnd(100)

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict'
+import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { retirementMarker, sealGroup, secondMarkerOffset } from '../../../src/storage/log/log-group.ts'
@@ -9,7 +10,6 @@ import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 import { seal } from '../seal.ts'
 import { decodeLogged, type LogReading, logDirectory, readLog, StoreRig } from '../store-rig.ts'
-import { test } from 'node:test'
 
 /**
  * One group of an undamaged log. It is parsed as log-group.ts describes it, without the code under

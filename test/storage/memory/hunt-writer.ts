@@ -4,6 +4,9 @@
  * new memory. The disk discards all data, because only memory is tested.
  */
 import assert from 'node:assert/strict'
+import { availableParallelism } from 'node:os'
+import { Worker } from 'node:worker_threads'
+import { crc32 as nativeCrc32 } from 'node:zlib'
 import { KeyHash } from '../../../src/base/key-hash.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfSlot, slotOfKey } from '../../../src/cluster/slots.ts'
@@ -16,12 +19,17 @@ import { Store } from '../../../src/storage/store.ts'
 import { logSecret } from '../seal.ts'
 import { emptyTables } from '../sim-tables.ts'
 import { type HuntReport, type HuntRound, hashSeed } from './hunt-reader.ts'
-import { fillValue, HuntFlag, type HuntShared, isDeletion, keyName, valueBytesMax, valueBytesOf } from './hunt-values.ts'
+import {
+  fillValue,
+  HuntFlag,
+  type HuntShared,
+  isDeletion,
+  keyName,
+  valueBytesMax,
+  valueBytesOf,
+} from './hunt-values.ts'
 import type { ReaderFaults } from './hunted-reader.ts'
 import { workedMs } from './worked-ms.ts'
-import { availableParallelism } from 'node:os'
-import { Worker } from 'node:worker_threads'
-import { crc32 as nativeCrc32 } from 'node:zlib'
 
 const bucketId = 3
 const noBytes = new Uint8Array(0)

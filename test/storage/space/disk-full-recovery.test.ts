@@ -3,9 +3,9 @@
  * space is freed again.
  */
 import assert from 'node:assert/strict'
+import { test } from 'node:test'
 import { scale } from '../../tier.ts'
 import { DiskFullRig } from './disk-full-rig.ts'
-import { test } from 'node:test'
 
 const KiB = 1024
 const keyOf = (index: number): string => `{${index % 499}}key${index}`

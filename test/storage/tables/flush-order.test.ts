@@ -1,5 +1,6 @@
 /** Tests the order of a flush and the log's syncs and retirements, one disk operation at a time. */
 import assert from 'node:assert/strict'
+import { test } from 'node:test'
 import { KeyHash } from '../../../src/base/key-hash.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfSlot, slotOfKey } from '../../../src/cluster/slots.ts'
@@ -17,7 +18,6 @@ import { bytesOf, textOf } from '../../support/bytes.ts'
 import { logSecret } from '../seal.ts'
 import { crc32, logDirectory } from '../store-rig.ts'
 import { valueSet } from './table-rig.ts'
-import { test } from 'node:test'
 
 const segmentBytes = 16_384
 /** Room for 12 segments besides the memory of tables. */

@@ -6,6 +6,7 @@
  * The bound compares the size of files on disk with the records of live keys.
  */
 import assert from 'node:assert/strict'
+import { type TestContext, test } from 'node:test'
 import { bucketIdOf } from '../../../src/base/ids.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Limits } from '../../../src/config.ts'
@@ -20,7 +21,6 @@ import { bytesOf } from '../../support/bytes.ts'
 import { scale } from '../../tier.ts'
 import { crc32 } from '../store-rig.ts'
 import { zstd } from './table-rig.ts'
-import { type TestContext, test } from 'node:test'
 
 const KiB = 1024
 const valueBytes = 900

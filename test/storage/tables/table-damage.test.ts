@@ -6,12 +6,13 @@
  * survives a restart.
  */
 import assert from 'node:assert/strict'
+import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { firstPartitionOfShard } from '../../../src/cluster/slots.ts'
 import { zstd } from '../../../src/host/os/native-codes.ts'
-import { runsMax } from '../../../src/storage/tables/compaction-policy.ts'
 import { compact } from '../../../src/storage/tables/compaction.ts'
+import { runsMax } from '../../../src/storage/tables/compaction-policy.ts'
 import { flush } from '../../../src/storage/tables/flush.ts'
 import { reshardTables } from '../../../src/storage/tables/table-catalog.ts'
 import { checkTableFile } from '../../../src/storage/tables/table-check.ts'
@@ -24,7 +25,6 @@ import { SimJobs } from '../../sim/sim-jobs.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
 import { scale } from '../../tier.ts'
 import { crc32 } from '../store-rig.ts'
-import { test } from 'node:test'
 
 const tools = { crc32, codec: zstd }
 

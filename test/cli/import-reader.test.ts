@@ -1,25 +1,25 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ImportSplitter, type Piece } from '../../src/cli/import-splitter.ts'
+import { ImportReader, type Piece } from '../../src/cli/import-reader.ts'
 import { fc } from '../support/property.ts'
 
 /** Returns all pieces of `input`, which is fed in chunks that end at `cuts`. */
 function split(input: string | Uint8Array, cuts: readonly number[] = [], recordBytesMax?: number): Piece[] {
   const bytes = Buffer.from(input)
-  const splitter = new ImportSplitter(recordBytesMax)
+  const reader = new ImportReader(recordBytesMax)
   const pieces: Piece[] = []
   let start = 0
   for (const cut of [...cuts.map((each) => each % (bytes.length + 1)).sort((a, b) => a - b), bytes.length]) {
-    pieces.push(...splitter.push(Buffer.from(bytes.subarray(start, cut))))
+    pieces.push(...reader.push(Buffer.from(bytes.subarray(start, cut))))
     start = cut
   }
-  return [...pieces, ...splitter.end()]
+  return [...pieces, ...reader.end()]
 }
 
 const texts = (pieces: readonly Piece[]): (string | undefined)[] =>
   pieces.map(({ bytes, problem }) => (bytes === undefined ? `! ${problem}` : Buffer.from(bytes).toString()))
 
-test('ImportSplitter splits lines and skips empty ones', () => {
+test('ImportReader splits lines and skips empty ones', () => {
   assert.deepEqual(texts(split('{"a":1}\n\r\n  {"b":2}\r\n\n{"c":3}')), ['{"a":1}', '{"b":2}', '{"c":3}'])
   assert.deepEqual(
     split('\n{"a":1}\n\nx\n').map(({ ordinal, location }) => [ordinal, location]),
@@ -32,12 +32,12 @@ test('ImportSplitter splits lines and skips empty ones', () => {
     assert.deepEqual(split(empty), [], JSON.stringify(empty))
 })
 
-test('ImportSplitter returns the elements of a JSON array unchanged', () => {
+test('ImportReader returns the elements of a JSON array unchanged', () => {
   const elements = ['{"a":[1,{"b":"]}"}]}', '[1, 2]', '"x,]\\"\\\\"', '-1.5e3', 'null', '{ "c" : "\\u005d" }']
   assert.deepEqual(texts(split(`\ufeff [${elements.join(' ,\n ')}]\n`)), elements)
 })
 
-test('ImportSplitter returns the same records however the input is split into chunks', () => {
+test('ImportReader returns the same records however the input is split into chunks', () => {
   fc.assert(
     fc.property(
       fc.array(fc.jsonValue(), { maxLength: 8 }),
@@ -52,7 +52,7 @@ test('ImportSplitter returns the same records however the input is split into ch
   )
 })
 
-test('ImportSplitter handles any bytes in any chunks, within its record limit', () => {
+test('ImportReader handles any bytes in any chunks, within its record limit', () => {
   const byte = fc.constantFrom(...Buffer.from('[]{},"\\ \n:a\u00ff1'))
   fc.assert(
     fc.property(fc.array(byte, { maxLength: 60 }), fc.array(fc.nat(), { maxLength: 6 }), (input, cuts) => {
@@ -68,7 +68,7 @@ test('ImportSplitter handles any bytes in any chunks, within its record limit', 
   )
 })
 
-test('ImportSplitter skips a record that is too long and reads on', () => {
+test('ImportReader skips a record that is too long and reads on', () => {
   const long = `{"a":"${'x'.repeat(50)}"}`
   assert.deepEqual(texts(split(`{"b":1}\n${long}\n{"c":2}\n`, [15, 30], 20)), [
     '{"b":1}',
@@ -82,18 +82,18 @@ test('ImportSplitter skips a record that is too long and reads on', () => {
   ])
 })
 
-test('ImportSplitter does not buffer a record beyond its limit', () => {
+test('ImportReader does not buffer a record beyond its limit', () => {
   for (const opening of ['{"a":"', '[{"a":"']) {
-    const splitter = new ImportSplitter(1_000)
-    splitter.push(Buffer.from(opening))
+    const reader = new ImportReader(1_000)
+    reader.push(Buffer.from(opening))
     for (let chunk = 0; chunk < 100; chunk++) {
-      assert.deepEqual(splitter.push(Buffer.alloc(400, 'x')), [])
-      assert.ok(splitter.bytesKept <= 1_000, `${splitter.bytesKept} bytes kept`)
+      assert.deepEqual(reader.push(Buffer.alloc(400, 'x')), [])
+      assert.ok(reader.splitter.bytesKept <= 1_000, `${reader.splitter.bytesKept} bytes kept`)
     }
   }
 })
 
-test('ImportSplitter stops at the first syntax error between array elements', () => {
+test('ImportReader stops at the first syntax error between array elements', () => {
   const faults: [string, string[]][] = [
     ['[{"a":1}', ['{"a":1}', '! the JSON array is not closed: the input may have been cut short']],
     ['[{"a":1', ['! the JSON array is not closed: the input may have been cut short']],
@@ -106,8 +106,8 @@ test('ImportSplitter stops at the first syntax error between array elements', ()
     ['[1}', ['1', '! a comma is missing between two elements of the JSON array']],
   ]
   for (const [input, expected] of faults) assert.deepEqual(texts(split(input)), expected, input)
-  const splitter = new ImportSplitter()
-  splitter.push(Buffer.from('[}'))
-  assert.equal(splitter.isBroken, true)
-  assert.deepEqual([...splitter.push(Buffer.from('{"a":1}]')), ...splitter.end()], [])
+  const reader = new ImportReader()
+  reader.push(Buffer.from('[}'))
+  assert.equal(reader.splitter.isStopped, true)
+  assert.deepEqual([...reader.push(Buffer.from('{"a":1}]')), ...reader.end()], [])
 })

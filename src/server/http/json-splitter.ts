@@ -1,0 +1,209 @@
+/**
+ * Finds the elements of JSON text while it arrives in chunks, and checks their limits. It does not
+ * parse them. Request bodies (json-elements.ts) and imports (cli/import-reader.ts) use it.
+ *
+ *     [ {...} , {...} ]          array
+ *     {...} \n {...} \n          lines; blank lines are skipped
+ *     {...}                      document: the whole text is one element
+ *
+ * Between chunks it keeps at most one element of `bytesMax`. Its time is linear in the input.
+ */
+import { GatheredBytes } from './gathered-bytes.ts'
+
+/** `detect` skips a byte order mark. The text is an array if it begins with `[`, otherwise lines. */
+export type JsonForm = 'array' | 'lines' | 'document' | 'detect'
+
+/** Limits of one element. */
+export type JsonLimits = {
+  readonly bytesMax: number
+  /** Maximum nesting of arrays and objects. */
+  readonly depthMax: number
+  /** Maximum number of object members and array items, at all depths together. */
+  readonly membersMax: number
+}
+
+/** After `tooLong` the splitter continues with the next element. Any other fault stops it. */
+export type JsonFault =
+  | 'tooLong'
+  | 'tooDeep'
+  | 'tooManyMembers'
+  | 'notArray'
+  | 'missingElement'
+  | 'missingComma'
+  | 'textAfterArray'
+  | 'notClosed'
+
+export type JsonSink = {
+  /**
+   * Receives an element without surrounding white space. `bytes` is the current chunk, unless the
+   * element began in an earlier one. If the element is an object, it has `topMembers` members.
+   */
+  element(bytes: Buffer, from: number, to: number, topMembers: number): void
+  fault(fault: JsonFault): void
+}
+
+type State = 'start' | 'beforeFirst' | 'beforeElement' | 'element' | 'afterElement' | 'afterArray' | 'stopped'
+
+const quote = 0x22
+const backslash = 0x5c
+const comma = 0x2c
+const colon = 0x3a
+const newline = 0x0a
+const openBracket = 0x5b
+const closeBracket = 0x5d
+const openBrace = 0x7b
+const closeBrace = 0x7d
+const byteOrderMark = [0xef, 0xbb, 0xbf]
+
+const isSpace = (byte: number): boolean => byte === 0x20 || byte === newline || byte === 0x0d || byte === 0x09
+const isDelimiter = (byte: number): boolean => byte === comma || byte === closeBracket || byte === closeBrace
+
+/** Call `push` for each chunk, then `end`. */
+export class JsonSplitter {
+  readonly #limits: JsonLimits
+  readonly #sink: JsonSink
+  #form: JsonForm
+  #state: State
+  #byteOrderBytes = 0
+  #line = 1
+  /** The part of the element in earlier chunks, unless that is too long, and its length. */
+  readonly #carried = new GatheredBytes()
+  #carriedBytes = 0
+  #depth = 0
+  /** Colons and commas outside strings, and the colons at depth 1 among them. */
+  #members = 0
+  #topMembers = 0
+  #isInString = false
+  #isEscaped = false
+
+  constructor(form: JsonForm, limits: JsonLimits, sink: JsonSink) {
+    this.#form = form
+    this.#limits = limits
+    this.#sink = sink
+    this.#state = form === 'array' || form === 'detect' ? 'start' : 'beforeElement'
+  }
+
+  /** The number of the current line, from 1. Undefined unless the text consists of lines. */
+  get line(): number | undefined {
+    return this.#form === 'lines' ? this.#line : undefined
+  }
+
+  /** Whether a fault has made the rest of the text unreadable. */
+  get isStopped(): boolean {
+    return this.#state === 'stopped'
+  }
+
+  /** Bytes kept of the unfinished element. */
+  get bytesKept(): number {
+    return this.#carried.length
+  }
+
+  /** The chunk must not change afterwards. */
+  push(chunk: Buffer): void {
+    for (let at = 0; at < chunk.length && this.#state !== 'stopped'; ) {
+      if (this.#state === 'element') at = this.#readElement(chunk, at)
+      else if (this.#readBetween(chunk[at]!)) at++
+    }
+  }
+
+  end(): void {
+    if (this.#form !== 'array') {
+      if (this.#state === 'element') this.#endElement(Buffer.alloc(0), 0, 0)
+    } else if (this.#state !== 'afterArray' && this.#state !== 'stopped') this.#stop('notClosed')
+  }
+
+  /** Handles a byte between elements. Returns false if the next state must read it again. */
+  #readBetween(byte: number): boolean {
+    const state = this.#state
+    if (this.#form === 'detect' && byte === byteOrderMark[this.#byteOrderBytes]) this.#byteOrderBytes++
+    else if (isSpace(byte)) this.#line += byte === newline ? 1 : 0
+    else if (state === 'start') {
+      if (this.#form === 'detect') this.#form = byte === openBracket ? 'array' : 'lines'
+      if (this.#form === 'lines') return this.#beginElement()
+      if (byte === openBracket) this.#state = 'beforeFirst'
+      else this.#stop('notArray')
+    } else if (state === 'afterArray') this.#stop('textAfterArray')
+    else if (byte === closeBracket && state !== 'beforeElement') this.#state = 'afterArray'
+    else if (state === 'afterElement') {
+      if (byte === comma) this.#state = 'beforeElement'
+      else this.#stop('missingComma')
+    } else if (this.#form === 'array' && isDelimiter(byte)) this.#stop('missingElement')
+    else return this.#beginElement()
+    return true
+  }
+
+  #beginElement(): false {
+    this.#state = 'element'
+    this.#depth = 0
+    this.#members = 0
+    this.#topMembers = 0
+    this.#isInString = false
+    this.#isEscaped = false
+    return false
+  }
+
+  /** Reads to the end of the element or of the chunk, and returns that position. */
+  #readElement(chunk: Buffer, from: number): number {
+    const isArray = this.#form === 'array'
+    const lineEnd = this.#form === 'lines' ? chunk.indexOf(newline, from) : -1
+    const end = lineEnd === -1 ? chunk.length : lineEnd
+    for (let at = from; at < end; at++) {
+      if (this.#isEscaped) {
+        this.#isEscaped = false
+      } else if (this.#isInString) {
+        while (at < end && chunk[at] !== quote && chunk[at] !== backslash) at++
+        if (at === end) break
+        if (chunk[at] === backslash) this.#isEscaped = true
+        else if (isArray && this.#depth === 0) return this.#endElement(chunk, from, at + 1)
+        else this.#isInString = false
+      } else {
+        const byte = chunk[at]!
+        // A number, `true`, `false` or `null` has no last byte that marks its end.
+        if (isArray && this.#depth === 0 && (isDelimiter(byte) || isSpace(byte))) {
+          return this.#endElement(chunk, from, at)
+        }
+        if (byte === quote) this.#isInString = true
+        else if (byte === colon || byte === comma) {
+          if (byte === colon && this.#depth === 1) this.#topMembers++
+          if (++this.#members > this.#limits.membersMax) return this.#stop('tooManyMembers')
+        } else if (byte === openBrace || byte === openBracket) {
+          if (++this.#depth > this.#limits.depthMax) return this.#stop('tooDeep')
+        } else if (byte === closeBrace || byte === closeBracket) {
+          if (--this.#depth === 0 && isArray) return this.#endElement(chunk, from, at + 1)
+        }
+      }
+    }
+    if (lineEnd !== -1) return this.#endElement(chunk, from, lineEnd)
+    this.#carriedBytes += end - from
+    if (this.#carriedBytes <= this.#limits.bytesMax) this.#carried.add(chunk.subarray(from))
+    return end
+  }
+
+  /** Passes the element that ends at `to` to the sink. Returns `to`. */
+  #endElement(chunk: Buffer, from: number, to: number): number {
+    const carriedBytes = this.#carriedBytes
+    this.#carriedBytes = 0
+    this.#state = this.#form === 'array' ? 'afterElement' : 'beforeElement'
+    if (carriedBytes + to - from > this.#limits.bytesMax) {
+      this.#carried.take()
+      this.#sink.fault('tooLong')
+    } else if (carriedBytes === 0) this.#emit(chunk, from, to)
+    else {
+      if (to > from) this.#carried.add(chunk.subarray(from, to))
+      this.#emit(this.#carried.take(), 0, carriedBytes + to - from)
+    }
+    return to
+  }
+
+  #emit(bytes: Buffer, from: number, to: number): void {
+    let end = to
+    while (isSpace(bytes[end - 1]!)) end--
+    this.#sink.element(bytes, from, end, this.#topMembers)
+  }
+
+  #stop(fault: JsonFault): 0 {
+    this.#state = 'stopped'
+    this.#sink.fault(fault)
+    return 0
+  }
+}
