@@ -21,23 +21,20 @@ import {
 import { bytesOf, textOf } from './support/bytes.ts'
 import { hasCode, rejectsWith } from './support/errors.ts'
 import { fc } from './support/property.ts'
-import { temporaryDirectory } from './support/temporary-directory.ts'
+import { temporaryPath } from './support/temporary-directory.ts'
 import { runProcess } from './support/test-process.ts'
 import { until } from './support/wait.ts'
 import { scale } from './tier.ts'
 
 const MiB = 1024 * 1024
 
-const root = temporaryDirectory()
-let directories = 0
-const newDirectory = (): string => join(root, `store-${directories++}`)
 const openAt = (dir: string, options: Partial<OpenOptions> = {}): Promise<LocalStore> =>
   open({ dir, shards: 1, memoryBytes: 288 * MiB, ...options })
 
 let store: LocalStore
 
 before(async () => {
-  store = await openAt(newDirectory(), { shards: 2 })
+  store = await openAt(temporaryPath(), { shards: 2 })
 })
 
 after(async () => {
@@ -112,7 +109,7 @@ test('Store.getInto() writes at the start of the given view, aligned or not', as
 })
 
 test('A read receipt reports durable only while no write skipped the sync', async () => {
-  await using fresh = await openAt(newDirectory(), { shards: 1 })
+  await using fresh = await openAt(temporaryPath(), { shards: 1 })
   assert.equal((await fresh.put('synced', '1')).receipt.durable, true)
   assert.equal((await fresh.get('synced'))!.receipt.durable, true)
   // The first such write is still synced, while the catalog records that later ones are not.
@@ -327,7 +324,7 @@ test('A write without a context replaces all siblings', async () => {
 })
 
 test('The caller may reuse a key buffer as soon as a call has returned', async () => {
-  await using store = await openAt(newDirectory())
+  await using store = await openAt(temporaryPath())
   const key = Buffer.from('mine')
   const writing = store.put(key, 'value')
   key.fill(0x78)
@@ -498,7 +495,7 @@ test('Values above the size limit are refused', async () => {
 })
 
 test('Values of 16 MiB work if the store allows them (slow)', { timeout: 240_000 }, async () => {
-  const dir = newDirectory()
+  const dir = temporaryPath()
   const options = { valueBytesMax: 16 * MiB, memoryBytes: 1100 * MiB }
   const value = Buffer.alloc(16 * MiB)
   for (let at = 0; at < value.length; at += 4) value.writeUInt32LE(at, at)
@@ -536,7 +533,7 @@ test('Siblings that exceed the combined size limit are VERSION_SET_TOO_LARGE', a
 test('Data beyond the memory budget moves to tables and survives a restart (slow)', {
   timeout: 240_000,
 }, async () => {
-  const directory = newDirectory()
+  const directory = temporaryPath()
   const options = { memoryBytes: 68 * MiB, durability: 'os' } as const
   // Writers wait for the disk, which may be slow.
   const patient = { timeoutMs: 30_000 }
@@ -768,7 +765,7 @@ test('A bucket with conflict "lww" keeps one value whatever the contexts', async
 // Opening and closing.
 
 test('open() refuses invalid options with BAD_CONFIG', async () => {
-  const dir = newDirectory()
+  const dir = temporaryPath()
   for (const options of [
     { shards: -1 },
     { shards: 1.5 },
@@ -792,7 +789,7 @@ test('open() of a path that is not a directory is DIRECTORY_UNUSABLE', async () 
 })
 
 test('A directory can be opened once at a time and is free again after close()', async () => {
-  const dir = newDirectory()
+  const dir = temporaryPath()
   const first = await openAt(dir)
   await first.put('key', 'value')
   const error = await rejectsWith(openAt(dir), 'DIRECTORY_LOCKED')
@@ -805,7 +802,7 @@ test('A directory can be opened once at a time and is free again after close()',
 })
 
 test('After close() every call fails with CLOSED, and a second close() waits for the first', async () => {
-  const dir = newDirectory()
+  const dir = temporaryPath()
   const closed = await openAt(dir)
   const bucket = closed.bucket('default')
   const underWay = closed.put('under way', 'value')
@@ -831,7 +828,7 @@ test('After close() every call fails with CLOSED, and a second close() waits for
 })
 
 test('"await using" closes the store at the end of its block', async () => {
-  const dir = newDirectory()
+  const dir = temporaryPath()
   let left: LocalStore
   {
     await using inside = await openAt(dir)
@@ -846,7 +843,7 @@ test('"await using" closes the store at the end of its block', async () => {
 test('Changing the shard count keeps values, siblings, deletes, expiry, buckets and contexts (slow)', {
   timeout: 240_000,
 }, async () => {
-  const dir = newDirectory()
+  const dir = temporaryPath()
   let reopened = await openAt(dir, { shards: 1 })
   const count = 500
   await reopened.putBucket('kept', { ttlMs: 500_000 })
@@ -892,7 +889,7 @@ test('A process with an open, idle store exits by itself after its last write se
   timeout: 240_000,
 }, async () => {
   for (const mode of ['idle', 'pending']) {
-    const dir = newDirectory()
+    const dir = temporaryPath()
     const program = join(import.meta.dirname, 'process', 'idle-store.ts')
     const { code, stdout, stderr } = await runProcess([process.execPath, program, dir, mode])
     assert.equal(code, 0, stderr)
@@ -1095,7 +1092,7 @@ class Modelled {
 test('Store behaves like a map of version sets across restarts with any number of shards (slow)', {
   timeout: 600_000 * scale,
 }, async () => {
-  const dir = newDirectory()
+  const dir = temporaryPath()
   let opened = await openAt(dir)
   let runs = 0
   try {
@@ -1121,14 +1118,14 @@ test('Store behaves like a map of version sets across restarts with any number o
 
 test('An unknown option is refused with the correct name', async () => {
   const unknown = (options: object): object => options
-  const kept = await rejectsWith(store.backup(newDirectory(), unknown({ kept: 1 })), 'BAD_REQUEST')
+  const kept = await rejectsWith(store.backup(temporaryPath(), unknown({ kept: 1 })), 'BAD_REQUEST')
   assert.match(kept.message, /'kept'; did you mean 'keep'/)
-  const memory = await rejectsWith(openAt(newDirectory(), unknown({ memory: '5mb' })), 'BAD_CONFIG')
+  const memory = await rejectsWith(openAt(temporaryPath(), unknown({ memory: '5mb' })), 'BAD_CONFIG')
   assert.match(memory.message, /'memory'; use 'memoryBytes' instead/)
 })
 
 test('A store with one key takes about 1 MiB on disk, also after restarts', async () => {
-  const dir = newDirectory()
+  const dir = temporaryPath()
   for (let run = 0; run < 2; run++) {
     await using small = await open({ dir, shards: 2 })
     await small.put('greeting', 'hello')

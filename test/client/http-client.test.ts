@@ -4,13 +4,12 @@ import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type ErrorCode, type Outcome, SunwiseError } from '../../src/base/errors.ts'
 import { HttpClient } from '../../src/client/http-client.ts'
+import { bytesOf } from '../support/bytes.ts'
 import { rejectsWith } from '../support/errors.ts'
 import { listen } from '../support/listen.ts'
 import { fc } from '../support/property.ts'
 import { until } from '../support/wait.ts'
 import { FakeServer } from './fake-server.ts'
-
-const bytes = (text: string): Uint8Array => Buffer.from(text)
 
 test('HttpClient round-trips any key and value', async () => {
   await using server = await FakeServer.start()
@@ -55,7 +54,7 @@ test('HttpClient.get() distinguishes absent, single and sibling values', async (
 test('HttpClient sends context, preconditions, TTL and deadline in the documented form', async () => {
   await using server = await FakeServer.start()
   await using client = new HttpClient({ endpoint: server.origin, bucket: 'default' })
-  const { etag } = await client.put('a/b', bytes('1'), { context: 'c1', ttlMs: 1500, w: 'all', timeoutMs: 9000 })
+  const { etag } = await client.put('a/b', bytesOf('1'), { context: 'c1', ttlMs: 1500, w: 'all', timeoutMs: 9000 })
   const sent = server.requests.at(-1)!
   assert.equal(sent.path, '/v1/kv/default/YS9i')
   assert.deepEqual(Object.fromEntries(sent.query), {
@@ -66,10 +65,10 @@ test('HttpClient sends context, preconditions, TTL and deadline in the documente
     receipt: '1',
   })
   assert.equal(sent.headers['sunwise-context'], 'c1')
-  await client.put('a/b', bytes('2'), { ifMatch: [etag!] })
+  await client.put('a/b', bytesOf('2'), { ifMatch: [etag!] })
   assert.equal(server.requests.at(-1)!.headers['if-match'], `"${etag}"`)
-  await rejectsWith(client.put('a/b', bytes('3'), { ifMatch: [etag!] }), 'PRECONDITION_FAILED', 'none')
-  await rejectsWith(client.put('a/b', bytes('3'), { ifNoneMatch: '*' }), 'PRECONDITION_FAILED')
+  await rejectsWith(client.put('a/b', bytesOf('3'), { ifMatch: [etag!] }), 'PRECONDITION_FAILED', 'none')
+  await rejectsWith(client.put('a/b', bytesOf('3'), { ifNoneMatch: '*' }), 'PRECONDITION_FAILED')
   const failure = await client.delete('a/b', { ifMatch: ['x'] }).catch((error: unknown) => error)
   assert.ok(failure instanceof SunwiseError)
   assert.equal(failure.extra?.['etag'], '2')
@@ -88,7 +87,7 @@ test('HttpClient.batch() returns one result per operation, in order', async () =
     { op: 'get', key: raw },
     { op: 'get', key: 'absent' },
     { op: 'delete', key: raw },
-    { op: 'put', key: 'text', value: bytes('grüß') },
+    { op: 'put', key: 'text', value: bytesOf('grüß') },
   ])
   assert.deepEqual(
     results.map(({ status }) => status),
@@ -164,21 +163,21 @@ test('HttpClient retries only requests that surely had no effect', async () => {
     }
   }
   failFirst(2, 'OVERLOADED')
-  await client.put('k', bytes('v'))
+  await client.put('k', bytesOf('v'))
   assert.equal(server.requests.length, 3)
   failFirst(1, 'QUORUM_NOT_MET')
-  await rejectsWith(client.put('k', bytes('w')), 'QUORUM_NOT_MET', 'unknown')
+  await rejectsWith(client.put('k', bytesOf('w')), 'QUORUM_NOT_MET', 'unknown')
   assert.equal(server.requests.length, 1, 'a write with an unknown outcome is not repeated')
   failFirst(1, 'QUORUM_NOT_MET', { outcome: 'none' })
-  await client.put('k', bytes('x'))
+  await client.put('k', bytesOf('x'))
   assert.equal(server.requests.length, 2)
   failFirst(1, 'QUORUM_NOT_MET')
   assert.equal((await client.get('k')).values.length, 1, 'a read is repeated')
   failFirst(1, 'STORE_FULL')
-  await rejectsWith(client.put('k', bytes('y')), 'STORE_FULL', 'none')
+  await rejectsWith(client.put('k', bytesOf('y')), 'STORE_FULL', 'none')
   assert.equal(server.requests.length, 1, 'an error that is not retryable is not retried')
   failFirst(1000, 'OVERLOADED')
-  await rejectsWith(client.put('k', bytes('z')), 'OVERLOADED', 'none')
+  await rejectsWith(client.put('k', bytesOf('z')), 'OVERLOADED', 'none')
   assert.equal(server.requests.length, 5, 'attempts are bounded')
 })
 
@@ -197,9 +196,9 @@ test('HttpClient calls settle by their deadline with the correct outcome', async
   await using server = await FakeServer.start()
   await using client = new HttpClient({ endpoint: server.origin, timeoutMs: 60 })
   // Connects first. After a timeout while connecting, the outcome would be `none`.
-  await client.put('k', bytes('v'), { timeoutMs: 30_000 })
+  await client.put('k', bytesOf('v'), { timeoutMs: 30_000 })
   server.intercept = () => true
-  await rejectsWith(client.put('k', bytes('v')), 'TIMEOUT', 'unknown')
+  await rejectsWith(client.put('k', bytesOf('v')), 'TIMEOUT', 'unknown')
   await rejectsWith(client.get('k'), 'TIMEOUT', 'none')
   await rejectsWith(client.get('k', { timeoutMs: 0 }), 'BAD_TIMEOUT', 'none')
 })
@@ -237,9 +236,9 @@ test('An aborted HttpClient request ends and leaves no abort listener', async ()
     controller.abort()
     return true
   }
-  await rejectsWith(client.put('k', bytes('v'), { signal }), 'ABORTED', 'unknown')
+  await rejectsWith(client.put('k', bytesOf('v'), { signal }), 'ABORTED', 'unknown')
   assert.equal(listeners, 0)
-  await rejectsWith(client.put('k', bytes('v'), { signal }), 'ABORTED', 'none')
+  await rejectsWith(client.put('k', bytesOf('v'), { signal }), 'ABORTED', 'none')
 })
 
 test('HttpClient reports that nothing was written when no server listens', async () => {
@@ -247,7 +246,7 @@ test('HttpClient reports that nothing was written when no server listens', async
   const port = await listen(listener)
   await new Promise((resolve) => listener.close(resolve))
   await using client = new HttpClient({ endpoint: `http://127.0.0.1:${port}`, attemptsMax: 2 })
-  await rejectsWith(client.put('k', bytes('v')), 'NOT_READY', 'none')
+  await rejectsWith(client.put('k', bytesOf('v')), 'NOT_READY', 'none')
 })
 
 test('HttpClient reports a write as unknown after a lost connection, and retries a read', async () => {
@@ -257,7 +256,7 @@ test('HttpClient reports a write as unknown after a lost connection, and retries
     response.socket!.destroy()
     return true
   }
-  await rejectsWith(client.put('k', bytes('v')), 'NOT_READY', 'unknown')
+  await rejectsWith(client.put('k', bytesOf('v')), 'NOT_READY', 'unknown')
   assert.equal(server.requests.length, 1)
   let left = 2
   server.intercept = (_, response) => {
@@ -284,7 +283,7 @@ test('HttpClient maps unexpected replies to error codes', async () => {
       response.end(body)
       return true
     }
-    await rejectsWith(client.put('k', bytes('v')), code, outcome)
+    await rejectsWith(client.put('k', bytesOf('v')), code, outcome)
   }
   server.intercept = (_, response) => {
     response.writeHead(200, { 'content-type': 'application/json' })
@@ -351,7 +350,7 @@ test('HttpClient resets the connection of a timed-out write, so that it cannot a
   const port = await listen(server)
   try {
     await using client = new HttpClient({ endpoint: `http://127.0.0.1:${port}` })
-    await rejectsWith(client.put(bytes('k'), bytes('v'), { timeoutMs: 500 }), 'TIMEOUT', 'unknown')
+    await rejectsWith(client.put(bytesOf('k'), bytesOf('v'), { timeoutMs: 500 }), 'TIMEOUT', 'unknown')
     await until('the server sees the end', () => ended.length > 0)
     assert.deepEqual(ended, ['ECONNRESET'])
   } finally {
@@ -363,7 +362,7 @@ test('HttpClient sends no key or bucket name that a proxy could rewrite', async 
   await using server = await FakeServer.start()
   await using client = new HttpClient({ endpoint: server.origin })
   for (const key of ['user:42', '..', 'a.', 'a//b', 'a%2Fb', 'a\\b', 'a;b', 'a+b', 'a b', '\u00fc']) {
-    await client.put(key, bytes(key))
+    await client.put(key, bytesOf(key))
     const { path, query } = server.requests.at(-1)!
     const segment = /^\/v1\/kv\/default\/([\w:-]+)$/.exec(path)![1]!
     assert.equal(query.has('key64') ? Buffer.from(segment, 'base64url').toString() : segment, key)

@@ -11,12 +11,9 @@ import { NodeHost } from '../../src/host/node-host.ts'
 import { HostCatalog } from '../../src/host/os/catalog.ts'
 import { open } from '../../src/index.ts'
 import { rejectsWith } from '../support/errors.ts'
-import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { temporaryPath } from '../support/temporary-directory.ts'
 
 const MiB = 1024 * 1024
-const root = temporaryDirectory()
-let directories = 0
-const newDirectory = (): string => join(root, `data-${directories++}`)
 
 function start(
   directory: string,
@@ -49,7 +46,7 @@ async function rowsOf<Row>(directory: string, read: (record: NodeRecord) => Row 
 }
 
 test('NodeHost.start() creates a private directory and starts all shards', async () => {
-  const directory = join(newDirectory(), 'deep', 'inside')
+  const directory = join(temporaryPath(), 'deep', 'inside')
   const node = await start(directory, { shards: 2, memoryBytes: 160 * MiB })
   assert.equal(node.shards, 2)
   assert.equal(statSync(directory).mode & 0o777, 0o700)
@@ -64,7 +61,7 @@ test('NodeHost.start() creates a private directory and starts all shards', async
 })
 
 test('NodeHost keeps its identity and actor across clean stops and clears its unsynced flag', async () => {
-  const directory = newDirectory()
+  const directory = temporaryPath()
   const first = await start(directory, { durability: 'os' })
   const { nodeId } = first.identity
   await first.close()
@@ -79,7 +76,7 @@ test('NodeHost keeps its identity and actor across clean stops and clears its un
 })
 
 test('NodeHost takes a new actor if unsynced writes may have been lost', async () => {
-  const directory = newDirectory()
+  const directory = temporaryPath()
   await (await start(directory)).close()
   const before = await rowsOf(directory, async (record) => {
     await record.noteUnsynced(1)
@@ -92,7 +89,7 @@ test('NodeHost takes a new actor if unsynced writes may have been lost', async (
 })
 
 test('A failed NodeHost.start() releases the directory lock', async () => {
-  const directory = newDirectory()
+  const directory = temporaryPath()
   const error = await rejectsWith(start(directory, { memoryBytes: 20 * MiB }), 'BAD_CONFIG')
   assert.match(error.message, /--memory \d+mb/)
   const least = Number(/--memory (\d+)mb/.exec(error.message)![1])
@@ -102,7 +99,7 @@ test('A failed NodeHost.start() releases the directory lock', async () => {
 })
 
 test('NodeHost.start() refuses a directory of another format', async () => {
-  const directory = newDirectory()
+  const directory = temporaryPath()
   await (await start(directory)).close()
   await rowsOf(directory, async (record) => {
     await record.putIdentity({ ...record.identity!, format: 99 })
@@ -113,7 +110,7 @@ test('NodeHost.start() refuses a directory of another format', async () => {
 })
 
 test('NodeHost.start() refuses a directory that another node holds', async () => {
-  const directory = newDirectory()
+  const directory = temporaryPath()
   const node = await start(directory)
   await rejectsWith(start(directory), 'DIRECTORY_LOCKED')
   assert.deepEqual(node.problems, [])
@@ -123,7 +120,7 @@ test('NodeHost.start() refuses a directory that another node holds', async () =>
 test('NodeHost stops when its lock file is removed, before another node uses the directory', {
   timeout: 30_000,
 }, async () => {
-  const directory = newDirectory()
+  const directory = temporaryPath()
   const { promise: ended, resolve } = Promise.withResolvers<Error>()
   const node = await start(directory, {}, [], resolve)
   for (const name of readdirSync(directory)) if (name.startsWith('lock.')) rmSync(join(directory, name))
@@ -136,7 +133,7 @@ test('NodeHost stops when its lock file is removed, before another node uses the
 })
 
 test('NodeHost reshards the log when the shard count changes and deletes the old generation', async () => {
-  const directory = newDirectory()
+  const directory = temporaryPath()
   const log: string[] = []
   await (await start(directory)).close()
   const node = await start(directory, { shards: 3, memoryBytes: 256 * MiB }, log)
@@ -150,7 +147,7 @@ test('NodeHost reshards the log when the shard count changes and deletes the old
 })
 
 test('NodeHost.start() finishes deleting a log generation after a crash', async () => {
-  const directory = newDirectory()
+  const directory = temporaryPath()
   await (await start(directory)).close()
   await (await start(directory, { shards: 2, memoryBytes: 160 * MiB })).close()
   await rowsOf(directory, async (record) => {
@@ -162,7 +159,7 @@ test('NodeHost.start() finishes deleting a log generation after a crash', async 
 })
 
 test('NodeHost.start() deletes the log generation of an interrupted and abandoned reshard', async () => {
-  const directory = newDirectory()
+  const directory = temporaryPath()
   await (await start(directory)).close()
   mkdirSync(join(directory, 'log', '2', '0'), { recursive: true })
   writeFileSync(join(directory, 'log', '2', '0', '00000.wal'), new Uint8Array(4096))
@@ -171,7 +168,7 @@ test('NodeHost.start() deletes the log generation of an interrupted and abandone
 })
 
 test('NodeHost.admin() applies bucket changes durably and one at a time', async () => {
-  const directory = newDirectory()
+  const directory = temporaryPath()
   const node = await start(directory)
   const made = await Promise.all(
     ['a', 'b', 'c'].map((name) => node.admin({ op: 'putBucket', name, properties: { ttlMs: 1000 } })),
@@ -193,7 +190,7 @@ test('NodeHost.admin() applies bucket changes durably and one at a time', async 
 
 for (const shards of [1, 2, 3]) {
   test(`NodeHost.start() with ${shards} shards does not take a missing log of one of two for an empty one`, async () => {
-    const directory = newDirectory()
+    const directory = temporaryPath()
     const memoryBytes = 256 * MiB
     await (await start(directory, { shards: 2, memoryBytes })).close()
     rmSync(join(directory, 'log', '1', '1'), { recursive: true })
@@ -205,7 +202,7 @@ for (const shards of [1, 2, 3]) {
 }
 
 test('NodeHost.start() refuses logs without their catalog and works again once it is restored', async () => {
-  const directory = newDirectory()
+  const directory = temporaryPath()
   await (await start(directory)).close()
   const catalog = join(directory, 'catalog')
   renameSync(catalog, `${catalog}.kept`)
@@ -216,7 +213,7 @@ test('NodeHost.start() refuses logs without their catalog and works again once i
 })
 
 test("NodeHost.start() refuses the logs of two shards in each other's place", async () => {
-  const directory = newDirectory()
+  const directory = temporaryPath()
   const changes = { shards: 2, memoryBytes: 160 * MiB }
   const log = join(directory, 'log', '1')
   const first = await open({ dir: directory, ...changes })

@@ -7,12 +7,8 @@ import assert from 'node:assert/strict'
 import { cpSync, readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { temporaryPath } from '../support/temporary-directory.ts'
 import { pathOf, ServerProcess } from './server-process.ts'
-
-const root = temporaryDirectory()
-let directories = 0
-const newDirectory = (): string => join(root, `data-${directories++}`)
 
 const flagsOf = (durability: string): string[] => ['--shards', '1', '--durability', durability]
 
@@ -39,7 +35,7 @@ for (const { durability, query, ending, isKept } of [
   test(`Node: after a run with ${mode}, its actor is ${isKept ? 'kept' : 'new'} (slow)`, {
     timeout: 120_000,
   }, async () => {
-    const directory = newDirectory()
+    const directory = temporaryPath()
     let before: string
     {
       await using server = await ServerProcess.start(directory, { flags: flagsOf(durability) })
@@ -57,8 +53,8 @@ for (const { durability, query, ending, isKept } of [
 test('Node: a server on a copied directory uses a new actor, and the original keeps its own (slow)', {
   timeout: 120_000,
 }, async () => {
-  const directory = newDirectory()
-  const copy = newDirectory()
+  const directory = temporaryPath()
+  const copy = temporaryPath()
   let before: string
   {
     await using server = await ServerProcess.start(directory, { flags: flagsOf('sync') })
@@ -79,8 +75,8 @@ test('Node: a server on a copied directory uses a new actor, and the original ke
 test('Node: a directory restored in place from an older copy uses a new actor (slow)', {
   timeout: 120_000,
 }, async () => {
-  const directory = newDirectory()
-  const backup = newDirectory()
+  const directory = temporaryPath()
+  const backup = temporaryPath()
   const live = async (): Promise<string> => {
     await using server = await ServerProcess.start(directory, { flags: flagsOf('sync') })
     const actor = await actorOf(server)

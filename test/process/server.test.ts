@@ -4,14 +4,10 @@ import { readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { Agent, request } from 'node:http'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { temporaryPath } from '../support/temporary-directory.ts'
 import type { ProcessExit } from '../support/test-process.ts'
 import { until } from '../support/wait.ts'
 import { askAt, pathOf, problemOf, ServerProcess } from './server-process.ts'
-
-const root = temporaryDirectory()
-let directories = 0
-const newDirectory = (): string => join(root, `data-${directories++}`)
 
 /** Returns the failure that a process reported in the last line of stderr. */
 function failureOf(ending: ProcessExit): { readonly error: string; readonly code: string } {
@@ -21,7 +17,7 @@ function failureOf(ending: ProcessExit): { readonly error: string; readonly code
 }
 
 test('SIGTERM: the server answers all pending requests, then exits with 0', { timeout: 240_000 }, async () => {
-  const directory = newDirectory()
+  const directory = temporaryPath()
   await using server = await ServerProcess.start(directory, { flags: ['--shards', '2'] })
   const { port } = server.ready
   // Only half of each body is sent before the signal.
@@ -85,7 +81,7 @@ test('SIGTERM: the server answers all pending requests, then exits with 0', { ti
 })
 
 test('SIGTERM stops an idle server with keep-alive connections at once (slow)', { timeout: 120_000 }, async () => {
-  await using server = await ServerProcess.start(newDirectory(), { flags: ['--drain-timeout', '100s'] })
+  await using server = await ServerProcess.start(temporaryPath(), { flags: ['--drain-timeout', '100s'] })
   assert.equal((await server.ask('GET', '/healthz')).status, 200)
   const started = performance.now()
   assert.equal((await server.stop()).code, 0)
@@ -95,8 +91,8 @@ test('SIGTERM stops an idle server with keep-alive connections at once (slow)', 
 test('A second server on the same port fails with ADDRESS_IN_USE, and the first keeps serving (slow)', {
   timeout: 120_000,
 }, async () => {
-  await using first = await ServerProcess.start(newDirectory(), { flags: ['--shards', '2'] })
-  await using second = new ServerProcess(newDirectory(), { flags: ['--http', `127.0.0.1:${first.ready.port}`] })
+  await using first = await ServerProcess.start(temporaryPath(), { flags: ['--shards', '2'] })
+  await using second = new ServerProcess(temporaryPath(), { flags: ['--http', `127.0.0.1:${first.ready.port}`] })
   const ending = await second.end()
   assert.equal(ending.code, 1)
   assert.equal(failureOf(ending).code, 'ADDRESS_IN_USE')
@@ -107,7 +103,7 @@ test('A second server on the same port fails with ADDRESS_IN_USE, and the first 
 test('A second server on the same directory fails with DIRECTORY_LOCKED and the pid of the first (slow)', {
   timeout: 120_000,
 }, async () => {
-  const directory = newDirectory()
+  const directory = temporaryPath()
   await using first = await ServerProcess.start(directory)
   await using second = new ServerProcess(directory)
   const ending = await second.end()
@@ -124,7 +120,7 @@ test('A second server on the same directory fails with DIRECTORY_LOCKED and the 
 test('A PUT with the context of an earlier PUT keeps concurrent values of other clients', {
   timeout: 120_000,
 }, async () => {
-  await using server = await ServerProcess.start(newDirectory(), { flags: ['--shards', '1'] })
+  await using server = await ServerProcess.start(temporaryPath(), { flags: ['--shards', '1'] })
   const put = async (value: string, context?: string): Promise<{ etag: string; context: string }> => {
     const headers = context === undefined ? {} : { 'sunwise-context': context }
     const reply = await server.ask('PUT', pathOf('cart'), value, headers)
@@ -146,7 +142,7 @@ test('A PUT with the context of an earlier PUT keeps concurrent values of other 
 })
 
 test('A non-loopback address is refused without --insecure (slow)', { timeout: 120_000 }, async () => {
-  const directory = newDirectory()
+  const directory = temporaryPath()
   await using refused = new ServerProcess(directory, { flags: ['--http', '0.0.0.0:0'] })
   const ending = await refused.end()
   assert.equal(ending.code, 2)
@@ -156,7 +152,7 @@ test('A non-loopback address is refused without --insecure (slow)', { timeout: 1
 })
 
 test('Changing --shards keeps every key, delete, content type and expiry (slow)', { timeout: 240_000 }, async () => {
-  const directory = newDirectory()
+  const directory = temporaryPath()
   const contexts = new Map<string, string>()
   const shardCounts = [1, 3, 2]
   let expires: string | undefined
@@ -188,7 +184,7 @@ test('Changing --shards keeps every key, delete, content type and expiry (slow)'
 test('Data beyond the memory budget is served from tables, after a kill, too (slow)', {
   timeout: 240_000,
 }, async () => {
-  const directory = newDirectory()
+  const directory = temporaryPath()
   const flags = ['--memory', '68mb', '--shards', '1', '--durability', 'os']
   await using server = await ServerProcess.start(directory, { flags })
   const values = 250
@@ -218,7 +214,7 @@ test('Data beyond the memory budget is served from tables, after a kill, too (sl
 test('A start fails with the file and offset of log damage, unless --salvage is given (slow)', {
   timeout: 240_000,
 }, async () => {
-  const directory = newDirectory()
+  const directory = temporaryPath()
   const count = 40
   {
     await using server = await ServerProcess.start(directory, { flags: ['--shards', '1'] })

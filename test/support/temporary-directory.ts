@@ -18,3 +18,6 @@ export function temporaryDirectory(t?: TestContext): string {
   else t.after(() => remove(directory))
   return directory
 }
+
+/** Returns a path that does not exist yet. It is removed when the process exits. */
+export const temporaryPath = (): string => join(temporaryDirectory(), 'data')

@@ -30,13 +30,11 @@ import { type LocalStore, type OpenOptions, open } from '../../../src/index.ts'
 import { tableFileName } from '../../../src/storage/tables/table-catalog.ts'
 import { FakeTerminal } from '../../cli/fake-terminal.ts'
 import { rejectsWith } from '../../support/errors.ts'
-import { temporaryDirectory } from '../../support/temporary-directory.ts'
+import { temporaryDirectory, temporaryPath } from '../../support/temporary-directory.ts'
 import { until } from '../../support/wait.ts'
 
 const MiB = 1024 * 1024
 const root = temporaryDirectory()
-let directories = 0
-const newDirectory = (name: string): string => join(root, `${name}-${directories++}`)
 const nothing = (): void => {}
 
 const openStore = (dir: string, options: Partial<OpenOptions> = {}): Promise<LocalStore> =>
@@ -86,7 +84,7 @@ async function wholeTableOf(directory: string): Promise<string> {
 }
 
 /** A data directory with tables and a log, and its backup. Tests must not change them. */
-const present = { data: newDirectory('data'), backups: newDirectory('backups') }
+const present = { data: temporaryPath(), backups: temporaryPath() }
 const keys = 5000
 
 before(async () => {
@@ -98,7 +96,7 @@ before(async () => {
 })
 
 test('Store.backup() contains every write acknowledged before it, despite concurrent writes', async () => {
-  const [data, backups, restored] = [newDirectory('data'), newDirectory('backups'), newDirectory('restored')]
+  const [data, backups, restored] = [temporaryPath(), temporaryPath(), temporaryPath()]
   const deleted = 200
   const rewritten = 1500
   cpSync(present.data, data, { recursive: true })
@@ -142,7 +140,7 @@ test('Store.backup() contains every write acknowledged before it, despite concur
 })
 
 test('a backup of an unused data directory can be restored (slow)', async () => {
-  const [backups, restored] = [newDirectory('backups'), newDirectory('restored')]
+  const [backups, restored] = [temporaryPath(), temporaryPath()]
   const { number } = await createBackup({
     dataDirectory: present.data,
     directory: backups,
@@ -158,7 +156,7 @@ test('a backup of an unused data directory can be restored (slow)', async () => 
 })
 
 test('a second backup copies only new tables; the oldest beyond `keep` go, and what only they named (slow)', async () => {
-  const backups = newDirectory('backups')
+  const backups = temporaryPath()
   cpSync(present.data, `${present.data}-copy`, { recursive: true, filter: (path) => !/\/(lock\.|control)/.test(path) })
   await using store = await openStore(`${present.data}-copy`)
   const first = await store.backup(backups, { keep: 2 })
@@ -190,7 +188,7 @@ test('a second backup copies only new tables; the oldest beyond `keep` go, and w
 })
 
 test('verify reports every damaged file, and restore refuses the backup without changes', async () => {
-  const backups = newDirectory('backups')
+  const backups = temporaryPath()
   cpSync(present.backups, backups, { recursive: true })
   const { files } = readManifest(backups, 1)
   assert.ok(files.some(([path]) => path.startsWith('tables/')) && files.some(([path]) => path.startsWith('logs/')))
@@ -208,7 +206,7 @@ test('verify reports every damaged file, and restore refuses the backup without 
     const findings = await verifyBackup(backups, 1, nothing)
     assert.equal(findings.length, 1)
     assert.ok(findings[0]!.startsWith(`${path}: `), findings[0]!)
-    const target = newDirectory('restored')
+    const target = temporaryPath()
     const { message } = await rejectsWith(restoreBackup(backups, 1, target, nothing), 'BACKUP_CORRUPT')
     assert.ok(message.includes(path))
     assert.equal(existsSync(target), false)
@@ -224,7 +222,7 @@ test('verify reports every damaged file, and restore refuses the backup without 
 })
 
 test('a manifest is refused if a bit is flipped or its end is missing', () => {
-  const backups = newDirectory('backups')
+  const backups = temporaryPath()
   mkdirSync(backups)
   const whole = readFileSync(join(present.backups, manifestName(1)))
   const refuses = (content: Buffer): void => {
@@ -241,7 +239,7 @@ test('a manifest is refused if a bit is flipped or its end is missing', () => {
 })
 
 test('a damaged manifest does not affect other backups, and its tables are kept', async () => {
-  const [data, backups] = [newDirectory('data'), newDirectory('backups')]
+  const [data, backups] = [temporaryPath(), temporaryPath()]
   await using store = await openStore(data)
   await store.put('a', 'b')
   for (let number = 1; number <= 4; number++) await store.backup(backups)
@@ -269,9 +267,9 @@ test('a damaged manifest does not affect other backups, and its tables are kept'
 })
 
 test('a backup refuses a directory with other files, and a store refuses to open a backup', async () => {
-  await using store = await openStore(newDirectory('data'))
+  await using store = await openStore(temporaryPath())
   await store.put('a', 'b')
-  const strange = newDirectory('strange')
+  const strange = temporaryPath()
   mkdirSync(strange)
   writeFileSync(join(strange, 'letters'), 'dear')
   await rejectsWith(store.backup(strange), 'DIRECTORY_UNUSABLE')
@@ -286,15 +284,15 @@ test('a backup refuses a directory with other files, and a store refuses to open
   await rejectsWith(openStore(present.backups), 'DIRECTORY_UNUSABLE')
   assert.deepEqual(tablesOf(present.backups), before)
   await rejectsWith(restoreBackup(present.backups, 1, present.data, nothing), 'DIRECTORY_UNUSABLE')
-  const none = newDirectory('none')
+  const none = temporaryPath()
   await rejectsWith(
-    createBackup({ dataDirectory: none, directory: newDirectory('backups'), keep: 1, onProgress: nothing }),
+    createBackup({ dataDirectory: none, directory: temporaryPath(), keep: 1, onProgress: nothing }),
     'DIRECTORY_UNUSABLE',
   )
 })
 
 test('a backup never removes files that do not belong to a backup', async () => {
-  await using store = await openStore(newDirectory('data'))
+  await using store = await openStore(temporaryPath())
   await store.put('a', 'b')
   for (const [folder, name] of [
     ['tables', 'customers.csv'],
@@ -303,14 +301,14 @@ test('a backup never removes files that do not belong to a backup', async () => 
     ['logs', 'app.log'],
     ['', 'draft.json.part'],
   ] as const) {
-    const strange = newDirectory('strange')
+    const strange = temporaryPath()
     mkdirSync(join(strange, folder), { recursive: true })
     writeFileSync(join(strange, folder, name), 'dear')
     const { message } = await rejectsWith(store.backup(strange), 'DIRECTORY_UNUSABLE')
     assert.ok(message.includes(name), message)
     assert.deepEqual(readdirSync(join(strange, folder)), [name])
   }
-  const shared = newDirectory('backups')
+  const shared = temporaryPath()
   await store.backup(shared)
   mkdirSync(join(shared, 'tables', 'notes'))
   await rejectsWith(store.backup(shared), 'DIRECTORY_UNUSABLE')
@@ -318,10 +316,10 @@ test('a backup never removes files that do not belong to a backup', async () => 
 })
 
 test('a backup and a data directory must not contain each other', async () => {
-  const data = newDirectory('data')
+  const data = temporaryPath()
   await using store = await openStore(data)
   await store.put('a', 'b')
-  const link = newDirectory('link')
+  const link = temporaryPath()
   symlinkSync(data, link)
   for (const inside of [
     data,
@@ -334,14 +332,14 @@ test('a backup and a data directory must not contain each other', async () => {
     assert.equal(existsSync(inside) && inside !== data, false, inside)
   }
   await rejectsWith(store.backup(''), 'DIRECTORY_UNUSABLE')
-  const backups = newDirectory('backups')
+  const backups = temporaryPath()
   await store.backup(backups)
   const before = readdirSync(backups)
   for (const target of [backups, join(backups, 'new'), join(backups, 'tables', 'new')]) {
     await rejectsWith(restoreBackup(backups, 1, target, nothing), 'DIRECTORY_UNUSABLE')
     assert.deepEqual(readdirSync(backups), before)
   }
-  const strange = newDirectory('strange')
+  const strange = temporaryPath()
   mkdirSync(strange)
   writeFileSync(join(strange, 'letters'), 'dear')
   await rejectsWith(restoreBackup(backups, 1, strange, nothing), 'DIRECTORY_UNUSABLE')
@@ -350,10 +348,10 @@ test('a backup and a data directory must not contain each other', async () => {
 })
 
 test('a target that cannot be a directory is refused with DIRECTORY_UNUSABLE', { timeout: 60_000 }, async () => {
-  await using store = await openStore(newDirectory('data'))
-  const file = newDirectory('file')
+  await using store = await openStore(temporaryPath())
+  const file = temporaryPath()
   writeFileSync(file, '')
-  const dangling = newDirectory('dangling')
+  const dangling = temporaryPath()
   symlinkSync(join(root, 'nowhere'), dangling)
   for (const target of [file, join(file, 'below'), dangling, '/proc/sunwise/below']) {
     await rejectsWith(store.backup(target), 'DIRECTORY_UNUSABLE')
@@ -362,7 +360,7 @@ test('a target that cannot be a directory is refused with DIRECTORY_UNUSABLE', {
 })
 
 test('an interrupted restore prevents a start, and can be repeated (slow)', async () => {
-  const restored = newDirectory('restored')
+  const restored = temporaryPath()
   let isFirst = true
   await assert.rejects(
     restoreBackup(present.backups, 1, restored, ({ files }) => {
@@ -379,8 +377,8 @@ test('an interrupted restore prevents a start, and can be repeated (slow)', asyn
 })
 
 test('a backup to a full disk fails with DISK_FULL, and earlier backups stay intact (slow)', async () => {
-  const backups = newDirectory('backups')
-  await using store = await openStore(newDirectory('data'))
+  const backups = temporaryPath()
+  await using store = await openStore(temporaryPath())
   await fill(store, 0, keys, 1)
   await store.backup(backups)
   await fill(store, 0, keys, 2)
@@ -407,13 +405,13 @@ test('a backup to a full disk fails with DISK_FULL, and earlier backups stay int
 })
 
 test('only one backup runs at a time, and an aborted backup releases its files (slow)', async () => {
-  const data = newDirectory('data')
+  const data = temporaryPath()
   await using store = await openStore(data)
   await fill(store, 0, keys, 1)
   const client = await ControlClient.connect(data)
   assert.ok(client !== undefined)
   await client.pin()
-  await rejectsWith(store.backup(newDirectory('backups')), 'OVERLOADED')
+  await rejectsWith(store.backup(temporaryPath()), 'OVERLOADED')
   const pinned = readdirSync(join(data, 'tables'))
   await client.check()
   await client.releaseLogs()
@@ -428,7 +426,7 @@ test('only one backup runs at a time, and an aborted backup releases its files (
     assert.ok(round < 60, 'The tables are deleted after the pin ends')
     await fill(store, 0, 1000, round)
   }
-  const backups = newDirectory('backups')
+  const backups = temporaryPath()
   const aborting = new AbortController()
   const { outcome } = await rejectsWith(
     store.backup(backups, { signal: aborting.signal, onProgress: () => aborting.abort() }),
@@ -444,7 +442,7 @@ test('only one backup runs at a time, and an aborted backup releases its files (
 })
 
 test('the control socket rejects invalid requests, and is replaced after a crash', async () => {
-  const data = newDirectory('data')
+  const data = temporaryPath()
   {
     await using store = await openStore(data)
     await store.put('a', 'b')
@@ -478,14 +476,14 @@ test('the control socket rejects invalid requests, and is replaced after a crash
   // A socket file left by a dead node, on which nobody listens.
   writeFileSync(join(data, 'control'), '')
   await using store = await openStore(data)
-  await store.backup(newDirectory('backups'))
+  await store.backup(temporaryPath())
   assert.equal(new TextDecoder().decode((await store.get('a'))?.value), 'b')
 })
 
 test('Store.backup() refuses a damaged table, and leaves earlier backups intact (slow)', async () => {
-  const data = newDirectory('data')
+  const data = temporaryPath()
   cpSync(present.data, data, { recursive: true, filter: (path) => !/\/(lock\.|control)/.test(path) })
-  const backups = newDirectory('backups')
+  const backups = temporaryPath()
   const options = { dataDirectory: data, directory: backups, keep: 2, onProgress: nothing }
   const table = await wholeTableOf(data)
   const path = join(data, 'tables', table)
@@ -511,11 +509,11 @@ test('Store.backup() refuses a damaged table, and leaves earlier backups intact 
 })
 
 test('damage in the restored backup of a member fails only the keys of the damaged block (slow)', async () => {
-  const [data, backups, restored] = [newDirectory('data'), newDirectory('backups'), newDirectory('restored')]
+  const [data, backups, restored] = [temporaryPath(), temporaryPath(), temporaryPath()]
   cpSync(present.data, data, { recursive: true, filter: (path) => !/\/(lock\.|control)/.test(path) })
   {
     await using first = await openStore(data, { peer: '127.0.0.1:0' })
-    await using _second = await openStore(newDirectory('second'), { join: [first.peerAddress!] })
+    await using _second = await openStore(temporaryPath(), { join: [first.peerAddress!] })
     const sharesAll = async (): Promise<boolean> =>
       (await first.members()).filter(({ partitions }) => partitions === 1024).length === 2
     await until('Both members hold every partition', sharesAll)
@@ -541,11 +539,11 @@ test('damage in the restored backup of a member fails only the keys of the damag
 })
 
 test('a backup fails if a table is missing or truncated, and reports the table', async () => {
-  const data = newDirectory('data')
+  const data = temporaryPath()
   cpSync(present.data, data, { recursive: true, filter: (path) => !/\/(lock\.|control)/.test(path) })
   const table = await wholeTableOf(data)
   renameSync(join(data, 'tables', table), join(data, 'gone'))
-  const backups = newDirectory('backups')
+  const backups = temporaryPath()
   const options = { dataDirectory: data, directory: backups, keep: 1, onProgress: nothing }
   const { message } = await rejectsWith(createBackup(options), 'TABLE_CORRUPT')
   assert.ok(message.includes(`${table}": it is missing`), message)

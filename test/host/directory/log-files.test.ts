@@ -10,19 +10,15 @@ import { createBackup } from '../../../src/host/backup/backup-source.ts'
 import { checkDirectory } from '../../../src/host/backup/directory-check.ts'
 import { startServer } from '../../../src/host/server.ts'
 import { open } from '../../../src/index.ts'
-import { temporaryDirectory } from '../../support/temporary-directory.ts'
-
-const root = temporaryDirectory()
+import { temporaryPath } from '../../support/temporary-directory.ts'
 
 const options = { shards: 1, memoryBytes: 96 * 2 ** 20 }
 const http = { host: '127.0.0.1', port: 0 }
 const ignore = (): void => {}
-let directories = 0
-const newPath = (): string => join(root, String(directories++))
 
 /** Copies a directory. The copy of an idle, open store is what a crash leaves. */
 function copyOf(directory: string, keeps: (path: string) => boolean = () => true): string {
-  const copy = newPath()
+  const copy = temporaryPath()
   cpSync(directory, copy, { recursive: true, filter: (path) => !lstatSync(path).isSocket() && keeps(path) })
   return copy
 }
@@ -44,7 +40,9 @@ async function assertReported(dataDirectory: string, code: string): Promise<void
     (error) => error.code !== code,
   )
   assert.deepEqual([isIntact, await isDoctorContent(dataDirectory)], [false, false])
-  await assert.rejects(createBackup({ dataDirectory, directory: newPath(), keep: 1, onProgress: ignore }), { code })
+  await assert.rejects(createBackup({ dataDirectory, directory: temporaryPath(), keep: 1, onProgress: ignore }), {
+    code,
+  })
 }
 
 async function assertRefused(dir: string, code: string, shards = 1): Promise<void> {
@@ -61,7 +59,7 @@ async function salvage(directory: string): Promise<string> {
 }
 
 test('A store that crashed is refused without its log files', async () => {
-  const dir = newPath()
+  const dir = temporaryPath()
   await using store = await open({ ...options, dir })
   await store.put('key', 'value')
   await assertRefused(
@@ -71,7 +69,7 @@ test('A store that crashed is refused without its log files', async () => {
 })
 
 test('Each missing or emptied log file is noticed: after a crash, a restore and a change of shards (slow)', async () => {
-  const [dir, backups, restored] = [newPath(), newPath(), newPath()]
+  const [dir, backups, restored] = [temporaryPath(), temporaryPath(), temporaryPath()]
   const two = { shards: 2, memoryBytes: 160 * 2 ** 20, durability: 'os' } as const
   await using store = await open({ ...two, dir })
   for (let key = 0; key < 12; key++) await store.put(`key ${key}`, new Uint8Array(1_000_000))
@@ -109,7 +107,7 @@ test('Each missing or emptied log file is noticed: after a crash, a restore and 
 })
 
 test('A missing catalog is refused, and missing tables are reported (slow)', async () => {
-  const dir = newPath()
+  const dir = temporaryPath()
   await using store = await open({ ...options, dir, durability: 'os' })
   for (let key = 0; key < 70; key++) await store.put(`key ${key}`, new Uint8Array(1_000_000), { timeoutMs: 60_000 })
   await store.close()

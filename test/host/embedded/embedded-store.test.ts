@@ -15,7 +15,7 @@ import type { FromNode } from '../../../src/host/embedded/embedded-messages.ts'
 import type { SunwiseError } from '../../../src/index.ts'
 import { InlineReadPolicy } from '../../../src/storage/tables/inline-read-policy.ts'
 import { hasCode, rejectsWith } from '../../support/errors.ts'
-import { temporaryDirectory } from '../../support/temporary-directory.ts'
+import { temporaryDirectory, temporaryPath } from '../../support/temporary-directory.ts'
 import { until } from '../../support/wait.ts'
 
 const run = promisify(execFile)
@@ -32,8 +32,7 @@ const { open } = await import('../../../src/index.ts')
 
 const root = temporaryDirectory()
 
-let directories = 0
-const options = () => ({ dir: join(root, String(directories++)), shards: 1, memoryBytes: 96 * 1024 * 1024 })
+const options = () => ({ dir: temporaryPath(), shards: 1, memoryBytes: 96 * 1024 * 1024 })
 
 test('open() rejects when the node thread ends before it has started', { timeout: 120_000 }, async () => {
   const opening = open(options())
