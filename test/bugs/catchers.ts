@@ -42,7 +42,7 @@ export const certificateTest = (name: string) => ({
 })
 export const pinnedShards = {
   file: 'test/storage/file-pin.test.ts',
-  name: 'Store.hold(): a copy made while 1 shards write recovers to a consistent state (immediate disk)',
+  name: 'Store.pin(): a copy made while 1 shards write recovers to a consistent state (immediate disk)',
 }
 export const droppedTest = (name: string) => ({ file: 'test/storage/partitions/dropped-partitions.test.ts', name })
 export const droppedSweep = droppedTest(

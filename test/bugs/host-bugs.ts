@@ -29,7 +29,7 @@ export const bugs: readonly Bug[] = [
     hasSwitch: true,
     test: {
       file: 'test/base/ring-buffer.test.ts',
-      name: 'A ring behaves as a queue for any run of reservations, publications, drains, throws and sleeps',
+      name: 'A ring buffer behaves as a queue for any run of reservations, publications, drains, throws and sleeps',
     },
   },
   {
