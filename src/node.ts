@@ -10,7 +10,7 @@ import { ByteReader } from './base/bytes.ts'
 import { Codec } from './base/codec.ts'
 import type { HashSeed } from './base/key-hash.ts'
 import { uint } from './base/shape.ts'
-import { ClockWatch } from './cluster/clock-watch.ts'
+import { ClockSkewMonitor } from './cluster/clock-skew.ts'
 import { admissionCodec } from './cluster/membership/admission.ts'
 import { Membership, type MembershipParameters } from './cluster/membership/membership.ts'
 import { type BarredVoters, barredError, barredVotersOf } from './cluster/topology/barred-voters.ts'
@@ -157,7 +157,7 @@ export class Node {
   readonly #server: ReplicaServer
   /** Changes when data may have been lost here, which invalidates this node's earlier replies. */
   #bootId: number
-  readonly clockWatch: ClockWatch
+  readonly clockSkew: ClockSkewMonitor
   readonly #catchUp: CatchUp
   /** Detects duplicates of writes that other nodes forwarded to this one. */
   readonly #repeated = new RepeatedRequests()
@@ -233,14 +233,14 @@ export class Node {
     const common = { ...options, ...repair, ...buckets, self: nodeId, routing, send, replicas }
     const bytesMax = options.hintBytesMax ?? Limits.hintBytesMax
     this.hints = new HintStore({ ...common, localHints: new LocalHints(this.localShards, common.clock), bytesMax })
-    this.clockWatch = new ClockWatch({
+    this.clockSkew = new ClockSkewMonitor({
       clock: options.wallClock ?? clock,
       random,
       peers: () =>
         [...this.#peers.members.keys()].filter((other) => this.membership.isAlive(other) && other !== nodeId),
       send: (to, bytes) => this.#peers.send(to, Channel.clock, bytes),
     })
-    const isClockSkewed = (): boolean => this.clockWatch.isSkewed
+    const isClockSkewed = (): boolean => this.clockSkew.isSkewed
     this.#catchUp = new CatchUp({
       self: nodeId,
       partners: () => this.replicaManager.partners,
@@ -449,7 +449,7 @@ export class Node {
       case Channel.moves:
         return this.#moves.receive(from.nodeId, body)
       case Channel.clock:
-        return this.clockWatch.receive(from.nodeId, body)
+        return this.clockSkew.receive(from.nodeId, body)
       case Channel.catchUp:
         return this.#receiveFromMember(from, body, this.#catchUp)
       case Channel.reports:
@@ -625,7 +625,7 @@ export class Node {
     this.transfers.tick(this.replicaManager.epoch === this.#routing.epoch)
     this.exchanges.tick()
     this.#moves.tick(nowMs)
-    this.clockWatch.tick(nowMs)
+    this.clockSkew.tick(nowMs)
     this.#catchUp.tick(nowMs)
     this.#work.tick(nowMs)
   }

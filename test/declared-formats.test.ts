@@ -8,7 +8,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { noId } from '../src/base/hex-id.ts'
-import { clockCodec } from '../src/cluster/clock-watch.ts'
+import { clockCodec } from '../src/cluster/clock-skew.ts'
 import { admissionCodec } from '../src/cluster/membership/admission.ts'
 import { epochSyncCodec } from '../src/cluster/topology/epoch-sync.ts'
 import { moveCodec } from '../src/cluster/topology/move-messages.ts'

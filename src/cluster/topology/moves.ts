@@ -312,7 +312,7 @@ export function waitsOf(
 /**
  * Counts the moves that are done and left, as this node has seen them. Call `adopt` for each epoch.
  */
-export class MoveWatch {
+export class MoveMonitor {
   /** Number of moves planned since the cluster last had none left. */
   total = 0
   /** How many of them are left. */

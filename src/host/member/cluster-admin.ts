@@ -6,7 +6,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import type { ClusterChange, ClusterQuestion } from '../../cluster/admin-requests.ts'
 import { barredError } from '../../cluster/topology/barred-voters.ts'
 import { commitStaged, stage, unstage } from '../../cluster/topology/change-plan.ts'
-import { answersOrJoins, type MoveWatch } from '../../cluster/topology/moves.ts'
+import { answersOrJoins, type MoveMonitor } from '../../cluster/topology/moves.ts'
 import { majorityOf } from '../../cluster/topology/paxos.ts'
 import type { ChangeDone, TopologyChange } from '../../cluster/topology/proposals.ts'
 import { errorOfRefusal, isRefusal, type Refusal, type Topology } from '../../cluster/topology/topology.ts'
@@ -23,7 +23,7 @@ import { memberChangeOf } from './member-change.ts'
 export type ClusterAdminOptions = {
   readonly nodeId: string
   readonly clock: Clock
-  readonly moves: MoveWatch
+  readonly moves: MoveMonitor
   /**
    * Returns the peer protocol version used with the node at an address. Undefined while not
    * connected.

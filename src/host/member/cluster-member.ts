@@ -23,7 +23,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import { Admission, type ClusterIdentity } from '../../cluster/membership/admission.ts'
 import type { BucketChange } from '../../cluster/topology/buckets.ts'
 import { unevennessWarning } from '../../cluster/topology/fair-shares.ts'
-import { MoveWatch } from '../../cluster/topology/moves.ts'
+import { MoveMonitor } from '../../cluster/topology/moves.ts'
 import { copiesOf, type Refusal, type Topology } from '../../cluster/topology/topology.ts'
 import { decodeTopology } from '../../cluster/topology/topology-bytes.ts'
 import { changeBuckets, create, foundedWith, type NewMember } from '../../cluster/topology/transitions.ts'
@@ -147,7 +147,7 @@ export class ClusterMember {
   #forkedEpoch: number | undefined
   readonly #sharedStatus: SharedStatus
   #nextStatusMs = 0
-  readonly #moves = new MoveWatch()
+  readonly #moves = new MoveMonitor()
   readonly #admin: ClusterAdmin
   /** Set if this thread listens for HTTP. */
   #http: HttpServer | undefined
@@ -523,10 +523,10 @@ export class ClusterMember {
   }
 
   /** Logs once when this machine's clock becomes wrong, and once when it is right again. */
-  #noteClock({ clockWatch }: Node): void {
-    if (clockWatch.isSkewed === this.#isClockSkewed) return
-    this.#isClockSkewed = clockWatch.isSkewed
-    this.#options.log(this.#isClockSkewed ? clockWarning(clockWatch.offsetMs) : "This machine's clock is in sync again")
+  #noteClock({ clockSkew }: Node): void {
+    if (clockSkew.isSkewed === this.#isClockSkewed) return
+    this.#isClockSkewed = clockSkew.isSkewed
+    this.#options.log(this.#isClockSkewed ? clockWarning(clockSkew.offsetMs) : "This machine's clock is in sync again")
   }
 
   /** Returns what operators must know about this node. Requires a topology. */

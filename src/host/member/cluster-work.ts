@@ -4,7 +4,7 @@
  * whose work is missing.
  */
 import { durationMsOf } from '../../cluster/topology/move-driver.ts'
-import { type MoveWait, type MoveWatch, stageOfMoves, type WaitReason } from '../../cluster/topology/moves.ts'
+import { type MoveMonitor, type MoveWait, stageOfMoves, type WaitReason } from '../../cluster/topology/moves.ts'
 import { memberLabel, type Topology } from '../../cluster/topology/topology.ts'
 import type {
   NodeProblem,
@@ -20,7 +20,7 @@ import { worstOf } from '../../replication/repair/work-report.ts'
 export type ClusterWork = {
   readonly topology: Topology
   readonly reports: GatheredReports
-  readonly moves: MoveWatch
+  readonly moves: MoveMonitor
   readonly isAlive: (nodeId: string) => boolean
   /** The current wall clock time, and the current time of the clock that `moves` uses. */
   readonly epochMs: number

@@ -57,7 +57,7 @@ const clockOffset: Gauge = {
   name: 'sunwise_clock_offset_seconds',
   help: 'How far the clocks of the other nodes are ahead of this node',
   type: 'gauge',
-  read: ({ node }) => node.clockWatch.offsetMs / 1000,
+  read: ({ node }) => node.clockSkew.offsetMs / 1000,
 }
 
 const oversized: Gauge = {
@@ -300,7 +300,7 @@ export class SharedStatus {
     this.#values[0] = memberStatuses.indexOf(memberStatus)
   }
 
-  /** See `ClockWatch.correctionMs`. */
+  /** See `ClockSkewMonitor.correctionMs`. */
   get clockCorrectionMs(): number {
     return this.#values[1]!
   }
@@ -343,7 +343,7 @@ export class SharedStatus {
   update(node: Node, traffic: PeerTraffic): void {
     const states = { alive: 0, suspect: 0, dead: 0, left: 0 }
     // A single node has no other clock to compare with.
-    this.clockCorrectionMs = node.topology!.members.length === 1 ? 0 : node.clockWatch.correctionMs
+    this.clockCorrectionMs = node.topology!.members.length === 1 ? 0 : node.clockSkew.correctionMs
     // Count only members. A removed node that has stopped would otherwise count as dead forever.
     for (const { nodeId } of node.topology!.members) states[node.membership.member(nodeId)?.state ?? 'dead']++
     for (const [index, { read }] of gauges.entries()) this.#values[firstGauge + index] = read({ node, traffic, states })

@@ -8,7 +8,7 @@
  *   3 topologyLog  cluster/topology/topology-log-messages.ts
  *   4 moves        cluster/topology/move-messages.ts
  *   5 admission    cluster/membership/admission.ts; from nodes that have not joined yet
- *   6 clock        cluster/clock-watch.ts
+ *   6 clock        cluster/clock-skew.ts
  *   7 reports      replication/repair/node-report.ts
  *   8 catchUp      replication/coordinator/catch-up.ts
  *   9 rollback     replication/repair/rollback-check.ts

@@ -4,8 +4,8 @@ import { test } from 'node:test'
 import {
   beginMoves,
   blockedMovesOf,
+  MoveMonitor,
   type MoveProgress,
-  MoveWatch,
   missingOf,
   movesLeft,
   stageOfMoves,
@@ -73,8 +73,8 @@ test('blockedMovesOf() lists the down nodes that block moves, and suggests a rem
   assert.equal(blockedMovesOf(clusterOf(4), without(1, 2)), undefined, 'A cluster without moves is not blocked')
 })
 
-test('MoveWatch tracks the progress of moves since they were planned', () => {
-  const watch = new MoveWatch()
+test('MoveMonitor tracks the progress of moves since they were planned', () => {
+  const watch = new MoveMonitor()
   const planned = stepped(clusterOf(3, 64), (before) => changeMembers(before, [joinOf(3)]))
   watch.adopt(planned, 1000)
   const total = movesLeft(planned)

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { MoveWatch } from '../../../src/cluster/topology/moves.ts'
+import { MoveMonitor } from '../../../src/cluster/topology/moves.ts'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
 import { changeMembers, create } from '../../../src/cluster/topology/transitions.ts'
 import { tasksDocument } from '../../../src/host/member/cluster-work.ts'
@@ -21,7 +21,7 @@ test('Tasks refer to a node by name, or by id if it has no name', () => {
     { type: 'join', ...memberOf('2'), name: 'db2' },
     { type: 'join', ...memberOf('3') },
   ]) as Topology
-  const moves = new MoveWatch()
+  const moves = new MoveMonitor()
   moves.adopt(topology, 0)
   const work = { topology, reports: new Map(), moves, isAlive: () => false, epochMs: 0, nowMs: 0 }
   const { tasks } = tasksDocument(work) as { tasks: readonly { about: string; waitsOn: readonly object[] }[] }
@@ -40,7 +40,7 @@ test('A cluster is at rest only if all members report the same epoch, no task an
     const idle = { epoch: 1, dataBytes: 0, diskFreeBytes: 0, problems: [], leftOver: nothingLeft, resync: nothingLeft }
     const whole = { ...idle, waits: [], transfers: [], hints: [], repair, ...report }
     const reports = new Map(report === undefined ? [] : [[nodeId, whole]])
-    return tasksDocument({ topology, reports, moves: new MoveWatch(), isAlive: () => true, epochMs: 1000, nowMs: 0 })
+    return tasksDocument({ topology, reports, moves: new MoveMonitor(), isAlive: () => true, epochMs: 1000, nowMs: 0 })
   }
   assert.equal(documentOf({})['isAtRest'], true)
   const resync = { total: 10, left: 5, sinceMs: 0 }

@@ -59,7 +59,7 @@ test('Coordinator: a node with a wrong clock forwards writes that need timestamp
   assert.equal(taken.length, 2)
   assert.ok(!taken.includes(first!.name), 'The node does not assign timestamps')
   assert.equal(put(sim, first!, {}), undefined)
-  for (const { node } of sim.nodes) assert.equal(node.clockWatch.isSkewed, node === first!.node)
+  for (const { node } of sim.nodes) assert.equal(node.clockSkew.isSkewed, node === first!.node)
   first!.clock.jumpEpoch(-3_600_000)
   sim.pass(5000)
   assert.equal(put(sim, first!, { ttlMs: 60_000 }), undefined)

@@ -2,11 +2,11 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { EpochMs, MonotonicMs } from '../../src/base/ids.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
-import { ClockWatch, clockCodec, medianOffset } from '../../src/cluster/clock-watch.ts'
+import { ClockSkewMonitor, clockCodec, medianOffset } from '../../src/cluster/clock-skew.ts'
 
 /** Nodes whose wall clocks are off by `offsets` milliseconds. Messages take `delayMs` each way. */
 class Clocks {
-  readonly watches: ClockWatch[]
+  readonly watches: ClockSkewMonitor[]
   readonly offsets: number[]
   readonly alive: boolean[]
   #nowMs = 1000
@@ -18,7 +18,7 @@ class Clocks {
     const names = offsets.map((_, index) => `n${index}`)
     this.watches = offsets.map(
       (_, index) =>
-        new ClockWatch({
+        new ClockSkewMonitor({
           clock: {
             monotonicMs: () => this.#nowMs as MonotonicMs,
             epochMs: () => (1_000_000 + this.#nowMs + this.offsets[index]!) as EpochMs,
@@ -49,7 +49,7 @@ class Clocks {
   }
 }
 
-test('ClockWatch: of three nodes, only the one with a wrong clock distrusts its clock', () => {
+test('ClockSkewMonitor: of three nodes, only the one with a wrong clock distrusts its clock', () => {
   const clocks = new Clocks([0, 40, 900], 20)
   clocks.pass(10_000)
   assert.deepEqual(clocks.astray, [false, false, true])
@@ -59,7 +59,7 @@ test('ClockWatch: of three nodes, only the one with a wrong clock distrusts its 
   assert.deepEqual(clocks.astray, [false, false, false])
 })
 
-test('ClockWatch: two nodes that differ both distrust their clocks, and a single node does not', () => {
+test('ClockSkewMonitor: two nodes that differ both distrust their clocks, and a single node does not', () => {
   const clocks = new Clocks([0, -3_600_000], 5)
   clocks.pass(5000)
   assert.deepEqual(clocks.astray, [true, true])
@@ -72,7 +72,7 @@ test('ClockWatch: two nodes that differ both distrust their clocks, and a single
   assert.equal(clocks.watches[0]!.isSkewed, false)
 })
 
-test('ClockWatch: a wrong clock is corrected to the others, or to the earlier one of two nodes', () => {
+test('ClockSkewMonitor: a wrong clock is corrected to the others, or to the earlier one of two nodes', () => {
   const hourMs = 3_600_000
   const three = new Clocks([0, 3 * hourMs, 0], 5)
   const corrections = (clocks: Clocks): number[] =>
@@ -89,7 +89,7 @@ test('ClockWatch: a wrong clock is corrected to the others, or to the earlier on
   assert.deepEqual(corrections(two), [0, -hourMs])
 })
 
-test('ClockWatch: a node with a wrong clock keeps distrusting it while it hears no peers', () => {
+test('ClockSkewMonitor: a node with a wrong clock keeps distrusting it while it hears no peers', () => {
   const clocks = new Clocks([0, 0, 3_600_000], 5)
   clocks.pass(10_000)
   clocks.alive.fill(false)
@@ -101,13 +101,13 @@ test('ClockWatch: a node with a wrong clock keeps distrusting it while it hears 
   assert.deepEqual(clocks.astray, [false, false, false])
 })
 
-test('ClockWatch: a slow network does not make a correct clock look wrong', () => {
+test('ClockSkewMonitor: a slow network does not make a correct clock look wrong', () => {
   const clocks = new Clocks([0, 100, -100, 0, 50], 800)
   clocks.pass(60_000)
   assert.deepEqual(clocks.astray, [false, false, false, false, false])
 })
 
-test('ClockWatch: unsolicited replies and malformed messages are ignored', () => {
+test('ClockSkewMonitor: unsolicited replies and malformed messages are ignored', () => {
   const clocks = new Clocks([0, 0], 5)
   clocks.pass(3000)
   const [watch] = clocks.watches

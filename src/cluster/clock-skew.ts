@@ -56,7 +56,7 @@ export function medianOffset(offsets: readonly number[]): number {
   return Math.abs(lower) > Math.abs(upper) ? lower : upper
 }
 
-export type ClockWatchOptions = {
+export type ClockSkewMonitorOptions = {
   readonly clock: Clock
   readonly random: Random
   /** Returns the other members that are alive. */
@@ -66,8 +66,8 @@ export type ClockWatchOptions = {
 
 type Asked = { readonly peer: string; readonly epochMs: number; readonly monotonicMs: number }
 
-export class ClockWatch {
-  readonly #options: ClockWatchOptions
+export class ClockSkewMonitor {
+  readonly #options: ClockSkewMonitorOptions
   /** By peer, the least recent first. */
   readonly #heard = new Map<string, { readonly offsetMs: number; readonly atMs: number }>()
   /** Time of the latest answer. */
@@ -78,7 +78,7 @@ export class ClockWatch {
   #offsetMs = 0
   #correctionMs = Number.NaN
 
-  constructor(options: ClockWatchOptions) {
+  constructor(options: ClockSkewMonitorOptions) {
     this.#options = options
     this.#next = options.random.u32()
   }
