@@ -32,7 +32,7 @@ import { LocalHints } from './replication/repair/local-hints.ts'
 import type { NodeReport } from './replication/repair/node-report.ts'
 import { OversizedKeys } from './replication/repair/oversized-keys.ts'
 import { RepairBudget } from './replication/repair/repair-budget.ts'
-import { RepairLedger } from './replication/repair/repair-ledger.ts'
+import { RepairTracker } from './replication/repair/repair-tracker.ts'
 import { ReplicaManager } from './replication/repair/replica-manager.ts'
 import { Reports } from './replication/repair/reports.ts'
 import { ResyncList } from './replication/repair/resync-list.ts'
@@ -143,7 +143,7 @@ export class Node {
   readonly hints: HintStore
   readonly exchanges: Exchanges
   readonly transfers: Transfers
-  readonly repairs: RepairLedger
+  readonly repairs: RepairTracker
   readonly oversized: OversizedKeys
   readonly repairBudget: RepairBudget
   readonly hintCredit: HintCredit
@@ -208,15 +208,15 @@ export class Node {
       bucketOf: (id: number): Bucket | undefined => this.#buckets.get(id),
       isRetiredBucket: (id: number): boolean => !this.#buckets.has(id) && isRetiredBucket(routing().topology, id),
     }
-    this.repairs = new RepairLedger(clock)
+    this.repairs = new RepairTracker(clock)
     this.repairBudget = new RepairBudget(clock, options.repairBytesPerSecond ?? Limits.repairBytesPerSecondDefault)
     this.hintCredit = new HintCredit(clock)
     this.oversized = new OversizedKeys({
       clock,
-      ledger: this.repairs,
+      tracker: this.repairs,
       othersOf: (each) => this.replicaManager.othersOf(each),
     })
-    const repair = { ledger: this.repairs, budget: this.repairBudget, oversized: this.oversized }
+    const repair = { tracker: this.repairs, budget: this.repairBudget, oversized: this.oversized }
     this.calls = new PeerCalls({ clock, random, send })
     this.localShards = new LocalShards({
       ...options,

@@ -74,8 +74,8 @@ export const exchangesTest = (name: string) => ({
   name: `Exchanges: ${name}`,
 })
 export const ledgerTest = (name: string) => ({
-  file: 'test/replication/repair/repair-ledger.test.ts',
-  name: `RepairLedger: ${name}`,
+  file: 'test/replication/repair/repair-tracker.test.ts',
+  name: `RepairTracker: ${name}`,
 })
 export const hintRecord = (name: string) => ({ file: 'test/shard/hint-record.test.ts', name: `Shard: ${name}` })
 export const allFaults = ringTest('all faults together cause no lost writes, resurrected deletes or stale quorum reads')

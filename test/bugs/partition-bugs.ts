@@ -3,7 +3,7 @@ import { ByteReader } from '../../src/base/bytes.ts'
 import { majorityOf } from '../../src/cluster/topology/paxos.ts'
 import { NodeRecord } from '../../src/host/directory/node-record.ts'
 import { PartitionReplica } from '../../src/replication/repair/partition-replica.ts'
-import { RepairLedger } from '../../src/replication/repair/repair-ledger.ts'
+import { RepairTracker } from '../../src/replication/repair/repair-tracker.ts'
 import { ReplicaManager } from '../../src/replication/repair/replica-manager.ts'
 import { ResyncList } from '../../src/replication/repair/resync-list.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
@@ -91,7 +91,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'drops a partition before the new replicas have it',
-    plant: () => stubIf(during(ReplicaManager, 'tick'), RepairLedger, 'exchangedIn', Number.POSITIVE_INFINITY),
+    plant: () => stubIf(during(ReplicaManager, 'tick'), RepairTracker, 'exchangedIn', Number.POSITIVE_INFINITY),
     test: movedAway,
   },
   {

@@ -6,7 +6,7 @@ import { HintStore } from '../../src/replication/repair/hint-store.ts'
 import { LocalHints } from '../../src/replication/repair/local-hints.ts'
 import { PeerProgress } from '../../src/replication/repair/peer-progress.ts'
 import { RepairBudget } from '../../src/replication/repair/repair-budget.ts'
-import { RepairLedger } from '../../src/replication/repair/repair-ledger.ts'
+import { RepairTracker } from '../../src/replication/repair/repair-tracker.ts'
 import { ResyncList } from '../../src/replication/repair/resync-list.ts'
 import { RollbackCheck } from '../../src/replication/repair/rollback-check.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
@@ -122,7 +122,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'gives dirty pairs no priority',
-    plant: () => withOptions(Exchanges, ({ ledger }) => ({ ledger: overriding(ledger, { dirtyCount: 0 }) })),
+    plant: () => withOptions(Exchanges, ({ tracker }) => ({ tracker: overriding(tracker, { dirtyCount: 0 }) })),
     test: exchangesTest('retries a dirty pair until it succeeds without blocking the others'),
   },
   {
@@ -132,7 +132,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'drops a hint for lack of room without marking the pair dirty',
-    plant: () => stubIf(during(HintStore, 'missed'), RepairLedger, 'markDirty', undefined),
+    plant: () => stubIf(during(HintStore, 'missed'), RepairTracker, 'markDirty', undefined),
     test: hintStoreTest("beyond its bytes a replica's hint is dropped and counted, a fallback's refused"),
     foundBySeed: 1_000_119,
   },
@@ -148,13 +148,13 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'reports a peer as equal after it missed a write',
-    plant: () => wrap(RepairLedger, 'missed', () => {}),
+    plant: () => wrap(RepairTracker, 'missed', () => {}),
     test: ledgerTest('a peer that missed a write is behind until a later exchange succeeds'),
   },
   {
     name: 'clears a dirty flag that is newer than the exchange',
     plant: () =>
-      wrap(RepairLedger, 'equal', (original, begun, keys) =>
+      wrap(RepairTracker, 'equal', (original, begun, keys) =>
         original({ ...begun, number: Number.POSITIVE_INFINITY }, keys),
       ),
     test: ledgerTest('a dirty flag survives exchanges that fail or started before it'),

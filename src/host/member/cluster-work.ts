@@ -13,7 +13,7 @@ import type {
   RepairRun,
   TaskProgress,
 } from '../../replication/repair/node-report.ts'
-import { repairStates } from '../../replication/repair/repair-ledger.ts'
+import { repairStates } from '../../replication/repair/repair-tracker.ts'
 import type { GatheredReports } from '../../replication/repair/reports.ts'
 import { worstOf } from '../../replication/repair/work-report.ts'
 

@@ -22,7 +22,7 @@ import type { Replicas } from '../replica/replicas.ts'
 import type { Bucket } from '../requests.ts'
 import type { OversizedKeys } from './oversized-keys.ts'
 import type { RepairBudget } from './repair-budget.ts'
-import type { Begun } from './repair-ledger.ts'
+import type { Begun } from './repair-tracker.ts'
 
 /** A move waits until the peer has all data of this node (push), or the reverse (pull). */
 export type Direction = 'push' | 'pull'

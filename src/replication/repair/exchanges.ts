@@ -25,7 +25,7 @@
  * If the peer restarts or loses data, the exchange ends, because the peer's dot set is no longer
  * valid. If this node loses data, the dot set is not joined.
  *
- * Dirty pairs (repair-ledger.ts) and those that a move waits for start at once. Several run
+ * Dirty pairs (repair-tracker.ts) and those that a move waits for start at once. Several run
  * concurrently, since each mostly waits for threads and peers. The other pairs get routine
  * exchanges: round-robin, one at a time, with pauses. A node runs at most one exchange per
  * partition. Otherwise keys that one repairs while the other reads the tree would look like
@@ -47,7 +47,7 @@ import type { Bucket } from '../requests.ts'
 import { answerMs, type Direction, type ExchangeOptions, ReplicaExchange } from './exchange.ts'
 import type { PartitionReplica, WantedPartition } from './partition-replica.ts'
 import type { RepairBudget } from './repair-budget.ts'
-import type { RepairLedger } from './repair-ledger.ts'
+import type { RepairTracker } from './repair-tracker.ts'
 
 export type ExchangesOptions = {
   readonly self: string
@@ -55,7 +55,7 @@ export type ExchangesOptions = {
   readonly localShards: Pick<LocalShards, 'compare'>
   readonly routing: () => Routing
   readonly partitions: ComparedPartitions
-  readonly ledger: RepairLedger
+  readonly tracker: RepairTracker
   readonly budget: RepairBudget
   readonly bucketOf: (id: number) => Bucket | undefined
   /** Whether a bucket with this id existed and was deleted. */
@@ -232,16 +232,16 @@ export class Exchanges {
 
   /** Begins an exchange for a dirty pair. Returns false if none can begin. */
   #beginDirty(): boolean {
-    const { ledger, partitions, routing } = this.#options
-    let left = ledger.dirtyCount
-    for (const pair of ledger.dirtyPairs) {
+    const { tracker, partitions, routing } = this.#options
+    let left = tracker.dirtyCount
+    for (const pair of tracker.dirtyPairs) {
       if (left-- === 0) break
       const { partition, peer } = pair
       // Keep its place. Otherwise other pairs of the partition might always come first.
       if (this.#underWay.has(partition)) continue
       const isHeld = partitions.othersOf(partition).includes(peer)
       // A peer that no longer holds the partition hands over its data, which includes a comparison.
-      ledger.passOver(pair, isHeld)
+      tracker.passOver(pair, isHeld)
       if (!isHeld || partitions.isBusy(partition) || !routing().isAlive(peer)) continue
       this.#begin(partition, peer, true)
       return true
@@ -267,8 +267,8 @@ export class Exchanges {
 
   /** Returns a live peer that the partition must still be compared with. */
   #peerFor({ partition, work, since, isHandingOver }: WantedPartition): string | undefined {
-    const { ledger, routing } = this.#options
-    const isCompared = (peer: string): boolean => ledger.exchangedIn(partition, peer, isHandingOver) >= since
+    const { tracker, routing } = this.#options
+    const isCompared = (peer: string): boolean => tracker.exchangedIn(partition, peer, isHandingOver) >= since
     for (const { others, needed } of work) {
       const left = others.filter((peer) => !isCompared(peer))
       if (others.length - left.length >= needed) continue
@@ -281,7 +281,7 @@ export class Exchanges {
 
   #begin(partition: number, peer: string, isUrgent: boolean, wanted?: Direction): void {
     this.#begun++
-    const begun = this.#options.ledger.begin(partition, peer, this.#options.partitions.epoch)
+    const begun = this.#options.tracker.begin(partition, peer, this.#options.partitions.epoch)
     const exchange = new ReplicaExchange(begun, isUrgent, this.#common, wanted)
     this.#underWay.set(partition, exchange)
     if (!isUrgent) this.#nextMs = Number.POSITIVE_INFINITY
@@ -294,11 +294,11 @@ export class Exchanges {
    * and nothing else compares a partition without keys.
    */
   repairFirst(partition: number): void {
-    const { ledger, partitions } = this.#options
+    const { tracker, partitions } = this.#options
     if (this.#endResync(partition)) return
     for (const other of partitions.othersOf(partition)) {
       if (this.comparedWith(partition) === other || partitions.replicaOf(partition).hasResyncedFrom(other)) continue
-      if (ledger.statusOf(partition, other).state !== 'dirty') ledger.markDirty(partition, other)
+      if (tracker.statusOf(partition, other).state !== 'dirty') tracker.markDirty(partition, other)
     }
   }
 
@@ -306,7 +306,7 @@ export class Exchanges {
   #beginResync({ partition, peer, generation }: ReplicaExchange): void {
     if (!this.#options.partitions.replicaOf(partition).beginResync(generation)) return
     for (const other of this.#options.partitions.othersOf(partition)) {
-      if (other !== peer) this.#options.ledger.markDirty(partition, other)
+      if (other !== peer) this.#options.tracker.markDirty(partition, other)
     }
   }
 
@@ -337,7 +337,7 @@ export class Exchanges {
   }
 
   #ended(exchange: ReplicaExchange): void {
-    const { ledger, clock, restMs } = this.#options
+    const { tracker, clock, restMs } = this.#options
     const { begun, partition, peer, isUrgent, isPartial, isPeerResyncing, isCut, generation, repaired } = exchange
     const { lacksHere, lacksThere } = exchange
     const nowMs = clock.monotonicMs()
@@ -348,19 +348,19 @@ export class Exchanges {
     this.keysRepaired += repaired
     if (exchange.isDiffering) this.differing++
     if (!isPartial && !isPeerResyncing) {
-      ledger.equal(begun, repaired)
+      tracker.equal(begun, repaired)
       // Do not wait for the next tick: moves and recoveries may need thousands of exchanges.
       return this.#beginSome(nowMs)
     }
     this.partial++
     if (lacksHere !== lacksThere && !isPeerResyncing) {
-      ledger.oneWay(begun, lacksHere)
+      tracker.oneWay(begun, lacksHere)
       // This direction may be all that a move waits for.
       if (exchange.isAimReached) return this.#beginSome(nowMs)
     }
     // Continue after a cut. The repaired keys no longer differ.
     const goesOn = isCut && repaired > 0
-    if (goesOn || (isPartial && generation > 0)) ledger.markDirty(partition, peer)
+    if (goesOn || (isPartial && generation > 0)) tracker.markDirty(partition, peer)
     if (goesOn) this.#options.muchDiffers(partition)
     else this.#nextUrgentMs = nowMs + (isPartial ? failedRestMs : urgentRestMs)
   }

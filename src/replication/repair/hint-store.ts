@@ -16,10 +16,10 @@
  * target.
  *
  * Memory is limited to `bytesMax`. Beyond that, a replica's own hint is dropped and its partition
- * is marked dirty, so that it is soon compared with the target (repair-ledger.ts). A fallback's hint is
- * refused, because it would count as an acknowledgement. After a restart, hints are loaded as room
- * allows (hint-loader.ts). Dirty flags do not survive a restart, but all partitions are compared again
- * then.
+ * is marked dirty, so that it is soon compared with the target (repair-tracker.ts). A fallback's
+ * hint is refused, because it would count as an acknowledgement. After a restart, hints are loaded
+ * as room allows (hint-loader.ts). Dirty flags do not survive a restart, but all partitions are
+ * compared again then.
  *
  * A hint older than `ageMsMax` is dropped once a replica has its data. A replica's own hint already
  * meets that condition. A fallback's hint first goes to another replica.
@@ -45,7 +45,7 @@ import { HintLoader } from './hint-loader.ts'
 import { HintedCounters } from './hinted-counters.ts'
 import type { ListedHint, LocalHints } from './local-hints.ts'
 import type { RepairBudget } from './repair-budget.ts'
-import type { RepairLedger } from './repair-ledger.ts'
+import type { RepairTracker } from './repair-tracker.ts'
 
 export type HintStoreOptions = {
   /** Id of this node. */
@@ -54,7 +54,7 @@ export type HintStoreOptions = {
   readonly localHints: LocalHints
   readonly routing: () => Routing
   /** Records what targets miss, and marks partitions dirty whose hints were dropped. */
-  readonly ledger: Pick<RepairLedger, 'missed' | 'markDirty'>
+  readonly tracker: Pick<RepairTracker, 'missed' | 'markDirty'>
   readonly budget: Pick<RepairBudget, 'throttle'>
   readonly bucketOf: (id: number) => Bucket | undefined
   /** Whether a bucket with this id existed and was deleted. */
@@ -185,7 +185,7 @@ export class HintStore implements HintSink {
 
   missed(target: string, bucketId: number, key: Uint8Array): void {
     const partition = partitionOfKey(key)
-    this.#options.ledger.missed(partition, target)
+    this.#options.tracker.missed(partition, target)
     const present = this.#find({ target, bucketId, key })
     // Delivery sends the key's state at that time, which includes this write.
     if (present?.isWaiting && present.isKept) {
@@ -195,7 +195,7 @@ export class HintStore implements HintSink {
     const hint = this.#put(present, { target, bucketId, key }, 0)
     if (hint === undefined) {
       this.counters.droppedFull++
-      this.#options.ledger.markDirty(partition, target)
+      this.#options.tracker.markDirty(partition, target)
     } else if (!hint.isKeeping || !hint.isWaiting) this.#keep(hint)
   }
 
@@ -264,9 +264,9 @@ export class HintStore implements HintSink {
 
   #tooOld({ target, key }: Hint): void {
     this.counters.droppedOld++
-    // The ledger does not know the hints of earlier runs.
-    this.#options.ledger.missed(partitionOfKey(key), target)
-    this.#options.ledger.markDirty(partitionOfKey(key), target)
+    // The tracker does not know the hints of earlier runs.
+    this.#options.tracker.missed(partitionOfKey(key), target)
+    this.#options.tracker.markDirty(partitionOfKey(key), target)
   }
 
   /** Loads hints of earlier runs without delivering any. */

@@ -7,7 +7,7 @@ import { Codec } from '../../base/codec.ts'
 import { flag, hex64, type Infer, integer, list, maybe, u32, uint } from '../../base/shape.ts'
 import { waitReasons } from '../../cluster/topology/moves.ts'
 import { Limits } from '../../config.ts'
-import { repairStates } from './repair-ledger.ts'
+import { repairStates } from './repair-tracker.ts'
 
 /** Maximum number of entries in each list. The rest is left out. */
 export const reportEntriesMax = 64

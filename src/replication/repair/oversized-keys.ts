@@ -4,11 +4,11 @@
  * cannot succeed, so the operator must learn of it (node-report.ts).
  */
 import type { Clock } from '../../env.ts'
-import type { RepairLedger } from './repair-ledger.ts'
+import type { RepairTracker } from './repair-tracker.ts'
 
 export type OversizedKeysOptions = {
   readonly clock: Clock
-  readonly ledger: Pick<RepairLedger, 'hasReceivedSince'>
+  readonly tracker: Pick<RepairTracker, 'hasReceivedSince'>
   /** Returns the other nodes that hold a partition. Empty if this node does not hold it. */
   readonly othersOf: (partition: number) => readonly string[]
 }
@@ -28,9 +28,9 @@ export class OversizedKeys {
 
   /** Counts the partitions that have not received all data of the other replicas since a refusal. */
   countPartitions(): number {
-    const { ledger, othersOf } = this.#options
+    const { tracker, othersOf } = this.#options
     for (const [partition, refusedMs] of this.#refusedMs) {
-      if (othersOf(partition).every((other) => ledger.hasReceivedSince(partition, other, refusedMs)))
+      if (othersOf(partition).every((other) => tracker.hasReceivedSince(partition, other, refusedMs)))
         this.#refusedMs.delete(partition)
     }
     return this.#refusedMs.size

@@ -14,7 +14,7 @@ import {
   type TaskProgress,
   type Transfer,
 } from './node-report.ts'
-import type { RepairLedger, RepairState, RepairStatus } from './repair-ledger.ts'
+import type { RepairState, RepairStatus, RepairTracker } from './repair-tracker.ts'
 import type { ReplicaManager } from './replica-manager.ts'
 
 export type WorkReporterOptions = {
@@ -22,7 +22,7 @@ export type WorkReporterOptions = {
   readonly clock: Clock
   readonly routing: () => TopologyRouting
   readonly replicaManager: ReplicaManager
-  readonly ledger: RepairLedger
+  readonly tracker: RepairTracker
   readonly hints: Pick<HintStore, 'counts'>
   readonly exchanges: Pick<Exchanges, 'comparedWith'>
   readonly moves: MoveDriver
@@ -68,14 +68,14 @@ export class WorkReporter {
    * partitions. After a start, all partitions are included until they were checked for data.
    */
   repairStatus(): readonly PartitionRepairStatus[] {
-    const { replicaManager, ledger, exchanges } = this.#options
+    const { replicaManager, tracker, exchanges } = this.#options
     const statuses: PartitionRepairStatus[] = []
     for (const { partition, others } of replicaManager.held) {
       if (replicaManager.hasLooked && !replicaManager.isTouched(partition)) continue
       const comparedWith = exchanges.comparedWith(partition)
       for (const peer of others) {
         const isUnderWay = peer === comparedWith
-        statuses.push({ partition, peer, ...ledger.statusOf(partition, peer), isUnderWay })
+        statuses.push({ partition, peer, ...tracker.statusOf(partition, peer), isUnderWay })
       }
     }
     return statuses
@@ -86,15 +86,15 @@ export class WorkReporter {
    * empty here, because the others may have data.
    */
   repairAll(): void {
-    const { replicaManager, ledger } = this.#options
+    const { replicaManager, tracker } = this.#options
     this.#repairBeganMs = this.#options.clock.epochMs()
     for (const { partition, others } of replicaManager.held)
-      for (const peer of others) ledger.markDirty(partition, peer)
+      for (const peer of others) tracker.markDirty(partition, peer)
   }
 
   report(): NodeReport {
     this.#noteBacklog()
-    const { self, storage, routing, moves, ledger } = this.#options
+    const { self, storage, routing, moves, tracker } = this.#options
     const { topology } = routing()
     const { told } = moves
     const isAlive = (other: string): boolean => routing().isAlive(other)
@@ -108,7 +108,7 @@ export class WorkReporter {
       resync: this.#backlog.resync,
       // Only the node that drives the moves receives the others' progress.
       waits: told.size === 0 ? [] : waitsOf(topology, told, isAlive),
-      transfers: transfersOf(topology, self, (partition, peer) => ledger.statusOf(partition, peer)),
+      transfers: transfersOf(topology, self, (partition, peer) => tracker.statusOf(partition, peer)),
       hints: [...this.#backlog.hints].map(([target, progress]) => ({ target, ...progress })),
       repair: repairReportOf(this.repairStatus(), this.#repairBeganMs, isAlive),
     }

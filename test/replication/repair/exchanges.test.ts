@@ -8,7 +8,7 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { type ComparedPartition, Exchanges } from '../../../src/replication/repair/exchanges.ts'
 import type { PartitionReplica, WantedPartition } from '../../../src/replication/repair/partition-replica.ts'
 import { RepairBudget } from '../../../src/replication/repair/repair-budget.ts'
-import { RepairLedger } from '../../../src/replication/repair/repair-ledger.ts'
+import { RepairTracker } from '../../../src/replication/repair/repair-tracker.ts'
 import { PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
 import { type CompareMessage, decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { CompareVerb } from '../../../src/shard/command.ts'
@@ -37,7 +37,7 @@ class Rig {
   readonly clock = new SimClock()
   /** Ids of all requests to peers. */
   readonly requestIds = new Set<number>()
-  readonly ledger = new RepairLedger(this.clock)
+  readonly tracker = new RepairTracker(this.clock)
   /** The replica of partition 2, the only one that loses data. */
   readonly own = new ReplicaRig()
   readonly alive = this.own.alive
@@ -94,7 +94,7 @@ class Rig {
       holds: () => true,
     }),
     partitions: this,
-    ledger: this.ledger,
+    tracker: this.tracker,
     budget: new RepairBudget(this.clock, 1e9),
     bucketOf: () => undefined,
     isRetiredBucket: () => false,
@@ -179,18 +179,18 @@ test('Exchanges: retries a dirty pair until it succeeds without blocking the oth
   const rig = new Rig()
   rig.pass(500)
   rig.failing.add('3 n2')
-  rig.ledger.markDirty(3, 'n2')
+  rig.tracker.markDirty(3, 'n2')
   const begun = rig.pass(10_000)
   const dirty = begun.filter((name) => name === '3 n2').length
   assert.ok(dirty >= 7 && dirty <= 16, `${dirty} tries`)
   assert.ok(begun.filter((name) => name === '1 n1').length >= 3, 'A silent peer does not delay other exchanges')
-  assert.equal(rig.ledger.statusOf(3, 'n2').state, 'dirty')
+  assert.equal(rig.tracker.statusOf(3, 'n2').state, 'dirty')
   rig.failing.clear()
   rig.pass(2000)
-  assert.equal(rig.ledger.statusOf(3, 'n2').state, 'equal')
-  rig.ledger.markDirty(9, 'n1')
+  assert.equal(rig.tracker.statusOf(3, 'n2').state, 'equal')
+  rig.tracker.markDirty(9, 'n1')
   rig.pass(500)
-  assert.equal(rig.ledger.dirtyCount, 0, 'Partitions of other nodes are not compared')
+  assert.equal(rig.tracker.dirtyCount, 0, 'Partitions of other nodes are not compared')
 })
 
 test('Exchanges: pairs for moves, dirty pairs and all others take turns', () => {
@@ -206,7 +206,7 @@ test('Exchanges: pairs for moves, dirty pairs and all others take turns', () => 
     isHandingOver: false,
   }))
   rig.held.push(...partitions(600).map((partition) => ({ partition, others: ['n2'] })))
-  for (const partition of partitions(600)) rig.ledger.markDirty(partition, 'n2')
+  for (const partition of partitions(600)) rig.tracker.markDirty(partition, 'n2')
   const begun = rig.pass(60_000)
   const count = (least: number, end: number): number =>
     begun.slice(0, 2 * many).filter((name) => Number.parseInt(name, 10) >= least && Number.parseInt(name, 10) < end)
@@ -214,7 +214,7 @@ test('Exchanges: pairs for moves, dirty pairs and all others take turns', () => 
   assert.ok(count(100, 600) >= many / 3, `${count(100, 600)} of moves`)
   assert.ok(count(600, 1000) >= many / 3, `${count(600, 1000)} dirty`)
   assert.ok(count(0, 100) >= 2, `${count(0, 100)} in turn`)
-  for (const { partition } of rig.wanted) assert.equal(rig.ledger.statusOf(partition, 'n1').epoch, 5)
+  for (const { partition } of rig.wanted) assert.equal(rig.tracker.statusOf(partition, 'n1').epoch, 5)
   assert.ok(!rig.pass(1000).some((name) => name.startsWith('10')), 'Once is enough')
 })
 
@@ -239,7 +239,7 @@ test('Exchanges: runs several exchanges for moves at a time, but only one per pa
   assert.ok(cut.every((partition) => rig.exchanges.comparedWith(partition) === undefined))
   rig.answer()
   const epochsOf = (partition: number): number[] =>
-    ['n1', 'n2'].map((peer) => rig.ledger.statusOf(partition, peer).epoch)
+    ['n1', 'n2'].map((peer) => rig.tracker.statusOf(partition, peer).epoch)
   assert.ok(cut.every((partition) => epochsOf(partition).every((epoch) => epoch === 0)))
   rig.pass(5000)
   assert.ok(partitions.every((partition) => epochsOf(partition).every((epoch) => epoch === 5)))

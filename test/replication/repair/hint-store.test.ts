@@ -10,7 +10,7 @@ import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
 import { HintStore } from '../../../src/replication/repair/hint-store.ts'
 import { RepairBudget } from '../../../src/replication/repair/repair-budget.ts'
-import { RepairLedger } from '../../../src/replication/repair/repair-ledger.ts'
+import { RepairTracker } from '../../../src/replication/repair/repair-tracker.ts'
 import { PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
 import { decodePeerMessage, type WriteMessage } from '../../../src/replication/replica/peer-message.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
@@ -64,7 +64,7 @@ class HintRig {
   /** Number of hints that targets accept at a time. */
   credit = 16
   bytesPerSecond = 1_000_000
-  ledger = new RepairLedger(this.clock)
+  tracker = new RepairTracker(this.clock)
   budget = new RepairBudget(this.clock, this.bytesPerSecond)
   sent: Sent[] = []
   rig: ShardRig
@@ -95,7 +95,7 @@ class HintRig {
 
   #begin(): HintStore {
     const { rig } = this
-    this.ledger = new RepairLedger(this.clock)
+    this.tracker = new RepairTracker(this.clock)
     this.budget = new RepairBudget(this.clock, this.bytesPerSecond)
     rig.replica.track(all, false, 1000, (error) => assert.equal(error, undefined))
     rig.settle()
@@ -117,7 +117,7 @@ class HintRig {
         accepts: () => true,
         holds: () => true,
       }),
-      ledger: this.ledger,
+      tracker: this.tracker,
       budget: this.budget,
       bucketOf: (id) => (id === bucketId && this.isBucketKnown ? bucketOf() : undefined),
       isRetiredBucket: (id) => id === bucketId && this.isBucketRetired,
@@ -332,7 +332,7 @@ test("HintStore: beyond its bytes a replica's hint is dropped and counted, a fal
   assert.deepEqual([node.hints.count, droppedFull], [kept, 20 - kept])
   assert.ok(droppedFull > 0)
   const { dirty, behind } = Object.groupBy(
-    Array.from({ length: 20 }, (_, index) => node.ledger.statusOf(partitionOfKey(bytesOf(`k${index}`)), 'n1').state),
+    Array.from({ length: 20 }, (_, index) => node.tracker.statusOf(partitionOfKey(bytesOf(`k${index}`)), 'n1').state),
     (state) => state,
   )
   assert.deepEqual([dirty?.length, behind?.length], [droppedFull, kept], 'A dropped hint makes its partition dirty')
@@ -398,7 +398,7 @@ test('HintStore: keeps an old hint that only a fallback has until one replica ac
   node.answer(sent!)
   assert.equal(node.hints.count, 0)
   assert.equal(node.hints.counters.droppedOld, 1)
-  assert.equal(node.ledger.statusOf(partitionOfKey(bytesOf('a')), 'n1').state, 'dirty')
+  assert.equal(node.tracker.statusOf(partitionOfKey(bytesOf('a')), 'n1').state, 'dirty')
 })
 
 test('HintStore: keeps the only copy of a write when its key is missed again after a restart', () => {

@@ -9,7 +9,7 @@ test('OversizedKeys: a refusal counts until all replicas were received since, or
   const others = new Map([1, 2].map((partition) => [partition, ['a', 'b']]))
   const oversized = new OversizedKeys({
     clock,
-    ledger: {
+    tracker: {
       hasReceivedSince: (partition, peer, sinceMs) => (receivedMs.get(`${partition}${peer}`) ?? -1) >= sinceMs,
     },
     othersOf: (partition) => others.get(partition) ?? [],

@@ -2,7 +2,7 @@
  * Records how this node's replicas compare with those of other nodes, by partition and peer:
  *
  * unknown   They were not compared in this run. After a start everything is compared again, so the
- *           ledger is not stored.
+ *           tracker is not stored.
  * equal     Both sides have all writes that either had before `asOfMs`. A complete exchange proved
  *           it, and the peer has missed no write that this node coordinated since.
  * behind    The peer has missed a write since that exchange began. `equalAsOfMs` still holds, and
@@ -67,7 +67,7 @@ export type DirtyPair = { readonly partition: number; readonly peer: string }
 
 const unknown: RepairStatus = { state: 'unknown', equalAsOfMs: undefined, epoch: 0, keysRepaired: 0 }
 
-export class RepairLedger {
+export class RepairTracker {
   readonly #clock: Clock
   readonly #entries = new Map<string, Entry>()
   readonly #dirtyPairs = new Map<string, DirtyPair>()
