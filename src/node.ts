@@ -26,7 +26,7 @@ import type { Catalog, Clock, Network, Random, Shards } from './env.ts'
 import { CatchUp } from './replication/coordinator/catch-up.ts'
 import { Coordinator } from './replication/coordinator/coordinator.ts'
 import { Quorums } from './replication/coordinator/quorums.ts'
-import { Exchanges } from './replication/repair/exchanges.ts'
+import { AntiEntropy } from './replication/repair/anti-entropy.ts'
 import { HintStore } from './replication/repair/hint-store.ts'
 import { LocalHints } from './replication/repair/local-hints.ts'
 import type { NodeReport } from './replication/repair/node-report.ts'
@@ -141,7 +141,7 @@ export class Node {
   readonly coordinator: Coordinator
   readonly quorums: Quorums
   readonly hints: HintStore
-  readonly exchanges: Exchanges
+  readonly exchanges: AntiEntropy
   readonly transfers: Transfers
   readonly repairs: RepairTracker
   readonly oversized: OversizedKeys
@@ -274,7 +274,7 @@ export class Node {
       isCopying: (partition) => this.transfers.isCopying(partition),
       forget: (partition) => this.repairs.forget(partition),
     })
-    this.exchanges = new Exchanges({
+    this.exchanges = new AntiEntropy({
       ...common,
       localShards: this.localShards,
       restMs: options.exchangeRestMs,

@@ -70,8 +70,8 @@ export const topologyCase = (name: string) => ({
   name: `Topology cases: ${name}`,
 })
 export const exchangesTest = (name: string) => ({
-  file: 'test/replication/repair/exchanges.test.ts',
-  name: `Exchanges: ${name}`,
+  file: 'test/replication/repair/anti-entropy.test.ts',
+  name: `AntiEntropy: ${name}`,
 })
 export const ledgerTest = (name: string) => ({
   file: 'test/replication/repair/repair-tracker.test.ts',

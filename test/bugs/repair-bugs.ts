@@ -1,6 +1,6 @@
 /** Deliberate bugs in hints, exchanges and the repair budget. */
 import { Membership } from '../../src/cluster/membership/membership.ts'
-import { Exchanges } from '../../src/replication/repair/exchanges.ts'
+import { AntiEntropy } from '../../src/replication/repair/anti-entropy.ts'
 import { HintLoader } from '../../src/replication/repair/hint-loader.ts'
 import { HintStore } from '../../src/replication/repair/hint-store.ts'
 import { LocalHints } from '../../src/replication/repair/local-hints.ts'
@@ -53,7 +53,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'treats an unknown bucket as deleted in an exchange',
-    plant: () => withOptions(Exchanges, () => ({ isRetiredBucket: () => true })),
+    plant: () => withOptions(AntiEntropy, () => ({ isRetiredBucket: () => true })),
     test: bucketsTest('comparing with a replica that does not know a new bucket loses no data'),
   },
   {
@@ -122,7 +122,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'gives dirty pairs no priority',
-    plant: () => withOptions(Exchanges, ({ tracker }) => ({ tracker: overriding(tracker, { dirtyCount: 0 }) })),
+    plant: () => withOptions(AntiEntropy, ({ tracker }) => ({ tracker: overriding(tracker, { dirtyCount: 0 }) })),
     test: exchangesTest('retries a dirty pair until it succeeds without blocking the others'),
   },
   {
@@ -183,7 +183,7 @@ export const bugs: readonly Bug[] = [
     name: 'continues exchanges across the restart of a shard',
     plant() {
       withOptions(ReplicaServer, () => ({ bootId: () => 0 }))
-      wrap(Exchanges, 'cut', () => {})
+      wrap(AntiEntropy, 'cut', () => {})
     },
     test: {
       file: 'test/sim/ring/shard-loss.test.ts',

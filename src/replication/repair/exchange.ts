@@ -1,6 +1,6 @@
 /**
  * One exchange: compares a partition of this node with a peer's replica and repairs the keys that
- * differ. exchanges.ts describes the protocol and schedules the pairs.
+ * differ. anti-entropy.ts describes the protocol and schedules the pairs.
  *
  * An exchange ends exactly once: when it is complete, by `cut`, or when an answer is missing. A
  * late answer can still merge versions into a key, which is harmless.

@@ -1,6 +1,6 @@
 /**
  * The state machine of this node's replica of one partition. It makes the decisions and does no
- * I/O: replica-manager.ts and exchanges.ts report events to it and carry out what it asks for.
+ * I/O: replica-manager.ts and anti-entropy.ts report events to it and carry out what it asks for.
  *
  *            assigned           filled          unassigned           handedOver
  *     empty ---------> filling -------> whole ------------> leaving -----------> gone

@@ -12,7 +12,7 @@ import { replicaCountsOf, type Topology } from '../../cluster/topology/topology.
 import { Limits } from '../../config.ts'
 import { CompareVerb, ResyncStep, Trace } from '../../shard/command.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
-import type { ComparedPartitions } from './exchanges.ts'
+import type { ComparedPartitions } from './anti-entropy.ts'
 import { PartitionReplica, type ReplicaInputs, type WantedPartition } from './partition-replica.ts'
 import type { ResyncList } from './resync-list.ts'
 

@@ -1,6 +1,6 @@
 /**
- * Fills partitions that are new to this node. An exchange (exchanges.ts) repairs differences key by
- * key, which is too slow if all keys are missing. So a new replica first copies the data of an
+ * Fills partitions that are new to this node. An exchange (anti-entropy.ts) repairs differences key
+ * by key, which is too slow if all keys are missing. So a new replica first copies the data of an
  * existing one, bucket by bucket and page by page, including dead keys. It merges each page into
  * its own shard. The exchange that follows finds few differences, and proves that nothing is
  * missing. No guarantee depends on the transfer.

@@ -4,7 +4,7 @@ import { waitsOf, workOf } from '../../cluster/topology/moves.ts'
 import { replicaCountsOf, type Topology } from '../../cluster/topology/topology.ts'
 import type { Clock } from '../../env.ts'
 import type { TopologyRouting } from '../replica/topology-routing.ts'
-import type { Exchanges } from './exchanges.ts'
+import type { AntiEntropy } from './anti-entropy.ts'
 import type { HintStore } from './hint-store.ts'
 import {
   type NodeReport,
@@ -24,7 +24,7 @@ export type WorkReporterOptions = {
   readonly replicaManager: ReplicaManager
   readonly tracker: RepairTracker
   readonly hints: Pick<HintStore, 'counts'>
-  readonly exchanges: Pick<Exchanges, 'comparedWith'>
+  readonly exchanges: Pick<AntiEntropy, 'comparedWith'>
   readonly moves: MoveDriver
   readonly storage?: () => Pick<NodeReport, 'dataBytes' | 'diskFreeBytes'>
   readonly problems?: () => NodeReport['problems']

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { RepairCostRig } from './repair-cost.ts'
 
-test('Exchanges: repair traffic grows with the number of differing keys, not with the data size', (t) => {
+test('AntiEntropy: repair traffic grows with the number of differing keys, not with the data size', (t) => {
   const rig = new RepairCostRig()
   for (const [differing, perKeyMax] of [
     [1, 2500],

@@ -49,7 +49,7 @@ import type { PartitionReplica, WantedPartition } from './partition-replica.ts'
 import type { RepairBudget } from './repair-budget.ts'
 import type { RepairTracker } from './repair-tracker.ts'
 
-export type ExchangesOptions = {
+export type AntiEntropyOptions = {
   readonly self: string
   readonly clock: Clock
   readonly localShards: Pick<LocalShards, 'compare'>
@@ -100,8 +100,8 @@ const failedRestMs = 1000
 
 const nothing = new Uint8Array(0)
 
-export class Exchanges {
-  readonly #options: ExchangesOptions
+export class AntiEntropy {
+  readonly #options: AntiEntropyOptions
   /** Options of each exchange. */
   readonly #common: ExchangeOptions
   /** Running exchanges by partition. */
@@ -128,7 +128,7 @@ export class Exchanges {
   differing = 0
   keysRepaired = 0
 
-  constructor(options: ExchangesOptions) {
+  constructor(options: AntiEntropyOptions) {
     this.#options = options
     this.#common = {
       ...options,

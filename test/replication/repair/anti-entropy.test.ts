@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { type ComparedPartition, Exchanges } from '../../../src/replication/repair/exchanges.ts'
+import { AntiEntropy, type ComparedPartition } from '../../../src/replication/repair/anti-entropy.ts'
 import type { PartitionReplica, WantedPartition } from '../../../src/replication/repair/partition-replica.ts'
 import { RepairBudget } from '../../../src/replication/repair/repair-budget.ts'
 import { RepairTracker } from '../../../src/replication/repair/repair-tracker.ts'
@@ -63,7 +63,7 @@ class Rig {
     random: new SeededRandom(`life ${boots++}`),
     send: (to, bytes) => this.#send(to, decodePeerMessage(bytes) as CompareMessage),
   })
-  readonly exchanges = new Exchanges({
+  readonly exchanges = new AntiEntropy({
     self: 'n0',
     clock: this.clock,
     replicas: replicasOf(
@@ -154,7 +154,7 @@ class Rig {
   }
 }
 
-test('Exchanges: request ids are not reused after a restart', () => {
+test('AntiEntropy: request ids are not reused after a restart', () => {
   const [before, after] = [new Rig(), new Rig()]
   before.pass(60_000)
   after.pass(60_000)
@@ -165,7 +165,7 @@ test('Exchanges: request ids are not reused after a restart', () => {
   )
 })
 
-test('Exchanges: compares partitions that may have data in turn, at intervals, with live peers', () => {
+test('AntiEntropy: compares partitions that may have data in turn, at intervals, with live peers', () => {
   const rig = new Rig()
   assert.deepEqual(rig.pass(450), [], 'No exchange begins right after a start')
   const round = rig.pass(2600)
@@ -175,7 +175,7 @@ test('Exchanges: compares partitions that may have data in turn, at intervals, w
   assert.deepEqual([...new Set(rig.pass(3000))].sort(), ['1 n2', '3 n2'])
 })
 
-test('Exchanges: retries a dirty pair until it succeeds without blocking the others', () => {
+test('AntiEntropy: retries a dirty pair until it succeeds without blocking the others', () => {
   const rig = new Rig()
   rig.pass(500)
   rig.failing.add('3 n2')
@@ -193,7 +193,7 @@ test('Exchanges: retries a dirty pair until it succeeds without blocking the oth
   assert.equal(rig.tracker.dirtyCount, 0, 'Partitions of other nodes are not compared')
 })
 
-test('Exchanges: pairs for moves, dirty pairs and all others take turns', () => {
+test('AntiEntropy: pairs for moves, dirty pairs and all others take turns', () => {
   const rig = new Rig()
   rig.pass(500)
   rig.epoch = 5
@@ -218,7 +218,7 @@ test('Exchanges: pairs for moves, dirty pairs and all others take turns', () => 
   assert.ok(!rig.pass(1000).some((name) => name.startsWith('10')), 'Once is enough')
 })
 
-test('Exchanges: runs several exchanges for moves at a time, but only one per partition', () => {
+test('AntiEntropy: runs several exchanges for moves at a time, but only one per partition', () => {
   const rig = new Rig()
   rig.pass(500)
   rig.epoch = 5
@@ -246,13 +246,13 @@ test('Exchanges: runs several exchanges for moves at a time, but only one per pa
   assert.ok(rig.exchanges.isResting)
 })
 
-test('Exchanges: routine comparisons run one at a time', () => {
+test('AntiEntropy: routine comparisons run one at a time', () => {
   const rig = new Rig()
   rig.pass(20_000)
   assert.equal(rig.mostUnderWay, 1)
 })
 
-test('Exchanges: compares for a move only after this node has adopted its epoch', () => {
+test('AntiEntropy: compares for a move only after this node has adopted its epoch', () => {
   const rig = new Rig()
   rig.held = []
   rig.wanted = [{ partition: 7, work: [{ others: ['n1'], needed: 1 }], since: 2, isHandingOver: false }]
@@ -261,7 +261,7 @@ test('Exchanges: compares for a move only after this node has adopted its epoch'
   assert.deepEqual(rig.pass(5000), ['7 n1'])
 })
 
-test('Exchanges: a replica that lost data is complete after comparison with all current replicas', () => {
+test('AntiEntropy: a replica that lost data is complete after comparison with all current replicas', () => {
   const rig = new Rig()
   const untouched = 2
   const hold = (others: readonly string[]): void => {
@@ -303,7 +303,7 @@ test('Exchanges: a replica that lost data is complete after comparison with all 
   assert.equal(rig.resyncs.size, 0)
 })
 
-test('Exchanges: compares for a move with as many peers as needed, and skips failing ones', () => {
+test('AntiEntropy: compares for a move with as many peers as needed, and skips failing ones', () => {
   const rig = new Rig()
   rig.held = []
   rig.epoch = 2
