@@ -13,7 +13,7 @@ import {
 import { warmUp } from '../server/http/warm-up.ts'
 import { ControlWord } from '../storage/shard-memory.ts'
 import { diskFullWarning } from '../storage/space/disk-reserve.ts'
-import { initCommandOf, waitsForCluster } from './member/no-cluster.ts'
+import { initCommandOf, waitsForCluster } from './member/bootstrap-messages.ts'
 import { clockWarning, type MemberStatus, oversizedWarning, SharedStatus } from './member/shared-status.ts'
 import { renderProcessMetrics, renderShardMetrics } from './metrics.ts'
 import { DescriptorGuard } from './os/system-shortage.ts'

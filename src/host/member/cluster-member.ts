@@ -49,12 +49,12 @@ import { errorMessageOf } from '../threads/thread-errors.ts'
 import { applicationThread } from '../threads/thread-links.ts'
 import { iterationMsMax, ThreadLoop } from '../threads/thread-loop.ts'
 import { ThreadRuntime } from '../threads/thread-runtime.ts'
+import { waitsForCluster } from './bootstrap-messages.ts'
 import { ClusterAdmin } from './cluster-admin.ts'
 import { isAtRest } from './cluster-report.ts'
 import { problemTexts } from './cluster-work.ts'
 import { EpochGate } from './epoch-gate.ts'
 import { MemberLifecycle, type MemberSettings } from './member-lifecycle.ts'
-import { waitsForCluster } from './no-cluster.ts'
 import { clockWarning, type MemberStatus, type PeerTraffic, SharedStatus } from './shared-status.ts'
 
 /** Exchanges messages with other nodes. */

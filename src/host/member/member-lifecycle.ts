@@ -19,7 +19,7 @@ import { memberNamed, nodesOfChange, type Topology, type TopologyMember } from '
 import { changeMembers, type MemberChange, type NewMember } from '../../cluster/topology/transitions.ts'
 import type { Clock } from '../../env.ts'
 import type { Node } from '../../node.ts'
-import { waitsForAnswer, waitsForCluster } from './no-cluster.ts'
+import { waitsForAnswer, waitsForCluster } from './bootstrap-messages.ts'
 import type { MemberStatus } from './shared-status.ts'
 
 /** The operator's settings for this node as a member. */

@@ -3,15 +3,15 @@
 import type { CertificateFiles } from '../../config.ts'
 import { HostClock } from '../os/clock.ts'
 import { HostRandom } from '../os/random.ts'
-import { ownAddress } from '../peer/own-address.ts'
+import { findAdvertisedAddress } from '../peer/advertised-address.ts'
 import type { PeerAddress } from '../peer/peer-address.ts'
 import { PeerTransport } from '../peer/peer-transport.ts'
 import type { OpenPeers } from './cluster-member.ts'
 
 export type TcpPeersOptions = {
   /**
-   * Listening address. If undefined, own-address.ts determines it from `listed`, which is then
-   * required.
+   * Listening address. If undefined, advertised-address.ts determines it from `listed`, which is
+   * then required.
    */
   readonly listen: PeerAddress | undefined
   /** Address where other nodes reach this one. Empty if it is the listening address. */
@@ -28,7 +28,7 @@ export type TcpPeersOptions = {
 export function tcpPeers(options: TcpPeersOptions): OpenPeers {
   const { listed = [], certificates, insecure = false, warn } = options
   return async ({ nodeId, clusterId, received, returned, lost, foundOtherCluster }) => {
-    const { listen, advertise } = await ownAddress(options.listen, options.advertise ?? '', listed)
+    const { listen, advertise } = await findAdvertisedAddress(options.listen, options.advertise ?? '', listed)
     const transport = await PeerTransport.listen({
       nodeId,
       clusterId,

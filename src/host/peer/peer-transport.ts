@@ -20,10 +20,10 @@ import { type CertificateFiles, Limits } from '../../config.ts'
 import type { Clock, Lane, Network, Random } from '../../env.ts'
 import type { Peer, Respond } from '../../replication/replica/peer-network.ts'
 import { isLoopback } from '../../server/http/address.ts'
+import { DnsResolver } from './dns-resolver.ts'
 import { protocolVersions } from './frame.ts'
 import type { HandshakeRefusal, Hello, Versions } from './handshake.ts'
 import { InboundConnection } from './inbound-connection.ts'
-import { NameLookup } from './name-lookup.ts'
 import { formatPeerAddress, parsePeerAddress } from './peer-address.ts'
 import { PeerCertificates } from './peer-certificates.ts'
 import type { PeerContext } from './peer-context.ts'
@@ -121,7 +121,7 @@ export class PeerTransport implements Network {
     this.#clusterId = options.clusterId
     this.#certificates = certificates
     const { clock, random, receive, nodeId, versions = protocolVersions } = options
-    const names = new NameLookup(random, (name, why) =>
+    const names = new DnsResolver(random, (name, why) =>
       this.#warnings.say(`Cannot look up the name "${name}" of a node (${why}); trying again`),
     )
     this.#warnings = new PeerWarnings(clock, options.warn)

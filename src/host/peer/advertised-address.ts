@@ -10,7 +10,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import { isLoopback } from '../../server/http/address.ts'
 import { formatPeerAddress, type PeerAddress, parsePeerAddress } from './peer-address.ts'
 
-export type OwnAddress = { readonly listen: PeerAddress; readonly advertise: string }
+export type AdvertisedAddress = { readonly listen: PeerAddress; readonly advertise: string }
 
 /**
  * How this machine reaches a listed node: its own address on that route, and whether the route ends
@@ -24,11 +24,11 @@ const isWildcard = (host: string): boolean => /^(0\.0\.0\.0|\[?::\]?)$/.test(hos
  * Returns where to listen and what to advertise. `listen` and `advertise` are the settings,
  * undefined or empty if not set. Rejects with ADDRESS_UNAVAILABLE.
  */
-export async function ownAddress(
+export async function findAdvertisedAddress(
   listen: PeerAddress | undefined,
   advertise: string,
   listed: readonly string[],
-): Promise<OwnAddress> {
+): Promise<AdvertisedAddress> {
   const isKnown = listen !== undefined && (advertise !== '' || !isWildcard(listen.host) || listed.length === 0)
   if (isKnown) return { listen, advertise }
   const views = (await Promise.all(listed.map(viewOf))).filter((view) => view !== undefined)

@@ -14,7 +14,7 @@ import type { Random } from '../../env.ts'
 
 type Resolved = (error: NodeJS.ErrnoException | null) => void
 
-export class NameLookup {
+export class DnsResolver {
   readonly #random: Random
   readonly #failed: (name: string, why: string) => void
   /** Last known addresses. The least recently resolved name comes first. */
