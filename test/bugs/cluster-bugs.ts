@@ -3,7 +3,7 @@
 import { Membership } from '../../src/cluster/membership/membership.ts'
 import { commitStaged } from '../../src/cluster/topology/change-plan.ts'
 import { MoveDriver } from '../../src/cluster/topology/move-driver.ts'
-import { advanceMoves, canBeTakenBack, stageOfMoves, workOf } from '../../src/cluster/topology/moves.ts'
+import { advanceMoves, canRollBack, stageOfMoves, workOf } from '../../src/cluster/topology/moves.ts'
 import { majorityOf, Proposer } from '../../src/cluster/topology/paxos.ts'
 import { Proposals } from '../../src/cluster/topology/proposals.ts'
 import { ackGroups, checkEpochs } from '../../src/cluster/topology/replica-sets.ts'
@@ -228,7 +228,7 @@ export const bugs: readonly Bug[] = [
     name: 'does not roll back moves in a forced removal',
     plant() {
       let isForcing = false
-      wrapFunction(canBeTakenBack, (original, at) => !isForcing && original(at))
+      wrapFunction(canRollBack, (original, at) => !isForcing && original(at))
       wrapFunction(forceRemove, (original, ...args) => {
         isForcing = true
         const after = original(...args)

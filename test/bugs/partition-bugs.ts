@@ -132,13 +132,13 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'waits in a resync for a lost member that is being replaced',
-    plant: () => wrap(PartitionReplica, 'canSpare', () => false),
+    plant: () => wrap(PartitionReplica, 'canResyncWithout', () => false),
     test: exchangesTest('a replica that lost data is complete after comparison with all current replicas'),
   },
   {
     name: 'ends a resync without a member that may hold the only copy',
     plant() {
-      const sparing = during(PartitionReplica, 'canSpare')
+      const sparing = during(PartitionReplica, 'canResyncWithout')
       wrapFunction(majorityOf, (original, count) => (sparing() ? count : original(count)))
     },
     test: lossTest('after a lost disk, a move waits until a majority has the acknowledged writes'),
@@ -146,7 +146,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'ends a resync after one of two peers',
     plant: () =>
-      wrap(PartitionReplica, 'canSpare', function () {
+      wrap(PartitionReplica, 'canResyncWithout', function () {
         return this.others.some((peer) => this.hasResyncedFrom(peer))
       }),
     test: damageAlone,

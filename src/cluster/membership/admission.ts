@@ -147,7 +147,7 @@ export class Admission {
     BUG: if (plantedBug === 'accepts a welcome with any nonce') nonce.set(this.#nonce)
     if (!equalBytes(nonce, 0, this.#nonce, 0, nonceBytes)) return undefined
     if (message.type === 'vote') this.#takeVote(from, message, nowMs)
-    if (message.type === 'welcome') this.#beAdmitted(from, message, nowMs)
+    if (message.type === 'welcome') this.#onWelcome(from, message, nowMs)
     return undefined
   }
 
@@ -193,7 +193,7 @@ export class Admission {
     done(refused(`most of the nodes in --join must be running, and ${silent} did not answer`), [])
   }
 
-  #beAdmitted({ address }: Sender, { clusterId, clusterKey }: ClusterIdentity, nowMs: number): void {
+  #onWelcome({ address }: Sender, { clusterId, clusterKey }: ClusterIdentity, nowMs: number): void {
     const isBound = this.#isBound(nowMs)
     const isNew = isBound && this.#vote?.clusterId === clusterId
     // The founder counts on this node, so it joins no other cluster while its vote binds it.

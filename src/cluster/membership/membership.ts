@@ -319,7 +319,7 @@ export class Membership {
   receive(from: string, bytes: Uint8Array, nowMs: number, respond?: Respond): void {
     const message = decodeMessage(bytes)
     if (message === undefined || message.sender === this.#self.nodeId) return
-    for (const update of message.updates) this.#hear(update, nowMs)
+    for (const update of message.updates) this.#applyUpdate(update, nowMs)
     const requester = { nodeId: message.sender, address: from, respond }
     switch (message.type) {
       case 'ping':
@@ -346,10 +346,10 @@ export class Membership {
 
   // Updates.
 
-  #hear(update: MemberUpdate, nowMs: number): void {
+  #applyUpdate(update: MemberUpdate, nowMs: number): void {
     if (update.nodeId === this.#self.nodeId) return this.#onOwnUpdate(update)
     const known = this.#members.get(update.nodeId)
-    if (known === undefined) return this.#meet(update, nowMs)
+    if (known === undefined) return this.#addMember(update, nowMs)
     switch (update.state) {
       case 'alive':
         if (update.incarnation > known.incarnation) this.#change(known, update, nowMs)
@@ -363,7 +363,7 @@ export class Membership {
     }
   }
 
-  #meet(update: MemberUpdate, nowMs: number): void {
+  #addMember(update: MemberUpdate, nowMs: number): void {
     if (this.#members.size >= Limits.membersKnownMax) return
     if (!isReachable(update) && !this.#isWanted(update.nodeId)) return
     const { nodeId, address, incarnation } = update

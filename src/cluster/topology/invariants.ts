@@ -5,7 +5,7 @@
 import { problemOf } from '../../base/shape.ts'
 import { Limits } from '../../config.ts'
 import { defaultBucketName, levelProblem } from './buckets.ts'
-import { canBeTakenBack } from './moves.ts'
+import { canRollBack } from './moves.ts'
 import { readSet, replicasOf } from './replica-sets.ts'
 import {
   compareMembers,
@@ -152,7 +152,7 @@ function partitionStepProblem(
   gone: ReadonlySet<string>,
 ): string | undefined {
   if (before === after) return undefined
-  const holders = canBeTakenBack(before.stage) ? before.old : replicasOf(before, 'stability')
+  const holders = canRollBack(before.stage) ? before.old : replicasOf(before, 'stability')
   if (holders.some((nodeId) => gone.has(nodeId))) {
     // A replica was removed by force. It holds nothing any more, and requests from earlier epochs
     // are refused.

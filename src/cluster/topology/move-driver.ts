@@ -35,7 +35,7 @@ import {
   abortMoves,
   advanceMoves,
   beginMoves,
-  canBeTakenBack,
+  canRollBack,
   isMajorityAt,
   type MoveProgress,
   missingOf,
@@ -167,7 +167,7 @@ export class MoveDriver {
     const concerned = moving.filter(({ stage }) => stage !== 'stable')
     this.#batchSize.look(topology, concerned.length, nowMs)
     const answers = this.#answering(topology)
-    if (canBeTakenBack(from) && concerned.some((partition) => missingOf(partition, counts, answers).length > 0)) {
+    if (canRollBack(from) && concerned.some((partition) => missingOf(partition, counts, answers).length > 0)) {
       this.#silentSinceMs ??= nowMs
       if (nowMs - this.#silentSinceMs >= this.#parameters.abortAfterMs) this.#change((each) => abortMoves(each, batch))
       return
@@ -317,7 +317,7 @@ class BatchSize {
     if (ended === undefined) return this.#next
     const { partitions, beganMs, stage } = ended
     // The duration of a batch that was rolled back says nothing about the transfer speed.
-    const isKnown = beganMs !== undefined && !canBeTakenBack(stage)
+    const isKnown = beganMs !== undefined && !canRollBack(stage)
     this.#next = isKnown ? sizeAfter(partitions, nowMs - beganMs) : Limits.movingPartitionsMin
     return this.#next
   }

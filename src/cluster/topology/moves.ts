@@ -94,7 +94,7 @@ export function advanceMoves(topology: Topology, step: MoveStep): Topology | Ref
 export function abortMoves(topology: Topology, batch: number): Topology | Refusal {
   if (topology.batch === 0 || topology.batch !== batch)
     return refusal('STAGE_PASSED', `Cannot abort batch ${batch}: it has ended`)
-  if (!canBeTakenBack(stageOfMoves(topology)))
+  if (!canRollBack(stageOfMoves(topology)))
     return refusal('STAGE_PASSED', `Cannot abort batch ${batch}: the new replicas already serve reads`)
   return ended(
     topology,
@@ -103,7 +103,7 @@ export function abortMoves(topology: Topology, batch: number): Topology | Refusa
 }
 
 /** Whether moves at this stage can be rolled back, because the new replicas are not read yet. */
-export function canBeTakenBack(stage: Stage): boolean {
+export function canRollBack(stage: Stage): boolean {
   return stage === 'writeBothReadOld' || stage === 'streaming'
 }
 
@@ -181,7 +181,7 @@ export function missingOf(
   const { stage, old, new: added } = partition
   if (old.every(answers) && added.every(answers)) return []
   const changed = counts.filter((n) => isChanged(partition, n))
-  const isFilled = stage !== 'stable' && !canBeTakenBack(stage)
+  const isFilled = stage !== 'stable' && !canRollBack(stage)
   const isNeeded = (nodeId: string): boolean =>
     changed.some(
       (n) =>

@@ -184,7 +184,7 @@ class Placing {
           if (met.has(from) || !this.#fits(partition, end.from, from)) continue
           met.add(from)
           const link = { from, to: end.from, partition, before: end }
-          if (this.#excess(from) > rounding) return this.#handOn(link)
+          if (this.#excess(from) > rounding) return this.#shiftReplicas(link)
           ends.push(link)
         }
       }
@@ -196,7 +196,7 @@ class Placing {
    * Starts at the end of the chain, at the node with too many replicas. Each move may invalidate
    * the next one if both change the same list, so each is checked again.
    */
-  #handOn(last: Link): boolean {
+  #shiftReplicas(last: Link): boolean {
     for (let link = last; link.before !== undefined; link = link.before) {
       const { partition, from, to } = link
       if (!this.lists[partition]!.includes(from) || !this.#fits(partition, to, from)) return false

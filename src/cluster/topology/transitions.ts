@@ -18,7 +18,7 @@ import {
   withoutBucket,
 } from './buckets.ts'
 import { memberProblem } from './invariants.ts'
-import { canBeTakenBack, movesLeft, rolledBack, stageOfMoves } from './moves.ts'
+import { canRollBack, movesLeft, rolledBack, stageOfMoves } from './moves.ts'
 import { readSet, replicasOf } from './replica-sets.ts'
 import {
   copiesOf,
@@ -138,9 +138,9 @@ export function changeMembers(topology: Topology, changes: readonly MemberChange
  * moves in progress are rolled back, where that is still possible.
  */
 export function changedFrom(topology: Topology, changes: readonly MemberChange[]): Topology {
-  const isTakenBack = changes.some((change) => takesBack(topology, change))
-  BUG: if (plantedBug === 'takes back moves that serve reads' && isTakenBack) return withoutMoves(topology)
-  return isTakenBack && canBeTakenBack(stageOfMoves(topology)) ? withoutMoves(topology) : topology
+  const isRolledBack = changes.some((change) => takesBack(topology, change))
+  BUG: if (plantedBug === 'takes back moves that serve reads' && isRolledBack) return withoutMoves(topology)
+  return isRolledBack && canRollBack(stageOfMoves(topology)) ? withoutMoves(topology) : topology
 }
 
 /** Returns the members after these changes, or the same list if nothing changes. */
@@ -305,7 +305,7 @@ export function forceRemove(topology: Topology, nodeId: string): Topology | Refu
   const epoch = topology.epoch + 1
   const spare = members.find(({ state }) => state !== 'leaving')!.nodeId
   const partitions = topology.partitions.map((partition) => {
-    const back = canBeTakenBack(partition.stage) ? rolledBack(partition, epoch) : partition
+    const back = canRollBack(partition.stage) ? rolledBack(partition, epoch) : partition
     if (replicasOf(back, 'stability').includes(nodeId)) {
       const left = readSet(back).filter((replica) => replica !== nodeId)
       return settledAt(left.length > 0 ? left : [spare], epoch)

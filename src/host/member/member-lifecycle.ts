@@ -129,7 +129,7 @@ export class MemberLifecycle {
   adopt(topology: Topology): void {
     // A process on a copy of the data directory may have changed the address.
     this.#isSettled = false
-    if (this.#status === 'member' && this.ownIn(topology) === undefined) this.#beRemoved()
+    if (this.#status === 'member' && this.ownIn(topology) === undefined) this.#onRemoved()
   }
 
   /**
@@ -148,7 +148,7 @@ export class MemberLifecycle {
     const own = this.ownIn(topology)
     if (own !== undefined) return this.#enter(node, own, nowMs)
     if (this.#status === 'removed') return this.#isEmpty ? undefined : this.#handOver(node, nowMs)
-    if (join.length === 0 || this.#wasMember) return this.#beRemoved()
+    if (join.length === 0 || this.#wasMember) return this.#onRemoved()
     this.#join(node, topology, nowMs)
   }
 
@@ -348,7 +348,7 @@ export class MemberLifecycle {
     log(`${current}; to change that: sunwise cluster adjust ${nodeId} ${flags.join(' ')}`)
   }
 
-  #beRemoved(): void {
+  #onRemoved(): void {
     this.#admittedMs = undefined
     this.#othersEpoch = undefined
     this.#isEmpty = false

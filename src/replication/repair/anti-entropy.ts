@@ -241,7 +241,7 @@ export class AntiEntropy {
       if (this.#underWay.has(partition)) continue
       const isHeld = partitions.othersOf(partition).includes(peer)
       // A peer that no longer holds the partition hands over its data, which includes a comparison.
-      tracker.passOver(pair, isHeld)
+      tracker.postpone(pair, isHeld)
       if (!isHeld || partitions.isBusy(partition) || !routing().isAlive(peer)) continue
       this.#begin(partition, peer, true)
       return true
@@ -356,7 +356,7 @@ export class AntiEntropy {
     if (lacksHere !== lacksThere && !isPeerResyncing) {
       tracker.oneWay(begun, lacksHere)
       // This direction may be all that a move waits for.
-      if (exchange.isAimReached) return this.#beginSome(nowMs)
+      if (exchange.hasSucceeded) return this.#beginSome(nowMs)
     }
     // Continue after a cut. The repaired keys no longer differ.
     const goesOn = isCut && repaired > 0

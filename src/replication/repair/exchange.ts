@@ -119,7 +119,7 @@ export class ReplicaExchange {
   }
 
   /** Whether the move that waits for this exchange can continue. */
-  get isAimReached(): boolean {
+  get hasSucceeded(): boolean {
     return this.#wanted === 'push' ? !this.lacksThere : this.#wanted === 'pull' && !this.lacksHere
   }
 

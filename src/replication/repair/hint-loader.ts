@@ -68,7 +68,7 @@ export class HintLoader {
       this.#isAsking = false
       if (page === undefined) {
         // After other errors, such as a shard that is still starting, a later tick retries.
-        if (error!.code === 'TABLE_CORRUPT') this.#passDamage(cursor, isAlone)
+        if (error!.code === 'TABLE_CORRUPT') this.#skipDamage(cursor, isAlone)
         return
       }
       this.#notBeforeMs = 0
@@ -77,7 +77,7 @@ export class HintLoader {
     })
   }
 
-  #passDamage(cursor: HintCursor, isAlone: boolean): void {
+  #skipDamage(cursor: HintCursor, isAlone: boolean): void {
     this.#aloneUntil = Limits.partitions
     if (!isAlone) return
     const partition = cursor.partition + 1

@@ -224,10 +224,10 @@ export class PartitionReplica {
    * they stay while the resync would wait for a dead node anyway.
    */
   get mayDiscard(): boolean {
-    return this.others.every((other) => this.#inputs.isAlive(other) || this.#isGoing(other))
+    return this.others.every((other) => this.#inputs.isAlive(other) || this.#isBeingRemoved(other))
   }
 
-  #isGoing(node: string): boolean {
+  #isBeingRemoved(node: string): boolean {
     return this.#topology.members.some(
       ({ nodeId, state, replaces }) => replaces === node || (nodeId === node && state === 'leaving'),
     )
@@ -267,7 +267,7 @@ export class PartitionReplica {
    */
   get completedResync(): number | undefined {
     if (this.#resync === undefined || this.others.length === 0) return undefined
-    const isDone = this.others.every((other) => this.hasResyncedFrom(other) || this.canSpare(other))
+    const isDone = this.others.every((other) => this.hasResyncedFrom(other) || this.canResyncWithout(other))
     return isDone ? this.#resync.generation : undefined
   }
 
@@ -280,9 +280,9 @@ export class PartitionReplica {
    * that contains it must also contain a whole replica that this one resynced from. Without this
    * rule the dead node could never be replaced: its replacement waits for whole replicas.
    */
-  canSpare(dead: string): boolean {
+  canResyncWithout(dead: string): boolean {
     const { counts } = this.#topology
-    if (!this.#isGoing(dead) || this.#inputs.isAlive(dead)) return false
+    if (!this.#isBeingRemoved(dead) || this.#inputs.isAlive(dead)) return false
     const isWhole = (peer: string): boolean => this.hasResyncedFrom(peer) && this.#resync!.sources.get(peer)!.isWhole
     return counts
       .flatMap((count) => [this.#assignment.old.slice(0, count), this.#assignment.new.slice(0, count)])

@@ -112,7 +112,7 @@ export class RepairTracker {
    * Moves a dirty pair behind the others, because the pair cannot be compared now. Removes it if `isKept`
    * is false, because the pair no longer exists.
    */
-  passOver({ partition, peer }: DirtyPair, isKept: boolean): void {
+  postpone({ partition, peer }: DirtyPair, isKept: boolean): void {
     const name = nameOf(partition, peer)
     const pair = this.#dirtyPairs.get(name)
     this.#dirtyPairs.delete(name)

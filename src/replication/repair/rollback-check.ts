@@ -254,7 +254,7 @@ export class RollbackCheck {
   #check(from: string, seen: RunProgress): void {
     const isOfThisRun = seen.run === this.run
     if (!isOfThisRun) this.#generationSeen = Math.max(this.#generationSeen, seen.generation)
-    if (!this.#history.includes(seen)) this.#concludeOld()
+    if (!this.#history.includes(seen)) this.#reportRollback()
     const isFirst = !this.#checked.has(from)
     this.#checked.set(from, isOfThisRun ? seen.generation : 0)
     this.#advanceIfBehind()
@@ -292,7 +292,7 @@ export class RollbackCheck {
       this.#sentCounters.add(from)
       // After `current`, this run has written under the actor itself.
       const isEvidence = !this.#options.isActorNew && this.#verdict !== 'current'
-      if (isEvidence && told.some(([partition, counter]) => counter > own[partition]!)) this.#concludeOld()
+      if (isEvidence && told.some(([partition, counter]) => counter > own[partition]!)) this.#reportRollback()
       this.#judge()
     })
   }
@@ -324,7 +324,7 @@ export class RollbackCheck {
     this.#options.concluded(this.#verdict)
   }
 
-  #concludeOld(): void {
+  #reportRollback(): void {
     if (!this.#mayBeOld) return
     this.#verdict = 'old'
     this.#isStoringLoss = true

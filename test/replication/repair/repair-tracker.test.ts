@@ -67,13 +67,13 @@ test('RepairTracker: a dirty flag survives exchanges that fail or started before
       { partition: 8, peer },
     ],
   )
-  tracker.passOver({ partition, peer }, true)
+  tracker.postpone({ partition, peer }, true)
   assert.deepEqual([...tracker.dirtyPairs][0], { partition: 8, peer }, 'A failed repair moves to the end of the queue')
   assert.equal(state(), 'dirty')
   tracker.equal(tracker.begin(partition, peer, 1), 5)
   assert.equal(state(), 'equal')
   assert.equal(tracker.dirtyCount, 1)
-  tracker.passOver({ partition: 8, peer }, false)
+  tracker.postpone({ partition: 8, peer }, false)
   assert.equal(tracker.dirtyCount, 0)
 })
 
