@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { MembershipFigures } from '../../test/cluster/membership/membership-report.ts'
 import type { PlacementFigures, SchemeFigures } from '../../test/cluster/topology/placement-report.ts'
-import type { RepairCost } from '../../test/sim/ring/repair-cost.ts'
+import type { RepairCost } from '../../test/sim/cluster/repair-cost.ts'
 
 /** The file docs/evidence/scale.json. Placement figures that have no meaning, since nothing has to move, are absent. */
 export type ScaleEvidence = {
@@ -18,7 +18,7 @@ export type ScaleEvidence = {
   readonly placement: readonly PlacementFigures[]
 }
 
-/** The file docs/evidence/repair.json, which `node test/sim/ring/repair-cost.ts` writes. */
+/** The file docs/evidence/repair.json, which `node test/sim/cluster/repair-cost.ts` writes. */
 export type RepairEvidence = {
   readonly at: string
   readonly commit: string

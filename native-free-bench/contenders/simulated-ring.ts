@@ -3,8 +3,8 @@
  * is how much there is to do, in messages between nodes, and its own speed.
  */
 
-import { RingClient } from '../../test/sim/ring/ring-client.ts'
-import { RingSim } from '../../test/sim/ring/ring-sim.ts'
+import { ClusterSim } from '../../test/sim/cluster/cluster-sim.ts'
+import { SimClient } from '../../test/sim/cluster/sim-client.ts'
 import type { Measurement } from '../case.ts'
 import type { Hosted } from '../isolate.ts'
 import { KeySet, keyText } from '../key-set.ts'
@@ -14,8 +14,8 @@ type Options = { readonly nodes: number; readonly keys: number; readonly roundMs
 const neverMs = 1e9
 
 export function open({ nodes, keys, roundMs }: Options): Hosted {
-  const sim = new RingSim({ seed: 'scale-out', nodes, operations: 0, faults: [], exchangeRestMs: neverMs })
-  const client = new RingClient(sim).start()
+  const sim = new ClusterSim({ seed: 'scale-out', nodes, operations: 0, faults: [], exchangeRestMs: neverMs })
+  const client = new SimClient(sim).start()
   const set = new KeySet(keys)
   let next = 0
   const run = (): Measurement => {

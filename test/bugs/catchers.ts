@@ -48,25 +48,33 @@ export const droppedTest = (name: string) => ({ file: 'test/storage/partitions/d
 export const droppedSweep = droppedTest(
   'Store.drop(): a power cut at any moment leaves the whole partition or none of it',
 )
-export const ringTest = (name: string) => ({ file: 'test/sim/ring/ring-sim.test.ts', name: `RingSim: ${name}` })
-export const answers = (name: string) => ({ file: 'test/sim/ring/write-answers.test.ts', name: `Answers: ${name}` })
+export const clusterSimTest = (name: string) => ({
+  file: 'test/sim/cluster/cluster-sim.test.ts',
+  name: `ClusterSim: ${name}`,
+})
+export const answers = (name: string) => ({ file: 'test/sim/cluster/write-answers.test.ts', name: `Answers: ${name}` })
 export const failover = (name: string) => ({
-  file: 'test/sim/ring/write-failover.test.ts',
+  file: 'test/sim/cluster/write-failover.test.ts',
   name: `Coordinator: ${name}`,
 })
-export const fallbacks = ringTest('writes acknowledged by fallbacks survive rolling crashes and a lost replica disk')
+export const fallbacks = clusterSimTest(
+  'writes acknowledged by fallbacks survive rolling crashes and a lost replica disk',
+)
 export const hintStoreTest = (name: string) => ({
   file: 'test/replication/repair/hint-store.test.ts',
   name: `HintStore: ${name}`,
 })
 export const mergeCommand = (name: string) => ({ file: 'test/shard/merge-command.test.ts', name: `Shard: ${name}` })
-export const regression = (name: string) => ({ file: 'test/sim/ring/regressions.test.ts', name: `Regression: ${name}` })
+export const regression = (name: string) => ({
+  file: 'test/sim/cluster/regressions.test.ts',
+  name: `Regression: ${name}`,
+})
 export const topologyRegression = (name: string) => ({
-  file: 'test/sim/ring/regressions-topology.test.ts',
+  file: 'test/sim/cluster/regressions-topology.test.ts',
   name: `Regression: ${name}`,
 })
 export const topologyCase = (name: string) => ({
-  file: 'test/sim/ring/topology-cases.test.ts',
+  file: 'test/sim/cluster/topology-cases.test.ts',
   name: `Topology cases: ${name}`,
 })
 export const exchangesTest = (name: string) => ({
@@ -78,17 +86,19 @@ export const ledgerTest = (name: string) => ({
   name: `RepairTracker: ${name}`,
 })
 export const hintRecord = (name: string) => ({ file: 'test/shard/hint-record.test.ts', name: `Shard: ${name}` })
-export const allFaults = ringTest('all faults together cause no lost writes, resurrected deletes or stale quorum reads')
+export const allFaults = clusterSimTest(
+  'all faults together cause no lost writes, resurrected deletes or stale quorum reads',
+)
 export const slowRepair = {
-  file: 'test/sim/ring/read-failover.test.ts',
+  file: 'test/sim/cluster/read-failover.test.ts',
   name: 'Coordinator: a read waits for a slow repair if the third replica does not answer',
 }
 export const damageTest = (name: string) => ({
-  file: 'test/sim/ring/regressions-damage.test.ts',
+  file: 'test/sim/cluster/regressions-damage.test.ts',
   name: `Regression: ${name}`,
 })
 export const lossTest = (name: string) => ({
-  file: 'test/sim/ring/regressions-loss.test.ts',
+  file: 'test/sim/cluster/regressions-loss.test.ts',
   name: `Regression: ${name}`,
 })
 export const damageFound = damageTest('damaged tables are repaired from other replicas, and no data is deleted')
@@ -100,20 +110,26 @@ export const damageBeforeTree = damageTest(
 export const damageBeforeJoin = damageTest(
   'damage during an exchange, between the comparison and the dot set that it joins. The lost keys are not deleted on other replicas',
 )
-export const listsTest = (name: string) => ({ file: 'test/sim/ring/list-sim.test.ts', name: `Lists: ${name}` })
+export const listsTest = (name: string) => ({ file: 'test/sim/cluster/list-sim.test.ts', name: `Lists: ${name}` })
 export const lists = listsTest('under all faults, acknowledged keys are listed once and deleted keys never')
 export const listsOfOthers = listsTest('a quorum of incomplete replicas lists each live key once, in order')
 export const scenario = (file: string) => ({
   file: 'test/scenarios/scenarios.test.ts',
   name: `Scenario ${file}: goes as its transcript says`,
 })
-export const bucketsTest = (name: string) => ({ file: 'test/sim/ring/buckets-sim.test.ts', name: `Buckets: ${name}` })
-export const sessionsTest = (name: string) => ({ file: 'test/sim/ring/session-sim.test.ts', name: `Sessions: ${name}` })
+export const bucketsTest = (name: string) => ({
+  file: 'test/sim/cluster/buckets-sim.test.ts',
+  name: `Buckets: ${name}`,
+})
+export const sessionsTest = (name: string) => ({
+  file: 'test/sim/cluster/session-sim.test.ts',
+  name: `Sessions: ${name}`,
+})
 export const movedAway = {
-  file: 'test/sim/ring/moved-data.test.ts',
+  file: 'test/sim/cluster/moved-data.test.ts',
   name: 'Moves: a node that was down during a move hands over its unique data, then deletes it',
 }
-export const ownReads = (name: string) => ({ file: 'test/sim/ring/own-reads.test.ts', name: `Own reads: ${name}` })
+export const ownReads = (name: string) => ({ file: 'test/sim/cluster/own-reads.test.ts', name: `Own reads: ${name}` })
 export const ownReadsOfLosses = ownReads('a node that lost data answers nothing locally until it is repaired')
 export const treesTest = (name: string) => ({
   file: 'test/storage/partitions/partition-trees.test.ts',

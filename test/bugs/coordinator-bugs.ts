@@ -25,6 +25,7 @@ import {
   allFaults,
   answers,
   bucketsTest,
+  clusterSimTest,
   failover,
   lists,
   listsOfOthers,
@@ -32,7 +33,6 @@ import {
   ownReads,
   ownReadsOfLosses,
   regression,
-  ringTest,
   scenario,
   sessionsTest,
   slowRepair,
@@ -107,7 +107,7 @@ export const bugs: readonly Bug[] = [
     name: 'takes timestamps from a clock that is far off',
     plant: () => withOptions(QuorumWrites, () => ({ isClockSkewed: () => false })),
     test: {
-      file: 'test/sim/ring/coordinator-sim.test.ts',
+      file: 'test/sim/cluster/coordinator-sim.test.ts',
       name: 'Coordinator: a node with a wrong clock forwards writes that need timestamps, and recovers',
     },
   },
@@ -241,12 +241,12 @@ export const bugs: readonly Bug[] = [
   {
     name: 'coordinates a duplicated request twice',
     plant: () => wrap(RepeatedRequests, 'isRepeated', () => false),
-    test: ringTest('a forwarded write that arrives twice is applied once'),
+    test: clusterSimTest('a forwarded write that arrives twice is applied once'),
   },
   {
     name: 'accepts replies to its previous process',
     plant: () => withOptions(PeerCalls, ({ random }) => ({ random: overriding(random, { u32: () => 0 }) })),
-    test: ringTest('a restarted node ignores late replies to its previous process'),
+    test: clusterSimTest('a restarted node ignores late replies to its previous process'),
   },
   {
     name: 'counts former replicas in a receipt',
@@ -266,7 +266,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'stores hints only after the write',
     hasSwitch: true,
-    test: ringTest('a coordinator stores the hint for a down replica before it applies the write'),
+    test: clusterSimTest('a coordinator stores the hint for a down replica before it applies the write'),
   },
   {
     name: 'extends a list page to the end of the longest reply',

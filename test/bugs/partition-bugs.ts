@@ -276,8 +276,8 @@ export const bugs: readonly Bug[] = [
     name: 'confirms partition dot sets before they are logged',
     plant: () => wrap(ShardPartitions, 'areTracked', () => true),
     test: {
-      file: 'test/sim/ring/shard-loss.test.ts',
-      name: 'Ring: a full disk does not leave a partition without its dot set',
+      file: 'test/sim/cluster/shard-loss.test.ts',
+      name: 'Cluster: a full disk does not leave a partition without its dot set',
     },
   },
   {
@@ -288,8 +288,8 @@ export const bugs: readonly Bug[] = [
         if (this.initialDotSet === 'resync' && assignment.old.length === 1) this.initialDotSet = 'all'
       }),
     test: {
-      file: 'test/sim/ring/shard-loss.test.ts',
-      name: 'Ring: a former sole node restored from an old copy resyncs before it serves reads',
+      file: 'test/sim/cluster/shard-loss.test.ts',
+      name: 'Cluster: a former sole node restored from an old copy resyncs before it serves reads',
     },
   },
 ]

@@ -5,7 +5,7 @@ import type { TestContext } from 'node:test'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { TestProcess } from '../support/test-process.ts'
 import { type Bug, bugLists, bugsIn, type Catcher } from './bug.ts'
-import { ringTest } from './catchers.ts'
+import { clusterSimTest } from './catchers.ts'
 
 export type ListedBug = Bug & { readonly list: string }
 
@@ -18,7 +18,7 @@ const limitMs = 240_000
 /** Few random cases may expose a bug, so tests draw this many times more. */
 const scaleWithBug = 4
 
-export const randomSweep = ringTest('seeds of the sweep break no promise')
+export const randomSweep = clusterSimTest('seeds of the sweep break no promise')
 
 type Outcome = { readonly result: 'passed' | 'failed' | 'hung' | 'not run'; readonly output: string }
 

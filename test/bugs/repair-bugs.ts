@@ -16,17 +16,17 @@ import type { Bug } from './bug.ts'
 import {
   allFaults,
   bucketsTest,
+  clusterSimTest,
   exchangesTest,
   fallbacks,
   hintStoreTest,
   ledgerTest,
   regression,
-  ringTest,
 } from './catchers.ts'
 import { during, overriding, stubIf, withOptions, wrap } from './inject.ts'
 
 const restoredDisks = (name: string) => ({
-  file: 'test/sim/ring/restored-disks.test.ts',
+  file: 'test/sim/cluster/restored-disks.test.ts',
   name: `Restored disks: ${name}`,
 })
 
@@ -60,7 +60,7 @@ export const bugs: readonly Bug[] = [
     name: 'hands nothing over from a full disk',
     hasSwitch: true,
     test: {
-      file: 'test/sim/ring/moved-data.test.ts',
+      file: 'test/sim/cluster/moved-data.test.ts',
       name: 'Moves: a node with a full disk can hand over its data and leave',
     },
   },
@@ -75,7 +75,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'drops an unanswered hint',
     hasSwitch: true,
-    test: ringTest('hints reach their targets despite lost messages'),
+    test: clusterSimTest('hints reach their targets despite lost messages'),
   },
   {
     name: 'joins dot sets without repairing keys',
@@ -85,7 +85,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'joins dot sets although a key failed',
     hasSwitch: true,
-    test: ringTest('an exchange that fails to repair a key does not merge dot sets, so the key survives'),
+    test: clusterSimTest('an exchange that fails to repair a key does not merge dot sets, so the key survives'),
   },
   {
     name: 'acknowledges a hint before it is written',
@@ -186,8 +186,8 @@ export const bugs: readonly Bug[] = [
       wrap(AntiEntropy, 'cut', () => {})
     },
     test: {
-      file: 'test/sim/ring/shard-loss.test.ts',
-      name: 'Ring: writes that a shard lost after comparing them with a peer are repaired, not deleted',
+      file: 'test/sim/cluster/shard-loss.test.ts',
+      name: 'Cluster: writes that a shard lost after comparing them with a peer are repaired, not deleted',
     },
   },
   {
@@ -199,8 +199,8 @@ export const bugs: readonly Bug[] = [
     name: 'gossips forever about members that left',
     plant: () => withOptions(Membership, () => ({ isWanted: () => true })),
     test: {
-      file: 'test/sim/ring/shard-loss.test.ts',
-      name: 'Ring: the other nodes forget a member that left and stopped',
+      file: 'test/sim/cluster/shard-loss.test.ts',
+      name: 'Cluster: the other nodes forget a member that left and stopped',
     },
   },
 ]

@@ -236,8 +236,8 @@ export const bugs: readonly Bug[] = [
     name: 'finishes the flush of a shard that has ended',
     hasSwitch: true,
     test: {
-      file: 'test/sim/ring/shard-loss.test.ts',
-      name: 'Ring: a shard that ends during a flush recovers the records from its log',
+      file: 'test/sim/cluster/shard-loss.test.ts',
+      name: 'Cluster: a shard that ends during a flush recovers the records from its log',
     },
   },
   ...[

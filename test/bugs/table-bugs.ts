@@ -75,8 +75,8 @@ export const bugs: readonly Bug[] = [
         original(rows, stats, { ...state, resting: new Set() }, ...rest),
       ),
     test: {
-      file: 'test/sim/ring/expired-tables.test.ts',
-      name: 'Ring: while a replica is down, tables with expired data are not rewritten repeatedly',
+      file: 'test/sim/cluster/expired-tables.test.ts',
+      name: 'Cluster: while a replica is down, tables with expired data are not rewritten repeatedly',
     },
   },
   {

@@ -1,10 +1,10 @@
 /**
- * Runs scenarios. A scenario is a transcript: commands for a simulated ring, each followed by its
- * output. The transcripts beside this file are documentation first. scenarios.test.ts also runs
+ * Runs scenarios. A scenario is a transcript: commands for a simulated cluster, each followed by
+ * its output. The transcripts beside this file are documentation first. scenarios.test.ts also runs
  * them and compares every line. `node test/scenarios/scenario.ts FILE` prints one with its current
  * output.
  *
- *   > nodes COUNT [...]          starts a ring; every key has 3 replicas, or COUNT if that is less
+ *   > nodes COUNT [...]          starts a cluster; every key has 3 replicas, or COUNT if that is less
  *                                [sloppy] [lww] [members=COUNT]: the other nodes are not members
  *   > put NODE KEY VALUE [...]   [with NAME]: the context of an earlier get
  *                                [w=LEVEL] [sloppy] [ttl=MS] [if-absent]
@@ -52,8 +52,8 @@ import type {
 import { ActorRegistry } from '../../src/versions/actor-registry.ts'
 import { decodeSet } from '../../src/versions/set-codec.ts'
 import type { VectorEntry } from '../../src/versions/version-set.ts'
-import { acceptorOf, idOf, nameOf, RingSim } from '../sim/ring/ring-sim.ts'
-import type { SimNode } from '../sim/ring/sim-node.ts'
+import { acceptorOf, ClusterSim, idOf, nameOf } from '../sim/cluster/cluster-sim.ts'
+import type { SimNode } from '../sim/cluster/sim-node.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
 
 const answerMs = 6000
@@ -79,7 +79,7 @@ export function runScenario(text: string): string {
 
 class Scenario {
   readonly #keys: readonly string[]
-  #sim: RingSim | undefined
+  #sim: ClusterSim | undefined
   readonly #contexts = new Map<string, Uint8Array | undefined>()
   readonly #cursors = new Map<string, Uint8Array | undefined>()
   /** Names actors a, b, c in the order in which they appear. */
@@ -93,7 +93,7 @@ class Scenario {
     const [verb, ...words] = command.split(' ')
     if (verb === 'nodes') {
       const [count] = words
-      this.#sim = new RingSim({
+      this.#sim = new ClusterSim({
         seed: 'scenario',
         nodes: Number(count),
         operations: 0,
@@ -128,21 +128,21 @@ class Scenario {
         return []
       case 'start':
         this.#node(first).start()
-        this.#ring.pass(1000)
+        this.#cluster.pass(1000)
         // A member serves once the others have reported its latest writes, or have not answered in
         // time.
         if (this.#node(first).node.topologyLog.topology !== undefined)
-          this.#ring.passUntil(() => this.#node(first).node.topology !== undefined, 1000)
+          this.#cluster.passUntil(() => this.#node(first).node.topology !== undefined, 1000)
         return []
       case 'pause':
         this.#node(first).pause(Number(second))
         return []
       case 'cut':
-        this.#ring.network.cut(first, second)
-        this.#ring.network.cut(second, first)
+        this.#cluster.network.cut(first, second)
+        this.#cluster.network.cut(second, first)
         return []
       case 'mend':
-        this.#ring.network.mend()
+        this.#cluster.network.mend()
         return []
       case 'refuse':
         this.#node(first).refusalOneIn = 1
@@ -170,18 +170,18 @@ class Scenario {
       case 'abort':
         return this.#change((topology) => abortMoves(topology, topology.batch))
       case 'until':
-        return this.#until(() => this.#ring.assignmentOf(second).stage === first)
+        return this.#until(() => this.#cluster.assignmentOf(second).stage === first)
       case 'rest':
-        return this.#until(() => this.#ring.isAtRest)
+        return this.#until(() => this.#cluster.isAtRest)
       case 'members':
         return this.#members()
       case 'place':
         return this.#place(first)
       case 'notice':
-        this.#ring.passUntilNoticed()
+        this.#cluster.passUntilNoticed()
         return []
       case 'wait':
-        this.#ring.pass(Number(first))
+        this.#cluster.pass(Number(first))
         return []
       case 'dump':
         return this.#dump(first)
@@ -192,13 +192,13 @@ class Scenario {
     }
   }
 
-  get #ring(): RingSim {
+  get #cluster(): ClusterSim {
     if (this.#sim === undefined) throw new Error('A scenario begins with "nodes"')
     return this.#sim
   }
 
   #node(name: string): SimNode {
-    const node = this.#ring.nodes.find((each) => each.name === name)
+    const node = this.#cluster.nodes.find((each) => each.name === name)
     if (node === undefined) throw new Error(`No such node: ${name}`)
     return node
   }
@@ -212,7 +212,7 @@ class Scenario {
       ifNoneMatch: words.includes('if-absent') ? ('*' as const) : undefined,
       timeoutMs: 3000,
     }
-    const { bucket } = this.#ring
+    const { bucket } = this.#cluster
     const said = this.#wait<WriteAnswer>(at, ({ coordinator }, done) => {
       if (value === undefined) coordinator.delete(bucket, bytesOf(key), options, done)
       else coordinator.put(bucket, bytesOf(key), bytesOf(value), options, done)
@@ -224,7 +224,7 @@ class Scenario {
   #get(at: string, key: string, words: readonly string[]): string[] {
     const options = { r: levelOf(words, 'r'), timeoutMs: 3000 }
     const said = this.#wait<ReadAnswer>(at, ({ coordinator }, done) =>
-      coordinator.get(this.#ring.bucket, bytesOf(key), options, done),
+      coordinator.get(this.#cluster.bucket, bytesOf(key), options, done),
     )
     if (typeof said === 'string') return [said]
     const name = words[words.indexOf('as') + 1]
@@ -241,7 +241,7 @@ class Scenario {
       return { op, key: bytesOf(key) }
     })
     const said = this.#wait<readonly BatchResult[]>(at, ({ coordinator }, done) =>
-      coordinator.batch(this.#ring.bucket, operations, { timeoutMs: 3000 }, done),
+      coordinator.batch(this.#cluster.bucket, operations, { timeoutMs: 3000 }, done),
     )
     if (typeof said === 'string') return [said]
     return said.map((result, index) => `${texts[index]}: ${batchResultText(result)}`)
@@ -258,7 +258,9 @@ class Scenario {
       cursor: words.includes('with') ? this.#cursors.get(after!) : undefined,
       timeoutMs: 3000,
     }
-    const said = this.#wait<ListPage>(at, ({ coordinator }, done) => coordinator.list(this.#ring.bucket, options, done))
+    const said = this.#wait<ListPage>(at, ({ coordinator }, done) =>
+      coordinator.list(this.#cluster.bucket, options, done),
+    )
     if (typeof said === 'string') return [said]
     const name = words[words.indexOf('as') + 1]
     if (words.includes('as') && name !== undefined) this.#cursors.set(name, said.cursor)
@@ -276,8 +278,8 @@ class Scenario {
   }
 
   #change(apply: TopologyChange): string[] {
-    const asked = this.#ring.nodes.find((each) => {
-      return each.isUp && !each.isPaused && this.#ring.memberNames.includes(each.name)
+    const asked = this.#cluster.nodes.find((each) => {
+      return each.isUp && !each.isPaused && this.#cluster.memberNames.includes(each.name)
     })!
     let said: ChangeOutcome | undefined
     asked.act((node) =>
@@ -285,7 +287,7 @@ class Scenario {
         said = outcome
       }),
     )
-    this.#ring.passUntil(() => said !== undefined, movesMs)
+    this.#cluster.passUntil(() => said !== undefined, movesMs)
     if (said === undefined) return ['no answer']
     if (said.type === 'decided')
       return [`epoch ${said.topology.epoch}: ${movesLeft(said.topology)} partitions are to move`]
@@ -297,13 +299,13 @@ class Scenario {
   }
 
   #until(isThere: () => boolean): string[] {
-    return this.#ring.passUntil(isThere, movesMs) ? [] : [`it does not come to that: ${this.#ring.explain()}`]
+    return this.#cluster.passUntil(isThere, movesMs) ? [] : [`it does not come to that: ${this.#cluster.explain()}`]
   }
 
   #members(): string[] {
-    const { members, epoch } = this.#ring.topology
+    const { members, epoch } = this.#cluster.topology
     const named = members.map(({ nodeId, state }) => nameOf(nodeId) + (state === 'normal' ? '' : ` (${state})`))
-    const others = this.#ring.nodes.flatMap((each) => {
+    const others = this.#cluster.nodes.flatMap((each) => {
       const known = each.isUp ? each.node.topology?.epoch : epoch
       if (known === epoch) return []
       return [known === undefined ? `${each.name} goes by none` : `${each.name} still goes by epoch ${known}`]
@@ -312,7 +314,7 @@ class Scenario {
   }
 
   #place(key: string): string[] {
-    const { stage, old, new: planned } = this.#ring.assignmentOf(key)
+    const { stage, old, new: planned } = this.#cluster.assignmentOf(key)
     const from = old.map(nameOf).join(', ')
     const to = planned.map(nameOf).join(', ')
     if (stage === 'stable') return [from === to ? from : `${from}; to be ${to}`]
@@ -339,16 +341,16 @@ class Scenario {
       }),
     )
     // A paused node handles the request when it continues.
-    this.#ring.passUntil(() => said !== undefined || !this.#node(at).isPaused, pauseMs)
-    this.#ring.passUntil(() => said !== undefined, answerMs)
+    this.#cluster.passUntil(() => said !== undefined || !this.#node(at).isPaused, pauseMs)
+    this.#cluster.passUntil(() => said !== undefined, answerMs)
     return said ?? 'no answer'
   }
 
   #dump(key: string): string[] {
-    return this.#ring.replicasOf(key).map((node) => {
+    return this.#cluster.replicasOf(key).map((node) => {
       const { name } = node
       if (!node.isUp) return `${name}: down`
-      const bytes = this.#ring.held(node, key, undefined, true)
+      const bytes = this.#cluster.held(node, key, undefined, true)
       const set = decodeSet(bytes, 0, bytes.length, this.#actors.indexOf)
       if (typeof set === 'string') throw new Error(set)
       const versions = set.versions.map((version) => {
@@ -365,7 +367,7 @@ class Scenario {
 
   #hints(): string[] {
     const lines: string[] = []
-    for (const each of this.#ring.nodes) {
+    for (const each of this.#cluster.nodes) {
       if (!each.isUp) continue
       for (const [target, count] of each.node.hints.counts())
         lines.push(`${each.name} keeps ${count} for ${nameOf(target)}`)

@@ -125,7 +125,7 @@ test('Command: a put with all options has a fixed encoding', () => {
   ])
 })
 
-/** Returns the padding of a frame, which keeps the previous contents of the ring. */
+/** Returns the padding of a frame, which keeps the previous contents of the ring buffer. */
 function padding(frame: SentFrame, at: number, bytes: number): string {
   const hex = frame.u8.slice(at, at + bytes).toHex()
   assert.equal(hex, 'a5'.repeat(bytes), 'The padding is not written')

@@ -12,8 +12,8 @@ import type { ContextEntry } from '../../src/versions/context.ts'
 import { encodeSet } from '../../src/versions/set-codec.ts'
 import { type Attested, decodeAttested, decodeStable, encodeStable, type Stable } from '../../src/versions/stability.ts'
 import type { ActorTable, Vector, Version } from '../../src/versions/version-set.ts'
-import { RingSim } from '../sim/ring/ring-sim.ts'
-import type { SimNode } from '../sim/ring/sim-node.ts'
+import { ClusterSim } from '../sim/cluster/cluster-sim.ts'
+import type { SimNode } from '../sim/cluster/sim-node.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { ShardRig } from './shard-rig.ts'
@@ -24,8 +24,8 @@ const partition = partitionOfSlot(slotOfKey(key, 0, key.length))
 const actors: ActorTable = { lowOf: (index) => 100 + index, highOf: () => 5 }
 
 /** Starts a single node that believes that its partition has other replicas. */
-function nodeAlone(): { readonly sim: RingSim; readonly node: SimNode } {
-  const sim = new RingSim({ seed: 'merge', nodes: 1, operations: 0, faults: [], keys: [key.toString()] })
+function nodeAlone(): { readonly sim: ClusterSim; readonly node: SimNode } {
+  const sim = new ClusterSim({ seed: 'merge', nodes: 1, operations: 0, faults: [], keys: [key.toString()] })
   sim.start()
   sim.pass(500)
   sim.nodes[0]!.act(({ localShards }) =>
@@ -55,7 +55,7 @@ function setOf(
 }
 
 /** Merges and waits. Returns the error code, or 'ok'. */
-function merge(sim: RingSim, node: SimNode, set: Uint8Array, bucketId = 1): string {
+function merge(sim: ClusterSim, node: SimNode, set: Uint8Array, bucketId = 1): string {
   let said: string | undefined
   node.act(({ localShards }) =>
     localShards.merge(bucketId, key, set, false, 'sync', 1000, (error) => {
@@ -66,7 +66,8 @@ function merge(sim: RingSim, node: SimNode, set: Uint8Array, bucketId = 1): stri
   return said!
 }
 
-const textOf = (sim: RingSim, node: SimNode): string => Buffer.from(sim.held(node, key.toString())).toString('latin1')
+const textOf = (sim: ClusterSim, node: SimNode): string =>
+  Buffer.from(sim.held(node, key.toString())).toString('latin1')
 
 test('Shard: an acknowledged merge survives a power cut, together with its dot set', () => {
   const { sim, node } = nodeAlone()
@@ -158,7 +159,7 @@ test('Shard: a merge that cannot be written does not advance the dot set, and ca
 /**
  * Returns the lanes below the root of the partition's tree, as a comparing replica receives them.
  */
-function lanesOf(sim: RingSim, node: SimNode): string {
+function lanesOf(sim: ClusterSim, node: SimNode): string {
   let lanes: Uint8Array | undefined
   node.act(({ localShards }) =>
     localShards.compare(CompareVerb.children, partition, Uint8Array.of(0, 0), 1000, (error, bytes) => {
@@ -221,7 +222,7 @@ test('LocalShards.compare(): invalid numbers of tree nodes are refused', () => {
  * stable.
  */
 function joinStable(
-  sim: RingSim,
+  sim: ClusterSim,
   node: SimNode,
   stable: Stable | undefined,
 ): { readonly attested: Attested | undefined; readonly stable: Stable } {

@@ -52,7 +52,7 @@ export type ShardRigOptions = {
   readonly preallocate?: boolean
   readonly durability?: Durability
   readonly retiredBuckets?: ReadonlySet<number>
-  /** Maximum number of bytes queued for one shard. More are refused, as by a full ring. */
+  /** Maximum number of bytes queued for one shard. More are refused, as by a full ring buffer. */
   readonly queueBytesMax?: number
   /**
    * The catalog has already noted that there are unsynced writes. Otherwise the first one is
@@ -311,7 +311,7 @@ export class ShardRig {
         for (const frame of inbox.splice(0, framesPerPortion)) {
           this.#queuedBytes[index]! -= frame.u8.length
           shard.receive(frame.thread, frame.u8, frame.i32, 0, frame.u8.length)
-          // Ring memory is reused at once.
+          // Ring buffer memory is reused at once.
           frame.u8.fill(0xdb)
           taken++
         }
@@ -418,7 +418,7 @@ export function send<Answer>(
 
 function frameOf(thread: number, bytes: number): Frame {
   const buffer = new ArrayBuffer((bytes + 3) & ~3)
-  // Ring memory is not zeroed.
+  // Ring buffer memory is not zeroed.
   const u8 = new Uint8Array(buffer).fill(0xa5)
   return { thread, u8, i32: new Int32Array(buffer) }
 }

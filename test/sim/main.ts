@@ -23,8 +23,9 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { runScenario } from '../scenarios/scenario.ts'
-import { profileOf } from './ring/profile.ts'
 import {
+  ClusterSim,
+  type ClusterSimResult,
   changeKinds,
   copyKinds,
   type FaultKind,
@@ -33,11 +34,10 @@ import {
   losingKinds,
   moveKinds,
   outageKinds,
-  RingSim,
-  type RingSimResult,
-} from './ring/ring-sim.ts'
-import { kindOf, shrink, type Trial } from './ring/shrink.ts'
-import { featureKinds, otherFeatureKinds } from './ring/workload.ts'
+} from './cluster/cluster-sim.ts'
+import { profileOf } from './cluster/profile.ts'
+import { kindOf, shrink, type Trial } from './cluster/shrink.ts'
+import { featureKinds, otherFeatureKinds } from './cluster/workload.ts'
 
 const knownFaults: readonly FaultKind[] = [
   ...faultKinds,
@@ -108,8 +108,8 @@ function showScenario(name: string): number {
   return isAsWritten ? 0 : 1
 }
 
-function runOf(seed: string, trial: Trial): RingSimResult {
-  const sim = new RingSim({ ...profileOf(seed, trial.operations), ...trial })
+function runOf(seed: string, trial: Trial): ClusterSimResult {
+  const sim = new ClusterSim({ ...profileOf(seed, trial.operations), ...trial })
   const result = sim.run()
   sim.dispose()
   return result

@@ -1,14 +1,14 @@
 /**
  * Simulates the links between the threads of one node. Implements `Shards` for each thread and
- * `Replies` for each shard, with queues instead of rings. Like in production, thread 0 is the front
- * end, and shard `s` is thread `s + 1`.
+ * `Replies` for each shard, with queues instead of ring buffers. Like in production, thread 0 is
+ * the front end, and shard `s` is thread `s + 1`.
  *
  *   bytes       Frames are copied at `commit` and again at delivery. Lent memory contains garbage
  *               before and after use, and starts at any offset that the interface allows.
  *   order       Frames from one thread to another keep their order. Each `step` draws the next pair
  *               of threads and the number of frames, so any delay and interleaving can occur.
  *   full        A queue holds `queueBytesMax` bytes. In addition, one frame in `refusalOneIn` is
- *               refused, as if the ring were full.
+ *               refused, as if the ring buffer were full.
  *   down        A shard that is down accepts nothing. Frames in transit to and from it are lost.
  *
  * The same seed and calls give the same deliveries.

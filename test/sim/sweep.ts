@@ -1,5 +1,5 @@
 /**
- * Runs many seeds of the simulated ring on all cores:
+ * Runs many seeds of the simulated cluster on all cores:
  *
  *   node test/sim/sweep.ts [--seeds 10000] [--ops 2000] [--first 0] [--threads 2] [--minutes N]
  *
@@ -16,8 +16,8 @@ import { parseArgs } from 'node:util'
 import { setFlagsFromString } from 'node:v8'
 import { isMainThread, parentPort, Worker, workerData } from 'node:worker_threads'
 import { sourceUnderTest } from '../source-under-test.ts'
-import { profileOf } from './ring/profile.ts'
-import { RingSim, type RingSimResult } from './ring/ring-sim.ts'
+import { ClusterSim, type ClusterSimResult } from './cluster/cluster-sim.ts'
+import { profileOf } from './cluster/profile.ts'
 
 const project = join(import.meta.dirname, '..', '..')
 const seedsPerPortion = 5
@@ -36,7 +36,7 @@ function work(operations: number): void {
   parentPort!.on('message', ({ first, count }: Portion) => {
     for (let seed = first; seed < first + count; seed++) {
       try {
-        const sim = new RingSim(profileOf(String(seed), operations))
+        const sim = new ClusterSim(profileOf(String(seed), operations))
         parentPort!.postMessage(sim.run())
         sim.dispose()
       } catch (error) {
@@ -70,7 +70,7 @@ async function sweep(
     failed.push(seed)
     process.stdout.write(`seed ${seed}: ${what}\n  npm run sim -- --seed ${seed} --ops ${operations}\n`)
   }
-  const take = (result: RingSimResult | Thrown): void => {
+  const take = (result: ClusterSimResult | Thrown): void => {
     sums.seeds++
     if ('thrown' in result) return told(result.seed, result.thrown)
     sums.ops += result.ops
@@ -95,7 +95,9 @@ async function sweep(
         worker.postMessage({ first: next, count } satisfies Portion)
         next += count
       }
-      worker.on('message', (message: RingSimResult | Thrown | 'done') => (message === 'done' ? give() : take(message)))
+      worker.on('message', (message: ClusterSimResult | Thrown | 'done') =>
+        message === 'done' ? give() : take(message),
+      )
       worker.on('error', (error) => reject(new Error(`A thread ended in the seeds ${given}`, { cause: error })))
       give()
     })

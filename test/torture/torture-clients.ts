@@ -1,7 +1,7 @@
 /**
  * Clients of a cluster under fault injection. They write, read and delete through any node, mostly
  * with the context of their last read. They record each operation and its outcome
- * (test/sim/ring/history.ts).
+ * (test/sim/cluster/history.ts).
  *
  * They rely on the outcome that an error reports: after `none`, the write must not have had any
  * effect.
@@ -11,8 +11,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { QuorumLevel, Receipt } from '../../src/replication/requests.ts'
 import { askAt, problemOf, type Reply } from '../process/server-process.ts'
-import { acksAt, acksOf } from '../sim/ring/acks.ts'
-import { type History, HistoryViolation, type Look, type Space, type WriteRecord } from '../sim/ring/history.ts'
+import { acksAt, acksOf } from '../sim/cluster/acks.ts'
+import { type History, HistoryViolation, type Look, type Space, type WriteRecord } from '../sim/cluster/history.ts'
 import { Load } from '../support/load.ts'
 import type { TorturedCluster, TorturedNode } from './tortured-cluster.ts'
 

@@ -3,7 +3,7 @@
  *
  * In each round, clients use new keys while faults happen. Then all faults end and the replicas
  * converge. Their final state is checked against the operations that the clients recorded
- * (test/sim/ring/history.ts). After the last round, the keys of all rounds are checked again.
+ * (test/sim/cluster/history.ts). After the last round, the keys of all rounds are checked again.
  *
  * The faults stay within the guarantees: in each round, at most one node loses acknowledged data,
  * but it may do so repeatedly.
@@ -13,8 +13,8 @@ import { appendFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
-import { History, HistoryViolation } from '../sim/ring/history.ts'
-import { cutsOf, partitionShapes } from '../sim/ring/partition-shapes.ts'
+import { History, HistoryViolation } from '../sim/cluster/history.ts'
+import { cutsOf, partitionShapes } from '../sim/cluster/partition-shapes.ts'
 import { type ClientStats, type FinalLook, finalLooks, shortTtlMsMax, TortureClients } from './torture-clients.ts'
 import { TorturedCluster, type TorturedNode } from './tortured-cluster.ts'
 

@@ -12,7 +12,7 @@ import type { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Limits } from '../../../src/config.ts'
 import type { Lane } from '../../../src/env.ts'
 import { StallTimeout } from '../../../src/host/peer/stall-timeout.ts'
-import { EventQueue } from '../../sim/ring/event-queue.ts'
+import { EventQueue } from '../../sim/cluster/event-queue.ts'
 
 const handshakeRoundTrips = 3
 /** Retransmission timeouts of Linux: of a SYN, of other segments, and the maximum. */

@@ -107,11 +107,13 @@ test('Quorums copies the key and value before put() returns', () => {
   const actors = new ActorRegistry()
   const version = { actor: actors.indexOf(1, 2), counter: 1, tombstone: false, expiresAtMs: 0, timestamp: 0 }
   const set = update(emptyVersionSet, undefined, { ...version, contentType: 'text/plain', value: Buffer.from('value') })
-  const ring = Buffer.from('key value')
+  const shared = Buffer.from('key value')
   const contexts: (Uint8Array | undefined)[] = []
   const options = { w: 'one' } as const
-  coordinator.put(bucket, ring.subarray(0, 3), ring.subarray(4), options, (_, answer) => contexts.push(answer?.context))
-  ring.fill(0xff)
+  coordinator.put(bucket, shared.subarray(0, 3), shared.subarray(4), options, (_, answer) =>
+    contexts.push(answer?.context),
+  )
+  shared.fill(0xff)
   writes.shift()!(undefined, { set: encodeSet(set, actors), isDurable: true, siblingIndex: 0 })
   const messages = sent.map(decodePeerMessage)
   assert.deepEqual(

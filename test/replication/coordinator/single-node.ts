@@ -6,16 +6,16 @@ import { LocalShards, type LocalShardsOptions } from '../../../src/replication/r
 
 export class SingleNode extends LocalShards {
   readonly coordinator: Coordinator
-  readonly #ring: ReturnType<typeof standalone>
+  readonly #standalone: ReturnType<typeof standalone>
 
   constructor(options: LocalShardsOptions & { readonly clusterKey: Uint8Array; readonly durability: Durability }) {
     super(options)
-    this.#ring = standalone({ ...options, localShards: this })
-    this.coordinator = new Coordinator({ ...options, localShards: this, ...this.#ring })
+    this.#standalone = standalone({ ...options, localShards: this })
+    this.coordinator = new Coordinator({ ...options, localShards: this, ...this.#standalone })
   }
 
   override tick(): void {
     super.tick()
-    this.#ring.quorums.tick()
+    this.#standalone.quorums.tick()
   }
 }

@@ -5,11 +5,13 @@ import { changeMembers, type MemberChange } from '../../../src/cluster/topology/
 import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
 import { SharedRouting } from '../../../src/replication/replica/shared-routing.ts'
 import type { Callback } from '../../../src/replication/requests.ts'
-import { askForChange, RingClient } from '../../sim/ring/ring-client.ts'
-import { idOf, RingSim } from '../../sim/ring/ring-sim.ts'
+import { ClusterSim, idOf } from '../../sim/cluster/cluster-sim.ts'
+import { askForChange, SimClient } from '../../sim/cluster/sim-client.ts'
 
 test('Sole writes: a thread that has not noticed a new member loses no write', () => {
-  const { sim } = new RingClient(new RingSim({ seed: 'sole', nodes: 2, members: 1, operations: 0, faults: [] })).start()
+  const { sim } = new SimClient(
+    new ClusterSim({ seed: 'sole', nodes: 2, members: 1, operations: 0, faults: [] }),
+  ).start()
   const [founder, other] = [sim.nodes[0]!, sim.nodes[1]!]
   // This shared routing is never updated. So each write is as late as that of a thread that was
   // paused.
@@ -61,7 +63,7 @@ test('Sole writes: a thread that has not noticed a new member loses no write', (
 })
 
 test('Sole writes: a founder that starts from old files replaces the values in its tables (slow)', () => {
-  const client = new RingClient(new RingSim({ seed: 'old', nodes: 2, members: 1, operations: 0, faults: [] })).start()
+  const client = new SimClient(new ClusterSim({ seed: 'old', nodes: 2, members: 1, operations: 0, faults: [] })).start()
   const { sim } = client
   const [founder, other] = [sim.nodes[0]!, sim.nodes[1]!]
   for (const key of ['deleted', 'replaced']) client.put(founder, key, 'old')

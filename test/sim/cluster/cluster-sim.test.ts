@@ -1,0 +1,345 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { decodePeerMessage, encodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
+import { dataBodyStart, dataMessage } from '../../../src/replication/replica/peer-network.ts'
+import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
+import { decodeSet } from '../../../src/versions/set-codec.ts'
+import { seed as firstSeed, scale } from '../../tier.ts'
+import { ClusterSim, type ClusterSimOptions, faultKinds, losingKinds } from './cluster-sim.ts'
+import { Channel, tap } from './message-tap.ts'
+import { clientsOf, profileOf } from './profile.ts'
+import type { SimNode } from './sim-node.ts'
+
+const sweepOperations = 200
+
+function run(options: Partial<ClusterSimOptions> & { readonly seed: string }): ClusterSim {
+  const sim = new ClusterSim({
+    nodes: 3,
+    operations: 400,
+    faults: faultKinds,
+    ...clientsOf(options.seed),
+    ...options,
+  })
+  const result = sim.run()
+  assert.deepEqual(result.violations, [], `seed ${options.seed}`)
+  sim.dispose()
+  return sim
+}
+
+/** Runs seeds of the sweep with fixed members. topology-sim.test.ts changes the members. */
+function sweep(first: number, count: number): void {
+  for (let seed = first; seed < first + count; seed++) {
+    const profile = profileOf(String(seed), sweepOperations)
+    const sim = new ClusterSim({ ...profile, faults: profile.faults.filter((kind) => kind !== 'members') })
+    const again = `npm run sim -- --seed ${seed} --ops ${sweepOperations} --faults ${sim.options.faults.join(',')}`
+    assert.deepEqual(sim.run().violations, [], again)
+    sim.dispose()
+  }
+}
+
+test('ClusterSim: the same seed gives the same trace, and a different seed a different trace', () => {
+  const hashOf = (seed: string): string =>
+    new ClusterSim({ seed, nodes: 5, operations: 300, faults: faultKinds }).run().hash
+  assert.equal(hashOf('again'), hashOf('again'))
+  assert.notEqual(hashOf('again'), hashOf('other'))
+})
+
+test('ClusterSim: without faults every write succeeds, and a lone blind writer creates no siblings', () => {
+  // Small values, so that all siblings of a key fit into one record.
+  const calm = { faults: [], conflict: 'siblings', features: [], nodes: 5, valueBytes: 100 } as const
+  const sim = run({ seed: 'calm', ...calm })
+  const failed = sim.history.writes.filter(({ outcome }) => outcome !== 'acked')
+  assert.deepEqual(failed, [])
+  const alone = run({ seed: 'alone', ...calm, clients: 1 })
+  const shown = alone.history.looks.map((look) => look.shown.length)
+  assert.ok(shown.length > 50)
+  assert.ok(Math.max(...shown) <= 1, 'Sequential writes create no siblings')
+})
+
+test('ClusterSim: all faults together cause no lost writes, resurrected deletes or stale quorum reads (slow)', () => {
+  let acked = 0
+  for (let seed = 0; seed < 60 * scale; seed++)
+    acked += run({ seed: `all ${seed}`, nodes: 3 + (seed % 5) }).workload.acked
+  assert.ok(acked > 60 * 40 * scale, `${acked} writes were acknowledged`)
+})
+
+test('ClusterSim: seeds of the sweep break no promise', () => sweep(firstSeed, 40 * scale))
+
+for (const part of [0, 1]) {
+  test(`ClusterSim: further seeds of the sweep break no promise, part ${part + 1} (slow)`, () =>
+    sweep(firstSeed + (40 + 110 * part) * scale, 110 * scale))
+}
+
+test('ClusterSim: sloppy quorums lose no acknowledged writes, also if one disk is lost (slow)', () => {
+  const faults = [...faultKinds.filter((kind) => kind !== 'skew'), 'lostDisk'] as const
+  for (let seed = 0; seed < 8 * scale; seed++) {
+    const sloppy = { nodes: 4 + (seed % 4), sloppy: true }
+    run({ seed: `sloppy ${seed}`, ...sloppy })
+    run({ seed: `sloppy losing ${seed}`, ...sloppy, faults })
+  }
+})
+
+test('ClusterSim: acknowledged writes with durability os survive killed processes (slow)', () => {
+  const faults = faultKinds.filter((kind) => kind !== 'power')
+  for (let seed = 0; seed < 20 * scale; seed++) run({ seed: `os ${seed}`, durability: 'os', faults })
+})
+
+test('ClusterSim: no acknowledged write is lost when one node loses its disk or unsynced writes (slow)', () => {
+  for (let seed = 0; seed < 30 * scale; seed++) {
+    const others = faultKinds.filter((kind) => kind !== 'power' && kind !== 'diskError')
+    run({ seed: `losing ${seed}`, durability: 'os', faults: [...others, ...losingKinds] })
+  }
+})
+
+test('ClusterSim: with one replica per key, a lost disk may lose writes that were already read (slow)', () => {
+  const keys = Array.from({ length: 60 }, (_, index) => `{tag${index % 4}}key${index}`)
+  for (let seed = 0; seed < 12 * scale; seed++)
+    run({ seed: `alone ${seed}`, nodes: 3, n: 1, keys, faults: ['lostDisk', 'oldSnapshot'], features: [] })
+})
+
+test('ClusterSim: quorum reads miss nothing after one node detects that it lost data (slow)', () => {
+  for (let seed = 0; seed < 9 * scale; seed++) {
+    const kinds = ['lostDisk', 'oldSnapshot', 'damage', 'damage', 'damage'] as const
+    const faults = [...faultKinds.filter((kind) => kind !== 'diskError' && kind !== 'diskFull'), ...kinds]
+    run({ seed: `noticed ${seed}`, nodes: 3 + (seed % 3), hasManyKeys: true, operations: 1000, faults })
+  }
+})
+
+test('ClusterSim: with far more data than memory, no write is lost and no delete is undone (slow)', () => {
+  for (let seed = 0; seed < 10 * scale; seed++)
+    run({ seed: `tables ${seed}`, nodes: 3, hasManyKeys: true, operations: 800 })
+})
+
+test('ClusterSim: writes acknowledged by fallbacks survive rolling crashes and a lost replica disk', () => {
+  const keys = Array.from({ length: 40 }, (_, index) => `{tag${index % 10}}key${index}`)
+  for (let seed = 0; seed < 3 * scale; seed++) {
+    const sim = new ClusterSim({ seed: `fallbacks ${seed}`, nodes: 5, operations: 0, faults: [], keys, sloppy: true })
+    sim.start()
+    sim.pass(500)
+    const nodeOf = (index: number): SimNode => sim.nodes[(seed + index) % 5]!
+    const [loser, writer] = [nodeOf(0), nodeOf(3)]
+    const sleepers = [nodeOf(1), nodeOf(2)]
+    for (const sleeper of sleepers) sleeper.kill()
+    sim.passUntilNoticed()
+    let acked = 0
+    let stoodIn = 0
+    for (const key of keys) {
+      const bytes = Buffer.from(key)
+      writer.act(({ coordinator }) =>
+        coordinator.put(sim.bucket, bytes, bytes, {}, (error, answer) => {
+          assert.equal(error, undefined)
+          assert.ok(answer!.receipt.durable)
+          acked++
+          if (answer!.receipt.sloppy) stoodIn++
+        }),
+      )
+    }
+    assert.ok(sim.passUntil(() => acked === keys.length, 5000))
+    assert.ok(stoodIn > 5, `fallbacks stored ${stoodIn} writes`)
+    sim.stopEachInTurn(seed % 2 === 0 ? 'power' : 'kill')
+    loser.loseDisk()
+    for (const sleeper of sleepers) sleeper.start()
+    sim.pass(500)
+    // Crash again while hints are handed over.
+    sim.stopEachInTurn('kill')
+    loser.start()
+    sim.pass(30_000)
+    for (const { node } of sim.nodes) assert.equal(node.hints.count, 0)
+    let read = 0
+    for (const key of keys) {
+      writer.act(({ coordinator }) =>
+        coordinator.get(sim.bucket, Buffer.from(key), {}, (error, answer) => {
+          assert.equal(error, undefined)
+          const shown = answer!.values.map(({ value }) => Buffer.from(value).toString())
+          assert.deepEqual(shown, [key], `seed ${seed}`)
+          read++
+        }),
+      )
+    }
+    assert.ok(sim.passUntil(() => read === keys.length, 5000))
+  }
+})
+
+test('ClusterSim: a coordinator stores the hint for a down replica before it applies the write', () => {
+  for (let seed = 0; seed < 20 * scale; seed++) {
+    const sim = new ClusterSim({ seed: `before ${seed}`, nodes: 3, operations: 0, faults: [], keys: ['key'] })
+    sim.start()
+    sim.pass(500)
+    const [first, , last] = sim.replicasOf('key')
+    last!.kill()
+    sim.passUntilNoticed()
+    // The node is killed before any reply, and perhaps before it writes anything.
+    first!.act(({ coordinator }) => coordinator.put(sim.bucket, Buffer.from('key'), Buffer.from('value'), {}, () => {}))
+    sim.pass(0.02 * seed)
+    first!.kill()
+    sim.pass(1000)
+    first!.start()
+    sim.pass(2000)
+    const isWritten = Buffer.from(sim.held(first!, 'key')).includes('value')
+    if (isWritten) assert.deepEqual(first!.node.hints.counts(), [[last!.nodeId, 1]], `seed ${seed}`)
+  }
+})
+
+test('ClusterSim: hints reach their targets despite lost messages', () => {
+  for (let seed = 0; seed < 3 * scale; seed++) {
+    const keys = Array.from({ length: 40 }, (_, index) => `{tag${index % 4}}key${index}`)
+    const sim = new ClusterSim({ seed: `hints ${seed}`, nodes: 3, operations: 0, faults: [], keys })
+    sim.start()
+    sim.pass(500)
+    const [writer, , sleeper] = sim.nodes
+    // Make the sleeper hold data of each partition. Otherwise it would first compare the whole
+    // partition, which takes more messages.
+    let begun = 0
+    for (const key of keys.slice(0, 4)) {
+      writer!.act(({ coordinator }) =>
+        coordinator.put(sim.bucket, Buffer.from(key), Buffer.from('first'), { w: 'all' }, (error) => {
+          assert.equal(error, undefined)
+          begun++
+        }),
+      )
+    }
+    assert.ok(sim.passUntil(() => begun === 4, 5000))
+    sleeper!.kill()
+    sim.passUntilNoticed()
+    let acked = 0
+    for (const key of keys) {
+      const bytes = Buffer.from(key)
+      const done = (error: Error | undefined): void => {
+        assert.equal(error, undefined)
+        acked++
+      }
+      writer!.act(({ coordinator }) => coordinator.put(sim.bucket, bytes, bytes, {}, done))
+    }
+    assert.ok(sim.passUntil(() => acked === keys.length, 5000))
+    assert.ok(writer!.node.hints.count + sim.nodes[1]!.node.hints.count >= keys.length, 'Each write left a hint')
+    sim.network.faults.lossOneIn = 3
+    sleeper!.start()
+    sim.pass(120_000)
+    for (const key of keys)
+      assert.ok(Buffer.from(sim.held(sleeper!, key)).includes(key), `seed ${seed}: ${key} is there`)
+    // The last acknowledgements may be lost, too.
+    sim.network.faults.lossOneIn = 0
+    sim.pass(20_000)
+    for (const { node } of sim.nodes) assert.equal(node.hints.count, 0)
+  }
+})
+
+test('ClusterSim: an exchange that fails to repair a key does not merge dot sets, so the key survives', () => {
+  const keys = ['{tag}before', '{tag}key']
+  const sim = new ClusterSim({ seed: 'partial', nodes: 2, operations: 0, faults: [], keys })
+  sim.start()
+  sim.pass(500)
+  const [writer, sleeper] = sim.replicasOf(keys[0]!)
+  const put = (key: string, w: 'one' | 'all'): void => {
+    let isAcked = false
+    writer!.act(({ coordinator }) =>
+      coordinator.put(sim.bucket, Buffer.from(key), Buffer.from('value'), { w }, (error) => {
+        assert.equal(error, undefined)
+        isAcked = true
+      }),
+    )
+    assert.ok(sim.passUntil(() => isAcked, 5000))
+  }
+  // Both nodes hold data of the partition, so both compare it.
+  put(keys[0]!, 'all')
+  sleeper!.kill()
+  sim.passUntilNoticed()
+  put(keys[1]!, 'one')
+  // Let trees and dot sets through, but not the value: drop hints and repairs, and fail reads of
+  // it.
+  const { deliver } = sim.network
+  let failed = 0
+  sim.network.deliver = (from, to, bytes) => {
+    const message =
+      bytes[0] === 1 && from === writer!.name ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
+    if (message?.type === 'write') return
+    if (message?.type !== 'readReply') return deliver(from, to, bytes)
+    failed++
+    const failure = { code: 'OVERLOADED', outcome: 'none' } as const
+    deliver(from, to, dataMessage(0, 0, encodePeerMessage({ ...message, failure, set: undefined })))
+  }
+  sleeper!.start()
+  assert.ok(
+    sim.passUntil(() => failed >= 3, 120_000),
+    'Exchanges find the key and ask for it',
+  )
+  sim.pass(5000)
+  sim.network.deliver = deliver
+  sim.pass(60_000)
+  for (const node of [writer!, sleeper!])
+    assert.ok(Buffer.from(sim.held(node, keys[1]!)).includes('value'), `${node.name} has the value`)
+})
+
+test('ClusterSim: a restarted node ignores late replies to its previous process', () => {
+  const keys = Array.from({ length: 20 }, (_, index) => `{tag}key${index}`)
+  const sim = new ClusterSim({ seed: 'late answer', nodes: 2, operations: 0, faults: [], keys })
+  // The first replica coordinates its own writes.
+  const [first, second] = sim.replicasOf(keys[0]!)
+  let acked = 0
+  const put = (key: string): void => {
+    const bytes = Buffer.from(key)
+    first!.act(({ coordinator }) =>
+      coordinator.put(sim.bucket, bytes, bytes, { w: 'all', timeoutMs: 2500 }, (error) => {
+        if (error === undefined) acked++
+      }),
+    )
+  }
+  sim.start()
+  sim.pass(500)
+  const lateAnswers = new Map<number, Uint8Array>()
+  let lostWrites = 0
+  tap(sim, ({ from, to, channel, body }) => {
+    const message = channel === Channel.data ? decodePeerMessage(body) : undefined
+    if (first!.starts === 1 && from === second!.name && message?.type === 'writeReply') {
+      lateAnswers.set(message.requestId, body)
+      return false
+    }
+    if (first!.starts === 1 || from !== first!.name || message?.type !== 'write') return true
+    // Drop the write. If a late answer to the earlier process has the same id, deliver that.
+    lostWrites++
+    const answer = lateAnswers.get(message.requestId)
+    if (answer !== undefined) sim.network.send(to, from, Uint8Array.of(Channel.data, ...answer))
+    return false
+  })
+  for (const key of keys) put(key)
+  sim.pass(100)
+  assert.equal(lateAnswers.size, keys.length)
+  first!.kill()
+  first!.start()
+  sim.passUntilNoticed()
+  put(keys[0]!)
+  sim.pass(5000)
+  assert.ok(lostWrites > 0)
+  assert.equal(acked, 0, 'The second replica does not have the write')
+})
+
+test('ClusterSim: a forwarded write that arrives twice is applied once', () => {
+  const sim = new ClusterSim({ seed: 'twice', nodes: 3, operations: 0, faults: [], keys: ['key'] })
+  sim.start()
+  sim.pass(500)
+  sim.network.faults.repeatOneIn = 1
+  const origin = sim.replicasOf('key')[1]!
+  let isAcked = false
+  origin.act(({ coordinator }) =>
+    coordinator.put(sim.bucket, Buffer.from('key'), Buffer.from('value'), {}, (error) => {
+      assert.equal(error, undefined)
+      isAcked = true
+    }),
+  )
+  assert.ok(sim.passUntil(() => isAcked, 5000))
+  sim.pass(500)
+  const bytes = sim.held(origin, 'key')
+  const set = decodeSet(bytes, 0, bytes.length, new ActorRegistry().indexOf)
+  assert.ok(typeof set !== 'string')
+  assert.deepEqual(
+    set.vector.map(({ counter }) => counter),
+    [1],
+  )
+})
+
+test('ClusterSim: a node that lost unsynced writes never reuses a dot (slow)', () => {
+  for (let seed = 0; seed < 10 * scale; seed++) {
+    const faults = ['lostWrites', 'delay', 'partition', 'pause'] as const
+    run({ seed: `dots ${seed}`, operations: 600, faults, durability: 'os' })
+  }
+})

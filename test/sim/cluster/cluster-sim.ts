@@ -1,0 +1,1183 @@
+/**
+ * Simulates a whole cluster in one thread, from one seed. Real nodes run over simulated networks,
+ * disks and clocks, with clients that read and write, and random faults. In the first phase, faults
+ * and load run together. Then all faults are healed, the load ends, and the replicas must agree.
+ */
+import assert from 'node:assert/strict'
+import type { BucketId } from '../../../src/base/ids.ts'
+import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { partitionOfKey } from '../../../src/cluster/slots.ts'
+import { isAtRest } from '../../../src/cluster/topology/invariants.ts'
+import { movesLeft, stageOfMoves } from '../../../src/cluster/topology/moves.ts'
+import { readSet } from '../../../src/cluster/topology/replica-sets.ts'
+import {
+  isSameList,
+  nextOf,
+  type PartitionState,
+  refusal,
+  type Topology,
+  type TopologyBucket,
+  votersOf,
+} from '../../../src/cluster/topology/topology.ts'
+import { encodeTopology } from '../../../src/cluster/topology/topology-bytes.ts'
+import { changeMembers, type MemberChange, type NewMember } from '../../../src/cluster/topology/transitions.ts'
+import { type Durability, Limits } from '../../../src/config.ts'
+import type { Bucket, ReadAnswer } from '../../../src/replication/requests.ts'
+import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
+import { decodeSet } from '../../../src/versions/set-codec.ts'
+import type { Version } from '../../../src/versions/version-set.ts'
+import { bytesOf } from '../../support/bytes.ts'
+import { acksAt } from './acks.ts'
+import { DotLedger } from './dot-ledger.ts'
+import { EventQueue } from './event-queue.ts'
+import { History, HistoryViolation, type Look } from './history.ts'
+import { Listers } from './listers.ts'
+import { cutsOf, partitionShapes } from './partition-shapes.ts'
+import { bytesQueuedMax, noFaults, SimNetwork } from './sim-network.ts'
+import { SimNode } from './sim-node.ts'
+import { TraceHash } from './trace-hash.ts'
+import { type Feature, Workload, writeIdOf } from './workload.ts'
+import { WriteTimes } from './write-times.ts'
+
+/** Faults that lose no write acknowledged with durability `sync`. */
+export const faultKinds = [
+  'loss',
+  'repeat',
+  'flip',
+  'delay',
+  'clog',
+  'partition',
+  'kill',
+  'shard',
+  'power',
+  'pause',
+  'skew',
+  'busy',
+  'diskFull',
+  'diskError',
+] as const
+/**
+ * Faults that lose acknowledged writes of a node. They strike only one node per run, so another
+ * member of the write quorum still has each write. At most W - 1 of the nodes that acknowledged it
+ * may lose it.
+ *
+ * `damage` flips bits in tables, which are immutable. `lostPages` restarts a shard without its
+ * unsynced data while the node keeps running.
+ */
+export const losingKinds = ['lostWrites', 'lostPages', 'lostDisk', 'oldSnapshot', 'bitRot', 'damage'] as const
+/**
+ * After these faults, a restarted node cannot detect the loss. Reads may miss data until replicas
+ * are compared.
+ */
+export const unnoticedKinds = ['lostWrites', 'lostPages', 'bitRot', 'oldImage'] as const
+/**
+ * Restores an old image of the whole disk, like a VM snapshot. Only other nodes can show that.
+ * `rollback` keeps within the limit in docs/guarantees.md: the node reaches them when it starts, so
+ * no read may miss anything. `oldImage` strikes at any time.
+ */
+export const imageKinds = ['oldImage', 'rollback'] as const
+/** Not a fault: the data directories of some or all nodes are moved to other disks. */
+export const copyKinds = ['newDisks'] as const
+/** Not a fault: members join and leave, and partitions of the whole cluster move. */
+export const changeKinds = ['members'] as const
+/** Moves partitions that clients use to other replicas. Much faster than a change of members. */
+export const moveKinds = ['moves'] as const
+/**
+ * One node, always the same, is down for seconds. Meanwhile the others may drop tombstones that all
+ * of them have.
+ */
+export const outageKinds = ['outage'] as const
+export type FaultKind = (
+  | typeof faultKinds
+  | typeof losingKinds
+  | typeof imageKinds
+  | typeof copyKinds
+  | typeof changeKinds
+  | typeof moveKinds
+  | typeof outageKinds
+)[number]
+
+export type ClusterSimOptions = {
+  readonly seed: string
+  readonly nodes: number
+  readonly operations: number
+  readonly faults: readonly FaultKind[]
+  /** Maximum number of membership changes. Default: as many as faults are drawn. */
+  readonly changesMax?: number
+  /** Replicas per key. Default: 3, or the number of nodes if that is lower. */
+  readonly n?: number
+  /** Number of initial members, starting with the first node. Others may join. Default: all. */
+  readonly members?: number
+  readonly durability?: Durability
+  readonly sloppy?: boolean
+  /** Default: siblings. */
+  readonly conflict?: 'siblings' | 'lww'
+  /** Clients use hundreds of keys, with many times more data than fits into memory. */
+  readonly hasManyKeys?: boolean
+  /** Lets small data be compacted like large data (TablesOptions). */
+  readonly sliceBytesMin?: number
+  /** Keys that clients use. Default: some dozens in four partitions. */
+  readonly keys?: readonly string[]
+  readonly clients?: number
+  /** Size of each value in bytes. Default: 1000. */
+  readonly valueBytes?: number
+  /** Maximum milliseconds between an answer and the client's next operation. Default: a few. */
+  readonly thinkMsMax?: number
+  /** What clients do beside reads, writes and deletes. Default: nothing. */
+  readonly features?: readonly Feature[]
+  /**
+   * Number of clients that repeatedly list all keys, each page from another node. Default: none.
+   */
+  readonly listers?: number
+  /** Pauses of nodes and links take from 1 s to this many milliseconds. Default: up to 4 s. */
+  readonly absenceMsMax?: number
+  /** Milliseconds between two exchanges of a node. */
+  readonly exchangeRestMs?: number
+  /**
+   * Limits of all repair traffic (hints, exchanges, moves) and of hints. Default: as in production.
+   */
+  readonly repairBytesPerSecond?: number
+  readonly hintBytesMax?: number
+  /** Maximum size of a session token. Default: as in production. */
+  readonly sessionBytesMax?: number
+  /** Milliseconds until writes below `sync` are on stable storage. Default: 100. */
+  readonly syncIntervalMs?: number
+  /** Makes every iteration take equally long, so the order of answers does not depend on the seed. */
+  readonly isSteady?: boolean
+}
+
+export type ClusterSimResult = {
+  readonly seed: string
+  readonly nodes: number
+  readonly ops: number
+  readonly acked: number
+  readonly faults: Readonly<Record<string, number>>
+  readonly hash: string
+  readonly violations: readonly string[]
+  readonly simulatedSeconds: number
+  readonly wallSeconds: number
+}
+
+/** The versions of a key on one replica. Replicas that agree have the same `text`. */
+type OwnLook = Look & { readonly shown: readonly number[]; readonly node: string; readonly text: string }
+
+const bucketId = 1 as BucketId
+const phaseTwoMs = 120_000
+const exchangeRestMs = 100
+/** Time limit for several moves, including restarts of nodes and pauses before retries. */
+const movesMs = 1_200_000
+/** Long, since a node that all others consider dead is contacted only now and then. */
+const noticeMs = 300_000
+const clientsDefault = 16
+const usualKeys = 32
+/** Number of keys used in buckets other than the default one. */
+const fewKeys = 12
+const zones = 3
+const quietStepMs = 500
+/** Time after which a node has compared all its data. */
+const mendMsLeast = 30_000
+/** Maximum number of empty partitions that are read at the end. */
+const askedMax = 8
+const mendMs = 600_000
+const oldNewsMs = 3000
+/** Ranges of clock jumps, from the furthest back to the furthest ahead. */
+const jumpsMs = [2000, 7_200_000, 172_800_000]
+const manyKeys = 500
+/** Length of an outage. An exchange with the missing node blocks the next ones for 3 s. */
+const outageMs = { least: 5000, most: 8000 }
+/** Interval at which a started node is checked for whether it serves. */
+const servesMs = 200
+
+export class ClusterSim {
+  readonly options: ClusterSimOptions
+  readonly random: SeededRandom
+  readonly events = new EventQueue()
+  readonly network: SimNetwork
+  readonly nodes: SimNode[] = []
+  readonly history = new History()
+  readonly faultCounts: Record<string, number> = {}
+  readonly bucket: Bucket
+  readonly keys: readonly string[]
+  readonly workload: Workload
+  readonly listers: Listers
+  readonly times: WriteTimes
+  readonly #dots = new DotLedger()
+  readonly #hash = new TraceHash()
+  /** Faults and load are over. */
+  isHealed = false
+  #changesAsked = 0
+  /** No fault strikes while a node starts from an old image. */
+  #isRollingBack = false
+  /** Wall time at the start, by the clocks that were ever furthest behind and ahead. */
+  #earliestMs = Infinity
+  #latestMs = -Infinity
+  readonly #victim: number
+  readonly violations: string[] = []
+  readonly #byName = new Map<string, SimNode>()
+  readonly #founds: Topology
+
+  constructor(options: ClusterSimOptions) {
+    this.options = options
+    this.random = new SeededRandom(options.seed)
+    this.network = new SimNetwork(this.events, this.random.fork('network'))
+    this.bucket = {
+      id: bucketId,
+      name: 'default',
+      n: Math.min(options.n ?? 3, options.nodes),
+      r: 'quorum',
+      w: 'quorum',
+      sloppy: options.sloppy ?? false,
+      conflict: options.conflict ?? 'siblings',
+      durability: undefined,
+      ttlMs: undefined,
+      valueBytesMax: Limits.valueBytesDefault,
+    }
+    this.#victim = this.random.below(options.nodes)
+    this.keys =
+      options.keys ??
+      Array.from(
+        { length: options.hasManyKeys === true ? manyKeys : usualKeys },
+        (_, index) => `{tag${index % 4}}key${index}`,
+      )
+    this.workload = new Workload(this)
+    this.listers = new Listers(this)
+    this.times = new WriteTimes(this.history.writes, numberOf)
+    const names = Array.from({ length: options.nodes }, (_, index) => `n${index}`)
+    const members = names.slice(0, options.members ?? names.length)
+    this.#founds = topologyOf(members, this.bucket, (name) => this.#zoneOf(name))
+    for (const name of names) {
+      this.nodes.push(
+        new SimNode({
+          nodeId: idOf(name),
+          name,
+          events: this.events,
+          random: this.random.fork(name),
+          durability: options.durability ?? 'sync',
+          sliceBytesMin: options.sliceBytesMin,
+          founds: members.includes(name) ? this.#founds : undefined,
+          acceptor: acceptorOf(name),
+          seeds: members,
+          send: (to, bytes) => this.network.send(name, to, bytes),
+          repairBytesPerSecond: options.repairBytesPerSecond ?? Limits.repairBytesPerSecondDefault,
+          hintBytesMax: options.hintBytesMax ?? Limits.hintBytesMax,
+          sessionBytesMax: options.sessionBytesMax ?? Limits.sessionBytesMax,
+          syncIntervalMs: options.syncIntervalMs ?? 100,
+          isSteady: options.isSteady ?? false,
+          died: (node) => this.#startLater(node),
+          applying: (command) => this.history.applied(writeIdOf(command), this.events.nowMs, idOf(name)),
+        }),
+      )
+    }
+    for (const node of this.nodes) {
+      this.#byName.set(node.name, node)
+      node.exchangeRestMs = options.exchangeRestMs ?? exchangeRestMs
+    }
+    this.network.deliver = (from, to, bytes, sentMs) => {
+      this.note('m', from, to, bytes.length)
+      this.times.noteMessage(bytes)
+      this.#byName.get(to)?.receive({ nodeId: idOf(from), address: from }, bytes, sentMs)
+    }
+  }
+
+  /** Runs both phases and all checks. */
+  run(): ClusterSimResult {
+    const beganMs = performance.now()
+    try {
+      this.start()
+      this.passUntilNoticed()
+      this.#noteClocks()
+      this.workload.begin(this.options.clients ?? clientsDefault)
+      this.listers.begin(this.options.listers ?? 0)
+      if (this.options.faults.length > 0) this.#planFault()
+      this.#runUntil(() => this.workload.finished >= this.options.operations, 3_600_000)
+      this.#heal()
+      const isLossNoticed = !unnoticedKinds.some((kind) => this.options.faults.includes(kind))
+      const hinted = this.#isLeftToHints ? this.#ownLooks() : []
+      const early = isLossNoticed ? this.#earlyLooks() : []
+      this.#compareOften()
+      this.#settle()
+      this.#noteClocks()
+      const mayMiss = this.bucket.sloppy || !isLossNoticed
+      const acked = this.history.writes.filter(({ outcome }) => outcome === 'acked')
+      const isSeen = acked.length === 0 || acked.some(({ appliedMs }) => appliedMs !== undefined)
+      assert.ok(isSeen, 'Writes are seen on their way to a shard')
+      const final = this.#finalLooks()
+      if ((this.options.listers ?? 0) > 0) this.listers.checkFinal(final)
+      this.history.check(final, !mayMiss, { earliestMs: this.#earliestMs, latestMs: this.#latestMs }, [
+        ...hinted,
+        ...early,
+      ])
+    } catch (error) {
+      if (!(error instanceof Error)) throw error
+      this.violations.push(error instanceof HistoryViolation ? error.message : (error.stack ?? error.message))
+    }
+    return {
+      seed: this.options.seed,
+      nodes: this.options.nodes,
+      ops: this.workload.finished,
+      acked: this.workload.acked,
+      faults: this.faultCounts,
+      hash: this.#hash.hex,
+      violations: this.violations,
+      simulatedSeconds: Math.round(this.events.nowMs) / 1000,
+      wallSeconds: Math.round(performance.now() - beganMs) / 1000,
+    }
+  }
+
+  /** Releases the memory for the next run. Call it after the result was read. */
+  dispose(): void {
+    for (const node of this.nodes) node.dispose()
+  }
+
+  /** Starts all nodes. */
+  start(): void {
+    for (const node of this.nodes) node.start()
+  }
+
+  /** Advances time. */
+  pass(durationMs: number): void {
+    const endMs = this.events.nowMs + durationMs
+    while (this.events.step(endMs));
+    this.events.nowMs = endMs
+  }
+
+  /** Advances time until `isDone`. Returns false if `limitMs` passes first. */
+  passUntil(isDone: () => boolean, limitMs: number): boolean {
+    const endMs = this.events.nowMs + limitMs
+    while (!isDone()) if (!this.events.step(endMs)) return false
+    return true
+  }
+
+  #runUntil(isDone: () => boolean, limitMs: number): void {
+    if (this.passUntil(isDone, limitMs)) return
+    throw new Error(`stuck: ${this.workload.finished} of ${this.options.operations} operations`)
+  }
+
+  /** The latest topology of all running nodes. */
+  get topology(): Topology {
+    const known = this.nodes.flatMap((node) => (node.isUp ? (node.node.topology ?? []) : []))
+    return known.sort((a, b) => b.epoch - a.epoch)[0] ?? this.#founds
+  }
+
+  /** Returns the replicas of a key, preferred first. */
+  replicasOf(key: string, n = this.bucket.n): readonly SimNode[] {
+    return readSet(this.topology.partitions[partitionOf(key)]!, n).map((nodeId) => this.#byName.get(nameOf(nodeId))!)
+  }
+
+  /** Returns the state of the partition of a key, including a move. */
+  assignmentOf(key: string): PartitionState {
+    return this.topology.partitions[partitionOf(key)]!
+  }
+
+  /** Requests a change of members at any running node, and ignores the outcome. */
+  changeMembers(changes: readonly MemberChange[]): void {
+    this.anyServing()?.act((node) =>
+      node.change(
+        (before) => changeMembers(before, changes),
+        () => {},
+      ),
+    )
+  }
+
+  /** Returns a running node that is in a cluster, or undefined. */
+  anyServing(): SimNode | undefined {
+    const serving = this.nodes.filter((node) => node.isUp && node.node.topology !== undefined)
+    return serving.length === 0 ? undefined : this.random.pick(serving)
+  }
+
+  /** Returns the keys that clients use in a bucket. */
+  keysOf({ id }: Pick<TopologyBucket, 'id'>): readonly string[] {
+    return id === bucketId ? this.keys : this.keys.slice(0, fewKeys)
+  }
+
+  /** Whether partitions move in this run. */
+  get hasMoves(): boolean {
+    return [...changeKinds, ...moveKinds].some((kind) => this.options.faults.includes(kind))
+  }
+
+  /** The node that may lose acknowledged writes, or undefined. */
+  get victimId(): string | undefined {
+    const isLosing = [...losingKinds, ...imageKinds].some((kind) => this.options.faults.includes(kind))
+    return isLosing ? this.nodes[this.#victim]!.nodeId : undefined
+  }
+
+  join(name: string): void {
+    this.changeMembers([{ type: 'join', ...this.#joiner(name) }])
+  }
+
+  /** Describes a joining node like its own request would, including the id under which it votes. */
+  #joiner(name: string): NewMember {
+    const joiner = this.#byName.get(name)!
+    const acceptor = joiner.isUp ? joiner.node.topologyLog.acceptor : undefined
+    return { nodeId: idOf(name), address: name, zone: this.#zoneOf(name), acceptor }
+  }
+
+  #zoneOf(name: string): string {
+    return this.options.features?.includes('zones') === true ? `zone${Number(name.slice(1)) % zones}` : ''
+  }
+
+  leave(name: string): void {
+    this.changeMembers([{ type: 'leave', nodeId: idOf(name) }])
+  }
+
+  /** Names of the members, in the order in which they joined. */
+  get memberNames(): readonly string[] {
+    return this.topology.members.map(({ nodeId }) => nameOf(nodeId))
+  }
+
+  /** Advances time until every running node knows which others are up. */
+  passUntilNoticed(): void {
+    assert.ok(
+      this.passUntil(() => this.#isNoticed, noticeMs),
+      'Membership does not converge',
+    )
+  }
+
+  get #isNoticed(): boolean {
+    return this.nodes.every((node) => {
+      if (!node.isUp) return true
+      // A member that lost its disk must first learn the topology.
+      if (node.node.topology === undefined) return !this.memberNames.includes(node.name)
+      return this.nodes.every((other) => other === node || node.node.membership.isAlive(other.nodeId) === other.isUp)
+    })
+  }
+
+  /** Describes the state of the cluster, for messages of failed tests. */
+  explain(): string {
+    const { epoch, members, batch, voters } = this.topology
+    const nodes = this.nodes.map((each) => {
+      if (!each.isUp) return `${each.name} down`
+      const { replicaManager, topology } = each.node
+      const { epoch: goesBy, isDone } = replicaManager.progress
+      return `${each.name} at ${topology?.epoch} goes by ${goesBy}${isDone ? ', done' : ''}, ${replicaManager.leftOver.length} left over`
+    })
+    const states = members.map(({ nodeId, state }) => `${nameOf(nodeId)} ${state}`)
+    return [
+      `epoch ${epoch}, ${stageOfMoves(this.topology)} in batch ${batch}, ${movesLeft(this.topology)} moves left`,
+      `members ${states.join(', ')}; voters ${voters.map(nameOf).join(', ')}`,
+      ...nodes,
+    ].join('; ')
+  }
+
+  /** Whether no partition moves, and all running members know that. */
+  get isAtRest(): boolean {
+    const { topology } = this
+    return (
+      isAtRest(topology) &&
+      this.nodes.every(
+        (each) =>
+          !each.isUp ||
+          !topology.members.some(({ nodeId }) => nodeId === each.nodeId) ||
+          each.node.topology?.epoch === topology.epoch,
+      )
+    )
+  }
+
+  // Observations during the run.
+
+  /** Reads a key on some node, including writes that no client may ever see. */
+  lookAt(ofBucket: number, key: string): void {
+    this.random.pick(this.nodes).act((node) =>
+      node.localShards.read(ofBucket, bytesOf(key), 1000, (_, found) => {
+        if (found !== undefined) this.#noteDots(ofBucket, key, found.set)
+      }),
+    )
+  }
+
+  #noteDots(ofBucket: number, key: string, set: Uint8Array): void {
+    const wrong = this.#dots.note(key, set, ofBucket)
+    if (wrong !== undefined) this.violations.push(wrong)
+  }
+
+  /** Whether a value has not expired by any clock. */
+  #isLasting(expiresAtMs: number | undefined): boolean {
+    return expiresAtMs === undefined || expiresAtMs > this.#latestMs + this.events.nowMs
+  }
+
+  /** Updates the range of clock offsets. Call it when a clock jumps or changes its rate. */
+  #noteClocks(): void {
+    for (const { clock } of this.nodes) {
+      clock.advanceTo(this.events.nowMs)
+      const beganMs = clock.epochMs() - this.events.nowMs
+      this.#earliestMs = Math.min(this.#earliestMs, beganMs)
+      this.#latestMs = Math.max(this.#latestMs, beganMs)
+    }
+  }
+
+  /** Checks that all queues are within their limits. */
+  #checkLimits(): void {
+    for (const { name, node } of this.nodes.filter(({ isUp }) => isUp)) {
+      const { quorums, localShards, hints } = node
+      const isWithin =
+        quorums.pendingCount <= Limits.pendingRequestsMax &&
+        localShards.pendingCount <= Limits.pendingRequestsMax &&
+        hints.bytes <= Limits.hintBytesMax
+      assert.ok(isWithin, `A queue of ${name} exceeds its limit`)
+    }
+    assert.ok(this.network.bytesUnderWay <= bytesQueuedMax, "More bytes are in flight than the network's limit")
+  }
+
+  /** Returns the ids of the writes in an answer. */
+  valuesOf(answer: ReadAnswer): readonly number[] {
+    return answer.values.map(({ value }) => numberOf(value))
+  }
+
+  // Faults.
+
+  #planFault(): void {
+    this.events.after(20 + this.random.fraction() * 500, () => {
+      if (this.isHealed) return
+      this.#checkLimits()
+      if (!this.#isRollingBack) this.#strike(this.random.pick(this.options.faults))
+      this.#planFault()
+    })
+  }
+
+  #strike(kind: FaultKind): void {
+    const { random } = this
+    const isLosing = [...losingKinds, ...imageKinds].some((losing) => losing === kind)
+    const node = isLosing ? this.nodes[this.#victim]! : random.pick(this.nodes)
+    this.faultCounts[kind] = (this.faultCounts[kind] ?? 0) + 1
+    this.note('f', kind, node.name, 0)
+    switch (kind) {
+      case 'loss':
+        this.network.faults.lossOneIn = random.pick([0, 2, 3, 10])
+        break
+      case 'repeat':
+        this.network.faults.repeatOneIn = random.pick([0, 2, 5, 50])
+        break
+      case 'flip':
+        this.network.faults.flipOneIn = random.pick([0, 0, 5, 40])
+        break
+      case 'delay':
+        // Each message has its own delay, so messages overtake each other.
+        this.network.faults.delayMsMax = random.pick([0, 50, 400])
+        break
+      case 'clog':
+        this.#clogSome(node.name)
+        break
+      case 'partition':
+        this.#cutSome()
+        break
+      case 'kill':
+      case 'power':
+        this.#stop(node, () => (kind === 'power' ? node.cutPower() : node.kill()))
+        break
+      case 'shard':
+      case 'lostPages':
+        node.restartShard(kind === 'lostPages')
+        break
+      case 'lostWrites':
+        this.#stop(node, () => node.cutPower())
+        break
+      case 'lostDisk':
+        this.#stop(node, () => node.loseDisk())
+        break
+      case 'oldSnapshot':
+      case 'oldImage':
+        this.#snapshot(node, kind === 'oldImage')
+        break
+      case 'rollback':
+        if (!node.isUp) break
+        if (!node.hasSnapshot || random.chance(1, 4)) node.takeSnapshot()
+        else this.#rollBack(node)
+        break
+      case 'newDisks':
+        for (const moved of this.nodes.filter(({ isUp }) => isUp && random.chance(3, 4))) {
+          this.#stop(moved, () => moved.kill())
+          moved.moveDirectory()
+        }
+        break
+      case 'bitRot':
+        this.#rot(node)
+        break
+      case 'damage':
+        // Reads, compactions or the next start detect the damage.
+        if (node.damageTable() && random.chance(1, 2)) this.#stop(node, () => node.kill())
+        break
+      case 'diskFull':
+        node.disk.capacityBytes = node.disk.usedBytes + random.below(4096)
+        this.events.after(random.fraction() * 3000, () => {
+          node.disk.capacityBytes = Number.POSITIVE_INFINITY
+        })
+        break
+      case 'busy':
+        node.refusalOneIn = random.pick([2, 5, 50])
+        this.events.after(random.fraction() * 3000, () => {
+          node.refusalOneIn = 0
+        })
+        break
+      case 'diskError':
+        if (node.isUp) node.failDisk()
+        break
+      case 'pause':
+        if (node.isUp) node.pause(this.#drawAbsenceMs(4000))
+        break
+      case 'outage':
+        this.#beginOutage(this.nodes[this.#victim]!)
+        break
+      case 'members':
+        this.#changeSome()
+        break
+      case 'moves':
+        this.#moveSome()
+        break
+      case 'skew':
+        this.#noteClocks()
+        node.clock.jumpEpoch((random.fraction() - 0.5) * random.pick(jumpsMs))
+        node.clock.setRate(random.pick([1, 0.9 + random.fraction() * 0.2, 0.5 + random.fraction() * 1.5]))
+        this.#noteClocks()
+        break
+    }
+  }
+
+  /**
+   * Lets a member join, leave, be replaced or change its weight, or two of these at once. Enough
+   * members stay that no quorum depends on a node without a vote.
+   */
+  #changeSome(): void {
+    const { random, memberNames } = this
+    const others = random.shuffle(this.nodes.map(({ name }) => name).filter((name) => !memberNames.includes(name)))
+    // Skip members that are joining or leaving.
+    const settled = this.topology.members.filter(({ state }) => state === 'normal')
+    const present = random.shuffle(settled.map(({ nodeId }) => nameOf(nodeId)))
+    const changes: MemberChange[] = []
+    let stay = present.length
+    for (let left = random.pick([1, 1, 2]); left > 0; left--) {
+      const kind = random.pick(['join', 'join', 'leave', 'leave', 'replace', 'weight'] as const)
+      const other = others.at(-1)
+      const member = present.at(-1)
+      if (kind === 'join' && other !== undefined) {
+        changes.push({ type: 'join', ...this.#joiner(others.pop()!) })
+      } else if (kind === 'leave' && member !== undefined && stay > this.bucket.n) {
+        changes.push({ type: 'leave', nodeId: idOf(present.pop()!) })
+        stay--
+      } else if (kind === 'replace' && other !== undefined && member !== undefined) {
+        const joiner = this.#joiner(others.pop()!)
+        changes.push({ type: 'replace', leaver: idOf(present.pop()!), joiner })
+      } else if (member !== undefined) {
+        changes.push({ type: 'adjust', nodeId: idOf(present.pop()!), weight: random.pick([1, 1, 2, 3]) })
+      }
+    }
+    if (changes.length === 0 || this.#changesAsked >= (this.options.changesMax ?? Infinity)) return
+    this.#changesAsked++
+    this.changeMembers(changes)
+  }
+
+  /** Moves partitions that clients use to other replicas, unless some already move. */
+  #moveSome(): void {
+    const { random, topology } = this
+    const members = topology.members.map(({ nodeId }) => nodeId)
+    const lists = new Map(
+      [...new Set(this.keys.map(partitionOf))].map((partition) => {
+        const { length } = topology.partitions[partition]!.old
+        return [partition, random.shuffle(members).slice(0, length)]
+      }),
+    )
+    this.anyServing()?.act((node) =>
+      node.change(
+        (before) => {
+          const isMember = (nodeId: string): boolean => before.members.some((member) => member.nodeId === nodeId)
+          if (!isAtRest(before) || !members.every(isMember)) return refusal('NO_CHANGE', 'Partitions move already')
+          const partitions = before.partitions.map((partition, index) => {
+            const list = lists.get(index)
+            const canMove = list?.length === partition.old.length && !isSameList(list, partition.old)
+            return canMove ? { ...partition, new: list } : partition
+          })
+          return nextOf(before, { partitions })
+        },
+        () => {},
+      ),
+    )
+  }
+
+  #stop(node: SimNode, stop: () => void): void {
+    if (!node.isUp) return
+    stop()
+    this.#startLater(node)
+  }
+
+  /** Stops and restarts one node after the other. Nodes that are down stay down. */
+  stopEachInTurn(how: 'kill' | 'power', downMs = 200, betweenMs = 2000): void {
+    for (const node of this.random.shuffle([...this.nodes])) {
+      if (!node.isUp) continue
+      if (how === 'power') node.cutPower()
+      else node.kill()
+      this.pass(downMs)
+      if (!node.isUp) node.start()
+      this.pass(betweenMs)
+    }
+  }
+
+  /** Stops a node for a long time. */
+  #beginOutage(node: SimNode): void {
+    if (!node.isUp) return
+    node.kill()
+    this.events.after(this.random.between(outageMs.least, outageMs.most), () => {
+      if (!node.isUp) node.start()
+      this.#readAllSoon(node)
+    })
+  }
+
+  /** Reads all keys at a node as soon as it serves, before exchanges repair them. */
+  #readAllSoon(node: SimNode): void {
+    this.events.after(servesMs, () => {
+      if (this.isHealed || !node.isUp) return
+      if (node.node.topology === undefined) this.#readAllSoon(node)
+      else this.workload.readAll(node)
+    })
+  }
+
+  #startLater(node: SimNode): void {
+    // The node may have forgotten what it had seen of the victim in its last moments.
+    const victim = this.nodes[this.#victim]!
+    if (node !== victim && this.options.faults.includes('rollback')) victim.discardSnapshot()
+    this.events.after(50 + this.random.fraction() * 4000, () => {
+      if (!node.isUp) node.start()
+    })
+  }
+
+  #drawAbsenceMs(usualMax: number): number {
+    const { absenceMsMax } = this.options
+    const share = this.random.fraction()
+    return absenceMsMax === undefined ? share * usualMax : 1000 * (absenceMsMax / 1000) ** share
+  }
+
+  /** Clogs one link, or all links of a node, which become free one after the other. */
+  #clogSome(name: string): void {
+    const { random, network } = this
+    const others = this.nodes.filter((other) => other.name !== name).map((other) => other.name)
+    const clogged = random.chance(1, 2) ? others : [random.pick(others.length > 0 ? others : [name])]
+    for (const other of clogged) {
+      network.clog(name, other, this.#drawAbsenceMs(1500))
+      if (random.chance(1, 2)) network.clog(other, name, this.#drawAbsenceMs(1500))
+    }
+  }
+
+  /** Cuts some links, and mends them after a while. */
+  #cutSome(): void {
+    const { random, network } = this
+    const shape = random.pick(partitionShapes)
+    if (shape === 'mend') return network.mend()
+    for (const [from, to] of cutsOf(shape, random.shuffle(this.nodes.map(({ name }) => name)))) network.cut(from, to)
+    this.events.after(200 + random.fraction() * 4000, () => network.mend())
+  }
+
+  /**
+   * Takes a snapshot of a node's disk, or restores the earlier one, which loses all later writes.
+   */
+  #snapshot(node: SimNode, isUnnoticed: boolean): void {
+    if (!node.isUp) return
+    if (!node.hasSnapshot || this.random.chance(1, 3)) node.takeSnapshot()
+    else this.#stop(node, () => node.restoreSnapshot(isUnnoticed))
+  }
+
+  /** Kills a node, and starts it from its snapshot once all other nodes can be reached. */
+  #rollBack(node: SimNode): void {
+    const { network, events } = this
+    const when = (isSo: () => boolean, action: () => void): void =>
+      events.after(servesMs, () => {
+        if (this.isHealed) return
+        if (isSo()) action()
+        else when(isSo, action)
+      })
+    this.#isRollingBack = true
+    node.kill()
+    network.mend()
+    network.faults = { ...noFaults }
+    for (const other of this.nodes) other.disk.heal()
+    const isReachable = (other: SimNode): boolean => other === node || (other.isUp && !other.isPaused)
+    when(
+      () => !network.isClogged && this.nodes.every(isReachable),
+      () => {
+        if (node.hasSnapshot) node.restoreSnapshot(true)
+        if (!node.isUp) node.start()
+        this.#readAllSoon(node)
+        when(
+          () => node.isUp && node.node.topology !== undefined,
+          () => {
+            this.#isRollingBack = false
+          },
+        )
+      },
+    )
+  }
+
+  /**
+   * Flips bits of a file. If the node detects the damage at a start, or still has some at the end,
+   * it gets an empty disk.
+   */
+  #rot(node: SimNode): void {
+    if (node.isUp && node.rot()) this.#stop(node, () => node.kill())
+  }
+
+  // The end.
+
+  #heal(): void {
+    this.isHealed = true
+    this.network.mend()
+    this.network.faults = { ...noFaults }
+    for (const node of this.nodes) {
+      if (node.isRotten) node.loseDisk()
+      node.disk.capacityBytes = Number.POSITIVE_INFINITY
+      node.disk.heal()
+      node.refusalOneIn = 0
+      if (!node.isUp) node.start()
+    }
+    // Let moves, pending operations, retries and hints finish.
+    this.#passUntilMoved()
+    // A node that is still paused is soon considered dead, and returns after that. Messages from
+    // nodes that died since also arrive.
+    this.passUntil(() => !this.network.isClogged && this.nodes.every((node) => !node.isPaused), movesMs)
+    this.pass(oldNewsMs)
+    // A disk error just before the healing may still stop a node.
+    assert.ok(
+      this.passUntil(() => this.nodes.every((node) => node.isUp), movesMs),
+      'A node does not restart',
+    )
+    // A paused node begins a change of members only when it wakes.
+    this.#passUntilMoved()
+    this.passUntilNoticed()
+    this.#passUntilQuiet(20_000)
+    for (const node of this.nodes) this.#repairFirst(node)
+    if (this.options.faults.includes('damage')) this.#mend()
+  }
+
+  #passUntilMoved(): void {
+    const endMs = this.events.nowMs + movesMs
+    const isChanging = (): boolean => this.nodes.some((each) => each.isUp && each.node.topologyLog.changesPending > 0)
+    while (isChanging() || !this.isAtRest) {
+      assert.ok(this.events.nowMs < endMs, `The moves under way do not end: ${this.explain()}`)
+      this.pass(quietStepMs)
+    }
+  }
+
+  /**
+   * Reads partitions so that a replica repairs what it lost, including partitions without keys.
+   * Partitions that the replica does not hold are not waited for.
+   */
+  #repairFirst(node: SimNode): void {
+    const { replicaManager, exchanges } = node.node
+    const isHeld = (partition: number): boolean => replicaManager.othersOf(partition).length > 0
+    const asked = node.resyncing.filter(isHeld).slice(0, askedMax)
+    for (const partition of asked) exchanges.repairFirst(partition)
+    const isLeft = (partition: number): boolean => asked.includes(partition) || !isHeld(partition)
+    const isDone = this.passUntil(() => !node.resyncing.some(isLeft), mendMs)
+    const left = node.resyncing.filter(isLeft)
+    assert.ok(isDone, `${node.name} does not finish the resync of ${left.join(', ')}: ${this.explain()}`)
+  }
+
+  /**
+   * Restarts the node that may have damaged tables. It then reads all its data, finds all damage,
+   * and replaces damaged tables.
+   */
+  #mend(): void {
+    const node = this.nodes[this.#victim]!
+    node.kill()
+    node.start()
+    this.pass(mendMsLeast)
+    assert.ok(
+      this.passUntil(() => node.isMended, mendMs),
+      `${node.name} does not finish its resync`,
+    )
+    this.passUntilNoticed()
+  }
+
+  /** Advances time until operations and hints are done, up to a limit. */
+  #passUntilQuiet(limitMs: number): void {
+    const endMs = this.events.nowMs + limitMs
+    const isQuiet = (): boolean =>
+      this.#isNoticed &&
+      this.nodes.every(
+        ({ node: { quorums, hints, repairs } }) =>
+          quorums.pendingCount === 0 && hints.count === 0 && !hints.isLoading && repairs.dirtyCount === 0,
+      )
+    // By then each waiting request has an answer or has failed, and all messages have arrived.
+    do this.pass(quietStepMs)
+    while (!isQuiet() && this.events.nowMs < endMs)
+  }
+
+  /**
+   * Whether only hints, and dirty flags for hints that did not fit, could repair replicas. False if
+   * partitions move: a hint names only a key, and its node may have dropped the value before the
+   * target is reachable.
+   */
+  get #isLeftToHints(): boolean {
+    if (this.hasMoves) return false
+    return this.nodes.every(({ exchangeRestMs, shardStarts }) => exchangeRestMs > movesMs && shardStarts === 1)
+  }
+
+  /** Reads each key from a quorum, before replicas with infrequent exchanges compare data. */
+  #earlyLooks(): readonly Look[] {
+    const looks: Look[] = []
+    const isAfterHints = this.nodes.every(({ node }) => node.hints.count === 0)
+    const locations = this.#locations()
+    for (const { bucket, key } of locations) {
+      const space = this.workload.spaceOf(bucket)
+      const beganMs = this.events.nowMs
+      this.random.pick(this.nodes).act((node) =>
+        node.coordinator.get(
+          node.bucket(bucket.id)!,
+          bytesOf(key),
+          { r: 'quorum', timeoutMs: 5000 },
+          (error, answer) => {
+            if (error !== undefined) throw new Error(`A read of a quorum failed when all was healed: ${error.message}`)
+            const shown = this.valuesOf(answer!)
+            const endedMs = this.events.nowMs
+            const acks = acksAt('quorum', space)
+            looks.push({ space, key: space.prefix + key, shown, beganMs, endedMs, acks, isAfterHints, isRead: true })
+          },
+        ),
+      )
+    }
+    this.#runUntil(() => looks.length === locations.length, 20_000)
+    return looks
+  }
+
+  /** Restarts nodes with infrequent exchanges. From then on they exchange data all the time. */
+  #compareOften(): void {
+    const seldom = this.nodes.filter((node) => node.exchangeRestMs > exchangeRestMs)
+    for (const node of seldom) {
+      node.stop()
+      node.exchangeRestMs = exchangeRestMs
+      node.start()
+    }
+    if (seldom.length === 0) return
+    // Only after this time do nodes know which partitions hold data.
+    this.pass(oldNewsMs)
+    this.passUntilNoticed()
+  }
+
+  /**
+   * Waits until exchanges have repaired all replicas. After that, reads of all replicas must find
+   * nothing to repair, and nothing may be pending.
+   */
+  #settle(): void {
+    const endMs = this.events.nowMs + phaseTwoMs
+    const pairsOf = ({ node: { replicaManager } }: SimNode): number =>
+      replicaManager.held.reduce(
+        (pairs, { partition, others }) => pairs + (replicaManager.isTouched(partition) ? others.length : 0),
+        0,
+      )
+    const sum = (of: (node: SimNode['node']) => number): number =>
+      this.nodes.reduce((total, { node }) => total + of(node), 0)
+    for (let before = -1; this.bucket.n > 1; ) {
+      const differing = sum(({ exchanges }) => exchanges.differing)
+      if (differing === before) break
+      before = differing
+      // Each node compares each of its partitions with every other replica, twice.
+      const targets = this.nodes.map(
+        (each) => each.node.exchanges.ended - each.node.exchanges.partial + 2 * pairsOf(each),
+      )
+      const isThrough = (): boolean =>
+        this.nodes.every(({ node: { exchanges } }, index) => exchanges.ended - exchanges.partial >= targets[index]!)
+      assert.ok(this.passUntil(isThrough, endMs - this.events.nowMs), 'Replicas do not converge by exchanges')
+    }
+    if (!this.hasMoves) {
+      // Exchanges take partitions in turn. Comparing unwritten partitions would delay the written
+      // ones.
+      const written = new Set(this.keys.map(partitionOf))
+      for (const { name, node } of this.nodes)
+        assert.ok(
+          node.replicaManager.held.every(
+            ({ partition }) => written.has(partition) || !node.replicaManager.isTouched(partition),
+          ),
+          `${name} compares partitions that were never written`,
+        )
+    }
+    // Nodes that were wrongly suspected must be seen as alive again.
+    this.passUntilNoticed()
+    let pending = 0
+    for (const { bucket, key } of this.#locations()) {
+      pending++
+      const at = this.random.pick(this.nodes)
+      at.act((node) =>
+        node.coordinator.get(node.bucket(bucket.id)!, bytesOf(key), { r: 'all', timeoutMs: 5000 }, (error, answer) => {
+          pending--
+          if (error !== undefined)
+            throw new Error(`A read of all replicas failed when all was healed: ${error.message}`)
+          // Replicas may drop tombstones and expired values at different times.
+          this.#noteClocks()
+          if (answer!.values.every(({ expiresAtMs }) => !this.#isLasting(expiresAtMs))) return
+          assert.equal(answer!.receipt.repaired ?? 0, 0, `A read found ${key} to repair after the exchanges ended`)
+        }),
+      )
+    }
+    this.#runUntil(() => pending === 0, 20_000)
+    // A list with few keys per page takes long.
+    this.#runUntil(() => this.listers.underWay === 0, 120_000)
+    this.#passUntilQuiet(15_000)
+    this.#passUntilAllVote()
+    this.#checkAgreement()
+    for (const node of this.nodes) node.checkTrees()
+    for (const { name, node } of this.nodes) {
+      assert.equal(node.quorums.pendingCount, 0, `${name} has operations left`)
+      assert.equal(node.quorums.pendingBytes, 0, `${name} counts bytes of operations that ended`)
+      assert.equal(node.hints.count, 0, `${name} has hints left`)
+      const isResting = (): boolean => node.exchanges.isResting && node.localShards.pendingCount === 0
+      assert.ok(this.passUntil(isResting, 20_000), `${name} never becomes idle`)
+      assert.equal(node.hints.isLoading, false, `${name} has hints left that were not read back`)
+    }
+  }
+
+  /** Checks that barred voters regain their votes without an operator. */
+  #passUntilAllVote(): void {
+    const doAllVote = (): boolean =>
+      this.isAtRest && this.nodes.every(({ node }) => node.topologyLog.barred.length === 0)
+    assert.ok(this.passUntil(doAllVote, phaseTwoMs), `Voters stay barred: ${this.explain()}`)
+  }
+
+  /** Checks that all members have the same topology, and nothing left to hand over. */
+  #checkAgreement(): void {
+    const members = this.nodes.filter(({ name }) => this.memberNames.includes(name))
+    const { topology } = members[0]!.node
+    const bytes = encodeTopology(topology!)
+    for (const { name, node } of members) {
+      const isSame = node.topology === topology || Buffer.compare(encodeTopology(node.topology!), bytes) === 0
+      assert.ok(isSame, `${name} uses another topology of epoch ${node.topology?.epoch}`)
+      assert.deepEqual(node.replicaManager.leftOver, [], `${name} still has partitions to hand off`)
+    }
+    this.#checkZones(topology!)
+  }
+
+  /** Checks that each partition is in as many zones as possible after a change of members. */
+  #checkZones({ members, partitions }: Topology): void {
+    if (this.options.faults.includes('moves') || partitions.every(({ since }) => since === this.#founds.epoch)) return
+    const zoneOf = new Map(members.map(({ nodeId, zone }) => [nodeId, zone]))
+    const count = new Set(zoneOf.values()).size
+    for (const [partition, { old }] of partitions.entries()) {
+      const spread = new Set(old.map((nodeId) => zoneOf.get(nodeId))).size
+      assert.equal(spread, Math.min(count, old.length), `Partition ${partition} spans as many zones as possible`)
+    }
+  }
+
+  /** Returns the keys of all buckets that were not deleted. */
+  #locations(): readonly { readonly bucket: TopologyBucket; readonly key: string }[] {
+    const buckets = this.topology.buckets.filter((bucket) => this.workload.spaceOf(bucket).deletionMs === Infinity)
+    return buckets.flatMap((bucket) => this.keysOf(bucket).map((key) => ({ bucket, key })))
+  }
+
+  /** Returns the live values of each key. Fails if its replicas differ. */
+  #finalLooks(): readonly Look[] {
+    const looks = new Map<string, OwnLook>()
+    for (const own of this.#ownLooks()) {
+      const first = looks.get(own.key)
+      if (first !== undefined)
+        assert.equal(own.text, first.text, `Replicas differ on ${own.key}, ${own.node} among them`)
+      else {
+        this.note('e', own.key, own.text, 0)
+        looks.set(own.key, own)
+      }
+    }
+    return [...looks.values()]
+  }
+
+  /** Returns the live values of each key on each replica. */
+  #ownLooks(): readonly OwnLook[] {
+    const { nowMs } = this.events
+    const actors = new ActorRegistry()
+    return this.#locations().flatMap(({ bucket, key }) =>
+      this.replicasOf(key, bucket.n).map((node) => {
+        const space = this.workload.spaceOf(bucket)
+        const bytes = this.held(node, key, bucket.id)
+        this.#noteDots(bucket.id, key, bytes)
+        const set = decodeSet(bytes, 0, bytes.length, actors.indexOf)
+        assert.ok(typeof set !== 'string')
+        const versions = set.versions.filter(({ expiresAtMs }) => this.#isLasting(expiresAtMs || undefined))
+        const shown = versions.filter(({ tombstone }) => !tombstone).map(({ value }) => numberOf(value))
+        const text = shown.length === 0 ? 'deleted' : versionsText(versions, actors)
+        // Every replica must have every acknowledged write by now.
+        const times = { beganMs: nowMs, endedMs: nowMs }
+        return { space, key: space.prefix + key, shown, ...times, acks: Infinity, isRead: false, node: node.name, text }
+      }),
+    )
+  }
+
+  /**
+   * Returns the encoded versions of a key on one node. With `isForRepair`, the node answers like
+   * for a repair, even if it has lost data.
+   */
+  held(at: SimNode, key: string, ofBucket: number = bucketId, isForRepair = false): Uint8Array {
+    let held: Uint8Array | undefined
+    const done = (_: unknown, found: { readonly set: Uint8Array } | undefined): void => {
+      held = found?.set
+    }
+    at.act((node) => node.localShards.read(ofBucket, bytesOf(key), 1000, done, isForRepair))
+    this.#runUntil(() => held !== undefined, 5000)
+    return held!
+  }
+
+  note(kind: string, first: string, second: string, number: number): void {
+    this.#hash.note(kind, this.events.nowMs, first, second, number)
+  }
+}
+
+/**
+ * Returns the versions of a set as text, without the vector, which may differ between equal
+ * replicas.
+ */
+function versionsText(versions: readonly Version[], actors: ActorRegistry): string {
+  const texts = versions.map(
+    ({ actor, counter, tombstone, value }) =>
+      `${actors.highOf(actor)}.${actors.lowOf(actor)}.${counter} ${tombstone} ${Buffer.from(value).toString('hex')}`,
+  )
+  return texts.sort().join('\n')
+}
+
+const decoder = new TextDecoder()
+
+function numberOf(value: Uint8Array): number {
+  return Number(decoder.decode(value))
+}
+
+function partitionOf(key: string): number {
+  return partitionOfKey(bytesOf(key))
+}
+
+/** Returns the id of a node. `n3` has the id 4, since 0 is not valid. */
+export function idOf(name: string): string {
+  return (Number(name.slice(1)) + 1).toString(16).padStart(16, '0')
+}
+
+/** Returns the id under which a node votes until it loses data. */
+export function acceptorOf(name: string): string {
+  return (Number(name.slice(1)) + 1).toString(16).padStart(16, 'a')
+}
+
+export function nameOf(nodeId: string): string {
+  return `n${Number.parseInt(nodeId, 16) - 1}`
+}
+
+/** Returns a stable topology of these nodes. Each partition is on `n` consecutive nodes. */
+function topologyOf(names: readonly string[], bucket: Bucket, zoneOf: (name: string) => string): Topology {
+  const members = names.map((name) => ({
+    nodeId: idOf(name),
+    address: name,
+    weight: 1,
+    zone: zoneOf(name),
+    joinedAt: 1,
+    state: 'normal' as const,
+    replaces: undefined,
+    acceptor: acceptorOf(name),
+  }))
+  return {
+    clusterId: '00000000000000c1',
+    epoch: 1,
+    members,
+    voters: votersOf(members),
+    buckets: [{ ...bucket, valueBytesMax: undefined }],
+    nextBucketId: bucketId + 1,
+    staged: [],
+    batch: 0,
+    isPlanDue: false,
+    partitions: Array.from({ length: Limits.partitions }, (_, partition) => {
+      const copies = Math.min(bucket.n, members.length)
+      const list = Array.from(
+        { length: copies },
+        (_, location) => members[(partition + location) % names.length]!.nodeId,
+      )
+      return { stage: 'stable', old: list, new: list, since: 1, minEpoch: 1 }
+    }),
+    changes: [],
+  }
+}

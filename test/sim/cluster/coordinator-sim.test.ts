@@ -1,0 +1,295 @@
+/** The coordinator in a cluster: batches, receipts, sibling limits and wrong clocks. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { SunwiseError } from '../../../src/base/errors.ts'
+import { putBucket } from '../../../src/cluster/topology/transitions.ts'
+import { Limits } from '../../../src/config.ts'
+import { decodePeerMessage, encodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
+import { dataBodyStart, dataMessage } from '../../../src/replication/replica/peer-network.ts'
+import type {
+  BatchOperation,
+  BatchResult,
+  Receipt,
+  ReceiptNode,
+  WriteOptions,
+} from '../../../src/replication/requests.ts'
+import { ClusterSim } from './cluster-sim.ts'
+import { Channel, tap } from './message-tap.ts'
+import { SimClient } from './sim-client.ts'
+import type { SimNode } from './sim-node.ts'
+
+function start(seed: string): ClusterSim {
+  const sim = new ClusterSim({ seed, nodes: 3, operations: 0, faults: [], keys: ['key'] })
+  sim.start()
+  sim.pass(1000)
+  return sim
+}
+
+function put(sim: ClusterSim, at: SimNode, options: WriteOptions, lww = false): SunwiseError | undefined {
+  const said: { error: SunwiseError | undefined; isDone: boolean } = { error: undefined, isDone: false }
+  const bucket = lww ? { ...sim.bucket, conflict: 'lww' as const } : sim.bucket
+  at.act(({ coordinator }) =>
+    coordinator.put(bucket, Buffer.from('key'), Buffer.from('value'), options, (error) => {
+      said.error = error
+      said.isDone = true
+    }),
+  )
+  assert.ok(sim.passUntil(() => said.isDone, 10_000))
+  return said.error
+}
+
+test('Coordinator: a node with a wrong clock forwards writes that need timestamps, and recovers', () => {
+  const sim = start('clock astray')
+  const [first] = sim.replicasOf('key')
+  sim.pass(5000)
+  assert.equal(put(sim, first!, { ttlMs: 60_000 }), undefined)
+  first!.clock.jumpEpoch(3_600_000)
+  sim.pass(5000)
+  const taken: string[] = []
+  for (const node of sim.nodes) {
+    const { localShards } = node.node
+    const write = localShards.write.bind(localShards)
+    localShards.write = (asked, timeoutMs, done) => {
+      taken.push(node.name)
+      write(asked, timeoutMs, done)
+    }
+  }
+  assert.equal(put(sim, first!, { ttlMs: 60_000 }), undefined)
+  assert.equal(put(sim, first!, {}, true), undefined)
+  assert.equal(taken.length, 2)
+  assert.ok(!taken.includes(first!.name), 'The node does not assign timestamps')
+  assert.equal(put(sim, first!, {}), undefined)
+  for (const { node } of sim.nodes) assert.equal(node.clockSkew.isSkewed, node === first!.node)
+  first!.clock.jumpEpoch(-3_600_000)
+  sim.pass(5000)
+  assert.equal(put(sim, first!, { ttlMs: 60_000 }), undefined)
+})
+
+test('Coordinator: a batch applies operations on one key in order, at any node', () => {
+  for (const at of [0, 1, 2]) {
+    const sim = start(`batch ${at}`)
+    const operations: BatchOperation[] = []
+    for (let round = 0; round < 6; round++) {
+      for (let index = 0; index < 10; index++) {
+        const key = Buffer.from(`key${index}`)
+        operations.push({ op: 'put', key, value: Buffer.from(`${round}`) }, { op: 'get', key })
+      }
+    }
+    let results: readonly BatchResult[] | undefined
+    sim.nodes[at]!.act(({ coordinator }) =>
+      coordinator.batch(sim.bucket, operations, {}, (error, answers) => {
+        assert.equal(error, undefined)
+        results = answers
+      }),
+    )
+    assert.ok(sim.passUntil(() => results !== undefined, 10_000))
+    for (const [index, result] of results!.entries()) {
+      assert.ok('answer' in result, `operation ${index}`)
+      if (result.op !== 'get') continue
+      const values = result.answer.values.map(({ value }) => Buffer.from(value).toString())
+      assert.deepEqual(values, [`${Math.floor(index / 20)}`], `operation ${index}`)
+      assert.ok(result.answer.receipt.acks >= 2)
+    }
+  }
+})
+
+test('Coordinator: if the first replica is slow, a read requests the value from the next one', () => {
+  const sim = new ClusterSim({ seed: 'hedge', nodes: 5, operations: 0, faults: [], keys: ['key'] })
+  sim.start()
+  sim.pass(1000)
+  assert.equal(put(sim, sim.replicasOf('key')[0]!, { w: 'all' }), undefined)
+  const at = sim.nodes.find((node) => !sim.replicasOf('key').includes(node))!
+  const asked: { readonly node: string; readonly wantsSet: boolean }[] = []
+  const { deliver } = sim.network
+  sim.network.deliver = (from, to, bytes) => {
+    const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
+    if (from === at.name && message?.type === 'read') asked.push({ node: to, wantsSet: message.wantsSet })
+    deliver(from, to, bytes)
+  }
+  let values: readonly string[] | undefined
+  at.act(({ coordinator }) =>
+    coordinator.get(sim.bucket, Buffer.from('key'), { timeoutMs: 2000 }, (error, answer) => {
+      assert.equal(error, undefined)
+      values = answer!.values.map(({ value }) => Buffer.from(value).toString())
+    }),
+  )
+  // The first replica is paused before the request arrives.
+  const first = sim.replicasOf('key')[0]!
+  first.pause(1500)
+  assert.ok(
+    sim.passUntil(() => values !== undefined, 1000),
+    'The read does not wait for the paused replica',
+  )
+  assert.deepEqual(values, ['value'])
+  assert.deepEqual(
+    asked.map(({ wantsSet }) => wantsSet),
+    [true, false, true],
+  )
+  assert.equal(new Set(asked.map(({ node }) => node)).size, 3, 'Each was asked once')
+})
+
+test('Coordinator: a write is retried at a replica that refuses it temporarily', () => {
+  for (const code of ['WRONG_EPOCH', 'NOT_READY'] as const) {
+    const sim = start(`behind ${code}`)
+    const [first, second] = sim.replicasOf('key')
+    let refused = 0
+    const { deliver } = sim.network
+    sim.network.deliver = (from, to, bytes) => {
+      const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
+      const isAnswer = from === second!.name && to === first!.name && message?.type === 'writeReply'
+      if (!isAnswer || refused >= 3) return deliver(from, to, bytes)
+      refused++
+      deliver(from, to, dataMessage(0, 0, encodePeerMessage({ ...message, failure: { code, outcome: 'none' } })))
+    }
+    assert.equal(put(sim, first!, { w: 'all', timeoutMs: 2000 }), undefined)
+    assert.equal(refused, 3)
+    sim.network.deliver = deliver
+    for (const { node } of sim.nodes) assert.equal(node.hints.count, 0, 'No replica missed the write')
+    assert.ok(sim.passUntil(() => first!.node.quorums.pendingCount === 0, 5000))
+  }
+})
+
+test('Coordinator: a write that one replica keeps refusing fails at its deadline as partial', () => {
+  const sim = start('behind for ever')
+  const [first, second] = sim.replicasOf('key')
+  const { deliver } = sim.network
+  sim.network.deliver = (from, to, bytes) => {
+    const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
+    const isAnswer = from === second!.name && to === first!.name && message?.type === 'writeReply'
+    if (!isAnswer) return deliver(from, to, bytes)
+    const failure = { code: 'WRONG_EPOCH', outcome: 'none' } as const
+    deliver(from, to, dataMessage(0, 0, encodePeerMessage({ ...message, failure })))
+  }
+  const error = put(sim, first!, { w: 'all', timeoutMs: 500 })
+  assert.equal(error?.code, 'QUORUM_NOT_MET')
+  assert.equal(error?.outcome, 'partial')
+  assert.ok(sim.passUntil(() => first!.node.quorums.pendingCount === 0, 5000))
+})
+
+test('Coordinator: the sibling limit applies to clients but not to repair', () => {
+  const sim = start('siblings')
+  const client = new SimClient(sim)
+  const [first, ...others] = sim.replicasOf('key')
+  const { context } = client.put(first!, 'key', 'seen', { w: 'all' })
+  for (const from of sim.nodes) for (const to of sim.nodes) if (from !== to) sim.network.cut(from.name, to.name)
+  const add = (at: SimNode): SunwiseError | undefined => put(sim, at, { context, w: 'one' })
+  for (let count = 0; count < Limits.siblingsMax; count++) assert.equal(add(first!), undefined)
+  for (const other of others) for (let count = 0; count < 60; count++) assert.equal(add(other), undefined)
+  const refused = add(first!)
+  assert.deepEqual([refused?.code, refused?.outcome], ['TOO_MANY_SIBLINGS', 'none'])
+  sim.network.mend()
+  client.settle()
+  const count = Limits.siblingsMax + 2 * 60
+  for (const node of sim.nodes) {
+    assert.equal(client.held(node, 'key')!.split(' ').length, count, `${node.name} has all siblings`)
+    assert.equal(add(node)?.code, 'TOO_MANY_SIBLINGS')
+  }
+  const all = client.get(others[0]!, 'key', { r: 'all' })
+  assert.deepEqual([all.values.length, all.receipt.siblings], [count, count])
+  client.put(others[0]!, 'key', 'merged', { context: all.context, w: 'all' })
+  for (const node of sim.nodes) assert.equal(client.held(node, 'key'), 'merged')
+})
+
+/** Returns the receipt with node names instead of ids, sorted. */
+function receiptOf(sim: ClusterSim, { receipt }: { readonly receipt: Receipt }): Receipt {
+  const nodes = receipt.nodes!.map((each) => ({
+    ...each,
+    node: sim.nodes.find(({ nodeId }) => nodeId === each.node)!.name,
+  }))
+  return { ...receipt, nodes: nodes.sort((a, b) => (a.node < b.node ? -1 : 1)) }
+}
+
+test('Coordinator: siblings too large for one record can still be read and replaced', () => {
+  const sim = new ClusterSim({
+    seed: 'too large',
+    nodes: 3,
+    operations: 0,
+    faults: [],
+    keys: ['key'],
+    exchangeRestMs: 100,
+  })
+  for (const node of sim.nodes) node.versionSetBytesMax = Number.MAX_SAFE_INTEGER
+  const client = new SimClient(sim).start()
+  const [first, second, third] = sim.replicasOf('key')
+  const { context } = client.put(first!, 'key', 'before', { w: 'all' })
+  // These nodes have less memory than the allowed minimum. Two of them accept two values each,
+  // before they learn of the others.
+  const value = 'x'.repeat(0.3 * first!.shard.store.recordBytesMax)
+  let ended = 0
+  const names = ['a', 'b', 'c', 'd']
+  for (const [index, name] of names.entries()) {
+    ;(index < 2 ? first! : second!).act(({ coordinator }) =>
+      coordinator.put(sim.bucket, Buffer.from('key'), Buffer.from(name + value), { context, timeoutMs: 5000 }, () => {
+        ended++
+      }),
+    )
+  }
+  assert.ok(sim.passUntil(() => ended === names.length, 30_000))
+  sim.pass(60_000)
+  for (const node of [first!, second!, third!]) {
+    assert.deepEqual(
+      client.values(node, 'key', 'all').map((text) => text[0]),
+      names,
+    )
+    assert.ok(client.values(node, 'key', 'quorum').length >= 2)
+  }
+  const { context: all } = client.get(third!, 'key', { r: 'all' })
+  assert.equal(client.put(third!, 'key', 'one', { context: all, w: 'all' }).siblings, 1)
+  client.settle()
+  for (const node of sim.nodes) assert.equal(client.held(node, 'key'), 'one')
+})
+
+test('Coordinator: receipts report nodes, fallbacks, durability, epoch, siblings and repairs', () => {
+  const sim = new ClusterSim({ seed: 'receipt', nodes: 5, operations: 0, faults: [], keys: ['key'] })
+  const client = new SimClient(sim).start()
+  const [first, second, third] = sim.replicasOf('key')
+  const replicas = [first!, second!, third!]
+  const nodesOf = (nodes: readonly SimNode[], isDurable = true): readonly ReceiptNode[] =>
+    nodes.map(({ name }) => ({ node: name, isFallback: false, isDurable })).sort((a, b) => (a.node < b.node ? -1 : 1))
+  const written = client.put(first!, 'key', 'one', { w: 'all' })
+  const whole = { acks: 3, replicas: 3, sloppy: false, durable: true, epoch: 1, siblings: 1, nodes: nodesOf(replicas) }
+  assert.deepEqual(receiptOf(sim, written), whole)
+  client.put(first!, 'key', 'newer', { w: 'all' })
+  const sibling = client.put(first!, 'key', 'sibling', { w: 'all', context: written.context })
+  assert.deepEqual(receiptOf(sim, sibling), { ...whole, siblings: 2 })
+  first!.act((node) =>
+    node.change(
+      (topology) => putBucket(topology, 'other', {}),
+      () => {},
+    ),
+  )
+  sim.pass(1000)
+  const { context: merged } = client.get(first!, 'key')
+  // One replica does not receive the next write before the read.
+  const tell = tap(sim, ({ channel, to, body }) => {
+    return channel !== Channel.data || to !== third!.name || decodePeerMessage(body)?.type !== 'write'
+  })
+  client.put(first!, 'key', 'two', { context: merged })
+  tell()
+  const read = client.get(second!, 'key', { r: 'all' })
+  assert.deepEqual(receiptOf(sim, read), { ...whole, epoch: 2, repaired: 1 })
+  third!.kill()
+  sim.passUntilNoticed()
+  const stoodIn = receiptOf(sim, client.put(first!, 'key', 'three', { w: 'all', sloppy: true }))
+  assert.deepEqual([stoodIn.acks, stoodIn.replicas, stoodIn.sloppy, stoodIn.durable], [2, 3, true, true])
+  const fallbacks = stoodIn.nodes!.filter(({ isFallback }) => isFallback)
+  assert.equal(fallbacks.length, 1)
+  assert.ok(!replicas.some(({ name }) => name === fallbacks[0]!.node))
+  // A node syncs its first `os` write, because it must note first that there are unsynced writes.
+  client.put(first!, 'key', 'noted', { durability: 'os' })
+  const unsynced = receiptOf(sim, client.put(first!, 'key', 'unsynced', { durability: 'os' }))
+  assert.deepEqual([unsynced.durable, unsynced.nodes], [false, nodesOf([first!, second!], false)])
+})
+
+test('Coordinator: a forwarded failure reports how many replicas were needed and available', () => {
+  const sim = new ClusterSim({ seed: 'told', nodes: 5, operations: 0, faults: [], keys: ['key'] })
+  sim.start()
+  sim.pass(1000)
+  const replicas = sim.replicasOf('key')
+  replicas[2]!.kill()
+  sim.passUntilNoticed()
+  const origin = sim.nodes.find((node) => !replicas.includes(node))!
+  const error = put(sim, origin, { w: 'all' })
+  assert.deepEqual([error?.code, error?.outcome], ['QUORUM_NOT_MET', 'none'])
+  assert.deepEqual(error?.extra, { needed: 3, acks: 2, replicas: 3 })
+})

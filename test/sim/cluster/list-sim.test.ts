@@ -1,0 +1,315 @@
+/**
+ * Lists in a cluster under load and faults. They show each key that was acknowledged before they
+ * began once, and no deleted keys.
+ */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { SunwiseError } from '../../../src/base/errors.ts'
+import { partitionOfKey } from '../../../src/cluster/slots.ts'
+import { Limits } from '../../../src/config.ts'
+import type { HeldPage } from '../../../src/replication/replica/local-shards.ts'
+import {
+  decodePeerMessage,
+  encodePeerMessage,
+  type ListReplyMessage,
+  type PeerMessage,
+} from '../../../src/replication/replica/peer-message.ts'
+import { dataBodyStart, dataMessage } from '../../../src/replication/replica/peer-network.ts'
+import type { ListOptions, ListPage } from '../../../src/replication/requests.ts'
+import { scale } from '../../tier.ts'
+import { ClusterSim, type ClusterSimOptions, changeKinds, faultKinds } from './cluster-sim.ts'
+import { SimClient } from './sim-client.ts'
+import type { SimNode } from './sim-node.ts'
+
+/** Runs several seeds. On average, at least `listsMin` lists per seed must complete. */
+function run(name: string, seeds: number, listsMin: number, options: Partial<ClusterSimOptions>): void {
+  let listed = 0
+  for (let seed = 0; seed < seeds * scale; seed++) {
+    const sim = new ClusterSim({
+      seed: `${name} ${seed}`,
+      nodes: 5,
+      operations: 400,
+      faults: [],
+      listers: 2,
+      ...options,
+    })
+    assert.deepEqual(sim.run().violations, [], `seed ${name} ${seed}`)
+    listed += sim.listers.ended
+    sim.dispose()
+  }
+  assert.ok(listed >= seeds * listsMin * scale, `${listed} lists`)
+}
+
+test('Lists: under all faults, acknowledged keys are listed once and deleted keys never', () => {
+  run('lists', 3, 4, { faults: faultKinds })
+})
+
+test('Lists: with data in tables, acknowledged keys are listed once and deleted keys never (slow)', () => {
+  run('lists over tables', 2, 3, { faults: ['loss', 'kill', 'pause'], hasManyKeys: true, operations: 1200 })
+})
+
+test('Lists: cursors work at any node while members join and leave (slow)', () => {
+  const faults = [...changeKinds, ...changeKinds, 'kill', 'delay'] as const
+  run('lists and moves', 2, 5, { members: 3, changesMax: 3, faults, operations: 800 })
+})
+
+/** About two dozen keys in each of twelve adjacent partitions. */
+const keys = Array.from({ length: 25_000 }, (_, index) => `key${index}`).filter((key) => {
+  const partition = partitionOfKey(Buffer.from(key))
+  return partition >= 100 && partition < 112
+})
+/** All in one partition. */
+const tagged = Array.from({ length: 60 }, (_, index) => `{tag}${String(index).padStart(2, '0')}`)
+const all = [...keys, ...tagged]
+const live = all.filter((_, index) => index % 4 !== 0)
+
+/**
+ * Starts a cluster with inconsistent replicas. For each key, one replica lacks the value. For each
+ * deleted key, another replica lacks the delete.
+ */
+function divided(seed: string): SimClient {
+  // No exchanges repair the replicas during the test.
+  const quiet = { exchangeRestMs: 3_600_000, isSteady: true }
+  const client = new SimClient(
+    new ClusterSim({ seed, nodes: 3, operations: 0, faults: [], keys: all, ...quiet }),
+  ).start()
+  const { sim } = client
+  const without = (key: string, position: number, write: (at: SimNode) => void): void => {
+    const replicas = sim.replicasOf(key)
+    sim.network.cut(replicas[0]!.name, replicas[position]!.name)
+    write(replicas[0]!)
+    sim.pass(1)
+    sim.network.mend()
+  }
+  // Drops hints, because they would repair the replicas.
+  const { deliver } = sim.network
+  sim.network.deliver = (from, to, bytes, sentMs) => {
+    const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
+    if (message?.type !== 'write' || message.purpose === undefined) deliver(from, to, bytes, sentMs)
+  }
+  const options = { timeoutMs: 600_000 }
+  for (const [index, key] of all.entries()) {
+    without(key, 1 + (index % 2), (at) => client.put(at, key, `${key}!`, options))
+    if (index % 4 === 0) without(key, 2 - (index % 2), (at) => client.delete(at, key, options))
+  }
+  return client
+}
+
+function page(client: SimClient, at: SimNode, options: Partial<ListOptions>): ListPage | SunwiseError {
+  const { sim } = client
+  let said: ListPage | SunwiseError | undefined
+  at.act(({ coordinator }) =>
+    coordinator.list(sim.bucket, { limit: 100, values: false, ...options }, (error, answer) => {
+      said = answer ?? error
+    }),
+  )
+  assert.ok(sim.passUntil(() => said !== undefined, 20_000))
+  return said!
+}
+
+/** Lists all keys, page by page, in the order received. */
+function listed(client: SimClient, at: SimNode, options: Partial<ListOptions>): string[] {
+  const found: string[] = []
+  for (let cursor: Uint8Array | undefined; ; ) {
+    const answer = page(client, at, { ...options, cursor })
+    if ('code' in answer) throw answer
+    for (const { key, answer: read } of answer.keys) {
+      const text = Buffer.from(key).toString()
+      if (options.values)
+        assert.deepEqual(
+          read?.values.map(({ value }) => Buffer.from(value).toString()),
+          [`${text}!`],
+        )
+      found.push(text)
+    }
+    assert.ok(answer.keys.length <= (options.limit ?? 100))
+    if (answer.cursor === undefined) return found
+    cursor = answer.cursor
+  }
+}
+
+function inListOrder(texts: readonly string[]): string[] {
+  const partitionOf = (text: string): number => partitionOfKey(Buffer.from(text))
+  return [...texts].sort((a, b) => partitionOf(a) - partitionOf(b) || Buffer.compare(Buffer.from(a), Buffer.from(b)))
+}
+
+test('Lists: a quorum of incomplete replicas lists each live key once, in order', () => {
+  const client = divided('divided')
+  const { sim } = client
+  const expected = inListOrder(live)
+  for (const at of sim.nodes) {
+    for (const limit of [3, 100, 1000]) {
+      assert.deepEqual(listed(client, at, { limit, values: limit === 3 }), expected, `at ${at.name}, limit ${limit}`)
+    }
+    for (const prefix of ['key1', '{tag}', '{tag}1', 'nothing']) {
+      const some = expected.filter((key) => key.startsWith(prefix))
+      assert.deepEqual(listed(client, at, { limit: 7, prefix: Buffer.from(prefix) }), some, `prefix ${prefix}`)
+    }
+  }
+  // A single replica gives another result. Otherwise this test would prove nothing.
+  assert.notDeepEqual(listed(client, sim.nodes[0]!, { r: 'one' }), expected)
+  sim.dispose()
+})
+
+test('Lists: listing 100 keys takes few messages, and is fast when two nodes are disconnected', () => {
+  const few = Array.from({ length: 100 }, (_, index) => `key${index}`)
+  for (const nodes of [3, 5]) {
+    const client = new SimClient(new ClusterSim({ seed: 'quick', nodes, operations: 0, faults: [], keys: few })).start()
+    const { sim } = client
+    const [first, second] = sim.nodes as [SimNode, SimNode]
+    for (const key of few) client.put(first, key, key, { w: 'all' })
+    const isWithin = (durationMs: number, messages: number): void => {
+      const { sent } = sim.network
+      const beganMs = sim.events.nowMs
+      const answer = page(client, first, {})
+      const tookMs = sim.events.nowMs - beganMs
+      assert.equal('keys' in answer && answer.keys.length, few.length)
+      assert.ok(tookMs < durationMs, `${tookMs} ms`)
+      assert.ok(sim.network.sent - sent < messages, `${sim.network.sent - sent} messages`)
+    }
+    isWithin(10, 40)
+    sim.network.cut(first.name, second.name)
+    sim.network.cut(second.name, first.name)
+    for (let index = 0; index < 20; index++) isWithin(250, 200)
+    sim.dispose()
+  }
+})
+
+test('Lists: a page fails with the partition that lacks replicas, unless r asks for fewer', () => {
+  const client = new SimClient(new ClusterSim({ seed: 'few', nodes: 3, operations: 0, faults: [], keys })).start()
+  const { sim } = client
+  const [first, second, third] = sim.nodes
+  client.put(first!, 'key7', 'key7!', { w: 'all' })
+  const whole = page(client, first!, { r: 'all' })
+  assert.ok('keys' in whole)
+  assert.deepEqual([whole.receipt?.acks, whole.receipt?.replicas], [3, 3])
+  third!.kill()
+  sim.passUntilNoticed()
+  const refused = page(client, first!, { r: 'all' })
+  assert.ok('code' in refused)
+  assert.deepEqual([refused.code, refused.outcome], ['QUORUM_NOT_MET', 'none'])
+  assert.deepEqual(refused.extra, { needed: 3, acks: 2, replicas: 3, partition: 0 })
+  assert.deepEqual(listed(client, first!, {}), ['key7'])
+  // No node has noticed yet that this one is paused. The list waits for it, and names the
+  // partition.
+  second!.pause(60_000)
+  const late = page(client, first!, { timeoutMs: 400 })
+  assert.ok('code' in late)
+  assert.deepEqual([late.code, late.outcome, late.extra], ['TIMEOUT', 'none', { partition: 0 }])
+  assert.deepEqual(listed(client, first!, { r: 'one' }), ['key7'])
+  assert.equal(first!.node.quorums.pendingCount, 0)
+  const bad = page(client, first!, { r: 4 })
+  assert.ok('code' in bad && bad.code === 'BAD_QUORUM')
+  const foreign = page(client, first!, { cursor: new Uint8Array(30) })
+  assert.ok('code' in foreign && foreign.code === 'BAD_CURSOR')
+  sim.dispose()
+})
+
+test('Lists: requests beyond the limit of concurrent lists are refused', () => {
+  const client = new SimClient(new ClusterSim({ seed: 'many', nodes: 3, operations: 0, faults: [], keys })).start()
+  const { sim } = client
+  const said: (string | undefined)[] = []
+  for (let index = 0; index < Limits.listsPendingMax + 3; index++) {
+    sim.nodes[0]!.act(({ coordinator }) =>
+      coordinator.list(sim.bucket, { limit: 10, values: false }, (error) => said.push(error?.code)),
+    )
+  }
+  assert.ok(sim.passUntil(() => said.length === Limits.listsPendingMax + 3, 20_000))
+  assert.deepEqual(said.slice(0, 4), ['OVERLOADED', 'OVERLOADED', 'OVERLOADED', undefined])
+  assert.equal(said.filter((code) => code !== undefined).length, 3)
+  sim.dispose()
+})
+
+test('Lists: an epoch mismatch is retried, and malformed answers of replicas are rejected', () => {
+  const client = new SimClient(new ClusterSim({ seed: 'epochs', nodes: 3, operations: 0, faults: [], keys })).start()
+  const { sim } = client
+  const [first, second] = sim.nodes
+  client.put(first!, 'key7', 'key7!', { w: 'all' })
+  const { deliver } = sim.network
+  const answers: PeerMessage[] = []
+  let change: (message: ListReplyMessage) => ListReplyMessage = (message) => message
+  sim.network.deliver = (from, to, bytes) => {
+    const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
+    if (message?.type !== 'listReply') return deliver(from, to, bytes)
+    answers.push(message)
+    deliver(from, to, dataMessage(0, 0, encodePeerMessage(change(message))))
+  }
+  const question = {
+    type: 'list',
+    requestId: 5,
+    epoch: 0,
+    minEpoch: 0,
+    timeoutMs: 1000,
+    partitions: [partitionOfKey(Buffer.from('key7'))],
+    bucketId: 1,
+    withValues: true,
+    limit: 10,
+    bytesMax: 1000,
+    prefix: new Uint8Array(0),
+    after: undefined,
+  } as const
+  const peer = { nodeId: first!.nodeId, address: first!.name }
+  const ask = (message: PeerMessage): ListReplyMessage => {
+    answers.length = 0
+    second!.receive(peer, dataMessage(0, 0, encodePeerMessage(message)))
+    assert.ok(sim.passUntil(() => answers.length > 0, 5000))
+    const [answer] = answers
+    assert.ok(answer?.type === 'listReply')
+    return answer
+  }
+  assert.equal(ask(question).failure?.code, 'WRONG_EPOCH')
+  const told = ask({ ...question, epoch: 1, minEpoch: 1 })
+  assert.deepEqual([told.failure, told.end], [undefined, undefined])
+  assert.ok(told.entries.length > 0)
+
+  let refusals = 20
+  change = (message) => {
+    if (refusals-- <= 0) return message
+    return { ...message, failure: { code: 'WRONG_EPOCH', outcome: 'none' }, entries: new Uint8Array(0) }
+  }
+  assert.deepEqual(listed(client, first!, {}), ['key7'])
+  assert.ok(refusals <= 0)
+  for (const lie of [
+    { entries: told.entries.subarray(1) },
+    { entries: told.entries },
+    { end: Uint8Array.of(1), entries: told.entries },
+  ]) {
+    change = (message) => ({ ...message, ...lie })
+    const answer = page(client, first!, {})
+    assert.ok('code' in answer, 'Keys of another partition, or cut off')
+    assert.equal(answer.code, 'INTERNAL')
+  }
+  sim.dispose()
+})
+
+test('LocalShards: a page ends at its limit of bytes or keys, and reports where', () => {
+  const client = new SimClient(
+    new ClusterSim({ seed: 'pages', nodes: 3, operations: 0, faults: [], keys: tagged }),
+  ).start()
+  const { sim } = client
+  for (const key of tagged) client.put(sim.nodes[0]!, key, key.repeat(20), { w: 'all' })
+  const usual = {
+    partitions: [partitionOfKey(Buffer.from('{tag}'))],
+    bucketId: 1,
+    prefix: new Uint8Array(0),
+    after: undefined,
+  }
+  const held = (bytesMax: number, limit: number, withValues: boolean): HeldPage => {
+    let got: HeldPage | undefined
+    sim.nodes[0]!.act(({ localShards }) =>
+      localShards.list({ ...usual, bytesMax, limit, withValues }, 1000, (_, given) => {
+        got = given
+      }),
+    )
+    assert.ok(sim.passUntil(() => got !== undefined, 5000))
+    return got!
+  }
+  assert.equal(held(1_000_000, 1000, true).end, undefined)
+  const few = held(1000, 1000, true)
+  assert.ok(few.end !== undefined && few.entries.length < 1200)
+  assert.equal(Buffer.from(held(1, 1000, true).end!).toString(), tagged[0])
+  assert.equal(Buffer.from(held(1_000_000, 7, false).end!).toString(), tagged[6])
+  const bare = held(1_000_000, 1000, false)
+  assert.ok(bare.entries.length < 70 * tagged.length, 'A list without values does not transfer them')
+  sim.dispose()
+})

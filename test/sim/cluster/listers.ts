@@ -1,0 +1,146 @@
+/**
+ * Clients that repeatedly list the keys of a bucket in pages, each page from another node. The
+ * results go into the history.
+ */
+import assert from 'node:assert/strict'
+import type { SunwiseError } from '../../../src/base/errors.ts'
+import type { SeededRandom } from '../../../src/base/seeded-random.ts'
+import type { TopologyBucket } from '../../../src/cluster/topology/topology.ts'
+import type { ListPage } from '../../../src/replication/requests.ts'
+import { acksAt } from './acks.ts'
+import type { ClusterSim } from './cluster-sim.ts'
+import { HistoryViolation, type Look } from './history.ts'
+import { patienceMs } from './workload.ts'
+
+type Shown = Map<string, Look['shown']>
+type ListRequest = {
+  readonly bucket: Pick<TopologyBucket, 'id'>
+  readonly prefix: string
+  readonly values: boolean
+  readonly limitMax: number
+}
+
+const restMsMax = 250
+/**
+ * Maximum number of pages per list. With many keys, lists of tiny pages would take most of a run.
+ */
+const pagesMax = 32
+/** Maximum pause between two lists of a client once all faults are healed and only moves remain. */
+const quietRestMsMax = 10_000
+const triesMax = 10
+const encoder = new TextEncoder()
+const decoder = new TextDecoder()
+
+export class Listers {
+  readonly #sim: ClusterSim
+  /** Number of lists that are not finished. */
+  underWay = 0
+  /** Number of completed lists. */
+  ended = 0
+
+  constructor(sim: ClusterSim) {
+    this.#sim = sim
+  }
+
+  begin(count: number): void {
+    for (let index = 0; index < count; index++) this.#listAgain(this.#sim.random.fork(`lister ${index}`))
+  }
+
+  /** Lists again and again, until all faults are healed and no data moves. */
+  #listAgain(random: SeededRandom): void {
+    const { isHealed, isAtRest, topology, events, history, workload } = this.#sim
+    if (isHealed && isAtRest) return
+    const { buckets } = topology
+    const bucket = buckets.length === 1 || random.chance(2, 3) ? buckets[0]! : random.pick(buckets)
+    const prefix = random.pick(['', '', '{tag1}', '{tag2}key1', '{tag'])
+    const request = { bucket, prefix, values: random.chance(3, 4), limitMax: random.pick([1, 3, 10, 100]) }
+    const beganMs = events.nowMs
+    this.underWay++
+    this.#listAll(random, request, (shown) => {
+      this.underWay--
+      if (shown !== undefined) {
+        this.ended++
+        const space = workload.spaceOf(bucket)
+        const look = { space, beganMs, endedMs: events.nowMs, acks: acksAt(bucket.r, space), isRead: false }
+        for (const key of this.#sim.keysOf(bucket)) {
+          if (key.startsWith(prefix))
+            history.looks.push({ ...look, key: space.prefix + key, shown: shown.get(key) ?? [] })
+        }
+      }
+      const restMs = this.#sim.isHealed ? quietRestMsMax : restMsMax
+      events.after(random.fraction() * restMs, () => this.#listAgain(random))
+    })
+  }
+
+  /**
+   * Lists all keys with a prefix, each page from another node. Passes undefined if too many pages
+   * failed.
+   */
+  #listAll(
+    random: SeededRandom,
+    { bucket, prefix, values, limitMax }: ListRequest,
+    done: (shown: Shown | undefined) => void,
+  ): void {
+    const { events } = this.#sim
+    const shown: Shown = new Map()
+    let triesLeft = triesMax
+    const page = (cursor: Uint8Array | undefined): void => {
+      let isAnswered = false
+      const answered = (error: SunwiseError | undefined, answer: ListPage | undefined): void => {
+        if (isAnswered) return
+        isAnswered = true
+        this.#sim.note('l', prefix, error?.code ?? '', answer?.keys.length ?? 0)
+        if (answer === undefined) {
+          if (error !== undefined) assert.equal(error.outcome, 'none')
+          if (triesLeft-- === 0) return done(undefined)
+          events.after(random.fraction() * 500, () => page(cursor))
+          return
+        }
+        for (const { key, answer: read } of answer.keys) {
+          const text = decoder.decode(key)
+          if (shown.has(text)) throw new HistoryViolation(`list: ${text} twice`)
+          if (!text.startsWith(prefix)) throw new HistoryViolation(`list: ${text} with prefix ${prefix}`)
+          shown.set(text, read === undefined ? 'present' : this.#sim.valuesOf(read))
+        }
+        if (answer.cursor === undefined) done(shown)
+        else page(answer.cursor)
+      }
+      events.after(patienceMs, () => answered(undefined, undefined))
+      const least = Math.ceil(this.#sim.keys.length / pagesMax)
+      const limit = random.between(least, Math.max(least, limitMax))
+      const options = { prefix: encoder.encode(prefix), limit, values, cursor, timeoutMs: 1000 }
+      this.#sim.anyServing()?.act((node) => {
+        const present = node.bucket(bucket.id)
+        if (present !== undefined) node.coordinator.list(present, options, answered)
+      })
+    }
+    page(undefined)
+  }
+
+  /** Checks that a list shows what all replicas have, once all faults are healed. */
+  checkFinal(final: readonly Look[]): void {
+    const { random, bucket } = this.#sim
+    let listed: Shown | undefined
+    this.#listAll(random.fork('final list'), { bucket, prefix: '', values: true, limitMax: 7 }, (shown) => {
+      listed = shown
+    })
+    assert.ok(
+      this.#sim.passUntil(() => listed !== undefined, 60_000),
+      'A list of all keys ends',
+    )
+    for (const { space, key, shown } of final) {
+      if (space.prefix !== '') continue
+      assert.deepEqual(
+        this.#lasting(listed!.get(key)),
+        this.#lasting(shown),
+        `A list shows ${key} as its replicas have it`,
+      )
+    }
+  }
+
+  /** Returns the values without a time to live. Others expire on one clock before another. */
+  #lasting(shown: Look['shown'] = []): readonly number[] {
+    const { writes } = this.#sim.history
+    return shown === 'present' ? [] : shown.filter((id) => writes[id - 1]?.ttlMs === undefined).sort((a, b) => a - b)
+  }
+}

@@ -1,0 +1,134 @@
+/**
+ * Derives a run from the seed of a sweep: the number of nodes, faults, durability and client
+ * behavior. Many seeds disable some of these (swarm testing).
+ */
+import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { type ClusterSimOptions, type FaultKind, faultKinds, losingKinds, unnoticedKinds } from './cluster-sim.ts'
+import { type Feature, featureKinds } from './workload.ts'
+
+/**
+ * One in this many seeds changes the members. Every partition then moves, which takes as long as
+ * ten other seeds.
+ */
+const changesOneIn = 12
+/** Milliseconds between exchanges in many seeds. There only hints and reads repair replicas. */
+const seldomMs = 1e9
+/**
+ * One in this many seeds has clients with sessions. Seeds with unnoticed losses have none, because
+ * their reads may miss data.
+ */
+const sessionsOneIn = 4
+/**
+ * One in this many seeds that lose data also damages tables. Writing and comparing these tables
+ * takes as long as four other seeds, which find more.
+ */
+const damageOneIn = 3
+/** Room for two or three hints. */
+const fewHintBytes = 1300
+/** Faults that restart a shard. The node then forgets for which peers it had no room for hints. */
+const restarting: readonly FaultKind[] = ['kill', 'shard', 'power', 'diskError']
+/**
+ * One of three replicas is down for long. The others compare their data often, and have so little
+ * memory that they are tempted to discard tombstones. They must not, because the third replica
+ * still has the deleted keys.
+ */
+const outages = {
+  nodes: 3,
+  // Lost messages would hold up exchanges.
+  faults: ['outage', 'repeat', 'delay', 'skew', 'repeat', 'delay', 'skew'],
+  exchangeRestMs: 100,
+  thinkMsMax: 6000,
+  valueBytes: 3000,
+  keys: keysInTwoPartitions(16),
+} satisfies Partial<ClusterSimOptions>
+
+/**
+ * Draws the run of a seed. Each run has few kinds of faults, which strike often: many kinds would
+ * hide each other's damage. Runs whose members change lose no disks. Voters that lose their disks
+ * during a change are tested in test/cluster/topology/topology-log.test.ts.
+ */
+export function profileOf(seed: string, operations: number): ClusterSimOptions {
+  const random = new SeededRandom(`profile ${seed}`)
+  const hasChanges = random.chance(1, changesOneIn)
+  const isLosing = !hasChanges && random.chance(1, 5)
+  const hasMoves = !hasChanges && !isLosing && random.chance(1, 3)
+  // Partitions need other nodes to move to.
+  const nodes = hasMoves || hasChanges ? random.between(5, 6) : random.between(3, 5)
+  const durability = isLosing || random.chance(1, 4) ? 'os' : 'sync'
+  // Below `sync` a power cut loses acknowledged writes. Only `lostWrites` may do that, to one node.
+  const possible = faultKinds.filter((kind) => durability === 'sync' || (kind !== 'power' && kind !== 'diskError'))
+  // Replicas miss many writes, and only hints can repair them. No node restarts.
+  const isLeftToHints = !hasChanges && !isLosing && !hasMoves && random.chance(1, 2)
+  const hasOutages = !hasChanges && !isLosing && !hasMoves && !isLeftToHints && random.chance(1, 4)
+  const faults = isLeftToHints
+    ? random.shuffle(possible.filter((kind) => !restarting.includes(kind))).slice(0, random.between(4, 8))
+    : random.shuffle([...possible]).slice(0, hasMoves ? random.below(4) : random.between(1, 5))
+  // In half of these runs, reads are checked, too.
+  const isNoticed = random.chance(1, 2)
+  const losing = losingKinds.filter(
+    (kind) =>
+      (kind === 'damage' ? random.chance(1, damageOneIn) : random.chance(2, 3)) &&
+      !(isNoticed && unnoticedKinds.some((unnoticed) => unnoticed === kind)),
+  )
+  const hasOldImages = isLosing && !isNoticed && random.chance(1, 2)
+  const areSessions = !(isLosing && !isNoticed) && random.chance(1, sessionsOneIn)
+  const clients = clientsOf(seed, [...featureKinds, 'ownAnswers'])
+  const disks = new SeededRandom(`disks ${seed}`)
+  const mayReplaceDisks = durability === 'sync' && !hasChanges && !hasMoves && !isLeftToHints
+  const hasRollbacks = mayReplaceDisks && disks.chance(1, 3)
+  const hasNewDisks = mayReplaceDisks && !hasRollbacks && disks.chance(1, 6)
+  return {
+    seed,
+    nodes,
+    operations,
+    ...(hasChanges ? { members: random.between(3, nodes - 1), changesMax: 2 } : {}),
+    faults: [
+      ...faults,
+      ...(isLosing ? losing : []),
+      ...(hasOldImages ? (['oldImage'] as const) : []),
+      ...(hasRollbacks ? (['rollback', 'rollback'] as const) : []),
+      ...(hasNewDisks ? (['newDisks'] as const) : []),
+      ...(hasChanges ? (['members'] as const) : []),
+      ...(hasMoves ? (['moves', 'moves'] as const) : []),
+    ],
+    durability,
+    // Clients pause, so that they are still active while data moves and while nodes are away.
+    thinkMsMax: random.pick([200, 800]),
+    // Moves still compare replicas.
+    ...(hasMoves || isLeftToHints || random.chance(1, 4) ? { exchangeRestMs: seldomMs } : {}),
+    ...(isLeftToHints ? { hintBytesMax: fewHintBytes } : {}),
+    ...(random.chance(1, 12) ? { absenceMsMax: random.chance(1, 30) ? 600_000 : 15_000 } : {}),
+    sloppy: random.chance(1, 6),
+    ...keysOf(random),
+    listers: random.chance(1, 8) ? 1 : 0,
+    ...clients,
+    features: areSessions ? [...clients.features, 'sessions'] : clients.features,
+    // With less data there would be no table to damage.
+    ...(isLosing && losing.includes('damage') ? { valueBytes: 3000, keys: keysInTwoPartitions(60) } : {}),
+    ...(hasOutages ? outages : {}),
+  }
+}
+
+/** Draws few keys, so that clients use each one again before a fault is over. */
+function keysOf(random: SeededRandom): Pick<ClusterSimOptions, 'keys' | 'hasManyKeys'> {
+  const draw = random.below(12)
+  if (draw === 0) return { hasManyKeys: true }
+  if (draw === 1) return {}
+  return { keys: keysInTwoPartitions(random.pick([4, 8])) }
+}
+
+function keysInTwoPartitions(count: number): readonly string[] {
+  return Array.from({ length: count }, (_, index) => `{tag${index % 2}}key${index}`)
+}
+
+/** Draws about half of the client features. In one of four runs, the last write wins. */
+export function clientsOf(
+  seed: string,
+  kinds: readonly Feature[] = featureKinds,
+): Required<Pick<ClusterSimOptions, 'features' | 'conflict'>> {
+  const random = new SeededRandom(`clients ${seed}`)
+  return {
+    conflict: random.chance(1, 4) ? 'lww' : 'siblings',
+    features: kinds.filter(() => random.chance(1, 2)),
+  }
+}

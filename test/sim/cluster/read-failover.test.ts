@@ -1,0 +1,143 @@
+/** Reads when one replica is full, slow or silent: the other replicas answer, and quickly. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { SunwiseError } from '../../../src/base/errors.ts'
+import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
+import { dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
+import { ClusterSim } from './cluster-sim.ts'
+import { SimClient } from './sim-client.ts'
+import type { SimNode } from './sim-node.ts'
+
+/** No exchanges in any test. */
+const neverMs = 1e9
+
+function simCluster(seed: string): { sim: ClusterSim; client: SimClient } {
+  const sim = new ClusterSim({ seed, nodes: 4, operations: 0, faults: [], keys: ['key'], exchangeRestMs: neverMs })
+  const client = new SimClient(sim).start()
+  sim.pass(1000)
+  return { sim, client }
+}
+
+/** Makes a node refuse all data, as with a full disk. */
+function fill({ node: { localShards } }: SimNode): void {
+  const refusal = new SunwiseError('DISK_FULL', 'Refused by the test', { outcome: 'none' })
+  localShards.merge = (...asked) => asked[6](refusal, undefined)
+  localShards.write = (_asked, _timeoutMs, done) => done(refusal, undefined)
+}
+
+/** Reads at every node. Checks the value and the duration. */
+function readEverywhere(sim: ClusterSim, client: SimClient, value: string, withinMs: number): void {
+  for (const at of sim.nodes) {
+    const beganMs = sim.events.nowMs
+    assert.deepEqual(client.values(at, 'key'), [value], at.name)
+    assert.ok(sim.events.nowMs - beganMs < withinMs, `${sim.events.nowMs - beganMs} ms at ${at.name}`)
+  }
+}
+
+test('Coordinator: a read succeeds when a replica with a full disk missed the write', () => {
+  for (const position of [0, 1, 2]) {
+    const { sim, client } = simCluster(`full ${position}`)
+    client.put(sim.nodes[0]!, 'key', 'before', { w: 'all' })
+    const full = sim.replicasOf('key')[position]!
+    fill(full)
+    client.put(sim.nodes[0]!, 'key', 'after', { context: client.get(sim.nodes[0]!, 'key').context })
+    assert.equal(client.held(full, 'key'), 'before')
+    readEverywhere(sim, client, 'after', 300)
+  }
+})
+
+test('Coordinator: with two full disks a write names them, and reads go on', () => {
+  const { sim, client } = simCluster('two full')
+  client.put(sim.nodes[0]!, 'key', 'before', { w: 'all' })
+  const [first, free, third] = sim.replicasOf('key') as [SimNode, SimNode, SimNode]
+  fill(first)
+  fill(third)
+  for (const at of sim.nodes) {
+    let error: SunwiseError | undefined
+    at.act(({ coordinator }) =>
+      coordinator.put(sim.bucket, Buffer.from('key'), Buffer.from('failed'), {}, (failure) => {
+        error = failure
+      }),
+    )
+    assert.ok(sim.passUntil(() => error !== undefined, 10_000))
+    assert.deepEqual([error!.code, error!.outcome], ['QUORUM_NOT_MET', 'partial'])
+    for (const { nodeId } of [first, third])
+      assert.ok(error!.message.includes(`${nodeId} has a full disk`), error!.message)
+  }
+  assert.equal(client.held(free, 'key'), 'failed')
+  readEverywhere(sim, client, 'before', 300)
+  // No quorum can agree any more.
+  third.kill()
+  sim.passUntilNoticed()
+  let message: string | undefined
+  free.act(({ coordinator }) =>
+    coordinator.get(sim.bucket, Buffer.from('key'), {}, (error) => {
+      message = error?.message ?? 'It succeeded'
+    }),
+  )
+  assert.ok(sim.passUntil(() => message !== undefined, 10_000))
+  assert.ok(message!.includes(`${first.nodeId} cannot store the newer version (DISK_FULL)`), message!)
+  assert.deepEqual(client.values(free, 'key', 'one'), ['failed'])
+})
+
+test('Coordinator: a replica with a lower limit for values lets the next one coordinate a write', () => {
+  const { sim, client } = simCluster('lower limit')
+  const [low, next] = sim.replicasOf('key') as [SimNode, SimNode]
+  Object.assign(low.node.bucket(sim.bucket.id)!, { valueBytesMax: 1 })
+  low.node.localShards.write = () => assert.fail('A replica must not apply its own sibling limit')
+  assert.equal(client.put(next, 'key', 'value').receipt.nodes![0]!.node, next.nodeId)
+})
+
+test('Coordinator: a read does not wait for a replica that sends digests but accepts no repair', () => {
+  const { sim, client } = simCluster('silent')
+  client.put(sim.nodes[0]!, 'key', 'before', { w: 'all' })
+  const [first, silent] = sim.replicasOf('key') as [SimNode, SimNode]
+  const { deliver } = sim.network
+  sim.network.deliver = (from, to, bytes) => {
+    const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
+    const isDropped = message?.type === 'write' || (message?.type === 'read' && message.wantsSet)
+    if (to !== silent.name || !isDropped) deliver(from, to, bytes)
+  }
+  client.put(first, 'key', 'after', { context: client.get(first, 'key').context })
+  assert.equal(client.held(silent, 'key'), 'before')
+  const others = sim.nodes.filter((node) => node !== silent)
+  for (const at of others) {
+    const beganMs = sim.events.nowMs
+    assert.deepEqual(client.values(at, 'key'), ['after'], at.name)
+    assert.ok(sim.events.nowMs - beganMs < 1500, `${sim.events.nowMs - beganMs} ms at ${at.name}`)
+  }
+})
+
+test('Coordinator: a read waits for a slow repair if the third replica does not answer', () => {
+  const { sim, client } = simCluster('slow')
+  client.put(sim.nodes[0]!, 'key', 'before', { w: 'all' })
+  const [first, slow, mute] = sim.replicasOf('key') as [SimNode, SimNode, SimNode]
+  const { deliver } = sim.network
+  let slowMs = Number.POSITIVE_INFINITY
+  sim.network.deliver = (from, to, bytes) => {
+    const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
+    if (to === mute.name && message !== undefined) return
+    if (to !== slow.name || message?.type !== 'write') deliver(from, to, bytes)
+    else if (slowMs < Number.POSITIVE_INFINITY) sim.events.after(slowMs, () => deliver(from, to, bytes))
+  }
+  client.put(first, 'key', 'after', { context: client.get(first, 'key', { r: 1 }).context, w: 1 })
+  slowMs = 700
+  const beganMs = sim.events.nowMs
+  assert.deepEqual(client.values(first, 'key'), ['after'])
+  const tookMs = sim.events.nowMs - beganMs
+  assert.ok(tookMs >= 700 && tookMs < 1000, `${tookMs} ms`)
+})
+
+test('Coordinator: reads stay fast however many have found a replica unreachable', () => {
+  const { sim, client } = simCluster('unheard')
+  const [first, unheard] = sim.replicasOf('key') as [SimNode, SimNode]
+  client.put(first, 'key', 'value', { w: 'all' })
+  sim.network.cut(first.name, unheard.name)
+  sim.network.cut(unheard.name, first.name)
+  for (let index = 0; index < 200; index++) {
+    const beganMs = sim.events.nowMs
+    client.get(first, 'key')
+    assert.ok(sim.events.nowMs - beganMs < 250, `Read ${index} took ${sim.events.nowMs - beganMs} ms`)
+  }
+  sim.dispose()
+})

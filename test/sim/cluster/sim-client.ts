@@ -1,0 +1,169 @@
+/** A client for step-by-step tests. Each call advances time until it is answered. */
+import assert from 'node:assert/strict'
+import type { SunwiseError } from '../../../src/base/errors.ts'
+import type { ChangeOutcome, TopologyChange } from '../../../src/cluster/topology/proposals.ts'
+import type { Topology } from '../../../src/cluster/topology/topology.ts'
+import type {
+  Bucket,
+  QuorumLevel,
+  ReadAnswer,
+  ReadOptions,
+  WriteAnswer,
+  WriteOptions,
+} from '../../../src/replication/requests.ts'
+import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
+import { decodeSet } from '../../../src/versions/set-codec.ts'
+import type { ClusterSim } from './cluster-sim.ts'
+import type { SimNode } from './sim-node.ts'
+
+const answerMs = 20_000
+
+export class SimClient {
+  readonly sim: ClusterSim
+  readonly #name: string
+
+  /** `name` is the bucket to use. */
+  constructor(sim: ClusterSim, name = 'default') {
+    this.sim = sim
+    this.#name = name
+  }
+
+  /** Returns a client for another bucket. The nodes must already know that bucket. */
+  of(name: string): SimClient {
+    return new SimClient(this.sim, name)
+  }
+
+  /** Starts all nodes, and waits until they know each other. */
+  start(): this {
+    this.sim.start()
+    this.sim.pass(500)
+    return this
+  }
+
+  /** Writes a value. The test fails if the write fails. */
+  put(at: SimNode, key: string, value: string, options: WriteOptions = {}): WriteAnswer {
+    return this.#write(at, (done) =>
+      at.act(({ coordinator }) =>
+        coordinator.put(this.bucketAt(at), Buffer.from(key), Buffer.from(value), { timeoutMs: 5000, ...options }, done),
+      ),
+    )
+  }
+
+  delete(at: SimNode, key: string, options: WriteOptions = {}): WriteAnswer {
+    return this.#write(at, (done) =>
+      at.act(({ coordinator }) =>
+        coordinator.delete(this.bucketAt(at), Buffer.from(key), { timeoutMs: 5000, ...options }, done),
+      ),
+    )
+  }
+
+  #write(
+    at: SimNode,
+    begin: (done: (error: SunwiseError | undefined, answer: WriteAnswer | undefined) => void) => void,
+  ): WriteAnswer {
+    let written: WriteAnswer | undefined
+    begin((error, answer) => {
+      assert.equal(error, undefined, `A write at ${at.name} failed: ${error?.message}`)
+      written = answer
+    })
+    assert.ok(this.sim.passUntil(() => written !== undefined, answerMs))
+    return written!
+  }
+
+  get(at: SimNode, key: string, options: ReadOptions = {}): ReadAnswer {
+    let found: ReadAnswer | undefined
+    at.act(({ coordinator }) =>
+      coordinator.get(this.bucketAt(at), Buffer.from(key), { timeoutMs: 5000, ...options }, (error, answer) => {
+        assert.equal(error, undefined, `A read of ${key} at ${at.name} failed: ${error?.message}`)
+        found = answer
+      }),
+    )
+    assert.ok(this.sim.passUntil(() => found !== undefined, answerMs))
+    return found!
+  }
+
+  /** Returns the values of a key, sorted. */
+  values(at: SimNode, key: string, r: QuorumLevel = 'quorum'): string[] {
+    return this.get(at, key, { r })
+      .values.map(({ value }) => Buffer.from(value).toString())
+      .sort()
+  }
+
+  /** Returns what one node holds of a key: its sorted values, with † for a delete, or undefined. */
+  held(at: SimNode, key: string): string | undefined {
+    const bytes = this.sim.held(at, key, this.#name === 'default' ? undefined : this.#idOf(this.sim.topology))
+    const set = decodeSet(bytes, 0, bytes.length, new ActorRegistry().indexOf)
+    assert.ok(typeof set !== 'string')
+    if (set.versions.length === 0) return undefined
+    const shown = set.versions.map(({ tombstone, value }) => (tombstone ? '†' : Buffer.from(value).toString()))
+    return shown.sort().join(' ')
+  }
+
+  /**
+   * Waits until hints and exchanges are done: each node has compared all its data with all others
+   * twice, and found no difference.
+   */
+  settle(limitMs = 300_000): void {
+    const { sim } = this
+    const up = (): SimNode[] => sim.nodes.filter((node) => node.isUp)
+    sim.passUntilNoticed()
+    // Comparisons with a node that is down stay pending.
+    const isLeft = ({ peer }: { peer: string }): boolean => up().some(({ nodeId }) => nodeId === peer)
+    const isSettled = (): boolean =>
+      up().every(({ node }) => node.hints.count === 0 && ![...node.repairs.dirtyPairs].some(isLeft))
+    assert.ok(sim.passUntil(isSettled, limitMs), 'All hints are delivered and all dirty partitions repaired')
+    for (let before = -1; ; ) {
+      const repaired = up().reduce((sum, { node }) => sum + node.exchanges.differing, 0)
+      if (repaired === before) return
+      before = repaired
+      const targets = up().map(({ node }) => {
+        const pairs = node.repairStatus().filter(({ partition }) => node.replicaManager.isTouched(partition)).length
+        return node.exchanges.ended - node.exchanges.partial + 2 * pairs
+      })
+      const isThrough = (): boolean =>
+        up().every(({ node: { exchanges } }, index) => exchanges.ended - exchanges.partial >= targets[index]!)
+      assert.ok(sim.passUntil(isThrough, limitMs), 'Replicas converge')
+    }
+  }
+
+  /**
+   * Writes 'early' to all replicas of each key, and then 'its own' to `away` alone. For that,
+   * `away` is cut off, needs only one acknowledgement, and is killed at once. Returns when the
+   * other nodes have noticed.
+   */
+  writeAlone(away: SimNode, keys: readonly string[]): void {
+    const { nodes, network } = this.sim
+    for (const key of keys) this.put(nodes[0]!, key, 'early', { w: 'all' })
+    for (const other of nodes) network.cut(away.name, other.name)
+    for (const key of keys) {
+      const { context } = this.get(away, key, { r: 1 })
+      this.put(away, key, 'its own', { context, w: 1 })
+    }
+    away.cutPower()
+    network.mend()
+    this.sim.passUntilNoticed()
+  }
+
+  /** Returns the bucket as this node knows it. */
+  bucketAt({ name, node }: SimNode): Bucket {
+    if (this.#name === 'default') return this.sim.bucket
+    const bucket = node.bucket(this.#idOf(node.topology) ?? 0)
+    assert.ok(bucket !== undefined, `${name} knows the bucket ${this.#name}`)
+    return bucket
+  }
+
+  #idOf(topology: Topology | undefined): number | undefined {
+    return topology?.buckets.find(({ name }) => name === this.#name)?.id
+  }
+}
+
+/** Requests a change of the topology at one node. The returned object gets its `outcome` later. */
+export function askForChange(at: SimNode, apply: TopologyChange): { outcome: ChangeOutcome | undefined } {
+  const asked: { outcome: ChangeOutcome | undefined } = { outcome: undefined }
+  at.act((node) =>
+    node.change(apply, (outcome) => {
+      asked.outcome = outcome
+    }),
+  )
+  return asked
+}

@@ -1,0 +1,764 @@
+/**
+ * One node of the simulated cluster: the real Node and Shard over a simulated disk, clock and
+ * thread links. Tests can kill it, cut its power, pause it, or wipe its disk. It restarts from what
+ * its disk kept.
+ */
+import assert from 'node:assert/strict'
+import type { SunwiseError } from '../../../src/base/errors.ts'
+import { plantedBug } from '../../../src/base/planted-bug.ts'
+import type { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { partitionOfSlot } from '../../../src/cluster/slots.ts'
+import type { Topology } from '../../../src/cluster/topology/topology.ts'
+import { acceptorCodec } from '../../../src/cluster/topology/topology-log-store.ts'
+import { type Durability, Limits } from '../../../src/config.ts'
+import { zstd } from '../../../src/host/os/native-codes.ts'
+import { Node } from '../../../src/node.ts'
+import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
+import { readResyncList, resyncAllEdit } from '../../../src/replication/repair/resync-list.ts'
+import { LocalShards } from '../../../src/replication/replica/local-shards.ts'
+import type { Peer } from '../../../src/replication/replica/peer-network.ts'
+import { SharedRouting } from '../../../src/replication/replica/shared-routing.ts'
+import { FrameKind } from '../../../src/shard/command.ts'
+import { Shard } from '../../../src/shard/shard.ts'
+import { isRetired, type KnownBuckets, retiresMore } from '../../../src/storage/known-buckets.ts'
+import { type ActorId, recordBytesMaxOf } from '../../../src/storage/log/log-control.ts'
+import { ResidentReader } from '../../../src/storage/memory/resident-reader.ts'
+import { ControlWord, type ShardMemory, ShardState } from '../../../src/storage/shard-memory.ts'
+import { ShardReader } from '../../../src/storage/shard-reader.ts'
+import type { StoreOptions } from '../../../src/storage/store.ts'
+import { compact } from '../../../src/storage/tables/compaction.ts'
+import { flush } from '../../../src/storage/tables/flush.ts'
+import { commitTables, loadTables, strayFiles } from '../../../src/storage/tables/table-catalog.ts'
+import { checkTableFile } from '../../../src/storage/tables/table-check.ts'
+import { TableFinder } from '../../../src/storage/tables/table-finder.ts'
+import { logSecret } from '../../storage/seal.ts'
+import { crc32 } from '../../storage/store-rig.ts'
+import { SimCatalog, type SimCatalogImage } from '../sim-catalog.ts'
+import { SimClock } from '../sim-clock.ts'
+import { SimDisk, type SimDiskImage } from '../sim-disk.ts'
+import { SimJobs } from '../sim-jobs.ts'
+import { SimShards } from '../sim-shards.ts'
+import type { EventQueue } from './event-queue.ts'
+import { giveMemory, type MemoryPlan, takeMemory } from './shard-memories.ts'
+
+export type SimNodeOptions = {
+  readonly nodeId: string
+  /** The name in tests and transcripts, and the address for other nodes. */
+  readonly name: string
+  readonly events: EventQueue
+  readonly random: SeededRandom
+  readonly durability: Durability
+  readonly sliceBytesMin: number | undefined
+  /**
+   * The cluster that the node belongs to from its first start. If undefined, or after a lost disk,
+   * the node learns of a cluster from its seeds.
+   */
+  readonly founds: Topology | undefined
+  /** The id under which the node votes until it loses data. `founds` contains it. */
+  readonly acceptor: string
+  readonly seeds: readonly string[]
+  readonly send: (to: string, bytes: Uint8Array) => boolean
+  readonly repairBytesPerSecond: number
+  readonly hintBytesMax: number
+  readonly sessionBytesMax: number
+  readonly syncIntervalMs: number
+  /**
+   * Threads start each iteration after the full delay of `iterationMsMax`. Otherwise, the delay is random.
+   */
+  readonly isSteady: boolean
+  /** Called when the process exits by itself, for example after a disk error. */
+  readonly died: (node: SimNode) => void
+  /**
+   * Called when the shard applies a client's write. The command (shard/command.ts) ends with the
+   * content type and the value.
+   */
+  readonly applying: (command: Uint8Array) => void
+}
+
+/** Some dozens of writes fill this memory, so data is flushed to tables all the time. */
+const memoryPlan = {
+  segmentBytes: 16384,
+  segments: 24,
+  budgetBytes: 6 * 16384,
+  tableMetaBytes: 1024 * 1024,
+  tableCacheBytes: 3 * 16384,
+} satisfies MemoryPlan & { readonly budgetBytes: number }
+const jobMsMax = 30
+const tablesDirectory = 'tables'
+const tools = { crc32, codec: zstd }
+/** The longest tick interval that a node allows. It is short enough for readable transcripts. */
+const tickMs = 100
+const steadyTickMs = 50
+const iterationMsMax = 0.3
+/**
+ * Maximum delays of a restarting shard, one drawn before it gets memory, and one before it reads
+ * its log.
+ */
+const shardStartsMs = [5, 50, 500] as const
+const damageCodes = new Set<string>(['LOG_CORRUPT', 'TABLE_CORRUPT', 'CATALOG_CORRUPT'])
+/** The hash seed of all stores in the cluster. */
+export const hashSeed = { low: 5, high: 6 }
+const noBuckets: KnownBuckets = { live: new Set(), below: 0 }
+
+/** State that lives as long as the process. */
+type Run = {
+  readonly node: Node
+  readonly links: SimShards
+  /** Returns the coordinator of another thread. It drops what it cannot read by itself. */
+  readonly ownReads: () => Coordinator
+  readonly thread: ShardThread
+}
+
+/** The files of a node, including the rows that a real host keeps in the catalog. */
+type Snapshot = {
+  readonly disk: SimDiskImage
+  readonly catalog: SimCatalogImage
+  readonly actor: ActorId
+  readonly mayMissWrites: boolean
+}
+
+/** State of the shard's thread. A restarted thread has new memory. */
+type ShardThread = {
+  memory: ShardMemory
+  reader: ShardReader
+  /** Undefined while the shard is down. */
+  shard: Shard | undefined
+}
+
+export class SimNode {
+  readonly nodeId: string
+  readonly name: string
+  readonly disk: SimDisk
+  readonly clock: SimClock
+  readonly #options: SimNodeOptions
+  readonly #random: SeededRandom
+  #actor: ActorId
+  /** Whether the catalog says that writes below `sync` may be missing after a stop. */
+  #mayMissWrites = false
+  /** Whether other nodes may know later writes of this node's actor. */
+  #isActorInDoubt = false
+  /** Whether the node has started with its present disk before. */
+  #hasStarted = false
+  #run: Run | undefined
+  #catalog: SimCatalog
+  /** The location of the data directory. It changes when a copy is restored. */
+  #directoryId = '0'
+  /** The buckets that the shard knows. */
+  #buckets: KnownBuckets = noBuckets
+  #founds: Topology | undefined
+  /** Jobs of the running shard. */
+  #jobs: SimJobs | undefined
+  #iterationPlanned = false
+  #pausedUntilMs = 0
+  #snapshot: Snapshot | undefined
+  /** Number of times that the node learned that its files are old. */
+  rollbacksNoticed = 0
+  /** Whether bits of the disk were flipped. */
+  isRotten = false
+  readonly #whilePaused: (() => void)[] = []
+  starts = 0
+  /** Number of times that the shard was opened. */
+  shardStarts = 0
+  /**
+   * One in this many frames between threads is refused, as if the ring buffer were full. 0: none.
+   */
+  refusalOneIn = 0
+  /**
+   * Maximum bytes of all versions of a key. Like in production, a record has room for the versions
+   * of three separated replicas.
+   */
+  versionSetBytesMax = Math.floor(recordBytesMaxOf(memoryPlan.segmentBytes) / 3)
+  /** Milliseconds between two exchanges. Changes apply at the next start. */
+  exchangeRestMs = 100
+
+  constructor(options: SimNodeOptions) {
+    this.#options = options
+    this.nodeId = options.nodeId
+    this.name = options.name
+    this.#random = options.random
+    this.#founds = options.founds
+    this.disk = new SimDisk({ random: options.random.fork('disk') })
+    this.#catalog = new SimCatalog({ random: options.random.fork('catalog') })
+    this.clock = new SimClock()
+    const acceptor = acceptorCodec.encode({ id: options.acceptor, directoryId: this.#directoryId })
+    this.#catalog.commit([{ op: 'put', key: 'topology/acceptor', value: acceptor }], () => {})
+    this.#actor = this.#newActor()
+  }
+
+  get isUp(): boolean {
+    return this.#run !== undefined
+  }
+
+  get isPaused(): boolean {
+    return this.#pausedUntilMs > this.#options.events.nowMs
+  }
+
+  /** The node. It must be up. */
+  get node(): Node {
+    assert.ok(this.#run !== undefined, `${this.name} is up`)
+    return this.#run.node
+  }
+
+  /** Number of catalog rows that record damaged tables. */
+  get damageNoted(): number {
+    return this.#catalog.scan('damaged/').length
+  }
+
+  /** Partitions that the catalog lists for a resync. */
+  get resyncList(): readonly number[] {
+    return readResyncList(this.#catalog)
+  }
+
+  get shard(): Shard {
+    const shard = this.#run?.thread.shard
+    assert.ok(shard !== undefined, `The shard of ${this.name} is up`)
+    return shard
+  }
+
+  get ownReads(): Coordinator {
+    assert.ok(this.#run !== undefined, `${this.name} is up`)
+    return this.#run.ownReads()
+  }
+
+  /** Starts the node from its disk. */
+  start(): void {
+    assert.ok(this.#run === undefined, `${this.name} is down`)
+    this.starts++
+    const mayLackWrites = this.#mayMissWrites
+    this.#isActorInDoubt = this.#hasStarted && !mayLackWrites
+    this.#hasStarted = true
+    if (mayLackWrites && plantedBug !== 'reuses dots after a power cut') this.#actor = this.#newActor()
+    this.#mayMissWrites = false
+    const { events, seeds, send } = this.#options
+    this.#buckets = noBuckets
+    this.clock.advanceTo(events.nowMs)
+    this.disk.makeDirectoryNow('log/0')
+    const memory = takeMemory(memoryPlan)
+    const thread: ShardThread = { memory, reader: this.#readerOf(memory), shard: undefined }
+    const links = new SimShards({
+      shards: 1,
+      random: this.#random.fork(`links ${this.starts}`),
+      onQueued: () => this.#planIteration(),
+      // Evaluated for each frame, since tests change it.
+      refusalOneIn: () => this.refusalOneIn,
+    })
+    const sharedRouting = new SharedRouting(new SharedArrayBuffer(SharedRouting.bytes))
+    const common = {
+      clock: this.clock,
+      shards: links.door(0),
+      readerOf: () => thread.reader,
+      hashSeed,
+      durability: this.#options.durability,
+    }
+    const node = new Node({
+      ...common,
+      nodeId: this.nodeId,
+      address: this.name,
+      random: this.#random.fork(`node ${this.starts}`),
+      catalog: this.#catalog,
+      network: { send },
+      founds: this.#founds,
+      directoryId: this.#directoryId,
+      actor: this.#actor,
+      trustActor: () => {
+        this.#isActorInDoubt = false
+        Atomics.store(new Int32Array(thread.memory.control), ControlWord.actorInDoubt, 0)
+      },
+      rolledBack: () => this.rollbacksNoticed++,
+      mayLackWrites,
+      seeds,
+      clusterKey: new Uint8Array(16).fill(7),
+      exchangeRestMs: this.exchangeRestMs,
+      repairBytesPerSecond: this.#options.repairBytesPerSecond,
+      hintBytesMax: this.#options.hintBytesMax,
+      sharedRouting,
+      sessionBytesMax: this.#options.sessionBytesMax,
+      adopted: ({ buckets, nextBucketId }) =>
+        this.#adoptBuckets({ live: new Set(buckets.map(({ id }) => id)), below: nextBucketId }),
+    })
+    let worker: Coordinator | undefined
+    const ownReads = (): Coordinator => {
+      worker ??= new Coordinator({
+        ...common,
+        member: this.nodeId,
+        sharedRouting,
+        localShards: new LocalShards(common),
+        nodeThread: () => {},
+      })
+      return worker
+    }
+    const run: Run = { node, links, ownReads, thread }
+    const failure = this.#openShard(run)
+    if (failure !== undefined) {
+      giveMemory(memoryPlan, memory, Number.POSITIVE_INFINITY)
+      this.disk.kill(this.#random)
+      this.#couldNotOpen(failure)
+      return
+    }
+    links.listen(0, (u8, i32, start) => node.receiveReply(u8, i32, start))
+    this.#run = run
+    this.#planIteration()
+    this.#planTick(run)
+  }
+
+  #readerOf(memory: ShardMemory): ShardReader {
+    const { disk } = this
+    const finder = new TableFinder({
+      disk,
+      memory: memory.tables,
+      crc32,
+      codec: zstd,
+      reader: 0,
+      readPolicy: undefined,
+    })
+    return new ShardReader(new ResidentReader(memory, false), finder)
+  }
+
+  /** Opens a shard from the disk. Returns the error if that fails. */
+  #openShard(run: Run): SunwiseError | undefined {
+    this.shardStarts++
+    const { links, thread } = run
+    const { memory } = thread
+    new Int32Array(memory.control)[ControlWord.actorInDoubt] = this.#isActorInDoubt ? 1 : 0
+    const shard = new Shard(
+      {
+        disk: this.disk,
+        directory: 'log/0',
+        memory,
+        budgetBytes: memoryPlan.budgetBytes,
+        crc32,
+        logSecret,
+        hashSeed,
+        shard: 0,
+        shards: 1,
+        actor: this.#actor,
+        preallocate: true,
+        syncIntervalMs: this.#options.syncIntervalMs,
+        partitionOfSlot,
+        isRetiredBucket: (bucketId) => isRetired(this.#buckets, bucketId),
+        resyncList: readResyncList(this.#catalog),
+        tables: this.#tables(),
+      },
+      this.clock,
+      links.replies(0),
+      {
+        unsyncedWanted: () => {
+          this.#mayMissWrites = true
+          shard.unsyncedNoted = true
+        },
+        actorIsStale: () => {
+          this.#actor = this.#newActor()
+          this.#isActorInDoubt = false
+          shard.store.changeActor(this.#actor)
+        },
+        resumed: () => this.#planIteration(),
+        failed: () => {
+          // The log after the error is unknown, so the shard needs a new actor. Defer that until
+          // the current call has ended.
+          this.#mayMissWrites = true
+          this.#options.events.after(0, () => {
+            if (this.#run !== run || thread.shard !== shard) return
+            // Below `sync`, this would lose acknowledged writes.
+            const isLosing = this.#options.durability === 'sync' && this.#random.chance(1, 2)
+            if (this.#random.chance(1, 2)) return this.#restartShard(isLosing, true)
+            this.kill()
+            this.#options.died(this)
+          })
+        },
+      },
+    )
+    let failure: SunwiseError | undefined
+    let isRecovered = false
+    shard.store.recover(
+      () => {},
+      (error) => {
+        failure = error
+        isRecovered = true
+      },
+    )
+    assert.ok(isRecovered, 'Recovery has ended')
+    if (failure !== undefined) return failure
+    shard.unsyncedNoted = this.#mayMissWrites
+    thread.shard = shard
+    Atomics.store(new Int32Array(memory.control), ControlWord.state, ShardState.up)
+    links.serve(
+      0,
+      (from, u8, i32, start, bytes) => {
+        const isWrite = u8[start] === FrameKind.put || u8[start] === FrameKind.delete
+        if (isWrite) {
+          const limit = (start >>> 2) + 4
+          i32[limit] = Math.min(i32[limit]!, this.versionSetBytesMax)
+          this.#options.applying(u8.subarray(start, start + bytes))
+        }
+        shard.receive(from, u8, i32, start, bytes)
+      },
+      () => shard.canAccept,
+    )
+    return undefined
+  }
+
+  #couldNotOpen(failure: SunwiseError): void {
+    // The test flipped bits, and the node detected them: replace the disk.
+    if (this.isRotten && damageCodes.has(failure.code)) this.loseDisk()
+    // A full or failing disk may recover, so the node is started again.
+    else if (failure.code !== 'DISK_FULL' && failure.code !== 'DISK_FAILED') throw failure
+    else this.#mayMissWrites = true
+    this.#options.died(this)
+  }
+
+  /**
+   * Restarts the shard's thread from the log, like the host does, while the node keeps running.
+   * With `isLosing`, unsynced data is lost, as in some file systems after an error. The shard then
+   * gets a new actor.
+   */
+  restartShard(isLosing: boolean): void {
+    this.#restartShard(isLosing, isLosing)
+  }
+
+  #restartShard(isLosing: boolean, isOther: boolean): void {
+    const run = this.#run
+    const before = run?.thread.shard
+    if (run === undefined || before === undefined || this.isPaused) return
+    const { events } = this.#options
+    const { node, links, thread } = run
+    this.#checkTrees(before)
+    thread.shard = undefined
+    // Drop the callbacks of the old shard's jobs, like the host does. Their memory is reused here.
+    if (plantedBug !== 'finishes the flush of a shard that has ended') this.#jobs = undefined
+    Atomics.store(new Int32Array(thread.memory.control), ControlWord.state, ShardState.down)
+    links.takeDown(0)
+    this.disk.kill(this.#random)
+    node.shardDown(0)
+    const soon = (action: () => void): void =>
+      events.after(this.#random.fraction() * this.#random.pick(shardStartsMs), () => {
+        if (this.#run === run) this.#whenAwake(run, action)
+      })
+    soon(() => {
+      const { memory } = thread
+      thread.memory = takeMemory(memoryPlan)
+      thread.reader = this.#readerOf(thread.memory)
+      giveMemory(memoryPlan, memory, before.store.index.chunksTaken)
+      node.shardRestarted()
+      soon(() => {
+        if (isLosing) this.disk.crash(this.#random)
+        if (isOther) this.#actor = this.#newActor()
+        const failure = this.#openShard(run)
+        if (failure !== undefined) {
+          this.kill()
+          this.#couldNotOpen(failure)
+          return
+        }
+        links.bringUp(0)
+        this.#planIteration()
+      })
+    })
+  }
+
+  /**
+   * Passes new buckets to a running shard with a delay. A starting shard gets them from the node.
+   */
+  #adoptBuckets(buckets: KnownBuckets): void {
+    const run = this.#run
+    if (run === undefined) {
+      this.#buckets = buckets
+      return
+    }
+    this.#options.events.after(iterationMsMax, () => {
+      if (this.#run !== run) return
+      const before = this.#buckets
+      this.#buckets = buckets
+      if (retiresMore(before, buckets)) run.thread.shard?.store.reclaimRetired()
+    })
+  }
+
+  #tables(): StoreOptions['tables'] {
+    const { disk, clock } = this
+    const catalog = this.#catalog
+    const { events } = this.#options
+    disk.makeDirectoryNow(tablesDirectory)
+    for (const name of strayFiles(catalog, disk, tablesDirectory)) disk.removeNow(`${tablesDirectory}/${name}`)
+    const starts = this.starts
+    const jobs: SimJobs = new SimJobs(
+      disk,
+      {
+        flush: (input: never, world) => flush(input, world, tools),
+        compact: (input: never, world) => compact(input, world, tools),
+        check: (input: never, world) => checkTableFile(input, world, tools),
+      },
+      () =>
+        events.after(this.#random.fraction() * jobMsMax, () => {
+          if (this.starts !== starts || !this.isUp || this.#jobs !== jobs) return
+          clock.advanceTo(events.nowMs)
+          jobs.runNext(this.#random)
+          this.#planIteration()
+        }),
+    )
+    this.#jobs = jobs
+    return {
+      directory: tablesDirectory,
+      jobs,
+      random: this.#random.fork(`tables ${starts}`),
+      codec: zstd,
+      ...loadTables(catalog, 0, { firstPartition: 0, endPartition: Limits.partitions }),
+      commit: (edits, unnamed, done) => commitTables(catalog, 1, 0, edits, unnamed, done),
+      reader: 1,
+      readPolicy: undefined,
+      compresses: false,
+      scrubBytesPerSecond: 0,
+      sliceBytesMin: this.#options.sliceBytesMin,
+      buckets: () => this.#buckets,
+      report: () => {},
+    }
+  }
+
+  /** Receives a message. A paused node reads it at the end of the pause. */
+  receive(from: Peer, bytes: Uint8Array, sentMs = this.#options.events.nowMs): void {
+    const run = this.#run
+    if (run === undefined) return
+    this.#whenAwake(run, () => {
+      run.node.receive(from, bytes, this.#options.events.nowMs - sentMs)
+      this.#planIteration()
+    })
+  }
+
+  /** Runs an action on the node's thread, now or at the end of its pause. */
+  act(action: (node: Node) => void): void {
+    const run = this.#run
+    if (run === undefined) return
+    this.#whenAwake(run, () => {
+      action(run.node)
+      this.#planIteration()
+    })
+  }
+
+  /**
+   * Passes a client's request to the node. The time that a request waits during a pause counts
+   * towards its timeout. Requests that have timed out are dropped, like in the host.
+   */
+  request(timeoutMs: number, action: (node: Node, leftMs: number) => void): void {
+    const { events } = this.#options
+    const endMs = events.nowMs + timeoutMs
+    this.act((node) => {
+      if (events.nowMs < endMs) action(node, endMs - events.nowMs)
+    })
+  }
+
+  #whenAwake(run: Run, action: () => void): void {
+    if (this.isPaused) {
+      this.#whilePaused.push(() => {
+        if (this.#run === run) action()
+      })
+      return
+    }
+    this.clock.advanceTo(this.#options.events.nowMs)
+    action()
+  }
+
+  /** Pauses all threads of the node. Messages and requests wait. */
+  pause(forMs: number): void {
+    if (this.isPaused) return
+    this.#pausedUntilMs = this.#options.events.nowMs + forMs
+    this.#options.events.after(forMs, () => {
+      this.clock.advanceTo(this.#options.events.nowMs)
+      for (const action of this.#whilePaused.splice(0)) action()
+      this.#planIteration()
+    })
+  }
+
+  /** Makes one of the next disk calls fail permanently. */
+  failDisk(): void {
+    this.disk.fail({
+      kind: this.#random.pick(['write', 'sync'] as const),
+      error: 'EIO',
+      nth: 1 + this.#random.below(20),
+    })
+  }
+
+  /** Kills the process. Written data stays, even if it is not synced. */
+  kill(): void {
+    this.#end()
+    this.disk.kill(this.#random)
+  }
+
+  /** Stops the process cleanly: the next start knows that no write is missing. */
+  stop(): void {
+    this.node.stop()
+    this.kill()
+    this.#mayMissWrites = false
+  }
+
+  /** Cuts the power. Unsynced data may be lost. */
+  cutPower(): void {
+    this.#end()
+    this.disk.crash(this.#random)
+    this.#catalog.crash(this.#random)
+  }
+
+  get hasSnapshot(): boolean {
+    return this.#snapshot !== undefined
+  }
+
+  /** Copies the disk and the catalog. */
+  takeSnapshot(): void {
+    this.#snapshot = {
+      disk: this.disk.snapshot(),
+      catalog: this.#catalog.snapshot(),
+      actor: this.#actor,
+      mayMissWrites: this.#mayMissWrites,
+    }
+  }
+
+  discardSnapshot(): void {
+    this.#snapshot = undefined
+  }
+
+  /**
+   * Kills the process and restores the snapshot as a copy of the directory, which the node detects.
+   * With `isInPlace`, the whole disk is restored, and the files look like those of the last run.
+   */
+  restoreSnapshot(isInPlace = false): void {
+    assert.ok(this.#snapshot !== undefined, 'There is a copy')
+    if (this.isUp) this.kill()
+    this.disk.restore(this.#snapshot.disk)
+    this.#catalog.restore(this.#snapshot.catalog)
+    this.#actor = this.#snapshot.actor
+    this.#mayMissWrites = this.#snapshot.mayMissWrites
+    this.isRotten = false
+    if (!isInPlace) this.moveDirectory()
+  }
+
+  /** Copies the files of the stopped node to another disk. The node cannot know they are current. */
+  moveDirectory(): void {
+    this.#actor = this.#newActor()
+    this.#directoryId = `${this.starts}`
+    this.#catalog.commit([resyncAllEdit()], () => {})
+  }
+
+  /** Flips some bits of a file. Returns false if all files are empty. */
+  rot(): boolean {
+    const isHit = this.#flipIn('log/0', tablesDirectory)
+    if (isHit) this.isRotten = true
+    return isHit
+  }
+
+  /**
+   * Flips some bits of a table, which the node must detect and repair. False if there is no table.
+   */
+  damageTable(): boolean {
+    return this.#flipIn(tablesDirectory)
+  }
+
+  #flipIn(...directories: readonly string[]): boolean {
+    const paths = directories.flatMap((directory) => this.disk.listNow(directory).map((name) => `${directory}/${name}`))
+    const files = paths.filter((path) => this.disk.sizeOf(path) > 0)
+    if (files.length === 0) return false
+    const path = this.#random.pick(files)
+    for (let left = this.#random.between(1, 8); left > 0; left--)
+      this.disk.flipBit(path, this.#random.below(this.disk.sizeOf(path)), this.#random.below(8))
+    return true
+  }
+
+  /** Whether the node has recovered all lost data. */
+  get isMended(): boolean {
+    const { replicaManager } = this.node
+    return !this.resyncing.some((partition) => replicaManager.isTouched(partition)) && this.damageNoted === 0
+  }
+
+  /**
+   * Partitions that still have to recover lost data, including partitions that this node does not
+   * hold. Partitions without keys may wait until they are read.
+   */
+  get resyncing(): readonly number[] {
+    const { localShards } = this.node
+    return Array.from({ length: Limits.partitions }, (_, partition) => partition).filter((partition) =>
+      localShards.isResyncing(partition),
+    )
+  }
+
+  /** Kills the node and replaces its disk with an empty one. */
+  loseDisk(): void {
+    if (this.isUp) this.kill()
+    this.disk.wipe()
+    this.isRotten = false
+    this.#catalog = new SimCatalog({ random: this.#random.fork(`catalog ${this.starts}`) })
+    this.#founds = undefined
+    this.#hasStarted = false
+    this.#actor = this.#newActor()
+    this.#mayMissWrites = false
+  }
+
+  /** Releases the memory of the process. The node must not be used after that. */
+  dispose(): void {
+    if (this.isUp) this.#end()
+  }
+
+  /** Checks that the hash trees always matched the data. Otherwise, a change was not counted. */
+  checkTrees(): void {
+    this.#checkTrees(this.shard)
+  }
+
+  #checkTrees(shard: Shard): void {
+    const { differences } = shard.store.partitions.trees
+    assert.ok(this.isRotten || differences === 0, `${this.name} had ${differences} trees that did not match its data`)
+  }
+
+  #end(): void {
+    assert.ok(this.#run !== undefined, `${this.name} is up`)
+    const { thread } = this.#run
+    const { shard, memory } = thread
+    if (shard !== undefined) this.#checkTrees(shard)
+    this.#run = undefined
+    giveMemory(memoryPlan, memory, shard?.store.index.chunksTaken ?? Number.POSITIVE_INFINITY)
+    this.#whilePaused.length = 0
+    this.#pausedUntilMs = 0
+  }
+
+  #planTick(run: Run): void {
+    const { events, isSteady } = this.#options
+    events.after(isSteady ? steadyTickMs : tickMs, () => {
+      if (this.#run !== run) return
+      if (!this.isPaused) {
+        this.clock.advanceTo(this.#options.events.nowMs)
+        run.thread.shard?.tick()
+        run.node.tick()
+        this.#planIteration()
+      }
+      this.#planTick(run)
+    })
+  }
+
+  #planIteration(): void {
+    const run = this.#run
+    if (run === undefined || this.#iterationPlanned) return
+    this.#iterationPlanned = true
+    const share = this.#options.isSteady ? 1 : this.#random.fraction()
+    this.#options.events.after(share * iterationMsMax, () => {
+      this.#iterationPlanned = false
+      if (this.#run === run && !this.isPaused) this.#iterate(run)
+      else if (this.#run !== undefined && this.#run !== run) this.#planIteration()
+    })
+  }
+
+  /**
+   * Runs all threads until no frames can move: commands are applied, made durable, and answered.
+   */
+  #iterate(run: Run): void {
+    this.clock.advanceTo(this.#options.events.nowMs)
+    for (let round = 0; this.#run === run; round++) {
+      assert.ok(round < 10_000, "The shard's loop ends")
+      run.links.publish(0)
+      const isMoved = run.links.step()
+      run.thread.shard?.flush()
+      run.links.publish(1)
+      if (!isMoved && run.links.pending === 0) return
+      if (!isMoved) {
+        // The shard accepts no commands now. Its next tick continues.
+        return
+      }
+    }
+  }
+
+  #newActor(): ActorId {
+    return { low: this.#random.u32(), high: this.#random.u32() }
+  }
+}

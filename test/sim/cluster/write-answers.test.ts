@@ -1,0 +1,57 @@
+/** Tests clients that continue from the answers of their own writes, without a read in between. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { ClusterSim } from './cluster-sim.ts'
+import { SimClient } from './sim-client.ts'
+
+/** Returns a cluster without exchanges, with the value "base" on all replicas. */
+function simCluster(seed: string, nodes: number) {
+  const sim = new ClusterSim({ seed, nodes, operations: 0, faults: [], keys: ['key'], exchangeRestMs: 1e9 })
+  const client = new SimClient(sim).start()
+  sim.pass(1000)
+  const replicas = sim.replicasOf('key')
+  const { context } = client.put(replicas[0]!, 'key', 'base', { w: 'all' })
+  return { sim, client, replicas, context }
+}
+
+test('Answers: a writer that continues from its own answer keeps siblings that it has not seen', () => {
+  const { sim, client } = simCluster('answers', 5)
+  // Replicas coordinate writes themselves. Other nodes forward them.
+  for (const at of sim.nodes) {
+    const base = client.put(at, 'key', 'base', { w: 'all' })
+    client.put(at, 'key', 'Ada', { context: base.context, w: 'all' })
+    let bob = client.put(at, 'key', 'Bob 1', { context: base.context, w: 'all' })
+    for (const value of ['Bob 2', 'Bob 3']) {
+      bob = client.put(at, 'key', value, { context: bob.context, w: 'all' })
+      assert.equal(bob.siblings, 2, at.name)
+      assert.deepEqual(client.values(at, 'key'), ['Ada', value], at.name)
+    }
+    client.delete(at, 'key', { context: bob.context, w: 'all' })
+    assert.deepEqual(client.values(at, 'key'), ['Ada'], at.name)
+  }
+})
+
+test('Answers: a replica that missed the last write of a client fetches it before the next write', () => {
+  const { sim, client, replicas, context } = simCluster('answers elsewhere', 3)
+  const [first, , third] = replicas
+  sim.network.cut(first!.name, third!.name)
+  client.put(first!, 'key', 'Ada', { context })
+  const bob = client.put(first!, 'key', 'Bob 1', { context })
+  assert.equal(client.held(third!, 'key'), 'base')
+  const next = client.put(third!, 'key', 'Bob 2', { context: bob.context })
+  assert.equal(next.siblings, 2)
+  assert.deepEqual(client.values(third!, 'key'), ['Ada', 'Bob 2'])
+})
+
+test('Answers: a replica that cannot fetch the last write of a client keeps it as a sibling', () => {
+  const { sim, client, replicas, context } = simCluster('answers alone', 3)
+  const [first, second, third] = replicas
+  for (const other of [first!, second!]) sim.network.cut(other.name, third!.name)
+  client.put(first!, 'key', 'Ada', { context })
+  const bob = client.put(first!, 'key', 'Bob 1', { context })
+  client.put(third!, 'key', 'Bob 2', { context: bob.context, w: 1, timeoutMs: 3000 })
+  assert.equal(client.held(third!, 'key'), 'Bob 2')
+  sim.network.mend()
+  sim.pass(10_000)
+  assert.deepEqual(client.values(first!, 'key', 'all'), ['Ada', 'Bob 1', 'Bob 2'])
+})

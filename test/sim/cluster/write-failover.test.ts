@@ -1,0 +1,443 @@
+/**
+ * Tests writes that the first replica, or all replicas, cannot take: which node takes them, and
+ * what the client receives.
+ */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { type ErrorCode, SunwiseError } from '../../../src/base/errors.ts'
+import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
+import type { WriteAnswer, WriteOptions } from '../../../src/replication/requests.ts'
+import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
+import { Channel, tap } from './message-tap.ts'
+import { SimClient } from './sim-client.ts'
+import type { SimNode } from './sim-node.ts'
+
+/** Disables exchanges. */
+const neverMs = 1e9
+
+type Said = { error: SunwiseError | undefined; answer: WriteAnswer | undefined; isDone: boolean }
+
+function simCluster(
+  seed: string,
+  nodes: number,
+  options: Partial<ClusterSimOptions> = {},
+): { sim: ClusterSim; client: SimClient } {
+  const sim = new ClusterSim({ seed, nodes, operations: 0, faults: [], keys: ['key'], ...options })
+  const client = new SimClient(sim).start()
+  sim.pass(1000)
+  return { sim, client }
+}
+
+function put(sim: ClusterSim, at: SimNode, value: string, options: WriteOptions = {}, key = 'key'): Said {
+  const said: Said = { error: undefined, answer: undefined, isDone: false }
+  at.act(({ coordinator }) =>
+    coordinator.put(
+      sim.bucket,
+      Buffer.from(key),
+      Buffer.from(value),
+      { timeoutMs: 3000, ...options },
+      (error, answer) => Object.assign(said, { error, answer, isDone: true }),
+    ),
+  )
+  assert.ok(sim.passUntil(() => said.isDone, 10_000))
+  return said
+}
+
+function remove(sim: ClusterSim, at: SimNode, options: WriteOptions = {}): Said {
+  const said: Said = { error: undefined, answer: undefined, isDone: false }
+  at.act(({ coordinator }) =>
+    coordinator.delete(sim.bucket, Buffer.from('key'), { timeoutMs: 3000, ...options }, (error, answer) =>
+      Object.assign(said, { error, answer, isDone: true }),
+    ),
+  )
+  assert.ok(sim.passUntil(() => said.isDone, 10_000))
+  return said
+}
+
+/** Makes the node's own shard refuse the next `times` client writes. */
+function refuse(node: SimNode, code: ErrorCode, outcome: 'none' | 'unknown', times = Number.POSITIVE_INFINITY): void {
+  const { localShards } = node.node
+  const write = localShards.write.bind(localShards)
+  let left = times
+  localShards.write = (asked, timeoutMs, done) => {
+    if (left-- > 0) done(new SunwiseError(code, 'Refused by the test', { outcome }), undefined)
+    else write(asked, timeoutMs, done)
+  }
+}
+
+test('Coordinator: the next replica takes a write that the first one refuses', () => {
+  for (const code of ['TABLE_CORRUPT', 'SHARD_UNAVAILABLE', 'DISK_FULL'] as const) {
+    const { sim, client } = simCluster(`next replica ${code}`, 5)
+    const [first, second, third] = sim.replicasOf('key')
+    const other = sim.nodes.find((node) => !sim.replicasOf('key').includes(node))!
+    refuse(first!, code, 'none')
+    for (const [round, at] of [first!, second!, third!, other].entries()) {
+      const { error, answer } = put(sim, at, `${round}`)
+      assert.equal(error, undefined, `${code} at ${at.name}`)
+      assert.equal(answer!.siblings, 1, 'Sequential writes create no siblings after a failover')
+      assert.deepEqual(client.values(other, 'key'), [`${round}`])
+    }
+    refuse(second!, code, 'none')
+    refuse(third!, code, 'none')
+    assert.deepEqual([put(sim, other, 'none').error?.code, put(sim, other, 'none').error?.outcome], [code, 'none'])
+    assert.deepEqual(client.values(other, 'key'), ['3'])
+  }
+})
+
+test('Coordinator: a write with an unknown outcome is not retried on the next replica', () => {
+  const { sim } = simCluster('in doubt', 3)
+  const [first, second, third] = sim.replicasOf('key')
+  refuse(first!, 'DISK_FAILED', 'unknown')
+  let tried = 0
+  for (const { node } of [second!, third!]) {
+    const { localShards } = node
+    const write = localShards.write.bind(localShards)
+    localShards.write = (...asked) => {
+      tried++
+      write(...asked)
+    }
+  }
+  for (const at of [first!, second!]) assert.equal(put(sim, at, 'once').error?.outcome, 'unknown')
+  assert.equal(tried, 0)
+})
+
+test('Coordinator: exactly one of two concurrent creates succeeds, even if a full disk recovers', () => {
+  const outcomes = new Set<string>()
+  for (let delayMs = 0; delayMs < 3; delayMs += 0.25) {
+    const { sim, client } = simCluster(`created once ${delayMs}`, 3)
+    const [first] = sim.replicasOf('key')
+    refuse(first!, 'DISK_FULL', 'none', 1)
+    const ended: (SunwiseError | undefined)[] = []
+    const textOf = (index: number): string => `value ${index}`
+    const spread = new Set<number>()
+    tap(sim, ({ channel, body }) => {
+      const message = channel === Channel.data ? decodePeerMessage(body) : undefined
+      for (const index of [0, 1])
+        if (message?.type === 'write' && Buffer.from(message.set).includes(textOf(index))) spread.add(index)
+      return true
+    })
+    const create = (index: number): void =>
+      first!.act(({ coordinator }) =>
+        coordinator.put(sim.bucket, Buffer.from('key'), Buffer.from(textOf(index)), { ifNoneMatch: '*' }, (error) => {
+          ended[index] = error
+          done++
+        }),
+      )
+    let done = 0
+    create(0)
+    sim.events.after(delayMs, () => create(1))
+    assert.ok(
+      sim.passUntil(() => done === 2, 10_000),
+      'Both creates are answered',
+    )
+    const winner = ended.indexOf(undefined)
+    const loser = ended[1 - winner]
+    // The losing write may have reached other replicas before it was deleted, so a client may have
+    // read it.
+    const outcome = spread.has(1 - winner) ? 'partial' : 'none'
+    assert.deepEqual([loser?.code, loser?.outcome], ['PRECONDITION_FAILED', outcome], `${delayMs} ms apart`)
+    outcomes.add(outcome)
+    for (const at of sim.nodes) assert.deepEqual(client.values(at, 'key'), [textOf(winner)], `${delayMs} ms apart`)
+  }
+  assert.ok(outcomes.has('partial'), 'Some of these creates overlap')
+})
+
+test('Coordinator: a write retries until the nodes agree on the replicas of its key', () => {
+  for (const at of [0, 1]) {
+    const { sim } = simCluster(`begins anew ${at}`, 3)
+    const [first] = sim.replicasOf('key')
+    refuse(first!, 'NOT_READY', 'none', 3)
+    assert.equal(put(sim, sim.replicasOf('key')[at]!, 'value').error, undefined)
+    refuse(first!, 'NOT_READY', 'none')
+    const { error } = put(sim, sim.replicasOf('key')[at]!, 'value', { timeoutMs: 500 })
+    assert.deepEqual([error?.code, error?.outcome], ['NOT_READY', 'none'])
+    for (const { node } of sim.nodes) {
+      assert.ok(sim.passUntil(() => node.quorums.pendingCount === 0, 5000))
+      assert.equal(node.quorums.pendingBytes, 0)
+    }
+  }
+})
+
+test('Coordinator: an unanswered write fails at its deadline, not when its coordinator seems down', () => {
+  const { sim } = simCluster('seems down', 5)
+  const [first] = sim.replicasOf('key')
+  const other = sim.nodes.find((node) => !sim.replicasOf('key').includes(node))!
+  first!.pause(60_000)
+  const began = sim.events.nowMs
+  let error: SunwiseError | undefined
+  other.act(({ coordinator }) =>
+    coordinator.put(sim.bucket, Buffer.from('key'), Buffer.from('value'), { timeoutMs: 30_000 }, (failure) => {
+      error = failure
+    }),
+  )
+  assert.ok(sim.passUntil(() => !other.node.isAlive(first!.nodeId), 25_000))
+  assert.equal(error, undefined, 'The paused node may still apply the write')
+  assert.ok(sim.passUntil(() => error !== undefined, 40_000))
+  assert.deepEqual([error!.code, error!.outcome], ['TIMEOUT', 'unknown'])
+  assert.ok(sim.events.nowMs - began >= 30_000, `${sim.events.nowMs - began} ms`)
+})
+
+/**
+ * Replaces 'before' by 'after' while the first replica is down. It restarts without the new value.
+ */
+function awayForAWrite(seed: string): { sim: ClusterSim; client: SimClient; before: WriteAnswer; after: WriteAnswer } {
+  const { sim, client } = simCluster(seed, 3)
+  const [first, second, third] = sim.replicasOf('key')
+  const before = client.put(second!, 'key', 'before')
+  sim.pass(2000)
+  first!.kill()
+  sim.passUntilNoticed()
+  const after = client.put(second!, 'key', 'after')
+  // Block hints and exchanges, so that nothing repairs it.
+  const { deliver } = sim.network
+  sim.network.deliver = (from, to, bytes) => {
+    if (bytes[0] !== 1 || ![from, to].includes(first!.name)) return deliver(from, to, bytes)
+  }
+  first!.start()
+  const isBack = (): boolean =>
+    first!.node.topology !== undefined && [second!, third!].every(({ node }) => node.isAlive(first!.nodeId))
+  assert.ok(sim.passUntil(isBack, 60_000))
+  assert.equal(client.held(first!, 'key'), 'before')
+  sim.network.deliver = deliver
+  return { sim, client, before, after }
+}
+
+test('Coordinator: a blind write replaces a value that the first replica missed while it was down', () => {
+  const { sim, client } = awayForAWrite('overwrites')
+  const [first, second, third] = sim.replicasOf('key')
+  assert.equal(client.put(third!, 'key', 'later').siblings, 1)
+  assert.equal(client.held(first!, 'key'), 'later', 'The first replica coordinates it')
+  assert.deepEqual(client.values(second!, 'key'), ['later'])
+  client.settle()
+  for (const node of [first!, second!, third!]) assert.equal(client.held(node, 'key'), 'later', node.name)
+})
+
+test('Coordinator: a blind delete removes a value that the first replica missed while it was down', () => {
+  const { sim, client } = awayForAWrite('deletes')
+  const [first, second, third] = sim.replicasOf('key')
+  assert.equal(client.delete(third!, 'key').siblings, 0)
+  assert.deepEqual(client.values(second!, 'key'), [])
+  client.settle()
+  for (const node of [first!, second!, third!])
+    assert.ok(['†', undefined].includes(client.held(node, 'key')), node.name)
+})
+
+test('Coordinator: a sequential blind writer creates no siblings while nodes crash and restart', () => {
+  for (let round = 0; round < 12; round++) {
+    const keys = Array.from({ length: 12 }, (_, index) => `{tag${index}}key`)
+    const sim = new ClusterSim({ seed: `blind ${round}`, nodes: 3 + (round % 3), operations: 0, faults: [], keys })
+    const client = new SimClient(sim).start()
+    sim.pass(1000)
+    const writeAll = (value: string): void => {
+      for (const [index, key] of keys.entries()) {
+        const up = sim.nodes.filter(({ isUp }) => isUp)
+        let said = put(sim, up[(index + round) % up.length]!, value, {}, key)
+        // A node that has just started may not know yet that the others are alive.
+        for (let tries = 0; tries < 100 && said.error?.outcome === 'none'; tries++) {
+          sim.pass(50)
+          said = put(sim, up[(index + round) % up.length]!, value, {}, key)
+        }
+        assert.equal(said.answer?.siblings, 1, `${key} when it is ${value}`)
+        assert.deepEqual(client.values(up[index % up.length]!, key), [value])
+      }
+    }
+    writeAll('first')
+    for (const node of [sim.nodes[round % 3]!, sim.nodes[(round + 1) % 3]!]) {
+      node.kill()
+      sim.passUntilNoticed()
+      writeAll(`without ${node.name}`)
+      node.start()
+      // Continue as soon as another node sees it, long before it has caught up.
+      const others = sim.nodes.filter((other) => other !== node)
+      const isBack = (): boolean =>
+        node.node.topology !== undefined && others.some((other) => other.node.isAlive(node.nodeId))
+      assert.ok(sim.passUntil(isBack, 60_000))
+      writeAll(`${node.name} is back`)
+    }
+  }
+})
+
+test('Coordinator: a blind write creates no siblings after the first replica was paused or cut off', () => {
+  for (const how of ['paused', 'cut off'] as const) {
+    for (const sloppy of [false, true]) {
+      const { sim, client } = simCluster(`${how} ${sloppy}`, 5)
+      const [first, second, third] = sim.replicasOf('key')
+      client.put(first!, 'key', 'before', { w: 'all' })
+      client.settle()
+      const others = sim.nodes.filter((node) => node !== first)
+      if (how === 'paused') first!.pause(40_000)
+      else for (const other of others) sim.network.cut(first!.name, other.name)
+      const knows = ({ node }: SimNode): boolean => node.isAlive(first!.nodeId)
+      assert.ok(sim.passUntil(() => !others.some(knows), 39_000))
+      client.put(third!, 'key', 'after', { sloppy })
+      sim.pass(200)
+      if (how === 'cut off') sim.network.mend()
+      assert.ok(sim.passUntil(() => [second!, third!].some(knows), 100_000))
+      const said = put(sim, [second!, third!].find(knows)!, 'later')
+      assert.equal(said.error, undefined)
+      assert.deepEqual(client.values(third!, 'key'), ['later'], `${how}, sloppy: ${sloppy}`)
+    }
+  }
+})
+
+test('Coordinator: a blind delete removes all values despite a one-way cut between two replicas', () => {
+  const { sim, client } = simCluster('one way is broken', 3, { exchangeRestMs: neverMs })
+  const [first, second, third] = sim.replicasOf('key')
+  const { context } = client.put(third!, 'key', 'before', { w: 'all' })
+  sim.network.cut(second!.name, first!.name)
+  const said = put(sim, second!, 'after', { context: context! })
+  assert.equal(said.error, undefined)
+  sim.pass(10_000)
+  for (const node of [first!, second!]) {
+    for (const other of [first!, second!, third!]) assert.ok(other === node || node.node.isAlive(other.nodeId))
+  }
+  assert.equal(remove(sim, third!).error, undefined)
+  sim.network.mend()
+  sim.pass(10_000)
+  assert.deepEqual(client.values(third!, 'key', 'all'), [])
+})
+
+test('Coordinator: a write that a short network cut hid may stay as a sibling for a few seconds', () => {
+  for (let round = 0; round < 12; round++) {
+    const { sim, client } = simCluster(`short cut ${round}`, 3, { exchangeRestMs: neverMs })
+    const [first, second, third] = sim.replicasOf('key')
+    const { context } = client.put(second!, 'key', 'before', { w: 'all' })
+    for (const other of [second!, third!]) sim.network.cut(first!.name, other.name)
+    assert.equal(put(sim, second!, 'hidden', { context: context! }).error, undefined)
+    sim.pass(200 + round * 100)
+    sim.network.mend()
+    sim.pass(round * 20)
+    client.put(sim.nodes[round % 3]!, 'key', 'soon')
+    const values = client.values(third!, 'key')
+    assert.ok(values.includes('soon'), `Round ${round}: ${values}`)
+    assert.ok(!values.includes('before'), `Round ${round}: ${values}`)
+    sim.pass(3500)
+    client.put(sim.nodes[round % 3]!, 'key', 'later')
+    assert.deepEqual(client.values(third!, 'key'), ['later'], `Round ${round}`)
+  }
+})
+
+test('Coordinator: an acked write leaves a hint for a silent replica long before its deadline', () => {
+  const { sim } = simCluster('silent replica', 3)
+  const [first, second, third] = sim.replicasOf('key')
+  third!.pause(2500)
+  assert.equal(put(sim, first!, 'value', { timeoutMs: 60_000 }).error, undefined)
+  assert.ok(first!.node.quorums.pendingCount > 0)
+  assert.ok(sim.passUntil(() => first!.node.hints.hasPendingFor(third!.nodeId), 1500))
+  assert.equal(second!.node.hints.hasPendingFor(third!.nodeId), false)
+})
+
+test('Coordinator: a precondition is checked against R replicas, not a stale first replica', () => {
+  const { sim, client, before, after } = awayForAWrite('precondition')
+  const [, second, third] = sim.replicasOf('key')
+  const stale = put(sim, third!, 'stale', { ifMatch: [before.etag!] })
+  assert.deepEqual([stale.error?.code, stale.error?.outcome], ['PRECONDITION_FAILED', 'none'])
+  assert.equal(put(sim, third!, 'fresh', { ifMatch: [after.etag!] }).error, undefined)
+  assert.deepEqual(client.values(second!, 'key'), ['fresh'])
+})
+
+test('Coordinator: fallbacks keep a sloppy write while all replicas are down, then hand it over', () => {
+  const { sim, client } = simCluster('all replicas down', 6)
+  const replicas = sim.replicasOf('key')
+  const [asked, another] = sim.nodes.filter((node) => !replicas.includes(node))
+  const { answer: before } = put(sim, asked!, 'before', { w: 'all' })
+  for (const node of replicas) node.kill()
+  sim.passUntilNoticed()
+  const strict = put(sim, asked!, 'strict')
+  assert.deepEqual([strict.error?.code, strict.error?.outcome], ['QUORUM_NOT_MET', 'none'])
+  const conditional = put(sim, asked!, 'conditional', { sloppy: true, ifMatch: [before!.etag!] })
+  assert.deepEqual([conditional.error?.code, conditional.error?.outcome], ['QUORUM_NOT_MET', 'none'])
+  const blind = remove(sim, asked!, { sloppy: true })
+  assert.deepEqual(
+    [blind.error?.code, blind.error?.outcome],
+    ['QUORUM_NOT_MET', 'none'],
+    'A delete that cannot read the key is refused',
+  )
+  const { error, answer } = put(sim, asked!, 'kept', { sloppy: true, context: before!.context })
+  assert.equal(error, undefined)
+  assert.ok(answer!.receipt.sloppy)
+  assert.equal(answer!.receipt.acks, 0)
+  assert.ok(answer!.receipt.nodes!.length >= 2)
+  // One of the fallbacks may be lost.
+  another!.kill()
+  for (const node of replicas) node.start()
+  sim.passUntilNoticed()
+  client.settle()
+  for (const node of replicas) assert.equal(client.held(node, 'key'), 'kept', node.name)
+  const later = put(sim, asked!, 'later')
+  assert.equal(later.answer?.siblings, 1)
+})
+
+test('Coordinator: a sloppy write that failed does not reappear with the next write', () => {
+  const { sim, client } = simCluster('nobody could keep it', 4)
+  const replicas = sim.replicasOf('key')
+  const asked = sim.nodes.find((node) => !replicas.includes(node))!
+  const { answer: before } = put(sim, asked, 'before', { w: 'all' })
+  for (const node of replicas) node.kill()
+  sim.passUntilNoticed()
+  const options = { sloppy: true, w: 1, context: before!.context } as const
+  const { hints } = asked.node
+  const keep = hints.keep
+  hints.keep = (_node, _bucketId, _key, _set, _durability, done) =>
+    done(new SunwiseError('OVERLOADED', 'Refused by the test', { outcome: 'none' }), false)
+  const refused = put(sim, asked, 'refused', options)
+  assert.deepEqual([refused.error?.code, refused.error?.outcome], ['QUORUM_NOT_MET', 'none'])
+  hints.keep = keep
+  assert.equal(put(sim, asked, 'kept', options).answer?.siblings, 1)
+  for (const node of replicas) node.start()
+  sim.passUntilNoticed()
+  client.settle()
+  assert.deepEqual(client.values(replicas[0]!, 'key', 'all'), ['kept'])
+})
+
+test('Coordinator: a write that could not be sent goes to the next replica at once', () => {
+  const { sim, client } = simCluster('returned', 5)
+  const [first] = sim.replicasOf('key')
+  const other = sim.nodes.find((node) => !sim.replicasOf('key').includes(node))!
+  assert.equal(put(sim, other, 'before', { w: 'all' }).error, undefined)
+  first!.kill()
+  // Return the message to its sender, like the transport does when a connection is refused.
+  const { deliver } = sim.network
+  sim.network.deliver = (from, to, bytes) => {
+    const sender = sim.nodes.find(({ name }) => name === from)!
+    if (to === first!.name && bytes[0] === 1) sender.act((node) => node.returned(to, bytes))
+    else deliver(from, to, bytes)
+  }
+  const began = sim.events.nowMs
+  assert.equal(put(sim, other, 'after').error, undefined)
+  assert.deepEqual(client.values(other, 'key'), ['after'])
+  assert.ok(sim.events.nowMs - began < 200, `${sim.events.nowMs - began} ms`)
+})
+
+test('Coordinator: a request does not wait for its deadline after its connection is lost', () => {
+  const { sim, client } = simCluster('broken', 5)
+  const [first, second, third] = sim.replicasOf('key')
+  const other = sim.nodes.find((node) => !sim.replicasOf('key').includes(node))!
+  assert.equal(put(sim, other, 'before', { w: 'all' }).error, undefined)
+  const broken = (node: SimNode): void => {
+    node.kill()
+    // Like the transport, report the lost connection a moment later. Messages sent in between are
+    // lost.
+    sim.events.after(50, () => {
+      for (const each of sim.nodes) if (each.isUp) each.act((member) => member.lost(node.name, true))
+    })
+  }
+  const timed = <Answer>(limitMs: number, work: () => Answer): Answer => {
+    const beganMs = sim.events.nowMs
+    const answer = work()
+    assert.ok(sim.events.nowMs - beganMs < limitMs, `${sim.events.nowMs - beganMs} ms`)
+    return answer
+  }
+  broken(third!)
+  assert.equal(timed(200, () => put(sim, first!, 'two of three', { w: 2 })).error, undefined)
+  third!.start()
+  sim.pass(20_000)
+  broken(second!)
+  assert.deepEqual(
+    timed(500, () => client.values(other, 'key', 'quorum')),
+    ['two of three'],
+  )
+  broken(first!)
+  const { error } = timed(200, () => put(sim, other, 'in doubt', { timeoutMs: 60_000 }))
+  assert.deepEqual([error?.code, error?.outcome], ['TIMEOUT', 'unknown'])
+})
