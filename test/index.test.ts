@@ -652,7 +652,7 @@ test('A list returns a consistent snapshot of each partition of up to 1,000 keys
   const bucket = store.bucket('moments')
   const group = 'group:{moments}:'
   const partition = partitionOfKey(bytesOf(group))
-  // The first page has room for only some keys of the group.
+  // The first page has space for only some keys of the group.
   for (let index = 0, before = 0; before < 900; index++) {
     const filler = `filler ${index}`
     if (partitionOfKey(bytesOf(filler)) >= partition) continue

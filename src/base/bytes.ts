@@ -83,12 +83,12 @@ export class ByteWriter {
   }
 
   u8(value: number): void {
-    this.#room(1)
+    this.#ensureCapacity(1)
     this.#bytes[this.#length++] = value
   }
 
   u16(value: number): void {
-    this.#room(2)
+    this.#ensureCapacity(2)
     const at = this.#length
     this.#bytes[at] = value
     this.#bytes[at + 1] = value >>> 8
@@ -96,7 +96,7 @@ export class ByteWriter {
   }
 
   u32(value: number): void {
-    this.#room(4)
+    this.#ensureCapacity(4)
     const bytes = this.#bytes
     const at = this.#length
     bytes[at] = value
@@ -115,7 +115,7 @@ export class ByteWriter {
 
   /** Writes the bytes without a length. */
   raw(bytes: Uint8Array, start = 0, length: number = bytes.length - start): void {
-    this.#room(length)
+    this.#ensureCapacity(length)
     copyBytes(bytes, start, this.#bytes, this.#length, length)
     this.#length += length
   }
@@ -128,7 +128,7 @@ export class ByteWriter {
 
   /** Writes one byte per character, without a length. */
   rawText(text: string): void {
-    this.#room(text.length)
+    this.#ensureCapacity(text.length)
     for (let index = 0; index < text.length; index++) {
       const code = text.charCodeAt(index)
       assert(code <= 0xff, 'rawText() requires one-byte characters')
@@ -158,7 +158,7 @@ export class ByteWriter {
     if (this.#bytes.length > keptBytesMax) this.#bytes = new Uint8Array(keptBytesMax)
   }
 
-  #room(bytes: number): void {
+  #ensureCapacity(bytes: number): void {
     if (this.#length + bytes <= this.#bytes.length) return
     const grown = new Uint8Array(Math.max(this.#bytes.length * 2, this.#length + bytes))
     grown.set(this.#bytes.subarray(0, this.#length))

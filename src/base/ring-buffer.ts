@@ -14,7 +14,7 @@
  *
  * Each index has 128 bytes of its own, which is a pair of cache lines, because the prefetcher
  * fetches pairs. A side caches the index of the other side. It loads the shared one only if the
- * cached one leaves no room, or once per batch.
+ * cached one leaves no space, or once per batch.
  *
  * A frame starts at a multiple of 8 and does not wrap around the end of the data:
  *

@@ -187,7 +187,7 @@ export class RingProducer {
     if (this.#outbox.isEmpty) return this.#publishCommitted()
     if (this.pump()) return this.#publishCommitted()
     const mustWake = this.#publishCommitted()
-    if (!this.wantRoom()) return mustWake
+    if (!this.requestSpace()) return mustWake
     // The consumer released space before it could see `producerWaits`. Messages published by this
     // second pass are drained after the flag was set, so the consumer will see it. A third pass is
     // not needed.
@@ -201,7 +201,7 @@ export class RingProducer {
    * and after `publish`. Returns true if half is free already: no bell will ring, and either any
    * frame fits or `publish` can move more of the outbox into the ring buffer.
    */
-  wantRoom(): boolean {
+  requestSpace(): boolean {
     Atomics.store(this.#header, HeaderWord.producerWaits, 1)
     this.#readCached = Atomics.load(this.#header, HeaderWord.read)
     const used = (this.#write - this.#readCached) | 0
@@ -225,10 +225,10 @@ export class RingProducer {
     const frameBytes = frameHeaderBytes + pad8(bytes)
     const toEnd = this.#capacityBytes - (this.#write & this.#indexMask)
     const paddingBytes = frameBytes > toEnd ? toEnd : 0
-    const roomMax = this.#capacityBytes - frameBytes - paddingBytes
-    if (((this.#write - this.#readCached) | 0) > roomMax) {
+    const usedBytesMax = this.#capacityBytes - frameBytes - paddingBytes
+    if (((this.#write - this.#readCached) | 0) > usedBytesMax) {
       this.#readCached = Atomics.load(this.#header, HeaderWord.read)
-      if (((this.#write - this.#readCached) | 0) > roomMax) return -1
+      if (((this.#write - this.#readCached) | 0) > usedBytesMax) return -1
     }
     // The padding is unpublished too. If the reservation is dropped, the next one overwrites it.
     if (paddingBytes > 0) this.#writeFrameHeader(this.#write, FrameKind.padding, paddingBytes - frameHeaderBytes)

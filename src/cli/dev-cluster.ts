@@ -73,7 +73,7 @@ function checkSettings({ settings }: CommandContext, count: number): void {
   if (http.port !== 0 && http.port + count - 1 > 65_535)
     throw new SunwiseError(
       'BAD_CONFIG',
-      `--http ${formatAddress(http)} leaves no room for ${count} consecutive ports; choose a lower port`,
+      `--http ${formatAddress(http)} does not leave ${count} consecutive ports; choose a lower port`,
     )
   if (existsSync(join(dataDir!, nameOf(count))))
     throw new SunwiseError(

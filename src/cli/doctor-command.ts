@@ -168,7 +168,7 @@ function checkSpace(directory: string): Verdict {
   // File systems on a network or in memory: nfs, smb2, tmpfs.
   const kind = { 26985: 'NFS', [0xfe534d42]: 'SMB', 16914836: 'tmpfs' }[type]
   if (bytes < FREE_BYTES_MIN) {
-    const advice = `make room: at least ${formatBytes(FREE_BYTES_MIN)} should be free`
+    const advice = `free some space: at least ${formatBytes(FREE_BYTES_MIN)} should be free`
     return { check, state: bytes < FREE_BYTES_MIN / 16 ? 'bad' : 'warning', detail: formatBytes(bytes), advice }
   }
   if (kind !== undefined) {

@@ -160,7 +160,7 @@ export class Lists {
   /** Drops unused key orders and reports the memory of the others to the store. */
   tick(): void {
     this.#orders.forget(this.#options.monotonicMs())
-    this.#options.store.room.listBytes = this.#orders.bytes
+    this.#options.store.budget.listBytes = this.#orders.bytes
   }
 
   /** Answers a list or makes it wait. Returns the number of records checked. */
@@ -176,7 +176,7 @@ export class Lists {
       const partition = partitions[index]!
       const isFirst = index === 0
       const staysWhole = wanted.wholePartitions && after === undefined
-      const room = staysWhole ? Math.max(limit - chosen.length, Limits.listWholeKeysMax) : limit - chosen.length
+      const capacity = staysWhole ? Math.max(limit - chosen.length, Limits.listWholeKeysMax) : limit - chosen.length
       // Ask for one extra key, to find out whether the partition has more.
       const range: KeyRange = {
         bucketId,
@@ -184,7 +184,7 @@ export class Lists {
         after,
         nowMs,
         withDead: isMerged,
-        limit: room + 1,
+        limit: capacity + 1,
         visitsMax: Math.max(1, Math.min(partitionVisitsMax, visitsMax - visited)),
         bytesMax: wanted.bytesMax,
       }
@@ -220,7 +220,7 @@ export class Lists {
       }
       visited += page.visits + visitsPerPartition
       const before = chosen.length
-      const isWhole = staysWhole && page.stoppedAt === undefined && page.records.length <= room
+      const isWhole = staysWhole && page.stoppedAt === undefined && page.records.length <= capacity
       // A partition that does not fit starts the next answer, which has the most space.
       if (staysWhole && !isFirst && !(isWhole && bytes + sizeOf(page, wanted) <= wanted.bytesMax)) break
       for (const record of page.records) {

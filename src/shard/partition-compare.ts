@@ -119,7 +119,7 @@ export class PartitionCompare {
       throw new SunwiseError('NOT_READY', `Partition ${partition} has lost data since it was compared`)
     }
     if (!this.#store.partitions.joinDotSet(partition, this.#decoded(reader.raw(reader.remaining)))) {
-      throw new SunwiseError('OVERLOADED', 'The log has no room just now; try again')
+      throw new SunwiseError('OVERLOADED', 'The log has no space just now; try again')
     }
     return nothing
   }

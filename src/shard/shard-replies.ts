@@ -84,7 +84,7 @@ export class ShardReplies {
   }
 
   /** Whether the buffer for waiting replies is almost full. */
-  get isScarce(): boolean {
+  get isNearlyFull(): boolean {
     return this.#tail - this.#head >= pendingMax - 1024
   }
 
@@ -239,7 +239,7 @@ export class ShardReplies {
     i32[word + 3] = count
     i32[word + 4] = present.low
     i32[word + 5] = present.high
-    i32[word + 6] = errorNumber === storeFullNumber ? this.#store.room.memoryMiBWanted : expiresAtMs
+    i32[word + 6] = errorNumber === storeFullNumber ? this.#store.budget.memoryMiBWanted : expiresAtMs
     i32[word + 7] = highHalf(expiresAtMs)
     for (const [index, entry] of shown.vector.entries()) this.#putEntry(i32, word + 8 + index * 4, entry, 0)
     if (shown.dot !== undefined) this.#putEntry(i32, word + 4 + count * 4, shown.dot, dotBit)

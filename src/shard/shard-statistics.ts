@@ -31,7 +31,7 @@ export function publishStatistics(control: Int32Array, store: Store, counts: Sha
   control[ControlWord.shardThreadReads] = counts.shardThreadReads
   control[ControlWord.logKiB] = Math.floor(store.log.bytesWritten / 1024)
   control[ControlWord.diskFullMet] = store.spaceErrors
-  control[ControlWord.writeRefusal] = WriteRefusal[store.room.writeRefusal ?? 'none']
+  control[ControlWord.writeRefusal] = WriteRefusal[store.budget.writeRefusal ?? 'none']
   control[ControlWord.treeChecks] = store.partitions.trees.checks
   control[ControlWord.treeDifferences] = store.partitions.trees.differences
   const { tables } = store

@@ -147,7 +147,7 @@ export class Shard {
   get canAccept(): boolean {
     return (
       !this.#waiting.hasParked &&
-      !this.#answers.isScarce &&
+      !this.#answers.isNearlyFull &&
       !this.#isFullOfCold &&
       !this.#isDelayed &&
       this.store.canAccept
@@ -156,8 +156,8 @@ export class Shard {
 
   /** Whether the shard waits for the disk or a job. Further iterations do not help until that ends. */
   get waitsForOthers(): boolean {
-    const { log, room, waitsForJob } = this.store
-    const waitsForLogFile = log.isPreparing && !room.mayContinue
+    const { log, budget, waitsForJob } = this.store
+    const waitsForLogFile = log.isPreparing && !budget.mayContinue
     return this.#isDelayed || this.#isFullOfCold || waitsForJob || waitsForLogFile
   }
 
@@ -218,7 +218,7 @@ export class Shard {
   flush(): void {
     this.store.flush()
     this.#partitions.answerTracking()
-    this.#isDelayed = this.store.room.isDelayed(this.#clock.monotonicMs())
+    this.#isDelayed = this.store.budget.isDelayed(this.#clock.monotonicMs())
     if (this.#waiting.retryParked()) this.store.flush()
     this.#lists.step()
     this.store.passes.advance(this.#events.resumed)
@@ -774,7 +774,7 @@ export class Shard {
   /** Handles a command whose record found no space. It is parked if waiting will help. */
   #parkOrRefuse(thread: number, requestId: number, u8: Uint8Array, start: number): void {
     const refusal = this.store.refusal!
-    if (refusal.code === 'OVERLOADED' && this.store.room.willCome()) this.#waiting.park(thread, u8, start)
+    if (refusal.code === 'OVERLOADED' && this.store.budget.willFreeSpace()) this.#waiting.park(thread, u8, start)
     else this.#refuse(thread, requestId, refusal)
   }
 

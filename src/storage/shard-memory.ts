@@ -27,7 +27,7 @@ export const ControlWord = {
    */
   mayHoldUnsynced: 2,
   /**
-   * 1: the disk has no room for growth. The node thread writes this word and the next four
+   * 1: the disk has no space for growth. The node thread writes this word and the next four
    * (disk-reserve.ts). `diskVersion` changes when writes that wait for space should be retried.
    */
   diskFull: 3,
@@ -35,7 +35,7 @@ export const ControlWord = {
   diskFreeKiB: 5,
   diskReserveKiB: 6,
   /** 1: compactions must fit into the space that is left. */
-  diskScarce: 7,
+  diskLow: 7,
   /**
    * 1: the files of this shard may be older than what the node last wrote, so the next write needs
    * a new actor. The node thread sets it. The node thread clears it, or the shard thread does when
@@ -134,7 +134,7 @@ export type ShardMemory = {
 /** How a shard's budget is divided. */
 export type ShardPlan = {
   readonly segmentBytes: number
-  /** Number of segments reserved. It exceeds the budget, so that recovery always has room. */
+  /** Number of segments reserved. It exceeds the budget, so that recovery always has space. */
   readonly segments: number
   readonly chunksMax: number
   /** Maximum bytes of segments, index and directories together. */

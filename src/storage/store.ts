@@ -2,7 +2,7 @@
  * The store of one shard. It combines the memtable (arena and index), the commit log, the recycler
  * and the tables.
  *
- * To write, the shard thread finds the key, allocates room for the new record, encodes the record
+ * To write, the shard thread finds the key, allocates space for the new record, encodes the record
  * there and stages it. `flush` writes the open group to the log, syncs if a staged record requires
  * it, and publishes the records in order.
  *
@@ -45,8 +45,8 @@ import { ShardPartitions } from './partitions/shard-partitions.ts'
 import { decodeRecord, recordBucket, recordBytesAt, recordHeaderBytes, recordKeyBytes, recordSlot } from './record.ts'
 import { ControlWord, type ShardMemory } from './shard-memory.ts'
 import { Flusher } from './space/flusher.ts'
+import { type AllocationKind, MemoryBudget } from './space/memory-budget.ts'
 import { Recycler } from './space/recycler.ts'
-import { type AllocationKind, StoreRoom } from './space/store-room.ts'
 import { type LoadedBlock, Seek } from './tables/table-finder.ts'
 import { Tables, type TablesOptions } from './tables/tables.ts'
 
@@ -140,7 +140,7 @@ export class Store {
   readonly partitions: ShardPartitions
 
   readonly recycler: Recycler
-  readonly room: StoreRoom
+  readonly budget: MemoryBudget
   readonly sweep: ExpirySweep
   readonly pin: FilePin
 
@@ -175,7 +175,7 @@ export class Store {
     this.passes = new PartitionPasses(this)
     this.partitions = new ShardPartitions(this)
     this.recycler = new Recycler(this)
-    this.room = new StoreRoom(this)
+    this.budget = new MemoryBudget(this)
     this.sweep = new ExpirySweep(this)
     this.pin = new FilePin(this)
     this.tables = new Tables(options.tables, this)
@@ -236,7 +236,7 @@ export class Store {
   get canAccept(): boolean {
     const log = this.log
     if (log.failure !== undefined) return true
-    return !this.staged.isScarce && log.openBytes < openBytesMax && this.room.mayContinue
+    return !this.staged.isNearlyFull && log.openBytes < openBytesMax && this.budget.mayContinue
   }
 
   /**
@@ -311,14 +311,14 @@ export class Store {
           // reused.
           sequenceMax: Math.max(log!.sequenceMax, this.tables.flushedThrough),
           preallocate: this.options.preallocate,
-          mayTakeSegment: () => this.log.segmentsUsed < this.room.segmentsAllowed(),
+          mayTakeSegment: () => this.log.segmentsUsed < this.budget.segmentsAllowed(),
           segmentHead: (previousSequence, previousBytes, oldestSequence) =>
             segmentHead(this, previousSequence, previousBytes, oldestSequence),
         })
         this.#positions[ControlWord.recoveredPosition / 2] = this.#log.syncedPosition
         this.#positions[ControlWord.syncedPosition / 2] = this.#log.syncedPosition
         this.#flusher = new Flusher(this, this.tables)
-        this.room.begin({ log: this.#log, tables: this.tables, flusher: this.#flusher })
+        this.budget.begin({ log: this.#log, tables: this.tables, flusher: this.#flusher })
         this.partitions.noteDamage()
         for (const partition of this.options.resyncList ?? []) this.partitions.ensureResync(partition)
         progress(records)
@@ -391,7 +391,7 @@ export class Store {
    * Call it after `find` returned 0. Returns the record's address, or:
    *
    *    0   no table has the key
-   *   -1   no room, see `refusal`
+   *   -1   no space, see `refusal`
    *   -2   a block must be read first: call `TableReads.load`, retry with all blocks in `loaded`
    *
    * With `isForDelete` a full disk does not prevent the copy.
@@ -457,15 +457,15 @@ export class Store {
     return this.partitions.dotSets.dotSetOf(partition)
   }
 
-  // Allocate room for the new record.
+  // Allocate space for the new record.
 
   /**
-   * Allocates room for a record of `bytes` in the open group and returns its address. Returns 0 and
-   * sets `refusal` if there is no room. `growthBytes` is the increase in live data.
+   * Allocates space for a record of `bytes` in the open group and returns its address. Returns 0 and
+   * sets `refusal` if there is no space. `growthBytes` is the increase in live data.
    */
   allocate(bytes: number, growthBytes: number, purpose: AllocationKind): number {
     const log = this.log
-    this.refusal = log.failure ?? this.room.refusal(bytes, growthBytes, purpose)
+    this.refusal = log.failure ?? this.budget.refusal(bytes, growthBytes, purpose)
     if (this.refusal !== undefined) return 0
     const groupsBefore = log.groups
     let address = 0
@@ -490,7 +490,7 @@ export class Store {
 
   /**
    * Writes new actors into the open group, ahead of the first record that may name them. False if
-   * there is no room.
+   * there is no space.
    */
   #defineActors(): boolean {
     const { defined, count } = this.actors
@@ -502,7 +502,7 @@ export class Store {
 
   /**
    * Reserves timestamps in the open group, ahead of the first record that uses one. False if there
-   * is no room.
+   * is no space.
    */
   #reserveTimestamps(): boolean {
     const through = this.times.wanted
@@ -514,7 +514,7 @@ export class Store {
 
   /**
    * Writes a control record about partitions into the open group, after the actors that it names.
-   * False if there is no room.
+   * False if there is no space.
    */
   logControl(encode: () => Uint8Array): boolean {
     const log = this.log
@@ -531,7 +531,7 @@ export class Store {
     return true
   }
 
-  /** Writes a control record into the open group. False if there is no room. */
+  /** Writes a control record into the open group. False if there is no space. */
   #appendControl(record: Uint8Array): boolean {
     const address = this.log.append(record.length)
     if (address === 0) return false
@@ -720,7 +720,7 @@ export class Store {
       this.index.replaceFound(address)
     } else {
       const inserted = this.index.insert(partition, hash, address)
-      assert(inserted, 'The index must have room for every accepted write')
+      assert(inserted, 'The index must have space for every accepted write')
     }
     this.live.add(address)
     return old
@@ -798,11 +798,11 @@ export class Store {
     this.partitions.trees.tick(monotonicMs)
     this.partitions.dropped.step()
     this.tables.step(monotonicMs, epochMs, removalMs, {
-      roomBytes: this.room.diskBytes,
-      isScarce: Atomics.load(this.#control, ControlWord.diskScarce) === 1,
-      isFull: this.room.isDiskFull,
+      freeBytes: this.budget.diskBytes,
+      isLowOnSpace: Atomics.load(this.#control, ControlWord.diskLow) === 1,
+      isFull: this.budget.isDiskFull,
     })
-    this.room.growCaches(monotonicMs)
+    this.budget.growCaches(monotonicMs)
     this.#noteFull()
     // Recycling and flushing exclude each other. A recycling pass that has begun ends first.
     if (!this.recycler.isBusy) {
@@ -823,10 +823,10 @@ export class Store {
     this.tables.retrySpace()
   }
 
-  /** Reports once that tables leave no room to grow. */
+  /** Reports once that tables leave no space to grow. */
   #noteFull(): void {
-    const isFull = this.room.isFullOfTables
-    if (isFull && !this.#wasFull) this.options.tables.report(this.room.fullOfTables())
+    const isFull = this.budget.isFullOfTables
+    if (isFull && !this.#wasFull) this.options.tables.report(this.budget.fullOfTables())
     this.#wasFull = isFull
   }
 

@@ -14,7 +14,7 @@ export class ActorRegistry implements ActorTable {
   readonly #indexOf = new Map<number, Map<number, ActorIndex>>()
 
   /**
-   * Returns the index of an actor, and assigns one if it is new. Returns -1 if there is no room.
+   * Returns the index of an actor, and assigns one if it is new. Returns -1 if there is no space.
    */
   readonly indexOf = (low: number, high: number): ActorIndex => {
     let byLow = this.#indexOf.get(high)

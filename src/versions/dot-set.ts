@@ -50,12 +50,12 @@ const keptWordsMax = 32
 /** A run of dots of one actor, from `first` to `last` inclusive. */
 export type DotRange = { readonly actor: ActorIndex; readonly first: number; readonly last: number }
 
-/** Why bytes are not a dot set. `actor`: the actor table has no room for one of its actors. */
+/** Why bytes are not a dot set. `actor`: the actor table has no space for one of its actors. */
 export type DotSetFault = 'version' | 'length' | 'order' | 'form' | 'actor'
 
 /**
  * Returns the index of the actor with a 64-bit id, and assigns one if it is new. Negative if there
- * is no room.
+ * is no space.
  */
 export type ActorIndexer = (low: number, high: number) => ActorIndex
 

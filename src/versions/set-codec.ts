@@ -40,7 +40,7 @@ const flagsKnown = Flag.tombstone | Flag.expiry | Flag.timestamp
 /** Encoded as an empty content type. */
 const defaultContentType = 'application/octet-stream'
 
-/** Why bytes are not a version set. `actor`: the actor table has no room for one of its actors. */
+/** Why bytes are not a version set. `actor`: the actor table has no space for one of its actors. */
 export type SetFault = 'version' | 'length' | 'order' | 'form' | 'actor'
 
 type Id = { readonly low: number; readonly high: number }

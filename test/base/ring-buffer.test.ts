@@ -71,7 +71,7 @@ test('createRing() uses the documented layout of header, frames, padding and pie
   assert.equal(header[96], 1)
   consumer.awake()
   assert.equal(header[96], 0)
-  assert.equal(producer.wantRoom(), true)
+  assert.equal(producer.requestSpace(), true)
 
   // A message of 40 bytes in pieces of at most 24 bytes: the prefix and 16 bytes, then 24.
   assert.ok(
@@ -170,7 +170,7 @@ test('RingProducer refuses misuse: too many bytes, commit without or beyond a re
   assert.throws(() => producer.send(new Uint8Array(4), 3, 2), AssertionError)
 })
 
-test('RingProducer.reserve() fills the ring buffer completely, then returns -1 until room is released', () => {
+test('RingProducer.reserve() fills the ring buffer completely, then returns -1 until space is released', () => {
   const { producer, consumer } = pairOf(128, 0)
   for (let frame = 0; frame < 4; frame++) {
     assert.ok(producer.reserve(24) >= 0)
@@ -179,7 +179,7 @@ test('RingProducer.reserve() fills the ring buffer completely, then returns -1 u
   assert.equal(producer.reserve(0), -1)
   assert.equal(producer.reserveOrQueue(0), -1, 'there is no outbox')
   producer.publish()
-  assert.equal(producer.wantRoom(), false)
+  assert.equal(producer.requestSpace(), false)
   assert.equal(consumer.mustWakeProducer(), false, 'the ring buffer is still full')
   assert.equal(consumer.drain(nothing, 1), 1)
   assert.equal(consumer.mustWakeProducer(), false, 'three quarters are still used')
@@ -187,7 +187,7 @@ test('RingProducer.reserve() fills the ring buffer completely, then returns -1 u
   assert.equal(consumer.drain(nothing, 1), 1)
   assert.equal(consumer.mustWakeProducer(), true)
   assert.equal(consumer.mustWakeProducer(), false, 'once')
-  assert.equal(producer.wantRoom(), true)
+  assert.equal(producer.requestSpace(), true)
 })
 
 test('RingProducer drops an uncommitted reservation and its padding', () => {
@@ -248,7 +248,7 @@ test('RingConsumer.drain() delivers at most framesMax frames, all published befo
   assert.throws(() => consumer.drain(() => consumer.drain(nothing, 1), 1), /own handler/)
 })
 
-test('RingConsumer.drain() releases room after every eighth of the ring buffer', () => {
+test('RingConsumer.drain() releases space after every eighth of the ring buffer', () => {
   const { producer, consumer } = pairOf(1024)
   for (let index = 0; index < 32; index++) {
     producer.reserve(24)
@@ -257,12 +257,12 @@ test('RingConsumer.drain() releases room after every eighth of the ring buffer',
   producer.publish()
   assert.equal(producer.reserve(0), -1)
   let handled = 0
-  let firstRoom = 0
+  let firstFree = 0
   consumer.drain(() => {
     handled++
-    if (firstRoom === 0 && producer.reserve(24) >= 0) firstRoom = handled
+    if (firstFree === 0 && producer.reserve(24) >= 0) firstFree = handled
   }, 100)
-  assert.equal(firstRoom, 5, 'four frames of 32 bytes are an eighth')
+  assert.equal(firstFree, 5, 'four frames of 32 bytes are an eighth')
 })
 
 test('RingConsumer neither loses nor repeats a message when the handler throws', () => {
@@ -402,7 +402,7 @@ test('A ring buffer behaves as a queue for any run of reservations, publications
             if (step.bytes > frameBytesMaxOf(capacityBytes) && outboxBytesMax === 0) break
             const start = step.does === 'reserve' ? producer.reserve(step.bytes) : producer.reserveOrQueue(step.bytes)
             if (start < 0) {
-              assert.ok(taken < committed.length, 'an empty ring buffer has room')
+              assert.ok(taken < committed.length, 'an empty ring buffer has space')
               break
             }
             if (step.does === 'abandon') break
@@ -620,18 +620,18 @@ test('The producer misses no wakeup when one side interrupts the other at any at
   assert.ok(points >= 10, `only ${points} points`)
 })
 
-test('RingProducer.wantRoom() reports room or a wakeup follows, whenever the consumer drains', () => {
+test('RingProducer.requestSpace() reports space or a wakeup follows, whenever the consumer drains', () => {
   let points = 0
   for (let step = 0; ; step++) {
     const { producer, consumer } = pairOf(128)
     while (producer.reserve(24) >= 0) producer.commit()
     producer.publish()
-    let hasRoom = false
+    let hasCapacity = false
     let hasBell = false
     const didIntrude = intrude(
       step,
       () => {
-        hasRoom = producer.wantRoom()
+        hasCapacity = producer.requestSpace()
       },
       () => {
         consumer.drain(nothing, 100)
@@ -640,7 +640,7 @@ test('RingProducer.wantRoom() reports room or a wakeup follows, whenever the con
     )
     if (!didIntrude) break
     points++
-    assert.ok(hasRoom || hasBell, `the producer got neither space nor a wake-up, at access ${step}`)
+    assert.ok(hasCapacity || hasBell, `the producer got neither space nor a wake-up, at access ${step}`)
   }
   assert.ok(points >= 2, `only ${points} points`)
 })

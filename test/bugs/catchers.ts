@@ -34,7 +34,7 @@ export const topologyLogAgrees = topologyLogTest(
 export const topologyLogCrashes = topologyLogTest('a cluster grows and shrinks despite a crash at any message or save')
 export const ioError = faultTest('an i/o error of any call loses nothing that was promised (sync)')
 export const diskFull = faultTest(
-  'a disk that stays full serves reads, and takes writes when there is room again (sync)',
+  'a disk that stays full serves reads, and takes writes when there is space again (sync)',
 )
 export const certificateTest = (name: string) => ({
   file: 'test/host/peer/peer-certificates.test.ts',

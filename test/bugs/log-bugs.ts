@@ -167,7 +167,7 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
-    name: 'waits for copies that have no room',
+    name: 'waits for copies that have no space',
     hasSwitch: true,
     test: {
       file: 'test/storage/log/log-succession.test.ts',

@@ -13,16 +13,7 @@ import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import { PeerCalls } from '../../src/replication/replica/peer-calls.ts'
 import { ReplicaServer } from '../../src/replication/replica/replica-server.ts'
 import type { Bug } from './bug.ts'
-import {
-  allFaults,
-  bucketsTest,
-  clusterSimTest,
-  exchangesTest,
-  fallbacks,
-  hintStoreTest,
-  ledgerTest,
-  regression,
-} from './catchers.ts'
+import { allFaults, bucketsTest, clusterSimTest, exchangesTest, fallbacks, hintStoreTest, ledgerTest, regression } from './catchers.ts'
 import { during, overriding, stubIf, withOptions, wrap } from './inject.ts'
 
 const restoredDisks = (name: string) => ({
@@ -131,7 +122,7 @@ export const bugs: readonly Bug[] = [
     test: exchangesTest('pairs for moves, dirty pairs and all others take turns'),
   },
   {
-    name: 'drops a hint for lack of room without marking the pair dirty',
+    name: 'drops a hint for lack of space without marking the pair dirty',
     plant: () => stubIf(during(HintStore, 'missed'), RepairTracker, 'markDirty', undefined),
     test: hintStoreTest("beyond its bytes a replica's hint is dropped and counted, a fallback's refused"),
     foundBySeed: 1_000_119,

@@ -31,7 +31,7 @@ export const bugs: readonly Bug[] = [
       })),
     test: {
       file: 'test/storage/space/disk-full-recovery.test.ts',
-      name: '2 shards fill a disk of 4096 KiB with a reserve of 128: growth is refused, deletes succeed, compactions make room, writes are accepted again',
+      name: '2 shards fill a disk of 4096 KiB with a reserve of 128: growth is refused, deletes succeed, compactions free space, writes are accepted again',
     },
   },
   {
@@ -53,7 +53,7 @@ export const bugs: readonly Bug[] = [
         original(rows, stats, { ...state, hiddenRecords: undefined }, ...rest),
       )
     },
-    test: fullDisk('Deletes make room on a full disk even if all tombstones fit into memory'),
+    test: fullDisk('Deletes free space on a full disk even if all tombstones fit into memory'),
   },
   {
     name: 'drops keys from tables before their deletes are synced',

@@ -26,7 +26,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'forgets that a session token dropped keys',
     hasSwitch: true,
-    test: sessionsTest('guarantees hold when the token has room for only a few keys'),
+    test: sessionsTest('guarantees hold when the token has space for only a few keys'),
   },
   {
     name: 'forgets earlier writes of a session that a replica missed',

@@ -666,7 +666,7 @@ test('dev --nodes refuses invalid options before it starts a server', async () =
     [['--nodes', 'two'], /expected a number from 1 to 9/],
     [['--nodes', '2', '--peer', '127.0.0.1:0'], /cannot be combined with --peer, --join/],
     [['--nodes', '2', '--zone', 'a'], /cannot be combined with --peer, --join/],
-    [['--nodes', '3', '--http', '127.0.0.1:65534'], /leaves no room for 3 consecutive ports/],
+    [['--nodes', '3', '--http', '127.0.0.1:65534'], /does not leave 3 consecutive ports/],
     [['--nodes', '2', '--data-dir', directory], /has more nodes than 2/],
   ]
   for (const [words, why] of refused) {

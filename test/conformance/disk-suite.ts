@@ -25,7 +25,7 @@ export type DiskUnderTest = {
    * whose syncs fail. Undefined if this disk cannot produce the error.
    */
   readonly broken?: (what: 'space' | 'write' | 'sync') => DiskFile | undefined
-  /** Returns a disk without room for a file `full` of 1 MiB. */
+  /** Returns a disk without space for a file `full` of 1 MiB. */
   readonly full?: () => Disk | undefined
 }
 
@@ -149,7 +149,7 @@ export function diskSuite(name: string, makeDisk: DiskMaker): void {
     }
   })
 
-  on('create() says DISK_FULL where there is no room', async (under, t) => {
+  on('create() says DISK_FULL where there is no space', async (under, t) => {
     const disk = under.full?.()
     if (disk === undefined) return t.skip('no full disk here')
     await assert.rejects(created({ ...under, disk }, 'full', 1024 * 1024), isCoded('DISK_FULL', 'full'))

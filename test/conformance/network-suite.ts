@@ -122,7 +122,7 @@ export function networkSuite(name: string, makeNetwork: (t: TestContext) => Prom
       came.sort((one, other) => one - other),
       taken,
     )
-    assert.ok(a.network.send(b.address, messageOf(number, length), 'bulk'), 'There is room again')
+    assert.ok(a.network.send(b.address, messageOf(number, length), 'bulk'), 'There is space again')
   })
 
   test(`${name}: a node that was down is reached again, and nothing comes twice`, async (t) => {

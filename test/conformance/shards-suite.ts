@@ -97,7 +97,7 @@ export function shardsSuite(name: string, makeShards: (t: TestContext) => Shards
     for (const frame of frames) assert.ok(send(shards, 1, frame))
     shards.publish()
     const taken: Uint8Array[] = []
-    // A frame larger than the queue between threads arrives in pieces, as room becomes available.
+    // A frame larger than the queue between threads arrives in pieces, as space becomes available.
     for (let iterations = 0; taken.length < frames.length; iterations++) {
       taken.push(...take(1))
       shards.publish()
@@ -138,7 +138,7 @@ export function shardsSuite(name: string, makeShards: (t: TestContext) => Shards
     assertFrames(take(0), frames)
   })
 
-  on('a full queue refuses and loses nothing, and takes frames again when there is room', (under) => {
+  on('a full queue refuses and loses nothing, and takes frames again when there is space', (under) => {
     const { shards, take, tooManyBytes } = under
     const bytes = Math.floor(tooManyBytes / 64)
     const frames: Uint8Array[] = []

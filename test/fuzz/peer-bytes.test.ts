@@ -58,15 +58,15 @@ function mend(bytes: Uint8Array): void {
   }
 }
 
-const roomBytes = 2 ** 16
+const budgetBytes = 2 ** 16
 const messageBytesMax = 10_000
 
 /** Returns a summary of what a connection reads from these pieces. */
 function readAll(pieces: readonly Uint8Array[]): string {
-  const room = new ByteBudget(roomBytes)
-  const decoder = new FrameDecoder(8192, room)
+  const budget = new ByteBudget(budgetBytes)
+  const decoder = new FrameDecoder(8192, budget)
   decoder.version = 1
-  const messages = new MessageReader(messageBytesMax, room)
+  const messages = new MessageReader(messageBytesMax, budget)
   let frames = 0
   let heard = 0
   let fault: FrameFault | undefined
@@ -85,7 +85,7 @@ function readAll(pieces: readonly Uint8Array[]): string {
   }
   messages.end()
   decoder.end()
-  assert.equal(room.bytes, 0, 'All memory is released')
+  assert.equal(budget.bytes, 0, 'All memory is released')
   return fault === undefined && frames > 0 ? `${frames} frames, ${heard}` : `${fault} after ${frames}, ${heard}`
 }
 

@@ -29,7 +29,7 @@ test('planShard() allows for every log segment on disk, whatever the current bud
   assert.equal(now.budgetBytes, 64 * MiB)
 })
 
-test('segmentBytesOf(): a record has room for the versions that all replicas may accept', () => {
+test('segmentBytesOf(): a record has space for the versions that all replicas may accept', () => {
   for (const valueBytesMax of [1000, MiB, 1.1 * MiB, 3 * MiB, 9 * MiB, Limits.valueBytesMax]) {
     const least = 64 * Math.max(valueBytesMax, MiB)
     const records = [1, 2, 8, 100].flatMap((times) =>

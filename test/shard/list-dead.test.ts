@@ -26,7 +26,7 @@ test('A list over many deleted keys ends pages early, and its cursor leads to al
     flush: (input: never, world) => flush(input, world, tools),
     // A compaction would remove the deleted keys.
     compact: () => {
-      throw new SunwiseError('DISK_FULL', 'No room for a compaction')
+      throw new SunwiseError('DISK_FULL', 'No space for a compaction')
     },
   })
   const clock = new SimClock()

@@ -122,7 +122,7 @@ test('Lists of large hash tags miss no key and invent none while keys are writte
       assert.deepEqual([...names.difference(ever)], [], `${where}: keys were not there`)
       change(2000)
     }
-    assert.ok(rig.store.room.listBytes > 0, `Seed ${seed}: a page took the order of a partition`)
+    assert.ok(rig.store.budget.listBytes > 0, `Seed ${seed}: a page took the order of a partition`)
     flushes += rig.store.tables.flushes
   }
   assert.ok(iterations > 5 && flushes > 3, `${iterations} iterations for one page, ${flushes} flushes`)

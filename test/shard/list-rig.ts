@@ -57,7 +57,7 @@ export class ListRig {
     this.#jobs = new SimJobs(this.disk, {
       flush: (input: never, world) => flush(input, world, tools),
       compact: (input: never, world) => {
-        if (!mayCompact) throw new SunwiseError('DISK_FULL', 'No room for a compaction')
+        if (!mayCompact) throw new SunwiseError('DISK_FULL', 'No space for a compaction')
         return compact(input, world, tools)
       },
     })

@@ -456,8 +456,8 @@ export class SimDisk implements Disk {
   truncate(path: string, bytes: number): void {
     const node = this.#file('truncate', path)
     assert.ok(bytes <= node.liveBytes)
-    this.#usedBytes -= roomOf(node.liveBytes) - roomOf(bytes)
-    node.live = withRoom(node.live.slice(0, bytes), bytes)
+    this.#usedBytes -= allocatedBytesOf(node.liveBytes) - allocatedBytesOf(bytes)
+    node.live = withCapacity(node.live.slice(0, bytes), bytes)
     node.liveBytes = bytes
     node.durable = node.live.slice()
     node.durableBytes = bytes
@@ -634,8 +634,8 @@ export class SimDisk implements Disk {
 
   /** Writes as many bytes as fit. @throws DISK_FULL if some do not. */
   writeInto(node: FileNode, bytes: Uint8Array, at: number, path: string): void {
-    const room = this.capacityBytes - this.#usedBytes + roomOf(node.liveBytes)
-    const end = Math.min(at + bytes.length, Math.max(node.liveBytes, room))
+    const capacity = this.capacityBytes - this.#usedBytes + allocatedBytesOf(node.liveBytes)
+    const end = Math.min(at + bytes.length, Math.max(node.liveBytes, capacity))
     if (end > at) {
       const sequence = ++this.#sequence
       this.#grow(node, end, sequence)
@@ -788,15 +788,15 @@ export class SimDisk implements Disk {
   #extend(node: FileNode, bytes: number, path: string): void {
     if (bytes <= node.liveBytes) return
     // Allocate nothing if the file does not fit completely.
-    if (roomOf(bytes) - roomOf(node.liveBytes) > this.capacityBytes - this.#usedBytes)
+    if (allocatedBytesOf(bytes) - allocatedBytesOf(node.liveBytes) > this.capacityBytes - this.#usedBytes)
       throw ioError('create', path, 'ENOSPC')
     this.#grow(node, bytes, ++this.#sequence)
   }
 
   #grow(node: FileNode, bytes: number, sequence: number): void {
     if (bytes <= node.liveBytes) return
-    this.#usedBytes += roomOf(bytes) - roomOf(node.liveBytes)
-    node.live = withRoom(node.live, bytes)
+    this.#usedBytes += allocatedBytesOf(bytes) - allocatedBytesOf(node.liveBytes)
+    node.live = withCapacity(node.live, bytes)
     node.liveBytes = bytes
     node.pendingSizes.push({ sequence, bytes })
   }
@@ -805,14 +805,14 @@ export class SimDisk implements Disk {
     const size = node.pendingSizes.findLast(({ sequence }) => sequence <= upTo)
     if (size !== undefined) node.durableBytes = Math.max(node.durableBytes, size.bytes)
     dropUpTo(node.pendingSizes, upTo)
-    node.durable = withRoom(node.durable, node.durableBytes)
+    node.durable = withCapacity(node.durable, node.durableBytes)
     for (const [sector, versions] of node.pending) {
       const version = versions.findLast(({ sequence }) => sequence <= upTo)
       if (version === undefined) continue
       // After a failed sync, the durable size may end before this sector. Extend it, since no
       // sector may lie behind the end.
       node.durableBytes = Math.max(node.durableBytes, Math.min(node.liveBytes, (sector + 1) * sectorBytes))
-      node.durable = withRoom(node.durable, node.durableBytes)
+      node.durable = withCapacity(node.durable, node.durableBytes)
       node.durable.set(version.bytes, sector * sectorBytes)
       node.lost.delete(sector)
       dropUpTo(versions, upTo)
@@ -821,7 +821,7 @@ export class SimDisk implements Disk {
   }
 
   #forgetContent(node: Node | undefined): void {
-    if (node?.kind === 'file') this.#usedBytes -= roomOf(node.liveBytes)
+    if (node?.kind === 'file') this.#usedBytes -= allocatedBytesOf(node.liveBytes)
   }
 
   #eachFile(visit: (node: FileNode) => void): void {
@@ -837,7 +837,7 @@ export class SimDisk implements Disk {
   #countUsed(): void {
     this.#usedBytes = 0
     this.#eachFile((node) => {
-      this.#usedBytes += roomOf(node.liveBytes)
+      this.#usedBytes += allocatedBytesOf(node.liveBytes)
     })
   }
 
@@ -1022,15 +1022,15 @@ function coded(error: unknown): SunwiseError {
   throw error
 }
 
-function roomOf(bytes: number): number {
+function allocatedBytesOf(bytes: number): number {
   return Math.ceil(bytes / sectorBytes) * sectorBytes
 }
 
-/** Copies the bytes into an array with room for `wanted` bytes, rounded up to whole sectors. */
-function withRoom(bytes: Uint8Array<ArrayBuffer>, wanted: number): Uint8Array<ArrayBuffer> {
-  const room = roomOf(wanted)
-  if (bytes.length >= room) return bytes
-  const larger = new Uint8Array(Math.max(room, bytes.length * 2))
+/** Copies the bytes into an array with space for `wanted` bytes, rounded up to whole sectors. */
+function withCapacity(bytes: Uint8Array<ArrayBuffer>, wanted: number): Uint8Array<ArrayBuffer> {
+  const capacity = allocatedBytesOf(wanted)
+  if (bytes.length >= capacity) return bytes
+  const larger = new Uint8Array(Math.max(capacity, bytes.length * 2))
   larger.set(bytes)
   return larger
 }
@@ -1075,7 +1075,7 @@ function settleFile(node: FileNode, random: SeededRandom): void {
   const sizes = [node.durableBytes, ...node.pendingSizes.map(({ bytes }) => bytes)]
   if (node.lostBytes > node.durableBytes) sizes.push(node.lostBytes)
   const size = random.pick(sizes)
-  const content = new Uint8Array(roomOf(size))
+  const content = new Uint8Array(allocatedBytesOf(size))
   content.set(node.durable.subarray(0, Math.min(node.durableBytes, content.length)))
   const touched = new Set([...node.lost.keys(), ...node.pending.keys()])
   for (const sector of [...touched].sort((a, b) => a - b)) {

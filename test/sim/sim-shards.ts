@@ -25,7 +25,7 @@ export type SimShardsOptions = {
   /** Maximum number of bytes queued between two threads. */
   readonly queueBytesMax?: number
   /**
-   * One in this many calls of `begin` is refused although there is room. 0: none. Pass a function
+   * One in this many calls of `begin` is refused although there is space. 0: none. Pass a function
    * to change it during a run.
    */
   readonly refusalOneIn?: number | (() => number)

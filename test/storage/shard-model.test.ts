@@ -398,7 +398,7 @@ class ModelRun {
     )
     this.settle()
     this.tally.preconditions++
-    // Without room, or if a table cannot be read, the precondition was not checked.
+    // Without space, or if a table cannot be read, the precondition was not checked.
     if (holds || (result.error !== undefined && result.error.code !== 'PRECONDITION_FAILED')) {
       const next = { write: this.writes, versions: [{ write: this.writes, text, expiresAtMs: 0 }] }
       this.judge(name, model, result, next, 'sync')
@@ -549,7 +549,7 @@ class ModelRun {
   }
 
   /**
-   * Reports the disk as full, or as having room again. While it is full, growth is refused and
+   * Reports the disk as full, or as having space again. While it is full, growth is refused and
    * compactions look into memory.
    */
   changeDisk(): void {

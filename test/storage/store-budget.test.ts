@@ -62,7 +62,7 @@ function fill(rig: ShardRig, bytes: number): Map<string, string> {
     const key = `{one}${index}`
     const text = `${index} ${'v'.repeat(bytes)}`
     assert.equal(put(rig, key, text), undefined)
-    assert.ok(store.room.bytesUsed <= budgetBytes, `${store.room.bytesUsed} bytes are used of ${budgetBytes}`)
+    assert.ok(store.budget.bytesUsed <= budgetBytes, `${store.budget.bytesUsed} bytes are used of ${budgetBytes}`)
     held.set(key, text)
     if (index % 8 === 0) tick(rig)
   }
@@ -136,7 +136,7 @@ test('Store: memory and file count stay bounded while a few keys are overwritten
     }
     const { store } = rig.shards[0]!
     assert.ok(store.recycler.segments > writes / 100, `${store.recycler.segments} segments were recycled`)
-    assert.ok(store.room.bytesUsed <= budgetBytes)
+    assert.ok(store.budget.bytesUsed <= budgetBytes)
     assert.ok(disk.paths().length <= budgetBytes / segmentBytes, `${disk.paths().length} files`)
     assertHolds(rig, held)
     rig.close()

@@ -20,7 +20,7 @@ function pass(rig: ShardRig): void {
 }
 
 for (const segmentsThatFit of [6, 9, 14]) {
-  test(`Store: after deletes a disk that was full takes writes again, with room for ${segmentsThatFit} segments`, () => {
+  test(`Store: after deletes a disk that was full takes writes again, with space for ${segmentsThatFit} segments`, () => {
     const disk = new SimDisk({ capacityBytes: (segmentsThatFit + 0.5) * segmentBytes })
     const options = { segmentBytes, segments: 48, disk, clock: new SimClock() }
     const rig = new ShardRig(options).open()
@@ -39,7 +39,7 @@ for (const segmentsThatFit of [6, 9, 14]) {
     assert.equal(refusal, 'DISK_FULL')
     for (let index = 0; index < held.size; index += 2) {
       const { error } = rig.delete(bytesOf(`{one}key ${index}`))
-      assert.equal(error, undefined, `Delete ${index} of ${held.size} has room`)
+      assert.equal(error, undefined, `Delete ${index} of ${held.size} has space`)
       held.delete(`{one}key ${index}`)
       if (index % 16 === 0) pass(rig)
     }
@@ -49,7 +49,7 @@ for (const segmentsThatFit of [6, 9, 14]) {
       const { error } = rig.put(bytesOf(`{one}new ${index}`), bytesOf(value))
       if (error?.code === 'OVERLOADED') pass(rig)
       else {
-        assert.equal(error, undefined, `Put ${index} of ${wanted} has room`)
+        assert.equal(error, undefined, `Put ${index} of ${wanted} has space`)
         held.add(`{one}new ${index}`)
       }
     }

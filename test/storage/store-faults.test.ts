@@ -94,7 +94,7 @@ for (const [name, mode] of Object.entries(modes)) {
     assert.ok(sum['refused']! > 0)
   })
 
-  test(`Store: a disk that stays full serves reads, and takes writes when there is room again (${name}) (slow)`, (t) => {
+  test(`Store: a disk that stays full serves reads, and takes writes when there is space again (${name}) (slow)`, (t) => {
     const sum: Sum = {}
     for (let nth = 1; nth < 60; nth += Math.max(1, Math.round(9 / scale))) {
       for (const kind of ['write', 'create'] as const) {

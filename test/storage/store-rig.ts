@@ -23,7 +23,7 @@ import {
   recordKeyBytes,
 } from '../../src/storage/record.ts'
 import { createShardMemory, type ShardMemory } from '../../src/storage/shard-memory.ts'
-import type { AllocationKind } from '../../src/storage/space/store-room.ts'
+import type { AllocationKind } from '../../src/storage/space/memory-budget.ts'
 import { Store } from '../../src/storage/store.ts'
 import type { VersionSet } from '../../src/versions/version-set.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'

@@ -150,12 +150,12 @@ test('encodeContext() writes nothing if the token does not fit or has too many a
   const short = new Uint8Array(contextBytes(3) - 1)
   assert.equal(encodeContext(siphash, short, 0, partition, bucketId, key, 0, key.length, vector, actors), 0)
   assert.ok(short.every((byte) => byte === 0))
-  const roomy = new Uint8Array(10_000)
+  const large = new Uint8Array(10_000)
   const many = Array.from({ length: contextEntriesMax + 1 }, (_, index) => ({ actor: index, counter: 1 }))
   assert.equal(
     encodeContext(
       siphash,
-      roomy,
+      large,
       0,
       partition,
       bucketId,
@@ -167,10 +167,10 @@ test('encodeContext() writes nothing if the token does not fit or has too many a
     ),
     0,
   )
-  assert.ok(roomy.every((byte) => byte === 0))
+  assert.ok(large.every((byte) => byte === 0))
   const dot = { actor: 0, counter: 2 }
   const asked = [partition, bucketId, key, 0, key.length] as const
-  assert.equal(encodeContext(siphash, roomy, 0, ...asked, many, actors, 0, dot), 0)
+  assert.equal(encodeContext(siphash, large, 0, ...asked, many, actors, 0, dot), 0)
   assert.ok(encoded(many.slice(1), dot).length <= contextTokenBytesMax)
   const largest = encoded(many.slice(1), dot)
   assert.ok(largest.length <= contextTokenBytesMax && largest.length > contextTokenBytesMax - 14)

@@ -110,7 +110,7 @@ export type RiskCode =
   | 'NODE_DOWN'
   /** Planned moves wait for nodes that are down. */
   | 'MOVES_BLOCKED'
-  /** A node would receive more data than its disk has room for. */
+  /** A node would receive more data than its disk has space for. */
   | 'DISK_SPACE'
   /** Keys or writes that only this node has are lost with it. */
   | 'DATA_LOSS'

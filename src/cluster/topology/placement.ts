@@ -139,7 +139,7 @@ class Placing {
   }
 
   /**
-   * Returns the next node with room for a whole replica, else one with room for a part of it, else
+   * Returns the next node with capacity for a whole replica, else one with capacity for a part of it, else
    * the one that is least above its share.
    */
   #nextClockwise(partition: number, ring: readonly VirtualNode[], start: number): string {

@@ -51,7 +51,7 @@ import { accessError } from './directory-access.ts'
 const answerMsMax = 2_000
 const triesMax = 16
 /**
- * Socket addresses hold 103 (macOS) or 107 (Linux) bytes. This leaves room for the longest name.
+ * Socket addresses hold 103 (macOS) or 107 (Linux) bytes. This leaves space for the longest name.
  */
 const directoryBytesMax = 64
 const namePattern = /^lock\.([1-9][0-9]{0,14})$/

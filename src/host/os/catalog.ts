@@ -14,11 +14,11 @@
  * and a write to a full disk corrupts the heap. Three measures prevent that:
  *
  * - The file is checked before LMDB maps it (catalog-file.ts).
- * - Room for a commit is written to the file first. A full disk then causes a plain DISK_FULL, and
+ * - Space for a commit is written to the file first. A full disk then causes a plain DISK_FULL, and
  *   nothing has changed.
  * - After an error of LMDB itself, LMDB gets no further commits.
  *
- * Some room is reserved for small commits, so that a node can still store its own state on a full
+ * Some space is reserved for small commits, so that a node can still store its own state on a full
  * disk.
  *
  * A new catalog is created under a temporary name and renamed when complete. A crash leaves all of
@@ -163,9 +163,9 @@ export class HostCatalog implements Catalog {
 
   async #apply(edits: readonly CatalogEdit[]): Promise<SunwiseError | undefined> {
     try {
-      await this.#makeRoom(edits)
+      await this.#reserveSpace(edits)
     } catch (error) {
-      // LMDB was not touched, so the next commit may find room.
+      // LMDB was not touched, so the next commit may find space.
       return diskError('extend the catalog', this.#directory, error)
     }
     try {
@@ -179,7 +179,7 @@ export class HostCatalog implements Catalog {
   }
 
   /** Writes zeros after LMDB's last page if the file may lack pages that the commit needs. */
-  async #makeRoom(edits: readonly CatalogEdit[]): Promise<void> {
+  async #reserveSpace(edits: readonly CatalogEdit[]): Promise<void> {
     const { pageSize, lastPageNumber } = this.#database.getStats() as { pageSize: number; lastPageNumber: number }
     let pages = pagesPerCommit
     for (const edit of edits) {
@@ -308,7 +308,7 @@ async function createCatalog(directory: string): Promise<void> {
   rmSync(unfinished, { recursive: true, force: true })
   mkdirSync(unfinished, { mode: 0o700 })
   inheritOwner(unfinished)
-  // LMDB must create the first two pages itself, because it considers a file of zeros damaged. Room
+  // LMDB must create the first two pages itself, because it considers a file of zeros damaged. Space
   // for the first commit is added after that.
   const database = openEnvironment(unfinished)
   try {

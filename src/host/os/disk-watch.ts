@@ -1,6 +1,6 @@
 /**
  * Watches the free space on a node's disk (storage/space/disk-reserve.ts) and shares it with every
- * shard. Logs when the disk is full and when it has room again.
+ * shard. Logs when the disk is full and when it has space again.
  */
 import type { SunwiseError } from '../../base/errors.ts'
 import { ControlWord, type ShardMemory } from '../../storage/shard-memory.ts'

@@ -63,7 +63,7 @@ export class SendQueue {
   }
 
   /**
-   * Queues a copy of a message. Returns false and does nothing if there is no room. `nowMs`: this
+   * Queues a copy of a message. Returns false and does nothing if there is no space. `nowMs`: this
    * node's monotonic clock.
    */
   push(message: Uint8Array, nowMs: number): boolean {
@@ -161,7 +161,7 @@ export class SendQueue {
     const bytes = entryHeaderBytes + end - start
     if (this.#end + bytes > this.#limits.frameBytesMax) this.#close()
     if (this.#open === undefined) this.#openSinceMs = nowMs
-    const open = this.#roomFor(bytes)
+    const open = this.#bufferFor(bytes)
     writeU32(open, this.#end, goesOn ? end - start + continuationBit : end - start)
     open.set(
       start === 0 && end === message.length ? message : message.subarray(start, end),
@@ -170,7 +170,7 @@ export class SendQueue {
     this.#end += bytes
   }
 
-  #roomFor(bytes: number): Uint8Array {
+  #bufferFor(bytes: number): Uint8Array {
     let open = this.#open
     if (open === undefined) {
       open = this.#spare ?? new Uint8Array(bufferBytesMin)

@@ -1,6 +1,6 @@
 /**
  * Wakes a thread that sleeps in its event loop when a ring buffer (base/ring-buffer.ts) has frames
- * for it, or has room again. Each pair of threads shares a MessageChannel. The message is constant
+ * for it, or has space again. Each pair of threads shares a MessageChannel. The message is constant
  * and has no data: the woken thread checks all of its ring buffers.
  *
  * Ringing is expensive. The sender needs about 8 us, and the receiver wakes 25 us later. So a

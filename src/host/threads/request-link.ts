@@ -5,7 +5,7 @@
  *   12 i32 low bits of the monotonic send time in ms, which all threads of a process share
  *   16 the request, its answer or its error (request-codec.ts)
  *
- * The node thread answers every request by its deadline. If the ring buffer has no room for an
+ * The node thread answers every request by its deadline. If the ring buffer has no space for an
  * answer, the request times out at its sender a little later.
  */
 import { pad4 } from '../../base/bytes.ts'

@@ -362,7 +362,7 @@ export class Quorums {
 
   /**
    * Starts a request after `retryDelayMs`. By then the nodes may agree on who holds the key and who
-   * is alive. Returns false if its deadline comes first, or if there is no room.
+   * is alive. Returns false if its deadline comes first, or if there is no capacity.
    */
   #postpone(heldBytes: number, deadlineMs: number, begin: () => void): boolean {
     const atMs = this.#options.clock.monotonicMs() + retryDelayMs

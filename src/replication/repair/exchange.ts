@@ -322,7 +322,7 @@ export class ReplicaExchange {
 
   /**
    * Merges the peer's versions of a key here, then sends the result to the peer, which merges it.
-   * If there is no room for the first step, the second still runs, so that a full node can hand
+   * If there is no space for the first step, the second still runs, so that a full node can hand
    * over its data.
    */
   #repair(bucket: Bucket, difference: KeyDifference, done: (isHere: boolean, isThere: boolean) => void): void {

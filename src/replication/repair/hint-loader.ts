@@ -1,6 +1,6 @@
 /**
  * Loads the hints that earlier runs left in the shards. It reads partition by partition, a few
- * slices per tick, while the hint store has room. When the store is full, the loader stops and
+ * slices per tick, while the hint store has space. When the store is full, the loader stops and
  * later continues from the same cursor.
  *
  * The loader may also find hints of this run, which the store already knows. Hints that this run
@@ -13,7 +13,7 @@ import type { HintCursor, ListedHint, LocalHints } from './local-hints.ts'
 
 export type HintLoaderOptions = {
   readonly localHints: Pick<LocalHints, 'list'>
-  /** Returns false if there is no room for the hint now. */
+  /** Returns false if there is no space for the hint now. */
   readonly take: (hint: ListedHint) => boolean
 }
 
@@ -43,7 +43,7 @@ export class HintLoader {
     return this.#cursor === undefined
   }
 
-  /** Whether the loader waits for room in the store. */
+  /** Whether the loader waits for space in the store. */
   get isFull(): boolean {
     return this.#isFull
   }

@@ -18,7 +18,7 @@
  * Memory is limited to `bytesMax`. Beyond that, a replica's own hint is dropped and its partition
  * is marked dirty, so that it is soon compared with the target (repair-tracker.ts). A fallback's
  * hint is refused, because it would count as an acknowledgement. After a restart, hints are loaded
- * as room allows (hint-loader.ts). Dirty flags do not survive a restart, but all partitions are
+ * as space allows (hint-loader.ts). Dirty flags do not survive a restart, but all partitions are
  * compared again then.
  *
  * A hint older than `ageMsMax` is dropped once a replica has its data. A replica's own hint already
@@ -120,7 +120,7 @@ export type HintCounts = {
   kept: number
   delivered: number
   /**
-   * Dropped because there was no room, because they were too old, because other nodes now own the
+   * Dropped because there was no space, because they were too old, because other nodes now own the
    * key and have the data, or because the bucket was deleted.
    */
   droppedFull: number
@@ -321,8 +321,8 @@ export class HintStore implements HintSink {
         this.#expire(hint)
       } else if (hint.epoch !== epoch && !this.#isReplica(hint, hint.target)) {
         if (this.#queues.get(hint.target)!.busy >= reassignedMax) continue
-        // This hint is dropped last, so the hints for the new replicas need additional room.
-        if (this.#isRoomFor(hint, this.#replicasOf(hint).length)) this.#deliver(hint, nowMs)
+        // This hint is dropped last, so the hints for the new replicas need additional space.
+        if (this.#hasCapacityFor(hint, this.#replicasOf(hint).length)) this.#deliver(hint, nowMs)
         else this.#expire(hint)
       } else if (!hint.isKept && !hint.isKeeping) this.#keep(hint)
     }
@@ -491,7 +491,7 @@ export class HintStore implements HintSink {
     })
   }
 
-  /** Adds a hint of an earlier run. Returns false if there is no room for it now. */
+  /** Adds a hint of an earlier run. Returns false if there is no space for it now. */
   #takeListed({ target, bucketId, key, storedAtMs, set }: ListedHint): boolean {
     const setBytes = set.length
     if (setBytes > 0) this.hinted.note(partitionOfKey(key), set)
@@ -512,11 +512,11 @@ export class HintStore implements HintSink {
     return this.#hints.get(nameOf(key))
   }
 
-  #isRoomFor(hint: Hint, count: number): boolean {
+  #hasCapacityFor(hint: Hint, count: number): boolean {
     return this.#bytes + count * hintBytes(hint, hint.setBytes) <= this.#bytesMax
   }
 
-  /** Adds a hint, or updates the present one and advances its revision. Undefined: there is no room. */
+  /** Adds a hint, or updates the present one and advances its revision. Undefined: there is no space. */
   #put(present: Hint | undefined, about: HintKey, setBytes: number, ageMs = 0): Hint | undefined {
     const growth = present === undefined ? hintBytes(about, setBytes) : Math.max(0, setBytes - present.setBytes)
     // A single hint of any size is accepted. Otherwise it could never be delivered.

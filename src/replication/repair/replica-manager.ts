@@ -195,7 +195,7 @@ export class ReplicaManager implements ComparedPartitions {
     this.#drop()
   }
 
-  /** Makes the shards keep dot sets for new partitions. Retries later if the log has no room. */
+  /** Makes the shards keep dot sets for new partitions. Retries later if the log has no space. */
   #track(): void {
     if (this.#isTracking || this.#untracked.length === 0) return
     const { initialDotSet } = this.#untracked[0]!

@@ -605,7 +605,7 @@ export class LocalShards {
     return this.#pending.add(request, shard, this.#options.clock.monotonicMs() + timeoutMs)
   }
 
-  /** Reserves room for a frame, or returns an error. Nothing is sent yet. */
+  /** Reserves space for a frame, or returns an error. Nothing is sent yet. */
   #begin(shard: number, bytes: number): FrameTarget | SunwiseError {
     const { shards } = this.#options
     if (!shards.isUp(shard)) {

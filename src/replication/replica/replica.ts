@@ -110,7 +110,7 @@ export type CompareReply = {
 export type HintSink = {
   /**
    * For a key that this node also replicates: delivery sends the key's state at that time. Never
-   * fails. If there is no room for the hint, an exchange repairs the replica.
+   * fails. If there is no space for the hint, an exchange repairs the replica.
    */
   missed(target: string, bucketId: number, key: Uint8Array): void
   /**

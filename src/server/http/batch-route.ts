@@ -138,7 +138,7 @@ export function answerBatch(front: Front, request: HttpRequest, bucketSegment: s
       }
       const { timeoutMs, r, w, sloppy, durability } = query
       const options = { timeoutMs, r, w, sloppy, durability, session }
-      request.whenRoom(bytesExpected(front, plan.operations), timeoutMs, (ended) =>
+      request.whenCapacity(bytesExpected(front, plan.operations), timeoutMs, (ended) =>
         front.coordinator.batch(bucket, plan.operations, options, (failure, results) => {
           try {
             if (results === undefined) request.crash(failure)
@@ -180,8 +180,8 @@ function noteReads(front: Front, results: readonly BatchResult[]): void {
 const bytesRead = (result: BatchResult): number =>
   result.op === 'get' && 'answer' in result ? valueBytesOf(result.answer) : 0
 
-/** If there is no room for the answer, refuses only the reads. Writes were applied already. */
-function withinRoom(request: HttpRequest, results: readonly BatchResult[]): readonly BatchResult[] {
+/** If there is no capacity for the answer, refuses only the reads. Writes were applied already. */
+function withinBudget(request: HttpRequest, results: readonly BatchResult[]): readonly BatchResult[] {
   const bytes = results.reduce((sum, result) => sum + bytesRead(result), 0)
   if (request.holdAnswer(Math.min(bytes, Limits.responseBytesMax))) return results
   const error = new SunwiseError('OVERLOADED', unreadDetail)
@@ -189,7 +189,7 @@ function withinRoom(request: HttpRequest, results: readonly BatchResult[]): read
 }
 
 function writeResults(request: HttpRequest, lines: boolean, withReceipts: boolean, all: readonly BatchResult[]): void {
-  const results = withinRoom(request, all)
+  const results = withinBudget(request, all)
   const headers = ['Content-Type', lines ? lineType : 'application/json']
   // Every result has the session token of the whole batch. If all operations failed, the client
   // keeps its current token.

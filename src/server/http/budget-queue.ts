@@ -34,10 +34,10 @@ export class BudgetQueue {
       this.#budget.reserve(bytes)
       return begin()
     }
-    if (this.#waiting.size >= Limits.answerBudgetWaitingMax) return refuse(noRoom())
+    if (this.#waiting.size >= Limits.answerBudgetWaitingMax) return refuse(overloaded())
     const timer = setTimeout(() => {
       this.#waiting.delete(waiting)
-      refuse(noRoom())
+      refuse(overloaded())
       // The next requests may need less.
       this.#beginNext()
     }, waitMs)
@@ -62,6 +62,6 @@ export class BudgetQueue {
   }
 }
 
-function noRoom(): SunwiseError {
+function overloaded(): SunwiseError {
   return new SunwiseError('OVERLOADED', 'Too many large responses are in progress; try again, or request less data')
 }

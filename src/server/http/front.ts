@@ -141,7 +141,7 @@ export class Front {
    * Returns whether `bytes` more body bytes fit now. If necessary, refuses bodies that arrive too
    * slowly.
    */
-  hasBodyRoom(bytes: number): boolean {
+  hasBodyCapacity(bytes: number): boolean {
     if (!this.bodyBudget.fits(bytes)) this.#dismissSlowBodies()
     return this.bodyBudget.fits(bytes)
   }

@@ -12,7 +12,7 @@
  * Returns how much memory to reserve after `bytes` of `announcedBytes` have arrived. It grows with
  * the received bytes, so that a client cannot reserve much by announcing a large body.
  */
-export function roomBytesFor(bytes: number, announcedBytes: number): number {
+export function capacityFor(bytes: number, announcedBytes: number): number {
   return Math.min(announcedBytes, 8 * bytes)
 }
 
@@ -45,8 +45,8 @@ export class GatheredBytes {
     } else {
       if (!this.#owned || length > this.#whole.length) {
         const expected = this.#expectedBytes
-        const room = expected === 0 ? 2 * this.#length : roomBytesFor(length, expected)
-        const grown = Buffer.allocUnsafeSlow(Math.max(length, room))
+        const capacity = expected === 0 ? 2 * this.#length : capacityFor(length, expected)
+        const grown = Buffer.allocUnsafeSlow(Math.max(length, capacity))
         this.#whole.copy(grown, 0, 0, this.#length)
         if (this.#owned || this.#ownsChunks) freeBuffer(this.#whole)
         this.#whole = grown

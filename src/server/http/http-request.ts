@@ -140,8 +140,8 @@ export class HttpRequest {
   reserveBody(bytes: number): boolean {
     const more = bytes - this.#reservedBytes
     if (more <= 0) return true
-    // `hasBodyRoom` may refuse this very body for arriving too slowly.
-    if (!this.front.hasBodyRoom(more) || this.#settled) return false
+    // `hasBodyCapacity` may refuse this very body for arriving too slowly.
+    if (!this.front.hasBodyCapacity(more) || this.#settled) return false
     this.front.bodyBudget.reserve(more)
     this.#reservedBytes = bytes
     return true
@@ -168,7 +168,7 @@ export class HttpRequest {
    * release the memory. Answers with an error if `act` throws, or if no memory becomes free within
    * half of the request's timeout.
    */
-  whenRoom(bytes: number, timeoutMs: number | undefined, act: (ended: () => void) => void): void {
+  whenCapacity(bytes: number, timeoutMs: number | undefined, act: (ended: () => void) => void): void {
     const { budgetQueue } = this.front
     let isReserved = true
     // Runs twice if `act` throws after it has ended.
@@ -200,7 +200,7 @@ export class HttpRequest {
     this.#heldAnswerBytes = 0
   }
 
-  /** Refuses a read because there is no room for its answer. */
+  /** Refuses a read because there is no capacity for its answer. */
   failUnread(): void {
     this.failWith('OVERLOADED', unreadDetail, 'none')
   }

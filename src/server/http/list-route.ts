@@ -60,7 +60,7 @@ function bytesAtMost({ limit, values }: ListOptions): number {
  * Requests a page when there is memory for it. `done` has to reserve memory for the finished page.
  */
 function askPage(request: HttpRequest, bucket: Bucket, options: ListOptions, done: Callback<ListPage>): void {
-  request.whenRoom(bytesAtMost(options), options.timeoutMs, (ended) =>
+  request.whenCapacity(bytesAtMost(options), options.timeoutMs, (ended) =>
     request.front.coordinator.list(bucket, options, (error, page) => {
       done(error, page)
       ended()

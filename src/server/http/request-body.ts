@@ -10,7 +10,7 @@
  */
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import type { ArrivingBody } from './front.ts'
-import { GatheredBytes, roomBytesFor } from './gathered-bytes.ts'
+import { capacityFor, GatheredBytes } from './gathered-bytes.ts'
 import type { HttpRequest } from './http-request.ts'
 
 /**
@@ -63,7 +63,7 @@ export function readBody(request: HttpRequest, bytesMax: number, tooLarge: Error
     sink.fault(refuseSize())
     return
   }
-  if (announced > 0 && !front.hasBodyRoom(announced)) {
+  if (announced > 0 && !front.hasBodyCapacity(announced)) {
     sink.fault(refuseLoad())
     return
   }
@@ -96,7 +96,7 @@ export function readBody(request: HttpRequest, bytesMax: number, tooLarge: Error
       stop(refuseSize())
       return
     }
-    if (!request.reserveBody(announced < 0 ? request.bytesIn : roomBytesFor(request.bytesIn, announced))) {
+    if (!request.reserveBody(announced < 0 ? request.bytesIn : capacityFor(request.bytesIn, announced))) {
       // This may be the slow body that was just refused.
       if (!isEnded) stop(refuseLoad())
       return

@@ -31,7 +31,7 @@ function hexadecimalDigit(code: number): number {
  * negative errors above. Allocates nothing.
  */
 export function decodePercent(text: string, start: number, end: number, into: Uint8Array): number {
-  const room = into.length
+  const capacity = into.length
   let bytes = 0
   for (let at = start; at < end; at++) {
     let code = text.charCodeAt(at)
@@ -43,7 +43,7 @@ export function decodePercent(text: string, start: number, end: number, into: Ui
       code = high * 16 + low
       at += 2
     } else if (code <= 0x20 || code >= 0x7f || code === 0x23) return characterRefused
-    if (bytes === room) return decodedTooLong
+    if (bytes === capacity) return decodedTooLong
     into[bytes++] = code
   }
   return bytes

@@ -98,9 +98,9 @@ export class CommitLog {
   #spare: { readonly segment: number; readonly file: DiskFile; readonly bytes: number } | undefined
   #preparing = false
   #spaceError: SunwiseError | undefined
-  #isScarce = false
+  #isLowOnSpace = false
   /** Free segments whose files already occupy disk space. */
-  readonly #withRoom = new Set<number>()
+  readonly #allocated = new Set<number>()
   #failure: SunwiseError | undefined
   #retiring = false
   /** While pinned, no segment is retired. `#deferredRetirement` is the retirement that waits. */
@@ -119,7 +119,7 @@ export class CommitLog {
   #headEnd = 0
   /** Size of the log that recovery found. */
   readonly #recoveredBytes: number
-  /** Size up to which the active segment's file was filled, if the disk had room. */
+  /** Size up to which the active segment's file was filled, if the disk had space. */
   #filledBytes = 0
   /** Segments written since their last sync, in order. May include the active one. */
   readonly #unsynced: LiveSegment[] = []
@@ -163,8 +163,8 @@ export class CommitLog {
    * True from a DISK_FULL until a new file can be created. Meanwhile files of retired segments are
    * reused.
    */
-  get isScarce(): boolean {
-    return this.#isScarce
+  get isLowOnSpace(): boolean {
+    return this.#isLowOnSpace
   }
 
   /** Segments that hold data, the active one included. */
@@ -253,7 +253,7 @@ export class CommitLog {
   }
 
   /** Size of the largest record that still fits into the active segment. */
-  get roomBytes(): number {
+  get freeBytes(): number {
     if (this.#active === undefined) return 0
     const header = this.#groupEnd === this.#groupStart ? groupHeaderBytes : 0
     return this.#options.arena.segmentBytes - this.#groupEnd - header
@@ -267,9 +267,9 @@ export class CommitLog {
   append(bytes: number): number {
     assert((bytes & 3) === 0 && bytes + 4096 <= this.#options.arena.segmentBytes, 'A record must fit into a segment')
     if (this.#failure !== undefined) return 0
-    if (this.#active === undefined || bytes > this.roomBytes) {
+    if (this.#active === undefined || bytes > this.freeBytes) {
       if (!this.#openSegment()) return 0
-      if (bytes > this.roomBytes) return 0
+      if (bytes > this.freeBytes) return 0
     }
     if (this.#groupEnd === this.#groupStart) this.#groupEnd += groupHeaderBytes
     const address = this.#options.arena.address(this.#active!.segment, this.#groupEnd)
@@ -331,7 +331,7 @@ export class CommitLog {
     return Math.min(zeros.length + 2 * (this.#recoveredBytes + this.bytesWritten), this.#options.arena.segmentBytes)
   }
 
-  /** Appends zeros to the active file, as far as the disk has room. */
+  /** Appends zeros to the active file, as far as the disk has space. */
   #fillAhead(file: DiskFile): void {
     const wantedBytes = this.#groupEnd + this.#aheadBytes
     if (this.#filledBytes >= wantedBytes) return
@@ -411,14 +411,14 @@ export class CommitLog {
       this.#preparing = false
       if (file !== undefined) {
         this.#spare = { segment, file, bytes }
-        if (!this.#withRoom.delete(segment)) this.#isScarce = false
+        if (!this.#allocated.delete(segment)) this.#isLowOnSpace = false
         return
       }
       this.#free.unshift(segment)
       if (error!.code === 'DISK_FULL') {
         this.#spaceError = error
         this.spaceErrors++
-        this.#isScarce = true
+        this.#isLowOnSpace = true
       } else if (error!.code === 'OVERLOADED') this.#spaceError = error
       else this.#fail(error!)
     })
@@ -433,7 +433,7 @@ export class CommitLog {
     const retired = this.#retired
     const isNeeded = retired !== undefined && this.#syncedSequence <= retired.sequence
     // On a full disk, only segments whose files exist can be used.
-    const isThere = (segment: number): boolean => !this.#isScarce || this.#withRoom.has(segment)
+    const isThere = (segment: number): boolean => !this.#isLowOnSpace || this.#allocated.has(segment)
     const position = this.#free.findIndex((segment) => isThere(segment) && !(isNeeded && segment === retired.segment))
     return this.#free.splice(Math.max(0, position), 1)[0]!
   }
@@ -482,7 +482,7 @@ export class CommitLog {
         // A pin that began meanwhile copies this file: do not reuse it before `release`.
         if (this.#isPinned) this.#freedWhilePinned.push(live.segment)
         else this.#free.unshift(live.segment)
-        this.#withRoom.add(live.segment)
+        this.#allocated.add(live.segment)
         this.#retired = live
         end(undefined)
       })
@@ -567,7 +567,7 @@ export class CommitLog {
     this.#groupStart = 0
     this.#filledBytes = bytes
     const head = this.#options.segmentHead(this.#previousSequence, this.#previousBytes, this.#live[0]!.sequence)
-    assert(head.length + groupHeaderBytes + 4096 < arena.segmentBytes, 'A segment head must leave room for records')
+    assert(head.length + groupHeaderBytes + 4096 < arena.segmentBytes, 'A segment head must leave space for records')
     arena.u8[arena.slabOfSegment(segment)]!.set(head, arena.startOfSegment(segment) + groupHeaderBytes)
     this.#headEnd = groupHeaderBytes + head.length
     this.#groupEnd = this.#headEnd

@@ -51,7 +51,7 @@ export class LogActors implements ActorTable {
     return -1
   }
 
-  /** Returns the index of an actor, and adds it if it is new. Returns -1 if there is no room. */
+  /** Returns the index of an actor, and adds it if it is new. Returns -1 if there is no space. */
   indexOf(low: number, high: number): number {
     const index = this.find(low, high)
     return index >= 0 || this.#count >= actorsMax - ownActorsMin ? index : this.#add(low, high)

@@ -80,7 +80,7 @@ export function trackedDotSetsBytesMax(segmentBytes: number): number {
   return Math.floor(segmentBytes / headShare)
 }
 
-/** Room for the rest of a segment's head, and for the header of a group. */
+/** Space for the rest of a segment's head, and for the header of a group. */
 const segmentHeadBytes = 4096
 
 /**

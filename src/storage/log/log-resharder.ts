@@ -228,7 +228,7 @@ class LogResharder {
       const actor = this.#mapped(actorMap, simpleActor(u8, at))
       this.#note(partition, actor, simpleCounter(u8, i32, at))
       const bytes = recordBytesAt(i32, at)
-      const to = writer.room(bytes)
+      const to = writer.allocate(bytes)
       writer.u8.set(u8.subarray(at, at + bytes), to)
       writer.u8[to + 14] = actor & 0xff
       writer.u8[to + 15] = actor >>> 8
@@ -243,7 +243,7 @@ class LogResharder {
     mapped.vector.sort((a, b) => a.actor - b.actor)
     for (const entry of mapped.vector) this.#note(partition, entry.actor, entry.counter)
     const keyBytes = recordKeyBytes(u8, at)
-    const to = writer.room(recordBytesOf(mapped, keyBytes))
+    const to = writer.allocate(recordBytesOf(mapped, keyBytes))
     encodeRecord(writer.u8, writer.i32, to, slot, recordBucket(i32, at), u8, at + recordHeaderBytes, keyBytes, mapped)
   }
 
@@ -381,7 +381,7 @@ class SegmentWriter {
    * Returns the offset at which to encode a record of `bytes`.
    * @throws DISK_FULL, DISK_FAILED, BAD_CONFIG if the record is too large for a segment
    */
-  room(bytes: number): number {
+  allocate(bytes: number): number {
     if (bytes > recordBytesMaxOf(this.u8.length)) {
       throw new SunwiseError(
         'BAD_CONFIG',
@@ -403,7 +403,7 @@ class SegmentWriter {
 
   append(record: Uint8Array): void {
     if (this.#segment < 0) return
-    this.u8.set(record, this.room(record.length))
+    this.u8.set(record, this.allocate(record.length))
   }
 
   /** Ends the log. If `isNeeded`, it gets a segment even without records. */

@@ -115,7 +115,7 @@ export class ExpirySweep {
     const bucketId = recordBucket(i32, byte)
     const partition = store.options.partitionOfSlot(slot)
     if (store.find(partition, hash, bucketId, u8, keyStart, keyBytes) !== address) return
-    if (store.staged.isScarce) return
+    if (store.staged.isNearlyFull) return
     const set = expire(decodeRecord(u8, i32, byte), epochMs, Limits.expiryGraceMs)
     const target = store.allocate(recordBytesOf(set, keyBytes), 0, 'delete')
     if (target === 0) return

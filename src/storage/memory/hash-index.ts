@@ -61,7 +61,7 @@ export function createIndexMemory(chunksMax: number): IndexMemory {
   for (let first = 0; first < chunksMax; first += perSlab) {
     chunks.push(new SharedArrayBuffer(Math.min(perSlab, chunksMax - first) * chunkBytes))
   }
-  // Room for one pointer per chunk, for the skew of doubling, and for every earlier size of a
+  // Space for one pointer per chunk, for the skew of doubling, and for every earlier size of a
   // directory.
   return {
     // One extra header, under which the shard thread rebuilds tables.
@@ -264,10 +264,10 @@ export class HashIndex {
   }
 
   /**
-   * Whether there is room for everything that can be staged at once. The worst case splits a chunk
+   * Whether there is space for everything that can be staged at once. The worst case splits a chunk
    * in every partition, twice.
    */
-  hasRoom(): boolean {
+  hasCapacity(): boolean {
     return this.#chunkCount - this.#freeChunks.length + 2 * Limits.partitions < this.#chunksMax
   }
 
@@ -326,7 +326,7 @@ export class HashIndex {
   }
 
   /**
-   * Builds a second table from the entries of `chunks`, under the spare header. Without room it
+   * Builds a second table from the entries of `chunks`, under the spare header. Without space it
    * returns false and changes nothing.
    */
   #rebuild(chunks: readonly number[]): boolean {

@@ -194,7 +194,7 @@ export class KeyOrder {
   }
 
   /**
-   * Makes room in a leaf. Moves the lower half of its keys to a new leaf, or only cleans the leaf
+   * Frees space in a leaf. Moves the lower half of its keys to a new leaf, or only cleans the leaf
    * if enough of its hashes are stale.
    */
   #divide(position: number): void {

@@ -13,7 +13,7 @@ import { type Arena, slabWordMask, wordsPerSlabBits } from './arena.ts'
 
 const slotsMax = Limits.stagedRecordsMax
 const buckets = 1 << 15
-/** Entries kept as a reserve: see `isScarce`. */
+/** Entries kept as a reserve: see `isNearlyFull`. */
 const slotsKept = 1024
 
 /** Position of an index entry, as the last search found it. */
@@ -42,7 +42,7 @@ export class StagedRecords {
   }
 
   /** Whether only the reserve is left. New commands, expiry and the recycler must then wait. */
-  get isScarce(): boolean {
+  get isNearlyFull(): boolean {
     return this.end - this.published >= slotsMax - slotsKept
   }
 
@@ -62,7 +62,7 @@ export class StagedRecords {
    * its ordinal.
    */
   add(address: number, hash: number, isCopy: boolean, old: number, position: IndexPosition): number {
-    assert(this.end - this.published < slotsMax, 'The staged table must have room')
+    assert(this.end - this.published < slotsMax, 'The staged table must have space')
     const ordinal = this.end++
     const at = ordinal % slotsMax
     const bucket = hash & (buckets - 1)

@@ -42,8 +42,8 @@ export class PurgeList {
   add(leaf: number, low: number, high: number, { vector, expiresAtMs }: PurgeCondition): void {
     if (expiresAtMs >= this.#wholeBeforeMs) return
     const length = headWords + writeWords * vector.length
-    this.#makeRoom(length)
-    // Making room may have excluded entries that expire as late as this one.
+    this.#reserveSpace(length)
+    // Freeing space may have excluded entries that expire as late as this one.
     if (expiresAtMs >= this.#wholeBeforeMs) return
     const words = this.#words
     assert(this.#end + length <= words.length, 'The entry must fit into the reserved space')
@@ -86,7 +86,7 @@ export class PurgeList {
     return true
   }
 
-  #makeRoom(length: number): void {
+  #reserveSpace(length: number): void {
     if (this.#end + length <= this.#words.length) return
     if (this.#end + length > wordsMax) {
       this.#dropPairs()

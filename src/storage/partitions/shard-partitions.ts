@@ -90,7 +90,7 @@ export class ShardPartitions {
   /**
    * Tracks partitions that have replicas on other nodes from now on. Their dot sets are written to
    * the log before any version from those nodes. `areEmpty`: this replica is new to them and has no
-   * data. `needResync`: it had data, and may have lost some. Returns false if the log has no room
+   * data. `needResync`: it had data, and may have lost some. Returns false if the log has no space
    * or if data of a dropped partition is left. Nothing is tracked then: try again later.
    */
   track(partitions: readonly number[], areEmpty: boolean, needResync = false): boolean {
@@ -157,7 +157,7 @@ export class ShardPartitions {
    * Drops partitions whose data other nodes have. Everything in them but hints is deleted: first
    * the log records the drop, then the data in memory and tables is removed in the background
    * (dropped-partitions.ts). Returns false until the drop is on stable storage, or if the log has
-   * no room. Call it again then.
+   * no space. Call it again then.
    */
   drop(partitions: readonly number[]): boolean {
     const present = partitions.filter((partition) => !this.dropped.has(partition))
@@ -192,7 +192,7 @@ export class ShardPartitions {
 
   /**
    * Whether a tracked partition is known to have had any write. An empty dot set proves nothing:
-   * the log may have had no room for it (log/partition-dot-sets.ts).
+   * the log may have had no space for it (log/partition-dot-sets.ts).
    */
   hasWrites(partition: number): boolean {
     if (this.dotSets.hasDots(partition) || this.#hadWrites.has(partition)) return true
@@ -279,7 +279,7 @@ export class ShardPartitions {
 
   /**
    * Adds the dot set of another replica to this one's, after everything that it covers was merged
-   * here. Returns false and changes nothing if the log has no room.
+   * here. Returns false and changes nothing if the log has no space.
    */
   joinDotSet(partition: number, dotSet: DotSet): boolean {
     const present = this.dotSets.dotSetOf(partition)
@@ -288,7 +288,7 @@ export class ShardPartitions {
     return true
   }
 
-  /** Appends the dot set of a partition to the log. Returns false if there is no room. */
+  /** Appends the dot set of a partition to the log. Returns false if there is no space. */
   #logDotSet(partition: number, dotSet: DotSet, isReplacement: boolean): boolean {
     return this.#store.logControl(() =>
       encodeTrackedDotSets([{ partition, dotSet: dotSet.encode(this.#store.actors) }], isReplacement),

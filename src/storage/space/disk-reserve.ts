@@ -8,8 +8,8 @@
  * it complete, partial or missing.
  *
  * The shards watch the counter `version`, published as `ControlWord.diskVersion`. It increases when
- * there may be new room: the reserve was released, space was freed, or growth resumed. The shards
- * then retry what failed for lack of room.
+ * there may be free space: the reserve was released, space was freed, or growth resumed. The shards
+ * then retry what failed for lack of space.
  *
  * On a file system that compresses, removing zeros frees nothing. There, only the free bytes count.
  */
@@ -81,8 +81,8 @@ export class DiskReserve {
   }
 
   /** Whether compactions must fit into the free space. */
-  get isScarce(): boolean {
-    return this.#space.isScarce(this.#freeBytes)
+  get isLowOnSpace(): boolean {
+    return this.#space.isLowOnSpace(this.#freeBytes)
   }
 
   /** Free bytes at the last check. Infinite if the disk does not report them. */
@@ -95,7 +95,7 @@ export class DiskReserve {
     return this.#space.allocatedBytes
   }
 
-  /** Increases whenever there may be new room. */
+  /** Increases whenever there may be new space. */
   get version(): number {
     return this.#version
   }
@@ -208,15 +208,15 @@ export class DiskReserve {
 
 /** Writes the state of the disk into the control block of a shard. */
 export function writeDiskState(control: Int32Array, reserve: DiskReserve): void {
-  const { isFull, isScarce, version, freeBytes, reserveBytes } = reserve
+  const { isFull, isLowOnSpace, version, freeBytes, reserveBytes } = reserve
   Atomics.store(control, ControlWord.diskFreeKiB, kibibytes(freeBytes))
   Atomics.store(control, ControlWord.diskReserveKiB, kibibytes(reserveBytes))
-  Atomics.store(control, ControlWord.diskScarce, isScarce ? 1 : 0)
+  Atomics.store(control, ControlWord.diskLow, isLowOnSpace ? 1 : 0)
   Atomics.store(control, ControlWord.diskFull, isFull ? 1 : 0)
   Atomics.store(control, ControlWord.diskVersion, version | 0)
 }
 
-/** Returns the size of the reserve: room for the largest flush, plus the same again for a compaction. */
+/** Returns the size of the reserve: space for the largest flush, plus the same again for a compaction. */
 export function reserveBytesOf(flushBytes: number, memoryBytes: number): number {
   return Math.min(2 * flushBytes, Math.floor(memoryBytes * Limits.diskReserveMemoryShare), Limits.diskReserveBytesMax)
 }

@@ -2,13 +2,13 @@
  * Decides whether data may grow, and whether the disk keeps its reserve. Pure: free bytes and
  * errors in, a state and an action out.
  *
- *   roomy   data may grow. The reserve, a file of zeros, is on the disk.
- *   full    growth is refused. Deletes, flushes and compactions, which make room, continue in the space
+ *   normal  data may grow. The reserve, a file of zeros, is on the disk.
+ *   full    growth is refused. Deletes, flushes and compactions, which reclaim bytes, continue in the space
  *           of the released reserve.
  *
- *   roomy -> full    fewer than `lowBytes` are available, before anything fails; or something
+ *   normal -> full   fewer than `lowBytes` are available, before anything fails; or something
  *                    failed with DISK_FULL
- *   full -> roomy    at least `highBytes` are available, and the reserve exists
+ *   full -> normal   at least `highBytes` are available, and the reserve exists
  *
  * `lowBytes` is the size of the reserve plus a slack that grows with the disk. Partitions grow with
  * the disk too, and a compaction writes a whole partition before its inputs are removed.
@@ -16,12 +16,12 @@
  * The reserve grows with the data, up to `reserveBytes`. Available bytes do not include it: the
  * part that it lacks is subtracted from the free bytes.
  *
- * The reserve is removed after a DISK_FULL. It is created again in full when there is room for it
- * and `highBytes` more, so the state does not flap. A disk may report room and still refuse writes,
+ * The reserve is removed after a DISK_FULL. It is created again in full when there is space for it
+ * and `highBytes` more, so the state does not flap. A disk may report space and still refuse writes,
  * for example because of a quota. In that case the wait before growth resumes gets longer each
  * time.
  *
- * Not here: files and numbers (disk-reserve.ts), what is refused (store-room.ts).
+ * Not here: files and numbers (disk-reserve.ts), what is refused (memory-budget.ts).
  */
 import { assert } from '../../base/assert.ts'
 
@@ -34,7 +34,7 @@ const highShare = 1.5
 const dataBytesMin = 2 ** 20
 const backoffMs = { first: 1_000, max: 30_000 } as const
 /** With less than this multiple of `lowBytes` free, a compaction that does not fit is not started. */
-const scarceFactor = 8
+const lowSpaceFactor = 8
 /** A DISK_FULL within this time after growth resumed doubles the next wait. */
 const calmMs = 60_000
 
@@ -49,7 +49,7 @@ export class DiskSpace {
   #isWithoutReserve = false
   #backoffUntilMs = Number.NEGATIVE_INFINITY
   #backoffMs: number = backoffMs.first
-  #roomySinceMs = Number.NEGATIVE_INFINITY
+  #normalSinceMs = Number.NEGATIVE_INFINITY
   #mustGiveUp = false
 
   /** `allocatedBytes`: the size of the reserve that the last run left. */
@@ -68,10 +68,10 @@ export class DiskSpace {
 
   /**
    * Whether a compaction may only start if all of it fits into `freeBytes`. An unfinished compaction would
-   * take the room that deletes and other work need.
+   * take the space that deletes and other work need.
    */
-  isScarce(freeBytes: number): boolean {
-    return this.#isFull || freeBytes < scarceFactor * this.lowBytes
+  isLowOnSpace(freeBytes: number): boolean {
+    return this.#isFull || freeBytes < lowSpaceFactor * this.lowBytes
   }
 
   /** Size of the reserve on the disk. */
@@ -87,7 +87,7 @@ export class DiskSpace {
   /** Notes a DISK_FULL error. Growth is refused, even if some space remains. */
   met(nowMs: number): void {
     if (!this.#isFull) {
-      const isSoon = nowMs - this.#roomySinceMs < calmMs
+      const isSoon = nowMs - this.#normalSinceMs < calmMs
       this.#backoffMs = isSoon ? Math.min(backoffMs.max, this.#backoffMs * 2) : backoffMs.first
       this.#isFull = true
     }
@@ -103,13 +103,13 @@ export class DiskSpace {
     const missingBytes = this.#isWithoutReserve ? 0 : this.reserveBytes - this.#allocatedBytes
     const availableBytes = freeBytes - missingBytes
     if (availableBytes < this.lowBytes) this.#isFull = true
-    this.#wantedBytes = this.#isFull ? this.reserveBytes : Math.min(this.reserveBytes, roomFor(dataBytes))
+    this.#wantedBytes = this.#isFull ? this.reserveBytes : Math.min(this.reserveBytes, reserveBytesFor(dataBytes))
     if (this.#mustGiveUp) return 'give up'
     if (availableBytes < this.highBytes || nowMs < this.#backoffUntilMs) return undefined
     if (missingBytes > 0 && this.#allocatedBytes < this.#wantedBytes) return 'take'
     if (this.#isFull) {
       this.#isFull = false
-      this.#roomySinceMs = nowMs
+      this.#normalSinceMs = nowMs
     }
     return undefined
   }
@@ -125,7 +125,7 @@ export class DiskSpace {
     this.#allocatedBytes = this.#wantedBytes
   }
 
-  /** There was no room for the reserve. */
+  /** There was no space for the reserve. */
   tookNot(nowMs: number): void {
     this.#isFull = true
     this.#backoffMs = Math.min(backoffMs.max, this.#backoffMs * 2)
@@ -142,7 +142,7 @@ export class DiskSpace {
   }
 }
 
-/** Returns room to flush and to compact this much data. A power of 2, so that it rarely changes. */
-function roomFor(dataBytes: number): number {
+/** Returns space to flush and to compact this much data. A power of 2, so that it rarely changes. */
+function reserveBytesFor(dataBytes: number): number {
   return dataBytes < dataBytesMin ? 0 : 2 ** Math.ceil(Math.log2(2 * dataBytes))
 }

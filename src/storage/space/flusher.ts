@@ -37,7 +37,7 @@ export type FlushedStore = {
   readonly staged: StagedRecords
   readonly log: CommitLog
   readonly passes: PartitionPasses
-  readonly room: { segmentsAllowed(): number; readonly isDiskFull: boolean; readonly diskBytes: number }
+  readonly budget: { segmentsAllowed(): number; readonly isDiskFull: boolean; readonly diskBytes: number }
   readonly recycler: { readonly willHelp: boolean }
   sync(): void
   hasSuccessor(): boolean
@@ -47,7 +47,7 @@ type Phase = 'resting' | 'writing' | 'syncing' | 'committing' | 'sweeping' | 're
 
 /** Maximum size of one flush. */
 const flushBytesMax = 64 * 1024 * 1024
-/** Segments of the budget that data may not grow into (store-room.ts). */
+/** Segments of the budget that data may not grow into (memory-budget.ts). */
 export const growthReserve = 3
 /** Share of the other segments that is kept free, so that writers can continue during a flush. */
 const freeShare = 1 / 3
@@ -58,8 +58,8 @@ const freeSegmentsLeast = 1
  */
 const liveShareLeast = 0.5
 const chunksPerStep = 256
-/** On a full disk, a flush waits for this multiple of its size, because compactions need room too. */
-const flushRoomFactor = 3
+/** On a full disk, a flush waits for this multiple of its size, because compactions need space too. */
+const flushSpaceFactor = 3
 const retryMs = { first: 500, max: 10_000 } as const
 
 export class Flusher {
@@ -125,7 +125,7 @@ export class Flusher {
    */
   get hasNothingDue(): boolean {
     if (this.#phase !== 'resting' || this.failure !== undefined) return false
-    const allowed = this.#store.room.segmentsAllowed()
+    const allowed = this.#store.budget.segmentsAllowed()
     return this.#store.log.segmentsUsed + freeSegments(allowed) <= allowed
   }
 
@@ -134,39 +134,39 @@ export class Flusher {
    */
   get isDue(): boolean {
     const { log } = this.#store
-    const allowed = this.#store.room.segmentsAllowed()
-    if (log.segmentsUsed + freeSegments(allowed) <= allowed && this.#store.index.hasRoom()) return false
+    const allowed = this.#store.budget.segmentsAllowed()
+    if (log.segmentsUsed + freeSegments(allowed) <= allowed && this.#store.index.hasCapacity()) return false
     if (log.full.length === 0) return false
     const segments = this.#oldest()
     if (segments.length === 0) {
       this.#wantSpace()
       return false
     }
-    BUG: if (plantedBug === 'waits for copies that have no room' && log.segmentsUsed >= allowed) return false
-    // Without free segments there is no room for recycling. This happens after a start with less
+    BUG: if (plantedBug === 'waits for copies that have no space' && log.segmentsUsed >= allowed) return false
+    // Without free segments there is no space for recycling. This happens after a start with less
     // memory.
-    if (!this.#store.index.hasRoom() || log.segmentsUsed >= allowed) return true
+    if (!this.#store.index.hasCapacity() || log.segmentsUsed >= allowed) return true
     // Otherwise neither would free memory, and writers would wait forever.
     if (!this.#store.recycler.willHelp) return true
     const live = segments.reduce((sum, segment) => sum + this.#store.live.bytesOf(segment), 0)
     return live >= liveShareLeast * segments.length * this.#store.arena.segmentBytes
   }
 
-  /** Room for this shard on a full disk. Undefined while the disk is not full. */
-  get #diskRoomBytes(): number | undefined {
-    const { room } = this.#store
-    return room.isDiskFull ? room.diskBytes : undefined
+  /** Space for this shard on a full disk. Undefined while the disk is not full. */
+  get #diskFreeBytes(): number | undefined {
+    const { budget } = this.#store
+    return budget.isDiskFull ? budget.diskBytes : undefined
   }
 
   /** Counts a flush that does not fit, once until `retrySpace`. */
   #wantSpace(): void {
-    if (this.#isSpaceWanted || this.#diskRoomBytes === undefined) return
+    if (this.#isSpaceWanted || this.#diskFreeBytes === undefined) return
     this.#isSpaceWanted = true
     this.spaceWants++
   }
 
   /**
-   * There may be new room on the disk. Retries a flush that failed with DISK_FULL on the next step.
+   * There may be new space on the disk. Retries a flush that failed with DISK_FULL on the next step.
    */
   retrySpace(): void {
     this.#isSpaceWanted = false
@@ -230,18 +230,18 @@ export class Flusher {
   #oldest(): number[] {
     const { log, arena } = this.#store
     const wanted = Math.min(
-      freeSegments(this.#store.room.segmentsAllowed()),
+      freeSegments(this.#store.budget.segmentsAllowed()),
       Math.floor(flushBytesMax / arena.segmentBytes),
     )
     const most = Math.max(1, Math.min(wanted, this.#segmentsMost))
     return this.#fitting(log.full.slice(0, most).map(({ segment }) => segment))
   }
 
-  /** Returns the first segments that fit on a full disk, with room left to compact them later. */
+  /** Returns the first segments that fit on a full disk, with space left to compact them later. */
   #fitting(segments: number[]): number[] {
-    const roomBytes = this.#diskRoomBytes
-    if (roomBytes === undefined) return segments
-    let leftBytes = roomBytes / flushRoomFactor
+    const freeBytes = this.#diskFreeBytes
+    if (freeBytes === undefined) return segments
+    let leftBytes = freeBytes / flushSpaceFactor
     const end = segments.findIndex((segment) => {
       leftBytes -= this.#store.live.bytesOf(segment)
       return leftBytes < 0
@@ -255,7 +255,7 @@ export class Flusher {
     // One more run would make reads too slow. Writers wait until some runs are compacted.
     if (tables.runs >= runsMax) return
     // Leave the last free disk space to compactions that free more.
-    if (tables.isMakingRoom) return
+    if (tables.isFreeingSpace) return
     const segments = this.#oldest()
     this.#isGone.fill(0)
     for (const segment of segments) this.#isGone[segment] = 1
@@ -323,7 +323,7 @@ export class Flusher {
 
 /**
  * Returns the maximum size of one flush of a shard, without the table's index. The disk needs as
- * much room.
+ * much space.
  */
 export function flushBytesOf(budgetBytes: number, segmentBytes: number): number {
   const segments = freeSegments(Math.floor(budgetBytes / segmentBytes))

@@ -5,7 +5,7 @@
  * copies a few groups. Memory has nothing older than a tombstone in the oldest segment. So the
  * tombstone is dropped, unless tables or other replicas may have older versions.
  *
- *   resting    segments are not scarce, or there is too little garbage
+ *   resting    segments are not running low, or there is too little garbage
  *   copying    a pass copies the groups of the oldest segment
  *   retiring   all groups are copied; the copies are not yet durable and visible
  *
@@ -45,7 +45,7 @@ export type RecycledStore = {
   readonly live: LiveRecords
   readonly staged: StagedRecords
   readonly partitions: ShardPartitions
-  readonly room: { segmentsAllowed(): number }
+  readonly budget: { segmentsAllowed(): number }
   find(partition: number, hash: number, bucketId: number, key: Uint8Array, keyStart: number, keyBytes: number): number
   mayBeInTables(partition: number, bucketId: number, key: Uint8Array, keyStart: number, keyBytes: number): boolean
   allocate(bytes: number, growthBytes: number, purpose: 'recycle'): number
@@ -116,7 +116,7 @@ export class Recycler {
   /** Bytes that are neither live nor free in the active segment. */
   get #garbageBytes(): number {
     const { arena, live, log } = this.#store
-    return log.segmentsUsed * arena.segmentBytes - live.bytes - log.roomBytes
+    return log.segmentsUsed * arena.segmentBytes - live.bytes - log.freeBytes
   }
 
   /** Continues the current pass, or starts one if it is needed. */
@@ -142,11 +142,11 @@ export class Recycler {
 
   #begin(): boolean {
     const { log } = this.#store
-    const allowed = this.#store.room.segmentsAllowed()
+    const allowed = this.#store.budget.segmentsAllowed()
     const low = Math.max(growthReserve + 1, Math.ceil(allowed / 8))
     const oldest = log.oldest
-    const isScarce = log.isScarce || log.segmentsUsed + low > allowed
-    if (oldest === undefined || !isScarce || !this.willHelp) return false
+    const isLowOnSpace = log.isLowOnSpace || log.segmentsUsed + low > allowed
+    if (oldest === undefined || !isLowOnSpace || !this.willHelp) return false
     this.#segment = oldest.segment
     this.#sequence = oldest.sequence
     this.#end = oldest.bytes
@@ -158,7 +158,7 @@ export class Recycler {
 
   /**
    * Copies the live records of the next group. Returns the group's bytes, -1 at the end of the
-   * segment, or 0 if there is no room now.
+   * segment, or 0 if there is no space now.
    */
   #copyGroup(epochMs: number): number {
     const { arena, seal, log } = this.#store
@@ -188,7 +188,7 @@ export class Recycler {
 
   /**
    * Copies the live record at `address` to the end of the log, or removes it from the index if it
-   * can be purged. Returns false if there is no room now. The pass then retries the whole group,
+   * can be purged. Returns false if there is no space now. The pass then retries the whole group,
    * and skips the records that are already copied.
    */
   #recycle(address: number, u8: Uint8Array, i32: Int32Array, at: number, epochMs: number): boolean {
@@ -218,7 +218,7 @@ export class Recycler {
       index.removeFound(partition, hash)
       return true
     }
-    if (store.staged.isScarce) return false
+    if (store.staged.isNearlyFull) return false
     const bytes = recordBytesAt(i32, at)
     const target = store.allocate(bytes, 0, 'recycle')
     if (target === 0) return false
@@ -258,7 +258,7 @@ export class Recycler {
     this.#countPass()
     log.retireOldest((error) => {
       if (error === undefined) this.segments++
-      // If there was no room for the marker, the segment stays and is recycled again later.
+      // If there was no space for the marker, the segment stays and is recycled again later.
       else if (log.failure !== undefined) this.#store.failAll(error)
     })
   }

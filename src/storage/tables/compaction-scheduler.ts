@@ -29,10 +29,10 @@ import type { MemoryDeletions } from './memory-deletions.ts'
 import { partitionsOf, type StatsById, type TableRow, type TableRows } from './table-rows.ts'
 
 /** A shard's view of the disk. */
-export type DiskRoom = {
+export type DiskState = {
   /** This shard's share of the free bytes. Infinite if free space is not monitored. */
-  readonly roomBytes: number
-  readonly isScarce: boolean
+  readonly freeBytes: number
+  readonly isLowOnSpace: boolean
   readonly isFull: boolean
 }
 
@@ -76,9 +76,9 @@ const picksEveryMs = 5_000
 /** On a full disk, writes wait for space. So compactions start at smaller shares of dead data. */
 const fullDisk = { deadShareMax: 0.05, idleDeadShareMax: 0.02, rewriteShare: 0.02 } as const
 /** Share of the free disk space that one compaction may write. */
-const sliceRoomShare = 1 / 4
+const sliceSpaceShare = 1 / 4
 /** On a full disk, a compaction that frees little may use this share of the free space. */
-const tidyRoomShare = 1 / 4
+const lowYieldSpaceShare = 1 / 4
 const debtMuch = 0.5
 const picksPerStep = 8
 /** Maximum number of ranges remembered as too large. With more, compaction waits for space. */
@@ -106,7 +106,7 @@ export class CompactionScheduler {
   #mayHaveWork = true
   #isDiskFull = false
   #looksIntoMemory = false
-  #isScarce = false
+  #isLowOnSpace = false
   #failedForSpace = false
   /** Maximum input of one compaction, in bytes. It shrinks after a compaction has filled the disk. */
   #sliceBytes = compactionDefaults.sliceBytesMax
@@ -150,7 +150,7 @@ export class CompactionScheduler {
   }
 
   /** Whether compactions may still free space on a full disk. Writes that need space wait for them. */
-  get isMakingRoom(): boolean {
+  get isFreeingSpace(): boolean {
     return this.#isDiskFull && (!this.isIdle || (this.#mayHaveWork && !this.#failedForSpace))
   }
 
@@ -185,18 +185,18 @@ export class CompactionScheduler {
   }
 
   /** Notes the state of the disk. Returns whether another compaction may start now. */
-  look(monotonicMs: number, { isScarce, isFull }: DiskRoom): boolean {
+  look(monotonicMs: number, { isLowOnSpace, isFull }: DiskState): boolean {
     const looksIntoMemory = isFull || this.#isAtRest(monotonicMs)
     if (looksIntoMemory) this.#handleDeletions(monotonicMs, isFull)
     this.#looksIntoMemory = looksIntoMemory
-    if (this.#isScarce && !isScarce) this.retrySpace()
+    if (this.#isLowOnSpace && !isLowOnSpace) this.retrySpace()
     this.#isDiskFull = isFull
-    this.#isScarce = isScarce
+    this.#isLowOnSpace = isLowOnSpace
     if (monotonicMs < this.#retryAtMs) return false
     if (this.isIdle) return true
     // When disk space is low, only one compaction runs. A `salvage` compaction covers all tables of its
     // partitions.
-    if (isScarce || isFull || [...this.#underWay].some(({ reason }) => reason === 'salvage')) return false
+    if (isLowOnSpace || isFull || [...this.#underWay].some(({ reason }) => reason === 'salvage')) return false
     return (this.#options.idleThreads?.() ?? 0) > 0
   }
 
@@ -225,15 +225,15 @@ export class CompactionScheduler {
     candidates: CompactionCandidates,
     monotonicMs: number,
     epochMs: number,
-    { roomBytes }: DiskRoom,
+    { freeBytes }: DiskState,
     removalMs: number = epochMs,
   ): Compaction | undefined {
     if (!this.#mayHaveWork && monotonicMs < this.#nextPickMs) return undefined
     this.#mayHaveWork = false
     this.#nextPickMs = monotonicMs + picksEveryMs
     const { rows, stats, walls, debt } = candidates
-    const [isDiskFull, isScarce] = [this.#isDiskFull, this.#isScarce]
-    const parameters = this.#parameters(roomBytes)
+    const [isDiskFull, isLowOnSpace] = [this.#isDiskFull, this.#isLowOnSpace]
+    const parameters = this.#parameters(freeBytes)
     this.#beganMs = Math.min(this.#beganMs, epochMs)
     const state = { ...this.#state(monotonicMs, removalMs), released: this.#released(rows, stats) }
     this.#overLimit = this.#overLimit.filter(
@@ -250,8 +250,8 @@ export class CompactionScheduler {
       if (picked === undefined) return undefined
       const isFreeing =
         picked.reason === 'dead' || picked.reason === 'rewrite' || picked.hiddenBytes > picked.inputBytes / 2
-      const compactionBytes = roomBytes * (isDiskFull && !isFreeing ? tidyRoomShare : 1)
-      if (!isScarce || compactionSpaceBytes(picked, rows, stats) <= compactionBytes) {
+      const compactionBytes = freeBytes * (isDiskFull && !isFreeing ? lowYieldSpaceShare : 1)
+      if (!isLowOnSpace || compactionSpaceBytes(picked, rows, stats) <= compactionBytes) {
         // Another thread may find another compaction.
         this.#mayHaveWork = true
         return picked
@@ -281,13 +281,13 @@ export class CompactionScheduler {
     return released.difference(wanted)
   }
 
-  #parameters(roomBytes: number): typeof compactionDefaults {
+  #parameters(freeBytes: number): typeof compactionDefaults {
     const takenBytes = [...this.#underWay].reduce((sum, { inputBytes }) => sum + inputBytes, 0)
-    const leftBytes = Math.max(0, roomBytes - takenBytes)
-    const outputBytesMax = Math.min(compactionDefaults.outputBytesMax, leftBytes * sliceRoomShare)
+    const leftBytes = Math.max(0, freeBytes - takenBytes)
+    const outputBytesMax = Math.min(compactionDefaults.outputBytesMax, leftBytes * sliceSpaceShare)
     // On a full disk even small compactions help.
     const leastBytes = this.#options.sliceBytesMin ?? compactionDefaults.sliceBytesMin
-    const sliceBytesMin = this.#isScarce || this.#isDiskFull ? 0 : leastBytes
+    const sliceBytesMin = this.#isLowOnSpace || this.#isDiskFull ? 0 : leastBytes
     const wasteBytesMin = Math.min(compactionDefaults.wasteBytesMin, sliceBytesMin)
     const slices = { sliceBytesMin, sliceBytesMax: this.#sliceBytes, outputBytesMax, wasteBytesMin }
     return { ...compactionDefaults, ...(this.#isDiskFull ? fullDisk : {}), ...slices }
@@ -338,7 +338,7 @@ export class CompactionScheduler {
     this.#mayHaveWork = true
     if (code === 'CLOSED') return
     if (code === 'DISK_FULL' && compaction.reason !== 'salvage' && compaction.reason !== 'drop')
-      this.#foundNoRoom(compaction)
+      this.#noteOutOfSpace(compaction)
     this.#retryAtMs = monotonicMs + this.#retryPauseMs
     // The next compaction will be a different or smaller one, so the pause does not grow.
     if (code === 'TABLE_TOO_LARGE') this.#overLimit.push({ compaction, againAtMs: monotonicMs + overLimitRestMs })
@@ -349,7 +349,7 @@ export class CompactionScheduler {
    * Halves the size of future compactions. If this one was already the smallest, skips its range
    * instead.
    */
-  #foundNoRoom(compaction: Compaction): void {
+  #noteOutOfSpace(compaction: Compaction): void {
     this.#failedForSpace = true
     const isLeast =
       compaction.inputBytes <= sliceBytesLeast || compaction.endPartition === compaction.firstPartition + 1

@@ -312,7 +312,7 @@ export class SegmentScanner {
   }
 
   /**
-   * Returns 21 bits of the current record's sort key, from byte `from` on. A double has room for
+   * Returns 21 bits of the current record's sort key, from byte `from` on. A double has space for
    * them beside the position.
    */
   #sortBits(from: number): number {

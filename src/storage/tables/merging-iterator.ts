@@ -285,7 +285,7 @@ export class MergingIterator {
 
   #copyOwn(u8: Uint8Array, i32: Int32Array, at: number): void {
     const bytes = recordBytesAt(i32, at)
-    this.#room(bytes)
+    this.#ensureCapacity(bytes)
     this.#own.set(u8.subarray(at, at + bytes))
     this.#showOwn()
   }
@@ -298,7 +298,7 @@ export class MergingIterator {
     const key = u8.slice(keyStart, keyStart + keyBytes)
     const slot = recordSlot(u8, at)
     const bucketId = recordBucket(i32, at)
-    this.#room(recordBytesOf(set, keyBytes))
+    this.#ensureCapacity(recordBytesOf(set, keyBytes))
     encodeRecord(this.#own, this.#ownWords, 0, slot, bucketId, key, 0, keyBytes, set)
     this.#showOwn()
   }
@@ -309,7 +309,7 @@ export class MergingIterator {
     this.at = 0
   }
 
-  #room(bytes: number): void {
+  #ensureCapacity(bytes: number): void {
     if (bytes <= this.#own.length) return
     let length = this.#own.length
     while (length < bytes) length *= 2

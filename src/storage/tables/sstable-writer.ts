@@ -310,7 +310,7 @@ export class TableWriter {
   }
 
   #beginBlock(bytes: number, bucketId: number, u8: Uint8Array, keyStart: number, keyBytes: number): void {
-    this.#room(this.#portion + this.#blockBytes(bytes, 1))
+    this.#ensureCapacity(this.#portion + this.#blockBytes(bytes, 1))
     const isFirst = this.#blocks === this.#partitionBlock
     if (this.#separatorCount === this.#separatorEnds.length) {
       const grown = new Uint32Array(2 * this.#separatorCount)
@@ -422,7 +422,7 @@ export class TableWriter {
     return grown
   }
 
-  #room(bytes: number): void {
+  #ensureCapacity(bytes: number): void {
     if (bytes <= this.#u8.length) return
     const grown = this.#grown(this.#u8, bytes + blockBytesWanted)
     this.#u8 = grown

@@ -280,7 +280,7 @@ export class TableFinder {
   /** Copies a record from a cache to the result buffer. False: it was evicted meanwhile. */
   #copyOut(cache: FrameCache, from: number, bytes: number): boolean {
     BUG: if (plantedBug === 'truncates a cached record') bytes = Math.min(bytes, this.#buffer.length)
-    this.#room(bytes)
+    this.#ensureCapacity(bytes)
     copyWords(cache.i32, from >>> 2, this.#words, 0, bytes >>> 2)
     if (!cache.isStill()) return false
     this.u8 = this.#buffer
@@ -359,7 +359,7 @@ export class TableFinder {
     keyStart: number,
     keyBytes: number,
   ): boolean | undefined {
-    this.#room(blockBytes)
+    this.#ensureCapacity(blockBytes)
     if (!this.#blocks.copyLarge(opening, block, blockBytes >>> 2, this.#words)) return undefined
     this.blockHits++
     this.u8 = this.#buffer
@@ -385,7 +385,7 @@ export class TableFinder {
   }
 
   #take({ u8 }: LoadedBlock): void {
-    this.#room(u8.length)
+    this.#ensureCapacity(u8.length)
     this.#buffer.set(u8)
   }
 
@@ -406,7 +406,7 @@ export class TableFinder {
       wanted.bytes = bytes
       return false
     }
-    this.#room(bytes)
+    this.#ensureCapacity(bytes)
     this.blockReads++
     const startMs = readPolicy === undefined ? 0 : readPolicy.begin()
     let read: number
@@ -482,14 +482,14 @@ export class TableFinder {
   #showMerged(set: VersionSet, bucketId: number, key: Uint8Array, keyStart: number, keyBytes: number): void {
     const slot = recordSlot(this.u8, this.at)
     const own = key.slice(keyStart, keyStart + keyBytes)
-    this.#room(recordBytesOf(set, keyBytes))
+    this.#ensureCapacity(recordBytesOf(set, keyBytes))
     encodeRecord(this.#buffer, this.#words, 0, slot, bucketId, own, 0, keyBytes, set)
     this.u8 = this.#buffer
     this.i32 = this.#words
     this.at = 0
   }
 
-  #room(bytes: number): void {
+  #ensureCapacity(bytes: number): void {
     const isLarge = this.#buffer.length > keptBytes
     if (bytes <= this.#buffer.length && !(isLarge && bytes <= keptBytes)) return
     this.#buffer = new Uint8Array(Math.max(keptBytes, (bytes + 4095) & ~4095))

@@ -68,7 +68,7 @@ export class TableReads {
     for (const open of this.#tables.open.values()) if (open.slot === slot) table = open
     assert(table !== undefined, 'A table that was just found must be open')
     const { file, tableId } = table
-    const u8 = this.#roomFor(bytes)
+    const u8 = this.#bufferFor(bytes)
     table.reads++
     this.loads++
     // The block is read here because the reader's thread found the disk slow.
@@ -100,7 +100,7 @@ export class TableReads {
    * Returns a buffer for a block. Reuses buffers, because the garbage collector frees memory
    * outside the heap late: megabytes would pile up.
    */
-  #roomFor(bytes: number): Uint8Array {
+  #bufferFor(bytes: number): Uint8Array {
     if (bytes > spareBytes) return new Uint8Array(bytes)
     return new Uint8Array(this.#spare.pop() ?? new ArrayBuffer(spareBytes), 0, bytes)
   }

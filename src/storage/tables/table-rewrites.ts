@@ -62,11 +62,11 @@ export class TableRewrites {
 
   /**
    * Returns the compaction to run now, if any. When disk space is low, only one that needs at most
-   * `roomBytes`.
+   * `freeBytes`.
    */
-  next(monotonicMs: number, roomBytes: number | undefined): Compaction | undefined {
+  next(monotonicMs: number, freeBytes: number | undefined): Compaction | undefined {
     if (monotonicMs < this.#notBeforeMs) return undefined
-    return this.#dropping() ?? this.#salvaging(monotonicMs, roomBytes)
+    return this.#dropping() ?? this.#salvaging(monotonicMs, freeBytes)
   }
 
   failed({ endPartition }: PartitionRange, monotonicMs: number): void {
@@ -123,7 +123,7 @@ export class TableRewrites {
    * Returns a compaction that rewrites salvageable partitions, including intact ones between them. While
    * more become salvageable, it waits. Otherwise each would need its own compaction.
    */
-  #salvaging(monotonicMs: number, roomBytes: number | undefined): Compaction | undefined {
+  #salvaging(monotonicMs: number, freeBytes: number | undefined): Compaction | undefined {
     const { salvageable } = this.#options.partitions
     if (salvageable.size > this.#ready) this.#readySinceMs = monotonicMs
     this.#ready = salvageable.size
@@ -141,7 +141,7 @@ export class TableRewrites {
         if (damaged.has(next)) last = next
       }
       const compaction = fullCompaction('salvage', rows, stats, { firstPartition: first, endPartition: last + 1 })
-      if (roomBytes === undefined || compactionSpaceBytes(compaction, rows, stats) <= roomBytes) return compaction
+      if (freeBytes === undefined || compactionSpaceBytes(compaction, rows, stats) <= freeBytes) return compaction
     }
     return undefined
   }

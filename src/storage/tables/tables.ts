@@ -28,7 +28,7 @@ import type { ReplicatedPartitions } from '../log/partition-dot-sets.ts'
 import type { ShardMemory } from '../shard-memory.ts'
 import type { CompactionInput, CompactionOutput } from './compaction.ts'
 import { type Compaction, deadBytesAfter, debt } from './compaction-policy.ts'
-import { CompactionScheduler, type DiskRoom } from './compaction-scheduler.ts'
+import { CompactionScheduler, type DiskState } from './compaction-scheduler.ts'
 import type { FlushInput, FlushOutput } from './flush.ts'
 import type { ReadPolicy } from './inline-read-policy.ts'
 import { type DeletionsSource, MemoryDeletions } from './memory-deletions.ts'
@@ -380,20 +380,20 @@ export class Tables {
   }
 
   /** Whether compactions may still free space on a full disk. Writes that need space wait for them. */
-  get isMakingRoom(): boolean {
-    return this.#schedule.isMakingRoom
+  get isFreeingSpace(): boolean {
+    return this.#schedule.isFreeingSpace
   }
 
   /**
    * Removes old tables, checks for damage and starts compactions, in small steps. Call it every 20 to
    * 100 ms.
    */
-  step(monotonicMs: number, epochMs: number, removalMs: number, room: DiskRoom): void {
+  step(monotonicMs: number, epochMs: number, removalMs: number, diskState: DiskState): void {
     this.#view.reclaim((table) => this.#closed(table))
     this.scrubber.step(monotonicMs)
-    const mayCompact = this.#schedule.look(monotonicMs, room)
+    const mayCompact = this.#schedule.look(monotonicMs, diskState)
     if (this.#health.hasSuspects || !mayCompact) return
-    const whole = this.#rewrites.next(monotonicMs, room.isScarce ? room.roomBytes : undefined)
+    const whole = this.#rewrites.next(monotonicMs, diskState.isLowOnSpace ? diskState.freeBytes : undefined)
     if (whole !== undefined) {
       // This compaction covers all tables of its partitions, so compactions in progress must end first.
       if (this.#schedule.isIdle) this.#compact(whole, monotonicMs, epochMs, removalMs)
@@ -401,7 +401,7 @@ export class Tables {
     }
     const walls = this.#health.walls(this.#rows)
     const candidates = { rows: this.#rows, stats: this.#stats, walls, debt: this.#debt }
-    const picked = this.#schedule.pick(candidates, monotonicMs, epochMs, room, removalMs)
+    const picked = this.#schedule.pick(candidates, monotonicMs, epochMs, diskState, removalMs)
     if (picked !== undefined) this.#compact(picked, monotonicMs, epochMs, removalMs)
   }
 

@@ -165,13 +165,13 @@ export async function produce(region: RingRegion, bell: Bell, traffic: Traffic):
   for (let sequence = 0; sequence < traffic.messages; sequence++) {
     const bytes = bytesOf(traffic, lengths, sequence)
     total += bytes
-    // Most messages use `reserve`, which fails without room. Some, and all large ones, may queue.
+    // Most messages use `reserve`, which fails without space. Some, and all large ones, may queue.
     const mayQueue = bytes > producer.frameBytesMax || moods.upTo(7) === 0
     for (;;) {
       const start = mayQueue ? producer.reserveOrQueue(bytes) : producer.reserve(bytes)
       if (start >= 0) break
       publish()
-      if (producer.outboxBytes === 0 && producer.wantRoom()) continue
+      if (producer.outboxBytes === 0 && producer.requestSpace()) continue
       await bell.heard()
       publish()
     }

@@ -141,7 +141,7 @@ test('Coordinator: refuses requests with OVERLOADED when its queue or request ta
   assert.equal(rig.sent.length, Limits.pendingRequestsMax)
   rig.answerWrite(rig.sent[5]!)
   assert.equal(taken[5]!.calls, 1)
-  assert.equal(put(rig).calls, 0, 'There is room again')
+  assert.equal(put(rig).calls, 0, 'There is capacity again')
 })
 
 test('Coordinator.get() fails while the shard recovers, and asks the shard for contended keys', () => {

@@ -65,14 +65,14 @@ test('HintLoader: loads every hint once, a few per tick', () => {
 test('HintLoader: pauses while the store is full and continues from the same cursor', () => {
   const localHints = new Shards()
   const taken: ListedHint[] = []
-  let room = 10
-  const loader = new HintLoader({ localHints, take: (hint) => room-- > 0 && taken.push(hint) > 0 })
+  let capacity = 10
+  const loader = new HintLoader({ localHints, take: (hint) => capacity-- > 0 && taken.push(hint) > 0 })
   for (let nowMs = 0; nowMs < 50; nowMs++) loader.tick(nowMs)
   assert.deepEqual(taken, hints.slice(0, 10))
   const { asked } = localHints
   loader.tick(50)
   assert.equal(localHints.asked, asked, 'The loader pauses while the hint store is full')
-  room = 1000
+  capacity = 1000
   loader.roomCame()
   for (let nowMs = 51; nowMs < 100; nowMs++) loader.tick(nowMs)
   assert.ok(loader.isDone)

@@ -6,13 +6,13 @@ import type { JsonLimits } from '../../../src/server/http/json-splitter.ts'
 import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 
-const roomy: JsonLimits = { bytesMax: 1_000_000, depthMax: 32, membersMax: 10_000 }
+const largeLimits: JsonLimits = { bytesMax: 1_000_000, depthMax: 32, membersMax: 10_000 }
 
 function cut(
   form: 'array' | 'lines',
   body: Buffer,
   sizes: readonly number[],
-  limits = roomy,
+  limits = largeLimits,
 ): unknown[] | SunwiseError {
   const elements: unknown[] = []
   const splitter = new JsonElements(form, limits, (element) => {
@@ -110,10 +110,10 @@ test('Size, depth and member count of an element are limited before parsing', ()
 })
 
 test('parseJson() applies the same checks to a whole document', () => {
-  assert.deepEqual(parseJson(Buffer.from(' {"a":[1]}\n'), roomy), { a: [1] })
+  assert.deepEqual(parseJson(Buffer.from(' {"a":[1]}\n'), largeLimits), { a: [1] })
   for (const text of ['', '\ufeff{}', '{"a":1,"a":1}', '['.repeat(33) + ']'.repeat(33), '{"a":1} x', '{"a":01}']) {
-    assert.throws(() => parseJson(Buffer.from(text), roomy), { code: 'BAD_REQUEST' }, text)
+    assert.throws(() => parseJson(Buffer.from(text), largeLimits), { code: 'BAD_REQUEST' }, text)
   }
-  assert.throws(() => parseJson(Buffer.from('"\xff"', 'latin1'), roomy), { code: 'BAD_REQUEST' })
-  assert.throws(() => parseJson(Buffer.from('[1,2,3]'), { ...roomy, membersMax: 1 }), { code: 'BAD_REQUEST' })
+  assert.throws(() => parseJson(Buffer.from('"\xff"', 'latin1'), largeLimits), { code: 'BAD_REQUEST' })
+  assert.throws(() => parseJson(Buffer.from('[1,2,3]'), { ...largeLimits, membersMax: 1 }), { code: 'BAD_REQUEST' })
 })

@@ -3,7 +3,6 @@
  * the deletion, and none remains afterwards.
  */
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import type { BucketProperties } from '../../../src/cluster/topology/buckets.ts'
 import type { TopologyChange } from '../../../src/cluster/topology/proposals.ts'
 import { changeMembers, deleteBucket, putBucket } from '../../../src/cluster/topology/transitions.ts'
@@ -13,6 +12,7 @@ import { ClusterSim, type ClusterSimOptions, idOf } from './cluster-sim.ts'
 import { Channel, tap } from './message-tap.ts'
 import { askForChange, SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
+import { test } from 'node:test'
 
 /** All in one partition. */
 const keys = Array.from({ length: 12 }, (_, index) => `{tag}key${index}`)
@@ -44,7 +44,7 @@ function keepUninformed({ sim }: SimClient, { name }: SimNode): () => void {
 }
 
 test('Buckets: comparing with a replica that does not know a new bucket loses no data', () => {
-  // There is room for one hint.
+  // There is space for one hint.
   const { client, sim, replicas } = simCluster('unheard of', { hintBytesMax: 1 })
   const [first, , late] = replicas
   client.put(first, keys[0]!, 'known', { w: 'all' })

@@ -23,9 +23,9 @@ const sessionsOneIn = 4
  * takes as long as four other seeds, which find more.
  */
 const damageOneIn = 3
-/** Room for two or three hints. */
+/** Space for two or three hints. */
 const fewHintBytes = 1300
-/** Faults that restart a shard. The node then forgets for which peers it had no room for hints. */
+/** Faults that restart a shard. The node then forgets for which peers it had no space for hints. */
 const restarting: readonly FaultKind[] = ['kill', 'shard', 'power', 'diskError']
 /**
  * One of three replicas is down for long. The others compare their data often, and have so little

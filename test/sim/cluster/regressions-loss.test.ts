@@ -3,13 +3,13 @@
  * nodes must not rely on its answers.
  */
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { changeMembers, type MemberChange, type NewMember } from '../../../src/cluster/topology/transitions.ts'
 import { DotSet } from '../../../src/versions/dot-set.ts'
 import { acceptorOf, ClusterSim, type ClusterSimOptions, idOf } from './cluster-sim.ts'
 import { SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
+import { test } from 'node:test'
 
 /** Every 16th partition moves in the first batch. */
 const firstToMove = 16
@@ -300,7 +300,7 @@ test('A node that restarts a thousand times keeps its actor: dot sets and contex
   assert.ok(client.get(third!, key).context!.length <= 3 * length)
 })
 
-test('Regression: a replica with data gets its dot set back if the log had no room for it', () => {
+test('Regression: a replica with data gets its dot set back if the log had no space for it', () => {
   const client = simCluster('clock left out')
   const { sim } = client
   const [first, , third] = sim.replicasOf(key)
@@ -316,7 +316,7 @@ test('Regression: a replica with data gets its dot set back if the log had no ro
   )
 })
 
-test('Regression: replicas compare a partition although no log had room for its dot set (slow)', () => {
+test('Regression: replicas compare a partition although no log had space for its dot set (slow)', () => {
   // The dot sets of this many partitions do not fit into the head of a simulated segment.
   const keys = Array.from({ length: 300 }, (_, index) => `key${index}`)
   const client = simCluster('all clocks left out', { keys })

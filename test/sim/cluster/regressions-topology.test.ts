@@ -117,11 +117,11 @@ test('Regression: range movement. Three nodes join past a stale replica without 
   const { sim } = client
   const [first, second, stale] = sim.nodes
   for (const key of [...quiet, ...busy]) client.put(first!, key, 'early', { w: 'all' })
-  // The stale node must not catch up. There was no room for hints, and the nodes that know what it
+  // The stale node must not catch up. There was no space for hints, and the nodes that know what it
   // missed restart and forget it.
   stale!.kill()
   sim.passUntilNoticed()
-  // One hint always finds room.
+  // One hint always finds space.
   client.put(first!, '{other}key', 'hinted')
   for (const key of [...quiet, ...busy]) client.put(first!, key, 'late', { context: client.get(first!, key).context })
   for (const node of [first!, second!]) {

@@ -29,7 +29,7 @@ test('Sessions: under all faults, single-replica reads show all that the client 
   assert.ok(answered > 4 * 50 * scale, `${answered} reads were answered`)
 })
 
-test('Sessions: guarantees hold when the token has room for only a few keys (slow)', () => {
+test('Sessions: guarantees hold when the token has space for only a few keys (slow)', () => {
   let answered = 0
   for (let seed = 0; seed < 20 * scale; seed++) {
     answered += run({ seed: `short ${seed}`, nodes: 3 + (seed % 4), sessionBytesMax: 100 })

@@ -16,7 +16,7 @@ export type MemoryPlan = {
   readonly tableCacheBytes: number
 }
 
-/** Number of chunks at which an index reports room (hash-index.ts). Few are ever used. */
+/** Number of chunks at which an index reports space (hash-index.ts). Few are ever used. */
 const chunksMax = 2560
 const actorsMax = 4096
 const free = new Map<MemoryPlan, ShardMemory[]>()

@@ -164,7 +164,7 @@ export class SimNode {
    */
   refusalOneIn = 0
   /**
-   * Maximum bytes of all versions of a key. Like in production, a record has room for the versions
+   * Maximum bytes of all versions of a key. Like in production, a record has space for the versions
    * of three separated replicas.
    */
   versionSetBytesMax = Math.floor(recordBytesMaxOf(memoryPlan.segmentBytes) / 3)

@@ -180,7 +180,7 @@ test('HashIndex matches a Map for every distribution of hashes', () => {
             const partition = random.below(2)
             const count = perHash.get(hash) ?? 0
             if (count >= equalHashesMax / 2) continue
-            assert.ok(rig.insert(`key ${step}`, partition, hash), 'There is room')
+            assert.ok(rig.insert(`key ${step}`, partition, hash), 'There is space')
             perHash.set(hash, count + 1)
           }
           if (step % 500 === 0) rig.check()
@@ -206,7 +206,7 @@ test('HashIndex.shrink(): partitions that grow in turn reuse the same memory', (
   for (let iteration = 0; iteration < 12; iteration++) {
     const partition = iteration * 5
     for (let key = 0; key < 6000; key++)
-      assert.ok(rig.insert(`${iteration} ${key}`, partition, random.u32()), 'There is room')
+      assert.ok(rig.insert(`${iteration} ${key}`, partition, random.u32()), 'There is space')
     // Most entries of the previous iteration are removed now, and the rest of them later.
     for (const entry of [...rig.entries.values()]) {
       const age = iteration - entry.partition / 5
@@ -225,7 +225,7 @@ test('HashIndex.shrink(): partitions that grow in turn reuse the same memory', (
   rig.check()
 })
 
-test('HashIndex.shrink(): keeps the index intact if there is no room for a new table', () => {
+test('HashIndex.shrink(): keeps the index intact if there is no space for a new table', () => {
   const rig = new Rig(70)
   const random = new SeededRandom('no room')
   for (let key = 0; rig.insert(`key ${key}`, 1, random.u32()); key++);
@@ -306,12 +306,12 @@ test('HashIndex: removing frees the place for another key', () => {
   rig.check()
 })
 
-test('HashIndex.hasRoom(): guarantees room for a key in each partition; a full index stays intact (slow)', () => {
+test('HashIndex.hasCapacity(): guarantees space for a key in each partition; a full index stays intact (slow)', () => {
   // The index reserves two chunks for every partition.
   const rig = new Rig(2 * Limits.partitions + 40, 1024)
   const random = new SeededRandom('room')
   let index = 0
-  while (rig.index.hasRoom()) assert.ok(rig.insert(`key ${index++}`, random.below(4), random.u32()))
+  while (rig.index.hasCapacity()) assert.ok(rig.insert(`key ${index++}`, random.below(4), random.u32()))
   assert.ok(index > 40 * 100, `${index} keys`)
   // After the last check, a key may still be staged in each partition.
   for (let partition = 0; partition < Limits.partitions; partition++) {
@@ -332,11 +332,11 @@ test('HashIndex.hasRoom(): guarantees room for a key in each partition; a full i
   rig.check()
 })
 
-test('HashIndex.hasRoom(): directories never run out before chunks, not even with all keys in one partition', () => {
+test('HashIndex.hasCapacity(): directories never run out before chunks, not even with all keys in one partition', () => {
   const rig = new Rig(2 * Limits.partitions + 600, 1024)
   const random = new SeededRandom('one partition')
   let index = 0
-  while (rig.index.hasRoom()) assert.ok(rig.insert(`key ${index++}`, 1023, random.u32()), `Key ${index}`)
+  while (rig.index.hasCapacity()) assert.ok(rig.insert(`key ${index++}`, 1023, random.u32()), `Key ${index}`)
   assert.ok(index > 600 * 150, `${index} keys`)
   rig.check()
 })

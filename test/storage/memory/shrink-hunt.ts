@@ -121,7 +121,7 @@ class Writer {
   }
 
   #insert(partition: number, { hash, address }: Entry): void {
-    assert.ok(this.#index.insert(partition, hash, address), 'The table has room')
+    assert.ok(this.#index.insert(partition, hash, address), 'The table has space')
   }
 
   #remove(partition: number, { key, hash, address }: Entry): void {

@@ -275,7 +275,7 @@ class Run {
   }
 }
 
-/** A write without room must not be applied. Any other error is a bug. */
+/** A write without space must not be applied. Any other error is a bug. */
 function okOrRefused(error: SunwiseError | undefined): void {
   if (error !== undefined) assert.equal(error.outcome, 'none', error.message)
 }

@@ -32,7 +32,7 @@ const disks = [
 ] as const
 for (const [shards, capacityKiB, reserveKiB] of disks) {
   const disk = `${capacityKiB} KiB with a reserve of ${reserveKiB}`
-  test(`${shards} shards fill a disk of ${disk}: growth is refused, deletes succeed, compactions make room, writes are accepted again (slow)`, () => {
+  test(`${shards} shards fill a disk of ${disk}: growth is refused, deletes succeed, compactions free space, writes are accepted again (slow)`, () => {
     const rig = new DiskFullRig({
       seed: 1,
       shards,
@@ -60,7 +60,7 @@ for (const [shards, capacityKiB, reserveKiB] of disks) {
   })
 }
 
-test('Deletes make room on a full disk even if all tombstones fit into memory (slow)', () => {
+test('Deletes free space on a full disk even if all tombstones fit into memory (slow)', () => {
   const rig = new DiskFullRig({
     seed: 4,
     shards: 2,

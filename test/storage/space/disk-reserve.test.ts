@@ -171,13 +171,13 @@ test('writeDiskState() publishes the disk state in the control memory', () => {
   const { reserve } = reserveOn(disk)
   const control = new Int32Array(controlWords)
   writeDiskState(control, reserve)
-  const { diskFull, diskScarce, diskVersion, diskFreeKiB, diskReserveKiB } = ControlWord
+  const { diskFull, diskLow, diskVersion, diskFreeKiB, diskReserveKiB } = ControlWord
   assert.deepEqual([control[diskFull], control[diskReserveKiB]], [0, 64])
   assert.equal(control[diskFreeKiB], Math.floor(reserve.freeBytes / KiB))
   assert.equal(control[diskVersion], reserve.version)
-  assert.equal(control[diskScarce], 0)
+  assert.equal(control[diskLow], 0)
   disk.capacityBytes = 100 * KiB
   reserve.tick(500)
   writeDiskState(control, reserve)
-  assert.deepEqual([control[diskFull], control[diskScarce]], [1, 1])
+  assert.deepEqual([control[diskFull], control[diskLow]], [1, 1])
 })

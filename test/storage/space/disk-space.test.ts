@@ -40,7 +40,7 @@ test('DiskSpace: DISK_FULL releases the reserve and blocks growth until it is re
   assert.equal(space.look(20, 10), 'give up')
   space.gaveUp()
   assert.equal(space.look(120, 2_000), undefined)
-  assert.equal(space.look(249, 2_500), undefined, 'Room for the reserve alone is not enough')
+  assert.equal(space.look(249, 2_500), undefined, 'Space for the reserve alone is not enough')
   assert.equal(space.look(250, 3_000), 'take')
   assert.equal(space.isFull, true)
   space.took()

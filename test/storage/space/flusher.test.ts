@@ -8,10 +8,10 @@ test('Flusher: leaves mostly dead segments to the recycler only while recycling 
   const store = {
     recycler,
     arena: { segments: 6, segmentBytes: 16_384 },
-    index: { hasRoom: () => true },
+    index: { hasCapacity: () => true },
     live: { bytesOf: () => 1000 },
     log: { segmentsUsed: 3, full: [{ segment: 0 }, { segment: 1 }] },
-    room: { segmentsAllowed: () => 6, isDiskFull: false },
+    budget: { segmentsAllowed: () => 6, isDiskFull: false },
   }
   const flusher = new Flusher(store as unknown as FlushedStore, {} as Tables)
   assert.equal(flusher.isDue, false)

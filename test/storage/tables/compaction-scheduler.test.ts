@@ -11,7 +11,7 @@ import { TableRows, type TableStats } from '../../../src/storage/tables/table-ro
 import { defaultStats } from './default-stats.ts'
 
 const partitions = { firstPartition: 0, endPartition: 4 }
-const room = { roomBytes: Number.POSITIVE_INFINITY, isScarce: false, isFull: false }
+const diskState = { freeBytes: Number.POSITIVE_INFINITY, isLowOnSpace: false, isFull: false }
 const pickMs = 10_000
 
 /**
@@ -56,9 +56,9 @@ class Scene {
   /** Returns the compaction that is picked some time later. */
   pick(): ReturnType<CompactionScheduler['pick']> {
     this.nowMs += pickMs
-    assert.ok(this.schedule.look(this.nowMs, room))
+    assert.ok(this.schedule.look(this.nowMs, diskState))
     const scene = { rows: this.rows, stats: this.stats, walls: [], debt: 0 }
-    return this.schedule.pick(scene, this.nowMs, this.nowMs, room)
+    return this.schedule.pick(scene, this.nowMs, this.nowMs, diskState)
   }
 }
 

@@ -20,7 +20,7 @@ import { crc32, logDirectory } from '../store-rig.ts'
 import { valueSet } from './table-rig.ts'
 
 const segmentBytes = 16_384
-/** Room for 12 segments besides the memory of tables. */
+/** Space for 12 segments besides the memory of tables. */
 const budgetBytes = Math.ceil((12.2 * segmentBytes * 8) / 5)
 const hashSeed = { low: 11, high: 22 }
 
@@ -110,7 +110,7 @@ class SlowStore {
     const isNew = this.store.find(partition, this.#hash.low, 1, key, 0, key.length) === 0
     const bytes = recordBytesOf(named, key.length)
     const address = this.store.allocate(bytes, isNew ? bytes : 0, isNew ? 'grow' : 'delete')
-    assert.notEqual(address, 0, 'There is room')
+    assert.notEqual(address, 0, 'There is space')
     this.store.useCounter(partition, counter)
     const { u8, i32, at } = this.#locationOf(address)
     encodeRecord(u8, i32, at, slot, 1, key, 0, key.length, named)
@@ -189,7 +189,7 @@ test('Store: a flush that starts during a retirement leaves the retiring segment
   }
   run.puts('g', 3)
   // A long list keeps an order of keys, which takes memory from the log. Recycling begins.
-  store.room.listBytes = 10 * segmentBytes
+  store.budget.listBytes = 10 * segmentBytes
   for (let steps = 0; !store.log.retiring; steps++) {
     assert.ok(steps < 200, 'The oldest segment is retired in the end')
     run.step()
@@ -197,7 +197,7 @@ test('Store: a flush that starts during a retirement leaves the retiring segment
   }
   // The list ends and frees this memory, so a flush pays off. The markers of the retired segment are
   // not written yet.
-  store.room.listBytes = 0
+  store.budget.listBytes = 0
   run.step()
   assert.equal(run.jobs.waitingCount, 1, 'A flush has begun')
   run.settleDisk()

@@ -96,7 +96,7 @@ class SpaceRun {
     this.live.delete(key)
   }
 
-  /** Retries a write while the shard has no room. Jobs run meanwhile and free some. */
+  /** Retries a write while the shard has no space. Jobs run meanwhile and free some. */
   #until(write: () => { readonly error: { readonly code: string } | undefined }): void {
     for (let round = 0; ; round++) {
       const { error } = write()

@@ -1,6 +1,6 @@
 /**
  * The memory limit for filters and indexes of tables: refused writes, the advised memory size, and
- * the room that caches leave.
+ * the space that caches leave.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -119,7 +119,7 @@ test('Store: writes fail with STORE_FULL when index memory is used up, until key
     run.rest()
   }
   assert.equal(run.put('{one}one more', 'v')?.code, 'STORE_FULL')
-  assert.equal(run.store.room.writeRefusal, 'memory')
+  assert.equal(run.store.budget.writeRefusal, 'memory')
   const [report, ...others] = run.rig.reports.splice(0)
   assert.match(report?.message ?? '', /table filters and indexes .* --memory \d+mb/)
   assert.ok(others.length < 10, 'Each episode is reported once')
@@ -131,7 +131,7 @@ test('Store: writes fail with STORE_FULL when index memory is used up, until key
     run.values.delete(name)
     run.pass(20)
   }
-  assert.equal(run.store.room.writeRefusal, undefined)
+  assert.equal(run.store.budget.writeRefusal, undefined)
   assert.equal(run.fill((index) => `{one}second ${index}`).code, 'STORE_FULL')
   assert.ok(run.values.size > names.length * 0.7, `${run.values.size} keys after ${names.length}`)
   run.check()
@@ -142,7 +142,7 @@ test('Store: writes fail with STORE_FULL when index memory is used up, until key
   run.check()
 })
 
-test('Store: table caches leave enough room for filters and indexes to double', () => {
+test('Store: table caches leave enough space for filters and indexes to double', () => {
   const run = new MemoryRun({ segments: 10, segmentBytes: 8192 })
   // A table with many partitions has a large index for few keys.
   const nameOf = (index: number): string => `{${index % 2}}key ${index}`
@@ -154,7 +154,7 @@ test('Store: table caches leave enough room for filters and indexes to double', 
     for (let index = 0; index < 50; index++) run.rig.get(bytesOf(nameOf(index)))
     run.pass(600)
     const { bytesUsed, cacheBytes } = run.tables
-    const wanted = run.store.room.bytesUsed + bytesUsed - cacheBytes
+    const wanted = run.store.budget.bytesUsed + bytesUsed - cacheBytes
     if (cacheBytes > 0) assert.ok(wanted <= budgetBytes, `${wanted} bytes of ${budgetBytes}`)
     run.rig.close()
   }

@@ -93,15 +93,15 @@ test('Small reads pipelined behind large ones succeed', async () => {
 
 test('While answer memory is full, small answers and writes succeed and large reads get 503', async () => {
   const large = 24 * 1024 * 1024
-  const room = { ...limits, valueBytesMax: large, pendingAnswerBytesMax: large + valueBytes / 2 }
-  await using harness = await Harness.start({ limits: room })
+  const smallLimits = { ...limits, valueBytesMax: large, pendingAnswerBytesMax: large + valueBytes / 2 }
+  await using harness = await Harness.start({ limits: smallLimits })
   harness.buckets.put('large', { valueBytesMax: large }, () => {})
   assert.equal((await harness.call('PUT', '/v1/kv/large/large', { body: Buffer.alloc(large) })).status, 204)
   await harness.call('PUT', '/v1/kv/default/key', { body: Buffer.alloc(valueBytes, 'x') })
   // More than the socket buffers hold.
   const socket = await pipeline(harness, ['GET /v1/kv/large/large'])
   const isFull = async (): Promise<boolean> => (await harness.call('GET', '/v1/kv/default/key')).status === 503
-  await until('the room is full', isFull)
+  await until('the budget is full', isFull)
   const operations = [
     { op: 'put', key: 'written', value: 'v' },
     { op: 'get', key: 'key' },
@@ -124,7 +124,7 @@ test('While answer memory is full, small answers and writes succeed and large re
   assert.equal((await harness.call('GET', '/v1/kv/default')).status, 200)
   assert.equal((await harness.call('HEAD', '/v1/kv/default/key')).status, 200)
   socket.destroy()
-  await until('there is room again', async () => !(await isFull()))
+  await until('there is capacity again', async () => !(await isFull()))
 })
 
 test('Large lists run one at a time, and lists that wait too long get 503', async () => {

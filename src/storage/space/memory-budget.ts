@@ -1,7 +1,7 @@
 /**
  * Enforces a shard's memory budget, and decides which allocations it allows. Segments, index, table
  * filters and the data of lists share one budget. Some segments are reserved, so that deletes and
- * the recycler always find room. Table caches get what is left over.
+ * the recycler always find space. Table caches get what is left over.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import type { CommitLog } from '../log/commit-log.ts'
@@ -15,7 +15,7 @@ import { type Flusher, growthReserve } from './flusher.ts'
 import type { Recycler } from './recycler.ts'
 import { WriteThrottle } from './write-throttle.ts'
 
-type StoreRoomOptions = {
+type MemoryBudgetOptions = {
   readonly shards: number
   readonly budgetBytes: number
   /**
@@ -28,9 +28,9 @@ type StoreRoomOptions = {
   readonly memory: ShardMemory
 }
 
-/** The part of the store that `StoreRoom` uses. */
+/** The part of the store that `MemoryBudget` uses. */
 export type StoreParts = {
-  readonly options: StoreRoomOptions
+  readonly options: MemoryBudgetOptions
   readonly arena: Arena
   readonly index: HashIndex
   readonly live: LiveRecords
@@ -44,7 +44,7 @@ type Open = { readonly log: CommitLog; readonly tables: Tables; readonly flusher
 export type AllocationKind = 'grow' | 'delete' | 'recycle'
 /**
  * Number of allowed segments that each purpose must leave free. A recycling pass needs at most two,
- * so it always ends, and deletes always find room.
+ * so it always ends, and deletes always find space.
  */
 const reservedSegments: Record<AllocationKind, number> = { grow: growthReserve, delete: 2, recycle: 0 }
 const segmentsAllowedMin = 6
@@ -67,11 +67,11 @@ const debtFree = 0.5
 const marginShare = 1 / 8
 /** Maximum delay of writers while the disk is full. */
 const fullDiskDelayMs = 250
-/** The shard thread waits if the active segment has less room than this and a new one is coming. */
-const waitRoomBytes = 128 * 1024
+/** The shard thread waits if the active segment has less space than this and a new one is coming. */
+const waitBelowFreeBytes = 128 * 1024
 
-export class StoreRoom {
-  readonly #options: StoreRoomOptions
+export class MemoryBudget {
+  readonly #options: MemoryBudgetOptions
   // Cached references, because every write uses them.
   readonly #arena: Arena
   readonly #index: HashIndex
@@ -122,7 +122,7 @@ export class StoreRoom {
 
   /** Returns how many segments the budget allows. */
   segmentsAllowed(): number {
-    // The process never releases memory that it has touched. So segments must leave room from the
+    // The process never releases memory that it has touched. So segments must leave space from the
     // start for the index and the table metadata.
     const bytes = Math.min(this.#budgetBytes - this.#otherBytes(), this.#budgetBytes * segmentsShareMax)
     const allowed = Math.max(segmentsAllowedMin, Math.floor(bytes / this.#arena.segmentBytes))
@@ -135,22 +135,22 @@ export class StoreRoom {
   }
 
   /** Whether a new segment is coming, so that waiting helps. */
-  willCome(): boolean {
+  willFreeSpace(): boolean {
     if (this.#log.failure !== undefined || this.#log.spaceError !== undefined) return false
     if (this.#log.segmentsUsed < this.#segmentsUsable()) return !this.#log.hasSpare
     return this.#flusher.willHelp
   }
 
   /**
-   * Whether the shard thread may accept more commands. If not, room is coming and it should wait.
+   * Whether the shard thread may accept more commands. If not, space is coming and it should wait.
    */
   get mayContinue(): boolean {
     const isInReserve = this.#log.segmentsUsed > this.#segmentsUsable()
-    return (!isInReserve && this.#log.roomBytes >= waitRoomBytes) || !this.willCome()
+    return (!isInReserve && this.#log.freeBytes >= waitBelowFreeBytes) || !this.willFreeSpace()
   }
 
   /**
-   * Returns why there is no room for a record of `bytes`, or undefined if there is. `growthBytes`
+   * Returns why there is no space for a record of `bytes`, or undefined if there is. `growthBytes`
    * is the increase in live data.
    */
   refusal(bytes: number, growthBytes: number, purpose: AllocationKind): SunwiseError | undefined {
@@ -164,10 +164,10 @@ export class StoreRoom {
     const segmentsMax = this.segmentsAllowed() - reservedSegments[purpose] + lent
     if (
       this.#log.segmentsUsed <= segmentsMax &&
-      (bytes <= this.#log.roomBytes || this.#log.segmentsUsed !== segmentsMax)
+      (bytes <= this.#log.freeBytes || this.#log.segmentsUsed !== segmentsMax)
     )
       return undefined
-    if (!this.isDiskFull || this.willCome())
+    if (!this.isDiskFull || this.willFreeSpace())
       return new SunwiseError('OVERLOADED', 'Cannot store the value now: memory is being recycled; try again')
     const message = 'Cannot accept the request: memory and disk are full; free some disk space'
     return new SunwiseError('DISK_FULL', message)
@@ -183,12 +183,12 @@ export class StoreRoom {
       return failure.code === 'STORE_FULL' ? this.fullOfTables() : refusalOf(failure)
     }
     if (growthBytes > 0 && this.isFullOfTables) return this.fullOfTables()
-    if (!this.#index.hasRoom()) {
+    if (!this.#index.hasCapacity()) {
       const message =
         'Cannot store the value now: the in-memory index is full until older records are flushed to disk; try again'
       return new SunwiseError('OVERLOADED', message)
     }
-    if (growthBytes > 0 && this.#log.isScarce && !this.#log.hasSpare) {
+    if (growthBytes > 0 && this.#log.isLowOnSpace && !this.#log.hasSpare) {
       // The rest of the last segment is for deletes and the recycler, which free memory by
       // themselves.
       return (
@@ -300,7 +300,7 @@ export class StoreRoom {
     const merging = (this.#tables.debt - debtFree) / (1 - debtFree)
     if (this.#flusher.hasNothingDue) return Math.max(0, Math.min(1, merging))
     const usable = this.#segmentsUsable()
-    const leftBytes = (usable - this.#log.segmentsUsed) * this.#arena.segmentBytes + this.#log.roomBytes
+    const leftBytes = (usable - this.#log.segmentsUsed) * this.#arena.segmentBytes + this.#log.freeBytes
     const memory = 1 - leftBytes / (usable * this.#arena.segmentBytes * marginShare)
     return Math.max(0, Math.min(1, Math.max(merging, memory)))
   }
