@@ -32,7 +32,7 @@ export class RingOutbox {
   readonly #chunkBytes: number
   readonly #bytesMax: number
   #chunks: Chunk[] = []
-  #bytesHeld = 0
+  #bytesQueued = 0
   /**
    * An empty chunk of the usual size, kept so that a queue that fills and drains allocates nothing.
    */
@@ -52,8 +52,8 @@ export class RingOutbox {
   }
 
   /** Memory of the queued messages, in bytes. See the file header for the bound. */
-  get bytesHeld(): number {
-    return this.#bytesHeld
+  get bytesQueued(): number {
+    return this.#bytesQueued
   }
 
   /**
@@ -71,7 +71,7 @@ export class RingOutbox {
       return last.end + headerBytes
     }
     const chunkBytes = Math.max(this.#chunkBytes, need)
-    if (this.#chunks.length > 0 && this.#bytesHeld + chunkBytes > this.#bytesMax) return -1
+    if (this.#chunks.length > 0 && this.#bytesQueued + chunkBytes > this.#bytesMax) return -1
     let chunk = chunkBytes === this.#chunkBytes ? this.#spare : undefined
     if (chunk === undefined) {
       const buffer = new ArrayBuffer(chunkBytes)
@@ -101,7 +101,7 @@ export class RingOutbox {
     assert(bytes >= 0 && bytes <= this.#openBytes, 'RingOutbox.commit() must not exceed the reservation')
     if (this.#chunks.at(-1) !== chunk) {
       this.#chunks.push(chunk)
-      this.#bytesHeld += chunk.u8.length
+      this.#bytesQueued += chunk.u8.length
       if (chunk === this.#spare) this.#spare = undefined
     }
     chunk.i32[chunk.end >> 2] = bytes
@@ -136,7 +136,7 @@ export class RingOutbox {
     chunk.at += headerBytes + pad8(chunk.i32[chunk.at >> 2]!)
     if (chunk.at < chunk.end) return
     this.#chunks.shift()
-    this.#bytesHeld -= chunk.u8.length
+    this.#bytesQueued -= chunk.u8.length
     if (chunk.u8.length !== this.#chunkBytes) return
     chunk.at = 0
     chunk.end = 0

@@ -97,7 +97,7 @@ export class RingProducer {
 
   /** Memory of the messages that wait for space, in bytes. */
   get outboxBytes(): number {
-    return this.#outbox.bytesHeld
+    return this.#outbox.bytesQueued
   }
 
   /** Epoch in which the consumer died, or 0 while it lives. */

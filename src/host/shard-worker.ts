@@ -131,7 +131,7 @@ const groupCommit = new GroupCommit()
 let isServing = false
 const loop = new ThreadLoop(runtime.links, runtime.bell, () => {
   if (!isServing) return 'idle'
-  const wasHeldUp = !shard.canAccept
+  const wasBlocked = !shard.canAccept
   const messages = runtime.links.drain(() => shard.canAccept, iterationMsMax)
   const { openRecords, mustSync } = shard.store
   const mayStayOpen = shard.canAccept && closing === undefined
@@ -143,8 +143,8 @@ const loop = new ThreadLoop(runtime.links, runtime.bell, () => {
   if (closing !== undefined && shard.isIdle) closing()
   // While the shard accepts nothing, its commands stay in the ring buffers. Keep looping, unless
   // the shard waits for a job, a read or a delay.
-  if (!shard.canAccept) return shard.waitsForOthers ? 'heldUp' : 'worked'
-  return messages > 0 || wasHeldUp ? 'worked' : 'idle'
+  if (!shard.canAccept) return shard.waitsForOthers ? 'blocked' : 'worked'
+  return messages > 0 || wasBlocked ? 'worked' : 'idle'
 })
 runtime.links.handle(
   (thread, u8, i32, start, bytes) => shard.receive(thread, u8, i32, start, bytes),

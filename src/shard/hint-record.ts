@@ -62,17 +62,17 @@ export function isHintValue(value: Uint8Array): boolean {
   return value.length === 0 || typeof decodeSet(value, 0, value.length, new ActorRegistry().indexOf) !== 'string'
 }
 
-/** Merges two values of a hint. Returns `held` itself if `incoming` adds nothing. */
-export function mergeHintValues(held: Uint8Array, incoming: Uint8Array): Uint8Array {
-  if (incoming.length === 0) return held
-  if (held.length === 0) return incoming
+/** Merges two values of a hint. Returns `existing` itself if `incoming` adds nothing. */
+export function mergeHintValues(existing: Uint8Array, incoming: Uint8Array): Uint8Array {
+  if (incoming.length === 0) return existing
+  if (existing.length === 0) return incoming
   // Use a temporary registry: these actors need no entry in the log's table.
   const actors = new ActorRegistry()
-  const a = decodeSet(held, 0, held.length, actors.indexOf)
+  const a = decodeSet(existing, 0, existing.length, actors.indexOf)
   const b = decodeSet(incoming, 0, incoming.length, actors.indexOf)
-  if (typeof b === 'string') return held
+  if (typeof b === 'string') return existing
   if (typeof a === 'string') return incoming
   const merged = encodeSet(sync(a, b), actors)
-  const isSame = merged.length === held.length && equalBytes(merged, 0, held, 0, held.length)
-  return isSame ? held : merged
+  const isSame = merged.length === existing.length && equalBytes(merged, 0, existing, 0, existing.length)
+  return isSame ? existing : merged
 }

@@ -594,9 +594,9 @@ export class Shard {
       old = this.#fetch(thread, requestId, u8, i32, start, partition, hash, bucketId, keyStart, keyBytes, false)
       if (old < 0) return
     }
-    const held = old === 0 || this.#isTombstone(old) ? undefined : this.store.setAt(old).versions[0]!.value
-    const value = held === undefined ? incoming : mergeHintValues(held, incoming)
-    if (value === held && this.#mayStayAsItIs(old, durability)) {
+    const existing = old === 0 || this.#isTombstone(old) ? undefined : this.store.setAt(old).versions[0]!.value
+    const value = existing === undefined ? incoming : mergeHintValues(existing, incoming)
+    if (value === existing && this.#mayStayAsItIs(old, durability)) {
       const isDurable = this.store.isDurableOncePublished
       return this.#answers.whenPublished(thread, requestId, noOrdinal, old, 0, isDurable, AnswerForm.nothing)
     }

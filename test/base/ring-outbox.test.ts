@@ -45,14 +45,14 @@ test('RingOutbox returns messages whole and in order, and stays within its limit
           const isTaken = put(outbox, step)
           if (isTaken) model.push(step)
           if (isEmpty) assert.equal(isTaken, bytesMax > 0, 'an empty outbox takes anything')
-          if (!isTaken && bytesMax > 0) assert.ok(outbox.bytesHeld + Math.max(64, step.length + 16) > bytesMax)
+          if (!isTaken && bytesMax > 0) assert.ok(outbox.bytesQueued + Math.max(64, step.length + 16) > bytesMax)
         }
         assert.equal(outbox.isEmpty, model.length === 0)
-        assert.ok(outbox.bytesHeld <= Math.max(bytesMax, 312))
-        assert.ok(outbox.bytesHeld >= model.reduce((sum, each) => sum + each.length, 0))
+        assert.ok(outbox.bytesQueued <= Math.max(bytesMax, 312))
+        assert.ok(outbox.bytesQueued >= model.reduce((sum, each) => sum + each.length, 0))
       }
       while (model.length > 0) assert.deepEqual(take(outbox), model.shift())
-      assert.equal(outbox.bytesHeld, 0)
+      assert.equal(outbox.bytesQueued, 0)
     }),
   )
 })

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { partitionOfSlot, shardOfPartition, slotOfKey } from '../../src/cluster/slots.ts'
 import { hintBucketId, Limits } from '../../src/config.ts'
-import type { HeldHint, HintCursor, HintPage, ListedHint } from '../../src/replication/repair/local-hints.ts'
+import type { HintCursor, HintPage, ListedHint, StoredHint } from '../../src/replication/repair/local-hints.ts'
 import { decodeHintKey, encodeHintKey, mergeHintValues } from '../../src/shard/hint-record.ts'
 import { reshardLogs } from '../../src/storage/log/log-resharder.ts'
 import { compact } from '../../src/storage/tables/compaction.ts'
@@ -61,8 +61,8 @@ function drop(rig: ShardRig, hint = about): void {
   if (error !== undefined) throw error
 }
 
-function read(rig: ShardRig, hint = about): HeldHint | undefined {
-  const { error, answer } = rig.wait<{ readonly hint: HeldHint | undefined }>((done) =>
+function read(rig: ShardRig, hint = about): StoredHint | undefined {
+  const { error, answer } = rig.wait<{ readonly hint: StoredHint | undefined }>((done) =>
     rig.hints.read(hint, 1000, done),
   )
   if (error !== undefined) throw error
@@ -299,7 +299,7 @@ test('Shard: hints are flushed to tables and read from them, and merges remove d
   const fullBytes = tables!.fileBytes
   for (let index = 0; index < count; index++) {
     go((done) => rig.hints.keep(hintOf(index), setOf(`more ${index}`, 2), 'sync', 1000, done))
-    const { hint } = go<{ readonly hint: HeldHint | undefined }>((done) => rig.hints.read(hintOf(index), 1000, done))
+    const { hint } = go<{ readonly hint: StoredHint | undefined }>((done) => rig.hints.read(hintOf(index), 1000, done))
     assert.deepEqual(valuesOf(hint!.set!), [`more ${index}`, `value ${index}`])
     go((done) => rig.hints.drop(hintOf(index), 1000, (error) => done(error, error ? undefined : true)))
   }

@@ -67,7 +67,7 @@ export class EmbeddedStore {
   readonly #worker: Worker
   readonly #sharedStatus: SharedStatus | undefined
   readonly #timer: NodeJS.Timeout
-  #isTimerHeld = false
+  #isTimerRefed = false
   #isPublishDue = false
   #failure: SunwiseError | undefined
   /** Set once the node thread has ended. */
@@ -314,9 +314,9 @@ export class EmbeddedStore {
   }
 
   /** Keeps the application's event loop alive until all requests are answered. */
-  #holdTimer(): void {
-    if (this.#isTimerHeld) return
-    this.#isTimerHeld = true
+  #refTimer(): void {
+    if (this.#isTimerRefed) return
+    this.#isTimerRefed = true
     this.#timer.ref()
   }
 
@@ -325,7 +325,7 @@ export class EmbeddedStore {
    * them.
    */
   #onSend(): void {
-    this.#holdTimer()
+    this.#refTimer()
     if (this.#isPublishDue) return
     this.#isPublishDue = true
     queueMicrotask(() => {
@@ -340,8 +340,8 @@ export class EmbeddedStore {
     this.runtime.links.drain(() => true)
     this.runtime.tick()
     this.runtime.links.publish()
-    if (!this.runtime.isWaiting && this.#isTimerHeld && this.#failure === undefined) {
-      this.#isTimerHeld = false
+    if (!this.runtime.isWaiting && this.#isTimerRefed && this.#failure === undefined) {
+      this.#isTimerRefed = false
       this.#timer.unref()
     }
   }
@@ -381,7 +381,7 @@ export class EmbeddedStore {
 
   #ask(message: FromThread): void {
     if (message.type !== 'admin') return
-    this.#holdTimer()
+    this.#refTimer()
     this.#post({ type: 'admin', id: message.id, request: message.request })
   }
 

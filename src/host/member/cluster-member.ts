@@ -356,7 +356,7 @@ export class ClusterMember {
       if (this.#hasOthers) await delay(hearMs)
     }
     const endMs = performance.now() + answerMs
-    const pending = (): number => (this.#node?.quorums.pendingCount ?? 0) + (this.#gate?.heldCount ?? 0)
+    const pending = (): number => (this.#node?.quorums.pendingCount ?? 0) + (this.#gate?.deferredCount ?? 0)
     while (pending() > 0 && performance.now() < endMs) await delay(1)
     this.#isClosed = true
     this.#lifecycle.close()

@@ -27,12 +27,12 @@ export type EpochGateOptions = {
 /** `unconfirmed`: names of the members that may not apply the change yet. */
 export type SpreadChange = { readonly outcome: ChangeOutcome; readonly unconfirmed: readonly string[] }
 
-type Held = { readonly untilMs: number; readonly release: () => void }
+type Deferred = { readonly untilMs: number; readonly release: () => void }
 
 export class EpochGate {
   readonly sync: EpochSync
   readonly #options: EpochGateOptions
-  #held: Held[] = []
+  #deferred: Deferred[] = []
   #heldBytes = 0
 
   constructor(options: EpochGateOptions) {
@@ -55,8 +55,8 @@ export class EpochGate {
   }
 
   /** Number of requests and changes that are held back. */
-  get heldCount(): number {
-    return this.#held.length
+  get deferredCount(): number {
+    return this.#deferred.length
   }
 
   /**
@@ -89,7 +89,7 @@ export class EpochGate {
   #runLater(request: DataRequest, done: Callback<unknown>): void {
     const { node, clock } = this.#options
     const bytes = encodeMessage(request)
-    if (this.#held.length >= Limits.pendingRequestsMax || this.#heldBytes + bytes.length > Limits.pendingBytesMax) {
+    if (this.#deferred.length >= Limits.pendingRequestsMax || this.#heldBytes + bytes.length > Limits.pendingBytesMax) {
       const message = 'Too many requests are waiting while this node catches up with its cluster; try again'
       return done(new SunwiseError('OVERLOADED', message, { outcome: 'none' }), undefined)
     }
@@ -109,17 +109,17 @@ export class EpochGate {
   }
 
   #hold(limitMs: number, release: () => void): void {
-    this.#held.push({ untilMs: this.#options.clock.monotonicMs() + limitMs, release })
+    this.#deferred.push({ untilMs: this.#options.clock.monotonicMs() + limitMs, release })
   }
 
   /** Called every 20 to 100 ms. */
   tick(nowMs: number): void {
     this.sync.tick(nowMs)
-    if (this.#held.length === 0) return
+    if (this.#deferred.length === 0) return
     const untilMs = this.isCatchingUp ? nowMs : Number.POSITIVE_INFINITY
-    const due = this.#held.filter((held) => held.untilMs <= untilMs)
-    this.#held = this.#held.filter((held) => held.untilMs > untilMs)
-    if (this.#held.length === 0) this.#heldBytes = 0
+    const due = this.#deferred.filter((deferred) => deferred.untilMs <= untilMs)
+    this.#deferred = this.#deferred.filter((deferred) => deferred.untilMs > untilMs)
+    if (this.#deferred.length === 0) this.#heldBytes = 0
     for (const { release } of due) release()
   }
 }

@@ -91,7 +91,7 @@ export class FrameDecoder {
   payloadBytesMax: number
   readonly #budget: ByteBudget
   /** A partly received frame, and the number of bytes received. */
-  #held: Uint8Array = new Uint8Array(frameHeaderBytes)
+  #buffered: Uint8Array = new Uint8Array(frameHeaderBytes)
   #heldBytes = 0
   #reservedBytes = 0
   #isEnded = false
@@ -148,37 +148,37 @@ export class FrameDecoder {
   #hold(bytes: number): FrameFault | undefined {
     if (!this.#budget.tryReserve(bytes, 0)) return 'memory'
     this.#reservedBytes += bytes
-    const held = new Uint8Array(bytes)
-    held.set(this.#held.subarray(0, this.#heldBytes))
-    this.#held = held
+    const buffered = new Uint8Array(bytes)
+    buffered.set(this.#buffered.subarray(0, this.#heldBytes))
+    this.#buffered = buffered
     return undefined
   }
 
   #gather(chunk: Uint8Array, at: number): number {
-    const bytes = Math.min(chunk.length - at, this.#held.length - this.#heldBytes)
-    this.#held.set(chunk.subarray(at, at + bytes), this.#heldBytes)
+    const bytes = Math.min(chunk.length - at, this.#buffered.length - this.#heldBytes)
+    this.#buffered.set(chunk.subarray(at, at + bytes), this.#heldBytes)
     this.#heldBytes += bytes
     return bytes
   }
 
   #gathered(take: TakeFrame): FrameFault | undefined {
-    if (this.#heldBytes < this.#held.length) return undefined
+    if (this.#heldBytes < this.#buffered.length) return undefined
     if (this.#reservedBytes === 0) {
-      const fault = this.#headFault(this.#held, 0)
+      const fault = this.#headFault(this.#buffered, 0)
       if (fault !== undefined) return fault
-      const bytes = frameHeaderBytes + readU32(this.#held, 12)
+      const bytes = frameHeaderBytes + readU32(this.#buffered, 12)
       if (bytes > frameHeaderBytes) return this.#hold(bytes)
     }
     // The callback may keep views of this memory, so it is not reused.
-    const held = this.#held
+    const buffered = this.#buffered
     this.#forget()
-    return frameFault(held, 0, held.length, take)
+    return frameFault(buffered, 0, buffered.length, take)
   }
 
   #forget(): void {
     this.#budget.release(this.#reservedBytes)
     this.#reservedBytes = 0
-    this.#held = new Uint8Array(frameHeaderBytes)
+    this.#buffered = new Uint8Array(frameHeaderBytes)
     this.#heldBytes = 0
   }
 }

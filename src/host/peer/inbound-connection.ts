@@ -62,7 +62,7 @@ export class InboundConnection {
   /** Time at which `renew` ended this side of the connection. */
   #leftMs = Number.POSITIVE_INFINITY
   /** Reading is paused until the previous connection has ended. */
-  #isHeld = false
+  #isPaused = false
   /** The peer's hello. Undefined until the peer is admitted. */
   peer: Hello | undefined
 
@@ -82,7 +82,7 @@ export class InboundConnection {
     socket.setNoDelay(true)
     socket.on('error', () => socket.destroy())
     socket.on('close', () => this.#end())
-    socket.on('drain', () => this.#isHeld || socket.resume())
+    socket.on('drain', () => this.#isPaused || socket.resume())
     socket.on('data', (chunk: Buffer) => this.#take(plainBytes(chunk)))
   }
 
@@ -120,10 +120,10 @@ export class InboundConnection {
    * order in which they were sent.
    */
   follow(before: InboundConnection): void {
-    this.#isHeld = true
+    this.#isPaused = true
     this.#socket.pause()
     before.#socket.once('close', () => {
-      this.#isHeld = false
+      this.#isPaused = false
       this.#socket.resume()
     })
   }

@@ -4,7 +4,7 @@
  * while a wake through the event loop takes 30 to 80. Sockets and timers run between iterations.
  *
  * A thread whose frames have to wait for other threads does not Keep looping, because those threads
- * may need the CPU. It checks again after `heldUpMs`, or when something schedules an iteration.
+ * may need the CPU. It checks again after `blockedRetryMs`, or when something schedules an iteration.
  */
 import type { Doorbell } from './doorbell.ts'
 import type { ThreadLinks } from './thread-links.ts'
@@ -15,14 +15,14 @@ import type { ThreadLinks } from './thread-links.ts'
  */
 const pollMs = 0.02
 
-/** Delay before a thread that is held up checks again, in milliseconds. */
-const heldUpMs = 1
+/** Delay before a thread that is blocked checks again, in milliseconds. */
+const blockedRetryMs = 1
 
 /**
- * The result of an iteration. `worked`: frames were handled. `idle`: there were none. `heldUp`: frames
+ * The result of an iteration. `worked`: frames were handled. `idle`: there were none. `blocked`: frames
  * have to wait for other threads.
  */
-export type IterationResult = 'worked' | 'idle' | 'heldUp'
+export type IterationResult = 'worked' | 'idle' | 'blocked'
 
 /**
  * Maximum time that an iteration spends on frames, in milliseconds. Sockets and timers run afterwards.
@@ -34,7 +34,7 @@ export class ThreadLoop {
   readonly #work: () => IterationResult
   #timer: NodeJS.Timeout | undefined
   #isScheduled = false
-  #isHeldUp = false
+  #isBlocked = false
   #isAsleep = false
   #isStopped = false
   #lastWorkMs = 0
@@ -67,7 +67,7 @@ export class ThreadLoop {
   }
 
   readonly #lookAgain = (): void => {
-    this.#isHeldUp = false
+    this.#isBlocked = false
     this.#iterate()
   }
 
@@ -85,16 +85,16 @@ export class ThreadLoop {
     if (endMs - startMs > this.longestIterationMs) this.longestIterationMs = endMs - startMs
     if (result === 'worked') this.#lastWorkMs = endMs
     if (this.#isScheduled) return
-    if (result === 'heldUp') this.#waitAMoment()
+    if (result === 'blocked') this.#waitAMoment()
     else if (result === 'worked' || endMs - this.#lastWorkMs < pollMs) this.schedule()
     else if (this.#links.prepareSleep()) this.#isAsleep = true
     else this.schedule()
   }
 
   #waitAMoment(): void {
-    if (this.#isHeldUp) return
-    this.#isHeldUp = true
-    if (this.#timer === undefined) this.#timer = setTimeout(this.#lookAgain, heldUpMs)
+    if (this.#isBlocked) return
+    this.#isBlocked = true
+    if (this.#timer === undefined) this.#timer = setTimeout(this.#lookAgain, blockedRetryMs)
     else this.#timer.refresh()
   }
 }

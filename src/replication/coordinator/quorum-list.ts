@@ -39,7 +39,7 @@ import { decodeSet } from '../../versions/set-codec.ts'
 import { liveVersions, resolveLastWriteWins, sync, type VersionSet } from '../../versions/version-set.ts'
 import { badCursor } from '../checks.ts'
 import { acksNeeded, isTransientForRead, retryDelayMs } from '../quorum.ts'
-import type { HeldPage } from '../replica/local-shards.ts'
+import type { StoredPage } from '../replica/local-shards.ts'
 import { mergePages, type PageRange, type ReplicaPage, readPages } from '../replica/replica-pages.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
@@ -305,7 +305,7 @@ export class QuorumList {
       .page(request, { purpose: 'client', timeoutMs }, (error, page) => this.#take(question, page ?? error!))
   }
 
-  #take(question: Question, answer: HeldPage | SunwiseError): void {
+  #take(question: Question, answer: StoredPage | SunwiseError): void {
     if (!question.list.questions.delete(question)) return
     const { list, node, reads, range, askedMs } = question
     for (const { waiting } of reads) waiting.delete(node)

@@ -28,7 +28,7 @@ import {
 import { type LocalShards, type Merged, mergedIn, type ShardCommand } from '../replica/local-shards.ts'
 
 /** A hint as stored in its record. Without a set it names only a key. */
-export type HeldHint = { readonly set: Uint8Array | undefined }
+export type StoredHint = { readonly set: Uint8Array | undefined }
 
 /** A hint from a list. */
 export type ListedHint = HintKey & {
@@ -74,7 +74,7 @@ export class LocalHints {
   }
 
   /** Reads a hint, after all earlier changes to it. */
-  read(hint: HintKey, timeoutMs: number, done: Done<{ readonly hint: HeldHint | undefined }>): void {
+  read(hint: HintKey, timeoutMs: number, done: Done<{ readonly hint: StoredHint | undefined }>): void {
     const { key, slot, hash } = this.#addressOf(hint)
     this.#shards.send(
       {
@@ -127,7 +127,7 @@ export class LocalHints {
   }
 }
 
-function hintIn(u8: Uint8Array, i32: Int32Array, start: number): HeldHint | undefined {
+function hintIn(u8: Uint8Array, i32: Int32Array, start: number): StoredHint | undefined {
   assert(u8[start] === FrameKind.recordsReply, 'Hints must be answered by a records reply')
   if (i32[(start >>> 2) + 2] === 0) return undefined
   const version = decodeRecord(u8, i32, start + recordsReplyBytes).versions[0]

@@ -89,16 +89,16 @@ export type LocalWrite = {
 }
 
 /** A replica's encoded version set of a key, and whether it is on stable storage. */
-export type HeldSet = { readonly set: Uint8Array; readonly isDurable: boolean }
+export type StoredSet = { readonly set: Uint8Array; readonly isDurable: boolean }
 
 /**
- * A `HeldSet` with the position of the written version among its siblings (set-codec.ts:
+ * A `StoredSet` with the position of the written version among its siblings (set-codec.ts:
  * siblingIndexOf).
  */
-export type WrittenSet = HeldSet & { readonly siblingIndex: number }
+export type WrittenSet = StoredSet & { readonly siblingIndex: number }
 
 /** Keys of partitions with this replica's version sets, ordered by partition and key. */
-export type HeldPage = {
+export type StoredPage = {
   /** Concatenated, in the format of peer-message.ts. */
   readonly entries: Uint8Array
   /** Number of requested partitions that are covered, at least 1. */
@@ -349,7 +349,7 @@ export class LocalShards {
    * Returns the encoded version set of a key, empty if there is none. Fails with RESYNCING if the
    * partition may have lost data, except for repair.
    */
-  read(bucketId: number, key: Uint8Array, timeoutMs: number, done: Done<HeldSet>, isForRepair = false): void {
+  read(bucketId: number, key: Uint8Array, timeoutMs: number, done: Done<StoredSet>, isForRepair = false): void {
     const slot = slotOfKey(key, 0, key.length)
     const shard = this.#shardOf(slot)
     const partition = partitionOfSlot(slot)
@@ -362,14 +362,20 @@ export class LocalShards {
       if (error instanceof SunwiseError) return done(error, undefined)
       throw error
     }
-    if (found !== undefined) done(undefined, this.#held(this.#encoded(found, shard), shard))
+    if (found !== undefined) done(undefined, this.#storedSet(this.#encoded(found, shard), shard))
     else this.readInShard(bucketId, key, false, timeoutMs, done)
   }
 
   /**
    * Asks the shard to read a key. `isAfterWrites`: the answer waits for the writes sent before it.
    */
-  readInShard(bucketId: number, key: Uint8Array, isAfterWrites: boolean, timeoutMs: number, done: Done<HeldSet>): void {
+  readInShard(
+    bucketId: number,
+    key: Uint8Array,
+    isAfterWrites: boolean,
+    timeoutMs: number,
+    done: Done<StoredSet>,
+  ): void {
     const slot = slotOfKey(key, 0, key.length)
     const shard = this.#shardOf(slot)
     const hash = this.hashOf(bucketId, key)
@@ -379,7 +385,7 @@ export class LocalShards {
         bytes: writeCommandBytes + pad4(key.length),
         isRead: true,
         encode: (target, requestId) => encodeGetCommand(target, slot, requestId, bucketId, hash, key, isAfterWrites),
-        decode: (u8, i32, start) => this.#held(this.#encoded(setIn(u8, i32, start), shard), shard),
+        decode: (u8, i32, start) => this.#storedSet(this.#encoded(setIn(u8, i32, start), shard), shard),
       },
       timeoutMs,
       done,
@@ -391,7 +397,7 @@ export class LocalShards {
    * covers the first partition. Later ones are included as long as they fit, belong to the same
    * shard and have lost no data.
    */
-  list(request: ReplicaListRequest, timeoutMs: number, done: Done<HeldPage>): void {
+  list(request: ReplicaListRequest, timeoutMs: number, done: Done<StoredPage>): void {
     const { count } = this.#options.shards
     const first = request.partitions[0]!
     if (this.isResyncing(first)) return done(this.#refusal(first), undefined)
@@ -405,7 +411,7 @@ export class LocalShards {
         bytes: replicaListSize(asked),
         isRead: true,
         encode: (target, requestId) => encodeReplicaListCommand(target, requestId, asked),
-        decode: (u8, i32, start) => this.#heldPage(shard, u8, i32, start),
+        decode: (u8, i32, start) => this.#storedPage(shard, u8, i32, start),
       },
       timeoutMs,
       done,
@@ -542,7 +548,7 @@ export class LocalShards {
     return true
   }
 
-  #heldPage(shard: number, u8: Uint8Array, i32: Int32Array, start: number): HeldPage {
+  #storedPage(shard: number, u8: Uint8Array, i32: Int32Array, start: number): StoredPage {
     assert(u8[start] === FrameKind.recordsReply, 'A list must be answered by a records reply')
     const at = start + recordsReplyBytes
     const bytes = i32[(start >>> 2) + 2]!
@@ -591,7 +597,7 @@ export class LocalShards {
     }
   }
 
-  #held(set: Uint8Array, shard: number): HeldSet {
+  #storedSet(set: Uint8Array, shard: number): StoredSet {
     return { set, isDurable: !this.#options.readerOf(shard).mayHoldUnsynced }
   }
 

@@ -4,7 +4,7 @@ import { CompareVerb } from '../../shard/command.ts'
 import type { ReplicaListRequest } from '../../shard/command-codec.ts'
 import { ActorRegistry } from '../../versions/actor-registry.ts'
 import type { Callback } from '../requests.ts'
-import type { HeldPage, LocalShards, LocalWrite, WrittenSet } from './local-shards.ts'
+import type { LocalShards, LocalWrite, StoredPage, WrittenSet } from './local-shards.ts'
 import type {
   Call,
   CompareReply,
@@ -52,8 +52,8 @@ export class OwnReplica implements Replica {
   read(request: ReadRequest, { purpose, timeoutMs }: Call, done: Callback<ReadReply & { set: Uint8Array }>): void {
     const { bucketId, key, dots } = request
     if (dots === undefined) return this.#shards.read(bucketId, key, timeoutMs, done, purpose === 'repair')
-    readWithSeen(this.#shards, this.#actors, request, dots, timeoutMs, (error, held, seen) =>
-      done(error, held && { ...held, seen }),
+    readWithSeen(this.#shards, this.#actors, request, dots, timeoutMs, (error, existing, seen) =>
+      done(error, existing && { ...existing, seen }),
     )
   }
 
@@ -68,7 +68,7 @@ export class OwnReplica implements Replica {
     )
   }
 
-  page(request: ReplicaListRequest, call: Call, done: Callback<HeldPage>): void {
+  page(request: ReplicaListRequest, call: Call, done: Callback<StoredPage>): void {
     this.#shards.list(request, call.timeoutMs, done)
   }
 

@@ -6,7 +6,7 @@
 import { partitionOfKey } from '../../cluster/slots.ts'
 import type { ReplicaListRequest } from '../../shard/command-codec.ts'
 import type { Callback } from '../requests.ts'
-import type { HeldPage } from './local-shards.ts'
+import type { StoredPage } from './local-shards.ts'
 import type { PeerCalls, PeerRequest } from './peer-calls.ts'
 import type { ForwardReplyMessage } from './peer-message.ts'
 import type {
@@ -58,7 +58,7 @@ export class RemoteReplica implements Replica {
     )
   }
 
-  page(request: ReplicaListRequest, call: Call, done: Callback<HeldPage>): void {
+  page(request: ReplicaListRequest, call: Call, done: Callback<StoredPage>): void {
     const { calls, routing } = this.#options
     const { epoch } = routing()
     const minEpoch = Math.max(...request.partitions.map((partition) => routing().epochsAt(partition).minEpoch))

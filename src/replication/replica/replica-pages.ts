@@ -6,7 +6,7 @@
 import { ByteReader, compareBytes, copyOf, equalBytes } from '../../base/bytes.ts'
 import { partitionOfSlot, slotOfKey } from '../../cluster/slots.ts'
 import { Limits } from '../../config.ts'
-import type { HeldPage } from './local-shards.ts'
+import type { StoredPage } from './local-shards.ts'
 
 /** A key and its version set on one replica. */
 export type PageEntry = { readonly key: Uint8Array; readonly set: Uint8Array }
@@ -15,7 +15,7 @@ export type PageEntry = { readonly key: Uint8Array; readonly set: Uint8Array }
  * The next keys of a partition on one replica. They are checked, but stay encoded until they are
  * used. An object for each waiting key would survive garbage collections, and make them slow.
  */
-export type ReplicaPage = Pick<HeldPage, 'entries' | 'end' | 'isDurable'>
+export type ReplicaPage = Pick<StoredPage, 'entries' | 'end' | 'isDurable'>
 
 /** A key and its version sets on all replicas that have it. */
 export type MergedKey = { readonly key: Uint8Array; readonly sets: readonly Uint8Array[] }
@@ -71,7 +71,7 @@ export type PageRange = {
  */
 export function readPages(
   { partitions, prefix, after }: PageRange,
-  { entries: bytes, covered, end, isDurable }: HeldPage,
+  { entries: bytes, covered, end, isDurable }: StoredPage,
 ): readonly ReplicaPage[] | undefined {
   if (covered < 1 || covered > partitions.length) return undefined
   const reader = new ByteReader(bytes)

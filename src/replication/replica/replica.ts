@@ -15,7 +15,7 @@ import type { ReplicaListRequest } from '../../shard/command-codec.ts'
 import type { ContextEntry } from '../../versions/context.ts'
 import type { Digest } from '../../versions/version-set.ts'
 import type { Callback } from '../requests.ts'
-import type { HeldPage, Merged } from './local-shards.ts'
+import type { Merged, StoredPage } from './local-shards.ts'
 import type { Purpose } from './peer-message.ts'
 
 export type Replica = {
@@ -24,7 +24,7 @@ export type Replica = {
   /** Merges versions of a key. Merging the same versions twice is harmless. */
   merge(request: MergeRequest, call: Call, done: Callback<MergeReply>): void
   /** Returns the next keys of partitions, including deleted keys. */
-  page(request: ReplicaListRequest, call: Call, done: Callback<HeldPage>): void
+  page(request: ReplicaListRequest, call: Call, done: Callback<StoredPage>): void
   /** Returns a part of a partition's hash tree. */
   compare(request: CompareRequest, call: Call, done: Callback<CompareReply>): void
 }

@@ -14,7 +14,7 @@ import type { ContextEntry } from '../../versions/context.ts'
 import { DotSet } from '../../versions/dot-set.ts'
 import { vectorCovers } from '../../versions/session-token.ts'
 import { decodeSet } from '../../versions/set-codec.ts'
-import type { HeldSet, LocalShards } from './local-shards.ts'
+import type { LocalShards, StoredSet } from './local-shards.ts'
 
 /**
  * Set if the replica knows of no other replica, and so keeps no dot set. If it really is the only
@@ -36,7 +36,11 @@ export function readWithSeen(
   where: { readonly partition: number; readonly bucketId: number; readonly key: Uint8Array },
   dots: readonly ContextEntry[],
   timeoutMs: number,
-  done: (error: Parameters<Parameters<LocalShards['read']>[3]>[0], held: HeldSet | undefined, seen: number) => void,
+  done: (
+    error: Parameters<Parameters<LocalShards['read']>[3]>[0],
+    existing: StoredSet | undefined,
+    seen: number,
+  ) => void,
 ): void {
   const { partition, bucketId, key } = where
   localShards.read(bucketId, key, timeoutMs, (error, first) => {
@@ -61,7 +65,7 @@ export function readWithSeen(
   })
 }
 
-function seenIn({ set }: HeldSet, dots: readonly ContextEntry[], actors: ActorRegistry): number {
+function seenIn({ set }: StoredSet, dots: readonly ContextEntry[], actors: ActorRegistry): number {
   const decoded = decodeSet(set, 0, set.length, actors.indexOf)
   return typeof decoded === 'string' ? 0 : bitsOf(dots, (dot) => vectorCovers(decoded.vector, actors, dot))
 }

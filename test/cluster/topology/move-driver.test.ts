@@ -141,15 +141,15 @@ function joining(): Topology {
 test('MoveDriver skips partitions that need a down node, and reports that node', () => {
   const drivers = new Drivers(joining())
   const dead = idOf(1)
-  const isHeldUp = ({ old, new: added }: Topology['partitions'][number]): boolean =>
+  const isBlocked = ({ old, new: added }: Topology['partitions'][number]): boolean =>
     old[0] !== added[0] && (old[0] === dead || added[0] === dead)
-  const heldUp = drivers.topology.partitions.filter(isHeldUp).length
-  assert.ok(heldUp > 0 && heldUp < movesLeft(drivers.topology))
+  const blocked = drivers.topology.partitions.filter(isBlocked).length
+  assert.ok(blocked > 0 && blocked < movesLeft(drivers.topology))
   drivers.silent.add(dead)
   drivers.settle()
   assert.equal(stageOfMoves(drivers.topology), 'stable')
-  assert.equal(movesLeft(drivers.topology), heldUp)
-  assert.ok(drivers.topology.partitions.every((partition) => isSettled(partition) || isHeldUp(partition)))
+  assert.equal(movesLeft(drivers.topology), blocked)
+  assert.ok(drivers.topology.partitions.every((partition) => isSettled(partition) || isBlocked(partition)))
   assert.deepEqual(drivers.waits, [dead])
   drivers.silent.clear()
   drivers.settle()

@@ -21,7 +21,7 @@ class Rig implements Disposable {
   /** Number of iterations that report work although no message came. */
   busyIterations = 0
   /** While true, iterations report that the messages in the ring buffers must wait. */
-  isHeldUp = false
+  isBlocked = false
   /** Runs between the drain of an iteration and its end, as another thread might. */
   behindDrain: () => void = () => {}
 
@@ -30,10 +30,10 @@ class Rig implements Disposable {
     this.front = new ThreadLinks(1, this.frontBell, () => true)
     this.worker = new ThreadLinks(1, this.workerBell, () => true)
     this.loop = new ThreadLoop(this.worker, this.workerBell, () => {
-      const messages = this.worker.drain(() => !this.isHeldUp)
+      const messages = this.worker.drain(() => !this.isBlocked)
       this.behindDrain()
       if (this.busyIterations > 0) this.busyIterations--
-      if (this.isHeldUp) return 'heldUp'
+      if (this.isBlocked) return 'blocked'
       return messages > 0 || this.busyIterations > 0 ? 'worked' : 'idle'
     })
     this.front.handle(
@@ -145,7 +145,7 @@ test('ThreadLoop.stop() ends all iterations, even after a pending bell', async (
 
 test('ThreadLoop yields while it is held up, retries shortly and then takes waiting messages', async () => {
   using rig = new Rig()
-  rig.isHeldUp = true
+  rig.isBlocked = true
   rig.loop.schedule()
   await nextIteration()
   rig.send()
@@ -157,14 +157,14 @@ test('ThreadLoop yields while it is held up, retries shortly and then takes wait
   const iterations = rig.loop.iterations - before
   assert.ok(iterations >= 5 && iterations <= passedMs() + 10, `${iterations} iterations in ${passedMs()} ms`)
   assert.equal(rig.commands, 0)
-  rig.isHeldUp = false
+  rig.isBlocked = false
   for (let waits = 0; rig.commands === 0; waits++) {
     assert.ok(waits < 1e6, 'The waiting messages are processed')
     await nextIteration()
   }
   await rig.asleep()
   // A scheduled iteration does not wait for the retry delay.
-  rig.isHeldUp = true
+  rig.isBlocked = true
   rig.loop.schedule()
   await nextIteration()
   const held = rig.loop.iterations

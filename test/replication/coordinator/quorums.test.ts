@@ -133,13 +133,13 @@ test('Quorums: writes that wait for a hung replica retain only their own memory'
   const actor = actors.indexOf(1, 2)
   const { calls, coordinator, quorums, writes, sent, targets } = rig('a', ['a', 'b', 'c'], 1 << 20)
   const version = { actor, tombstone: false, expiresAtMs: 0, timestamp: 0, contentType: '' }
-  const bytesHeld = (): number => {
+  const bytesQueued = (): number => {
     // The first pass finds unused memory, the second one has released it.
     collect()
     collect()
     return process.memoryUsage().arrayBuffers
   }
-  const before = bytesHeld()
+  const before = bytesQueued()
   const [count, waitingOfEach, valueBytes] = [20_000, 50, 200]
   for (let index = 0; index < count; index++) {
     coordinator.put(bucket, Buffer.from(`key ${index}`), new Uint8Array(valueBytes), {}, () => {})
@@ -156,7 +156,7 @@ test('Quorums: writes that wait for a hung replica retain only their own memory'
   }
   quorums.tick()
   assert.equal(quorums.pendingCount, count / waitingOfEach)
-  const held = bytesHeld() - before
+  const held = bytesQueued() - before
   assert.ok(held < 2 * 1024 * 1024, `${count / waitingOfEach} writes of ${valueBytes} bytes hold ${held} bytes`)
 })
 

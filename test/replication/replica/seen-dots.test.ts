@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
-import type { HeldSet, LocalShards } from '../../../src/replication/replica/local-shards.ts'
+import type { LocalShards, StoredSet } from '../../../src/replication/replica/local-shards.ts'
 import { allSeen, aloneBit, readWithSeen } from '../../../src/replication/replica/seen-dots.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { DotSet } from '../../../src/versions/dot-set.ts'
@@ -33,7 +33,7 @@ function read(sets: readonly VersionSet[], dotSet: Uint8Array | undefined) {
       done(dotSet === undefined ? new SunwiseError('OVERLOADED', 'Not now') : undefined, dotSet)
     },
   } as Pick<LocalShards, 'read' | 'compare'>
-  let told: { readonly held: HeldSet | undefined; readonly seen: number } | undefined
+  let told: { readonly held: StoredSet | undefined; readonly seen: number } | undefined
   const where = { partition: 1, bucketId: 1, key: Uint8Array.of(1) }
   readWithSeen(replica, actors, where, dots, 1000, (_, held, seen) => {
     told = { held, seen }

@@ -7,7 +7,7 @@ import { test } from 'node:test'
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
-import type { HeldPage } from '../../../src/replication/replica/local-shards.ts'
+import type { StoredPage } from '../../../src/replication/replica/local-shards.ts'
 import {
   decodePeerMessage,
   encodePeerMessage,
@@ -294,8 +294,8 @@ test('LocalShards: a page ends at its limit of bytes or keys, and reports where'
     prefix: new Uint8Array(0),
     after: undefined,
   }
-  const held = (bytesMax: number, limit: number, withValues: boolean): HeldPage => {
-    let got: HeldPage | undefined
+  const held = (bytesMax: number, limit: number, withValues: boolean): StoredPage => {
+    let got: StoredPage | undefined
     sim.nodes[0]!.act(({ localShards }) =>
       localShards.list({ ...usual, bytesMax, limit, withValues }, 1000, (_, given) => {
         got = given

@@ -146,8 +146,8 @@ test('Topology cases: a dead node delays only moves of data it alone holds, and 
   change(client, sim.nodes[0]!, join('n4'))
   const needsIt = ({ old, new: added }: PartitionState): boolean =>
     old[0] !== added[0] && [old[0], added[0]].includes(dead.nodeId)
-  const isHeldUp = (): boolean => sim.topology.partitions.every((each) => isSettled(each) || needsIt(each))
-  assert.ok(sim.passUntil(isHeldUp, 60_000), sim.explain())
+  const isBlocked = (): boolean => sim.topology.partitions.every((each) => isSettled(each) || needsIt(each))
+  assert.ok(sim.passUntil(isBlocked, 60_000), sim.explain())
   assert.ok(movesLeft(sim.topology) > 0)
   dead.start()
   rest(client)

@@ -8,7 +8,7 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { hintBucketId } from '../../../src/config.ts'
 import { zstd } from '../../../src/host/os/native-codes.ts'
-import type { HeldHint } from '../../../src/replication/repair/local-hints.ts'
+import type { StoredHint } from '../../../src/replication/repair/local-hints.ts'
 import type { WriteAnswer } from '../../../src/replication/requests.ts'
 import { recordBucket } from '../../../src/storage/record.ts'
 import type { Store } from '../../../src/storage/store.ts'
@@ -142,7 +142,7 @@ class DropRun {
   }
 
   hasHint(index: number): boolean {
-    const { answer } = this.rig.wait<{ readonly hint: HeldHint | undefined }>((done) =>
+    const { answer } = this.rig.wait<{ readonly hint: StoredHint | undefined }>((done) =>
       this.rig.hints.read(hintOf(index), 1000, done),
     )
     return answer!.hint !== undefined
