@@ -13,9 +13,10 @@
  * - Concurrent operations run in any order. To order them, wait for the callback.
  * - Nothing here returns a promise: only `host/` and the layers above it use promises.
  */
+
+import type { BufferAllocator } from './base/buffer-allocator.ts'
 import type { SunwiseError } from './base/errors.ts'
 import type { EpochMs, MonotonicMs } from './base/ids.ts'
-import type { WorkMemory } from './base/work-memory.ts'
 
 /**
  * Time. It advances only between calls into the core, so two readings within one call may be equal
@@ -189,7 +190,7 @@ export type JobWorld = {
   /** True if the result is no longer needed. The job should then throw CLOSED soon. */
   readonly isCancelled: boolean
   /** Buffers that the job owns until it ends. The next job reuses them. */
-  readonly memory: WorkMemory
+  readonly memory: BufferAllocator
 }
 
 /** Runs long work outside the serving threads. Jobs run in any order. */

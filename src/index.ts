@@ -15,7 +15,7 @@ import { SessionCarrier } from './api/session-carrier.ts'
 import type { BucketInfo, BucketProperties, Session, Store } from './api/store.ts'
 import { Updates } from './api/updates.ts'
 import { SunwiseError } from './base/errors.ts'
-import { wholeMs } from './base/whole-ms.ts'
+import { roundMs } from './base/round-ms.ts'
 import { backupsKeptDefault, ConfigDefaults, Limits } from './config.ts'
 import type { BackupSummary } from './host/backup/backup.ts'
 import { memberOf } from './host/embedded/embedded-member.ts'
@@ -145,7 +145,7 @@ export class LocalStore extends LocalBucket implements Store {
       if (this.#embedded.failure !== undefined) throw this.#embedded.failure
       propertiesOfBucket.check(properties as BucketInfo)
       const { ttlMs, name: _, ...others } = properties as Partial<BucketInfo>
-      const whole = ttlMs === undefined ? others : { ...others, ttlMs: ttlMs === null ? null : wholeMs(ttlMs) }
+      const whole = ttlMs === undefined ? others : { ...others, ttlMs: ttlMs === null ? null : roundMs(ttlMs) }
       this.#embedded.runtime.buckets.put(name, whole, (error, result) => {
         if (error === undefined) resolve(infoOf(result!.bucket))
         else reject(error)

@@ -12,7 +12,7 @@
  * The random sweep must also find a bug that has `foundBySeed`. Changes of the code shift such
  * seeds. SUNWISE_TEST_SEED starts the sweep elsewhere, and the report shows the failing seed.
  *
- * Broken readers and compactions have their own tests: storage/memory/resident-reader-threads.test.ts
+ * Broken readers and compactions have their own tests: storage/memory/memtable-reader-threads.test.ts
  * and versions/causal-histories.test.ts.
  */
 import assert from 'node:assert/strict'

@@ -13,7 +13,7 @@ import { HostClock } from '../../src/host/os/clock.ts'
 import { HostDisk } from '../../src/host/os/disk.ts'
 import { FrameKind, writeCommandBytes, writeReplyBytes } from '../../src/shard/command.ts'
 import { Shard } from '../../src/shard/shard.ts'
-import { ResidentReader } from '../../src/storage/memory/resident-reader.ts'
+import { MemtableReader } from '../../src/storage/memory/memtable-reader.ts'
 import { ControlWord, createShardMemory, planShard, ShardState } from '../../src/storage/shard-memory.ts'
 import { emptyTables } from '../../test/storage/sim-tables.ts'
 import { KeySet, keyBytes, valueBytes, writeKey } from '../key-set.ts'
@@ -35,7 +35,7 @@ const timeoutMs = 60_000
 /** The engine, filled with a key set. Values are those of the record number, cut at a multiple of 4. */
 export class Engine {
   readonly set: KeySet
-  readonly reader: ResidentReader
+  readonly reader: MemtableReader
   readonly hash = new KeyHash(hashSeed)
   readonly #shard: Shard
   readonly #frame: Uint8Array
@@ -91,7 +91,7 @@ export class Engine {
       },
     )
     this.#shard.unsyncedNoted = true
-    this.reader = new ResidentReader(memory, process.arch === 'arm64')
+    this.reader = new MemtableReader(memory, process.arch === 'arm64')
     const frame = targetOf(frameBytes)
     this.#frame = frame.u8
     this.#words = frame.i32

@@ -3,9 +3,9 @@
  * with a suggestion.
  */
 import { SunwiseError } from '../base/errors.ts'
-import { OptionNames } from '../base/option-names.ts'
+import { OptionValidator } from '../base/option-validator.ts'
+import { roundMs } from '../base/round-ms.ts'
 import { quote } from '../base/suggestion.ts'
-import { wholeMs } from '../base/whole-ms.ts'
 import { Limits } from '../config.ts'
 import type {
   BatchOperation,
@@ -26,12 +26,12 @@ const value = { ttlMs: true, contentType: true } as const
 const preconditions = { context: true, ifMatch: true } as const
 const remove = { ...write, ...preconditions } as const
 
-export const optionsOfGet = new OptionNames<GetOptions>({ ...call, r: true }, elsewhere)
-export const optionsOfPut = new OptionNames<PutOptions>({ ...remove, ...value, ifNoneMatch: true }, elsewhere)
-export const optionsOfDelete = new OptionNames<DeleteOptions>(remove, elsewhere)
-export const optionsOfUpdate = new OptionNames<UpdateOptions>({ ...write, ...value }, elsewhere)
-export const optionsOfBatch = new OptionNames<BatchOptions>(write, elsewhere)
-export const optionsOfList = new OptionNames<ListOptions>(
+export const optionsOfGet = new OptionValidator<GetOptions>({ ...call, r: true }, elsewhere)
+export const optionsOfPut = new OptionValidator<PutOptions>({ ...remove, ...value, ifNoneMatch: true }, elsewhere)
+export const optionsOfDelete = new OptionValidator<DeleteOptions>(remove, elsewhere)
+export const optionsOfUpdate = new OptionValidator<UpdateOptions>({ ...write, ...value }, elsewhere)
+export const optionsOfBatch = new OptionValidator<BatchOptions>(write, elsewhere)
+export const optionsOfList = new OptionValidator<ListOptions>(
   { ...call, r: true, prefix: true, limit: true, values: true },
   elsewhere,
 )
@@ -39,7 +39,7 @@ export const optionsOfList = new OptionNames<ListOptions>(
  * Accepts `name`, which has no effect, so that a result of `buckets` can be changed and passed
  * back.
  */
-export const propertiesOfBucket = new OptionNames<BucketInfo>(
+export const propertiesOfBucket = new OptionValidator<BucketInfo>(
   {
     name: true,
     n: true,
@@ -55,10 +55,13 @@ export const propertiesOfBucket = new OptionNames<BucketInfo>(
 )
 
 const operation = { op: true, key: true } as const
-const fieldsOf: Readonly<Record<BatchOperation['op'], OptionNames<object>>> = {
-  get: new OptionNames<object>(operation, elsewhere),
-  put: new OptionNames<object>({ ...operation, ...preconditions, ...value, value: true, ifNoneMatch: true }, elsewhere),
-  delete: new OptionNames<object>({ ...operation, ...preconditions }, elsewhere),
+const fieldsOf: Readonly<Record<BatchOperation['op'], OptionValidator<object>>> = {
+  get: new OptionValidator<object>(operation, elsewhere),
+  put: new OptionValidator<object>(
+    { ...operation, ...preconditions, ...value, value: true, ifNoneMatch: true },
+    elsewhere,
+  ),
+  delete: new OptionValidator<object>({ ...operation, ...preconditions }, elsewhere),
 }
 
 /**
@@ -78,7 +81,7 @@ export function keysMaxOf({ limit = Number.POSITIVE_INFINITY }: ListOptions): nu
 }
 
 export function isTimeout(timeoutMs: number): boolean {
-  return typeof timeoutMs === 'number' && timeoutMs > 0 && wholeMs(timeoutMs) <= Limits.timeoutMsMax
+  return typeof timeoutMs === 'number' && timeoutMs > 0 && roundMs(timeoutMs) <= Limits.timeoutMsMax
 }
 
 /** @throws BAD_TIMEOUT */

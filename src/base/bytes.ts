@@ -3,7 +3,7 @@
  * rows), and copy functions for the hot path. A reader never throws on bad input: past the end it
  * returns zeros and sets `failed`.
  */
-import type { AsciiTexts } from './ascii-texts.ts'
+import type { AsciiStringCache } from './ascii-string-cache.ts'
 import { assert } from './assert.ts'
 
 /** Rounds up to a multiple of 4. */
@@ -236,7 +236,7 @@ export class ByteReader {
    * Reads printable ASCII of at most `bytesMax` bytes. Returns undefined and sets `failed` for
    * anything else.
    */
-  text(texts: AsciiTexts, bytesMax: number, bytes: number = this.u32()): string | undefined {
+  text(texts: AsciiStringCache, bytesMax: number, bytes: number = this.u32()): string | undefined {
     if (bytes > bytesMax || !this.skip(bytes)) {
       this.#failed = true
       return undefined

@@ -16,9 +16,9 @@ export function parseDurationMs(text: string): number | undefined {
   const match = /^(\d{1,16}(?:\.\d{1,20})?)(ms|s|m|h|d)$/.exec(text)
   if (match === null) return undefined
   const exact = Number(match[1]) * unitMs[match[2] as keyof typeof unitMs]
-  const wholeMs = Math.round(exact)
+  const roundMs = Math.round(exact)
   // A positive duration must not round to zero, which often has a special meaning.
-  return Number.isSafeInteger(wholeMs) && (wholeMs > 0 || exact === 0) ? wholeMs : undefined
+  return Number.isSafeInteger(roundMs) && (roundMs > 0 || exact === 0) ? roundMs : undefined
 }
 
 /**

@@ -58,9 +58,9 @@ import { type UpdatePutOptions, Updates } from '../api/updates.ts'
 import { contentTypeOf, encodeValue } from '../api/value-encoding.ts'
 import { parseDurationMs } from '../base/duration.ts'
 import { type Outcome, SunwiseError } from '../base/errors.ts'
-import { OptionNames } from '../base/option-names.ts'
+import { OptionValidator } from '../base/option-validator.ts'
+import { roundMs } from '../base/round-ms.ts'
 import { bytesOfKey, ownBytesOfKey } from '../base/to-bytes.ts'
-import { wholeMs } from '../base/whole-ms.ts'
 import { type Durability, Limits } from '../config.ts'
 import type { QuorumLevel, Receipt } from '../replication/requests.ts'
 import { type ClientBatchOperation, HttpClient } from './http-client.ts'
@@ -131,7 +131,7 @@ export type ConnectOptions = {
   readonly hedges?: boolean
 }
 
-const optionsOfConnect = new OptionNames<ConnectOptions>(
+const optionsOfConnect = new OptionValidator<ConnectOptions>(
   {
     endpoints: true,
     timeoutMs: true,
@@ -399,7 +399,7 @@ export class Client extends ClientBucket implements Store {
   async putBucket(name: string, properties: BucketProperties = {}): Promise<BucketInfo> {
     propertiesOfBucket.check(properties as BucketInfo)
     const { ttlMs, name: _, ...others } = properties as Partial<BucketInfo>
-    const ttl = typeof ttlMs === 'number' ? `${wholeMs(ttlMs)}ms` : ttlMs
+    const ttl = typeof ttlMs === 'number' ? `${roundMs(ttlMs)}ms` : ttlMs
     const { bucket } = await this.#connection.http.putBucket(name, ttl === undefined ? others : { ...others, ttl })
     return infoOf(bucket as BucketJson)
   }

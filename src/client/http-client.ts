@@ -16,9 +16,9 @@ import type { SessionCarrier } from '../api/session-carrier.ts'
 import { plainBytes } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { plainETag } from '../base/etag.ts'
+import { roundMs } from '../base/round-ms.ts'
 import { quote } from '../base/suggestion.ts'
 import { bytesOfKey as bytesOfAnyKey } from '../base/to-bytes.ts'
-import { wholeMs } from '../base/whole-ms.ts'
 import { bucketNameRule, isBucketName } from '../cluster/names.ts'
 import { type Durability, Limits } from '../config.ts'
 import type { QuorumLevel, Receipt } from '../replication/requests.ts'
@@ -174,7 +174,7 @@ function writeHeaders(options: WriteCallOptions): OutgoingHttpHeaders {
  * refuse.
  */
 const durationOf = (durationMs: number | undefined) =>
-  typeof durationMs === 'number' ? `${wholeMs(durationMs)}ms` : durationMs
+  typeof durationMs === 'number' ? `${roundMs(durationMs)}ms` : durationMs
 const isList = (value: unknown): value is readonly (string | URL)[] => Array.isArray(value)
 /** Formats a time to live. Infinity is `none`. */
 const ttlOf = (ttlMs: number | undefined) => (ttlMs === Number.POSITIVE_INFINITY ? 'none' : durationOf(ttlMs))

@@ -18,9 +18,9 @@
  */
 import { checkTimeout } from '../api/option-checks.ts'
 import { SunwiseError } from '../base/errors.ts'
-import { checkSignal } from '../base/option-names.ts'
+import { checkSignal } from '../base/option-validator.ts'
 import { plantedBug } from '../base/planted-bug.ts'
-import { wholeMs } from '../base/whole-ms.ts'
+import { roundMs } from '../base/round-ms.ts'
 import { Limits } from '../config.ts'
 import { type Call, type CallOptions, Endpoint, type LatencyClass } from './endpoint.ts'
 import { errorOfReply, headerOf, numberIn, parseJson, type Reply } from './http-answer.ts'
@@ -112,7 +112,7 @@ export class HttpSender {
 
   /** Sends `call` and retries it if that is safe. @throws SunwiseError, always by the deadline */
   async call(call: Call): Promise<Reply> {
-    const timeoutMs = wholeMs(call.options.timeoutMs ?? this.#options.timeoutMs)
+    const timeoutMs = roundMs(call.options.timeoutMs ?? this.#options.timeoutMs)
     checkTimeout(timeoutMs)
     checkSignal(call.options.signal)
     const bytes = call.body?.length ?? 0

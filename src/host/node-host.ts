@@ -54,7 +54,7 @@ import { compactionThreads, shardBudgetOf, youngHeapMiB } from './memory-plan.ts
 import { HostCatalog } from './os/catalog.ts'
 import { catalogFileName } from './os/catalog-file.ts'
 import { HostDisk } from './os/disk.ts'
-import { DiskWatch } from './os/disk-watch.ts'
+import { DiskMonitor } from './os/disk-monitor.ts'
 import { checkPinned, type PinnedDirectory } from './os/pinned-directory.ts'
 import { ShardThreads } from './shard-threads.ts'
 import { BucketBroadcast } from './threads/bucket-broadcast.ts'
@@ -111,7 +111,7 @@ export class NodeHost {
   readonly buckets: BucketRegistry
   readonly #jobs: JobPool
   readonly #compactionThrottle = new CompactionThrottle()
-  readonly #diskWatch: DiskWatch
+  readonly #diskMonitor: DiskMonitor
   #slowReads = 0
   /** Seed of the hash tables in memory. */
   readonly hashSeed = { low: randomBytes(4).readUInt32LE(), high: randomBytes(4).readUInt32LE() }
@@ -164,7 +164,7 @@ export class NodeHost {
     this.#httpCounters = httpCounters
     this.#threads = threads
     this.#jobs = new JobPool(lock.directory)
-    this.#diskWatch = this.#makeDiskWatch()
+    this.#diskMonitor = this.#makeDiskWatch()
     this.buckets = new BucketRegistry(record, options.config.valueBytesMax, (buckets) =>
       this.#bucketBroadcast.tell(buckets, this.buckets.stored.nextBucketId),
     )
@@ -266,7 +266,7 @@ export class NodeHost {
 
   /** Warnings for the operator that do not stop the node from serving. */
   get warnings(): string[] {
-    return this.#diskWatch.isFull ? [diskFullWarning] : []
+    return this.#diskMonitor.isFull ? [diskFullWarning] : []
   }
 
   /**
@@ -478,14 +478,14 @@ export class NodeHost {
     const { generation, segmentBytes } = this.#logRow
     const onDisk = segmentsOnDisk(this.#disk, logDirectoryOf(generation, shard), segmentBytes)
     const memory = createShardMemory(planShard(this.#budget(), segmentBytes, onDisk))
-    this.#diskWatch.show(memory)
+    this.#diskMonitor.show(memory)
     if (this.#actor.isInDoubt) new Int32Array(memory.control)[ControlWord.actorInDoubt] = 1
     return memory
   }
 
-  #makeDiskWatch(): DiskWatch {
+  #makeDiskWatch(): DiskMonitor {
     const { config, log } = this.#options
-    return new DiskWatch({
+    return new DiskMonitor({
       directory: this.directory,
       reserveBytes: reserveBytesOf(flushBytesOf(this.#budget(), this.#logRow.segmentBytes), config.memoryBytes),
       memories: () => this.memories,
@@ -577,7 +577,7 @@ export class NodeHost {
 
   #runJob({ id, kind, input }: FromThread & { type: 'job' }, answer: (message: ToThread) => void): void {
     this.#jobs.run(kind, input, (error, output) => {
-      this.#diskWatch.jobEnded(error)
+      this.#diskMonitor.jobEnded(error)
       answer({ type: 'jobDone', id, error: error && errorMessageOf(error), output })
     })
   }
@@ -598,7 +598,7 @@ export class NodeHost {
           // Whether the rows were written is unknown until the catalog is reopened. A shard cannot
           // safely assume either outcome.
           if (error?.code === 'DISK_FAILED') return this.#fatal(error)
-          if (error?.code === 'DISK_FULL') this.#diskWatch.met()
+          if (error?.code === 'DISK_FULL') this.#diskMonitor.met()
           answer({ type: 'tableCommitted', id, error: error && errorMessageOf(error), orphans })
         })
       })
@@ -620,7 +620,7 @@ export class NodeHost {
     if (moved !== undefined) return this.#fatal(moved)
     const nowMs = performance.now()
     this.#throttleJobs()
-    this.#diskWatch.tick()
+    this.#diskMonitor.tick()
     this.#workers.look(nowMs)
   }
 
@@ -663,7 +663,7 @@ export class NodeHost {
 
   async #terminateAll(): Promise<void> {
     clearInterval(this.#supervisor)
-    await Promise.all([this.#workers.terminate(), this.#jobs.close(), this.#diskWatch.close()])
+    await Promise.all([this.#workers.terminate(), this.#jobs.close(), this.#diskMonitor.close()])
     await this.#tablesCommitted
   }
 }

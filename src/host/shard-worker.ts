@@ -19,7 +19,7 @@ import { ShardDisk } from './directory/log-files.ts'
 import { partitionsOf, tablesDirectory } from './directory/reshard.ts'
 import { SharedStatus } from './member/shared-status.ts'
 import { GroupCommit } from './os/group-commit.ts'
-import { nativeCrc32, zstd } from './os/native-codes.ts'
+import { nativeCrc32, zstd } from './os/native-codecs.ts'
 import { HostRandom } from './os/random.ts'
 import { runDelayFile } from './os/run-delay.ts'
 import type {

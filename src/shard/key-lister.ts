@@ -2,7 +2,7 @@
  * Finds the next keys of a bucket in one partition, in key order.
  *
  * The hash table in memory is not sorted. For a small partition, a pass over the table keeps only
- * the smallest keys. A large one has a sorted index, its key order (key-orders.ts). So a page costs
+ * the smallest keys. A large one has a sorted index, its key order (sorted-keys-cache.ts). So a page costs
  * one short pass or a few leaves, and no more memory or sorting than the page needs. Records from
  * tables are merged in. A record in memory, dead or alive, hides those in tables.
  *
@@ -13,7 +13,7 @@ import { compareBytes, copyWords } from '../base/bytes.ts'
 import { plantedBug } from '../base/planted-bug.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
 import type { HashIndex } from '../storage/memory/hash-index.ts'
-import { compareRecords, type KeyOrder, type KeyPosition } from '../storage/memory/key-order.ts'
+import { compareRecords, type KeyPosition, type SortedKeys } from '../storage/memory/sorted-keys.ts'
 import {
   decodeRecord,
   RecordFlag,
@@ -97,7 +97,7 @@ export class KeyLister {
    *
    * @throws TABLE_CORRUPT, DISK_FAILED
    */
-  smallest(partition: number, range: KeyRange, order?: KeyOrder, reads?: PageReads): KeyPage | undefined {
+  smallest(partition: number, range: KeyRange, order?: SortedKeys, reads?: PageReads): KeyPage | undefined {
     const inputs = this.#tables.reads.sourcesOf(partition, range.bucketId, firstKeyOf(range), reads)
     const tables = inputs.length === 0 ? undefined : new MergingIterator({ ...neverDrops, inputs })
     if (reads?.isCut === true) return undefined
@@ -136,7 +136,7 @@ export class KeyLister {
     this.#bound = this.#found[limit - 1]!
   }
 
-  #inOrder(order: KeyOrder, range: KeyRange, limit: number, withDead: boolean): Resident {
+  #inOrder(order: SortedKeys, range: KeyRange, limit: number, withDead: boolean): Resident {
     const first = firstKeyOf(range)
     const records: ListedRecord[] = []
     const belongs = (address: number): boolean => this.#belongs(address, range, withDead)

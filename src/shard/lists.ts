@@ -3,7 +3,7 @@
  * partition and key. If it ends early, it says where to continue (command.ts).
  *
  * Each iteration checks a bounded number of records, and remaining lists wait for the next iteration. A list
- * also waits, without blocking other work, for the key order of a large partition (key-orders.ts)
+ * also waits, without blocking other work, for the key order of a large partition (sorted-keys-cache.ts)
  * and for table blocks from a slow disk (storage/tables/page-reads.ts).
  */
 import { pooledBytes } from '../base/byte-pool.ts'
@@ -18,7 +18,7 @@ import { encodeSet } from '../versions/set-codec.ts'
 import type { ActorTable } from '../versions/version-set.ts'
 import { FrameKind, joinHalves, ListEnd, ListFlag, listCommandBytes, recordsReplyBytes } from './command.ts'
 import { firstKeyOf, KeyLister, type KeyPage, type KeyRange, keyOf, type ListedRecord } from './key-lister.ts'
-import { KeyOrders } from './key-orders.ts'
+import { SortedKeysCache } from './sorted-keys-cache.ts'
 
 export type ListsOptions = {
   readonly store: Store
@@ -92,7 +92,7 @@ const nothingFound: Found = { partitions: 0, entries: [], visits: 0 }
 export class Lists {
   readonly #options: ListsOptions
   readonly #lister: KeyLister
-  readonly #orders: KeyOrders
+  readonly #orders: SortedKeysCache
   /** Lists that wait for an iteration. */
   readonly #queue: ListCommand[] = []
   /** Lists that wait to fetch blocks. */
@@ -108,7 +108,7 @@ export class Lists {
     this.#options = options
     const { arena, index, tables } = options.store
     this.#lister = new KeyLister(arena, index, tables)
-    this.#orders = new KeyOrders(arena, index, Limits.listOrdersShare * options.budgetBytes)
+    this.#orders = new SortedKeysCache(arena, index, Limits.listOrdersShare * options.budgetBytes)
   }
 
   /** Number of unanswered lists. */

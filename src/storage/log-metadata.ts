@@ -25,7 +25,7 @@ import {
   encodeTrackedDotSets,
   trackedDotSetsBytesMax,
 } from './log/log-control.ts'
-import type { ReservedTimes } from './log/reserved-times.ts'
+import type { TimestampReservation } from './log/timestamp-reservation.ts'
 import type { Arena } from './memory/arena.ts'
 import type { ShardPartitions } from './partitions/shard-partitions.ts'
 
@@ -34,7 +34,7 @@ export type LoggedStore = {
   readonly options: { readonly directory: string; readonly shard: number; readonly shards: number }
   readonly arena: Arena
   readonly actors: LogActors
-  readonly times: ReservedTimes
+  readonly times: TimestampReservation
   readonly partitions: ShardPartitions
 }
 

@@ -1,5 +1,5 @@
 /**
- * Reads one shard from any thread: first memory, without locks (resident-reader.ts), then tables
+ * Reads one shard from any thread: first memory, without locks (memtable-reader.ts), then tables
  * (table-finder.ts). Memory always has newer records than tables. A key leaves memory only after
  * readers can find it in a table. So a key that is found in neither was absent when memory was
  * read.
@@ -11,13 +11,13 @@
  */
 import { copyWords, pad4 } from '../base/bytes.ts'
 import type { ActorTable } from '../versions/version-set.ts'
-import { ReadResult, type ResidentReader } from './memory/resident-reader.ts'
+import { type MemtableReader, ReadResult } from './memory/memtable-reader.ts'
 import { RecordFlag, recordBytesAt, simpleValueStart, valuePadding } from './record.ts'
 import { Seek, type TableFinder } from './tables/table-finder.ts'
 
 /** The part of a reader that is needed to read keys. */
 export type KeyReader = Pick<
-  ResidentReader,
+  MemtableReader,
   | 'isUp'
   | 'mayHoldUnsynced'
   | 'recoveredPosition'
@@ -42,13 +42,13 @@ function resultOf(found: number): number {
 }
 
 export class ShardReader implements KeyReader {
-  readonly #resident: ResidentReader
+  readonly #resident: MemtableReader
   readonly #finder: TableFinder
 
   /** Required size after a `tooSmall` result, in bytes. */
   neededBytes = 0
 
-  constructor(resident: ResidentReader, finder: TableFinder) {
+  constructor(resident: MemtableReader, finder: TableFinder) {
     this.#resident = resident
     this.#finder = finder
   }
@@ -81,7 +81,7 @@ export class ShardReader implements KeyReader {
     return this.#resident.actors
   }
 
-  /** See ResidentReader. @throws TABLE_CORRUPT, DISK_FAILED */
+  /** See MemtableReader. @throws TABLE_CORRUPT, DISK_FAILED */
   readRecord(
     partition: number,
     hash: number,
@@ -106,7 +106,7 @@ export class ShardReader implements KeyReader {
     return bytes
   }
 
-  /** See ResidentReader. @throws TABLE_CORRUPT, DISK_FAILED */
+  /** See MemtableReader. @throws TABLE_CORRUPT, DISK_FAILED */
   readValue(
     partition: number,
     hash: number,

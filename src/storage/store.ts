@@ -32,7 +32,7 @@ import { LogActors } from './log/log-actors.ts'
 import { type ActorId, encodeActors, encodeTimestamps, isControl, recordBytesMaxOf } from './log/log-control.ts'
 import type { LogPosition, LogSeal, LogSecret } from './log/log-group.ts'
 import { type RecoveredLog, recoverLog } from './log/log-recovery.ts'
-import { ReservedTimes } from './log/reserved-times.ts'
+import { TimestampReservation } from './log/timestamp-reservation.ts'
 import { replayControl, segmentHead } from './log-metadata.ts'
 import { Arena, slabWordMask, wordsPerSlabBits } from './memory/arena.ts'
 import { ExpirySweep } from './memory/expiry-sweep.ts'
@@ -119,7 +119,7 @@ export class Store {
   /** Index of this run's actor among them. */
   actor = 0
   /** Issues the timestamps of records in last-write-wins buckets. */
-  readonly times = new ReservedTimes()
+  readonly times = new TimestampReservation()
   /** Staged records with ordinals below this one are in the log. */
   #written = 0
   /** Records with ordinals below this one must be synced before they are published. */

@@ -16,7 +16,7 @@
  * transport is responsible for a checksum. The decoder accepts only this form and never throws,
  * because a peer's bytes are not trusted.
  */
-import { AsciiTexts } from '../base/ascii-texts.ts'
+import { AsciiStringCache } from '../base/ascii-string-cache.ts'
 import { pooledCopyOf } from '../base/byte-pool.ts'
 import { ByteReader, ByteWriter } from '../base/bytes.ts'
 import type { ActorIndexer } from './dot-set.ts'
@@ -61,7 +61,7 @@ function compareIds(a: Id, b: Id): number {
 const scratchBytesMax = 512 * 1024
 /** Every set is encoded here and copied once. */
 const writer = new ByteWriter(scratchBytesMax)
-const contentTypes = new AsciiTexts()
+const contentTypes = new AsciiStringCache()
 
 export function encodeSet(set: VersionSet, actors: ActorTable): Uint8Array {
   writer.clear(scratchBytesMax)

@@ -6,7 +6,7 @@
  * from another node, the newer write must win, even if this host's clock was set back.
  *
  *   highWater  the highest time assigned or seen. It never goes back. After a restart it starts
- *              where `begin` says (storage/log/reserved-times.ts stores that)
+ *              where `begin` says (storage/log/timestamp-reservation.ts stores that)
  *   host       the highest time that this host's own clock has given a write
  *
  * Times of other nodes count only up to `aheadMsMax` above this host's. So one clock that is far

@@ -6,7 +6,7 @@ import { CommitLog } from '../../src/storage/log/commit-log.ts'
 import { endsInMarker, isGroup, retiredSynced } from '../../src/storage/log/log-group.ts'
 import { recoverLog } from '../../src/storage/log/log-recovery.ts'
 import { PartitionDotSets } from '../../src/storage/log/partition-dot-sets.ts'
-import { ReservedTimes } from '../../src/storage/log/reserved-times.ts'
+import { TimestampReservation } from '../../src/storage/log/timestamp-reservation.ts'
 import { Recycler } from '../../src/storage/space/recycler.ts'
 import { Store } from '../../src/storage/store.ts'
 import { TimestampClock } from '../../src/versions/timestamp-clock.ts'
@@ -278,7 +278,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'acknowledges timestamps before their reservation is synced',
     plant: () =>
-      wrap(ReservedTimes, 'takeOrder', (original) => {
+      wrap(TimestampReservation, 'takeOrder', (original) => {
         original()
         return false
       }),

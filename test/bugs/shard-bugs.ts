@@ -4,13 +4,13 @@ import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import { CommandFlag, FrameKind } from '../../src/shard/command.ts'
 import { mergeHintValues } from '../../src/shard/hint-record.ts'
 import { KeyLister } from '../../src/shard/key-lister.ts'
-import { KeyOrders } from '../../src/shard/key-orders.ts'
 import { Shard } from '../../src/shard/shard.ts'
+import { SortedKeysCache } from '../../src/shard/sorted-keys-cache.ts'
 import { WaitingCommands } from '../../src/shard/waiting-commands.ts'
 import { PartitionDotSets } from '../../src/storage/log/partition-dot-sets.ts'
 import { ExpirySweep } from '../../src/storage/memory/expiry-sweep.ts'
 import { HashIndex } from '../../src/storage/memory/hash-index.ts'
-import { KeyOrder } from '../../src/storage/memory/key-order.ts'
+import { SortedKeys } from '../../src/storage/memory/sorted-keys.ts'
 import { StagedRecords } from '../../src/storage/memory/staged-records.ts'
 import { ShardPartitions } from '../../src/storage/partitions/shard-partitions.ts'
 import { isPurgeable } from '../../src/storage/purgeable.ts'
@@ -62,8 +62,8 @@ export const bugs: readonly Bug[] = [
     name: 'hides a rebuilt index from readers',
     hasSwitch: true,
     test: {
-      file: 'test/storage/memory/resident-reader-threads.test.ts',
-      name: 'ResidentReader finds existing keys while partitions are rebuilt, even with long delays',
+      file: 'test/storage/memory/memtable-reader-threads.test.ts',
+      name: 'MemtableReader finds existing keys while partitions are rebuilt, even with long delays',
     },
   },
   {
@@ -125,7 +125,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'does not add new keys to the key order',
-    plant: () => stubIf(during(HashIndex, 'insert'), KeyOrder, 'add', undefined),
+    plant: () => stubIf(during(HashIndex, 'insert'), SortedKeys, 'add', undefined),
     test: largeLists('Lists: each iteration visits a bounded number of records, even for a hash tag with many keys'),
   },
   {
@@ -135,7 +135,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'scans a whole large partition for each page',
-    plant: () => wrap(KeyOrders, 'isNeeded', () => false),
+    plant: () => wrap(SortedKeysCache, 'isNeeded', () => false),
     test: largeLists('Lists: each iteration visits a bounded number of records, even for a hash tag with many keys'),
   },
   {
@@ -162,8 +162,8 @@ export const bugs: readonly Bug[] = [
     name: 'loses a key when a leaf splits',
     hasSwitch: true,
     test: {
-      file: 'test/storage/memory/key-order.test.ts',
-      name: 'KeyOrder lists all keys in order while keys are added, moved and removed',
+      file: 'test/storage/memory/sorted-keys.test.ts',
+      name: 'SortedKeys lists all keys in order while keys are added, moved and removed',
     },
   },
   {

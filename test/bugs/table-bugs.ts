@@ -2,8 +2,8 @@
 
 import { SunwiseError } from '../../src/base/errors.ts'
 import { Limits } from '../../src/config.ts'
-import { FrameCache } from '../../src/storage/memory/frame-cache.ts'
 import { HashIndex } from '../../src/storage/memory/hash-index.ts'
+import { SharedCache } from '../../src/storage/memory/shared-cache.ts'
 import { DiskReserve } from '../../src/storage/space/disk-reserve.ts'
 import { Flusher } from '../../src/storage/space/flusher.ts'
 import { Recycler } from '../../src/storage/space/recycler.ts'
@@ -162,10 +162,10 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'trusts a cache frame that was displaced during the read',
-    plant: () => wrap(FrameCache, 'isStill', () => true),
+    plant: () => wrap(SharedCache, 'isStill', () => true),
     test: {
-      file: 'test/storage/memory/frame-cache.test.ts',
-      name: 'FrameCache never returns torn or wrong pieces to concurrent threads',
+      file: 'test/storage/memory/shared-cache.test.ts',
+      name: 'SharedCache never returns torn or wrong pieces to concurrent threads',
     },
   },
   {
@@ -264,16 +264,16 @@ export const bugs: readonly Bug[] = [
   {
     name: 'checks only the first frame of a large cached piece',
     plant() {
-      const copying = during(FrameCache, 'copyLarge')
+      const copying = during(SharedCache, 'copyLarge')
       wrap(
-        FrameCache,
+        SharedCache,
         'find',
         (original, namespace, piece) => original(namespace, piece) || piece !== (copying()?.[1] ?? piece),
       )
     },
     test: {
-      file: 'test/storage/memory/frame-cache.test.ts',
-      name: 'FrameCache stores pieces larger than a frame completely or not at all',
+      file: 'test/storage/memory/shared-cache.test.ts',
+      name: 'SharedCache stores pieces larger than a frame completely or not at all',
     },
   },
 ]

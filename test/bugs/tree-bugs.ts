@@ -1,9 +1,9 @@
 /** Deliberate bugs in hash trees and the passes that build them. */
 
-import { CountedTree } from '../../src/storage/partitions/counted-tree.ts'
 import { PartitionPass } from '../../src/storage/partitions/partition-pass.ts'
 import { PartitionPasses } from '../../src/storage/partitions/partition-passes.ts'
 import { PurgeList } from '../../src/storage/partitions/purge-list.ts'
+import { RecordTree } from '../../src/storage/partitions/record-tree.ts'
 import { isLeftOut } from '../../src/storage/purgeable.ts'
 import { HashTree } from '../../src/versions/hash-tree.ts'
 import { joinStable } from '../../src/versions/stability.ts'
@@ -70,14 +70,14 @@ export const bugs: readonly Bug[] = [
   {
     name: 'removes a stable tombstone from the tree twice',
     plant() {
-      const removing = during(CountedTree, 'remove')
+      const removing = during(RecordTree, 'remove')
       wrapFunction(isLeftOut, (original, ...args) => !removing() && original(...args))
     },
     test: whatTheDataGives,
   },
   {
     name: 'keeps replaced records on the purge list',
-    plant: () => stubIf(during(CountedTree, 'remove'), PurgeList, 'add', undefined),
+    plant: () => stubIf(during(RecordTree, 'remove'), PurgeList, 'add', undefined),
     test: whatTheDataGives,
   },
   {

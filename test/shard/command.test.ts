@@ -19,7 +19,7 @@ import {
   writeReplyBytes,
 } from '../../src/shard/command.ts'
 import { Shard } from '../../src/shard/shard.ts'
-import { ReadResult } from '../../src/storage/memory/resident-reader.ts'
+import { ReadResult } from '../../src/storage/memory/memtable-reader.ts'
 import { createShardMemory } from '../../src/storage/shard-memory.ts'
 import { digestOfDot } from '../../src/versions/version-set.ts'
 import { CoordinatorRig, type SentFrame } from '../replication/coordinator/coordinator-rig.ts'

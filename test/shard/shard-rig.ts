@@ -9,14 +9,14 @@ import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import { firstPartitionOfShard, partitionOfSlot, shardOfPartition } from '../../src/cluster/slots.ts'
 import type { Durability } from '../../src/config.ts'
 import type { FrameTarget, Shards } from '../../src/env.ts'
-import { zstd } from '../../src/host/os/native-codes.ts'
+import { zstd } from '../../src/host/os/native-codecs.ts'
 import type { Coordinator } from '../../src/replication/coordinator/coordinator.ts'
 import { LocalHints } from '../../src/replication/repair/local-hints.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import type { Bucket, ReadAnswer, WriteAnswer, WriteOptions } from '../../src/replication/requests.ts'
 import { Shard } from '../../src/shard/shard.ts'
 import type { ActorId } from '../../src/storage/log/log-control.ts'
-import { ResidentReader } from '../../src/storage/memory/resident-reader.ts'
+import { MemtableReader } from '../../src/storage/memory/memtable-reader.ts'
 import { ControlWord, createShardMemory, type ShardMemory, ShardState } from '../../src/storage/shard-memory.ts'
 import { ShardReader } from '../../src/storage/shard-reader.ts'
 import type { StoreOptions } from '../../src/storage/store.ts'
@@ -187,7 +187,7 @@ export class ShardRig {
         reader: 0,
         readPolicy: options.tables?.readPolicy,
       })
-      return new ShardReader(new ResidentReader(memory, false), finder)
+      return new ShardReader(new MemtableReader(memory, false), finder)
     })
     this.front = new SingleNode({
       clock,

@@ -2,10 +2,11 @@
  * Implements `Jobs` over a simulated disk. A job waits until a test or the seed runs it. It then
  * completes at once, like a job on another thread while its shard is idle.
  */
+
+import { PoolingAllocator } from '../../src/base/buffer-allocator.ts'
 import type { SunwiseError } from '../../src/base/errors.ts'
 import { SunwiseError as Coded } from '../../src/base/errors.ts'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
-import { ReusedMemory } from '../../src/base/work-memory.ts'
 import type { Disk, Jobs, JobWorld } from '../../src/env.ts'
 
 export type SimJobFunction = (input: never, world: JobWorld) => unknown
@@ -21,7 +22,7 @@ export class SimJobs implements Jobs {
   readonly #kinds: Readonly<Record<string, SimJobFunction>>
   readonly #onQueued: () => void
   /** Buffers are reused, so jobs find old data in them. */
-  readonly #memory = new ReusedMemory(1 << 22)
+  readonly #memory = new PoolingAllocator(1 << 22)
   #waiting: Waiting[] = []
   /** Jobs run so far, by kind. */
   readonly counts: Record<string, number> = {}

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { CountedTree } from '../../src/storage/partitions/counted-tree.ts'
 import { RecordHasher } from '../../src/storage/partitions/record-hasher.ts'
+import { RecordTree } from '../../src/storage/partitions/record-tree.ts'
 import { isPurgeable } from '../../src/storage/purgeable.ts'
 import { encodeRecord, recordBytesOf } from '../../src/storage/record.ts'
 import { ActorRegistry } from '../../src/versions/actor-registry.ts'
@@ -20,7 +20,7 @@ function recordOf(vector: Vector): { readonly u8: Uint8Array; readonly i32: Int3
   return { u8, i32 }
 }
 
-test('CountedTree: replicas with the same delete but different version vectors have equal trees', () => {
+test('RecordTree: replicas with the same delete but different version vectors have equal trees', () => {
   const actors = new ActorRegistry()
   for (const low of [1, 2]) actors.indexOf(low, 0)
   const short = recordOf([{ actor: 0, counter: 3 }])
@@ -30,7 +30,7 @@ test('CountedTree: replicas with the same delete but different version vectors h
     { actor: 1, counter: 8 },
   ])
   const trees = [short, long].map(({ u8, i32 }) => {
-    const tree = new CountedTree(new RecordHasher(actors, () => false), stable)
+    const tree = new RecordTree(new RecordHasher(actors, () => false), stable)
     tree.add(u8, i32, 0)
     return tree.hashes
   })

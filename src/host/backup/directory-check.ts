@@ -13,7 +13,7 @@ import type { TableRow, TableStats } from '../../storage/tables/table-rows.ts'
 import { checkLogsOf, type LogFinding } from '../directory/log-check.ts'
 import { tablesDirectory } from '../directory/reshard.ts'
 import { HostDisk } from '../os/disk.ts'
-import { nativeCrc32, zstd } from '../os/native-codes.ts'
+import { nativeCrc32, zstd } from '../os/native-codecs.ts'
 import type { BackupProgress, BackupSource } from './backup.ts'
 import { openSource } from './backup-source.ts'
 

@@ -9,7 +9,7 @@ import { type RecoveredLog, recoverLog, segmentsOnDisk } from '../../storage/log
 import { Arena, createArenaMemory } from '../../storage/memory/arena.ts'
 import { HostCatalog } from '../os/catalog.ts'
 import { HostDisk } from '../os/disk.ts'
-import { nativeCrc32 } from '../os/native-codes.ts'
+import { nativeCrc32 } from '../os/native-codecs.ts'
 import { missingLogParts } from './data-directory.ts'
 import { missingLog } from './log-files.ts'
 import { type LogRow, NodeRecord } from './node-record.ts'

@@ -13,7 +13,7 @@ import { damageEdit } from '../../storage/tables/table-health.ts'
 import { type RowPart, rowEdits, statsKey } from '../../storage/tables/table-rows.ts'
 import type { HostCatalog } from '../os/catalog.ts'
 import type { HostDisk } from '../os/disk.ts'
-import { nativeCrc32, zstd } from '../os/native-codes.ts'
+import { nativeCrc32, zstd } from '../os/native-codecs.ts'
 import { partitionsOf, tablesDirectory } from './reshard.ts'
 
 /** Suffix of an abandoned table's file. The program ignores such files. */

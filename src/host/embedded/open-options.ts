@@ -1,6 +1,6 @@
 /** Options of `open` and `backup`, and the checks of their names. */
 import { SunwiseError } from '../../base/errors.ts'
-import { OptionNames } from '../../base/option-names.ts'
+import { OptionValidator } from '../../base/option-validator.ts'
 import type { Compression, Durability } from '../../config.ts'
 import type { BackupProgress } from '../backup/backup.ts'
 import type { MemberOptions } from './embedded-member.ts'
@@ -56,8 +56,8 @@ export type BackupOptions = {
   readonly signal?: AbortSignal
 }
 
-export const optionsOfBackup = new OptionNames<BackupOptions>({ keep: true, onProgress: true, signal: true })
-export const optionsOfOpen = new OptionNames<OpenOptions>(
+export const optionsOfBackup = new OptionValidator<BackupOptions>({ keep: true, onProgress: true, signal: true })
+export const optionsOfOpen = new OptionValidator<OpenOptions>(
   {
     dir: true,
     shards: true,

@@ -1,6 +1,6 @@
 /** Measures how much a thread reads from storage devices. Only Linux counts that per thread. */
 import { closeSync, openSync, readSync } from 'node:fs'
-import { isDescriptorShortage } from './system-shortage.ts'
+import { isDescriptorShortage } from './resource-limits.ts'
 
 const path = '/proc/thread-self/io'
 const pattern = /^read_bytes: (\d+)$/m

@@ -44,8 +44,8 @@ import { inheritOwner } from './file-owner.ts'
 import { InlineSyncPolicy } from './inline-sync-policy.ts'
 import { makeDirectories } from './make-directory.ts'
 import { checkPinned, type PinnedDirectory } from './pinned-directory.ts'
+import { isDescriptorShortage } from './resource-limits.ts'
 import { runDelayMs } from './run-delay.ts'
-import { isDescriptorShortage } from './system-shortage.ts'
 
 /** Zeros that `zeroFill` writes at a time. */
 const zeros = new Uint8Array(1024 * 1024)

@@ -13,7 +13,7 @@ import {
 } from 'node:tls'
 import { Limits } from '../../config.ts'
 import { bindErrorOf } from '../../server/http/address.ts'
-import { DescriptorGuard } from '../os/system-shortage.ts'
+import { DescriptorGuard } from '../os/resource-limits.ts'
 import { formatPeerAddress, type PeerAddress } from './peer-address.ts'
 import { isCertificateFor, type PeerCertificates } from './peer-certificates.ts'
 

@@ -5,15 +5,15 @@
  */
 import { readlinkSync } from 'node:fs'
 import { setPriority } from 'node:os'
+import { PoolingAllocator } from '../../base/buffer-allocator.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { ReusedMemory } from '../../base/work-memory.ts'
 import { Limits } from '../../config.ts'
 import type { JobWorld } from '../../env.ts'
 import { type CompactionInput, type CompactionOutput, compact } from '../../storage/tables/compaction.ts'
 import { type FlushInput, type FlushOutput, flush, type StorageTools } from '../../storage/tables/flush.ts'
 import { checkTableFile, type TableCheck, type TableCheckInput } from '../../storage/tables/table-check.ts'
 import { HostDisk } from '../os/disk.ts'
-import { nativeCrc32, zstd } from '../os/native-codes.ts'
+import { nativeCrc32, zstd } from '../os/native-codecs.ts'
 import { JobBursts } from './compaction-throttle.ts'
 import { JobControl, type JobResult, type JobTask } from './job-task.ts'
 
@@ -27,7 +27,7 @@ const jobs: Readonly<Record<string, (input: never, world: JobWorld) => unknown>>
 }
 
 const niceness = 10
-const memory = new ReusedMemory(Limits.jobMemoryBytes)
+const memory = new PoolingAllocator(Limits.jobMemoryBytes)
 let isPriorityLowered = false
 
 /** Lowers the priority of this thread. Only Linux has priorities per thread. */

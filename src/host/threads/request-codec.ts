@@ -15,7 +15,7 @@
  *   error     the array [code, message, outcome, extra]
  *   object    for each defined property { u8 index in `names` + 2, or 1 and the name; value }, u8 0
  */
-import { AsciiTexts } from '../../base/ascii-texts.ts'
+import { AsciiStringCache } from '../../base/ascii-string-cache.ts'
 import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { ByteReader, ByteWriter } from '../../base/bytes.ts'
 import { type ErrorCode, type Outcome, SunwiseError } from '../../base/errors.ts'
@@ -44,7 +44,7 @@ const codeOfName = new Map(names.map((name, index) => [name, Name.first + index]
 const asciiCharactersMax = 128
 const writerBytesKept = 64 * 1024
 const writer = new ByteWriter()
-const texts = new AsciiTexts()
+const texts = new AsciiStringCache()
 const float = new Float64Array(1)
 const floatBytes = new Uint8Array(float.buffer)
 

@@ -11,7 +11,7 @@ import { LocalShards } from '../../replication/replica/local-shards.ts'
 import { SharedRouting } from '../../replication/replica/shared-routing.ts'
 import type { Coordinate } from '../../replication/requests.ts'
 import { FrameKind } from '../../shard/command.ts'
-import { ResidentReader } from '../../storage/memory/resident-reader.ts'
+import { MemtableReader } from '../../storage/memory/memtable-reader.ts'
 import type { Allocate } from '../../storage/record.ts'
 import type { ShardMemory } from '../../storage/shard-memory.ts'
 import { ShardReader } from '../../storage/shard-reader.ts'
@@ -20,7 +20,7 @@ import { TableFinder } from '../../storage/tables/table-finder.ts'
 import { HostClock } from '../os/clock.ts'
 import { deviceBytesRead } from '../os/device-reads.ts'
 import { HostDisk } from '../os/disk.ts'
-import { nativeCrc32, zstd } from '../os/native-codes.ts'
+import { nativeCrc32, zstd } from '../os/native-codecs.ts'
 import { BucketTable } from './bucket-table.ts'
 import { Doorbell } from './doorbell.ts'
 import type { FromThread, ThreadInit, ToThread } from './messages.ts'
@@ -139,7 +139,7 @@ export class ThreadRuntime {
       reader: this.#thread,
       readPolicy,
     })
-    return new ShardReader(new ResidentReader(memory, weakOrder), finder)
+    return new ShardReader(new MemtableReader(memory, weakOrder), finder)
   }
 
   /** Connects the links. Call this after the thread's loop has set the bell's callback. */

@@ -6,7 +6,7 @@
 import { SunwiseError } from '../../base/errors.ts'
 import { type HashSeed, KeyHash } from '../../base/key-hash.ts'
 import { partitionOfSlot, shardOfPartition, slotOfKey } from '../../cluster/slots.ts'
-import { ReadResult } from '../../storage/memory/resident-reader.ts'
+import { ReadResult } from '../../storage/memory/memtable-reader.ts'
 import { decodeRecord } from '../../storage/record.ts'
 import type { KeyReader } from '../../storage/shard-reader.ts'
 import { liveVersions, winnerFirst } from '../../versions/version-set.ts'

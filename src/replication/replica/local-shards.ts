@@ -39,7 +39,7 @@ import {
   writeCommandSize,
 } from '../../shard/command-codec.ts'
 import type { ActorId } from '../../storage/log/log-control.ts'
-import { ReadResult } from '../../storage/memory/resident-reader.ts'
+import { ReadResult } from '../../storage/memory/memtable-reader.ts'
 import { type Allocate, contentTypeCodeOf, decodeRecord } from '../../storage/record.ts'
 import type { KeyReader } from '../../storage/shard-reader.ts'
 import type { ContextEntry } from '../../versions/context.ts'

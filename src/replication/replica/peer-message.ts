@@ -67,7 +67,7 @@
  * Level: 0 the bucket's, 1 one, 2 quorum, 3 all, 4 + k: k replicas. The decoder accepts only this
  * form and never throws.
  */
-import { AsciiTexts } from '../../base/ascii-texts.ts'
+import { AsciiStringCache } from '../../base/ascii-string-cache.ts'
 import { assert } from '../../base/assert.ts'
 import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { ByteReader, ByteWriter } from '../../base/bytes.ts'
@@ -286,7 +286,7 @@ const othersMark = 0xffff
 /** Maximum number of tree nodes or leaves in one message. */
 export const comparedNodesMax = 64
 const nothing = new Uint8Array(0)
-const texts = new AsciiTexts()
+const texts = new AsciiStringCache()
 const noQuorum = { needed: 0, acks: 0, replicas: 0 }
 
 /**

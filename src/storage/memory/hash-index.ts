@@ -13,7 +13,7 @@
  * An entry is in its home bucket (low 6 bits of the hash) or in one of the next three. `reach`
  * tells a reader how far to look, so most misses touch one cache line.
  *
- * One writer, any number of readers, no locks. A reader (resident-reader.ts) accepts a result,
+ * One writer, any number of readers, no locks. A reader (memtable-reader.ts) accepts a result,
  * found or not, only if the structure version and the version of the home bucket are unchanged
  * afterwards:
  * - Replacing an address is one atomic store and changes no version. The old and the new address

@@ -2,7 +2,7 @@
  * Keeps hash trees of partitions that have replicas on other nodes (versions/hash-tree.ts). A tree
  * is built at its first use by a pass over the partition (partition-passes.ts), and then kept
  * current. When a record is replaced, its contribution is removed. Records that all replicas may
- * forget are removed as more writes become stable (counted-tree.ts). Some changes come without
+ * forget are removed as more writes become stable (record-tree.ts). Some changes come without
  * notification, for example when a bucket is deleted. The trees are then dropped, and rebuilt at
  * their next use.
  *
@@ -14,13 +14,13 @@ import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { HashTree } from '../../versions/hash-tree.ts'
 import { joinStable, nothingStable, type Stable } from '../../versions/stability.ts'
-import { CountedTree } from './counted-tree.ts'
 import type { PartitionPass } from './partition-pass.ts'
 import type { PartitionPasses } from './partition-passes.ts'
 import type { RecordHasher } from './record-hasher.ts'
+import { RecordTree } from './record-tree.ts'
 
 type Done = (error: SunwiseError | undefined, tree: HashTree) => void
-type PartitionTree = { readonly tree: CountedTree; readonly pass: PartitionPass; readonly waiting: Done[] }
+type PartitionTree = { readonly tree: RecordTree; readonly pass: PartitionPass; readonly waiting: Done[] }
 
 /** Pause between two checks. All trees of a node are checked within an hour and a half. */
 const checkRestMs = 5_000
@@ -74,8 +74,8 @@ export class PartitionTrees {
     this.#trees.set(partition, { tree, pass, waiting })
   }
 
-  #emptyTree(partition: number): CountedTree {
-    return new CountedTree(this.#recordHasher, this.stableOf(partition))
+  #emptyTree(partition: number): RecordTree {
+    return new RecordTree(this.#recordHasher, this.stableOf(partition))
   }
 
   /**

@@ -12,7 +12,7 @@ import type { DiskFile, JobWorld } from '../../env.ts'
 import { isRetired, type KnownBuckets } from '../known-buckets.ts'
 import type { ActorId } from '../log/log-control.ts'
 import type { ReplicatedPartitions } from '../log/partition-dot-sets.ts'
-import { ResidentReader } from '../memory/resident-reader.ts'
+import { MemtableReader } from '../memory/memtable-reader.ts'
 import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 import type { ShardMemory } from '../shard-memory.ts'
 import { abandon, type StorageTools } from './flush.ts'
@@ -23,11 +23,11 @@ import {
   type MergingIteratorOptions,
 } from './merging-iterator.ts'
 import { SalvageReader } from './salvage-reader.ts'
-import { BucketSource } from './seeked-source.ts'
 import type { TableId } from './sstable.ts'
 import { TableIterator } from './sstable-iterator.ts'
 import { metaIsComplete, readTableIndex } from './sstable-meta.ts'
 import { TableWriter, type WrittenTable } from './sstable-writer.ts'
+import { BucketSource } from './table-sources.ts'
 
 export type CompactionInput = {
   /**
@@ -190,7 +190,7 @@ function deletedIn({
   hashSeed,
 }: NonNullable<CompactionInput['deletions']>): MergingIteratorOptions['isDeletedSince'] {
   const hash = new KeyHash(hashSeed)
-  const reader = new ResidentReader(memory, true)
+  const reader = new MemtableReader(memory, true)
   return (partition, u8, i32, at) => {
     const keyStart = at + recordHeaderBytes
     const keyBytes = recordKeyBytes(u8, at)

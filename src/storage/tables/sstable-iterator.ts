@@ -4,9 +4,9 @@
  * it only on threads that may wait.
  */
 import { assert } from '../../base/assert.ts'
+import { type BufferAllocator, plainAllocator } from '../../base/buffer-allocator.ts'
 import type { Crc32 } from '../../base/crc32.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { freshMemory, type WorkMemory } from '../../base/work-memory.ts'
 import type { DiskFile } from '../../env.ts'
 import {
   type BlockCodec,
@@ -45,12 +45,12 @@ export type TableIteratorOptions = {
    */
   readonly reach?: (block: number, end: number) => number
   /** Where buffers come from. Default: new memory. */
-  readonly memory?: WorkMemory
+  readonly memory?: BufferAllocator
 }
 
 export class TableIterator {
   readonly #options: TableIteratorOptions
-  readonly #memory: WorkMemory
+  readonly #memory: BufferAllocator
   readonly #metaU8: Uint8Array
   readonly #endBlock: number
   /** The block that `next` opens after the current one. */
@@ -81,7 +81,7 @@ export class TableIterator {
     this.#metaU8 = new Uint8Array(meta.buffer, meta.byteOffset, meta.byteLength)
     this.#nextBlock = firstBlockOf(meta, 0, firstPartition)
     this.#endBlock = firstBlockOf(meta, 0, endPartition)
-    this.#memory = options.memory ?? freshMemory
+    this.#memory = options.memory ?? plainAllocator
     this.#portionU8 = this.#memory.take(portionBytes)
     this.#portionI32 = new Int32Array(this.#portionU8.buffer)
     this.u8 = this.#portionU8

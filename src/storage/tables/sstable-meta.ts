@@ -3,10 +3,11 @@
  * hold a key. Except for loading, the functions take a buffer and the word where the meta starts.
  * They allocate nothing, and any thread may call them while the memory belongs to the table.
  */
+
+import { type BufferAllocator, plainAllocator } from '../../base/buffer-allocator.ts'
 import { compareBytes } from '../../base/bytes.ts'
 import type { Crc32 } from '../../base/crc32.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { freshMemory, type WorkMemory } from '../../base/work-memory.ts'
 import { Limits } from '../../config.ts'
 import type { DiskFile } from '../../env.ts'
 import type { ActorId } from '../log/log-control.ts'
@@ -139,7 +140,7 @@ export function readTableMeta(
   file: DiskFile,
   tableId: TableId | undefined,
   crc32: Crc32,
-  memory: WorkMemory = freshMemory,
+  memory: BufferAllocator = plainAllocator,
 ): Int32Array {
   const foot = readTableFoot(file, tableId, crc32)
   const u8 = memory.take(foot.metaBytes)
@@ -158,7 +159,7 @@ export function readTableIndex(
   file: DiskFile,
   tableId: TableId | undefined,
   crc32: Crc32,
-  memory: WorkMemory,
+  memory: BufferAllocator,
 ): Int32Array {
   const whole = readTableMeta(file, tableId, crc32, memory)
   const filter = whole[MetaWord.filter]!

@@ -7,11 +7,11 @@
  * an error.
  */
 import { assert } from '../../base/assert.ts'
+import { type BufferAllocator, plainAllocator } from '../../base/buffer-allocator.ts'
 import { ByteWriter, copyBytes, copyWords, pad4 } from '../../base/bytes.ts'
 import type { Crc32 } from '../../base/crc32.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { KeyHash } from '../../base/key-hash.ts'
-import { freshMemory, type WorkMemory } from '../../base/work-memory.ts'
 import { Limits } from '../../config.ts'
 import type { DiskFile } from '../../env.ts'
 import type { ActorId } from '../log/log-control.ts'
@@ -68,7 +68,7 @@ export type TableWriterOptions = {
   /** Maximum file offset of the blocks' end. Default: the limit of the format. */
   readonly bytesMax?: number | undefined
   /** Where buffers come from. Default: new memory. */
-  readonly memory?: WorkMemory
+  readonly memory?: BufferAllocator
 }
 
 /** Describes a finished table. */
@@ -103,7 +103,7 @@ const sortKeyBytesMax = 4 + Limits.storedKeyBytesMax
 
 export class TableWriter {
   readonly #options: TableWriterOptions
-  readonly #memory: WorkMemory
+  readonly #memory: BufferAllocator
   readonly #hash = new KeyHash(filterSeed)
 
   // The portion that is not written yet. The open block is at its end.
@@ -156,7 +156,7 @@ export class TableWriter {
 
   constructor(options: TableWriterOptions) {
     this.#options = options
-    this.#memory = options.memory ?? freshMemory
+    this.#memory = options.memory ?? plainAllocator
     this.#u8 = this.#memory.take(portionBytes + 2 * blockBytesWanted)
     this.#i32 = new Int32Array(this.#u8.buffer)
     this.#separators = this.#memory.take(1 << 16)

@@ -3,11 +3,12 @@
  * order of keys, the filter, and the record counts of the meta. It blocks on the disk, so use it
  * only on threads that may wait.
  */
+
+import type { BufferAllocator } from '../../base/buffer-allocator.ts'
 import { compareBytes, copyBytes } from '../../base/bytes.ts'
 import type { Crc32 } from '../../base/crc32.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { KeyHash } from '../../base/key-hash.ts'
-import type { WorkMemory } from '../../base/work-memory.ts'
 import { Limits } from '../../config.ts'
 import type { DiskFile, JobWorld } from '../../env.ts'
 import { RecordFlag, recordBucket, recordHeaderBytes, recordKeyBytes } from '../record.ts'
@@ -29,7 +30,7 @@ export type TableCheckOptions = {
    */
   readonly throttle: (bytes: number) => void
   /** Where buffers come from. Default: new memory. */
-  readonly memory?: WorkMemory
+  readonly memory?: BufferAllocator
 }
 
 export type TableCheck = {

@@ -20,7 +20,7 @@ import { KeyHash } from '../../base/key-hash.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import type { Disk } from '../../env.ts'
 import { sync, type VersionSet } from '../../versions/version-set.ts'
-import { FrameCache } from '../memory/frame-cache.ts'
+import { SharedCache } from '../memory/shared-cache.ts'
 import {
   decodeRecord,
   encodeRecord,
@@ -99,8 +99,8 @@ export class TableFinder {
   readonly #metaI32: readonly Int32Array[]
   readonly #hash = new KeyHash(filterSeed)
   readonly #found = new Int32Array(runsMax)
-  readonly #blocks: FrameCache
-  readonly #records: FrameCache
+  readonly #blocks: SharedCache
+  readonly #records: SharedCache
   /** Flags of the shard's partitions. */
   readonly flags: PartitionFlags
   // Allocated at the first use: jobs that only test filters create many finders.
@@ -134,8 +134,8 @@ export class TableFinder {
     assert(this.#pin < this.#pins.length, 'Each reader must have a pin slot')
     this.#metaU8 = metas.map((slab) => new Uint8Array(slab))
     this.#metaI32 = metas.map((slab) => new Int32Array(slab))
-    this.#blocks = new FrameCache(options.memory.blocks)
-    this.#records = new FrameCache(options.memory.records)
+    this.#blocks = new SharedCache(options.memory.blocks)
+    this.#records = new SharedCache(options.memory.records)
     this.flags = new PartitionFlags(control)
   }
 
@@ -278,7 +278,7 @@ export class TableFinder {
   }
 
   /** Copies a record from a cache to the result buffer. False: it was evicted meanwhile. */
-  #copyOut(cache: FrameCache, from: number, bytes: number): boolean {
+  #copyOut(cache: SharedCache, from: number, bytes: number): boolean {
     BUG: if (plantedBug === 'truncates a cached record') bytes = Math.min(bytes, this.#buffer.length)
     this.#ensureCapacity(bytes)
     copyWords(cache.i32, from >>> 2, this.#words, 0, bytes >>> 2)

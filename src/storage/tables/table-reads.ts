@@ -10,13 +10,13 @@ import type { ActorId } from '../log/log-control.ts'
 import type { ReadPolicy } from './inline-read-policy.ts'
 import type { MergeInput } from './merging-iterator.ts'
 import { type FetchedBlocks, type FetchedPage, PageReads } from './page-reads.ts'
-import { SeekedSource } from './seeked-source.ts'
 import { type BlockCodec, isBlock, tableIdText } from './sstable.ts'
 import { TableIterator } from './sstable-iterator.ts'
 import { blockOffset, findBlock, firstBlockOf } from './sstable-meta.ts'
 import { damagedBlock, damagedTable, type LoadedBlock, type TableFinder } from './table-finder.ts'
 import type { TableHealth } from './table-health.ts'
 import type { TableRows } from './table-rows.ts'
+import { SeekingSource } from './table-sources.ts'
 import type { OpenTable, TableView } from './table-view.ts'
 
 export type ReadTables = {
@@ -181,7 +181,7 @@ export class TableReads {
             : { reach: (block: number, end: number) => reads.reach(row.tableId, block, end) }),
         })
         const suspect = (): void => this.#tables.health.suspect(row.tableId)
-        const source = new SeekedSource(iterator, partition, bucketId, key, suspect)
+        const source = new SeekingSource(iterator, partition, bucketId, key, suspect)
         return { source, isComplete: table.isComplete, actorIndices: indicesOf(table.actors, this.#tables.actors) }
       })
   }

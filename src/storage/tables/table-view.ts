@@ -13,7 +13,7 @@
  *                               6, 7 zero
  *   metas: slabs; each table has consecutive granules with its meta (sstable.ts) and actor indices
  *   pins, i32 x 32 for each thread: the version at which the thread began to read; 0: not reading
- *   caches of blocks and of records (frame-cache.ts)
+ *   caches of blocks and of records (shared-cache.ts)
  *
  * A reader pins the version that it sees, and checks that the version is still current. Then it
  * reads the runs and the tables that they name. After a table has been removed from the runs, its
@@ -27,7 +27,7 @@ import { plantedBug } from '../../base/planted-bug.ts'
 import { Limits } from '../../config.ts'
 import type { Disk, DiskFile, Done, ReadDone } from '../../env.ts'
 import type { ActorId } from '../log/log-control.ts'
-import { createFrameCacheMemory, FrameCache, type FrameCacheMemory } from '../memory/frame-cache.ts'
+import { createSharedCacheMemory, SharedCache, type SharedCacheMemory } from '../memory/shared-cache.ts'
 import { blockBytesWanted, MetaWord, type TableId } from './sstable.ts'
 import { loadMeta, metaActors, metaIsComplete, readActorCount, readTableFoot, tableCorrupt } from './sstable-meta.ts'
 
@@ -78,8 +78,8 @@ export type TableMemory = {
   readonly slots: SharedArrayBuffer
   readonly pins: SharedArrayBuffer
   readonly metas: readonly SharedArrayBuffer[]
-  readonly blocks: FrameCacheMemory
-  readonly records: FrameCacheMemory
+  readonly blocks: SharedCacheMemory
+  readonly records: SharedCacheMemory
 }
 
 /** Reserves address space for metas and caches. Memory that is not touched costs nothing. */
@@ -97,8 +97,8 @@ export function createTableMemory(metaBytes: number, cacheBytes: number): TableM
     slots: new SharedArrayBuffer(tableSlotsMax * slotWords * 4),
     pins: new SharedArrayBuffer(readersMax * pinWords * 4),
     metas,
-    blocks: createFrameCacheMemory(cacheBytes * (1 - recordsShare), blockBytesWanted),
-    records: createFrameCacheMemory(cacheBytes * recordsShare, recordFrameBytes),
+    blocks: createSharedCacheMemory(cacheBytes * (1 - recordsShare), blockBytesWanted),
+    records: createSharedCacheMemory(cacheBytes * recordsShare, recordFrameBytes),
   }
 }
 
@@ -144,8 +144,8 @@ export class TableView {
   /** Free memory in the slabs, sorted by position. */
   readonly #free: { slab: number; start: number; bytes: number }[]
   #bytesUsed = 0
-  readonly #blocks: FrameCache
-  readonly #records: FrameCache
+  readonly #blocks: SharedCache
+  readonly #records: SharedCache
   /** Tables removed from the runs, with the first version that does not name them. */
   #obsolete: { readonly table: OpenTable; readonly version: number }[] = []
 
@@ -159,8 +159,8 @@ export class TableView {
     this.#u8 = metas.map((slab) => new Uint8Array(slab))
     this.#i32 = metas.map((slab) => new Int32Array(slab))
     this.#free = metas.map((slab, index) => ({ slab: index, start: 0, bytes: slab.byteLength }))
-    this.#blocks = new FrameCache(options.memory.blocks)
-    this.#records = new FrameCache(options.memory.records)
+    this.#blocks = new SharedCache(options.memory.blocks)
+    this.#records = new SharedCache(options.memory.records)
   }
 
   /** Memory used by metas, in bytes. */

@@ -5,7 +5,7 @@ import { bucketIdOf, type EpochMs, type MonotonicMs } from '../../../src/base/id
 import { Limits } from '../../../src/config.ts'
 import type { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
 import type { BatchResult, Bucket } from '../../../src/replication/requests.ts'
-import type { ResidentReader } from '../../../src/storage/memory/resident-reader.ts'
+import type { MemtableReader } from '../../../src/storage/memory/memtable-reader.ts'
 import { encodeRecord } from '../../../src/storage/record.ts'
 import { SingleNode } from './single-node.ts'
 
@@ -42,7 +42,7 @@ function coordinatorOver(valueBytes: number): { coordinator: Coordinator; copies
     isUp: true,
     neededBytes: 0,
     actors: { lowOf: () => 1, highOf: () => 2 },
-    readRecord(...[, , , , , , i32]: Parameters<ResidentReader['readRecord']>): number {
+    readRecord(...[, , , , , , i32]: Parameters<MemtableReader['readRecord']>): number {
       reader.neededBytes = valueBytes + 64
       if (i32.length << 2 < reader.neededBytes) return -5
       copies++
@@ -53,7 +53,7 @@ function coordinatorOver(valueBytes: number): { coordinator: Coordinator; copies
   const options = {
     clock: { monotonicMs: () => 0 as MonotonicMs, epochMs: () => 1_000 as EpochMs },
     shards: { count: 1, begin: () => undefined, commit: () => {}, publish: () => {}, isUp: () => true },
-    readerOf: () => reader as unknown as ResidentReader,
+    readerOf: () => reader as unknown as MemtableReader,
     hashSeed: { low: 1, high: 2 },
     clusterKey: new Uint8Array(16),
     durability: 'sync',

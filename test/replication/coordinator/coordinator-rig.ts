@@ -5,7 +5,7 @@ import type { FrameTarget } from '../../../src/env.ts'
 import type { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
 import { LocalShards } from '../../../src/replication/replica/local-shards.ts'
 import { FrameKind } from '../../../src/shard/command.ts'
-import { ReadResult, type ResidentReader } from '../../../src/storage/memory/resident-reader.ts'
+import { type MemtableReader, ReadResult } from '../../../src/storage/memory/memtable-reader.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SingleNode } from './single-node.ts'
 
@@ -56,7 +56,7 @@ export class CoordinatorRig {
         },
         isUp: (shard: number) => !this.down.has(shard),
       },
-      readerOf: () => reader as unknown as ResidentReader,
+      readerOf: () => reader as unknown as MemtableReader,
       hashSeed: { low: 5, high: 6 },
       clusterKey: new Uint8Array(16).fill(3),
       durability: 'sync',

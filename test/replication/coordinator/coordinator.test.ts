@@ -16,7 +16,7 @@ import type {
   WriteOptions,
 } from '../../../src/replication/requests.ts'
 import { FrameKind } from '../../../src/shard/command.ts'
-import { ReadResult } from '../../../src/storage/memory/resident-reader.ts'
+import { ReadResult } from '../../../src/storage/memory/memtable-reader.ts'
 import { bucketOf, type Result, ShardRig, send } from '../../shard/shard-rig.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'

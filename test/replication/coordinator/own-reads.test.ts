@@ -8,7 +8,7 @@ import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts
 import { LocalShards, type LocalShardsOptions } from '../../../src/replication/replica/local-shards.ts'
 import { epochInRoute, replicasInRoute, SharedRouting } from '../../../src/replication/replica/shared-routing.ts'
 import type { BatchOperation, Bucket, DataRequest, ReadAnswer, ReadOptions } from '../../../src/replication/requests.ts'
-import { ReadResult } from '../../../src/storage/memory/resident-reader.ts'
+import { ReadResult } from '../../../src/storage/memory/memtable-reader.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { bucketOf } from '../../support/bucket.ts'
 

@@ -11,7 +11,7 @@ import { partitionOfSlot } from '../../../src/cluster/slots.ts'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
 import { acceptorCodec } from '../../../src/cluster/topology/topology-log-store.ts'
 import { type Durability, Limits } from '../../../src/config.ts'
-import { zstd } from '../../../src/host/os/native-codes.ts'
+import { zstd } from '../../../src/host/os/native-codecs.ts'
 import { Node } from '../../../src/node.ts'
 import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
 import { readResyncList, resyncAllEdit } from '../../../src/replication/repair/resync-list.ts'
@@ -22,7 +22,7 @@ import { FrameKind } from '../../../src/shard/command.ts'
 import { Shard } from '../../../src/shard/shard.ts'
 import { isRetired, type KnownBuckets, retiresMore } from '../../../src/storage/known-buckets.ts'
 import { type ActorId, recordBytesMaxOf } from '../../../src/storage/log/log-control.ts'
-import { ResidentReader } from '../../../src/storage/memory/resident-reader.ts'
+import { MemtableReader } from '../../../src/storage/memory/memtable-reader.ts'
 import { ControlWord, type ShardMemory, ShardState } from '../../../src/storage/shard-memory.ts'
 import { ShardReader } from '../../../src/storage/shard-reader.ts'
 import type { StoreOptions } from '../../../src/storage/store.ts'
@@ -311,7 +311,7 @@ export class SimNode {
       reader: 0,
       readPolicy: undefined,
     })
-    return new ShardReader(new ResidentReader(memory, false), finder)
+    return new ShardReader(new MemtableReader(memory, false), finder)
   }
 
   /** Opens a shard from the disk. Returns the error if that fails. */

@@ -4,7 +4,7 @@
  */
 import { parentPort, workerData } from 'node:worker_threads'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { FrameCache, type FrameCacheMemory } from '../../../src/storage/memory/frame-cache.ts'
+import { SharedCache, type SharedCacheMemory } from '../../../src/storage/memory/shared-cache.ts'
 
 export const pieceWords = 60
 export const namespaces = 5
@@ -16,7 +16,7 @@ export function wordOf(namespace: number, piece: number, index: number): number 
 }
 
 export type CacheThreadInit = {
-  readonly memory: FrameCacheMemory
+  readonly memory: SharedCacheMemory
   readonly seed: number
   /**
    * One i32 for each seed, after the first one. 1 in the first ends all threads. The others hold
@@ -33,7 +33,7 @@ export type CacheReport = {
 }
 
 function run({ memory, seed, stop }: CacheThreadInit): CacheReport {
-  const cache = new FrameCache(memory)
+  const cache = new SharedCache(memory)
   const random = new SeededRandom(seed)
   const stopped = new Int32Array(stop)
   const copy = new Int32Array(pieceWords)

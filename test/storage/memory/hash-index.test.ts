@@ -14,7 +14,7 @@ import {
   HashIndex,
   probeReachMax,
 } from '../../../src/storage/memory/hash-index.ts'
-import { ReadResult, ResidentReader } from '../../../src/storage/memory/resident-reader.ts'
+import { MemtableReader, ReadResult } from '../../../src/storage/memory/memtable-reader.ts'
 import { encodeSimple, recordBytesAt, simpleRecordBytes } from '../../../src/storage/record.ts'
 import { ControlWord, createShardMemory, type ShardMemory, ShardState } from '../../../src/storage/shard-memory.ts'
 import { bytesOf } from '../../support/bytes.ts'
@@ -33,7 +33,7 @@ class Rig {
   readonly memory: ShardMemory
   readonly arena: Arena
   readonly index: HashIndex
-  readonly reader: ResidentReader
+  readonly reader: MemtableReader
   readonly entries = new Map<string, Entry>()
   readonly #copy = new Int32Array(1024)
   #next = 64
@@ -43,7 +43,7 @@ class Rig {
     this.arena = new Arena(this.memory.arena)
     this.index = new HashIndex(this.memory.index, this.arena)
     Atomics.store(new Int32Array(this.memory.control), ControlWord.state, ShardState.up)
-    this.reader = new ResidentReader(this.memory, false)
+    this.reader = new MemtableReader(this.memory, false)
   }
 
   /** Writes a record with a key and no value. */

@@ -6,7 +6,7 @@ import { parentPort, workerData } from 'node:worker_threads'
 import { KeyHash } from '../../../src/base/key-hash.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfSlot, slotOfKey } from '../../../src/cluster/slots.ts'
-import { ReadResult } from '../../../src/storage/memory/resident-reader.ts'
+import { ReadResult } from '../../../src/storage/memory/memtable-reader.ts'
 import {
   decodeRecord,
   RecordFlag,

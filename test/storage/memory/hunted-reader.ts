@@ -1,7 +1,7 @@
 /** Creates the reader that a hunt tests, with delays at its race windows or with a deliberate bug. */
 import assert from 'node:assert/strict'
 import { switchOnBug } from '../../../src/base/planted-bug.ts'
-import { ResidentReader } from '../../../src/storage/memory/resident-reader.ts'
+import { MemtableReader } from '../../../src/storage/memory/memtable-reader.ts'
 import type { ShardMemory } from '../../../src/storage/shard-memory.ts'
 
 /** A delay is a number of spins. 200 spins take about a microsecond. */
@@ -28,7 +28,7 @@ const { load } = Atomics
 const spinWord = new Int32Array(new SharedArrayBuffer(4))
 
 export class HuntedReader {
-  readonly reader: ResidentReader
+  readonly reader: MemtableReader
   /** The delays that were asked for and have not happened yet. */
   readonly #unused = new Set<string>()
 
@@ -38,7 +38,7 @@ export class HuntedReader {
     if (generationSpins !== undefined) delayLoads(memory.arena.generations, this.#delay('generation', generationSpins))
     const { index } = memory
     const chunks = chunkSpins === undefined ? index.chunks : delayViews(index.chunks, this.#delay('chunk', chunkSpins))
-    this.reader = new ResidentReader({ ...memory, index: { ...index, chunks } }, process.arch === 'arm64')
+    this.reader = new MemtableReader({ ...memory, index: { ...index, chunks } }, process.arch === 'arm64')
   }
 
   /** Fails if the reader never met one of the delays. Call this after it has found keys. */

@@ -9,7 +9,7 @@ import { isMainThread, parentPort, Worker, workerData } from 'node:worker_thread
 import { KeyHash } from '../../../src/base/key-hash.ts'
 import { Arena, slabWordMask, wordsPerSlabBits } from '../../../src/storage/memory/arena.ts'
 import { chunkBytes, HashIndex } from '../../../src/storage/memory/hash-index.ts'
-import { ReadResult } from '../../../src/storage/memory/resident-reader.ts'
+import { ReadResult } from '../../../src/storage/memory/memtable-reader.ts'
 import { encodeSimple, recordHeaderBytes, recordKeyBytes, simpleRecordBytes } from '../../../src/storage/record.ts'
 import { ControlWord, createShardMemory, type ShardMemory, ShardState } from '../../../src/storage/shard-memory.ts'
 import { HuntedReader, type ReaderFaults } from './hunted-reader.ts'

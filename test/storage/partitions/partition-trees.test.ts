@@ -9,8 +9,8 @@ import type { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfSlot, slotOfKey } from '../../../src/cluster/slots.ts'
 import { CompareVerb } from '../../../src/shard/command.ts'
-import { CountedTree } from '../../../src/storage/partitions/counted-tree.ts'
 import type { PartitionPass } from '../../../src/storage/partitions/partition-pass.ts'
+import { RecordTree } from '../../../src/storage/partitions/record-tree.ts'
 import type { Store } from '../../../src/storage/store.ts'
 import { compact } from '../../../src/storage/tables/compaction.ts'
 import { flush } from '../../../src/storage/tables/flush.ts'
@@ -37,7 +37,7 @@ const tags = ['tag', 'root', 'x']
 /** Actors of other nodes, by index. */
 const others = { lowOf: (index: number) => 100 + index, highOf: () => 5 }
 
-type Side = { readonly tree: CountedTree; readonly pass: PartitionPass }
+type Side = { readonly tree: RecordTree; readonly pass: PartitionPass }
 
 class Run {
   readonly random: SeededRandom
@@ -249,7 +249,7 @@ class Run {
       this.judge(kept, 'that was asked for')
     }
     if (this.sides.length < 3 && random.chance(1, 20)) {
-      const tree = new CountedTree(store.recordHasher, store.partitions.trees.stableOf(this.partition))
+      const tree = new RecordTree(store.recordHasher, store.partitions.trees.stableOf(this.partition))
       this.sides.push({ tree, pass: store.passes.follow(this.partition, tree) })
     }
     for (const side of [...this.sides]) {
@@ -269,7 +269,7 @@ class Run {
     }
   }
 
-  judge(tree: CountedTree['hashes'], which: string): void {
+  judge(tree: RecordTree['hashes'], which: string): void {
     assert.ok(tree.equals(treeFromScratch(this.store, hashSeed, this.partition)), `The tree ${which} matches the data`)
     assert.ok(tree.isWhole())
   }

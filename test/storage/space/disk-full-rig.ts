@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict'
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { zstd } from '../../../src/host/os/native-codes.ts'
+import { zstd } from '../../../src/host/os/native-codecs.ts'
 import type { WriteAnswer, WriteOptions } from '../../../src/replication/requests.ts'
 import { ControlWord } from '../../../src/storage/shard-memory.ts'
 import { DiskReserve, writeDiskState } from '../../../src/storage/space/disk-reserve.ts'

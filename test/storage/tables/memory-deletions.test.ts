@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ReusedMemory } from '../../../src/base/work-memory.ts'
+import { PoolingAllocator } from '../../../src/base/buffer-allocator.ts'
 import { Limits } from '../../../src/config.ts'
 import { ControlWord, ShardState } from '../../../src/storage/shard-memory.ts'
 import { type CompactionInput, compact } from '../../../src/storage/tables/compaction.ts'
@@ -64,7 +64,7 @@ test('compact() drops exactly the keys that are deleted in memory', () => {
       replicated: new Map(),
       deletions,
     }
-    const world = { disk: table.disk, throttle: () => {}, isCancelled: false, memory: new ReusedMemory(1 << 20) }
+    const world = { disk: table.disk, throttle: () => {}, isCancelled: false, memory: new PoolingAllocator(1 << 20) }
     const { tables, counts } = compact(input, world, { crc32, codec: undefined })
     assert.equal(counts.hidden, deletions === undefined ? 0 : keys.filter((_, index) => isDeleted(index)).length)
     return readAll({ ...table, path: 'tables/new', written: tables[0]!.table }).map(({ key }) => textOf(key))

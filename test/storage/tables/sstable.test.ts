@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { PoolingAllocator } from '../../../src/base/buffer-allocator.ts'
 import { crc32 } from '../../../src/base/crc32.ts'
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { ReusedMemory } from '../../../src/base/work-memory.ts'
 import { MetaWord, tableIdOf, tableIdText } from '../../../src/storage/tables/sstable.ts'
 import { TableIterator } from '../../../src/storage/tables/sstable-iterator.ts'
 import { blockOffset, firstBlockOf, readTableIndex, readTableMeta } from '../../../src/storage/tables/sstable-meta.ts'
@@ -95,7 +95,7 @@ test('SSTable: the iterator and lookups return all written records, plain and co
 })
 
 test('SSTable: an iterator seeks to any key within its partitions, with or without a loaded filter', () => {
-  const memory = new ReusedMemory(1 << 20)
+  const memory = new PoolingAllocator(1 << 20)
   fc.assert(
     fc.property(
       hardEntries,

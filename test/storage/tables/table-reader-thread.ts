@@ -4,7 +4,7 @@
  */
 import { parentPort, workerData } from 'node:worker_threads'
 import { HostDisk } from '../../../src/host/os/disk.ts'
-import { nativeCrc32 } from '../../../src/host/os/native-codes.ts'
+import { nativeCrc32 } from '../../../src/host/os/native-codecs.ts'
 import { decodeRecord } from '../../../src/storage/record.ts'
 import { TableFinder } from '../../../src/storage/tables/table-finder.ts'
 import type { TableMemory } from '../../../src/storage/tables/table-view.ts'

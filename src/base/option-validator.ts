@@ -22,7 +22,7 @@ function checkMs(name: string, value: unknown, code: ErrorCode): void {
   throw new SunwiseError(code, `The option '${name}' is of type ${typeof value}; expected a number of milliseconds`)
 }
 
-export class OptionNames<Options> {
+export class OptionValidator<Options> {
   readonly #known: ReadonlySet<string>
   readonly #elsewhere: ReadonlyMap<string, string>
   readonly #code: 'BAD_REQUEST' | 'BAD_CONFIG'

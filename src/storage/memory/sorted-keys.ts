@@ -48,7 +48,7 @@ const keptShare = 3 / 4
 /** Memory per key in bytes, if leaves are two thirds full. */
 export const orderBytesPerKey: number = leafBytes / (leafHashesMax * (2 / 3))
 
-export class KeyOrder {
+export class SortedKeys {
   readonly partition: number
   readonly #arena: Arena
   readonly #index: HashIndex

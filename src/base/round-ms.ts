@@ -3,6 +3,6 @@
  * compute durations such as `deadline - performance.now()`, which have fractions. Returns anything
  * that is not a positive number unchanged, for the caller to refuse.
  */
-export function wholeMs(durationMs: number): number {
+export function roundMs(durationMs: number): number {
   return typeof durationMs === 'number' && durationMs > 0 ? Math.max(1, Math.round(durationMs)) : durationMs
 }

@@ -7,7 +7,7 @@
 import { Limits } from '../../config.ts'
 import { TimestampClock } from '../../versions/timestamp-clock.ts'
 
-export class ReservedTimes {
+export class TimestampReservation {
   readonly #clock = new TimestampClock(Limits.clockOffsetMsMax)
   /**
    * Highest reserved timestamps. `#reserved` includes the open group, `#safe` only written groups.

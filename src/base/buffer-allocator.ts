@@ -6,7 +6,7 @@
  */
 import { assert } from './assert.ts'
 
-export type WorkMemory = {
+export type BufferAllocator = {
   /**
    * Returns a buffer of at least `bytes` with arbitrary content. It starts at offset 0 of its
    * ArrayBuffer, whose length is a multiple of 8.
@@ -20,7 +20,7 @@ export type WorkMemory = {
 }
 
 /** Allocates each buffer and leaves it to the garbage collector. */
-export const freshMemory: WorkMemory = {
+export const plainAllocator: BufferAllocator = {
   take: (bytes) => new Uint8Array(Math.ceil(bytes / 8) * 8),
   give: () => {},
 }
@@ -43,7 +43,7 @@ function sizeOf(bytes: number): number {
 }
 
 /** Keeps free buffers by size class. It serves one thread and one job at a time. */
-export class ReusedMemory implements WorkMemory {
+export class PoolingAllocator implements BufferAllocator {
   readonly #keptBytesMax: number
   /** Free buffers by size class. */
   readonly #free: Uint8Array[][] = []

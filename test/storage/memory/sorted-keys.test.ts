@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Arena, slabWordMask, wordsPerSlabBits } from '../../../src/storage/memory/arena.ts'
 import { HashIndex } from '../../../src/storage/memory/hash-index.ts'
-import { KeyOrder } from '../../../src/storage/memory/key-order.ts'
+import { SortedKeys } from '../../../src/storage/memory/sorted-keys.ts'
 import {
   encodeSimple,
   recordBucket,
@@ -94,7 +94,7 @@ class Keys {
   }
 }
 
-function namesIn(keys: Keys, order: KeyOrder): string[] {
+function namesIn(keys: Keys, order: SortedKeys): string[] {
   const names: string[] = []
   for (let leaf = 0; leaf < order.leaves; leaf++) {
     for (const address of order.recordsOf(leaf, () => true)) names.push(keys.nameAt(address))
@@ -102,7 +102,7 @@ function namesIn(keys: Keys, order: KeyOrder): string[] {
   return names
 }
 
-test('KeyOrder lists all keys in order while keys are added, moved and removed', () => {
+test('SortedKeys lists all keys in order while keys are added, moved and removed', () => {
   let leaves = 0
   for (let seed = 1; seed <= 12 * scale; seed++) {
     const random = new SeededRandom(seed)
@@ -110,7 +110,7 @@ test('KeyOrder lists all keys in order while keys are added, moved and removed',
     const keys = new Keys(random, random.pick([0xffff_ffff, 0xffff_ffff, 0xfff0_003f]))
     const put = (): void => keys.put(`{one}${random.below(1 << 16)}`, random.between(1, 2))
     for (let left = random.below(12_000); left > 0; left--) put()
-    const order = new KeyOrder(keys.arena, keys.index, partition, undefined)
+    const order = new SortedKeys(keys.arena, keys.index, partition, undefined)
     keys.index.added = (of, hash, address) => {
       assert.equal(of, partition)
       order.add(address, hash)
@@ -140,7 +140,7 @@ test('KeyOrder lists all keys in order while keys are added, moved and removed',
   assert.ok(leaves > 200 * scale, `${leaves} leaves`)
 })
 
-test('A shortened KeyOrder reports its range, and the next one continues from there', () => {
+test('A shortened SortedKeys reports its range, and the next one continues from there', () => {
   const random = new SeededRandom(3)
   const keys = new Keys(random, 0xffff_ffff)
   for (let index = 0; index < 20_000; index++) keys.put(`{one}${index}`, 1)
@@ -148,7 +148,7 @@ test('A shortened KeyOrder reports its range, and the next one continues from th
   let from: { bucketId: number; key: Uint8Array } | undefined
   for (let orders = 0; ; orders++) {
     assert.ok(orders < 100, 'The iteration ends')
-    const order = new KeyOrder(keys.arena, keys.index, partition, from)
+    const order = new SortedKeys(keys.arena, keys.index, partition, from)
     while (!order.isMade) {
       order.fill(500)
       while (order.leaves > 9) order.shorten()

@@ -1,5 +1,5 @@
 /**
- * Maintains the key orders of large partitions (storage/memory/key-order.ts). The first list that
+ * Maintains the key orders of large partitions (storage/memory/sorted-keys.ts). The first list that
  * needs an order starts its construction, one slice per iteration. Orders are kept up to date while
  * lists use them. Their memory is bounded: the least recently used order is dropped first. If a
  * single order exceeds the bound, it is truncated, and a list needs a new order for the remaining
@@ -8,7 +8,7 @@
 import { Limits } from '../config.ts'
 import type { Arena } from '../storage/memory/arena.ts'
 import type { HashIndex } from '../storage/memory/hash-index.ts'
-import { KeyOrder, orderBytesPerKey } from '../storage/memory/key-order.ts'
+import { orderBytesPerKey, SortedKeys } from '../storage/memory/sorted-keys.ts'
 
 /**
  * Partitions with more keys in memory get an order. A pass over this many takes less than a
@@ -18,14 +18,14 @@ const passEntriesMax = 8192
 /** Hash table entries processed per slice, in about half a millisecond. */
 const sliceEntries = 512
 
-type Making = { readonly order: KeyOrder; readonly waiting: (() => void)[] }
+type Making = { readonly order: SortedKeys; readonly waiting: (() => void)[] }
 
-export class KeyOrders {
+export class SortedKeysCache {
   readonly #arena: Arena
   readonly #index: HashIndex
   readonly #bytesMax: number
   /** Finished orders by partition, least recently used first. */
-  readonly #made = new Map<number, { readonly order: KeyOrder; readonly usedMs: number }>()
+  readonly #made = new Map<number, { readonly order: SortedKeys; readonly usedMs: number }>()
   /** Orders that lists wait for. The first one is under construction. */
   readonly #wanted: Making[] = []
 
@@ -56,7 +56,7 @@ export class KeyOrders {
    * Returns the order that covers the keys of a partition from this one on, or undefined if `make`
    * must create it.
    */
-  find(partition: number, bucketId: number, key: Uint8Array, nowMs: number): KeyOrder | undefined {
+  find(partition: number, bucketId: number, key: Uint8Array, nowMs: number): SortedKeys | undefined {
     const made = this.#made.get(partition)
     if (made === undefined || !made.order.covers(bucketId, key)) return undefined
     this.#made.delete(partition)
@@ -74,7 +74,7 @@ export class KeyOrders {
     // An existing order that does not cover the key was cut short. The next one starts at the key.
     const isSmall = this.#index.entriesOf(partition) * orderBytesPerKey <= this.#bytesMax
     const isWhole = isSmall && !this.#made.has(partition)
-    const order = new KeyOrder(this.#arena, this.#index, partition, isWhole ? undefined : { bucketId, key })
+    const order = new SortedKeys(this.#arena, this.#index, partition, isWhole ? undefined : { bucketId, key })
     this.#wanted.push({ order, waiting: [done] })
     this.#watch()
   }
@@ -106,7 +106,7 @@ export class KeyOrders {
   }
 
   /** Frees memory for an order. Cuts it short if nothing else can be dropped. */
-  #keepWithin(order: KeyOrder): void {
+  #keepWithin(order: SortedKeys): void {
     for (const [partition, other] of this.#made) {
       if (this.bytes <= this.#bytesMax) return
       if (other.order !== order) this.#made.delete(partition)

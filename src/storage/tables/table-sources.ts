@@ -36,7 +36,7 @@ abstract class PartSource implements RecordSource {
  * Starts an iterator at a key. The seek happens at the first call of `next`. Lists read tables
  * through this source.
  */
-export class SeekedSource extends PartSource {
+export class SeekingSource extends PartSource {
   readonly #seek: () => boolean
   readonly #failed: () => void
   #isBegun = false

@@ -28,13 +28,13 @@ function assertHunted(result: HuntResult): void {
   assert.ok(result.retries > 0, 'Some reads raced with a write')
 }
 
-test('ResidentReader reads current values while a writer changes them', async (t) => {
+test('MemtableReader reads current values while a writer changes them', async (t) => {
   const result = await hunt({ seed, durationMs: 1000 * scale, faults: {} })
   diagnose(t, result)
   assertHunted(result)
 })
 
-test('ResidentReader stays correct with delays at its race windows (slow)', async (t) => {
+test('MemtableReader stays correct with delays at its race windows (slow)', async (t) => {
   const result = await hunt({ seed, durationMs: 750 * scale, faults: widenedRaces })
   diagnose(t, result)
   assertHunted(result)
@@ -48,7 +48,7 @@ for (const faults of Object.values(brokenReaders)) {
   })
 }
 
-test('ResidentReader finds exactly the existing keys while partitions are rebuilt (slow)', async (t) => {
+test('MemtableReader finds exactly the existing keys while partitions are rebuilt (slow)', async (t) => {
   const result = await huntShrinks(750 * scale, {})
   t.diagnostic(JSON.stringify(result))
   assert.deepEqual(result.wrong, [])
@@ -56,7 +56,7 @@ test('ResidentReader finds exactly the existing keys while partitions are rebuil
   assert.ok(result.reads > 10_000 && result.retries > 0, 'Many reads ran, and some raced with a write')
 })
 
-test('ResidentReader finds existing keys while partitions are rebuilt, even with long delays (slow)', async (t) => {
+test('MemtableReader finds existing keys while partitions are rebuilt, even with long delays (slow)', async (t) => {
   const result = await huntShrinks(750 * scale, slowerThanSplits)
   t.diagnostic(JSON.stringify(result))
   assert.deepEqual(result.wrong, [])

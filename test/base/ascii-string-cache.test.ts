@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { AsciiTexts } from '../../src/base/ascii-texts.ts'
+import { AsciiStringCache } from '../../src/base/ascii-string-cache.ts'
 import { fc } from '../support/property.ts'
 
-test('AsciiTexts returns the text of printable ASCII only, even when cache slots collide', () => {
-  const texts = new AsciiTexts(2)
+test('AsciiStringCache returns the text of printable ASCII only, even when cache slots collide', () => {
+  const texts = new AsciiStringCache(2)
   fc.assert(
     fc.property(fc.array(fc.uint8Array({ maxLength: 6 }), { maxLength: 20 }), fc.nat(5), (all, before) => {
       for (const bytes of [...all, ...all]) {

@@ -43,7 +43,7 @@ const restNamespace = 0x8000_0000
 const pieceShareMax = 1 / 32
 
 /** The shared memory of a cache; can be posted to any thread. */
-export type FrameCacheMemory = {
+export type SharedCacheMemory = {
   readonly control: SharedArrayBuffer
   readonly sets: SharedArrayBuffer
   readonly frames: readonly SharedArrayBuffer[]
@@ -54,7 +54,7 @@ export type FrameCacheMemory = {
 /**
  * Reserves address space for a cache of at most `bytes`. Only enabled ways use memory, see `grow`.
  */
-export function createFrameCacheMemory(bytes: number, frameBytes: number): FrameCacheMemory {
+export function createSharedCacheMemory(bytes: number, frameBytes: number): SharedCacheMemory {
   const sets = Math.max(1, Math.floor(bytes / (waysMax * frameBytes)))
   const whole = sets * waysMax * frameBytes
   const frames: SharedArrayBuffer[] = []
@@ -70,7 +70,7 @@ export function createFrameCacheMemory(bytes: number, frameBytes: number): Frame
 }
 
 /** One thread's access to a cache. */
-export class FrameCache {
+export class SharedCache {
   readonly #control: Int32Array
   readonly #sets: Int32Array
   readonly #setCount: number
@@ -87,7 +87,7 @@ export class FrameCache {
   i32: Int32Array
   start = 0
 
-  constructor(memory: FrameCacheMemory) {
+  constructor(memory: SharedCacheMemory) {
     this.#control = new Int32Array(memory.control)
     this.#sets = new Int32Array(memory.sets)
     this.#setCount = this.#sets.length / setWords

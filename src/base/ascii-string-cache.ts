@@ -5,11 +5,11 @@
  */
 import { assert } from './assert.ts'
 
-export class AsciiTexts {
+export class AsciiStringCache {
   readonly #texts: (string | undefined)[]
 
   constructor(slots = 256) {
-    assert(slots > 0 && (slots & (slots - 1)) === 0, 'The size of AsciiTexts must be a power of two')
+    assert(slots > 0 && (slots & (slots - 1)) === 0, 'The size of AsciiStringCache must be a power of two')
     this.#texts = new Array<string | undefined>(slots).fill(undefined)
   }
 

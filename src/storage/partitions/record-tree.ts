@@ -11,7 +11,7 @@ import type { Gathered } from './partition-pass.ts'
 import { PurgeList } from './purge-list.ts'
 import type { RecordHasher } from './record-hasher.ts'
 
-export class CountedTree implements Gathered {
+export class RecordTree implements Gathered {
   readonly #recordHasher: RecordHasher
   #stable: Stable
   #purgeList = new PurgeList()

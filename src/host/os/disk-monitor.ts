@@ -10,7 +10,7 @@ import type { PinnedDirectory } from './pinned-directory.ts'
 
 const dataWords = [ControlWord.liveKiB, ControlWord.tableKiB, ControlWord.logKiB]
 
-export type DiskWatchOptions = {
+export type DiskMonitorOptions = {
   readonly directory: PinnedDirectory
   /** Maximum size of the reserve file, which is released on a full disk. */
   readonly reserveBytes: number
@@ -20,14 +20,14 @@ export type DiskWatchOptions = {
   readonly becameFull: () => void
 }
 
-export class DiskWatch {
-  readonly #options: DiskWatchOptions
+export class DiskMonitor {
+  readonly #options: DiskMonitorOptions
   readonly #reserve: DiskReserve
   #wasFull = false
   /** Number of DISK_FULL errors in each shard's log, as of the last tick. */
   readonly #met: number[] = []
 
-  constructor(options: DiskWatchOptions) {
+  constructor(options: DiskMonitorOptions) {
     this.#options = options
     const { directory, reserveBytes, log } = options
     const reserveOptions = {

@@ -39,7 +39,7 @@ export const ReadResult = {
 const triesMax = 8
 
 /** One thread's view of one shard. It is replaced when the shard's memory is. */
-export class ResidentReader {
+export class MemtableReader {
   readonly #control: Int32Array
   readonly #positions: Float64Array
   readonly #partitions: Int32Array

@@ -3,26 +3,26 @@ import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { createFrameCacheMemory, FrameCache } from '../../../src/storage/memory/frame-cache.ts'
+import { createSharedCacheMemory, SharedCache } from '../../../src/storage/memory/shared-cache.ts'
 import { scale } from '../../tier.ts'
 import { type CacheReport, type CacheThreadInit, pieceWords, wordOf } from './frame-cache-thread.ts'
 
 const frameBytes = 256
 
-function cacheOf(frames: number, ways = 8): FrameCache {
-  const cache = new FrameCache(createFrameCacheMemory(frames * frameBytes, frameBytes))
+function cacheOf(frames: number, ways = 8): SharedCache {
+  const cache = new SharedCache(createSharedCacheMemory(frames * frameBytes, frameBytes))
   for (let way = 0; way < ways; way++) cache.grow()
   return cache
 }
 
-function insert(cache: FrameCache, namespace: number, piece: number, words = pieceWords, isLarge = false): void {
+function insert(cache: SharedCache, namespace: number, piece: number, words = pieceWords, isLarge = false): void {
   const made = Int32Array.from({ length: words }, (_, index) => wordOf(namespace, piece, index))
   if (isLarge) cache.insertLarge(namespace, piece, made, 6, made, 6, words - 6)
   else cache.insert(namespace, piece, made, 6, made, 6, words - 6)
 }
 
 /** Returns whether a piece is cached. Fails if its content is wrong. */
-function holds(cache: FrameCache, namespace: number, piece: number, words = pieceWords): boolean {
+function holds(cache: SharedCache, namespace: number, piece: number, words = pieceWords): boolean {
   if (!cache.find(namespace, piece)) return false
   const found = cache.i32.slice(cache.start >>> 2, (cache.start >>> 2) + words)
   assert.ok(cache.isStill())
@@ -33,7 +33,7 @@ function holds(cache: FrameCache, namespace: number, piece: number, words = piec
   return true
 }
 
-test('FrameCache returns the pieces that were inserted, and no others', () => {
+test('SharedCache returns the pieces that were inserted, and no others', () => {
   for (let seed = 0; seed < 20 * scale; seed++) {
     const random = new SeededRandom(seed)
     const cache = cacheOf(64, 1 + random.below(8))
@@ -48,7 +48,7 @@ test('FrameCache returns the pieces that were inserted, and no others', () => {
   }
 })
 
-test('FrameCache ignores inserts before grow() and large pieces, and separates namespaces', () => {
+test('SharedCache ignores inserts before grow() and large pieces, and separates namespaces', () => {
   const cache = cacheOf(64, 0)
   insert(cache, 1, 1)
   assert.equal(holds(cache, 1, 1), false)
@@ -65,7 +65,7 @@ test('FrameCache ignores inserts before grow() and large pieces, and separates n
   assert.ok(cache.isWhole)
 })
 
-test('FrameCache stores pieces larger than a frame completely or not at all', () => {
+test('SharedCache stores pieces larger than a frame completely or not at all', () => {
   for (let seed = 0; seed < 6 * scale; seed++) {
     const random = new SeededRandom(seed)
     const cache = cacheOf(2048, 1 + random.below(8))
@@ -90,7 +90,7 @@ test('FrameCache stores pieces larger than a frame completely or not at all', ()
   }
 })
 
-test('FrameCache keeps pieces that are read often and evicts those read once', () => {
+test('SharedCache keeps pieces that are read often and evicts those read once', () => {
   const cache = cacheOf(1024)
   const hot = Array.from({ length: 200 }, (_, piece) => piece)
   for (const piece of hot) insert(cache, 1, piece)
@@ -107,11 +107,11 @@ test('FrameCache keeps pieces that are read often and evicts those read once', (
   assert.ok(misses < 0.02 * 200 * hot.length, `${misses} of ${200 * hot.length} reads of hot pieces missed`)
 })
 
-test('FrameCache never returns torn or wrong pieces to concurrent threads', {
+test('SharedCache never returns torn or wrong pieces to concurrent threads', {
   timeout: 60_000 * scale,
 }, async (t) => {
-  const memory = createFrameCacheMemory(16 * frameBytes, frameBytes)
-  const own = new FrameCache(memory)
+  const memory = createSharedCacheMemory(16 * frameBytes, frameBytes)
+  const own = new SharedCache(memory)
   for (let way = 0; way < 2; way++) own.grow()
   const stop = new SharedArrayBuffer(16)
   const words = new Int32Array(stop)

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { freshMemory, ReusedMemory } from '../../src/base/work-memory.ts'
+import { PoolingAllocator, plainAllocator } from '../../src/base/buffer-allocator.ts'
 
-test('WorkMemory: buffers have at least the requested length and can be viewed as words', () => {
-  for (const memory of [freshMemory, new ReusedMemory(1 << 20)]) {
+test('BufferAllocator: buffers have at least the requested length and can be viewed as words', () => {
+  for (const memory of [plainAllocator, new PoolingAllocator(1 << 20)]) {
     for (const bytes of [0, 1, 9, 1023, 1024, 1025, 100_000]) {
       const buffer = memory.take(bytes)
       assert.ok(
@@ -17,8 +17,8 @@ test('WorkMemory: buffers have at least the requested length and can be viewed a
   }
 })
 
-test('ReusedMemory: buffers in use are not shared, and returned buffers are reused', () => {
-  const memory = new ReusedMemory(1 << 20)
+test('PoolingAllocator: buffers in use are not shared, and returned buffers are reused', () => {
+  const memory = new PoolingAllocator(1 << 20)
   const first = memory.take(5000)
   const second = memory.take(5000)
   assert.notEqual(first, second)
@@ -30,8 +30,8 @@ test('ReusedMemory: buffers in use are not shared, and returned buffers are reus
   assert.throws(() => memory.give(new Uint8Array(8192)), /released exactly once/)
 })
 
-test('ReusedMemory: end() frees all buffers of a job and keeps no more than the limit', () => {
-  const memory = new ReusedMemory(64 * 1024)
+test('PoolingAllocator: end() frees all buffers of a job and keeps no more than the limit', () => {
+  const memory = new PoolingAllocator(64 * 1024)
   const buffers = [1024, 4096, 32_768, 65_536].map((bytes) => memory.take(bytes))
   memory.end()
   assert.equal(memory.freeBytes, 1024 + 4096 + 32_768, 'The largest buffer is released first')
