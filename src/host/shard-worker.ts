@@ -14,7 +14,7 @@ import { Shard } from '../shard/shard.ts'
 import { isRetired, type KnownBuckets, retiresMore } from '../storage/known-buckets.ts'
 import type { ActorId } from '../storage/log/log-control.ts'
 import { ControlWord, ShardState } from '../storage/shard-memory.ts'
-import { TableRows } from '../storage/tables/table-rows.ts'
+import { TableManifest } from '../storage/tables/table-manifest.ts'
 import { ShardDisk } from './directory/log-files.ts'
 import { partitionsOf, tablesDirectory } from './directory/reshard.ts'
 import { SharedStatus } from './member/shared-status.ts'
@@ -99,7 +99,7 @@ const shard = new Shard(
         own.compactionThreads - controls.reduce((sum, each) => sum + each[ControlWord.runningCompactions]!, 0),
       random: new HostRandom(),
       codec: zstd,
-      rows: TableRows.from(partitionsOf(own.shard, init.shards), own.tables.rows),
+      rows: TableManifest.from(partitionsOf(own.shard, init.shards), own.tables.rows),
       stats: new Map(own.tables.stats.map((stats) => [stats.tableId, stats])),
       flushedThrough: own.tables.flushedThrough,
       damaged: own.tables.damaged,

@@ -13,10 +13,10 @@ import {
   type PartitionRange,
   rowEdits,
   statsKey,
+  TableManifest,
   type TableRow,
-  TableRows,
   type TableStats,
-} from './tables/table-rows.ts'
+} from './tables/table-manifest.ts'
 import type { Tables } from './tables/tables.ts'
 
 /** A log file as the backup must contain it. */
@@ -130,7 +130,7 @@ export function pinnedRows(
   range: PartitionRange,
 ): (readonly [string, Uint8Array])[] {
   const edits = [
-    ...rowEdits(shard, TableRows.empty(range), TableRows.from(range, pinned.rows)),
+    ...rowEdits(shard, TableManifest.empty(range), TableManifest.from(range, pinned.rows)),
     flushedEdit(shard, pinned.flushedThrough),
   ]
   return [

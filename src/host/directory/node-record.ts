@@ -14,7 +14,7 @@
  *                 the end of each shard's log, present from a clean stop to the next start
  *   file/PATH     a file of the log: log-files.ts
  *   row/, table/, flushed/
- *                 tables: storage/tables/table-rows.ts, storage/tables/table-catalog.ts
+ *                 tables: storage/tables/table-manifest.ts, storage/tables/table-catalog.ts
  *   buckets/NAME  { id, n, r, w, ... }
  *                 on a cluster member a copy of the topology's buckets, for backups
  *   bucketId      { next }

@@ -8,7 +8,7 @@ import { firstPartitionOfShard, partitionOfSlot, shardOfPartition } from '../../
 import type { Catalog, Disk, Done } from '../../env.ts'
 import { type Resharded, reshardLogs } from '../../storage/log/log-resharder.ts'
 import { reshardTables } from '../../storage/tables/table-catalog.ts'
-import type { PartitionRange } from '../../storage/tables/table-rows.ts'
+import type { PartitionRange } from '../../storage/tables/table-manifest.ts'
 import { nativeCrc32 } from '../os/native-codecs.ts'
 import { relistLogFiles } from './log-files.ts'
 import type { LogRow, NodeRecord } from './node-record.ts'

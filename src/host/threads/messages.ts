@@ -14,7 +14,7 @@ import type { PinnedShard } from '../../storage/file-pin.ts'
 import type { LogPosition, LogSecret } from '../../storage/log/log-group.ts'
 import type { ShardMemory } from '../../storage/shard-memory.ts'
 import type { DamageById } from '../../storage/tables/table-health.ts'
-import type { TableRow, TableStats } from '../../storage/tables/table-rows.ts'
+import type { TableRow, TableStats } from '../../storage/tables/table-manifest.ts'
 import type { PinnedDirectory } from '../os/pinned-directory.ts'
 import type { Link } from './thread-links.ts'
 

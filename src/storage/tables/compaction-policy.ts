@@ -53,10 +53,10 @@ import {
   partitionBytes,
   rangeBytes,
   type StatsById,
+  type TableManifest,
   type TableRow,
-  type TableRows,
   type TableStats,
-} from './table-rows.ts'
+} from './table-manifest.ts'
 
 const MiB = 1024 * 1024
 const GiB = 1024 * MiB
@@ -223,7 +223,7 @@ const weights = { urgent: 4000, crowded: 3000, dead: 2000, settle: 1000, rewrite
  * Costs O(partitions x rows of a stack).
  */
 export function pickCompaction(
-  rows: TableRows,
+  rows: TableManifest,
   stats: StatsById,
   state: CompactionState,
   parameters: CompactionParameters = compactionDefaults,
@@ -237,7 +237,7 @@ export function pickCompaction(
  */
 export function fullCompaction(
   reason: 'salvage' | 'drop',
-  rows: TableRows,
+  rows: TableManifest,
   stats: StatsById,
   range: PartitionRange,
 ): Compaction {
@@ -258,14 +258,14 @@ export function fullCompaction(
 
 /** The state of one call of `pickCompaction`. */
 class Picking {
-  readonly #rows: TableRows
+  readonly #rows: TableManifest
   readonly #stats: StatsById
   readonly #state: CompactionState
   readonly #parameters: CompactionParameters
   readonly #weighings = new Map<string, Weighing>()
   readonly #rowBytes: ReadonlyMap<string, number>
 
-  constructor(rows: TableRows, stats: StatsById, state: CompactionState, parameters: CompactionParameters) {
+  constructor(rows: TableManifest, stats: StatsById, state: CompactionState, parameters: CompactionParameters) {
     this.#rows = rows
     this.#stats = stats
     this.#state = state
@@ -631,7 +631,11 @@ export function deadBytesAfter(
  *
  * A flush never lowers it, whatever it contains.
  */
-export function debt(rows: TableRows, stats: StatsById, parameters: CompactionParameters = compactionDefaults): number {
+export function debt(
+  rows: TableManifest,
+  stats: StatsById,
+  parameters: CompactionParameters = compactionDefaults,
+): number {
   const { runsWanted, runsLate, pendingBytesMax, deadBytesMax } = parameters
   const deadPerByte = new Map<string, number>()
   for (const row of rows.rows) {

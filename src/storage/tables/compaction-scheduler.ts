@@ -26,7 +26,7 @@ import {
 } from './compaction-policy.ts'
 import { compactionSpaceBytes } from './compaction-space.ts'
 import type { MemoryDeletions } from './memory-deletions.ts'
-import { partitionsOf, type StatsById, type TableRow, type TableRows } from './table-rows.ts'
+import { partitionsOf, type StatsById, type TableManifest, type TableRow } from './table-manifest.ts'
 
 /** A shard's view of the disk. */
 export type DiskState = {
@@ -58,7 +58,7 @@ export type CompactionSchedulerOptions = {
 
 /** What can be compacted. */
 export type CompactionCandidates = {
-  readonly rows: TableRows
+  readonly rows: TableManifest
   readonly stats: StatsById
   /** Ranges with damaged tables, which compactions must not cross. */
   readonly walls: readonly BusyRange[]
@@ -266,7 +266,7 @@ export class CompactionScheduler {
   }
 
   /** Returns the tables whose tombstones no replica needs any more. */
-  #released(rows: TableRows, stats: StatsById): ReadonlySet<string> {
+  #released(rows: TableManifest, stats: StatsById): ReadonlySet<string> {
     const { stableMsOf } = this.#options
     const released = new Set<string>()
     const wanted = new Set<string>()
@@ -363,7 +363,7 @@ export class CompactionScheduler {
 }
 
 /** Whether all partitions in the row's range still use its table. */
-function isPresent({ tableId, firstPartition, endPartition }: TableRow, rows: TableRows): boolean {
+function isPresent({ tableId, firstPartition, endPartition }: TableRow, rows: TableManifest): boolean {
   for (let partition = firstPartition; partition < endPartition; partition++) {
     if (!rows.rowsOf(partition).some((row) => row.tableId === tableId)) return false
   }

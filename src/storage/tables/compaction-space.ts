@@ -9,12 +9,12 @@
  */
 import { assert } from '../../base/assert.ts'
 import type { Compaction } from './compaction-policy.ts'
-import { rangeBytes, type StatsById, type TableRows, type TableStats } from './table-rows.ts'
+import { rangeBytes, type StatsById, type TableManifest, type TableStats } from './table-manifest.ts'
 
 const hitShare = 0.5
 
 /** Returns the bytes that `compaction` and the compactions after it may need at their peak. */
-export function compactionSpaceBytes(compaction: Compaction, rows: TableRows, stats: StatsById): number {
+export function compactionSpaceBytes(compaction: Compaction, rows: TableManifest, stats: StatsById): number {
   let liveBytes = 0
   let liveRecords = 0
   let tombstones = 0
@@ -41,7 +41,7 @@ export function compactionSpaceBytes(compaction: Compaction, rows: TableRows, st
 }
 
 /** Returns the bytes of a table that its rows cover between two partitions. */
-function rowBytes(rows: TableRows, table: TableStats, firstPartition: number, endPartition: number): number {
+function rowBytes(rows: TableManifest, table: TableStats, firstPartition: number, endPartition: number): number {
   let bytes = 0
   for (const row of rows.rows) {
     if (row.tableId !== table.tableId) continue

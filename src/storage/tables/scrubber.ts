@@ -2,11 +2,11 @@
 import type { Jobs } from '../../env.ts'
 import { checkWithin, type TableCheck } from './table-check.ts'
 import type { Damage, TableHealth } from './table-health.ts'
-import type { TableRow, TableRows, TableStats } from './table-rows.ts'
+import type { TableManifest, TableRow, TableStats } from './table-manifest.ts'
 import type { OpenTable, TableView } from './table-view.ts'
 
 export type ScrubbedTables = {
-  readonly rows: () => TableRows
+  readonly rows: () => TableManifest
   readonly open: ReadonlyMap<string, OpenTable>
   readonly stats: ReadonlyMap<string, TableStats>
   readonly view: TableView

@@ -46,7 +46,7 @@ import {
   tableHeadBytes,
   tableMagic,
 } from './sstable.ts'
-import { type BucketCount, bandCountOf, bucketsCountedMax } from './table-rows.ts'
+import { type BucketCount, bandCountOf, bucketsCountedMax } from './table-manifest.ts'
 
 export type TableWriterOptions = {
   /** A new, empty file. */

@@ -5,7 +5,6 @@
 import { SunwiseError } from '../../base/errors.ts'
 import type { Catalog, CatalogEdit, Disk } from '../../env.ts'
 import { type Damage, type DamageById, damageEdit, damageKey, damageOf, damagePrefix } from './table-health.ts'
-import { indexBytesOf } from './table-memory.ts'
 import {
   decodeRow,
   decodeStats,
@@ -13,14 +12,15 @@ import {
   rowEdits,
   rowKeyPrefix,
   statsKey,
+  TableManifest,
   type TableRow,
-  TableRows,
   type TableStats,
-} from './table-rows.ts'
+} from './table-manifest.ts'
+import { indexBytesOf } from './table-memory.ts'
 
 /** What the catalog holds for one shard. */
 export type CatalogTables = {
-  readonly rows: TableRows
+  readonly rows: TableManifest
   readonly stats: ReadonlyMap<string, TableStats>
   readonly flushedThrough: number
   readonly damaged: DamageById
@@ -44,7 +44,7 @@ export function loadTables(catalog: Catalog, shard: number, range: PartitionRang
     if (damage !== undefined) damaged.set(row.tableId, damageOf(damageKey(shard, row.tableId), damage))
   }
   return {
-    rows: TableRows.from(range, found),
+    rows: TableManifest.from(range, found),
     stats,
     flushedThrough: flushedOf(catalog.get(flushedKey(shard))),
     damaged,
@@ -133,8 +133,8 @@ export function reshardTables(catalog: Catalog, before: number, after: readonly 
     }
   }
   for (const [shard, range] of after.entries()) {
-    const own = TableRows.from(range, rows)
-    edits.push(...rowEdits(shard, TableRows.empty(range), own))
+    const own = TableManifest.from(range, rows)
+    edits.push(...rowEdits(shard, TableManifest.empty(range), own))
     // Each shard checks again which damage is in its own partitions.
     for (const tableId of own.tableIds()) {
       const damage = damaged.get(tableId)

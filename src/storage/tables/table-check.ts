@@ -17,7 +17,7 @@ import type { StorageTools } from './flush.ts'
 import { type BlockCodec, MetaWord, type TableId } from './sstable.ts'
 import { TableIterator } from './sstable-iterator.ts'
 import { metaMayContain, readTableMeta } from './sstable-meta.ts'
-import type { PartitionRange } from './table-rows.ts'
+import type { PartitionRange } from './table-manifest.ts'
 
 export type TableCheckOptions = {
   readonly file: DiskFile

@@ -19,7 +19,7 @@ import { Limits } from '../../config.ts'
 import type { CatalogEdit, Random } from '../../env.ts'
 import type { BusyRange } from './compaction-policy.ts'
 import type { TableCheck } from './table-check.ts'
-import type { PartitionRange, TableRows } from './table-rows.ts'
+import type { PartitionRange, TableManifest } from './table-manifest.ts'
 
 /** Damage of a table in a range of partitions. None of the table's data there is reliable. */
 export type Damage = PartitionRange & { readonly detail: string }
@@ -191,7 +191,7 @@ export class TableHealth {
   }
 
   /** Returns the ranges in which compactions may only use tables newer than the damaged one. */
-  walls(rows: TableRows): BusyRange[] {
+  walls(rows: TableManifest): BusyRange[] {
     if (this.#damage.size === 0) return []
     return rows.rows.flatMap((row) =>
       this.damageOf(row.tableId).flatMap((damage) => {

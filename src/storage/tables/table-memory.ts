@@ -10,7 +10,7 @@
  */
 import { Limits } from '../../config.ts'
 import { tableFootBytes, tableHeadBytes } from './sstable.ts'
-import type { TableStats } from './table-rows.ts'
+import type { TableStats } from './table-manifest.ts'
 
 const MiB = 1024 * 1024
 /** Minimum sizes, for small budgets. */

@@ -15,12 +15,12 @@ import { TableIterator } from './sstable-iterator.ts'
 import { blockOffset, findBlock, firstBlockOf } from './sstable-meta.ts'
 import { damagedBlock, damagedTable, type LoadedBlock, type TableFinder } from './table-finder.ts'
 import type { TableHealth } from './table-health.ts'
-import type { TableRows } from './table-rows.ts'
+import type { TableManifest } from './table-manifest.ts'
 import { SeekingSource } from './table-sources.ts'
 import type { OpenTable, TableView } from './table-view.ts'
 
 export type ReadTables = {
-  readonly rows: () => TableRows
+  readonly rows: () => TableManifest
   readonly open: ReadonlyMap<string, OpenTable>
   readonly view: TableView
   readonly finder: TableFinder

@@ -11,9 +11,9 @@ import {
   partitionsOf,
   rangeBytes,
   type StatsById,
+  type TableManifest,
   type TableRow,
-  type TableRows,
-} from './table-rows.ts'
+} from './table-manifest.ts'
 
 /** What the shard knows about partitions that have moved away, or are damaged. */
 export type RewrittenPartitions = {
@@ -33,7 +33,7 @@ export type RewrittenPartitions = {
 
 export type TableRewritesOptions = {
   readonly health: TableHealth
-  readonly rows: () => TableRows
+  readonly rows: () => TableManifest
   readonly stats: StatsById
   readonly partitions: RewrittenPartitions
   /** Whether a table may have records of a partition. */

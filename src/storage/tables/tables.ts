@@ -38,19 +38,19 @@ import type { WrittenTable } from './sstable-writer.ts'
 import { flushedEdit, tableFileName } from './table-catalog.ts'
 import { TableFinder } from './table-finder.ts'
 import { type Damage, type DamageById, damageEdit, TableHealth } from './table-health.ts'
-import { liveIndex } from './table-memory.ts'
-import { indicesOf, TableReads } from './table-reads.ts'
-import { type RewrittenPartitions, TableRewrites } from './table-rewrites.ts'
 import {
   encodeStats,
   partitionsOf,
   rowEdits,
   statsKey,
   type TableEdit,
+  type TableManifest,
   type TableRow,
-  type TableRows,
   type TableStats,
-} from './table-rows.ts'
+} from './table-manifest.ts'
+import { liveIndex } from './table-memory.ts'
+import { indicesOf, TableReads } from './table-reads.ts'
+import { type RewrittenPartitions, TableRewrites } from './table-rewrites.ts'
 import { flushReader, type OpenTable, TableView } from './table-view.ts'
 
 export type TablesOptions = {
@@ -68,7 +68,7 @@ export type TablesOptions = {
    */
   readonly sliceBytesMin?: number | undefined
   /** This shard's rows and stats in the catalog. */
-  readonly rows: TableRows
+  readonly rows: TableManifest
   readonly stats: ReadonlyMap<string, TableStats>
   /** Tables hold the content of log segments up to this sequence. */
   readonly flushedThrough: number
@@ -136,7 +136,7 @@ export class Tables {
   readonly finder: TableFinder
   readonly reads: TableReads
   readonly scrubber: Scrubber
-  #rows: TableRows
+  #rows: TableManifest
   #flushedThrough: number
   /** Row changes that wait for the current one. */
   readonly #commits: (() => void)[] = []

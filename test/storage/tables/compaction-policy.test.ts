@@ -24,11 +24,11 @@ import {
   type PartitionRange,
   rowEdits,
   statsKey,
+  TableManifest,
   type TableRow,
-  TableRows,
   type TableStats,
   tablesWithoutRows,
-} from '../../../src/storage/tables/table-rows.ts'
+} from '../../../src/storage/tables/table-manifest.ts'
 import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 import { defaultStats } from './default-stats.ts'
@@ -74,7 +74,7 @@ type Job = { readonly compaction: Compaction; readonly outputs: readonly Content
  * compactions could have written.
  */
 class SimulatedShard {
-  rows: TableRows
+  rows: TableManifest
   readonly contents = new Map<string, Content>()
   readonly stats = new Map<string, TableStats>()
   measures = SimulatedShard.#noMeasures()
@@ -87,7 +87,7 @@ class SimulatedShard {
 
   constructor(options: LoadOptions) {
     this.#options = options
-    this.rows = TableRows.empty({ firstPartition: 0, endPartition: options.partitions })
+    this.rows = TableManifest.empty({ firstPartition: 0, endPartition: options.partitions })
     this.#state = new Uint8Array(options.keys)
   }
 
@@ -463,10 +463,10 @@ function tableOf(row: TableRow, bytesPerPartition: number, changes: Partial<Tabl
 }
 
 /** Returns the rows and stats of `tables` in a shard of 16 partitions. */
-function shardOf(tables: readonly Table[]): { rows: TableRows; stats: Map<string, TableStats> } {
+function shardOf(tables: readonly Table[]): { rows: TableManifest; stats: Map<string, TableStats> } {
   const range = { firstPartition: 0, endPartition: 16 }
   return {
-    rows: TableRows.from(
+    rows: TableManifest.from(
       range,
       tables.map(({ row }) => row),
     ),
@@ -687,7 +687,7 @@ test('CompactionPolicy: when idle, rewrites a file if a fifth of it is no longer
   assert.equal(pickCompaction(most, stats, idle, parameters), undefined)
   assert.equal(pickCompaction(rest, stats, atWork, small), undefined)
   // The part of the file that another shard uses is not waste.
-  const half = TableRows.from({ firstPartition: 9, endPartition: 16 }, [large.row])
+  const half = TableManifest.from({ firstPartition: 9, endPartition: 16 }, [large.row])
   assert.equal(pickCompaction(half, stats, idle, small), undefined)
 })
 
@@ -808,7 +808,7 @@ const modelParameters: CompactionParameters = {
 
 /** Tables as plain lists of records, and the expected newest value of each key. */
 class ModelShard {
-  rows = TableRows.empty({ firstPartition: 0, endPartition: modelPartitions })
+  rows = TableManifest.empty({ firstPartition: 0, endPartition: modelPartitions })
   stats = new Map<string, TableStats>()
   readonly #records = new Map<string, readonly ModelRecord[]>()
   readonly #newest = new Map<string, number>()
@@ -954,7 +954,7 @@ class ModelShard {
       if (row !== undefined) rows.push(row.row)
       if (stats !== undefined) this.stats.set(stats.tableId, stats)
     }
-    this.rows = TableRows.from(this.rows, rows)
+    this.rows = TableManifest.from(this.rows, rows)
   }
 
   #trim(range: PartitionRange): void {
@@ -967,7 +967,7 @@ class ModelShard {
   }
 
   /** Commits an edit to the catalog, and deletes tables without rows. */
-  #become(rows: TableRows, added: readonly TableStats[]): void {
+  #become(rows: TableManifest, added: readonly TableStats[]): void {
     for (const stats of added) {
       this.stats.set(stats.tableId, stats)
       this.#catalog.set(statsKey(stats.tableId), encodeStats(stats))

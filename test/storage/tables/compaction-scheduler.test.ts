@@ -7,7 +7,7 @@ import { test } from 'node:test'
 import { ControlWord } from '../../../src/storage/shard-memory.ts'
 import { CompactionScheduler } from '../../../src/storage/tables/compaction-scheduler.ts'
 import type { MemoryDeletions } from '../../../src/storage/tables/memory-deletions.ts'
-import { TableRows, type TableStats } from '../../../src/storage/tables/table-rows.ts'
+import { TableManifest, type TableStats } from '../../../src/storage/tables/table-manifest.ts'
 import { defaultStats } from './default-stats.ts'
 
 const partitions = { firstPartition: 0, endPartition: 4 }
@@ -20,7 +20,7 @@ const pickMs = 10_000
  */
 class Scene {
   readonly stats = new Map<string, TableStats>()
-  rows = TableRows.empty(partitions)
+  rows = TableManifest.empty(partitions)
   /** The time up to which all replicas have all writes, by partition. */
   readonly stableMs: (number | undefined)[] = [0, 0, 0, 0]
   readonly schedule: CompactionScheduler
@@ -41,7 +41,7 @@ class Scene {
   write(tableId: string, tombstones: number): void {
     const row = { tableId, sequence: 1, level: 1, ...partitions }
     const sizes = { fileBytes: 4000, bandBytes: [1000, 1000, 1000, 1000], records: 100 }
-    this.rows = TableRows.from(partitions, [row])
+    this.rows = TableManifest.from(partitions, [row])
     this.stats.clear()
     this.stats.set(tableId, {
       ...defaultStats,

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Compaction } from '../../../src/storage/tables/compaction-policy.ts'
 import { compactionSpaceBytes } from '../../../src/storage/tables/compaction-space.ts'
-import { type TableRow, TableRows, type TableStats } from '../../../src/storage/tables/table-rows.ts'
+import { TableManifest, type TableRow, type TableStats } from '../../../src/storage/tables/table-manifest.ts'
 import { defaultStats } from './default-stats.ts'
 
 const all = { firstPartition: 0, endPartition: 1024 }
@@ -45,7 +45,7 @@ function spaceBytes(young: TableStats, endPartition: number, isLast = true, hidd
     isComplete: true,
   }
   const stats = new Map([young, old].map((table) => [table.tableId, table]))
-  return compactionSpaceBytes(compaction, TableRows.from(all, rows), stats)
+  return compactionSpaceBytes(compaction, TableManifest.from(all, rows), stats)
 }
 
 test('compactionSpaceBytes(): a compaction of whole tables needs at most the size of its inputs', () => {

@@ -7,14 +7,14 @@
  * several rows: in one shard, after a compaction has replaced its middle, or in several, after the
  * number of threads has changed. Its file exists as long as any row names it.
  *
- * `TableRows` checks and keeps these invariants:
+ * `TableManifest` checks and keeps these invariants:
  *   - The rows of a stack have distinct sequences, so their order is always clear. All rows of a
  *     table in a shard have the same sequence and level.
  *   - An edit that removes nothing (a flush) adds the newest row of each of its partitions.
  *   - An edit that removes rows (a compaction) replaces rows that are adjacent in age. No remaining row
  *     may lie between the old and the new ones. Otherwise an old value could hide a newer one.
  *
- * Rows are values. `TableRows` is immutable: an edit creates a new one, so a reader can keep the
+ * Rows are values. `TableManifest` is immutable: an edit creates a new one, so a reader can keep the
  * one that it started with.
  *
  * Catalog rows. Keys are printable ASCII, numbers are little-endian, and ids are 16 lower-case
@@ -235,7 +235,7 @@ function compareRows(a: TableRow, b: TableRow): number {
  * Creating one costs O(partitions x rows of a stack), about 0.1 ms for a thousand partitions. That
  * is little compared with the flush or compaction before it.
  */
-export class TableRows {
+export class TableManifest {
   readonly firstPartition: number
   readonly endPartition: number
   /** All rows, sorted by first partition, then newest first. */
@@ -259,22 +259,26 @@ export class TableRows {
   }
 
   /** Returns the rows of a shard without tables. */
-  static empty(range: PartitionRange): TableRows {
+  static empty(range: PartitionRange): TableManifest {
     assert(isRange(range), 'A shard must own partitions')
-    return new TableRows(range, [], new Array<readonly TableRow[]>(range.endPartition - range.firstPartition).fill([]))
+    return new TableManifest(
+      range,
+      [],
+      new Array<readonly TableRow[]>(range.endPartition - range.firstPartition).fill([]),
+    )
   }
 
   /**
    * Creates the rows from those in the catalog, in any order. Cuts off partitions that now belong
    * to other shards. @throws CATALOG_CORRUPT if the rows contradict each other
    */
-  static from(range: PartitionRange, rows: readonly TableRow[]): TableRows {
+  static from(range: PartitionRange, rows: readonly TableRow[]): TableManifest {
     assert(isRange(range), 'A shard must own partitions')
     for (const row of rows) {
       const problem = rowProblem(row)
       if (problem !== undefined) throw catalogCorrupt(`the row of table "${row.tableId}": ${problem}`)
     }
-    const made = TableRows.#make(range, clip(rows, range))
+    const made = TableManifest.#make(range, clip(rows, range))
     if (typeof made === 'string') throw catalogCorrupt(made)
     return made
   }
@@ -307,21 +311,21 @@ export class TableRows {
   }
 
   /** Returns the rows after `edit`. `problemOf(edit)` must be undefined. */
-  apply(edit: TableEdit): TableRows {
+  apply(edit: TableEdit): TableManifest {
     const made = this.#edited(edit)
     assert(typeof made !== 'string', 'An edit must fit the current rows; call problemOf() first')
     return made
   }
 
   /** Returns the rows of a shard that now owns only the partitions of `range`. */
-  trim(range: PartitionRange): TableRows {
+  trim(range: PartitionRange): TableManifest {
     assert(isRange(range), 'A shard must own partitions')
-    const made = TableRows.#make(range, clip(this.rows, range))
+    const made = TableManifest.#make(range, clip(this.rows, range))
     assert(typeof made !== 'string', 'Rows must stay consistent when they are cut')
     return made
   }
 
-  #edited(edit: TableEdit): TableRows | string {
+  #edited(edit: TableEdit): TableManifest | string {
     const rest = subtract(this.rows, edit.remove)
     if (typeof rest === 'string') return rest
     for (const { row, stats } of edit.add) {
@@ -332,7 +336,7 @@ export class TableRows {
       if (!isWithin(row, this)) return `table "${row.tableId}" covers partitions of another shard`
     }
     const added = edit.add.map(({ row }) => row)
-    return this.#orderProblem(edit, rest, added) ?? TableRows.#make(this, [...rest, ...added])
+    return this.#orderProblem(edit, rest, added) ?? TableManifest.#make(this, [...rest, ...added])
   }
 
   /**
@@ -347,7 +351,7 @@ export class TableRows {
       const stray = added.find((row) => !isWithin(row, { firstPartition: first, endPartition: end }))
       if (stray !== undefined) return `table "${stray.tableId}" covers partitions from which no table was removed`
     }
-    const staying = TableRows.#make(this, rest)
+    const staying = TableManifest.#make(this, rest)
     if (typeof staying === 'string') return staying
     for (const { sequence, firstPartition, endPartition, tableId } of added) {
       for (let partition = firstPartition; partition < endPartition; partition++) {
@@ -377,7 +381,7 @@ export class TableRows {
     return oldest
   }
 
-  static #make(range: PartitionRange, rows: readonly TableRow[]): TableRows | string {
+  static #make(range: PartitionRange, rows: readonly TableRow[]): TableManifest | string {
     const sorted = rows.toSorted(compareRows)
     const problem = tablesProblem(sorted)
     if (problem !== undefined) return problem
@@ -395,7 +399,7 @@ export class TableRows {
     for (let index = 1; index < partitions; index++) {
       if (isSame(stacks[index]!, stacks[index - 1]!)) stacks[index] = stacks[index - 1]!
     }
-    return new TableRows(range, sorted, stacks)
+    return new TableManifest(range, sorted, stacks)
   }
 }
 
@@ -468,7 +472,7 @@ function subtract(rows: readonly TableRow[], parts: readonly RowPart[]): TableRo
  * Returns those of `tableIds` that no shard names. Their files and stats may be removed once the
  * catalog has committed the rows.
  */
-export function tablesWithoutRows(tableIds: Iterable<string>, shards: Iterable<TableRows>): string[] {
+export function tablesWithoutRows(tableIds: Iterable<string>, shards: Iterable<TableManifest>): string[] {
   const named = new Set<string>()
   for (const shard of shards) for (const row of shard.rows) named.add(row.tableId)
   return [...tableIds].filter((tableId) => !named.has(tableId))
@@ -493,7 +497,7 @@ export function statsKey(tableId: string): string {
  * Returns the edits that change a shard's catalog rows from `before` to `after`. Commit them
  * together with the stats of new tables.
  */
-export function rowEdits(shard: number, before: TableRows, after: TableRows): CatalogEdit[] {
+export function rowEdits(shard: number, before: TableManifest, after: TableManifest): CatalogEdit[] {
   const old = new Map(before.rows.map((row) => [rowKey(shard, row), row]))
   const edits: CatalogEdit[] = []
   for (const row of after.rows) {

@@ -16,11 +16,11 @@ import {
   rowKeyPrefix,
   statsKey,
   type TableEdit,
+  TableManifest,
   type TableRow,
-  TableRows,
   type TableStats,
   tablesWithoutRows,
-} from '../../../src/storage/tables/table-rows.ts'
+} from '../../../src/storage/tables/table-manifest.ts'
 import { hex } from '../../support/bytes.ts'
 import { hasCode } from '../../support/errors.ts'
 import { fc } from '../../support/property.ts'
@@ -62,18 +62,18 @@ const added = (row: TableRow, changes?: Partial<TableStats>): TableEdit['add'][n
 })
 const flushOf = (row: TableRow): TableEdit => ({ remove: [], add: [added(row)] })
 /** Returns the table names of a partition, newest first. */
-const names = (rows: TableRows, partition: number): number[] =>
+const names = (rows: TableManifest, partition: number): number[] =>
   rows.rowsOf(partition).map((row) => Number.parseInt(row.tableId, 16))
 
 /** The rows of three flushes over all eight partitions. */
-function threeFlushes(): TableRows {
-  let rows = TableRows.empty(shardRange)
+function threeFlushes(): TableManifest {
+  let rows = TableManifest.empty(shardRange)
   for (const name of [1, 2, 3]) rows = rows.apply(flushOf(rowOf(name, name, 0, 8)))
   return rows
 }
 
-test('TableRows: a flush adds the newest row to its partitions and leaves older snapshots as is', () => {
-  const empty = TableRows.empty(shardRange)
+test('TableManifest: a flush adds the newest row to its partitions and leaves older snapshots as is', () => {
+  const empty = TableManifest.empty(shardRange)
   const one = empty.apply(flushOf(rowOf(1, 1, 0, 8)))
   const two = one.apply(flushOf(rowOf(2, 2, 3, 5)))
   assert.deepEqual([names(two, 2), names(two, 3), names(two, 4), names(two, 5)], [[1], [2, 1], [2, 1], [1]])
@@ -83,7 +83,7 @@ test('TableRows: a flush adds the newest row to its partitions and leaves older 
   assert.deepEqual([...two.tableIds()], [idOf(1), idOf(2)])
 })
 
-test('TableRows: a compaction replaces only its partition range and keeps the rest of its inputs', () => {
+test('TableManifest: a compaction replaces only its partition range and keeps the rest of its inputs', () => {
   const before = threeFlushes()
   const output = rowOf(9, 2, 3, 5, 1)
   const inputs = clip([rowOf(2, 2, 0, 8), rowOf(1, 1, 0, 8)], { firstPartition: 3, endPartition: 5 })
@@ -111,10 +111,10 @@ test('TableRows: a compaction replaces only its partition range and keeps the re
       [3, 9],
     ],
   )
-  assert.deepEqual(tablesWithoutRows([idOf(1), idOf(2)], [emptied, TableRows.empty(shardRange)]), [idOf(1)])
+  assert.deepEqual(tablesWithoutRows([idOf(1), idOf(2)], [emptied, TableManifest.empty(shardRange)]), [idOf(1)])
 })
 
-test('TableRows: rejects edits that break the age order or name missing rows', () => {
+test('TableManifest: rejects edits that break the age order or name missing rows', () => {
   const rows = threeFlushes()
   const cases: [string, TableEdit, RegExp][] = [
     ['a flush below another', flushOf(rowOf(9, 2, 0, 8)), /out of sequence with table/],
@@ -172,7 +172,7 @@ test('TableRows: rejects edits that break the age order or name missing rows', (
   assert.equal(rows.problemOf(flushOf(rowOf(9, 4, 0, 8))), undefined)
 })
 
-test('TableRows: trim() keeps only the rows of partitions that the shard still owns', () => {
+test('TableManifest: trim() keeps only the rows of partitions that the shard still owns', () => {
   const rows = threeFlushes().apply(flushOf(rowOf(4, 4, 0, 2)))
   const trimmed = rows.trim({ firstPartition: 2, endPartition: 6 })
   assert.deepEqual(trimmed.rows, [rowOf(3, 3, 2, 6), rowOf(2, 2, 2, 6), rowOf(1, 1, 2, 6)])
@@ -187,8 +187,8 @@ test('TableRows: trim() keeps only the rows of partitions that the shard still o
   assert.deepEqual(names(trimmed.trim(shardRange), 0), [])
 })
 
-test('TableRows.from() clips rows to the partitions of the shard and rejects contradictory rows', () => {
-  const rows = TableRows.from({ firstPartition: 2, endPartition: 8 }, [
+test('TableManifest.from() clips rows to the partitions of the shard and rejects contradictory rows', () => {
+  const rows = TableManifest.from({ firstPartition: 2, endPartition: 8 }, [
     rowOf(1, 1, 0, 3),
     rowOf(2, 7, 1, 2),
     rowOf(3, 5, 2, 9),
@@ -204,11 +204,11 @@ test('TableRows.from() clips rows to the partitions of the shard and rejects con
     [[rowOf(1, 2 ** 48, 0, 4)], /its sequence/],
   ]
   for (const [some, reason] of wrong) {
-    assert.throws(() => TableRows.from(shardRange, some), hasCode('CATALOG_CORRUPT', reason))
+    assert.throws(() => TableManifest.from(shardRange, some), hasCode('CATALOG_CORRUPT', reason))
   }
 })
 
-test('TableRows: range sizes follow the bands of the table and add up to the file size', () => {
+test('TableManifest: range sizes follow the bands of the table and add up to the file size', () => {
   // 100 partitions in 64 bands: a band has one or two partitions. Only the first band has data.
   const row = rowOf(1, 1, 10, 110)
   const skewed = statsOf(row, { fileBytes: 1200, bandBytes: [1000, ...new Array<number>(63).fill(0)] })
@@ -246,7 +246,7 @@ test('TableRows: range sizes follow the bands of the table and add up to the fil
   )
 })
 
-test('TableRows: rowEdits() updates the catalog from one snapshot to the next', () => {
+test('TableManifest: rowEdits() updates the catalog from one snapshot to the next', () => {
   const before = threeFlushes()
   const inputs = clip(before.rows, { firstPartition: 0, endPartition: 3 })
   const after = before.apply({ remove: inputs, add: [added(rowOf(9, 3, 0, 3, 1))] })
@@ -260,7 +260,7 @@ test('TableRows: rowEdits() updates the catalog from one snapshot to the next', 
   const read = [...catalog].map(([key, bytes]) => decodeRow(key, bytes)!)
   assert.ok(read.every(({ shard }) => shard === 2))
   assert.deepEqual(
-    TableRows.from(
+    TableManifest.from(
       shardRange,
       read.map(({ row }) => row),
     ).rows,
@@ -269,7 +269,7 @@ test('TableRows: rowEdits() updates the catalog from one snapshot to the next', 
   assert.deepEqual(rowEdits(2, after, after), [])
 })
 
-test('TableRows: the key and bytes of a catalog row do not change', () => {
+test('TableManifest: the key and bytes of a catalog row do not change', () => {
   const row = { ...rowOf(0xabc, 0x0102_0304_0506, 7, 0x4000, 5) }
   assert.equal(rowKeyPrefix(63), 'row/63/')
   assert.equal(rowKey(63, row), 'row/63/0000000000000abc/00007')
@@ -277,7 +277,7 @@ test('TableRows: the key and bytes of a catalog row do not change', () => {
   assert.deepEqual(decodeRow('row/63/0000000000000abc/00007', encodeRow(row)), { shard: 63, row })
 })
 
-test('TableRows: the key and bytes of table stats do not change', () => {
+test('TableManifest: the key and bytes of table stats do not change', () => {
   const stats: TableStats = {
     tableId: '0123456789abcdef',
     firstPartition: 1,
@@ -321,7 +321,7 @@ test('TableRows: the key and bytes of table stats do not change', () => {
   assert.equal(isTableId('0123456789abcdeF'), false)
 })
 
-test('TableRows: decoding rejects malformed keys and bytes', () => {
+test('TableManifest: decoding rejects malformed keys and bytes', () => {
   const row = rowOf(1, 5, 7, 9)
   const bytes = encodeRow(row)
   const key = rowKey(0, row)
@@ -366,7 +366,7 @@ test('TableRows: decoding rejects malformed keys and bytes', () => {
   for (const [name, at, value] of changes) assert.equal(decodeStats(statsAt, whole.with(at, value)), undefined, name)
 })
 
-test('TableRows: decoding never throws, and accepted bytes re-encode to themselves', () => {
+test('TableManifest: decoding never throws, and accepted bytes re-encode to themselves', () => {
   const key = rowKey(0, rowOf(1, 5, 7, 9))
   const statsAt = statsKey(idOf(1))
   const base = encodeStats(statsOf(rowOf(1, 1, 7, 9)))
