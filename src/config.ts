@@ -311,7 +311,7 @@ export const Limits = {
    * Lower bound of each thread's budget for bodies, and of its budget for answers: slightly more
    * than the largest batch.
    */
-  httpBytesLeast: 24 * MiB,
+  httpBytesMin: 24 * MiB,
   /** Longest request target (path and query). A longer one is 414 URI_TOO_LONG. */
   targetCharactersMax: 12 * KiB,
   /** Maximum size of the request line and the headers. More is 431 HEADERS_TOO_LARGE. */
@@ -480,7 +480,7 @@ export const backupsKeptDefault = 7
  * may hold `share` of the memory budget.
  */
 export function httpBytesMax(share: number, { memoryBytes, shards }: Pick<Config, 'memoryBytes' | 'shards'>): number {
-  return Math.max(Limits.httpBytesLeast, Math.floor((share * memoryBytes) / shards))
+  return Math.max(Limits.httpBytesMin, Math.floor((share * memoryBytes) / shards))
 }
 
 /**

@@ -204,7 +204,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   requestBodiesShare: 'Share of `--memory` for request bodies, in addition to the data. Above it: `OVERLOADED`',
   answersWaitingShare: 'Share of `--memory` for answers that slow clients have not read. Above it: `OVERLOADED`',
   answerBudgetWaitingMax: undefined,
-  httpBytesLeast: undefined,
+  httpBytesMin: undefined,
   targetCharactersMax: 'Length of the path and query of a request. Above it: `URI_TOO_LONG`',
   headerBytesMax: 'Size of the request line and headers. Above it: `HEADERS_TOO_LARGE`',
   jsonDepthMax: 'Nesting of JSON. Above it: `BAD_REQUEST`',

@@ -25,19 +25,19 @@ export const plainAllocator: BufferAllocator = {
   give: () => {},
 }
 
-const bytesLeast = 1 << 10
+const bytesMin = 1 << 10
 
 /**
  * Returns the bytes of a size class. There are four classes per power of two, so at most a fifth is
  * wasted.
  */
 function bytesOf(size: number): number {
-  return (bytesLeast / 4) * (4 + (size % 4)) * 2 ** Math.floor(size / 4)
+  return (bytesMin / 4) * (4 + (size % 4)) * 2 ** Math.floor(size / 4)
 }
 
 /** Returns the smallest size class that holds `bytes`. */
 function sizeOf(bytes: number): number {
-  const wanted = Math.max(bytes, bytesLeast) / bytesLeast
+  const wanted = Math.max(bytes, bytesMin) / bytesMin
   const power = Math.floor(Math.log2(wanted))
   return 4 * power + Math.ceil((wanted / 2 ** power - 1) * 4)
 }

@@ -41,7 +41,7 @@ const DEPTH_MAX = 64
  * Smaller numbers are probably seconds. As milliseconds, they would be before March 1973. As
  * seconds, they reach the year 5138.
  */
-const millisecondsLeast = 1e11
+const millisecondsMin = 1e11
 
 const problem = (text: string): ParsedRecord => ({ kind: 'problem', problem: text })
 
@@ -106,7 +106,7 @@ function ttlOf(members: Readonly<Record<string, unknown>>, nowMs: number): numbe
     if (typeof expiresAtMs !== 'number' || !Number.isSafeInteger(expiresAtMs)) {
       return 'expiresAtMs must be milliseconds since 1970'
     }
-    if (Math.abs(expiresAtMs) < millisecondsLeast) {
+    if (Math.abs(expiresAtMs) < millisecondsMin) {
       return `expiresAtMs is ${expiresAtMs}, which looks like seconds: it must be milliseconds since 1970`
     }
     if (expiresAtMs - nowMs > Limits.ttlMsMax) {

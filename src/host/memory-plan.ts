@@ -7,7 +7,7 @@ type Memory = Pick<Config, 'memoryBytes' | 'shards'>
 
 const segmentBytesDefault = 16 * 1024 * 1024
 /** Minimum number of segments that a shard's budget must hold. */
-const segmentsLeast = 8
+const segmentsMin = 8
 
 /**
  * Returns the size of a shard thread's young generation in MiB. Only HTTP requests produce much
@@ -38,8 +38,8 @@ export function segmentBytesOf(config: Config): number {
   const budget = config.memoryBytes / config.shards
   let bytes = Math.max(least, segmentBytesDefault)
   while (bytes > least && bytes * 32 > budget) bytes /= 2
-  if (bytes * segmentsLeast > budget) {
-    const memoryMiB = Math.ceil((bytes * segmentsLeast * config.shards) / (1024 * 1024))
+  if (bytes * segmentsMin > budget) {
+    const memoryMiB = Math.ceil((bytes * segmentsMin * config.shards) / (1024 * 1024))
     throw new SunwiseError(
       'BAD_CONFIG',
       `Cannot run ${config.shards} shards with values up to ${config.valueBytesMax} bytes in ${config.memoryBytes} bytes of memory: give at least --memory ${memoryMiB}mb, or fewer shards`,
@@ -50,7 +50,7 @@ export function segmentBytesOf(config: Config): number {
 
 /** Returns how many shards fit into this much memory with values of that size. May be 0. */
 export function shardsCarriedBy(config: Pick<Config, 'memoryBytes' | 'valueBytesMax'>): number {
-  return Math.floor(config.memoryBytes / (segmentsLeast * leastSegmentBytes(config)))
+  return Math.floor(config.memoryBytes / (segmentsMin * leastSegmentBytes(config)))
 }
 
 /** Returns the smallest segment size that holds the largest version set. */

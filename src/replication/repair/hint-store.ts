@@ -75,7 +75,7 @@ const inFlightMax = 64
 /** Hints in flight to a target that has not announced a limit yet. */
 const inFlightFirst = 1
 /** Lost answers do not reduce the limit below this, so that some hints get through. */
-const inFlightLeast = 4
+const inFlightMin = 4
 const answerMs = 5000
 const ownCall: Call = { purpose: 'handoff', timeoutMs: answerMs }
 /** A hint without an answer after this time counts as lost. */
@@ -398,7 +398,7 @@ export class HintStore implements HintSink {
   #slowDown(hint: Hint): void {
     BUG: if (plantedBug === 'drops an unanswered hint') return this.#drop(hint, () => {})
     const queue = this.#queues.get(hint.target)!
-    queue.credit = Math.min(queue.credit, Math.max(inFlightLeast, queue.credit >>> 1))
+    queue.credit = Math.min(queue.credit, Math.max(inFlightMin, queue.credit >>> 1))
     this.#wait(hint, this.#options.clock.monotonicMs())
   }
 

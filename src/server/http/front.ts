@@ -69,7 +69,7 @@ export type ArrivingBody = {
  * If memory for bodies is short, bodies slower than this rate are refused. The grace period
  * protects new ones.
  */
-const bodyBytesPerMsLeast = 64
+const bodyBytesPerMsMin = 64
 const bodyGraceMs = 1000
 
 export type FrontOptions = {
@@ -149,7 +149,7 @@ export class Front {
   #dismissSlowBodies(): void {
     const nowMs = this.clock.monotonicMs()
     for (const body of this.arriving) {
-      if (body.bytesIn() < (nowMs - body.sinceMs - bodyGraceMs) * bodyBytesPerMsLeast) body.giveWay()
+      if (body.bytesIn() < (nowMs - body.sinceMs - bodyGraceMs) * bodyBytesPerMsMin) body.giveWay()
     }
   }
 

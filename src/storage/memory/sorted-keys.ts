@@ -33,7 +33,7 @@ type Leaf = {
 }
 
 /** Maximum number of hashes in a leaf, at the start of the pass and at its end. */
-const leafHashesLeast = 32
+const leafHashesMin = 32
 const leafHashesMax = 512
 /** Memory of a leaf in bytes, with its key and objects. */
 const leafBytes = leafHashesMax * 4 + 256
@@ -190,7 +190,7 @@ export class SortedKeys {
    * size at its end.
    */
   #leafHashes(): number {
-    return Math.max(leafHashesLeast, Math.floor(leafHashesMax * this.#share))
+    return Math.max(leafHashesMin, Math.floor(leafHashesMax * this.#share))
   }
 
   /**

@@ -51,12 +51,12 @@ const flushBytesMax = 64 * 1024 * 1024
 export const growthReserve = 3
 /** Share of the other segments that is kept free, so that writers can continue during a flush. */
 const freeShare = 1 / 3
-const freeSegmentsLeast = 1
+const freeSegmentsMin = 1
 /**
  * If a smaller share of the segments is live, copying it (recycler.ts) is cheaper than writing a
  * table.
  */
-const liveShareLeast = 0.5
+const liveShareMin = 0.5
 const chunksPerStep = 256
 /** On a full disk, a flush waits for this multiple of its size, because compactions need space too. */
 const flushSpaceFactor = 3
@@ -80,7 +80,7 @@ export class Flusher {
   #retryPauseMs: number = retryMs.first
   #nowMs = 0
   /** Maximum segments per flush. Reduced after a DISK_FULL. */
-  #segmentsMost = Number.POSITIVE_INFINITY
+  #segmentsMax = Number.POSITIVE_INFINITY
   #isSpaceWanted = false
   /** Number of times that a flush was due but did not fit on a full disk. */
   spaceWants = 0
@@ -149,7 +149,7 @@ export class Flusher {
     // Otherwise neither would free memory, and writers would wait forever.
     if (!this.#store.recycler.willHelp) return true
     const live = segments.reduce((sum, segment) => sum + this.#store.live.bytesOf(segment), 0)
-    return live >= liveShareLeast * segments.length * this.#store.arena.segmentBytes
+    return live >= liveShareMin * segments.length * this.#store.arena.segmentBytes
   }
 
   /** Space for this shard on a full disk. Undefined while the disk is not full. */
@@ -233,7 +233,7 @@ export class Flusher {
       freeSegments(this.#store.budget.segmentsAllowed()),
       Math.floor(flushBytesMax / arena.segmentBytes),
     )
-    const most = Math.max(1, Math.min(wanted, this.#segmentsMost))
+    const most = Math.max(1, Math.min(wanted, this.#segmentsMax))
     return this.#fitting(log.full.slice(0, most).map(({ segment }) => segment))
   }
 
@@ -287,7 +287,7 @@ export class Flusher {
       if (error !== undefined) return this.#failed(error)
       this.failure = undefined
       this.#retryPauseMs = retryMs.first
-      this.#segmentsMost *= 2
+      this.#segmentsMax *= 2
       this.#sweepPartition = 0
       this.#sweepPosition = 0
       this.#sweepSize = 0
@@ -315,7 +315,7 @@ export class Flusher {
     this.failure = error
     this.#phase = 'resting'
     // A smaller table may fit. The log can then reuse the files of its segments.
-    if (error.code === 'DISK_FULL') this.#segmentsMost = Math.max(1, this.#segments.length >>> 1)
+    if (error.code === 'DISK_FULL') this.#segmentsMax = Math.max(1, this.#segments.length >>> 1)
     this.#retryAtMs = this.#nowMs + this.#retryPauseMs
     this.#retryPauseMs = Math.min(retryMs.max, this.#retryPauseMs * 2)
   }
@@ -332,7 +332,7 @@ export function flushBytesOf(budgetBytes: number, segmentBytes: number): number 
 
 /** Returns how many of the allowed segments to keep free. One flush takes at most as many. */
 function freeSegments(allowed: number): number {
-  return growthReserve + Math.max(freeSegmentsLeast, Math.floor((allowed - growthReserve) * freeShare))
+  return growthReserve + Math.max(freeSegmentsMin, Math.floor((allowed - growthReserve) * freeShare))
 }
 
 const isBefore = (a: LogPosition, b: LogPosition): boolean =>

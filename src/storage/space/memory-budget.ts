@@ -52,12 +52,12 @@ const segmentsAllowedMin = 6
 const segmentsShareMax = 5 / 8
 /**
  * Memory that table caches leave free: `spareShare` of the budget, at most `spareBytesMax`, but at
- * least `spareShareLeast` of the budget. The index and table metas grow into it. The thread's heap
+ * least `spareShareMin` of the budget. The index and table metas grow into it. The thread's heap
  * and malloc are outside the budget, and they are larger when caches are full.
  */
 const spareShare = 3 / 20
 const spareBytesMax = 20 * 1024 * 1024
-const spareShareLeast = 1 / 32
+const spareShareMin = 1 / 32
 const cachesGrowMs = 500
 /**
  * Writers are slowed down above this compaction debt, or when less than `marginShare` of the segments is
@@ -250,7 +250,7 @@ export class MemoryBudget {
     this.#cachesGrowMs = monotonicMs + cachesGrowMs
     const takenBytes = this.#segmentsTouched * this.#arena.segmentBytes + this.#otherBytes()
     const spareBytes = Math.max(
-      this.#budgetBytes * spareShareLeast,
+      this.#budgetBytes * spareShareMin,
       Math.min(this.#budgetBytes * spareShare, spareBytesMax),
       // Caches never shrink. If the data doubles, filters and indexes double too.
       this.#tables.bytesUsed - this.#tables.cacheBytes,

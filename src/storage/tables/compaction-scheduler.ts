@@ -92,7 +92,7 @@ const overLimitRestMs = 24 * 3_600_000
 const restingShare = 0.95
 const restingMs = 600_000
 /** Minimum input of a compaction, in bytes. Smaller slices are not tried when space is short. */
-const sliceBytesLeast = 256 * 1024
+const sliceBytesFloor = 256 * 1024
 
 export class CompactionScheduler {
   readonly #options: CompactionSchedulerOptions
@@ -352,7 +352,7 @@ export class CompactionScheduler {
   #noteOutOfSpace(compaction: Compaction): void {
     this.#failedForSpace = true
     const isLeast =
-      compaction.inputBytes <= sliceBytesLeast || compaction.endPartition === compaction.firstPartition + 1
+      compaction.inputBytes <= sliceBytesFloor || compaction.endPartition === compaction.firstPartition + 1
     if (isLeast) this.#tooLarge.push(compaction)
     else this.#sliceBytes = Math.floor(Math.min(this.#sliceBytes, compaction.inputBytes) / 2)
   }

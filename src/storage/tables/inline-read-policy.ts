@@ -29,10 +29,10 @@ const windowReads = 256
 const slowReadsMax = 2
 /**
  * A thread stops reading directly for `restShare` times the duration of its last slow read, but for
- * at least `restMsLeast`. So it spends at most about a fiftieth of its time waiting.
+ * at least `restMsMin`. So it spends at most about a fiftieth of its time waiting.
  */
 const restShare = 50
-const restMsLeast = 5
+const restMsMin = 5
 
 /** One per thread and disk. */
 export class InlineReadPolicy implements ReadPolicy {
@@ -73,7 +73,7 @@ export class InlineReadPolicy implements ReadPolicy {
     const isSlow = nowMs - startMs > slowMs + bytes / fastBytesPerMs && this.#wasOfDevice()
     if (isSlow && ++this.#slowReads > slowReadsMax) {
       this.#isResting = true
-      this.#restsUntilMs = nowMs + Math.max(restMsLeast, restShare * (nowMs - startMs))
+      this.#restsUntilMs = nowMs + Math.max(restMsMin, restShare * (nowMs - startMs))
     } else if (++this.#reads >= windowReads) {
       this.#reads = 0
       this.#slowReads = 0

@@ -34,7 +34,7 @@ const formatVersion = 2
  */
 const secondTryMs = 10_000
 /** Minimum time between the starts of two passes over all tables. */
-const passMsLeast = 24 * 3_600_000
+const passMsMin = 24 * 3_600_000
 
 export class TableHealth {
   readonly #random: Random
@@ -118,7 +118,7 @@ export class TableHealth {
     if (left.length > 0) return left[this.#random.u32() % left.length]
     // The pass has ended. The next one starts when it is due.
     this.#round++
-    this.#nextScrubMs = Math.max(nowMs, this.#passBeganMs + passMsLeast)
+    this.#nextScrubMs = Math.max(nowMs, this.#passBeganMs + passMsMin)
     this.#passBeganMs = this.#nextScrubMs
     return undefined
   }

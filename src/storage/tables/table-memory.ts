@@ -14,8 +14,8 @@ import type { TableStats } from './table-manifest.ts'
 
 const MiB = 1024 * 1024
 /** Minimum sizes, for small budgets. */
-const reservedBytesLeast = 16 * MiB
-const indexBytesLeast = 8 * MiB
+const reservedBytesMin = 16 * MiB
+const indexBytesMin = 8 * MiB
 /** Recommended memory, relative to what the current data needs. */
 const advisedGrowth = 1.25
 
@@ -24,12 +24,12 @@ const advisedGrowth = 1.25
  * refused.
  */
 export function indexBytesMax(budgetBytes: number): number {
-  return Math.max(indexBytesLeast, Math.floor(budgetBytes * Limits.tableIndexShare))
+  return Math.max(indexBytesMin, Math.floor(budgetBytes * Limits.tableIndexShare))
 }
 
 /** Returns the address space reserved for them, in bytes. */
 export function indexBytesReserved(budgetBytes: number): number {
-  return Math.max(reservedBytesLeast, budgetBytes)
+  return Math.max(reservedBytesMin, budgetBytes)
 }
 
 /** Returns the memory of an open table: its file without the blocks, head and foot. */

@@ -39,7 +39,7 @@ const listPortionBytes = 16 * 1024
  * record, which shows that the result is final. Each may be in a different block.
  */
 const pageBytes = 128 * 1024
-const pageBlocksLeast = 3
+const pageBlocksMin = 3
 /**
  * Size and number of pooled buffers for block reads. The size fits most blocks. The number covers
  * the reads that are usually pending at a time.
@@ -134,7 +134,7 @@ export class TableReads {
       if (first < 0) continue
       const partitionEnd = firstBlockOf(meta, 0, partition + 1)
       const offset = blockOffset(meta, 0, first)
-      let blocksEnd = Math.min(partitionEnd, first + pageBlocksLeast)
+      let blocksEnd = Math.min(partitionEnd, first + pageBlocksMin)
       while (blocksEnd < partitionEnd && blockOffset(meta, 0, blocksEnd + 1) - offset <= pageBytes) blocksEnd++
       const u8 = new Uint8Array(blockOffset(meta, 0, blocksEnd) - offset)
       left++

@@ -120,7 +120,7 @@ export type PreparedFlush = {
 }
 
 /** Caches grow only if they evicted more entries than this since the last check. */
-const displacedLeast = 1000
+const displacedMin = 1000
 const bitsPerKeyYoung = 16
 const bitsPerKeyLast = 12
 const tableBytesWanted = 32 * 1024 * 1024
@@ -237,7 +237,7 @@ export class Tables {
    */
   growCaches(spareBytes: number): void {
     const displaced = this.#view.cacheDisplaced
-    const isWanted = this.#view.cacheBytes === 0 || displaced - this.#displacedBefore > displacedLeast
+    const isWanted = this.#view.cacheBytes === 0 || displaced - this.#displacedBefore > displacedMin
     this.#displacedBefore = displaced
     const growth = this.#view.cacheGrowthBytes
     if (this.#open.size > 0 && isWanted && growth > 0 && growth <= spareBytes) this.#view.growCaches()
