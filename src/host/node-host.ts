@@ -598,7 +598,7 @@ export class NodeHost {
           // Whether the rows were written is unknown until the catalog is reopened. A shard cannot
           // safely assume either outcome.
           if (error?.code === 'DISK_FAILED') return this.#fatal(error)
-          if (error?.code === 'DISK_FULL') this.#diskMonitor.met()
+          if (error?.code === 'DISK_FULL') this.#diskMonitor.noteDiskFull()
           answer({ type: 'tableCommitted', id, error: error && errorMessageOf(error), orphans })
         })
       })

@@ -30,7 +30,7 @@ export function publishStatistics(control: Int32Array, store: Store, counts: Sha
   control[ControlWord.siblingWarnings] = counts.siblingWarnings
   control[ControlWord.shardThreadReads] = counts.shardThreadReads
   control[ControlWord.logKiB] = Math.floor(store.log.bytesWritten / 1024)
-  control[ControlWord.diskFullMet] = store.spaceErrors
+  control[ControlWord.diskFullErrors] = store.spaceErrors
   control[ControlWord.writeRefusal] = WriteRefusal[store.budget.writeRefusal ?? 'none']
   control[ControlWord.treeChecks] = store.partitions.trees.checks
   control[ControlWord.treeDifferences] = store.partitions.trees.differences

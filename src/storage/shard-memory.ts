@@ -95,7 +95,7 @@ export const ControlWord = {
    * Number of times that the log or the tables ran out of disk space. An increase makes the node
    * release the disk reserve.
    */
-  diskFullMet: 91,
+  diskFullErrors: 91,
   /** Tables with damage, data checked for damage, and completed checks of all tables. */
   tablesDamaged: 100,
   checkedKiB: 101,

@@ -254,7 +254,7 @@ export class Store {
 
   /** Number of times that the log or the tables ran out of disk space. */
   get spaceErrors(): number {
-    return this.log.spaceErrors + this.tables.spaceWants + this.#flusher.spaceWants
+    return this.log.spaceErrors + this.tables.spaceShortages + this.#flusher.spaceShortages
   }
 
   /** Maximum size of a record, in bytes. */

@@ -51,24 +51,24 @@ export class DiskMonitor {
 
   /** Updates the free space after a job, before the next one starts. */
   jobEnded(error: SunwiseError | undefined): void {
-    if (error?.code === 'DISK_FULL') this.met()
+    if (error?.code === 'DISK_FULL') this.noteDiskFull()
     else this.#reserve.tick(performance.now())
   }
 
   /** Notes a DISK_FULL error, which is more reliable than the number of free bytes. */
-  met(): void {
-    this.#reserve.met(performance.now())
+  noteDiskFull(): void {
+    this.#reserve.noteDiskFull(performance.now())
   }
 
   /** Must be called regularly. */
   tick(): void {
     let hasMet = false
     for (const [shard, { control }] of this.#options.memories().entries()) {
-      const met = Atomics.load(new Int32Array(control), ControlWord.diskFullMet)
+      const met = Atomics.load(new Int32Array(control), ControlWord.diskFullErrors)
       if (met !== (this.#met[shard] ?? 0) && met !== 0) hasMet = true
       this.#met[shard] = met
     }
-    if (hasMet) this.met()
+    if (hasMet) this.noteDiskFull()
     else this.#reserve.tick(performance.now())
   }
 

@@ -101,8 +101,8 @@ export class DiskReserve {
   }
 
   /** Call when something failed with DISK_FULL. */
-  met(nowMs: number): void {
-    this.#space.met(nowMs)
+  noteDiskFull(nowMs: number): void {
+    this.#space.noteDiskFull(nowMs)
     this.tick(nowMs)
   }
 
@@ -115,8 +115,8 @@ export class DiskReserve {
     if (!this.#isBusy) {
       this.#freeBytes = this.#freeBytesNow()
       const action = this.#space.look(this.#freeBytes, nowMs, this.#options.dataBytes())
-      if (action === 'give up') this.#giveUp()
-      if (action === 'take') this.#take()
+      if (action === 'release') this.#release()
+      if (action === 'allocate') this.#allocate()
       const risenBytes = this.#freeBytes - this.#versionFreeBytes
       if (this.#space.isFull && risenBytes >= this.#space.reserveBytes * versionShare) this.#tell()
       this.#versionFreeBytes = Math.min(this.#versionFreeBytes, this.#freeBytes)
@@ -132,36 +132,36 @@ export class DiskReserve {
     else done()
   }
 
-  #giveUp(): void {
+  #release(): void {
     this.#isBusy = true
     this.#options.disk.remove(reservePath, (error) => {
-      if (error === undefined) this.#space.gaveUp()
+      if (error === undefined) this.#space.noteReleased()
       else {
-        this.#space.goWithout()
+        this.#space.disableReserve()
         this.#report(error)
       }
       this.#end()
     })
   }
 
-  #take(): void {
+  #allocate(): void {
     const { disk } = this.#options
     this.#isBusy = true
     disk.create(reservePath, this.#space.wantedBytes, (error, file) => {
       if (error === undefined) {
-        this.#space.took()
+        this.#space.noteAllocated()
         file!.close()
         this.#end()
         return
       }
-      if (error.code === 'DISK_FULL') this.#space.tookNot(this.#nowMs)
+      if (error.code === 'DISK_FULL') this.#space.noteAllocationFailed(this.#nowMs)
       // A file that cannot be opened now is retried on the next tick.
       else if (error.code !== 'OVERLOADED') {
-        this.#space.goWithout()
+        this.#space.disableReserve()
         this.#report(error)
       }
       // The size of the file is unknown now, and a full disk needs the space.
-      this.#space.gaveUp()
+      this.#space.noteReleased()
       disk.remove(reservePath, () => this.#end())
     })
   }

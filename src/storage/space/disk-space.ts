@@ -26,7 +26,7 @@
 import { assert } from '../../base/assert.ts'
 
 /** What the owner of the reserve must do now. */
-export type ReserveAction = 'give up' | 'take' | undefined
+export type ReserveAction = 'release' | 'allocate' | undefined
 
 /** `highBytes` as a multiple of `lowBytes`. */
 const highShare = 1.5
@@ -50,7 +50,7 @@ export class DiskSpace {
   #backoffUntilMs = Number.NEGATIVE_INFINITY
   #backoffMs: number = backoffMs.first
   #normalSinceMs = Number.NEGATIVE_INFINITY
-  #mustGiveUp = false
+  #mustRelease = false
 
   /** `allocatedBytes`: the size of the reserve that the last run left. */
   constructor(reserveBytes: number, slackBytes: number, allocatedBytes: number) {
@@ -79,34 +79,34 @@ export class DiskSpace {
     return this.#allocatedBytes
   }
 
-  /** Size that the reserve must have after the action `take`. */
+  /** Size that the reserve must have after the action `allocate`. */
   get wantedBytes(): number {
     return this.#wantedBytes
   }
 
   /** Notes a DISK_FULL error. Growth is refused, even if some space remains. */
-  met(nowMs: number): void {
+  noteDiskFull(nowMs: number): void {
     if (!this.#isFull) {
       const isSoon = nowMs - this.#normalSinceMs < calmMs
       this.#backoffMs = isSoon ? Math.min(backoffMs.max, this.#backoffMs * 2) : backoffMs.first
       this.#isFull = true
     }
     this.#backoffUntilMs = nowMs + this.#backoffMs
-    this.#mustGiveUp = this.#allocatedBytes > 0
+    this.#mustRelease = this.#allocatedBytes > 0
   }
 
   /**
    * Updates the state from the free bytes of the file system. Returns what to do about the reserve.
-   * The owner reports the result with `gaveUp`, `took`, `tookNot` or `goWithout`.
+   * The owner reports the result with `noteReleased`, `noteAllocated`, `noteAllocationFailed` or `disableReserve`.
    */
   look(freeBytes: number, nowMs: number, dataBytes = Number.POSITIVE_INFINITY): ReserveAction {
     const missingBytes = this.#isWithoutReserve ? 0 : this.reserveBytes - this.#allocatedBytes
     const availableBytes = freeBytes - missingBytes
     if (availableBytes < this.lowBytes) this.#isFull = true
     this.#wantedBytes = this.#isFull ? this.reserveBytes : Math.min(this.reserveBytes, reserveBytesFor(dataBytes))
-    if (this.#mustGiveUp) return 'give up'
+    if (this.#mustRelease) return 'release'
     if (availableBytes < this.highBytes || nowMs < this.#backoffUntilMs) return undefined
-    if (missingBytes > 0 && this.#allocatedBytes < this.#wantedBytes) return 'take'
+    if (missingBytes > 0 && this.#allocatedBytes < this.#wantedBytes) return 'allocate'
     if (this.#isFull) {
       this.#isFull = false
       this.#normalSinceMs = nowMs
@@ -115,18 +115,18 @@ export class DiskSpace {
   }
 
   /** The reserve file was removed. */
-  gaveUp(): void {
-    this.#mustGiveUp = false
+  noteReleased(): void {
+    this.#mustRelease = false
     this.#allocatedBytes = 0
   }
 
   /** The reserve file has `wantedBytes`, and is durable. */
-  took(): void {
+  noteAllocated(): void {
     this.#allocatedBytes = this.#wantedBytes
   }
 
   /** There was no space for the reserve. */
-  tookNot(nowMs: number): void {
+  noteAllocationFailed(nowMs: number): void {
     this.#isFull = true
     this.#backoffMs = Math.min(backoffMs.max, this.#backoffMs * 2)
     this.#backoffUntilMs = nowMs + this.#backoffMs
@@ -136,8 +136,8 @@ export class DiskSpace {
    * This run cannot have a reserve, for a reason other than lack of space. Only the free bytes
    * decide now.
    */
-  goWithout(): void {
-    this.gaveUp()
+  disableReserve(): void {
+    this.noteReleased()
     this.#isWithoutReserve = true
   }
 }

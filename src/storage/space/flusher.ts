@@ -83,7 +83,7 @@ export class Flusher {
   #segmentsMax = Number.POSITIVE_INFINITY
   #isSpaceWanted = false
   /** Number of times that a flush was due but did not fit on a full disk. */
-  spaceWants = 0
+  spaceShortages = 0
   /** Error of the last flush. Undefined after a success. */
   failure: SunwiseError | undefined
 
@@ -162,7 +162,7 @@ export class Flusher {
   #wantSpace(): void {
     if (this.#isSpaceWanted || this.#diskFreeBytes === undefined) return
     this.#isSpaceWanted = true
-    this.spaceWants++
+    this.spaceShortages++
   }
 
   /**

@@ -126,7 +126,7 @@ export class CompactionScheduler {
   /** All other tables were written before this time. */
   #beganMs = Number.POSITIVE_INFINITY
   /** Number of times that a needed compaction did not fit on the disk. */
-  spaceWants = 0
+  spaceShortages = 0
 
   constructor(options: CompactionSchedulerOptions) {
     this.#options = options
@@ -257,7 +257,7 @@ export class CompactionScheduler {
         return picked
       }
       // Count a lack of space only if the disk is full or compaction is far behind.
-      if (!this.#failedForSpace && (isDiskFull || debt > debtMuch)) this.spaceWants++
+      if (!this.#failedForSpace && (isDiskFull || debt > debtMuch)) this.spaceShortages++
       this.#failedForSpace = true
       this.#tooLarge.push(picked)
     }

@@ -284,8 +284,8 @@ export class Tables {
   }
 
   /** Number of times that a needed compaction did not fit on the disk. */
-  get spaceWants(): number {
-    return this.#schedule.spaceWants
+  get spaceShortages(): number {
+    return this.#schedule.spaceShortages
   }
 
   /** How often all tables have been checked for damage. */

@@ -113,7 +113,7 @@ export class DiskFullRig {
     this.reserve = reserve
     jobs.onFull = () => {
       this.failedJobs++
-      reserve.met(this.clock.monotonicMs())
+      reserve.noteDiskFull(this.clock.monotonicMs())
     }
     jobs.onDone = () => {
       reserve.tick(this.clock.monotonicMs())
@@ -146,11 +146,11 @@ export class DiskFullRig {
   #look(): void {
     let hasMet = false
     for (const [index, { control }] of this.rig.memories.entries()) {
-      const met = new Int32Array(control)[ControlWord.diskFullMet]!
+      const met = new Int32Array(control)[ControlWord.diskFullErrors]!
       if (met !== this.#met[index]) hasMet = true
       this.#met[index] = met
     }
-    if (hasMet) this.reserve.met(this.clock.monotonicMs())
+    if (hasMet) this.reserve.noteDiskFull(this.clock.monotonicMs())
     else this.reserve.tick(this.clock.monotonicMs())
   }
 

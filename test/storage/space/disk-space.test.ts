@@ -7,9 +7,9 @@ const reserve = 100
 
 test('DiskSpace: accepts growth while the reserve is being created', () => {
   const space = new DiskSpace(reserve, 0, 0)
-  assert.equal(space.look(1000, 0), 'take')
+  assert.equal(space.look(1000, 0), 'allocate')
   assert.deepEqual([space.isFull, space.allocatedBytes], [false, 0])
-  space.took()
+  space.noteAllocated()
   assert.equal(space.look(900, 500), undefined)
   assert.deepEqual([space.isFull, space.allocatedBytes], [false, reserve])
 })
@@ -35,15 +35,15 @@ test('DiskSpace: adds the slack of a large disk to the reserve', () => {
 test('DiskSpace: DISK_FULL releases the reserve and blocks growth until it is restored', () => {
   const space = new DiskSpace(reserve, 0, reserve)
   space.look(500, 0)
-  space.met(10)
+  space.noteDiskFull(10)
   assert.equal(space.isFull, true)
-  assert.equal(space.look(20, 10), 'give up')
-  space.gaveUp()
+  assert.equal(space.look(20, 10), 'release')
+  space.noteReleased()
   assert.equal(space.look(120, 2_000), undefined)
   assert.equal(space.look(249, 2_500), undefined, 'Space for the reserve alone is not enough')
-  assert.equal(space.look(250, 3_000), 'take')
+  assert.equal(space.look(250, 3_000), 'allocate')
   assert.equal(space.isFull, true)
-  space.took()
+  space.noteAllocated()
   assert.equal(space.look(150, 3_500), undefined)
   assert.deepEqual([space.isFull, space.allocatedBytes], [false, reserve])
 })
@@ -53,12 +53,12 @@ test('DiskSpace: retries ever less often if a disk reports free space but refuse
   const waits: number[] = []
   let nowMs = 0
   for (let round = 0; round < 8; round++) {
-    space.met(nowMs)
+    space.noteDiskFull(nowMs)
     const fullSinceMs = nowMs
     while (space.isFull) {
       const action = space.look(1e9, nowMs)
-      if (action === 'give up') space.gaveUp()
-      if (action === 'take') space.took()
+      if (action === 'release') space.noteReleased()
+      if (action === 'allocate') space.noteAllocated()
       nowMs += 500
     }
     waits.push(nowMs - fullSinceMs)
@@ -67,24 +67,24 @@ test('DiskSpace: retries ever less often if a disk reports free space but refuse
   assert.ok(waits.at(-1)! >= 30_000 && waits.at(-1)! <= 32_000, String(waits))
   // After a calm period, the first retry is soon again.
   nowMs += 60_000
-  space.met(nowMs)
-  assert.equal(space.look(1e9, nowMs), 'give up')
-  space.gaveUp()
-  assert.equal(space.look(1e9, nowMs + 1_000), 'take')
+  space.noteDiskFull(nowMs)
+  assert.equal(space.look(1e9, nowMs), 'release')
+  space.noteReleased()
+  assert.equal(space.look(1e9, nowMs + 1_000), 'allocate')
 })
 
 test('DiskSpace: growth stays refused while the reserve cannot be created', () => {
   const space = new DiskSpace(reserve, 0, 0)
-  assert.equal(space.look(1000, 0), 'take')
-  space.tookNot(0)
+  assert.equal(space.look(1000, 0), 'allocate')
+  space.noteAllocationFailed(0)
   assert.equal(space.isFull, true)
   assert.equal(space.look(1000, 1_999), undefined)
-  assert.equal(space.look(1000, 2_000), 'take')
+  assert.equal(space.look(1000, 2_000), 'allocate')
 })
 
 test('DiskSpace: decides by free bytes alone if no reserve is possible', () => {
   const space = new DiskSpace(reserve, 0, 0)
-  space.goWithout()
+  space.disableReserve()
   assert.deepEqual(
     [100, 99, 149, 150].map((free, index) => [space.look(free, index), space.isFull]),
     [
@@ -109,19 +109,19 @@ test('DiskSpace: always refuses growth when space is low, and accepts it once sp
       const look = (free: number, fails: boolean): void => {
         const action = space.look(free, nowMs)
         if (free < reserve) assert.equal(space.isFull, true)
-        if (action === 'take') {
+        if (action === 'allocate') {
           assert.ok(free >= 2.5 * reserve && space.allocatedBytes === 0)
-          if (fails) space.tookNot(nowMs)
-          else space.took()
+          if (fails) space.noteAllocationFailed(nowMs)
+          else space.noteAllocated()
         }
-        if (action === 'give up') {
+        if (action === 'release') {
           assert.ok(space.isFull && space.allocatedBytes === reserve)
-          space.gaveUp()
+          space.noteReleased()
         }
       }
       for (const { kind, free } of steps) {
         nowMs += 500
-        if (kind === 'met') space.met(nowMs)
+        if (kind === 'met') space.noteDiskFull(nowMs)
         else look(free, kind === 'fails')
         if (kind === 'met') assert.equal(space.isFull, true)
       }
