@@ -6,7 +6,7 @@
  * and the other replica must ask for them again.
  */
 import { ByteWriter } from '../base/bytes.ts'
-import type { Gathered } from '../storage/partitions/partition-pass.ts'
+import type { RecordCollector } from '../storage/partitions/partition-pass.ts'
 import type { RecordHasher } from '../storage/partitions/record-hasher.ts'
 import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../storage/record.ts'
 import { compareRecordKey } from '../storage/tables/sstable.ts'
@@ -18,7 +18,7 @@ const entryBytes = 16
 
 type LeafKey = { readonly bucketId: number; readonly key: Uint8Array; readonly low: number; readonly high: number }
 
-export class LeafKeys implements Gathered {
+export class LeafKeys implements RecordCollector {
   readonly #recordHasher: RecordHasher
   readonly #leaves: readonly number[]
   /** Keys by leaf, in the order of the question. */
@@ -45,7 +45,7 @@ export class LeafKeys implements Gathered {
     const key = u8.slice(keyStart, keyStart + recordKeyBytes(u8, at))
     keys.push({ bucketId: recordBucket(i32, at), key, low, high })
     this.#bytes += entryBytes + key.length
-    while (this.#bytes > keysBytesMax && this.#keys.size > 1) this.#giveUpLast()
+    while (this.#bytes > keysBytesMax && this.#keys.size > 1) this.#dropLastLeaf()
   }
 
   remove(u8: Uint8Array, i32: Int32Array, at: number): void {
@@ -59,7 +59,7 @@ export class LeafKeys implements Gathered {
     keys.splice(position, 1)
   }
 
-  #giveUpLast(): void {
+  #dropLastLeaf(): void {
     const [leaf, keys] = [...this.#keys].at(-1)!
     this.#keys.delete(leaf)
     for (const { key } of keys) this.#bytes -= entryBytes + key.length

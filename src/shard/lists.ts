@@ -154,7 +154,7 @@ export class Lists {
     if (this.#unanswered === 0) return
     for (let visits = 0; visits < visitsMax && this.#queue.length > 0; ) visits += this.#answer(this.#queue.shift()!)
     this.#orders.step(this.#options.monotonicMs())
-    if (this.#queue.length > 0 || this.#orders.isMaking) this.#options.resumed()
+    if (this.#queue.length > 0 || this.#orders.isBuilding) this.#options.resumed()
   }
 
   /** Drops unused key orders and reports the memory of the others to the store. */

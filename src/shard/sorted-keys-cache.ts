@@ -18,7 +18,7 @@ const passEntriesMax = 8192
 /** Hash table entries processed per slice, in about half a millisecond. */
 const sliceEntries = 512
 
-type Making = { readonly order: SortedKeys; readonly waiting: (() => void)[] }
+type Build = { readonly order: SortedKeys; readonly waiting: (() => void)[] }
 
 export class SortedKeysCache {
   readonly #arena: Arena
@@ -27,7 +27,7 @@ export class SortedKeysCache {
   /** Finished orders by partition, least recently used first. */
   readonly #made = new Map<number, { readonly order: SortedKeys; readonly usedMs: number }>()
   /** Orders that lists wait for. The first one is under construction. */
-  readonly #wanted: Making[] = []
+  readonly #wanted: Build[] = []
 
   constructor(arena: Arena, index: HashIndex, bytesMax: number) {
     this.#arena = arena
@@ -43,7 +43,7 @@ export class SortedKeysCache {
   }
 
   /** Whether a list waits for an order. */
-  get isMaking(): boolean {
+  get isBuilding(): boolean {
     return this.#wanted.length > 0
   }
 
@@ -88,7 +88,7 @@ export class SortedKeysCache {
     this.#made.delete(order.partition)
     order.fill(sliceEntries)
     this.#keepWithin(order)
-    if (!order.isMade) return
+    if (!order.isBuilt) return
     this.#wanted.shift()
     this.#made.set(order.partition, { order, usedMs: nowMs })
     for (const done of waiting) done()

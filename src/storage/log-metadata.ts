@@ -49,7 +49,7 @@ export function segmentHead(
   const { shard, shards } = store.options
   const { segmentBytes } = store.arena
   const { dotSets, dropped } = store.partitions
-  actors.defineForGood()
+  actors.definePermanently()
   // Actors of earlier runs create no more dots. After very many unclean stops, the oldest are left
   // out.
   const actorsKept = Math.floor(counterEntriesMax(segmentBytes) / Limits.partitions)

@@ -38,7 +38,7 @@ export function isPurgeable(u8: Uint8Array, i32: Int32Array, at: number, stable:
     return counterOf(vector, simpleActor(u8, at)) >= simpleCounter(u8, i32, at)
   }
   const set = decodeRecord(u8, i32, at, withoutValues)
-  return descends(vector, set.vector) && isOver(purgeConditionOfSet(set), stable)
+  return descends(vector, set.vector) && isMet(purgeConditionOfSet(set), stable)
 }
 
 /**
@@ -49,10 +49,10 @@ export function isPurgeable(u8: Uint8Array, i32: Int32Array, at: number, stable:
  */
 export function isLeftOut(u8: Uint8Array, i32: Int32Array, at: number, stable: Stable): boolean {
   if ((u8[at + 12]! & RecordFlag.simple) !== 0) return isPurgeable(u8, i32, at, stable)
-  return stable.vector.length > 0 && isOver(purgeConditionOf(u8, i32, at), stable)
+  return stable.vector.length > 0 && isMet(purgeConditionOf(u8, i32, at), stable)
 }
 
-function isOver(condition: PurgeCondition | undefined, { vector, expiredBeforeMs }: Stable): boolean {
+function isMet(condition: PurgeCondition | undefined, { vector, expiredBeforeMs }: Stable): boolean {
   if (condition === undefined || !descends(vector, condition.vector)) return false
   return condition.expiresAtMs === 0 || condition.expiresAtMs < expiredBeforeMs
 }

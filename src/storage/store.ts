@@ -352,7 +352,7 @@ export class Store {
     this.actor = this.actors.adopt(this.options.actor)
     // A new actor is written in the head of the segment that this run opens before its first
     // record.
-    this.actors.defineForGood()
+    this.actors.definePermanently()
     this.partitions.dotSets.adopt(this.actor)
   }
 

@@ -75,7 +75,9 @@ export const bugs: readonly Bug[] = [
   {
     name: 'compacts through damaged blocks',
     plant: () =>
-      wrap(CompactionScheduler, 'pick', (original, scene, ...rest) => original({ ...scene, walls: [] }, ...rest)),
+      wrap(CompactionScheduler, 'pick', (original, scene, ...rest) =>
+        original({ ...scene, damagedRanges: [] }, ...rest),
+      ),
     test: {
       file: 'test/storage/tables/table-damage.test.ts',
       name: 'Tables: a damaged block does not stop flushes, compactions of newer runs, or access to other keys',

@@ -13,7 +13,16 @@ import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import { PeerCalls } from '../../src/replication/replica/peer-calls.ts'
 import { ReplicaServer } from '../../src/replication/replica/replica-server.ts'
 import type { Bug } from './bug.ts'
-import { allFaults, bucketsTest, clusterSimTest, exchangesTest, fallbacks, hintStoreTest, ledgerTest, regression } from './catchers.ts'
+import {
+  allFaults,
+  bucketsTest,
+  clusterSimTest,
+  exchangesTest,
+  fallbacks,
+  hintStoreTest,
+  ledgerTest,
+  regression,
+} from './catchers.ts'
 import { during, overriding, stubIf, withOptions, wrap } from './inject.ts'
 
 const restoredDisks = (name: string) => ({

@@ -162,7 +162,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'trusts a cache frame that was displaced during the read',
-    plant: () => wrap(SharedCache, 'isStill', () => true),
+    plant: () => wrap(SharedCache, 'isUnchanged', () => true),
     test: {
       file: 'test/storage/memory/shared-cache.test.ts',
       name: 'SharedCache never returns torn or wrong pieces to concurrent threads',

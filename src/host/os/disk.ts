@@ -373,7 +373,7 @@ class HostFile implements DiskFile {
   #failure: SunwiseError | undefined
   #isClosed = false
   /** Pool operations that use the descriptor. */
-  #underWay = 0
+  #inFlight = 0
   /** Bytes written since the last sync began. */
   #unsyncedBytes = 0
 
@@ -412,11 +412,11 @@ class HostFile implements DiskFile {
   read(buffer: Uint8Array, start: number, end: number, at: number, done: ReadDone): void {
     this.#checkRange(buffer, start, end, at)
     this.#disk.counters.reads++
-    this.#underWay++
+    this.#inFlight++
     let next = start
     const finish = (error: SunwiseError | undefined): void => {
       this.#disk.counters.readBytes += next - start
-      this.#cameBack()
+      this.#noteCompleted()
       done(error, next - start)
     }
     const more = (): void => {
@@ -455,13 +455,13 @@ class HostFile implements DiskFile {
     if (this.#failure !== undefined) return done(this.#failure)
     const { counters } = this.#disk
     counters.writes++
-    this.#underWay++
+    this.#inFlight++
     let next = start
     const finish = (cause: unknown): void => {
       counters.writtenBytes += next - start
       this.#unsyncedBytes += next - start
       const error = cause === undefined ? undefined : this.#noteWrite(cause)
-      this.#cameBack()
+      this.#noteCompleted()
       done(error)
     }
     const more = (): void => {
@@ -514,7 +514,7 @@ class HostFile implements DiskFile {
       syncPolicy.add(durationMs - (runDelayMs() - delayedMs), true)
       return done(this.#failure)
     }
-    this.#underWay++
+    this.#inFlight++
     fdatasync(this.#descriptor, (cause) => {
       if (isSmall) {
         const durationMs = performance.now() - startMs
@@ -522,7 +522,7 @@ class HostFile implements DiskFile {
         syncPolicy.add(durationMs, false)
       }
       if (cause !== null) this.#noteSync(cause)
-      this.#cameBack()
+      this.#noteCompleted()
       // The kernel reports a lost page only once. If another sync of this file got the error,
       // success here means nothing.
       done(this.#failure)
@@ -532,7 +532,7 @@ class HostFile implements DiskFile {
   close(): void {
     if (this.#isClosed) return
     this.#isClosed = true
-    if (this.#underWay > 0) return
+    if (this.#inFlight > 0) return
     try {
       closeSync(this.#descriptor)
     } catch (error) {
@@ -550,9 +550,9 @@ class HostFile implements DiskFile {
   }
 
   /** Ends a pool operation. The last one after `close` closes the descriptor. */
-  #cameBack(): void {
-    this.#underWay--
-    if (this.#isClosed && this.#underWay === 0) closeQuietly(this.#descriptor)
+  #noteCompleted(): void {
+    this.#inFlight--
+    if (this.#isClosed && this.#inFlight === 0) closeQuietly(this.#descriptor)
   }
 
   #noteWrite(cause: unknown): SunwiseError {

@@ -91,7 +91,7 @@ export class LogActors implements ActorTable {
   }
 
   /** The log defines all actors, even if the open group is dropped. */
-  defineForGood(): void {
+  definePermanently(): void {
     this.#defined = this.#count
     this.#safe = this.#count
   }

@@ -322,7 +322,7 @@ export class HashIndex {
     Atomics.store(this.#partitions, header + 1, fresh)
     Atomics.add(this.#partitions, header, 1)
     this.#partitions[spareHeader + 1] = 0
-    this.#giveBack(packed, old)
+    this.#releaseChunks(packed, old)
   }
 
   /**
@@ -338,7 +338,7 @@ export class HashIndex {
           const address = view[word]! >>> 0
           if (address === 0 || this.#insert(Limits.partitions, view[word - 7]!, address)) continue
           const packed = this.#partitions[spareHeader + 1]!
-          if (packed !== 0) this.#giveBack(packed, this.#chunksOf(packed))
+          if (packed !== 0) this.#releaseChunks(packed, this.#chunksOf(packed))
           this.#partitions[spareHeader + 1] = 0
           return false
         }
@@ -358,7 +358,7 @@ export class HashIndex {
   }
 
   /** Frees chunks that readers can no longer find, and clears them for their next use. */
-  #giveBack(packed: number, chunks: readonly number[]): void {
+  #releaseChunks(packed: number, chunks: readonly number[]): void {
     for (const chunk of chunks) {
       const view = this.#chunks[chunk >>> chunkSlabBits]!
       const base = (chunk & chunkSlabMask) * chunkWords

@@ -124,14 +124,14 @@ export class MemtableReader {
         const bytes = this.#recordBytes
         const fits = bytes <= i32.length << 2
         if (fits) copyWords(this.#arena.i32[slab]!, this.#recordWord, i32, 0, bytes >>> 2)
-        if (this.#isStill(partition)) {
+        if (this.#isUnchanged(partition)) {
           if (fits) return bytes
           this.neededBytes = bytes
           return ReadResult.tooSmall
         }
       } else if (slab === ReadResult.unavailable) {
         return slab
-      } else if (slab === ReadResult.absent && this.#isStill(partition)) {
+      } else if (slab === ReadResult.absent && this.#isUnchanged(partition)) {
         return ReadResult.absent
       }
       this.retries++
@@ -183,10 +183,10 @@ export class MemtableReader {
             result = bytes
           }
         }
-        if (this.#isStill(partition)) return result
+        if (this.#isUnchanged(partition)) return result
       } else if (slab === ReadResult.unavailable) {
         return slab
-      } else if (slab === ReadResult.absent && this.#isStill(partition)) {
+      } else if (slab === ReadResult.absent && this.#isUnchanged(partition)) {
         return ReadResult.absent
       }
       this.retries++
@@ -211,7 +211,7 @@ export class MemtableReader {
       if (slab === ReadResult.unavailable) return false
       BUG: if (plantedBug === 'drops overwritten keys from tables') return slab >= 0
       const isTombstone = slab >= 0 && (this.#arena.i32[slab]![this.#recordWord + 3]! & RecordFlag.tombstone) !== 0
-      if (slab !== ReadResult.contended && this.#isStill(partition)) return isTombstone
+      if (slab !== ReadResult.contended && this.#isUnchanged(partition)) return isTombstone
       this.retries++
     }
     return false
@@ -336,7 +336,7 @@ export class MemtableReader {
    * Whether all stamps are the same as in the probe. What was read since is then consistent, and
    * was current at some moment.
    */
-  #isStill(partition: number): boolean {
+  #isUnchanged(partition: number): boolean {
     BUG: if (plantedBug === 'does not check the generation after its copy') this.#segment = -1
     BUG: if (plantedBug === 'does not check the structure version after its probe')
       this.#structureVersion = this.#partitions[partition * 4]!

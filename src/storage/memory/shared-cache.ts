@@ -82,7 +82,7 @@ export class SharedCache {
   #stampWord = 0
   #stamp = 0
 
-  /** The piece that the last `find` found. Copy what you need, then check `isStill`. */
+  /** The piece that the last `find` found. Copy what you need, then check `isUnchanged`. */
   u8: Uint8Array
   i32: Int32Array
   start = 0
@@ -136,7 +136,7 @@ export class SharedCache {
 
   /**
    * Looks for a piece. If it returns true, the piece is at `start` of `u8` and `i32`. Check
-   * `isStill` after reading it.
+   * `isUnchanged` after reading it.
    */
   find(namespace: number, piece: number): boolean {
     const sets = this.#sets
@@ -170,7 +170,7 @@ export class SharedCache {
   }
 
   /** Whether the data read since the last `find` is complete and belongs to that piece. */
-  isStill(): boolean {
+  isUnchanged(): boolean {
     return Atomics.add(this.#sets, this.#stampWord, 0) === this.#stamp
   }
 
@@ -185,7 +185,7 @@ export class SharedCache {
         frame === 0 ? this.find(namespace, piece) : this.find(namespace | restNamespace, piece | (frame << pieceBits))
       if (!isThere) return false
       copyWords(this.i32, this.start >>> 2, target, from, Math.min(frameWords, words - from))
-      if (!this.isStill()) return false
+      if (!this.isUnchanged()) return false
     }
     return true
   }

@@ -72,7 +72,7 @@ export class SortedKeys {
   }
 
   /** Whether the pass is complete, so that no key of the range is missing. */
-  get isMade(): boolean {
+  get isBuilt(): boolean {
     return this.#share >= 1
   }
 

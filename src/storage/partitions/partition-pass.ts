@@ -25,7 +25,7 @@ import { compareRecordKey } from '../tables/sstable.ts'
 import type { Tables } from '../tables/tables.ts'
 
 /** Collects the records of a pass. The buffers of a record are valid only during the call. */
-export type Gathered = {
+export type RecordCollector = {
   /** Discards everything, because the pass restarts. */
   clear(): void
   add(u8: Uint8Array, i32: Int32Array, at: number): void
@@ -51,7 +51,7 @@ const bytesPerCostBits = 7
 
 export class PartitionPass {
   readonly partition: number
-  readonly gathered: Gathered
+  readonly gathered: RecordCollector
   readonly #source: PassSource
   readonly #hash: KeyHash
   /** Hashes below this are visited in memory. */
@@ -64,7 +64,7 @@ export class PartitionPass {
   #tablesVersion = -1
   #left = 0
 
-  constructor(source: PassSource, partition: number, gathered: Gathered) {
+  constructor(source: PassSource, partition: number, gathered: RecordCollector) {
     this.#source = source
     this.#hash = new KeyHash(source.options.hashSeed)
     this.partition = partition

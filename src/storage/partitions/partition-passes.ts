@@ -8,7 +8,7 @@
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
-import { type Gathered, PartitionPass, type PassSource } from './partition-pass.ts'
+import { PartitionPass, type PassSource, type RecordCollector } from './partition-pass.ts'
 
 /**
  * Records per slice, which takes a fraction of a millisecond. On a slow disk a slice is limited to
@@ -42,7 +42,7 @@ export class PartitionPasses {
    * Creates a pass that is notified of changes until `leave`. The caller advances it with
    * `stepAside`.
    */
-  follow(partition: number, gathered: Gathered): PartitionPass {
+  follow(partition: number, gathered: RecordCollector): PartitionPass {
     const pass = new PartitionPass(this.#source, partition, gathered)
     this.#followed[partition] = [...(this.#followed[partition] ?? []), pass]
     return pass
@@ -52,7 +52,7 @@ export class PartitionPasses {
    * Like `follow`, but queues the pass, for `advance` to continue. After an error it is no longer
    * followed.
    */
-  begin(partition: number, gathered: Gathered, done: Done): PartitionPass {
+  begin(partition: number, gathered: RecordCollector, done: Done): PartitionPass {
     const pass = this.follow(partition, gathered)
     this.#wanted.push({ pass, done })
     return pass
@@ -81,11 +81,11 @@ export class PartitionPasses {
    * now. `isGone` is 1 for each segment that they are in.
    */
   flushed(partition: number, position: number, isGone: Uint8Array): void {
-    const underWay = this.#followed[partition]?.filter(({ isThrough }) => !isThrough) ?? []
-    if (underWay.length === 0) return
+    const inFlight = this.#followed[partition]?.filter(({ isThrough }) => !isThrough) ?? []
+    if (inFlight.length === 0) return
     const { arena, index } = this.#source
     index.visitChunk(partition, position, (address, hash) => {
-      if (isGone[arena.segmentOfAddress(address)] === 1) for (const pass of underWay) pass.flushed(hash, address)
+      if (isGone[arena.segmentOfAddress(address)] === 1) for (const pass of inFlight) pass.flushed(hash, address)
     })
   }
 

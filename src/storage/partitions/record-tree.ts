@@ -7,11 +7,11 @@
 import { HashTree } from '../../versions/hash-tree.ts'
 import type { Stable } from '../../versions/stability.ts'
 import { isLeftOut, purgeConditionOf } from '../purgeable.ts'
-import type { Gathered } from './partition-pass.ts'
+import type { RecordCollector } from './partition-pass.ts'
 import { PurgeList } from './purge-list.ts'
 import type { RecordHasher } from './record-hasher.ts'
 
-export class RecordTree implements Gathered {
+export class RecordTree implements RecordCollector {
   readonly #recordHasher: RecordHasher
   #stable: Stable
   #purgeList = new PurgeList()

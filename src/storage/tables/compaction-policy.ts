@@ -201,7 +201,7 @@ type Candidate = {
 }
 
 /** Figures that the policy derives from the stats of a table. */
-type Weighing = {
+type TableScore = {
   readonly stats: TableStats
   /** Average size of a record. */
   readonly recordBytes: number
@@ -228,7 +228,7 @@ export function pickCompaction(
   state: CompactionState,
   parameters: CompactionParameters = compactionDefaults,
 ): Compaction | undefined {
-  return new Picking(rows, stats, state, parameters).pick()
+  return new CompactionPicker(rows, stats, state, parameters).pick()
 }
 
 /**
@@ -257,12 +257,12 @@ export function fullCompaction(
 }
 
 /** The state of one call of `pickCompaction`. */
-class Picking {
+class CompactionPicker {
   readonly #rows: TableManifest
   readonly #stats: StatsById
   readonly #state: CompactionState
   readonly #parameters: CompactionParameters
-  readonly #weighings = new Map<string, Weighing>()
+  readonly #scores = new Map<string, TableScore>()
   readonly #rowBytes: ReadonlyMap<string, number>
 
   constructor(rows: TableManifest, stats: StatsById, state: CompactionState, parameters: CompactionParameters) {
@@ -329,7 +329,7 @@ class Picking {
     let all = 0
     let dead = this.#hiddenBytes(stack, partition)
     for (const [index, row] of stack.entries()) {
-      const { stats, deadPerByte, retiredShare } = this.#weigh(row)
+      const { stats, deadPerByte, retiredShare } = this.#scoreOf(row)
       const bytes = partitionBytes(stats, partition)
       all += bytes
       dead += bytes * retiredShare
@@ -345,7 +345,7 @@ class Picking {
     let bytes = 0
     let records = 0
     for (const row of rows) {
-      const { stats, recordBytes } = this.#weigh(row)
+      const { stats, recordBytes } = this.#scoreOf(row)
       const rowBytes = partitionBytes(stats, partition)
       bytes += rowBytes
       records += rowBytes / recordBytes
@@ -357,11 +357,11 @@ class Picking {
     const { idleDeadShareMax, idleYoungShare } = this.#parameters
     if (this.#isDead(stack, partition, idleDeadShareMax * ease)) return whole(stack, 'settle')
     const last = stack.length - 1
-    if (stack.some((row, index) => index < last && !this.#weigh(row).stats.isComplete)) return whole(stack, 'settle')
+    if (stack.some((row, index) => index < last && !this.#scoreOf(row).stats.isComplete)) return whole(stack, 'settle')
     let oldest = 0
     let newerBytes = 0
     for (const [index, row] of stack.entries()) {
-      const bytes = partitionBytes(this.#weigh(row).stats, partition)
+      const bytes = partitionBytes(this.#scoreOf(row).stats, partition)
       if (index > 0 && newerBytes >= bytes * idleYoungShare * ease) oldest = index
       newerBytes += bytes
     }
@@ -373,7 +373,7 @@ class Picking {
   #rewriting(stack: readonly TableRow[], isJoining: boolean): Candidate | undefined {
     const { rewriteShare, joinShare } = this.#parameters
     for (const [index, row] of stack.entries()) {
-      const { isWasteful, removableShare, retiredShare } = this.#weigh(row)
+      const { isWasteful, removableShare, retiredShare } = this.#scoreOf(row)
       const mayRemove = index === stack.length - 1 && this.#state.resting?.has(row.tableId) !== true
       const share = retiredShare + (mayRemove ? removableShare : 0)
       const isStale = share > 0 && share >= rewriteShare * (isJoining ? joinShare : 1)
@@ -396,7 +396,7 @@ class Picking {
     const take = (at: number, taken: Candidate): boolean => {
       const stack = this.#rows.rowsOf(at)
       const window = stack.slice(taken.newest, taken.oldest + 1)
-      const added = window.reduce((sum, row) => sum + partitionBytes(this.#weigh(row).stats, at), 0)
+      const added = window.reduce((sum, row) => sum + partitionBytes(this.#scoreOf(row).stats, at), 0)
       const hidden = this.#hiddenBytes(window, at)
       const { sliceBytesMax, outputBytesMax } = this.#parameters
       const isTooMuch = bytes + added > sliceBytesMax || bytes + added - hiddenBytes - hidden > outputBytesMax
@@ -507,16 +507,16 @@ class Picking {
     }
   }
 
-  #weigh(row: TableRow): Weighing {
-    let weighing = this.#weighings.get(row.tableId)
-    if (weighing === undefined) {
-      weighing = this.#computeWeighing(statsOf(this.#stats, row))
-      this.#weighings.set(row.tableId, weighing)
+  #scoreOf(row: TableRow): TableScore {
+    let score = this.#scores.get(row.tableId)
+    if (score === undefined) {
+      score = this.#computeScore(statsOf(this.#stats, row))
+      this.#scores.set(row.tableId, score)
     }
-    return weighing
+    return score
   }
 
-  #computeWeighing(stats: TableStats): Weighing {
+  #computeScore(stats: TableStats): TableScore {
     const { firstPartition, endPartition } = this.#rows
     const { released, nowMs } = this.#state
     const expired = expiredRecords(stats, nowMs)

@@ -61,7 +61,7 @@ export type CompactionCandidates = {
   readonly rows: TableManifest
   readonly stats: StatsById
   /** Ranges with damaged tables, which compactions must not cross. */
-  readonly walls: readonly BusyRange[]
+  readonly damagedRanges: readonly BusyRange[]
   /** How far compaction is behind. 0: it keeps up. 1: writers must wait. */
   readonly debt: number
 }
@@ -79,7 +79,7 @@ const fullDisk = { deadShareMax: 0.05, idleDeadShareMax: 0.02, rewriteShare: 0.0
 const sliceSpaceShare = 1 / 4
 /** On a full disk, a compaction that frees little may use this share of the free space. */
 const lowYieldSpaceShare = 1 / 4
-const debtMuch = 0.5
+const debtHigh = 0.5
 const picksPerStep = 8
 /** Maximum number of ranges remembered as too large. With more, compaction waits for space. */
 const tooLargeMax = 64
@@ -97,7 +97,7 @@ const sliceBytesFloor = 256 * 1024
 export class CompactionScheduler {
   readonly #options: CompactionSchedulerOptions
   /** Running compactions. No two overlap in both partitions and age, so they may end in any order. */
-  readonly #underWay = new Set<Compaction>()
+  readonly #inFlight = new Set<Compaction>()
   #lastFlushMs = Number.NEGATIVE_INFINITY
   #nextPickMs = 0
   #retryAtMs = 0
@@ -138,7 +138,7 @@ export class CompactionScheduler {
   }
 
   get isIdle(): boolean {
-    return this.#underWay.size === 0
+    return this.#inFlight.size === 0
   }
 
   /**
@@ -196,7 +196,7 @@ export class CompactionScheduler {
     if (this.isIdle) return true
     // When disk space is low, only one compaction runs. A `salvage` compaction covers all tables of its
     // partitions.
-    if (isLowOnSpace || isFull || [...this.#underWay].some(({ reason }) => reason === 'salvage')) return false
+    if (isLowOnSpace || isFull || [...this.#inFlight].some(({ reason }) => reason === 'salvage')) return false
     return (this.#options.idleThreads?.() ?? 0) > 0
   }
 
@@ -231,7 +231,7 @@ export class CompactionScheduler {
     if (!this.#mayHaveWork && monotonicMs < this.#nextPickMs) return undefined
     this.#mayHaveWork = false
     this.#nextPickMs = monotonicMs + picksEveryMs
-    const { rows, stats, walls, debt } = candidates
+    const { rows, stats, damagedRanges, debt } = candidates
     const [isDiskFull, isLowOnSpace] = [this.#isDiskFull, this.#isLowOnSpace]
     const parameters = this.#parameters(freeBytes)
     this.#beganMs = Math.min(this.#beganMs, epochMs)
@@ -239,13 +239,13 @@ export class CompactionScheduler {
     this.#overLimit = this.#overLimit.filter(
       ({ compaction, againAtMs }) => monotonicMs < againAtMs && compaction.inputs.every((row) => isPresent(row, rows)),
     )
-    const claimed = [...this.#underWay, ...this.#overLimit.map(({ compaction }) => compaction)].map((compaction) => ({
+    const claimed = [...this.#inFlight, ...this.#overLimit.map(({ compaction }) => compaction)].map((compaction) => ({
       ...compaction,
       newestSequence: compaction.outputSequence,
     }))
-    BUG: if (plantedBug === 'compacts the inputs of a running compaction') claimed.splice(0, this.#underWay.size)
+    BUG: if (plantedBug === 'compacts the inputs of a running compaction') claimed.splice(0, this.#inFlight.size)
     for (let picks = 0; picks < picksPerStep && this.#tooLarge.length < tooLargeMax; picks++) {
-      const busy = [...walls, ...this.#tooLarge, ...claimed]
+      const busy = [...damagedRanges, ...this.#tooLarge, ...claimed]
       const picked = pickCompaction(rows, stats, { ...state, busy }, parameters)
       if (picked === undefined) return undefined
       const isFreeing =
@@ -257,7 +257,7 @@ export class CompactionScheduler {
         return picked
       }
       // Count a lack of space only if the disk is full or compaction is far behind.
-      if (!this.#failedForSpace && (isDiskFull || debt > debtMuch)) this.spaceShortages++
+      if (!this.#failedForSpace && (isDiskFull || debt > debtHigh)) this.spaceShortages++
       this.#failedForSpace = true
       this.#tooLarge.push(picked)
     }
@@ -282,7 +282,7 @@ export class CompactionScheduler {
   }
 
   #parameters(freeBytes: number): typeof compactionDefaults {
-    const takenBytes = [...this.#underWay].reduce((sum, { inputBytes }) => sum + inputBytes, 0)
+    const takenBytes = [...this.#inFlight].reduce((sum, { inputBytes }) => sum + inputBytes, 0)
     const leftBytes = Math.max(0, freeBytes - takenBytes)
     const outputBytesMax = Math.min(compactionDefaults.outputBytesMax, leftBytes * sliceSpaceShare)
     // On a full disk even small compactions help.
@@ -302,7 +302,7 @@ export class CompactionScheduler {
   }
 
   begin(compaction: Compaction): void {
-    this.#underWay.add(compaction)
+    this.#inFlight.add(compaction)
     this.#show()
   }
 
@@ -327,13 +327,13 @@ export class CompactionScheduler {
       if (gainedLittle) this.#resting.set(tableId, monotonicMs + restingMs)
       this.#writtenMs.set(tableId, gainedLittle ? Number.POSITIVE_INFINITY : beganEpochMs)
     }
-    this.#underWay.delete(compaction)
+    this.#inFlight.delete(compaction)
     this.#show()
   }
 
   /** Notes that a compaction has failed. */
   failed(compaction: Compaction, { code }: SunwiseError, monotonicMs: number): void {
-    this.#underWay.delete(compaction)
+    this.#inFlight.delete(compaction)
     this.#show()
     this.#mayHaveWork = true
     if (code === 'CLOSED') return
@@ -358,7 +358,7 @@ export class CompactionScheduler {
   }
 
   #show(): void {
-    Atomics.store(this.#options.control, ControlWord.runningCompactions, this.#underWay.size)
+    Atomics.store(this.#options.control, ControlWord.runningCompactions, this.#inFlight.size)
   }
 }
 

@@ -252,14 +252,14 @@ export class SegmentScanner {
       if (end - from > 1) this.#settle(from, end)
       from = end
     }
-    this.#dropDoubles()
+    this.#dropDuplicates()
   }
 
   /**
    * Removes duplicates. A split clears moved entries only after it has incremented the version. A
    * scan in between sees them twice.
    */
-  #dropDoubles(): void {
+  #dropDuplicates(): void {
     let kept = 0
     let last = 0
     for (let position = 0; position < this.#count; position++) {

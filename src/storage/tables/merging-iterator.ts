@@ -178,7 +178,7 @@ export class MergingIterator {
       this.#show(this.#mergeDown(input))
       ;({ u8, i32, at } = this)
     } else {
-      this.#passOver()
+      this.#skip()
       if (input.actorIndices !== undefined) {
         this.#copyOwn(u8, i32, at)
         translateActors(this.#own, this.#ownWords, 0, input.actorIndices)
@@ -200,7 +200,7 @@ export class MergingIterator {
       if (!isKept) this.counts.droppedTombstones++
       return isKept
     }
-    if (u8[at + 12]! & RecordFlag.expiry && this.#mayBeOver(u8, i32, at)) {
+    if (u8[at + 12]! & RecordFlag.expiry && this.#mayBeExpired(u8, i32, at)) {
       const set = decodeRecord(u8, i32, at)
       const after = expire(set, nowMs, graceMs)
       if (after !== set) {
@@ -216,7 +216,7 @@ export class MergingIterator {
     return true
   }
 
-  #mayBeOver(u8: Uint8Array, i32: Int32Array, at: number): boolean {
+  #mayBeExpired(u8: Uint8Array, i32: Int32Array, at: number): boolean {
     if ((u8[at + 12]! & RecordFlag.simple) === 0) return true
     if (u8[at + 12]! & RecordFlag.tombstone) return false
     return simpleExpiry(u8, i32, at) + this.#options.graceMs <= this.#options.nowMs
@@ -229,7 +229,7 @@ export class MergingIterator {
   }
 
   /** Moves all other inputs past the first input's key. */
-  #passOver(): void {
+  #skip(): void {
     while (this.#isShared()) {
       this.counts.superseded++
       this.#advanceSecond()

@@ -51,7 +51,7 @@ export class Scrubber {
       // Ignore the result if the table was removed meanwhile: its missing file is not damage.
       if (isClosed() || open.get(text) !== table) return
       if (!table.isReadable) return health.stays(text)
-      if (error !== undefined && error.code !== 'DISK_FAILED') return health.putOff(text, nowMs)
+      if (error !== undefined && error.code !== 'DISK_FAILED') return health.postpone(text, nowMs)
       this.bytesChecked += fileBytes
       const damage =
         error === undefined

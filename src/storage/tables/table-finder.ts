@@ -282,7 +282,7 @@ export class TableFinder {
     BUG: if (plantedBug === 'truncates a cached record') bytes = Math.min(bytes, this.#buffer.length)
     this.#ensureCapacity(bytes)
     copyWords(cache.i32, from >>> 2, this.#words, 0, bytes >>> 2)
-    if (!cache.isStill()) return false
+    if (!cache.isUnchanged()) return false
     this.u8 = this.#buffer
     this.i32 = this.#words
     this.at = 0
@@ -332,14 +332,14 @@ export class TableFinder {
     const payload = start + blockHeaderBytes
     const blockBytes = i32[(start >>> 2) + 1]!
     if (blockBytes > blocks.frameBytes) {
-      return blocks.isStill()
+      return blocks.isUnchanged()
         ? this.#findInLarge(opening, block, blockBytes, bucketId, key, keyStart, keyBytes)
         : undefined
     }
     const end = start + blockBytes
     const at = findInBlock(u8, i32, payload, end, blockRecords(i32, start), bucketId, key, keyStart, keyBytes)
     if (at < 0) {
-      if (!blocks.isStill()) return undefined
+      if (!blocks.isUnchanged()) return undefined
       this.blockHits++
       return false
     }

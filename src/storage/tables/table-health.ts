@@ -154,7 +154,7 @@ export class TableHealth {
   }
 
   /** Postpones a check that could not start. */
-  putOff(tableId: string, nowMs: number): void {
+  postpone(tableId: string, nowMs: number): void {
     this.#suspects.delete(tableId)
     if (this.#failed.has(tableId)) this.#failed.set(tableId, nowMs + secondTryMs)
     if (this.#nextScrubMs !== undefined) this.#nextScrubMs = Math.max(this.#nextScrubMs, nowMs + 1000)
@@ -191,7 +191,7 @@ export class TableHealth {
   }
 
   /** Returns the ranges in which compactions may only use tables newer than the damaged one. */
-  walls(rows: TableManifest): BusyRange[] {
+  damagedRanges(rows: TableManifest): BusyRange[] {
     if (this.#damage.size === 0) return []
     return rows.rows.flatMap((row) =>
       this.damageOf(row.tableId).flatMap((damage) => {

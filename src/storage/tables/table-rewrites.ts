@@ -77,7 +77,7 @@ export class TableRewrites {
   /** Returns the partitions with known damage in one of their tables. */
   damagedPartitions(): number[] {
     const { health, rows } = this.#options
-    return [...new Set(health.walls(rows()).flatMap(partitionsOf))]
+    return [...new Set(health.damagedRanges(rows()).flatMap(partitionsOf))]
   }
 
   /**

@@ -399,8 +399,8 @@ export class Tables {
       if (this.#schedule.isIdle) this.#compact(whole, monotonicMs, epochMs, removalMs)
       return
     }
-    const walls = this.#health.walls(this.#rows)
-    const candidates = { rows: this.#rows, stats: this.#stats, walls, debt: this.#debt }
+    const damagedRanges = this.#health.damagedRanges(this.#rows)
+    const candidates = { rows: this.#rows, stats: this.#stats, damagedRanges, debt: this.#debt }
     const picked = this.#schedule.pick(candidates, monotonicMs, epochMs, diskState, removalMs)
     if (picked !== undefined) this.#compact(picked, monotonicMs, epochMs, removalMs)
   }

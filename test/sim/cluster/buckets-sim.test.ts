@@ -3,6 +3,7 @@
  * the deletion, and none remains afterwards.
  */
 import assert from 'node:assert/strict'
+import { test } from 'node:test'
 import type { BucketProperties } from '../../../src/cluster/topology/buckets.ts'
 import type { TopologyChange } from '../../../src/cluster/topology/proposals.ts'
 import { changeMembers, deleteBucket, putBucket } from '../../../src/cluster/topology/transitions.ts'
@@ -12,7 +13,6 @@ import { ClusterSim, type ClusterSimOptions, idOf } from './cluster-sim.ts'
 import { Channel, tap } from './message-tap.ts'
 import { askForChange, SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
-import { test } from 'node:test'
 
 /** All in one partition. */
 const keys = Array.from({ length: 12 }, (_, index) => `{tag}key${index}`)

@@ -3,13 +3,13 @@
  * nodes must not rely on its answers.
  */
 import assert from 'node:assert/strict'
+import { test } from 'node:test'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { changeMembers, type MemberChange, type NewMember } from '../../../src/cluster/topology/transitions.ts'
 import { DotSet } from '../../../src/versions/dot-set.ts'
 import { acceptorOf, ClusterSim, type ClusterSimOptions, idOf } from './cluster-sim.ts'
 import { SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
-import { test } from 'node:test'
 
 /** Every 16th partition moves in the first batch. */
 const firstToMove = 16

@@ -49,7 +49,7 @@ function run({ memory, seed, stop }: CacheThreadInit): CacheReport {
     if (cache.find(namespace, piece)) {
       const { i32, start } = cache
       for (let index = 0; index < pieceWords; index++) copy[index] = i32[(start >>> 2) + index]!
-      if (!cache.isStill()) {
+      if (!cache.isUnchanged()) {
         torn++
         continue
       }

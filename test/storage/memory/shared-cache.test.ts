@@ -25,7 +25,7 @@ function insert(cache: SharedCache, namespace: number, piece: number, words = pi
 function holds(cache: SharedCache, namespace: number, piece: number, words = pieceWords): boolean {
   if (!cache.find(namespace, piece)) return false
   const found = cache.i32.slice(cache.start >>> 2, (cache.start >>> 2) + words)
-  assert.ok(cache.isStill())
+  assert.ok(cache.isUnchanged())
   assert.deepEqual(
     [...found],
     Array.from({ length: words }, (_, index) => wordOf(namespace, piece, index) | 0),

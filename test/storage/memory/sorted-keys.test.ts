@@ -123,7 +123,7 @@ test('SortedKeys lists all keys in order while keys are added, moved and removed
         if (keys.entries.has(id)) keys.remove(id)
       }
     }
-    while (!order.isMade) {
+    while (!order.isBuilt) {
       order.fill(random.between(1, 2000))
       change()
     }
@@ -149,7 +149,7 @@ test('A shortened SortedKeys reports its range, and the next one continues from 
   for (let orders = 0; ; orders++) {
     assert.ok(orders < 100, 'The iteration ends')
     const order = new SortedKeys(keys.arena, keys.index, partition, from)
-    while (!order.isMade) {
+    while (!order.isBuilt) {
       order.fill(500)
       while (order.leaves > 9) order.shorten()
     }

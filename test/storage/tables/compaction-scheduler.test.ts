@@ -57,7 +57,7 @@ class Scene {
   pick(): ReturnType<CompactionScheduler['pick']> {
     this.nowMs += pickMs
     assert.ok(this.schedule.look(this.nowMs, diskState))
-    const scene = { rows: this.rows, stats: this.stats, walls: [], debt: 0 }
+    const scene = { rows: this.rows, stats: this.stats, damagedRanges: [], debt: 0 }
     return this.schedule.pick(scene, this.nowMs, this.nowMs, diskState)
   }
 }

@@ -415,7 +415,7 @@ test('TableHealth: checks each table once per pass at the given rate, and suspec
   assert.equal(health.passes, 1)
   health.suspect('c')
   assert.equal(health.next(open, 200_000), 'c')
-  health.putOff('c', 200_000)
+  health.postpone('c', 200_000)
   assert.equal(health.next(open, 200_000), undefined)
   // An unreadable table is retried once.
   health.suspect('b')
