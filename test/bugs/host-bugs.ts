@@ -25,7 +25,7 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
-    name: 'does not pad the end of a ring',
+    name: 'does not pad the end of a ring buffer',
     hasSwitch: true,
     test: {
       file: 'test/base/ring-buffer.test.ts',

@@ -13,7 +13,7 @@
  *    It gets replicas that the walk has just placed, and that move in any case. They are passed on
  *    along a chain of nodes (an augmenting path, as in bipartite matching).
  * 4. Level: nodes below their share take replicas from the nodes furthest above theirs. At the end
- *    all are within one replica of their share, as far as zones allow. In a new cluster this evens out
+ *    all are within one replica of their share, as far as zones allow. At first this evens out
  *    the walk. Later it moves data to nodes that join.
  * 5. Order: the first node of a list coordinates. Lists are reordered so that each node is first in
  *    its share of them. This moves no data.

@@ -25,7 +25,7 @@
  *                still learn. This is how a cluster goes on after all its disks were copied
  *   force        an operator can create an epoch without the voters, if they are lost or barred.
  *                Its number is a million higher, so that no epoch that the voters still decide can
- *                be mistaken for its successor. Where the two topology logs meet, the forced one wins
+ *                be mistaken for its successor. Where the two logs meet, the forced one wins
  *
  * The object has no thread, clock, disk or socket of its own: `receive` and `tick` drive it, `send`
  * transmits its messages, `store` makes its state durable. Nothing is adopted, sent or answered

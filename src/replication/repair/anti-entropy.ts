@@ -5,7 +5,7 @@
  *
  *   this node                             peer
  *     both merge what either knows to be on all replicas (versions/stability.ts)
- *     root, then what differs below   ->  hashes of the children (versions/hash-tree.ts), and dot set
+ *     root, then what differs below   ->  child hashes (versions/hash-tree.ts), and dot set
  *     leaves that differ              ->  their keys, each with the digest of its dots
  *     for each differing key: merge the peer's versions here under that dot set, send the result
  *     at the end: join the peer's dot set, as it was before its tree was read

@@ -8,7 +8,7 @@
  *       |                 +---------------+         dropped                        |
  *       +--------------------------------------------------------------------------+
  *
- *   state     reads            its dot set counts   its data
+ *   state     reads            dot set counts     its data
  *   empty     no               no                 none, except hints
  *   filling   not in resync    not in resync      is completed from the other replicas
  *   whole     yes              yes                is compared with the other replicas in turn

@@ -10,7 +10,8 @@
  * dirty     A hint was dropped, or an exchange found more than it could repair. Only another
  *           exchange can settle this. Dirty pairs are compared first.
  *
- * Only a complete exchange that began after a pair became dirty clears the flag. So failed exchanges do no harm.
+ * Only a complete exchange that began after a pair became dirty clears the flag. So failed
+ * exchanges do no harm.
  *
  * Deterministic except for its clock. It has at most one entry for each partition and peer.
  */
@@ -46,8 +47,8 @@ type Entry = {
   sentIn: number
   keysRepaired: number
   /**
-   * Sequence numbers of the last missed write and of the last `markDirty`. 0: none since the last complete
-   * exchange.
+   * Sequence numbers of the last missed write and of the last `markDirty`. 0: none since the last
+   * complete exchange.
    */
   missed: number
   dirtiedAt: number
@@ -109,8 +110,8 @@ export class RepairTracker {
   }
 
   /**
-   * Moves a dirty pair behind the others, because the pair cannot be compared now. Removes it if `isKept`
-   * is false, because the pair no longer exists.
+   * Moves a dirty pair behind the others, because the pair cannot be compared now. Removes it if
+   * `isKept` is false, because the pair no longer exists.
    */
   postpone({ partition, peer }: DirtyPair, isKept: boolean): void {
     const name = nameOf(partition, peer)

@@ -31,7 +31,7 @@
  *      | (4) u8 count, count x { u32 low, u32 high } | (16) u64 ttlMs, 0: none
  *      | u64 expiresAtMs
  * 6 forwardReply
- *   12 u32 position of the written version among its siblings in the set (set-codec.ts: siblingIndexOf)
+ *   12 u32 index of the written version among its siblings (set-codec.ts: siblingIndexOf)
  *      0: it has no siblings
  *   20 failure | u8 flags: 1 set, 2 sloppy, 4 durable | u16 repaired | u16 replicas
  *      | u8 acks, each { u8 flags: 1 fallback, 2 durable; node } | (1) set

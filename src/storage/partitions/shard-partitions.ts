@@ -250,8 +250,8 @@ export class ShardPartitions {
   }
 
   /**
-   * Lets a compaction remove the damaged blocks of a partition. The catalog must list it for a resync.
-   * Call this again until the damage is gone. A table that cannot be opened or read needs
+   * Lets a compaction remove the damaged blocks of a partition. The catalog must list it for a
+   * resync. Call this again until the damage is gone. A table that cannot be opened or read needs
    * `mayDiscard`.
    */
   salvage(partition: number, mayDiscard = false): void {
@@ -262,7 +262,9 @@ export class ShardPartitions {
     if (!this.dotSets.isReset(partition)) this.salvageable.add(partition)
   }
 
-  /** Withdraws all permissions to salvage, because they may have been given without `mayDiscard`. */
+  /**
+   * Withdraws all permissions to salvage, because they may have been given without `mayDiscard`.
+   */
   noteUnreadable(): void {
     this.salvageable.clear()
   }
