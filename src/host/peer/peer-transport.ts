@@ -24,11 +24,11 @@ import { DnsResolver } from './dns-resolver.ts'
 import { protocolVersions } from './frame.ts'
 import type { HandshakeRefusal, Hello, Versions } from './handshake.ts'
 import { InboundConnection } from './inbound-connection.ts'
+import { OutboundConnection } from './outbound-connection.ts'
 import { formatPeerAddress, parsePeerAddress } from './peer-address.ts'
 import { PeerCertificates } from './peer-certificates.ts'
 import type { PeerContext } from './peer-context.ts'
 import { PeerCounters } from './peer-counters.ts'
-import { PeerLink } from './peer-link.ts'
 import { PeerSockets } from './peer-sockets.ts'
 import { PeerWarnings } from './peer-warnings.ts'
 
@@ -98,7 +98,7 @@ export class PeerTransport implements Network {
   readonly #options: PeerTransportOptions
   readonly #context: PeerContext
   /** Outgoing connections by address. */
-  readonly #links = { bulk: new Map<string, PeerLink>(), probe: new Map<string, PeerLink>() }
+  readonly #links = { bulk: new Map<string, OutboundConnection>(), probe: new Map<string, OutboundConnection>() }
   /**
    * Incoming connections: unidentified ones, oldest first, and identified ones by lane and node.
    */
@@ -310,7 +310,7 @@ export class PeerTransport implements Network {
       )
   }
 
-  #allLinks(): readonly PeerLink[] {
+  #allLinks(): readonly OutboundConnection[] {
     return [...this.#links.bulk.values(), ...this.#links.probe.values()]
   }
 
@@ -371,14 +371,14 @@ export class PeerTransport implements Network {
     return undefined
   }
 
-  #linkTo(address: string, lane: Lane): PeerLink | undefined {
+  #linkTo(address: string, lane: Lane): OutboundConnection | undefined {
     if (this.#isClosing) return undefined
     const links = this.#links[lane]
     const found = links.get(address)
     if (found !== undefined) return found
     if (parsePeerAddress(address) === undefined || (links.size >= linksMax[lane] && !this.#evictLink(lane)))
       return undefined
-    const link = new PeerLink(this.#context, address, lane)
+    const link = new OutboundConnection(this.#context, address, lane)
     links.set(address, link)
     return link
   }
@@ -388,7 +388,7 @@ export class PeerTransport implements Network {
    * false if there is none.
    */
   #evictLink(lane: Lane): boolean {
-    let oldest: PeerLink | undefined
+    let oldest: OutboundConnection | undefined
     for (const link of this.#links[lane].values()) {
       if (lane === 'bulk' && link.queueBytes > 0) continue
       if (oldest === undefined || link.usedMs < oldest.usedMs) oldest = link

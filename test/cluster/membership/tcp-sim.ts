@@ -1,5 +1,6 @@
 /**
- * Models the connections of the peer transport (src/host/peer/peer-link.ts) for many hosts.
+ * Models the connections of the peer transport (src/host/peer/outbound-connection.ts) for many
+ * hosts.
  *
  * Opening a connection takes three round trips: TCP, TLS and hello. A lost segment is retransmitted
  * after a timeout that doubles each time, and blocks the segments behind it. A host that is down

@@ -7,9 +7,9 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { membershipDefaults } from '../../../src/cluster/membership/membership.ts'
 import { Limits } from '../../../src/config.ts'
 import type { Lane } from '../../../src/env.ts'
+import { OutboundConnection } from '../../../src/host/peer/outbound-connection.ts'
 import type { PeerContext } from '../../../src/host/peer/peer-context.ts'
 import { PeerCounters } from '../../../src/host/peer/peer-counters.ts'
-import { PeerLink } from '../../../src/host/peer/peer-link.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 
 /** A socket that never connects. Everything written to it is lost. */
@@ -41,10 +41,10 @@ function hangingLink(lane: Lane) {
     returned: (_, message) => returned.push(message),
     lost: () => {},
   }
-  return { link: new PeerLink(context as PeerContext, '10.0.0.2:7071', lane), clock, dialed, returned }
+  return { link: new OutboundConnection(context as PeerContext, '10.0.0.2:7071', lane), clock, dialed, returned }
 }
 
-test('PeerLink replaces a connection attempt that hangs for the timeout of a probe', () => {
+test('OutboundConnection replaces a connection attempt that hangs for the timeout of a probe', () => {
   const { link, clock, dialed } = hangingLink('probe')
   assert.ok(link.send(Uint8Array.of(1)))
   clock.advance(membershipDefaults.probeTimeoutMs)
@@ -55,7 +55,7 @@ test('PeerLink replaces a connection attempt that hangs for the timeout of a pro
   )
 })
 
-test('PeerLink keeps a slow probe connection whose handshake makes progress', () => {
+test('OutboundConnection keeps a slow probe connection whose handshake makes progress', () => {
   const { link, clock, dialed } = hangingLink('probe')
   assert.ok(link.send(Uint8Array.of(1)))
   clock.advance(0.6 * membershipDefaults.probeTimeoutMs)
@@ -65,7 +65,7 @@ test('PeerLink keeps a slow probe connection whose handshake makes progress', ()
   assert.equal(dialed.length, 1)
 })
 
-test('PeerLink redials when the peer is heard again after a cut, and keeps queued messages', async () => {
+test('OutboundConnection redials when the peer is heard again after a cut, and keeps queued messages', async () => {
   const { link, clock, dialed, returned } = hangingLink('bulk')
   assert.ok(link.send(Uint8Array.of(1)))
   clock.advance(Limits.peerRedialMs)

@@ -56,7 +56,7 @@ const shortStaysMax = 3
  */
 const endingErrors: ReadonlySet<string | undefined> = new Set(['ECONNRESET', 'ECONNREFUSED', 'EPIPE'])
 
-export class PeerLink {
+export class OutboundConnection {
   readonly address: string
   readonly #lane: Lane
   readonly #context: PeerContext
