@@ -24,7 +24,7 @@ import {
   type StagedMember,
   type Topology,
 } from './topology.ts'
-import { digestOfStaged } from './topology-bytes.ts'
+import { digestOfStaged } from './topology-codec.ts'
 import { changedFrom, changeMembers, type MemberChange, membersAfter, type NewMember } from './transitions.ts'
 
 /** All changes can be staged, except the cancellation of a removal. */

@@ -1,6 +1,6 @@
 /**
  * What must hold for every topology, and for every step from one epoch to the next. The decoder
- * rejects topologies that violate it (topology-bytes.ts), and the tests check it.
+ * rejects topologies that violate it (topology-codec.ts), and the tests check it.
  */
 import { problemOf } from '../../base/shape.ts'
 import { Limits } from '../../config.ts'

@@ -72,7 +72,7 @@ export class Proposer<Value> {
   /** Highest counter seen. The current ballot uses `#begunCounter`. */
   #counter: number
   #begunCounter = 0
-  #phase: 'resting' | 'preparing' | 'accepting' | 'decided' = 'resting'
+  #phase: 'idle' | 'preparing' | 'accepting' | 'decided' = 'idle'
   readonly #promises = new Map<string, Accepted<Value> | undefined>()
   readonly #acceptances = new Set<string>()
   #value: Value | undefined
@@ -132,7 +132,7 @@ export class Proposer<Value> {
     if (this.#phase === 'decided') return false
     if (reply.type === 'refused') {
       this.#counter = Math.max(this.#counter, reply.promised.counter)
-      if (compareBallots(reply.ballot, this.#ballot()) === 0) this.#phase = 'resting'
+      if (compareBallots(reply.ballot, this.#ballot()) === 0) this.#phase = 'idle'
       return false
     }
     if (compareBallots(reply.ballot, this.#ballot()) !== 0) return false

@@ -20,7 +20,7 @@ import { Limits } from '../../config.ts'
 import type { Random } from '../../env.ts'
 import { Proposer } from './paxos.ts'
 import { isRefusal, type Refusal, signed, type Topology } from './topology.ts'
-import { decodeTopology, encodeTopology } from './topology-bytes.ts'
+import { decodeTopology, encodeTopology } from './topology-codec.ts'
 import type { TopologyLogReply, TopologyLogRequest } from './topology-log-messages.ts'
 import { counterCodec, type TopologyLogStore } from './topology-log-store.ts'
 

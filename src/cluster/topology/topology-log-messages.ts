@@ -20,7 +20,7 @@ const header = {
 const messageShape = v.variant('type', [
   // The sender's latest epoch, or 0 and `noId` if it has none.
   v.object({ ...header, type: v.literal('have'), epoch: u32, digest: hex64 }),
-  // A topology, or its difference to an earlier one (topology-bytes.ts).
+  // A topology, or its difference to an earlier one (topology-codec.ts).
   v.object({ ...header, type: v.picklist(['whole', 'delta']), value: valueShape }),
   // In both, `epoch` is the one that is being decided.
   v.object({ ...header, type: v.literal('request'), epoch: u32, request: paxosRequestShape }),

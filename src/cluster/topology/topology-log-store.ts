@@ -1,7 +1,7 @@
 /**
  * The durable state of the topology log, as four catalog rows:
  *
- *   topology  the latest decided epoch that the node knows, as in topology-bytes.ts
+ *   topology  the latest decided epoch that the node knows, as in topology-codec.ts
  *   vote      its vote on the next epoch
  *   ballot    the highest counter of a ballot that it proposed with
  *   acceptor  the id under which it votes and proposes, and the data directory's identity

@@ -48,7 +48,7 @@ import {
   type TopologyChange,
 } from './proposals.ts'
 import { isRefusal, nextOf, signed, type Topology, type TopologyMember, votersOf } from './topology.ts'
-import { applyDelta, baseEpochOf, decodeTopology, digestOf, encodeDelta, encodeTopology } from './topology-bytes.ts'
+import { applyDelta, baseEpochOf, decodeTopology, digestOf, encodeDelta, encodeTopology } from './topology-codec.ts'
 import {
   type TopologyLogContent,
   type TopologyLogMessage,

@@ -1,6 +1,6 @@
 /**
  * The records of a topology. A field that is declared here is typed, checked, encoded, compared and
- * part of the digest and of deltas. After a change, raise the version in topology-bytes.ts. Rules
+ * part of the digest and of deltas. After a change, raise the version in topology-codec.ts. Rules
  * that relate several records are in invariants.ts.
  */
 import * as v from 'valibot'

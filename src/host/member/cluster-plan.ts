@@ -6,7 +6,7 @@ import { blockedRisks, forceRisks, planOf, type Risk } from '../../cluster/topol
 import { durationMsOf } from '../../cluster/topology/move-driver.ts'
 import { movesLeft } from '../../cluster/topology/moves.ts'
 import { isRefusal, type Topology } from '../../cluster/topology/topology.ts'
-import { digestOfStaged } from '../../cluster/topology/topology-bytes.ts'
+import { digestOfStaged } from '../../cluster/topology/topology-codec.ts'
 import { forceRemove, type MemberChange } from '../../cluster/topology/transitions.ts'
 import type { GatheredReports } from '../../replication/repair/reports.ts'
 import { changeDocument } from './cluster-report.ts'

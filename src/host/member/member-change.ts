@@ -5,7 +5,7 @@ import { nodesOfChange, type Refusal, refusal, type Topology } from '../../clust
 import type { MemberChange, NewMember } from '../../cluster/topology/transitions.ts'
 
 /** All requests but a forced removal, which may have to bypass the voters. */
-export type OrderlyIntent =
+export type UnforcedIntent =
   | Exclude<MemberIntent, { readonly type: 'remove' }>
   | { readonly type: 'remove'; readonly nodeId: string }
 
@@ -17,7 +17,7 @@ export type IntentContext = {
 
 export function memberChangeOf(
   topology: Topology,
-  intent: OrderlyIntent,
+  intent: UnforcedIntent,
   { own, isAlive }: IntentContext,
 ): MemberChange | Refusal {
   switch (intent.type) {

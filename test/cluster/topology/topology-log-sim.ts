@@ -18,7 +18,7 @@ import {
   digestOf,
   digestOfBytes,
   encodeTopology,
-} from '../../../src/cluster/topology/topology-bytes.ts'
+} from '../../../src/cluster/topology/topology-codec.ts'
 import { TopologyLog, type TopologyLogParameters } from '../../../src/cluster/topology/topology-log.ts'
 import { type TopologyLogMessage, topologyLogCodec } from '../../../src/cluster/topology/topology-log-messages.ts'
 import {

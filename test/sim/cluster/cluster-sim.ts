@@ -19,7 +19,7 @@ import {
   type TopologyBucket,
   votersOf,
 } from '../../../src/cluster/topology/topology.ts'
-import { encodeTopology } from '../../../src/cluster/topology/topology-bytes.ts'
+import { encodeTopology } from '../../../src/cluster/topology/topology-codec.ts'
 import { changeMembers, type MemberChange, type NewMember } from '../../../src/cluster/topology/transitions.ts'
 import { type Durability, Limits } from '../../../src/config.ts'
 import type { Bucket, ReadAnswer } from '../../../src/replication/requests.ts'

@@ -19,7 +19,7 @@ import {
   digestOfStaged,
   encodeDelta,
   encodeTopology,
-} from '../../../src/cluster/topology/topology-bytes.ts'
+} from '../../../src/cluster/topology/topology-codec.ts'
 import { bucketShape, memberShape } from '../../../src/cluster/topology/topology-shapes.ts'
 import { changeMembers, finish, putBucket } from '../../../src/cluster/topology/transitions.ts'
 import { Limits } from '../../../src/config.ts'
