@@ -387,10 +387,10 @@ export const Limits = {
   peerIdleMs: 600_000,
   /**
    * Upper bound of the random pause after a bulk connection was lost. Each failed attempt doubles
-   * it, up to `peerRestMsMax`.
+   * it, up to `peerBackoffMsMax`.
    */
-  peerRestMsMin: 100,
-  peerRestMsMax: 5_000,
+  peerBackoffMsMin: 100,
+  peerBackoffMsMax: 5_000,
   /** How often the certificate files are read again, to pick up changes. */
   peerCertificatesMs: 10_000,
   /** A worker whose last heartbeat is older than this is considered hung and is restarted. */

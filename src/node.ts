@@ -101,7 +101,7 @@ export type NodeOptions = {
   /** Addresses where other members may be. */
   readonly seeds: readonly string[]
   /** Pause between two exchanges with other nodes, in milliseconds. */
-  readonly exchangeRestMs: number
+  readonly exchangePauseMs: number
   /**
    * Limit for hints, exchanges and moves together. Default: `Limits.repairBytesPerSecondDefault`.
    */
@@ -277,7 +277,7 @@ export class Node {
     this.exchanges = new AntiEntropy({
       ...common,
       localShards: this.localShards,
-      restMs: options.exchangeRestMs,
+      pauseMs: options.exchangePauseMs,
       partitions: this.replicaManager,
       muchDiffers: (partition) => {
         const { since } = this.#routing!.topology.partitions[partition]!

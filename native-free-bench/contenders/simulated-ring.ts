@@ -14,7 +14,7 @@ type Options = { readonly nodes: number; readonly keys: number; readonly roundMs
 const neverMs = 1e9
 
 export function open({ nodes, keys, roundMs }: Options): Hosted {
-  const sim = new ClusterSim({ seed: 'scale-out', nodes, operations: 0, faults: [], exchangeRestMs: neverMs })
+  const sim = new ClusterSim({ seed: 'scale-out', nodes, operations: 0, faults: [], exchangePauseMs: neverMs })
   const client = new SimClient(sim).start()
   const set = new KeySet(keys)
   let next = 0

@@ -37,7 +37,7 @@ import { ThreadRuntime } from './threads/thread-runtime.ts'
 
 const tickMs = 20
 /** An idle thread ticks less often, because waking up costs more than the background work. */
-const restingTickMs = 100
+const idleTickMs = 100
 
 assert(parentPort !== null, 'A shard worker must run in a worker thread')
 const port = parentPort
@@ -157,7 +157,7 @@ function beginService(): void {
   isServing = true
   let lastTickMs = performance.now()
   // At most the sync interval, so that the first write after an idle period is synced in time too.
-  const longestMs = Math.max(tickMs, Math.min(restingTickMs, own.syncIntervalMs))
+  const longestMs = Math.max(tickMs, Math.min(idleTickMs, own.syncIntervalMs))
   let dueMs = tickMs
   const tick = (): void => {
     const nowMs = performance.now()
@@ -170,11 +170,11 @@ function beginService(): void {
     shard.tick()
     runtime.tick()
     Atomics.add(control, ControlWord.heartbeat, 1)
-    const isAtRest = messages === 0 && !runtime.isWaiting && shard.isIdle && shard.store.isDurableOncePublished
+    const isIdle = messages === 0 && !runtime.isWaiting && shard.isIdle && shard.store.isDurableOncePublished
     // Frames that a tick sends schedule an iteration themselves. A stop needs an iteration that finds the shard
     // idle.
-    if (!isAtRest || closing !== undefined) loop.schedule()
-    dueMs = isAtRest ? longestMs : tickMs
+    if (!isIdle || closing !== undefined) loop.schedule()
+    dueMs = isIdle ? longestMs : tickMs
     setTimeout(tick, dueMs)
   }
   setTimeout(tick, dueMs)

@@ -807,7 +807,7 @@ export class Store {
     // Recycling and flushing exclude each other. A recycling pass that has begun ends first.
     if (!this.recycler.isBusy) {
       this.#flusher.step(monotonicMs)
-      if (!this.#flusher.isResting || this.#flusher.isDue) return
+      if (!this.#flusher.isIdle || this.#flusher.isDue) return
     }
     BUG: if (plantedBug === 'deadlocks a flush with recycling' && this.#flusher.isDue) return
     this.recycler.step(removalMs)

@@ -72,7 +72,7 @@ export const bugs: readonly Bug[] = [
     name: 'keeps rewriting expired data that other replicas still need',
     plant: () =>
       wrapFunction(pickCompaction, (original, rows, stats, state, ...rest) =>
-        original(rows, stats, { ...state, resting: new Set() }, ...rest),
+        original(rows, stats, { ...state, coolingDown: new Set() }, ...rest),
       ),
     test: {
       file: 'test/sim/cluster/expired-tables.test.ts',

@@ -39,7 +39,7 @@ class Operated implements AsyncDisposable {
         join: seeds,
         zone: '',
         node: {
-          exchangeRestMs: 5,
+          exchangePauseMs: 5,
           membership: { probeIntervalMs: 100, probeTimeoutMs: 50, smallClusterSuspicionMs: 500 },
         },
         ...options,

@@ -63,7 +63,7 @@ const run = new TortureRun({
   faults: [],
   clients: 4,
   strikeMs: 0,
-  restMsMax: 0,
+  pauseMsMax: 0,
   say: (line) => said.push(line),
 })
 after(() => run[Symbol.asyncDispose]())

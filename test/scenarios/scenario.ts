@@ -99,7 +99,7 @@ class Scenario {
         operations: 0,
         faults: [],
         keys: this.#keys,
-        exchangeRestMs: 10_000,
+        exchangePauseMs: 10_000,
         isSteady: true,
         sloppy: words.includes('sloppy'),
         conflict: words.includes('lww') ? 'lww' : 'siblings',

@@ -64,7 +64,7 @@ export type RunOptions = {
   /** Duration of the faults in a round. */
   readonly strikeMs: number
   /** Maximum time between two faults. */
-  readonly restMsMax: number
+  readonly pauseMsMax: number
   readonly program?: string
   readonly say: (line: string) => void
 }
@@ -214,11 +214,11 @@ export class TortureRun implements AsyncDisposable {
   }
 
   async #strikeOften(): Promise<void> {
-    const { strikeMs, restMsMax, faults } = this.#options
+    const { strikeMs, pauseMsMax, faults } = this.#options
     const endMs = this.nowMs + strikeMs
     const victim = this.#random.pick(this.cluster.nodes)
     while (this.nowMs < endMs) {
-      await sleep(this.#random.fraction() * restMsMax)
+      await sleep(this.#random.fraction() * pauseMsMax)
       if (faults.length === 0) continue
       this.strike(this.#random.pick(faults), victim)
     }

@@ -20,7 +20,7 @@ import { type TortureFault, TortureRun, tortureFaults } from './torture-run.ts'
 const project = join(import.meta.dirname, '..', '..')
 const clients = 12
 const strikeMs = 40_000
-const restMsMax = 4_000
+const pauseMsMax = 4_000
 
 type Plan = {
   readonly minutes: number
@@ -67,7 +67,7 @@ await using run = new TortureRun({
   faults,
   clients,
   strikeMs,
-  restMsMax,
+  pauseMsMax,
   program: join(project, 'dist', 'main.js'),
   say: (line) => void process.stdout.write(`${line}\n`),
 })

@@ -62,7 +62,7 @@ export type OpenSource = {
   /** Known damage, one line each. Empty if a node is running. */
   readonly noted: readonly string[]
   /** Whether no node runs on the directory. */
-  readonly isAtRest: boolean
+  readonly isOffline: boolean
   close(): Promise<void>
 }
 
@@ -75,7 +75,7 @@ export async function openSource(path: string): Promise<OpenSource> {
   checkAccess(dataDirectory)
   refuseBackups(dataDirectory)
   const holder = await holderOf(dataDirectory)
-  return holder === undefined ? openAtRest(dataDirectory) : openRunning(dataDirectory, holder)
+  return holder === undefined ? openOffline(dataDirectory) : openRunning(dataDirectory, holder)
 }
 
 async function openRunning(dataDirectory: string, holder: string): Promise<OpenSource> {
@@ -94,7 +94,7 @@ async function openRunning(dataDirectory: string, holder: string): Promise<OpenS
     }
     return {
       source,
-      isAtRest: false,
+      isOffline: false,
       cleanEnds: undefined,
       missingLogs: [],
       noted: [],
@@ -106,7 +106,7 @@ async function openRunning(dataDirectory: string, holder: string): Promise<OpenS
   }
 }
 
-async function openAtRest(dataDirectory: string): Promise<OpenSource> {
+async function openOffline(dataDirectory: string): Promise<OpenSource> {
   const disk = new HostDisk(dataDirectory)
   if (!disk.listNow('').includes('catalog')) {
     refuseLostCatalog(disk, dataDirectory, true)
@@ -127,7 +127,7 @@ async function openAtRest(dataDirectory: string): Promise<OpenSource> {
     }
     const shards = Array.from({ length: log.shards }, (_, shard) => {
       const { rows, stats, flushedThrough } = loadTables(catalog!, shard, partitionsOf(shard, log.shards))
-      const segments = segmentsAtRest(disk, logDirectoryOf(log.generation, shard))
+      const segments = offlineSegments(disk, logDirectoryOf(log.generation, shard))
       return { segments, rows: rows.rows, stats: [...stats.values()], flushedThrough } satisfies PinnedShard
     })
     const source: BackupSource = {
@@ -146,7 +146,7 @@ async function openAtRest(dataDirectory: string): Promise<OpenSource> {
     const opened = catalog
     return {
       source,
-      isAtRest: true,
+      isOffline: true,
       cleanEnds: record.cleanEnds(log.generation),
       missingLogs: missingLogParts(opened, disk, log),
       noted: notedDamage(opened),
@@ -167,7 +167,7 @@ function noData(directory: string, why: string): SunwiseError {
   return new SunwiseError('DIRECTORY_UNUSABLE', message)
 }
 
-function segmentsAtRest(disk: HostDisk, directory: string): PinnedSegment[] {
+function offlineSegments(disk: HostDisk, directory: string): PinnedSegment[] {
   return listSegments(disk, directory).map((segment) => {
     const file = disk.openNow(`${directory}/${segmentFileName(segment)}`)
     const bytes = file.sizeNow()

@@ -37,10 +37,10 @@ export async function checkDirectory(
 ): Promise<DirectoryCheck> {
   const opened = await openSource(dataDirectory)
   try {
-    const { source, isAtRest, cleanEnds, missingLogs } = opened
+    const { source, isOffline, cleanEnds, missingLogs } = opened
     const inTables = await checkTables(source, onProgress, signal)
     const findings = [...inTables.findings]
-    const logs = isAtRest ? await checkLogsOf(source.directory, source.log, cleanEnds, missingLogs) : undefined
+    const logs = isOffline ? await checkLogsOf(source.directory, source.log, cleanEnds, missingLogs) : undefined
     for (const { shard, error } of logs ?? [])
       if (error !== undefined) findings.push(`log of shard ${shard}: ${error.message}`)
     return { ...inTables, logs, findings }

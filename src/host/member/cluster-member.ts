@@ -104,7 +104,7 @@ export type ClusterMemberOptions = MemberSettings & {
   readonly openPeers: OpenPeers
   readonly log: (line: string) => void
   readonly onFatal: (error: SunwiseError) => void
-  readonly node?: Partial<Pick<NodeOptions, 'membership' | 'exchangeRestMs'>> | undefined
+  readonly node?: Partial<Pick<NodeOptions, 'membership' | 'exchangePauseMs'>> | undefined
 }
 
 const tickMs = 25
@@ -121,7 +121,7 @@ const movingTickMs = 5
  */
 const moveAskIntervalMs = 50
 /** Pause between two exchanges with other replicas, in milliseconds. */
-const exchangeRestMsDefault = 100
+const exchangePauseMsDefault = 100
 /** Interval for updating the metrics in shared memory. */
 const statusIntervalMs = 250
 
@@ -483,7 +483,7 @@ export class ClusterMember {
     const { links, readers, clock } = this.#runtime
     this.#admission = undefined
     this.#node = new Node({
-      exchangeRestMs: exchangeRestMsDefault,
+      exchangePauseMs: exchangePauseMsDefault,
       moves: { askIntervalMs: moveAskIntervalMs },
       ...this.#options.node,
       nodeId: host.identity.nodeId,

@@ -75,7 +75,7 @@ export class OutboundConnection {
   #stepMs = 0
   readonly #stallTimeout = new StallTimeout()
   #failures = 0
-  #restUntilMs = 0
+  #backoffUntilMs = 0
   #flushIsDue = false
   /** The connection must be replaced by a new one. */
   #isOutdated = false
@@ -184,7 +184,7 @@ export class OutboundConnection {
    * may be waiting for an answer.
    */
   heard(): void {
-    this.#restUntilMs = 0
+    this.#backoffUntilMs = 0
     if (this.#state === 'dialing' && this.#context.nowMs() - this.#sinceMs > Limits.peerRedialMs) this.#dialAgain()
   }
 
@@ -205,7 +205,7 @@ export class OutboundConnection {
    */
   findDuplicateNode(done: (isDuplicate: boolean) => void): void {
     this.#askers.push(done)
-    this.#restUntilMs = 0
+    this.#backoffUntilMs = 0
     const isOnItsWay = this.#state === 'dialing' || this.#state === 'greeting'
     if (!isOnItsWay && (this.#state !== 'idle' || !this.#begin())) this.#notifyWaiters(false)
   }
@@ -231,7 +231,7 @@ export class OutboundConnection {
   #begin(): boolean {
     const nowMs = this.#context.nowMs()
     const to = parsePeerAddress(this.address)
-    if (nowMs < this.#restUntilMs || to === undefined) return false
+    if (nowMs < this.#backoffUntilMs || to === undefined) return false
     this.#state = 'dialing'
     this.#sinceMs = nowMs
     this.#stepMs = nowMs
@@ -455,8 +455,8 @@ export class OutboundConnection {
     const { counters, random, nowMs, returned, lost } = this.#context
     const wasUp = this.#state === 'up' || this.#state === 'leaving'
     this.#failures = this.#state === 'up' && this.#wasGood() ? 0 : this.#failures + 1
-    const restMsMax = Math.min(Limits.peerRestMsMax, Limits.peerRestMsMin * 2 ** Math.min(16, this.#failures))
-    if (this.#lane === 'bulk') this.#restUntilMs = nowMs() + (random.u32() / 0x1_0000_0000) * restMsMax
+    const backoffMsMax = Math.min(Limits.peerBackoffMsMax, Limits.peerBackoffMsMin * 2 ** Math.min(16, this.#failures))
+    if (this.#lane === 'bulk') this.#backoffUntilMs = nowMs() + (random.u32() / 0x1_0000_0000) * backoffMsMax
     this.#forget()
     counters.disconnects++
     const back = wasUp ? [] : this.#queue.giveBack()
@@ -471,7 +471,7 @@ export class OutboundConnection {
   }
 
   #wasGood(): boolean {
-    return this.#context.nowMs() - this.#upMs > Limits.peerRestMsMax
+    return this.#context.nowMs() - this.#upMs > Limits.peerBackoffMsMax
   }
 
   #forget(): void {

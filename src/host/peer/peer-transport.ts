@@ -91,7 +91,7 @@ const inboundMax = { bulk: Limits.peerConnectionsMax, probe: Limits.peerProbeCon
  * Time before the expiry of the certificate at which warnings start, and the interval between them.
  */
 const certificateWarnMs = 7 * 86_400_000
-const certificateWarnRestMs = 3_600_000
+const certificateWarnIntervalMs = 3_600_000
 
 export class PeerTransport implements Network {
   readonly counters = new PeerCounters()
@@ -306,7 +306,7 @@ export class PeerTransport implements Network {
     if (endsMs - this.#options.clock.epochMs() < certificateWarnMs)
       this.#warnings.say(
         `The certificate of this node expires at ${new Date(endsMs).toISOString()}`,
-        certificateWarnRestMs,
+        certificateWarnIntervalMs,
       )
   }
 

@@ -2,7 +2,7 @@
 import type { Clock } from '../../env.ts'
 import type { PeerProblem } from './peer-counters.ts'
 
-const restMsDefault = 60_000
+const intervalMsDefault = 60_000
 const textsMax = 256
 const versionAdvice =
   'Run the same release on both, or move the data to a new cluster with "sunwise export" and "sunwise import"'
@@ -24,10 +24,10 @@ export class PeerWarnings {
     this.say(`Peer ${where}: ${problemTexts[problem]}${more === '' ? '' : ` (${more})`}${advice}`)
   }
 
-  /** Logs a text, unless it was logged within the last `restMs`. */
-  say(text: string, restMs = restMsDefault): void {
+  /** Logs a text, unless it was logged within the last `intervalMs`. */
+  say(text: string, intervalMs = intervalMsDefault): void {
     const nowMs = this.#clock.monotonicMs()
-    if (this.#tell === undefined || nowMs - (this.#warnedMs.get(text) ?? Number.NEGATIVE_INFINITY) < restMs) return
+    if (this.#tell === undefined || nowMs - (this.#warnedMs.get(text) ?? Number.NEGATIVE_INFINITY) < intervalMs) return
     this.#warnedMs.delete(text)
     this.#warnedMs.set(text, nowMs)
     if (this.#warnedMs.size > textsMax) this.#warnedMs.delete(this.#warnedMs.keys().next().value!)

@@ -22,7 +22,7 @@ export type JobRate = {
   /** Maximum bytes per second that a job reads and writes in total. 0: no limit. */
   readonly bytesPerSecond: number
   /** Whether jobs work in short bursts, so that other threads soon get the CPU. */
-  readonly rests: boolean
+  readonly pauses: boolean
 }
 
 const MiB = 1024 * 1024
@@ -41,10 +41,10 @@ export class CompactionThrottle {
     const isDisturbed = slowReads > slowReadsMax || lateMs > lateMsMax
     this.#rate = isDisturbed ? Math.max(leastBytesPerSecond, this.#rate / 2) : this.#rate * 1.25
     this.#rate = Math.min(mostBytesPerSecond, this.#rate)
-    if (debt >= debtFree) return { bytesPerSecond: 0, rests: false }
+    if (debt >= debtFree) return { bytesPerSecond: 0, pauses: false }
     const floor = leastBytesPerSecond + (mostBytesPerSecond - leastBytesPerSecond) * (debt / debtFree)
     const rate = Math.max(floor, this.#rate)
-    return { bytesPerSecond: rate >= mostBytesPerSecond ? 0 : rate, rests: true }
+    return { bytesPerSecond: rate >= mostBytesPerSecond ? 0 : rate, pauses: true }
   }
 }
 
@@ -57,8 +57,8 @@ const throttledBytes = 256 * 1024
  * pause.
  */
 const burstMs = 0.25
-const restMs = 0.05
-const flushRestMs = 0.2
+const pauseMs = 0.05
+const flushPauseMs = 0.2
 
 /**
  * Decides when a job pauses, and for how long: after each burst, and whenever it exceeds its rate.
@@ -78,7 +78,7 @@ export class JobBursts {
   /**
    * Returns how many milliseconds the job pauses after processing `bytes` more. 0: it continues.
    */
-  restMs(bytes: number, nowMs: number, { bytesPerSecond, rests }: JobRate): number {
+  pauseMs(bytes: number, nowMs: number, { bytesPerSecond, pauses }: JobRate): number {
     this.#bytes += bytes
     if (this.#isThrottled && this.#bytes >= throttledBytes) {
       const wantedMs = bytesPerSecond === 0 ? 0 : (this.#bytes / bytesPerSecond) * 1000
@@ -88,8 +88,8 @@ export class JobBursts {
       if (aheadMs > 0) return aheadMs
     }
     if (nowMs - this.#burstSinceMs < burstMs) return 0
-    if (!this.#isThrottled) return flushRestMs
-    if (rests) return restMs
+    if (!this.#isThrottled) return flushPauseMs
+    if (pauses) return pauseMs
     this.#burstSinceMs = nowMs
     return 0
   }

@@ -18,7 +18,7 @@ const idleMs = 10_000
 /** Time that cancelled jobs have to stop. */
 const closeMs = 2_000
 /** Pause before the next attempt after a thread could not start. */
-const threadRestMs = 1_000
+const threadIdleMs = 1_000
 
 export class JobPool implements Jobs {
   readonly #directory: JobTask['directory']
@@ -61,10 +61,10 @@ export class JobPool implements Jobs {
   }
 
   /** Sets the rate of each thread that runs throttled jobs. */
-  setRate({ bytesPerSecond, rests }: JobRate): void {
+  setRate({ bytesPerSecond, pauses }: JobRate): void {
     const control = new Int32Array(this.#control)
     Atomics.store(control, JobControl.kibPerSecond, Math.ceil(bytesPerSecond / 1024))
-    Atomics.store(control, JobControl.isHurried, rests ? 0 : 1)
+    Atomics.store(control, JobControl.isHurried, pauses ? 0 : 1)
   }
 
   /** Cancels running jobs and ends the threads. */
@@ -120,6 +120,6 @@ function startThreadsAgain(pool: Piscina): void {
         if (earlier === own) earlier = undefined
       }
       pool.run(undefined, { name: 'runNothing', signal: own.signal }).then(ended, ended)
-    }, threadRestMs).unref()
+    }, threadIdleMs).unref()
   })
 }

@@ -75,11 +75,11 @@ function worldOf({ directory, control, isThrottled }: JobTask): JobWorld {
     memory,
     throttle: (bytes) => {
       const bytesPerSecond = Atomics.load(words, JobControl.kibPerSecond) * 1024
-      const rests = Atomics.load(words, JobControl.isHurried) === 0
-      const restMs = bursts.restMs(bytes, performance.now(), { bytesPerSecond, rests })
-      if (restMs === 0) return
+      const pauses = Atomics.load(words, JobControl.isHurried) === 0
+      const pauseMs = bursts.pauseMs(bytes, performance.now(), { bytesPerSecond, pauses })
+      if (pauseMs === 0) return
       // Cancelling the job ends this wait.
-      Atomics.wait(words, JobControl.cancelled, 0, restMs)
+      Atomics.wait(words, JobControl.cancelled, 0, pauseMs)
       bursts.resume(performance.now())
     },
     get isCancelled() {

@@ -71,7 +71,7 @@ const ownPauseMs = 2000
 /**
  * Delay before another attempt to start a shard when the system has no descriptor or thread left.
  */
-const shortageRestMs = 2000
+const shortageRetryMs = 2000
 
 export class ShardWorkers {
   readonly #options: ShardWorkersOptions
@@ -405,7 +405,7 @@ export class ShardWorkers {
         if (this.#isStopping) return
         if (!isShortage(error)) throw error
         this.#options.log(`Shard ${shard.shard} cannot start now, and will try again: ${workerFailure(error).message}`)
-        await new Promise((resolve) => setTimeout(resolve, shortageRestMs).unref())
+        await new Promise((resolve) => setTimeout(resolve, shortageRetryMs).unref())
       }
     }
   }

@@ -63,7 +63,7 @@ export type AntiEntropyOptions = {
   readonly replicas: Pick<Replicas, 'of' | 'own'>
   readonly durability: Durability
   /** Pause between two routine exchanges, in milliseconds. */
-  readonly restMs: number
+  readonly pauseMs: number
   /** Called when more of a partition differs than one exchange can repair. */
   readonly muchDiffers: (partition: number) => void
 }
@@ -95,8 +95,8 @@ const exchangesMax = 8
 /** One in this many exchanges is a routine one, however many pairs are dirty or wanted. */
 const routineEvery = 8
 /** Retry delays for dirty and wanted pairs: after none could begin, and after one failed. */
-const urgentRestMs = 100
-const failedRestMs = 1000
+const urgentPauseMs = 100
+const failedPauseMs = 1000
 
 const nothing = new Uint8Array(0)
 
@@ -140,13 +140,13 @@ export class AntiEntropy {
       ended: (exchange) => this.#ended(exchange),
     }
     // Wait at first: a starting node has more urgent work, as do peers that start with it.
-    this.#nextMs = options.clock.monotonicMs() + options.restMs
+    this.#nextMs = options.clock.monotonicMs() + options.pauseMs
     this.#nextAloneMs = this.#nextMs
-    this.#nextUrgentMs = options.clock.monotonicMs() + Math.min(options.restMs, failedRestMs)
+    this.#nextUrgentMs = options.clock.monotonicMs() + Math.min(options.pauseMs, failedPauseMs)
   }
 
   /** Whether no exchange is running. */
-  get isResting(): boolean {
+  get isIdle(): boolean {
     return this.#underWay.size === 0
   }
 
@@ -166,9 +166,9 @@ export class AntiEntropy {
    * deleted and expired data would stay forever.
    */
   #noteAlone(nowMs: number): void {
-    const { partitions, localShards, restMs } = this.#options
+    const { partitions, localShards, pauseMs } = this.#options
     const { alone } = partitions
-    this.#nextAloneMs = nowMs + restMs
+    this.#nextAloneMs = nowMs + pauseMs
     if (alone.length === 0) return
     const partition = alone[this.#aloneAt++ % alone.length]!
     localShards.compare(CompareVerb.joinStable, partition, nothing, answerMs, (_error, bytes) => {
@@ -201,11 +201,11 @@ export class AntiEntropy {
       const isDirtyFirst = this.#begun % 2 === 0
       if (isDirtyFirst ? this.#beginDirty() || this.#beginWanted() : this.#beginWanted() || this.#beginDirty())
         return true
-      this.#nextUrgentMs = nowMs + urgentRestMs
+      this.#nextUrgentMs = nowMs + urgentPauseMs
     }
     if (!isDue) return false
     if (this.#beginRoutine()) return true
-    this.#nextMs = nowMs + this.#options.restMs
+    this.#nextMs = nowMs + this.#options.pauseMs
     return false
   }
 
@@ -337,13 +337,13 @@ export class AntiEntropy {
   }
 
   #ended(exchange: ReplicaExchange): void {
-    const { tracker, clock, restMs } = this.#options
+    const { tracker, clock, pauseMs } = this.#options
     const { begun, partition, peer, isUrgent, isPartial, isPeerResyncing, isCut, generation, repaired } = exchange
     const { lacksHere, lacksThere } = exchange
     const nowMs = clock.monotonicMs()
     if (!lacksHere) this.#noteSource(exchange)
     this.#underWay.delete(partition)
-    if (!isUrgent) this.#nextMs = nowMs + restMs
+    if (!isUrgent) this.#nextMs = nowMs + pauseMs
     this.ended++
     this.keysRepaired += repaired
     if (exchange.isDiffering) this.differing++
@@ -362,6 +362,6 @@ export class AntiEntropy {
     const goesOn = isCut && repaired > 0
     if (goesOn || (isPartial && generation > 0)) tracker.markDirty(partition, peer)
     if (goesOn) this.#options.muchDiffers(partition)
-    else this.#nextUrgentMs = nowMs + (isPartial ? failedRestMs : urgentRestMs)
+    else this.#nextUrgentMs = nowMs + (isPartial ? failedPauseMs : urgentPauseMs)
   }
 }

@@ -99,7 +99,7 @@ const transfersMax = 8
 const keysPerPage = 256
 const pageBytesMax = 256 * 1024
 const answerMs = 5000
-const restMs = 500
+const pauseMs = 500
 /** After this number of consecutive failures, the exchange does the rest. */
 const failuresMax = 12
 const saveIntervalMs = 1000
@@ -327,7 +327,7 @@ export class Transfers {
   #rest(transfer: Transfer): void {
     const nowMs = this.#options.clock.monotonicMs()
     transfer.isUnderWay = false
-    transfer.notBeforeMs = nowMs + restMs
+    transfer.notBeforeMs = nowMs + pauseMs
     this.#underWay--
     this.#beginSome(nowMs)
   }

@@ -23,7 +23,7 @@ type Done = (error: SunwiseError | undefined, tree: HashTree) => void
 type PartitionTree = { readonly tree: RecordTree; readonly pass: PartitionPass; readonly waiting: Done[] }
 
 /** Pause between two checks. All trees of a node are checked within an hour and a half. */
-const checkRestMs = 5_000
+const checkPauseMs = 5_000
 /** Records that a check visits per tick: less than a hundredth of the thread's time. */
 const checkRecords = 512
 
@@ -121,7 +121,7 @@ export class PartitionTrees {
   tick(nowMs: number): void {
     if (this.#check === undefined) {
       if (nowMs < this.#nextCheckMs) return
-      this.#nextCheckMs = nowMs + checkRestMs
+      this.#nextCheckMs = nowMs + checkPauseMs
       this.#beginCheck()
     }
     const check = this.#check
@@ -135,7 +135,7 @@ export class PartitionTrees {
       return this.#endCheck()
     }
     if (!pass.isThrough) return
-    this.#nextCheckMs = nowMs + checkRestMs
+    this.#nextCheckMs = nowMs + checkPauseMs
     this.#judge(check)
   }
 

@@ -2,7 +2,7 @@
  * Moves the oldest segments of a memtable into a table, and frees their memory and log. A state
  * machine:
  *
- *   resting      waits until memory runs short
+ *   idle         waits until memory runs short
  *   writing      a job writes the live records of the segments (flush.ts). The segments stay
  *                unchanged.
  *   syncing      syncs the log up to the end of the job. Records that replaced those of the
@@ -43,7 +43,7 @@ export type FlushedStore = {
   hasSuccessor(): boolean
 }
 
-type Phase = 'resting' | 'writing' | 'syncing' | 'committing' | 'sweeping' | 'retiring'
+type Phase = 'idle' | 'writing' | 'syncing' | 'committing' | 'sweeping' | 'retiring'
 
 /** Maximum size of one flush. */
 const flushBytesMax = 64 * 1024 * 1024
@@ -66,7 +66,7 @@ export class Flusher {
   readonly #store: FlushedStore
   readonly #tables: Tables
   readonly #isGone: Uint8Array
-  #phase: Phase = 'resting'
+  #phase: Phase = 'idle'
   #segments: readonly number[] = []
   #through = 0
   #prepared: PreparedFlush | undefined
@@ -98,8 +98,8 @@ export class Flusher {
     }
   }
 
-  get isResting(): boolean {
-    return this.#phase === 'resting'
+  get isIdle(): boolean {
+    return this.#phase === 'idle'
   }
 
   /** Whether the flusher waits for a job or the catalog. Until then `step` does nothing. */
@@ -117,14 +117,14 @@ export class Flusher {
 
   /** Whether the flusher will free memory, so that waiting for it helps. */
   get willHelp(): boolean {
-    return this.#phase !== 'resting' || (this.failure === undefined && !this.#isSpaceWanted)
+    return this.#phase !== 'idle' || (this.failure === undefined && !this.#isSpaceWanted)
   }
 
   /**
    * Whether no flush is due. Slowing writers down now would only delay the flush that they need.
    */
   get hasNothingDue(): boolean {
-    if (this.#phase !== 'resting' || this.failure !== undefined) return false
+    if (this.#phase !== 'idle' || this.failure !== undefined) return false
     const allowed = this.#store.budget.segmentsAllowed()
     return this.#store.log.segmentsUsed + freeSegments(allowed) <= allowed
   }
@@ -181,7 +181,7 @@ export class Flusher {
     this.#nowMs = monotonicMs
     if (log.failure !== undefined) return
     switch (this.#phase) {
-      case 'resting':
+      case 'idle':
         if (monotonicMs >= this.#retryAtMs && this.isDue) this.#begin()
         return
       case 'syncing':
@@ -300,7 +300,7 @@ export class Flusher {
     if (log.retiring || this.#store.staged.published < this.#retireAfter) return
     const oldest = log.oldest
     if (oldest === undefined || oldest.sequence > this.#through) {
-      this.#phase = 'resting'
+      this.#phase = 'idle'
       return
     }
     if (!this.#store.hasSuccessor()) return
@@ -313,7 +313,7 @@ export class Flusher {
 
   #failed(error: SunwiseError): void {
     this.failure = error
-    this.#phase = 'resting'
+    this.#phase = 'idle'
     // A smaller table may fit. The log can then reuse the files of its segments.
     if (error.code === 'DISK_FULL') this.#segmentsMax = Math.max(1, this.#segments.length >>> 1)
     this.#retryAtMs = this.#nowMs + this.#retryPauseMs

@@ -5,7 +5,7 @@
  * copies a few groups. Memory has nothing older than a tombstone in the oldest segment. So the
  * tombstone is dropped, unless tables or other replicas may have older versions.
  *
- *   resting    segments are not running low, or there is too little garbage
+ *   idle       segments are not running low, or there is too little garbage
  *   copying    a pass copies the groups of the oldest segment
  *   retiring   all groups are copied; the copies are not yet durable and visible
  *

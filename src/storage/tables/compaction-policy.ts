@@ -38,7 +38,7 @@
  * partitions, and only a flush adds runs, so the number of compactions is finite. A table that was just
  * rewritten does not trigger another rewrite: it has no waste, its tombstones count as retained, and
  * nothing in it has expired. This does not depend on accurate estimates. It depends on compactions that
- * report correct stats (`Compaction`), and on a caller that lists tables in `resting` after a
+ * report correct stats (`Compaction`), and on a caller that lists tables in `coolingDown` after a
  * rewrite that saved nothing.
  *
  * Not here: compaction, throttling, and which partitions are served by other nodes.
@@ -149,7 +149,7 @@ export type CompactionState = {
    * Tables that a recent rewrite hardly shrank: other replicas still need their tombstones and
    * expired records.
    */
-  readonly resting?: ReadonlySet<string>
+  readonly coolingDown?: ReadonlySet<string>
   /** Known buckets: records of deleted ones may be dropped. Undefined if no bucket was deleted. */
   readonly buckets?: KnownBuckets | undefined
   /**
@@ -374,7 +374,7 @@ class CompactionPicker {
     const { rewriteShare, joinShare } = this.#parameters
     for (const [index, row] of stack.entries()) {
       const { isWasteful, removableShare, retiredShare } = this.#scoreOf(row)
-      const mayRemove = index === stack.length - 1 && this.#state.resting?.has(row.tableId) !== true
+      const mayRemove = index === stack.length - 1 && this.#state.coolingDown?.has(row.tableId) !== true
       const share = retiredShare + (mayRemove ? removableShare : 0)
       const isStale = share > 0 && share >= rewriteShare * (isJoining ? joinShare : 1)
       if (!isWasteful && !isStale) continue

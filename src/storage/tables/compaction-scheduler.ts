@@ -8,7 +8,7 @@
  *
  *   too large    Even the smallest compaction of the range does not fit on the disk. It waits for space.
  *   over limit   The output would exceed the maximum table size. It waits a day, or for new inputs.
- *   resting      A rewrite of the table removed almost nothing. The next one waits ten minutes.
+ *   cooling down A rewrite of the table removed almost nothing. The next one waits ten minutes.
  *
  * A compaction keeps tombstones that an absent replica still needs. Once all replicas have all writes
  * from before that compaction, the table is rewritten without the tombstones.
@@ -67,9 +67,9 @@ export type CompactionCandidates = {
 }
 
 /** A shard is idle after this long without a flush. */
-const restMs = 5_000
+const idleAfterMs = 5_000
 /** Pause between two counts of records deleted in memory. */
-const countPauseMs = { full: 1_000, atRest: 20_000 } as const
+const countPauseMs = { full: 1_000, idle: 20_000 } as const
 /** Pause after a failed job. It doubles with each further failure. */
 const retryMs = { first: 1_000, max: 60_000 } as const
 const picksEveryMs = 5_000
@@ -87,10 +87,10 @@ const tooLargeMax = 64
  * Retry interval of compactions whose output would exceed the maximum table size. Meanwhile values
  * expire and buckets are deleted.
  */
-const overLimitRestMs = 24 * 3_600_000
-/** If a rewrite leaves more than this share of a table, the next one waits `restingMs`. */
-const restingShare = 0.95
-const restingMs = 600_000
+const overLimitRetryMs = 24 * 3_600_000
+/** If a rewrite leaves more than this share of a table, the next one waits `cooldownMs`. */
+const cooldownShare = 0.95
+const cooldownMs = 600_000
 /** Minimum input of a compaction, in bytes. Smaller slices are not tried when space is short. */
 const sliceBytesFloor = 256 * 1024
 
@@ -120,7 +120,7 @@ export class CompactionScheduler {
    */
   #overLimit: { readonly compaction: Compaction; readonly againAtMs: number }[] = []
   /** Tables whose rewrite removed almost nothing, and when they may be rewritten again. */
-  readonly #resting = new Map<string, number>()
+  readonly #coolingDown = new Map<string, number>()
   /** Wall-clock time at which this process wrote each table. Infinite if the rewrite did not help. */
   readonly #writtenMs = new Map<string, number>()
   /** All other tables were written before this time. */
@@ -170,7 +170,7 @@ export class CompactionScheduler {
 
   /** Forgets a removed table. */
   forget(tableId: string): void {
-    this.#resting.delete(tableId)
+    this.#coolingDown.delete(tableId)
     this.#writtenMs.delete(tableId)
   }
 
@@ -186,7 +186,7 @@ export class CompactionScheduler {
 
   /** Notes the state of the disk. Returns whether another compaction may start now. */
   look(monotonicMs: number, { isLowOnSpace, isFull }: DiskState): boolean {
-    const looksIntoMemory = isFull || this.#isAtRest(monotonicMs)
+    const looksIntoMemory = isFull || this.#hasNoRecentFlush(monotonicMs)
     if (looksIntoMemory) this.#handleDeletions(monotonicMs, isFull)
     this.#looksIntoMemory = looksIntoMemory
     if (this.#isLowOnSpace && !isLowOnSpace) this.retrySpace()
@@ -200,8 +200,8 @@ export class CompactionScheduler {
     return (this.#options.idleThreads?.() ?? 0) > 0
   }
 
-  #isAtRest(monotonicMs: number): boolean {
-    return monotonicMs - this.#lastFlushMs > restMs
+  #hasNoRecentFlush(monotonicMs: number): boolean {
+    return monotonicMs - this.#lastFlushMs > idleAfterMs
   }
 
   /** Updates the counts of records deleted in memory. New counts may make new compactions worthwhile. */
@@ -211,7 +211,7 @@ export class CompactionScheduler {
       deletions.restart()
       this.#mayHaveWork = true
     }
-    if (!deletions.step(monotonicMs, isFull ? countPauseMs.full : countPauseMs.atRest)) return
+    if (!deletions.step(monotonicMs, isFull ? countPauseMs.full : countPauseMs.idle)) return
     this.#mayHaveWork = true
     this.#tooLarge.length = 0
   }
@@ -295,10 +295,16 @@ export class CompactionScheduler {
 
   #state(monotonicMs: number, removalMs: number): Omit<CompactionState, 'busy'> {
     const { deletions, buckets } = this.#options
-    const isIdle = this.#isDiskFull || this.#isAtRest(monotonicMs)
+    const isIdle = this.#isDiskFull || this.#hasNoRecentFlush(monotonicMs)
     const hiddenRecords = this.#looksIntoMemory ? (partition: number): number => deletions.of(partition) : undefined
-    for (const [tableId, endMs] of this.#resting) if (monotonicMs >= endMs) this.#resting.delete(tableId)
-    return { isIdle, nowMs: removalMs, buckets: buckets(), hiddenRecords, resting: new Set(this.#resting.keys()) }
+    for (const [tableId, endMs] of this.#coolingDown) if (monotonicMs >= endMs) this.#coolingDown.delete(tableId)
+    return {
+      isIdle,
+      nowMs: removalMs,
+      buckets: buckets(),
+      hiddenRecords,
+      coolingDown: new Set(this.#coolingDown.keys()),
+    }
   }
 
   begin(compaction: Compaction): void {
@@ -322,9 +328,9 @@ export class CompactionScheduler {
     beganEpochMs: number,
   ): void {
     const bytes = tables.reduce((sum, { fileBytes }) => sum + fileBytes, 0)
-    const gainedLittle = compaction.reason === 'rewrite' && bytes > compaction.inputBytes * restingShare
+    const gainedLittle = compaction.reason === 'rewrite' && bytes > compaction.inputBytes * cooldownShare
     for (const { tableId } of tables) {
-      if (gainedLittle) this.#resting.set(tableId, monotonicMs + restingMs)
+      if (gainedLittle) this.#coolingDown.set(tableId, monotonicMs + cooldownMs)
       this.#writtenMs.set(tableId, gainedLittle ? Number.POSITIVE_INFINITY : beganEpochMs)
     }
     this.#inFlight.delete(compaction)
@@ -341,7 +347,7 @@ export class CompactionScheduler {
       this.#noteOutOfSpace(compaction)
     this.#retryAtMs = monotonicMs + this.#retryPauseMs
     // The next compaction will be a different or smaller one, so the pause does not grow.
-    if (code === 'TABLE_TOO_LARGE') this.#overLimit.push({ compaction, againAtMs: monotonicMs + overLimitRestMs })
+    if (code === 'TABLE_TOO_LARGE') this.#overLimit.push({ compaction, againAtMs: monotonicMs + overLimitRetryMs })
     else if (code !== 'DISK_FULL') this.#retryPauseMs = Math.min(retryMs.max, this.#retryPauseMs * 2)
   }
 

@@ -28,11 +28,11 @@ const fastBytesPerMs = 1_000_000
 const windowReads = 256
 const slowReadsMax = 2
 /**
- * A thread stops reading directly for `restShare` times the duration of its last slow read, but for
- * at least `restMsMin`. So it spends at most about a fiftieth of its time waiting.
+ * A thread stops reading directly for `backoffFactor` times the duration of its last slow read, but for
+ * at least `backoffMsMin`. So it spends at most about a fiftieth of its time waiting.
  */
-const restShare = 50
-const restMsMin = 5
+const backoffFactor = 50
+const backoffMsMin = 5
 
 /** One per thread and disk. */
 export class InlineReadPolicy implements ReadPolicy {
@@ -41,8 +41,8 @@ export class InlineReadPolicy implements ReadPolicy {
   #deviceBytesBefore: number
   #reads = 0
   #slowReads = 0
-  #restsUntilMs = Number.NEGATIVE_INFINITY
-  #isResting = false
+  #backoffUntilMs = Number.NEGATIVE_INFINITY
+  #isBackingOff = false
 
   /**
    * `deviceBytes` returns the bytes that the device has read for this thread. Undefined: the system
@@ -55,9 +55,9 @@ export class InlineReadPolicy implements ReadPolicy {
   }
 
   mayWait(): boolean {
-    if (!this.#isResting) return true
-    if (this.#clock.monotonicMs() < this.#restsUntilMs) return false
-    this.#isResting = false
+    if (!this.#isBackingOff) return true
+    if (this.#clock.monotonicMs() < this.#backoffUntilMs) return false
+    this.#isBackingOff = false
     // A single slow read ends the trial.
     this.#reads = 0
     this.#slowReads = slowReadsMax
@@ -72,8 +72,8 @@ export class InlineReadPolicy implements ReadPolicy {
     const nowMs = this.#clock.monotonicMs()
     const isSlow = nowMs - startMs > slowMs + bytes / fastBytesPerMs && this.#wasOfDevice()
     if (isSlow && ++this.#slowReads > slowReadsMax) {
-      this.#isResting = true
-      this.#restsUntilMs = nowMs + Math.max(restMsMin, restShare * (nowMs - startMs))
+      this.#isBackingOff = true
+      this.#backoffUntilMs = nowMs + Math.max(backoffMsMin, backoffFactor * (nowMs - startMs))
     } else if (++this.#reads >= windowReads) {
       this.#reads = 0
       this.#slowReads = 0

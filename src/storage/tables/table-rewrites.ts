@@ -41,7 +41,7 @@ export type TableRewritesOptions = {
 }
 
 /** Time that a salvage waits for more damaged partitions to become salvageable. */
-const restMs = 5_000
+const batchDelayMs = 5_000
 /** Pause after a failed compaction. */
 const retryMs = 10_000
 
@@ -130,7 +130,7 @@ export class TableRewrites {
     if (salvageable.size === 0) return undefined
     const damaged = new Set(this.damagedPartitions())
     const ready = [...salvageable].filter((partition) => damaged.has(partition)).sort((a, b) => a - b)
-    if (ready.length < damaged.size && monotonicMs - this.#readySinceMs < restMs) return undefined
+    if (ready.length < damaged.size && monotonicMs - this.#readySinceMs < batchDelayMs) return undefined
     const [rows, { stats }] = [this.#options.rows(), this.#options]
     for (const first of [...ready.filter((partition) => partition >= this.#firstChoice), ...ready]) {
       let last = first

@@ -70,7 +70,7 @@ async function begin(
             join,
             zone: '',
             node: {
-              exchangeRestMs: 5,
+              exchangePauseMs: 5,
               membership: { probeIntervalMs: 100, probeTimeoutMs: 50, smallClusterSuspicionMs: 500 },
             },
           },

@@ -31,7 +31,7 @@ export class MemberRig implements AsyncDisposable {
         join: seeds.map((seed) => `${seed}:1`),
         zone: '',
         node: {
-          exchangeRestMs: 5,
+          exchangePauseMs: 5,
           membership: { probeIntervalMs: 200, probeTimeoutMs: 100, smallClusterSuspicionMs: 500 },
         },
       },

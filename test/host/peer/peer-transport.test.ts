@@ -90,11 +90,11 @@ test('PeerTransport: dialing backs off while a peer is unreachable, and messages
   const { address } = b.transport
   await b.transport.close(0)
   const { counters } = a.transport
-  for (const [failures, restMs] of [200, 400, 800, 1600, 3200, 5000, 5000].entries()) {
+  for (const [failures, pauseMs] of [200, 400, 800, 1600, 3200, 5000, 5000].entries()) {
     assert.ok(a.transport.send(address, textOf('x'), 'bulk'))
     await until('the attempt has failed', () => counters.disconnects === failures + 1)
-    clock.advance(restMs - 1)
-    assert.ok(!a.transport.send(address, textOf('x'), 'bulk'), `The address is not dialled again for ${restMs} ms`)
+    clock.advance(pauseMs - 1)
+    assert.ok(!a.transport.send(address, textOf('x'), 'bulk'), `The address is not dialled again for ${pauseMs} ms`)
     clock.advance(1)
   }
   assert.equal(counters.messagesDropped, 7)

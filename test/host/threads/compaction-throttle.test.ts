@@ -31,8 +31,8 @@ test('CompactionThrottle raises the rate as the debt grows', () => {
 
 test('CompactionThrottle pauses jobs between bursts unless the debt is high', () => {
   const throttle = new CompactionThrottle()
-  for (const debt of [0, 0.49]) assert.equal(throttle.next({ ...calm, debt }).rests, true)
-  assert.equal(throttle.next({ ...calm, debt: 0.5 }).rests, false)
+  for (const debt of [0, 0.49]) assert.equal(throttle.next({ ...calm, debt }).pauses, true)
+  assert.equal(throttle.next({ ...calm, debt: 0.5 }).pauses, false)
 })
 
 /**
@@ -41,7 +41,7 @@ test('CompactionThrottle pauses jobs between bursts unless the debt is high', ()
  */
 function workOf(
   bursts: JobBursts,
-  rate: { bytesPerSecond: number; rests: boolean },
+  rate: { bytesPerSecond: number; pauses: boolean },
 ): { longestMs: number; share: number } {
   let nowMs = 0
   let workedMs = 0
@@ -52,9 +52,9 @@ function workOf(
     workedMs += 0.05
     stretchMs += 0.05
     longestMs = Math.max(longestMs, stretchMs)
-    const restMs = bursts.restMs(4096, nowMs, rate)
-    if (restMs === 0) continue
-    nowMs += restMs
+    const pauseMs = bursts.pauseMs(4096, nowMs, rate)
+    if (pauseMs === 0) continue
+    nowMs += pauseMs
     stretchMs = 0
     bursts.resume(nowMs)
   }
@@ -63,21 +63,21 @@ function workOf(
 
 test('JobBursts: jobs run in short bursts unless they are hurried', () => {
   for (const isThrottled of [true, false]) {
-    const { longestMs, share } = workOf(new JobBursts(isThrottled, 0), { bytesPerSecond: 0, rests: true })
+    const { longestMs, share } = workOf(new JobBursts(isThrottled, 0), { bytesPerSecond: 0, pauses: true })
     assert.ok(longestMs <= 0.35, `${longestMs}`)
     assert.ok(isThrottled ? share > 0.75 : share > 0.5, `${share}`)
   }
-  assert.equal(workOf(new JobBursts(true, 0), { bytesPerSecond: 0, rests: false }).share, 1)
+  assert.equal(workOf(new JobBursts(true, 0), { bytesPerSecond: 0, pauses: false }).share, 1)
 })
 
-test('JobBursts: a throttled job keeps its rate with and without rests', () => {
+test('JobBursts: a throttled job keeps its rate with and without pauses', () => {
   // 4 KiB per 0.05 ms are 78 MiB/s.
-  for (const rests of [true, false]) {
-    const { share } = workOf(new JobBursts(true, 0), { bytesPerSecond: 8 * MiB, rests })
+  for (const pauses of [true, false]) {
+    const { share } = workOf(new JobBursts(true, 0), { bytesPerSecond: 8 * MiB, pauses })
     assert.ok(Math.abs(share - 8 / 78.125) < 0.01, `${share}`)
   }
   assert.ok(
-    workOf(new JobBursts(false, 0), { bytesPerSecond: 8 * MiB, rests: true }).share > 0.5,
+    workOf(new JobBursts(false, 0), { bytesPerSecond: 8 * MiB, pauses: true }).share > 0.5,
     'A flush is not throttled',
   )
 })

@@ -118,7 +118,7 @@ test('JobPool throttles non-urgent jobs, and close() aborts them without leftove
   const pool = new JobPool(directory)
   makeTable(8, 4000)
   // Reading and writing 8 MiB at 256 KiB/s would take more than half a minute.
-  pool.setRate({ bytesPerSecond: 256 * 1024, rests: false })
+  pool.setRate({ bytesPerSecond: 256 * 1024, pauses: false })
   const outcome = run(pool, 'compact', compactionOf([8], 9)).then(
     () => 'done',
     (error: SunwiseError) => error.code,

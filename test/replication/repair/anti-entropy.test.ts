@@ -99,7 +99,7 @@ class Rig {
     bucketOf: () => undefined,
     isRetiredBucket: () => false,
     durability: 'sync',
-    restMs: 500,
+    pauseMs: 500,
     muchDiffers: () => {},
   })
   readonly #answers: (() => void)[] = []
@@ -243,7 +243,7 @@ test('AntiEntropy: runs several exchanges for moves at a time, but only one per 
   assert.ok(cut.every((partition) => epochsOf(partition).every((epoch) => epoch === 0)))
   rig.pass(5000)
   assert.ok(partitions.every((partition) => epochsOf(partition).every((epoch) => epoch === 5)))
-  assert.ok(rig.exchanges.isResting)
+  assert.ok(rig.exchanges.isIdle)
 })
 
 test('AntiEntropy: routine comparisons run one at a time', () => {

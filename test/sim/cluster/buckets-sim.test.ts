@@ -151,7 +151,7 @@ test('Buckets: a bucket with fewer replicas loses no keys when a node leaves (sl
   const scattered = Array.from({ length: 200 }, (_, index) => `{${index}}key`)
   for (const n of [1, 2]) {
     // No exchanges during this test.
-    const quiet = { nodes: 5, exchangeRestMs: 1e9 }
+    const quiet = { nodes: 5, exchangePauseMs: 1e9 }
     const { client, sim } = simCluster(`fewer ${n}`, { ...quiet, keys: scattered })
     const [at] = sim.nodes
     const few = create(client, at!, { n })

@@ -132,7 +132,7 @@ export type ClusterSimOptions = {
   /** Pauses of nodes and links take from 1 s to this many milliseconds. Default: up to 4 s. */
   readonly absenceMsMax?: number
   /** Milliseconds between two exchanges of a node. */
-  readonly exchangeRestMs?: number
+  readonly exchangePauseMs?: number
   /**
    * Limits of all repair traffic (hints, exchanges, moves) and of hints. Default: as in production.
    */
@@ -163,7 +163,7 @@ type OwnLook = Look & { readonly shown: readonly number[]; readonly node: string
 
 const bucketId = 1 as BucketId
 const phaseTwoMs = 120_000
-const exchangeRestMs = 100
+const exchangePauseMs = 100
 /** Time limit for several moves, including restarts of nodes and pauses before retries. */
 const movesMs = 1_200_000
 /** Long, since a node that all others consider dead is contacted only now and then. */
@@ -270,7 +270,7 @@ export class ClusterSim {
     }
     for (const node of this.nodes) {
       this.#byName.set(node.name, node)
-      node.exchangeRestMs = options.exchangeRestMs ?? exchangeRestMs
+      node.exchangePauseMs = options.exchangePauseMs ?? exchangePauseMs
     }
     this.network.deliver = (from, to, bytes, sentMs) => {
       this.note('m', from, to, bytes.length)
@@ -904,7 +904,7 @@ export class ClusterSim {
    */
   get #isLeftToHints(): boolean {
     if (this.hasMoves) return false
-    return this.nodes.every(({ exchangeRestMs, shardStarts }) => exchangeRestMs > movesMs && shardStarts === 1)
+    return this.nodes.every(({ exchangePauseMs, shardStarts }) => exchangePauseMs > movesMs && shardStarts === 1)
   }
 
   /** Reads each key from a quorum, before replicas with infrequent exchanges compare data. */
@@ -936,10 +936,10 @@ export class ClusterSim {
 
   /** Restarts nodes with infrequent exchanges. From then on they exchange data all the time. */
   #compareOften(): void {
-    const seldom = this.nodes.filter((node) => node.exchangeRestMs > exchangeRestMs)
+    const seldom = this.nodes.filter((node) => node.exchangePauseMs > exchangePauseMs)
     for (const node of seldom) {
       node.stop()
-      node.exchangeRestMs = exchangeRestMs
+      node.exchangePauseMs = exchangePauseMs
       node.start()
     }
     if (seldom.length === 0) return
@@ -1014,8 +1014,8 @@ export class ClusterSim {
       assert.equal(node.quorums.pendingCount, 0, `${name} has operations left`)
       assert.equal(node.quorums.pendingBytes, 0, `${name} counts bytes of operations that ended`)
       assert.equal(node.hints.count, 0, `${name} has hints left`)
-      const isResting = (): boolean => node.exchanges.isResting && node.localShards.pendingCount === 0
-      assert.ok(this.passUntil(isResting, 20_000), `${name} never becomes idle`)
+      const isIdle = (): boolean => node.exchanges.isIdle && node.localShards.pendingCount === 0
+      assert.ok(this.passUntil(isIdle, 20_000), `${name} never becomes idle`)
       assert.equal(node.hints.isLoading, false, `${name} has hints left that were not read back`)
     }
   }

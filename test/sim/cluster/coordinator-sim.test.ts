@@ -206,7 +206,7 @@ test('Coordinator: siblings too large for one record can still be read and repla
     operations: 0,
     faults: [],
     keys: ['key'],
-    exchangeRestMs: 100,
+    exchangePauseMs: 100,
   })
   for (const node of sim.nodes) node.versionSetBytesMax = Number.MAX_SAFE_INTEGER
   const client = new SimClient(sim).start()

@@ -69,7 +69,7 @@ const live = all.filter((_, index) => index % 4 !== 0)
  */
 function divided(seed: string): SimClient {
   // No exchanges repair the replicas during the test.
-  const quiet = { exchangeRestMs: 3_600_000, isSteady: true }
+  const quiet = { exchangePauseMs: 3_600_000, isSteady: true }
   const client = new SimClient(
     new ClusterSim({ seed, nodes: 3, operations: 0, faults: [], keys: all, ...quiet }),
   ).start()

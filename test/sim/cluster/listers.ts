@@ -20,13 +20,13 @@ type ListRequest = {
   readonly limitMax: number
 }
 
-const restMsMax = 250
+const pauseMsMax = 250
 /**
  * Maximum number of pages per list. With many keys, lists of tiny pages would take most of a run.
  */
 const pagesMax = 32
 /** Maximum pause between two lists of a client once all faults are healed and only moves remain. */
-const quietRestMsMax = 10_000
+const quietPauseMsMax = 10_000
 const triesMax = 10
 const encoder = new TextEncoder()
 const decoder = new TextDecoder()
@@ -67,8 +67,8 @@ export class Listers {
             history.looks.push({ ...look, key: space.prefix + key, shown: shown.get(key) ?? [] })
         }
       }
-      const restMs = this.#sim.isHealed ? quietRestMsMax : restMsMax
-      events.after(random.fraction() * restMs, () => this.#listAgain(random))
+      const pauseMs = this.#sim.isHealed ? quietPauseMsMax : pauseMsMax
+      events.after(random.fraction() * pauseMs, () => this.#listAgain(random))
     })
   }
 

@@ -115,7 +115,7 @@ test('Moves: after a join and a leave all data is intact, and former replicas ha
 })
 
 test('Moves: a node with a full disk can hand over its data and leave (slow)', () => {
-  const client = simCluster('full', { nodes: 4, members: 4, exchangeRestMs: 1e9 })
+  const client = simCluster('full', { nodes: 4, members: 4, exchangePauseMs: 1e9 })
   const { sim } = client
   const full = sim.nodes[3]!
   const tag = keysOf(60).find((key) => sim.replicasOf(key).includes(full))!
@@ -139,7 +139,7 @@ test('Moves: a node with a full disk can hand over its data and leave (slow)', (
 })
 
 test('Moves: a node that was down during a move hands over its unique data, then deletes it', () => {
-  const client = simCluster('away', { nodes: 4, members: 4, exchangeRestMs: 1e9 })
+  const client = simCluster('away', { nodes: 4, members: 4, exchangePauseMs: 1e9 })
   const { sim } = client
   const away = sim.nodes[3]!
   const keys = keysOf(60).filter((key) => sim.replicasOf(key).includes(away))

@@ -36,7 +36,7 @@ const outages = {
   nodes: 3,
   // Lost messages would hold up exchanges.
   faults: ['outage', 'repeat', 'delay', 'skew', 'repeat', 'delay', 'skew'],
-  exchangeRestMs: 100,
+  exchangePauseMs: 100,
   thinkMsMax: 6000,
   valueBytes: 3000,
   keys: keysInTwoPartitions(16),
@@ -95,7 +95,7 @@ export function profileOf(seed: string, operations: number): ClusterSimOptions {
     // Clients pause, so that they are still active while data moves and while nodes are away.
     thinkMsMax: random.pick([200, 800]),
     // Moves still compare replicas.
-    ...(hasMoves || isLeftToHints || random.chance(1, 4) ? { exchangeRestMs: seldomMs } : {}),
+    ...(hasMoves || isLeftToHints || random.chance(1, 4) ? { exchangePauseMs: seldomMs } : {}),
     ...(isLeftToHints ? { hintBytesMax: fewHintBytes } : {}),
     ...(random.chance(1, 12) ? { absenceMsMax: random.chance(1, 30) ? 600_000 : 15_000 } : {}),
     sloppy: random.chance(1, 6),

@@ -12,7 +12,7 @@ import type { SimNode } from './sim-node.ts'
 const neverMs = 1e9
 
 function simCluster(seed: string): { sim: ClusterSim; client: SimClient } {
-  const sim = new ClusterSim({ seed, nodes: 4, operations: 0, faults: [], keys: ['key'], exchangeRestMs: neverMs })
+  const sim = new ClusterSim({ seed, nodes: 4, operations: 0, faults: [], keys: ['key'], exchangePauseMs: neverMs })
   const client = new SimClient(sim).start()
   sim.pass(1000)
   return { sim, client }

@@ -113,7 +113,7 @@ test('Regression: kv679 uid. A node with rolled-back files takes a new actor and
 
 test('Regression: range movement. Three nodes join past a stale replica without losing data (slow)', () => {
   const [quiet, busy] = [keysOf('quiet', 240, 240), keysOf('busy', 30, 30)]
-  const client = simCluster('range movement', { nodes: 6, members: 3, exchangeRestMs: neverMs, hintBytesMax: 1 })
+  const client = simCluster('range movement', { nodes: 6, members: 3, exchangePauseMs: neverMs, hintBytesMax: 1 })
   const { sim } = client
   const [first, second, stale] = sim.nodes
   for (const key of [...quiet, ...busy]) client.put(first!, key, 'early', { w: 'all' })
@@ -175,7 +175,7 @@ test('Regression: range movement. Three nodes join past a stale replica without 
  * learns of no later epoch until `tell` is called.
  */
 function replacedBehind(seed: string) {
-  const client = simCluster(seed, { nodes: 6, members: 3, exchangeRestMs: neverMs })
+  const client = simCluster(seed, { nodes: 6, members: 3, exchangePauseMs: neverMs })
   const { sim } = client
   // The two replaced nodes are the preferred replicas. An unaware coordinator would take them for a
   // quorum.

@@ -48,8 +48,8 @@ const sumOf = (client: SimClient, of: (node: SimNode['node']) => number): number
   upNodes(client).reduce((sum, { node }) => sum + of(node), 0)
 
 test('Regression: kv679 lost clock. A coordinator that lost its disk does not reuse dots', () => {
-  for (const exchangeRestMs of [100, neverMs]) {
-    const client = simCluster(`lost clock ${exchangeRestMs}`, { exchangeRestMs })
+  for (const exchangePauseMs of [100, neverMs]) {
+    const client = simCluster(`lost clock ${exchangePauseMs}`, { exchangePauseMs })
     const { sim } = client
     const [first, second] = sim.replicasOf(key)
     for (let count = 0; count < 5; count++) {
@@ -61,7 +61,7 @@ test('Regression: kv679 lost clock. A coordinator that lost its disk does not re
     sim.passUntilNoticed()
     client.put(first!, key, 'later')
     assert.ok(client.values(second!, key).includes('later'))
-    if (exchangeRestMs === 100) client.settle()
+    if (exchangePauseMs === 100) client.settle()
     else client.get(second!, key, { r: 'all' })
     for (const node of sim.replicasOf(key)) assert.ok(client.held(node, key)!.includes('later'), node.name)
     assert.ok(!client.values(second!, key, 'all').includes('early 3'), 'The replaced value does not return')
@@ -69,7 +69,7 @@ test('Regression: kv679 lost clock. A coordinator that lost its disk does not re
 })
 
 test('Regression: a blind write replaces the old value at a coordinator that lost its disk', () => {
-  const client = simCluster('blind write', { exchangeRestMs: neverMs })
+  const client = simCluster('blind write', { exchangePauseMs: neverMs })
   const { sim } = client
   const [first, second] = sim.replicasOf(key)
   client.put(first!, key, 'early', { w: 'all' })
@@ -98,7 +98,7 @@ test('Regression: kv679 lost clock. A coordinator that lost unsynced writes take
 })
 
 test('Regression: kv679 fallbacks. An old clock from a fallback does not undo later writes', () => {
-  const client = simCluster('fallback clocks', { nodes: 6, sloppy: true, exchangeRestMs: neverMs })
+  const client = simCluster('fallback clocks', { nodes: 6, sloppy: true, exchangePauseMs: neverMs })
   const { sim } = client
   const [first, ...others] = sim.replicasOf(key)
   const fallbacks = sim.nodes.filter((node) => !sim.replicasOf(key).includes(node))
@@ -127,7 +127,7 @@ test('Regression: kv679 fallbacks. An old clock from a fallback does not undo la
 })
 
 test('Regression: kv679 fallbacks, the other order. A primary that lost its disk loses no write', () => {
-  const client = simCluster('fallback order', { nodes: 5, n: 2, sloppy: true, exchangeRestMs: neverMs })
+  const client = simCluster('fallback order', { nodes: 5, n: 2, sloppy: true, exchangePauseMs: neverMs })
   const { sim } = client
   const [first, second] = sim.replicasOf(key)
   const [one, two, three] = sim.nodes.filter((node) => !sim.replicasOf(key).includes(node))
@@ -384,7 +384,7 @@ function watchHintsTo(client: SimClient, target: SimNode): { first: number; all:
 }
 
 test('Regression: a repair run includes a node that has only just started', () => {
-  const client = simCluster('repair at once', { exchangeRestMs: neverMs })
+  const client = simCluster('repair at once', { exchangePauseMs: neverMs })
   const { sim } = client
   const keys = Array.from({ length: 60 }, (_, index) => `{tag${index % 30}}repair${index}`)
   for (const each of keys) client.put(sim.nodes[0]!, each, each, { w: 'all' })
@@ -413,7 +413,7 @@ test('Regression: a repair run includes a node that has only just started', () =
 })
 
 test('Regression: hint storm. Hints are handed over slowly, and exchanges repair the rest', () => {
-  const client = simCluster('storm', { hintBytesMax: 60_000, exchangeRestMs: neverMs })
+  const client = simCluster('storm', { hintBytesMax: 60_000, exchangePauseMs: neverMs })
   const { sim } = client
   const keys = Array.from({ length: 400 }, (_, index) => `{tag${index % 8}}storm${index}`)
   const sleeper = sim.nodes[2]!
@@ -444,7 +444,7 @@ test('Regression: hint storm. Hints are handed over slowly, and exchanges repair
 })
 
 test('Regression: hints of a holder that was restarted reach their target', () => {
-  const client = simCluster('holder', { nodes: 5, sloppy: true, exchangeRestMs: neverMs })
+  const client = simCluster('holder', { nodes: 5, sloppy: true, exchangePauseMs: neverMs })
   const { sim } = client
   const [first, second, third] = sim.replicasOf(key)
   kill(client, second!, third!)
@@ -611,7 +611,7 @@ test('Regression: a clock far ahead. With lww, a write wins over everything that
 })
 
 test('Regression: a write that a starting node refused is not applied when a copy of it arrives later', () => {
-  const client = simCluster('refused, then repeated', { exchangeRestMs: neverMs })
+  const client = simCluster('refused, then repeated', { exchangePauseMs: neverMs })
   const { sim } = client
   const [first, second] = sim.replicasOf(key) as [SimNode, SimNode]
   const { deliver } = sim.network

@@ -50,7 +50,7 @@ export class RepairCostRig {
       operations: 0,
       faults: [],
       keys: ['key'],
-      exchangeRestMs: 20,
+      exchangePauseMs: 20,
       isSteady: true,
     })
     this.#sim.start()

@@ -53,7 +53,7 @@ test('Sessions: guarantees hold while members join and leave (slow)', () => {
 
 /** Three nodes that all hold every key. Only client requests repair them. */
 function simCluster(seed: string): { readonly client: SimClient; readonly nodes: readonly SimNode[] } {
-  const sim = new ClusterSim({ seed, nodes: 3, operations: 0, faults: [], exchangeRestMs: neverMs, hintBytesMax: 1 })
+  const sim = new ClusterSim({ seed, nodes: 3, operations: 0, faults: [], exchangePauseMs: neverMs, hintBytesMax: 1 })
   const client = new SimClient(sim).start()
   return { client, nodes: sim.replicasOf('key') }
 }

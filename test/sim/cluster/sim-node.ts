@@ -169,7 +169,7 @@ export class SimNode {
    */
   versionSetBytesMax = Math.floor(recordBytesMaxOf(memoryPlan.segmentBytes) / 3)
   /** Milliseconds between two exchanges. Changes apply at the next start. */
-  exchangeRestMs = 100
+  exchangePauseMs = 100
 
   constructor(options: SimNodeOptions) {
     this.#options = options
@@ -268,7 +268,7 @@ export class SimNode {
       mayLackWrites,
       seeds,
       clusterKey: new Uint8Array(16).fill(7),
-      exchangeRestMs: this.exchangeRestMs,
+      exchangePauseMs: this.exchangePauseMs,
       repairBytesPerSecond: this.#options.repairBytesPerSecond,
       hintBytesMax: this.#options.hintBytesMax,
       sharedRouting,

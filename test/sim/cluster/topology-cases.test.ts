@@ -177,7 +177,7 @@ test('Topology cases: a forced removal during a move loses no quorum writes', ()
 })
 
 test('Topology cases: a node removed while it was down catches up and hands over its own writes', () => {
-  const client = simCluster('away', { nodes: 4, exchangeRestMs: 1e9 })
+  const client = simCluster('away', { nodes: 4, exchangePauseMs: 1e9 })
   const { sim } = client
   const away = sim.nodes[3]!
   const keys = keysOf(40).filter((key) => sim.replicasOf(key).includes(away))
@@ -205,7 +205,7 @@ test('Topology cases: a node removed while it was down catches up and hands over
 })
 
 test('Topology cases: writes from a coordinator that is one stage behind survive the move', () => {
-  const client = simCluster('one behind', { nodes: 5, members: 3, exchangeRestMs: 1e9 })
+  const client = simCluster('one behind', { nodes: 5, members: 3, exchangePauseMs: 1e9 })
   const { sim } = client
   const behind = sim.nodes[4]!
   const keys = keysOf(200)

@@ -6,7 +6,7 @@ import { SimClient } from './sim-client.ts'
 
 /** Returns a cluster without exchanges, with the value "base" on all replicas. */
 function simCluster(seed: string, nodes: number) {
-  const sim = new ClusterSim({ seed, nodes, operations: 0, faults: [], keys: ['key'], exchangeRestMs: 1e9 })
+  const sim = new ClusterSim({ seed, nodes, operations: 0, faults: [], keys: ['key'], exchangePauseMs: 1e9 })
   const client = new SimClient(sim).start()
   sim.pass(1000)
   const replicas = sim.replicasOf('key')

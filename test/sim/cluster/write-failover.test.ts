@@ -281,7 +281,7 @@ test('Coordinator: a blind write creates no siblings after the first replica was
 })
 
 test('Coordinator: a blind delete removes all values despite a one-way cut between two replicas', () => {
-  const { sim, client } = simCluster('one way is broken', 3, { exchangeRestMs: neverMs })
+  const { sim, client } = simCluster('one way is broken', 3, { exchangePauseMs: neverMs })
   const [first, second, third] = sim.replicasOf('key')
   const { context } = client.put(third!, 'key', 'before', { w: 'all' })
   sim.network.cut(second!.name, first!.name)
@@ -299,7 +299,7 @@ test('Coordinator: a blind delete removes all values despite a one-way cut betwe
 
 test('Coordinator: a write that a short network cut hid may stay as a sibling for a few seconds', () => {
   for (let round = 0; round < 12; round++) {
-    const { sim, client } = simCluster(`short cut ${round}`, 3, { exchangeRestMs: neverMs })
+    const { sim, client } = simCluster(`short cut ${round}`, 3, { exchangePauseMs: neverMs })
     const [first, second, third] = sim.replicasOf('key')
     const { context } = client.put(second!, 'key', 'before', { w: 'all' })
     for (const other of [second!, third!]) sim.network.cut(first!.name, other.name)
