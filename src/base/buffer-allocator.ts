@@ -11,18 +11,18 @@ export type BufferAllocator = {
    * Returns a buffer of at least `bytes` with arbitrary content. It starts at offset 0 of its
    * ArrayBuffer, whose length is a multiple of 8.
    */
-  take(bytes: number): Uint8Array
+  allocate(bytes: number): Uint8Array
   /**
-   * Releases a buffer from `take` before the job ends. Any view of it will do. The caller must not
+   * Releases a buffer from `allocate` before the job ends. Any view of it will do. The caller must not
    * use it afterwards.
    */
-  give(view: ArrayBufferView): void
+  release(view: ArrayBufferView): void
 }
 
 /** Allocates each buffer and leaves it to the garbage collector. */
 export const plainAllocator: BufferAllocator = {
-  take: (bytes) => new Uint8Array(Math.ceil(bytes / 8) * 8),
-  give: () => {},
+  allocate: (bytes) => new Uint8Array(Math.ceil(bytes / 8) * 8),
+  release: () => {},
 }
 
 const bytesMin = 1 << 10
@@ -47,7 +47,7 @@ export class PoolingAllocator implements BufferAllocator {
   readonly #keptBytesMax: number
   /** Free buffers by size class. */
   readonly #free: Uint8Array[][] = []
-  readonly #taken = new Map<ArrayBufferLike, Uint8Array>()
+  readonly #allocated = new Map<ArrayBufferLike, Uint8Array>()
   #freeBytes = 0
 
   /** `keptBytesMax` bounds the free memory that is kept when a job ends. */
@@ -59,19 +59,19 @@ export class PoolingAllocator implements BufferAllocator {
     return this.#freeBytes
   }
 
-  take(bytes: number): Uint8Array {
+  allocate(bytes: number): Uint8Array {
     const size = sizeOf(bytes)
     const kept = this.#free[size]?.pop()
     if (kept !== undefined) this.#freeBytes -= kept.length
     const buffer = kept ?? new Uint8Array(bytesOf(size))
-    this.#taken.set(buffer.buffer, buffer)
+    this.#allocated.set(buffer.buffer, buffer)
     return buffer
   }
 
-  give(view: ArrayBufferView): void {
-    const buffer = this.#taken.get(view.buffer)
+  release(view: ArrayBufferView): void {
+    const buffer = this.#allocated.get(view.buffer)
     assert(buffer !== undefined, 'A buffer must be released exactly once')
-    this.#taken.delete(view.buffer)
+    this.#allocated.delete(view.buffer)
     const size = sizeOf(buffer.length)
     this.#free[size] ??= []
     this.#free[size].push(buffer)
@@ -80,7 +80,7 @@ export class PoolingAllocator implements BufferAllocator {
 
   /** Frees all buffers of the finished job. Drops the largest ones above `keptBytesMax`. */
   end(): void {
-    for (const buffer of this.#taken.values()) this.give(buffer)
+    for (const buffer of this.#allocated.values()) this.release(buffer)
     for (let size = this.#free.length - 1; size >= 0 && this.#freeBytes > this.#keptBytesMax; size--) {
       const free = this.#free[size] ?? []
       while (free.length > 0 && this.#freeBytes > this.#keptBytesMax) this.#freeBytes -= free.pop()!.length

@@ -35,10 +35,8 @@ export class LeafQuestions {
    */
   ask(partition: number, leaves: readonly number[], done: Done): void {
     const name = `${partition} ${leaves.join(' ')}`
-    const same = this.#questions.find(
-      (other) => other.name === name && (other.pass.isThrough || other.waiting.length > 0),
-    )
-    if (same?.pass.isThrough === true) return done(undefined, same.keys)
+    const same = this.#questions.find((other) => other.name === name && (other.pass.isDone || other.waiting.length > 0))
+    if (same?.pass.isDone === true) return done(undefined, same.keys)
     if (same !== undefined) {
       same.waiting.push(done)
       return

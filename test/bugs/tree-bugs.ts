@@ -32,7 +32,7 @@ export const bugs: readonly Bug[] = [
     name: 'misses changes behind a running pass',
     plant: () =>
       wrap(PartitionPass, 'published', function (original, hash, ...rest) {
-        original(this.isThrough ? hash : 0xffff_ffff, ...rest)
+        original(this.isDone ? hash : 0xffff_ffff, ...rest)
       }),
     test: whatTheDataGives,
   },

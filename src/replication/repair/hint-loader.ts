@@ -49,7 +49,7 @@ export class HintLoader {
   }
 
   /** Call this when hints were removed, so that loading continues. */
-  roomCame(): void {
+  resumeLoading(): void {
     this.#isFull = false
   }
 

@@ -595,7 +595,7 @@ export class HintStore implements HintSink {
     // The limit of a target is remembered while there are hints for it.
     if (--queue.count === 0) this.#queues.delete(hint.target)
     this.#bytes -= hintBytes(hint, hint.setBytes)
-    if (this.#bytes <= this.#bytesMax / 2) this.#loader.roomCame()
+    if (this.#bytes <= this.#bytesMax / 2) this.#loader.resumeLoading()
   }
 }
 

@@ -1,6 +1,6 @@
 /**
  * Visits all records of a partition, in slices between which the partition can be written to. At
- * the end of the pass, `gathered` holds the newest record of every key. It stays current for as
+ * the end of the pass, `collector` holds the newest record of every key. It stays current for as
  * long as the pass is notified of changes.
  *
  *   memory   first, in hash order: hashes from `#hashEnd` on are not visited yet
@@ -51,7 +51,7 @@ const bytesPerCostBits = 7
 
 export class PartitionPass {
   readonly partition: number
-  readonly gathered: RecordCollector
+  readonly collector: RecordCollector
   readonly #source: PassSource
   readonly #hash: KeyHash
   /** Hashes below this are visited in memory. */
@@ -59,36 +59,36 @@ export class PartitionPass {
   /** The last key visited in tables. Undefined: none yet. */
   #key: Uint8Array | undefined
   #bucketId = 0
-  #isThrough = false
+  #isDone = false
   #iterator: MergingIterator | undefined
   #tablesVersion = -1
   #left = 0
 
-  constructor(source: PassSource, partition: number, gathered: RecordCollector) {
+  constructor(source: PassSource, partition: number, collector: RecordCollector) {
     this.#source = source
     this.#hash = new KeyHash(source.options.hashSeed)
     this.partition = partition
-    this.gathered = gathered
+    this.collector = collector
   }
 
   /** Whether everything has been visited. */
-  get isThrough(): boolean {
-    return this.#isThrough
+  get isDone(): boolean {
+    return this.#isDone
   }
 
   /** Where the next slice starts in tables. Undefined while the pass is in memory or has ended. */
   get nextInTables(): { readonly bucketId: number; readonly key: Uint8Array } | undefined {
-    if (this.#isThrough || this.#hashEnd < hashes) return undefined
+    if (this.#isDone || this.#hashEnd < hashes) return undefined
     return { bucketId: this.#bucketId, key: this.#key ?? noKey }
   }
 
   /** Starts the pass again. */
   restart(): void {
-    this.gathered.clear()
+    this.collector.clear()
     this.#hashEnd = 0
     this.#key = undefined
     this.#bucketId = 0
-    this.#isThrough = false
+    this.#isDone = false
     this.#iterator = undefined
   }
 
@@ -101,7 +101,7 @@ export class PartitionPass {
   step(records: number): number {
     this.#left = records
     if (this.#hashEnd < hashes) this.#stepMemory()
-    else if (!this.#isThrough) this.#stepTables()
+    else if (!this.#isDone) this.#stepTables()
     return this.#left
   }
 
@@ -134,7 +134,7 @@ export class PartitionPass {
       const bucketId = recordBucket(i32, at)
       this.#hash.update(bucketId, u8, keyStart, keyStart + keyBytes)
       if (index.find(this.partition, this.#hash.low, bucketId, u8, keyStart, keyBytes) === 0) {
-        this.gathered.add(u8, i32, at)
+        this.collector.add(u8, i32, at)
       }
       this.#left -= 1 + (recordBytesAt(i32, at) >>> bytesPerCostBits)
       if (this.#left > 0) continue
@@ -142,7 +142,7 @@ export class PartitionPass {
       this.#key = u8.slice(keyStart, keyStart + keyBytes)
       return
     }
-    this.#isThrough = true
+    this.#isDone = true
     this.#iterator = undefined
   }
 
@@ -163,7 +163,7 @@ export class PartitionPass {
    * hides. Either may be 0. `isCopy` says that the record only copies what the store already had.
    */
   published(hash: number, address: number, gone: number, hidden: number, isCopy: boolean): void {
-    if (isCopy && (gone !== 0 || this.#isThrough)) return
+    if (isCopy && (gone !== 0 || this.#isDone)) return
     const isBehind = hash >>> 0 < this.#hashEnd
     if (gone !== 0 && isBehind) this.#remove(gone)
     if (hidden !== 0 && this.#isLookedAtInTables(hidden)) this.#remove(hidden)
@@ -172,13 +172,13 @@ export class PartitionPass {
 
   /** Notes that a record will leave memory because a table has it now. */
   flushed(hash: number, address: number): void {
-    if (this.#isThrough) return
+    if (this.#isDone) return
     if (hash >>> 0 < this.#hashEnd) this.#remove(address)
     if (this.#isLookedAtInTables(address)) this.#add(address)
   }
 
   #isLookedAtInTables(address: number): boolean {
-    if (this.#isThrough) return true
+    if (this.#isDone) return true
     const { arena } = this.#source
     const slab = address >>> wordsPerSlabBits
     return this.#isLookedAt(arena.u8[slab]!, arena.i32[slab]!, (address & slabWordMask) << 2)
@@ -192,12 +192,12 @@ export class PartitionPass {
   #add(address: number): void {
     const { arena } = this.#source
     const slab = address >>> wordsPerSlabBits
-    this.gathered.add(arena.u8[slab]!, arena.i32[slab]!, (address & slabWordMask) << 2)
+    this.collector.add(arena.u8[slab]!, arena.i32[slab]!, (address & slabWordMask) << 2)
   }
 
   #remove(address: number): void {
     const { arena } = this.#source
     const slab = address >>> wordsPerSlabBits
-    this.gathered.remove(arena.u8[slab]!, arena.i32[slab]!, (address & slabWordMask) << 2)
+    this.collector.remove(arena.u8[slab]!, arena.i32[slab]!, (address & slabWordMask) << 2)
   }
 }

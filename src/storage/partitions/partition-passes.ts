@@ -40,10 +40,10 @@ export class PartitionPasses {
 
   /**
    * Creates a pass that is notified of changes until `leave`. The caller advances it with
-   * `stepAside`.
+   * `stepInBackground`.
    */
-  follow(partition: number, gathered: RecordCollector): PartitionPass {
-    const pass = new PartitionPass(this.#source, partition, gathered)
+  follow(partition: number, collector: RecordCollector): PartitionPass {
+    const pass = new PartitionPass(this.#source, partition, collector)
     this.#followed[partition] = [...(this.#followed[partition] ?? []), pass]
     return pass
   }
@@ -52,8 +52,8 @@ export class PartitionPasses {
    * Like `follow`, but queues the pass, for `advance` to continue. After an error it is no longer
    * followed.
    */
-  begin(partition: number, gathered: RecordCollector, done: Done): PartitionPass {
-    const pass = this.follow(partition, gathered)
+  begin(partition: number, collector: RecordCollector, done: Done): PartitionPass {
+    const pass = this.follow(partition, collector)
     this.#wanted.push({ pass, done })
     return pass
   }
@@ -81,7 +81,7 @@ export class PartitionPasses {
    * now. `isGone` is 1 for each segment that they are in.
    */
   flushed(partition: number, position: number, isGone: Uint8Array): void {
-    const inFlight = this.#followed[partition]?.filter(({ isThrough }) => !isThrough) ?? []
+    const inFlight = this.#followed[partition]?.filter(({ isDone }) => !isDone) ?? []
     if (inFlight.length === 0) return
     const { arena, index } = this.#source
     index.visitChunk(partition, position, (address, hash) => {
@@ -108,7 +108,7 @@ export class PartitionPasses {
         failure = error
         this.leave(pass)
       }
-      if (failure === undefined && !pass.isThrough) continue
+      if (failure === undefined && !pass.isDone) continue
       this.#wanted.shift()
       done(failure)
     }
@@ -120,7 +120,7 @@ export class PartitionPasses {
    *
    * @throws TABLE_CORRUPT, DISK_FAILED; the pass must then be abandoned
    */
-  stepAside(pass: PartitionPass, records: number): void {
+  stepInBackground(pass: PartitionPass, records: number): void {
     if (this.#wanted.length > 0 || this.#isReading) return
     if (this.#mustFetch(pass)) this.#fetch(pass, () => {})
     else this.#step(pass, records)

@@ -51,7 +51,7 @@ export class PartitionTrees {
   /** Returns the tree of a partition if it is complete. */
   treeOf(partition: number): HashTree | undefined {
     const present = this.#trees.get(partition)
-    return present?.pass.isThrough === true ? present.tree.hashes : undefined
+    return present?.pass.isDone === true ? present.tree.hashes : undefined
   }
 
   /**
@@ -60,7 +60,7 @@ export class PartitionTrees {
    */
   ask(partition: number, done: Done): void {
     const present = this.#trees.get(partition)
-    if (present?.pass.isThrough === true) return done(undefined, present.tree.hashes)
+    if (present?.pass.isDone === true) return done(undefined, present.tree.hashes)
     if (present !== undefined) {
       present.waiting.push(done)
       return
@@ -112,7 +112,7 @@ export class PartitionTrees {
 
   /** Restarts a tree that is still being built. Drops a complete one until its next use. */
   #invalidate(partition: number, { pass }: PartitionTree): void {
-    if (!pass.isThrough) return pass.restart()
+    if (!pass.isDone) return pass.restart()
     this.#passes.leave(pass)
     this.#trees.delete(partition)
   }
@@ -128,13 +128,13 @@ export class PartitionTrees {
     if (check === undefined) return
     const { pass } = check
     try {
-      this.#passes.stepAside(pass, checkRecords)
+      this.#passes.stepInBackground(pass, checkRecords)
     } catch (error) {
       if (!(error instanceof SunwiseError)) throw error
       // The check for damaged tables will find the cause.
       return this.#endCheck()
     }
-    if (!pass.isThrough) return
+    if (!pass.isDone) return
     this.#nextCheckMs = nowMs + checkPauseMs
     this.#judge(check)
   }

@@ -297,12 +297,12 @@ export class MemoryBudget {
 
   /** Returns how close writers are to a full stop, from 0 to 1. */
   #pressure(): number {
-    const merging = (this.#tables.debt - debtFree) / (1 - debtFree)
-    if (this.#flusher.hasNothingDue) return Math.max(0, Math.min(1, merging))
+    const backlog = (this.#tables.debt - debtFree) / (1 - debtFree)
+    if (this.#flusher.hasNothingDue) return Math.max(0, Math.min(1, backlog))
     const usable = this.#segmentsUsable()
     const leftBytes = (usable - this.#log.segmentsUsed) * this.#arena.segmentBytes + this.#log.freeBytes
     const memory = 1 - leftBytes / (usable * this.#arena.segmentBytes * marginShare)
-    return Math.max(0, Math.min(1, Math.max(merging, memory)))
+    return Math.max(0, Math.min(1, Math.max(backlog, memory)))
   }
 }
 

@@ -249,7 +249,7 @@ class InputTables {
     const table = this.#open.get(path)
     if (left > 0 || table === undefined) return
     this.#open.delete(path)
-    this.#world.memory.give(table.meta)
+    this.#world.memory.release(table.meta)
     table.file.close()
   }
 

@@ -82,7 +82,7 @@ export class TableIterator {
     this.#nextBlock = firstBlockOf(meta, 0, firstPartition)
     this.#endBlock = firstBlockOf(meta, 0, endPartition)
     this.#memory = options.memory ?? plainAllocator
-    this.#portionU8 = this.#memory.take(portionBytes)
+    this.#portionU8 = this.#memory.allocate(portionBytes)
     this.#portionI32 = new Int32Array(this.#portionU8.buffer)
     this.u8 = this.#portionU8
     this.i32 = this.#portionI32
@@ -122,7 +122,7 @@ export class TableIterator {
 
   /** Releases its memory. The iterator must not be used afterwards. */
   close(): void {
-    this.#memory.give(this.#portionU8)
+    this.#memory.release(this.#portionU8)
   }
 
   /**
@@ -194,8 +194,8 @@ export class TableIterator {
     while (end < reachEnd && blockOffset(meta, 0, end + 1) - from <= portionBytes) end++
     const bytes = blockOffset(meta, 0, end) - from
     if (bytes > this.#portionU8.length) {
-      this.#memory.give(this.#portionU8)
-      this.#portionU8 = this.#memory.take(bytes)
+      this.#memory.release(this.#portionU8)
+      this.#portionU8 = this.#memory.allocate(bytes)
       this.#portionI32 = new Int32Array(this.#portionU8.buffer)
     }
     this.#portionBlock = block

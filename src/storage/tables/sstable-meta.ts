@@ -143,7 +143,7 @@ export function readTableMeta(
   memory: BufferAllocator = plainAllocator,
 ): Int32Array {
   const foot = readTableFoot(file, tableId, crc32)
-  const u8 = memory.take(foot.metaBytes)
+  const u8 = memory.allocate(foot.metaBytes)
   const i32 = new Int32Array(u8.buffer, 0, foot.metaBytes >>> 2)
   loadMeta(file, foot, u8, i32, 0, crc32)
   return i32
@@ -166,10 +166,10 @@ export function readTableIndex(
   const directory = whole[MetaWord.directory]!
   const cut = directory - filter
   const words = whole.length - cut
-  const index = new Int32Array(memory.take(words * 4).buffer, 0, words)
+  const index = new Int32Array(memory.allocate(words * 4).buffer, 0, words)
   index.set(whole.subarray(0, filter))
   index.set(whole.subarray(directory), filter)
-  memory.give(whole)
+  memory.release(whole)
   index[MetaWord.bytes] = words * 4
   index[MetaWord.filterLines] = 0
   for (const section of ['directory', 'index', 'actorTable', 'bands', 'heap'] as const) index[MetaWord[section]]! -= cut

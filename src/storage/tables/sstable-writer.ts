@@ -157,11 +157,11 @@ export class TableWriter {
   constructor(options: TableWriterOptions) {
     this.#options = options
     this.#memory = options.memory ?? plainAllocator
-    this.#u8 = this.#memory.take(portionBytes + 2 * blockBytesWanted)
+    this.#u8 = this.#memory.allocate(portionBytes + 2 * blockBytesWanted)
     this.#i32 = new Int32Array(this.#u8.buffer)
-    this.#separators = this.#memory.take(1 << 16)
-    this.#blockOffsets = new Uint32Array(this.#memory.take(1 << 14).buffer)
-    this.#index = new Int32Array(this.#memory.take(1 << 16).buffer)
+    this.#separators = this.#memory.allocate(1 << 16)
+    this.#blockOffsets = new Uint32Array(this.#memory.allocate(1 << 14).buffer)
+    this.#index = new Int32Array(this.#memory.allocate(1 << 16).buffer)
     const head = this.#i32.fill(0, 0, tableHeadBytes / 4)
     head[0] = tableMagic
     head[1] = tableFormatVersion
@@ -229,7 +229,7 @@ export class TableWriter {
     file.writeNow(meta, 0, metaBytes, blocksEnd)
     const foot = this.#foot(blocksEnd, metaBytes)
     file.writeNow(foot, 0, foot.length, blocksEnd + metaBytes)
-    for (const buffer of [this.#u8, meta, ...this.#hashes]) this.#memory.give(buffer)
+    for (const buffer of [this.#u8, meta, ...this.#hashes]) this.#memory.release(buffer)
     file.syncNow()
     return {
       firstPartition: this.#firstPartition,
@@ -284,7 +284,7 @@ export class TableWriter {
 
   #addHash(low: number, high: number): void {
     const at = (2 * this.#totalRecords) % hashWords
-    if (at === 0) this.#hashes.push(new Int32Array(this.#memory.take(4 * hashWords).buffer))
+    if (at === 0) this.#hashes.push(new Int32Array(this.#memory.allocate(4 * hashWords).buffer))
     const words = this.#hashes[this.#hashes.length - 1]!
     words[at] = low
     words[at + 1] = high
@@ -416,9 +416,9 @@ export class TableWriter {
    * `view`.
    */
   #grown(view: ArrayBufferView, bytes: number): Uint8Array {
-    const grown = this.#memory.take(bytes)
+    const grown = this.#memory.allocate(bytes)
     grown.set(new Uint8Array(view.buffer, 0, view.byteLength))
-    this.#memory.give(view)
+    this.#memory.release(view)
     return grown
   }
 
@@ -494,7 +494,7 @@ export class TableWriter {
     const bands = actorTable + 2 * actors.length
     const heapWord = bands + bandBytes.length
     const bytes = Math.ceil((heapWord * 4 + heap.length) / 64) * 64
-    const meta = this.#memory.take(bytes).fill(0)
+    const meta = this.#memory.allocate(bytes).fill(0)
     const words = new Int32Array(meta.buffer)
     words[MetaWord.magic] = metaMagic
     words[MetaWord.bytes] = bytes

@@ -73,7 +73,7 @@ test('HintLoader: pauses while the store is full and continues from the same cur
   loader.tick(50)
   assert.equal(localHints.asked, asked, 'The loader pauses while the hint store is full')
   capacity = 1000
-  loader.roomCame()
+  loader.resumeLoading()
   for (let nowMs = 51; nowMs < 100; nowMs++) loader.tick(nowMs)
   assert.ok(loader.isDone)
   assert.deepEqual(taken, hints)

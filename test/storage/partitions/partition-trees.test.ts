@@ -254,9 +254,9 @@ class Run {
     }
     for (const side of [...this.sides]) {
       const { tree, pass } = side
-      if (!pass.isThrough) {
-        store.passes.stepAside(pass, random.between(1, 60))
-        if (pass.isThrough) {
+      if (!pass.isDone) {
+        store.passes.stepInBackground(pass, random.between(1, 60))
+        if (pass.isDone) {
           this.tally.passes++
           this.judge(tree.hashes, 'whose pass is through')
         }
