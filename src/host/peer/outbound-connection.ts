@@ -4,9 +4,9 @@
  * the handshake, pongs, clock readings and short answers. For other messages the peer dials its own
  * connection.
  *
- *   idle -> dialing -> greeting -> up -> leaving -> idle
+ *   down -> dialing -> greeting -> up -> leaving -> down
  *
- * After a failure the link backs off (`idle`) for a random time and accepts no messages. The
+ * After a failure the link backs off (`down`) for a random time and accepts no messages. The
  * maximum backoff grows with each failure, and the minimum is always 0 (full jitter).
  *
  * Messages arrive in order and at most once. A lost connection drops all queued and in-flight
@@ -61,7 +61,7 @@ export class OutboundConnection {
   readonly #lane: Lane
   readonly #context: PeerContext
   readonly #queue: SendQueue
-  #state: 'idle' | 'dialing' | 'greeting' | 'up' | 'leaving' = 'idle'
+  #state: 'down' | 'dialing' | 'greeting' | 'up' | 'leaving' = 'down'
   #socket: Socket | undefined
   #decoder: FrameDecoder
   #version = 0
@@ -136,7 +136,7 @@ export class OutboundConnection {
   send(message: Uint8Array): boolean {
     const { counters } = this.#context
     if (this.#lane === 'probe') this.#dropIfStalled()
-    if (this.#state === 'idle' && !this.#begin()) {
+    if (this.#state === 'down' && !this.#begin()) {
       counters.messagesRefused++
       return false
     }
@@ -152,7 +152,7 @@ export class OutboundConnection {
   }
 
   #dropIfStalled(): void {
-    if (this.#state === 'idle') return
+    if (this.#state === 'down') return
     const sinceMs = this.#state === 'up' ? this.#ping?.atMs : this.#stepMs
     if (sinceMs === undefined || this.#context.nowMs() - sinceMs <= this.#stallTimeout.ms) return
     this.#stallTimeout.expired()
@@ -174,7 +174,7 @@ export class OutboundConnection {
    * may have changed.
    */
   renew(): void {
-    if (this.#state === 'idle' || this.#state === 'leaving') return
+    if (this.#state === 'down' || this.#state === 'leaving') return
     this.#isOutdated = true
     this.#flushSoon()
   }
@@ -207,12 +207,12 @@ export class OutboundConnection {
     this.#askers.push(done)
     this.#backoffUntilMs = 0
     const isOnItsWay = this.#state === 'dialing' || this.#state === 'greeting'
-    if (!isOnItsWay && (this.#state !== 'idle' || !this.#begin())) this.#notifyWaiters(false)
+    if (!isOnItsWay && (this.#state !== 'down' || !this.#begin())) this.#notifyWaiters(false)
   }
 
   /** Calls back when no message is queued or being written. */
   drained(done: () => void): void {
-    if (this.#queue.isEmpty || this.#state === 'idle') done()
+    if (this.#queue.isEmpty || this.#state === 'down') done()
     else this.#whenDrained = done
   }
 
@@ -451,7 +451,7 @@ export class OutboundConnection {
 
   /** Handles a lost connection. Messages in flight are lost with it. */
   #lost(): void {
-    if (this.#state === 'idle') return
+    if (this.#state === 'down') return
     const { counters, random, nowMs, returned, lost } = this.#context
     const wasUp = this.#state === 'up' || this.#state === 'leaving'
     this.#failures = this.#state === 'up' && this.#wasGood() ? 0 : this.#failures + 1
@@ -475,7 +475,7 @@ export class OutboundConnection {
   }
 
   #forget(): void {
-    this.#state = 'idle'
+    this.#state = 'down'
     this.#socket = undefined
     this.#ping = undefined
     this.roundTripMs = undefined
