@@ -1,8 +1,8 @@
 /**
- * Recycles buffers for jobs that need many of them, such as compacting and writing tables. If each job
- * allocated its own, they would stay in memory long after the job, because the garbage collector
- * counts only their small wrappers. Recycled buffers cost no more than the largest job needs, and
- * their pages are faulted in only once.
+ * Recycles buffers for jobs that need many of them, such as compacting and writing tables. If each
+ * job allocated its own, they would stay in memory long after the job, because the garbage
+ * collector counts only their small wrappers. Recycled buffers cost no more than the largest job
+ * needs, and their pages are faulted in only once.
  */
 import { assert } from './assert.ts'
 
@@ -13,8 +13,8 @@ export type BufferAllocator = {
    */
   allocate(bytes: number): Uint8Array
   /**
-   * Releases a buffer from `allocate` before the job ends. Any view of it will do. The caller must not
-   * use it afterwards.
+   * Releases a buffer from `allocate` before the job ends. Any view of it will do. The caller must
+   * not use it afterwards.
    */
   release(view: ArrayBufferView): void
 }

@@ -24,7 +24,9 @@ export class ByteBudget {
     return this.#bytes + bytes <= this.bytesMax
   }
 
-  /** Like `fits`, but an unused budget admits any size, so that no request is too large for good. */
+  /**
+   * Like `fits`, but an unused budget admits any size, so that no request is too large for good.
+   */
   admits(bytes: number): boolean {
     return this.#bytes === 0 || this.fits(bytes)
   }

@@ -1,8 +1,8 @@
 /**
- * Returns an ETag as the store issued it: 16 hexadecimal digits. Removes the quotes, and the affixes
- * of a proxy that compressed the response: `W/"..."` (nginx, haproxy) or `"...-gzip"` (Apache).
- * An ETag names a version of the key, and compression does not change the version. Any other text
- * keeps its suffix.
+ * Returns an ETag as the store issued it: 16 hexadecimal digits. Removes the quotes, and the
+ * affixes of a proxy that compressed the response: `W/"..."` (nginx, haproxy) or `"...-gzip"`
+ * (Apache). An ETag names a version of the key, and compression does not change the version. Any
+ * other text keeps its suffix.
  */
 export function plainETag(text: string): string {
   if (/^[0-9a-f]{16}$/.test(text)) return text

@@ -277,8 +277,8 @@ export type ReplicaListRequest = {
   readonly withValues: boolean
   /**
    * Set if this node's own replica is the only one. The answer then has only keys that are live at
-   * `nowMs`, and without `withValues` it may leave out their sets. With `wholePartitions` it does not
-   * split partitions between answers.
+   * `nowMs`, and without `withValues` it may leave out their sets. With `wholePartitions` it does
+   * not split partitions between answers.
    */
   readonly sole?: { readonly nowMs: number; readonly wholePartitions: boolean }
 }

@@ -16,8 +16,8 @@
  * the counter 0, which no write has. So they use up no dot, dot sets
  * (storage/log/partition-dot-sets.ts) and hash trees ignore them, and peers cannot name the bucket.
  * A delivered hint gets a tombstone of the same kind, which is removed like one in an unreplicated
- * partition: with its segment, or by a compaction that includes all older tables. The shard merges hints
- * for the same key and target, because only the shard sees all of them.
+ * partition: with its segment, or by a compaction that includes all older tables. The shard merges
+ * hints for the same key and target, because only the shard sees all of them.
  */
 import { equalBytes } from '../base/bytes.ts'
 import { Limits } from '../config.ts'

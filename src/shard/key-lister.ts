@@ -2,9 +2,9 @@
  * Finds the next keys of a bucket in one partition, in key order.
  *
  * The hash table in memory is not sorted. For a small partition, a pass over the table keeps only
- * the smallest keys. A large one has a sorted index, its key order (sorted-keys-cache.ts). So a page costs
- * one short pass or a few leaves, and no more memory or sorting than the page needs. Records from
- * tables are merged in. A record in memory, dead or alive, hides those in tables.
+ * the smallest keys. A large one has a sorted index, its key order (sorted-keys-cache.ts). So a
+ * page costs one short pass or a few leaves, and no more memory or sorting than the page needs.
+ * Records from tables are merged in. A record in memory, dead or alive, hides those in tables.
  *
  * A page ends early after too many dead records, or if it would need another read from a slow disk.
  * All of this happens within one iteration, so a page is a snapshot.

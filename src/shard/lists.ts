@@ -2,9 +2,9 @@
  * Answers the list commands of a shard. An answer has the next keys of a bucket, ordered by
  * partition and key. If it ends early, it says where to continue (command.ts).
  *
- * Each iteration checks a bounded number of records, and remaining lists wait for the next iteration. A list
- * also waits, without blocking other work, for the key order of a large partition (sorted-keys-cache.ts)
- * and for table blocks from a slow disk (storage/tables/page-reads.ts).
+ * Each iteration checks a bounded number of records, and remaining lists wait for the next
+ * iteration. A list also waits, without blocking other work, for the key order of a large partition
+ * (sorted-keys-cache.ts) and for table blocks from a slow disk (storage/tables/page-reads.ts).
  */
 import { pooledBytes } from '../base/byte-pool.ts'
 import { ByteWriter, pad4 } from '../base/bytes.ts'

@@ -36,8 +36,8 @@ export class PartitionCompare {
   }
 
   /**
-   * Answers a question, now or in a later iteration. Errors are TABLE_CORRUPT, DISK_FAILED, OVERLOADED,
-   * UNPROCESSABLE, and NOT_READY if the partition has no other replicas.
+   * Answers a question, now or in a later iteration. Errors are TABLE_CORRUPT, DISK_FAILED,
+   * OVERLOADED, UNPROCESSABLE, and NOT_READY if the partition has no other replicas.
    */
   ask(verb: number, partition: number, payload: Uint8Array, done: Done): void {
     let answer: Uint8Array | undefined

@@ -154,7 +154,9 @@ export class Shard {
     )
   }
 
-  /** Whether the shard waits for the disk or a job. Further iterations do not help until that ends. */
+  /**
+   * Whether the shard waits for the disk or a job. Further iterations do not help until that ends.
+   */
   get waitsForOthers(): boolean {
     const { log, budget, waitsForJob } = this.store
     const waitsForLogFile = log.isPreparing && !budget.mayContinue
@@ -213,7 +215,8 @@ export class Shard {
   }
 
   /**
-   * Ends an iteration: writes everything staged to the disk, and publishes and answers what is durable.
+   * Ends an iteration: writes everything staged to the disk, and publishes and answers what is
+   * durable.
    */
   flush(): void {
     this.store.flush()

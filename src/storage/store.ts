@@ -460,8 +460,8 @@ export class Store {
   // Allocate space for the new record.
 
   /**
-   * Allocates space for a record of `bytes` in the open group and returns its address. Returns 0 and
-   * sets `refusal` if there is no space. `growthBytes` is the increase in live data.
+   * Allocates space for a record of `bytes` in the open group and returns its address. Returns 0
+   * and sets `refusal` if there is no space. `growthBytes` is the increase in live data.
    */
   allocate(bytes: number, growthBytes: number, purpose: AllocationKind): number {
     const log = this.log

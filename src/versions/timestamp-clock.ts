@@ -46,8 +46,8 @@ export class TimestampClock {
     const now = Math.floor(nowMs)
     if (now > this.#hostMs) this.#hostMs = now
     const timestamp = Math.max(now, this.#highWater, wanted, latest + 1)
-    // A time of highWater + 1 is an overwrite on this host. It advances highWater even if the host's
-    // clock is far behind.
+    // A time of highWater + 1 is an overwrite on this host. It advances highWater even if the
+    // host's clock is far behind.
     if (timestamp <= this.#hostMs + this.#aheadMsMax || timestamp === this.#highWater + 1) this.#highWater = timestamp
     return timestamp
   }

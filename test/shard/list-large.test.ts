@@ -8,8 +8,8 @@ import { scale } from '../tier.ts'
 import { ListRig } from './list-rig.ts'
 
 /**
- * Maximum number of records in memory that an iteration may visit: those of a page, of the last partition
- * that it starts, and of one slice.
+ * Maximum number of records in memory that an iteration may visit: those of a page, of the last
+ * partition that it starts, and of one slice.
  */
 const visitsPerIterationMax = 9000
 

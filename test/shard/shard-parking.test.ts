@@ -12,8 +12,8 @@ const value = (index: number): Uint8Array => bytesOf(String(index).padEnd(1000, 
 const numberOf = (answer: ReadAnswer): number => Number.parseInt(textOf(answer.values[0]!.value), 10)
 
 /**
- * Opens a node whose disk completes operations only between iterations. The next segment is then never
- * ready at once.
+ * Opens a node whose disk completes operations only between iterations. The next segment is then
+ * never ready at once.
  */
 function openRig(): { readonly rig: ShardRig; readonly disk: SimDisk; readonly settle: () => void } {
   const disk = new SimDisk({ completions: 'queued' })

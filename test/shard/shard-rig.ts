@@ -1,7 +1,7 @@
 /**
  * A whole node without threads: shards and one coordinator over a simulated disk and clock. Frames
- * are queued until the next iteration, so a test decides which writes share a group. After a crash of
- * the disk, open a new rig over it.
+ * are queued until the next iteration, so a test decides which writes share a group. After a crash
+ * of the disk, open a new rig over it.
  */
 import assert from 'node:assert/strict'
 import type { SunwiseError } from '../../src/base/errors.ts'
@@ -59,7 +59,9 @@ export type ShardRigOptions = {
    * synced.
    */
   readonly unsyncedNoted?: boolean
-  /** Without it, the rig has a catalog for each disk, and runs the waiting jobs before each turn. */
+  /**
+   * Without it, the rig has a catalog for each disk, and runs the waiting jobs before each turn.
+   */
   readonly tables?:
     | {
         readonly catalog: SimCatalog
@@ -298,9 +300,9 @@ export class ShardRig {
   }
 
   /**
-   * Runs one iteration of every shard, like the loop of its thread: takes batches of frames while the
-   * shard accepts them, then flushes. A batch is taken whole, even if the shard stops accepting in
-   * its middle. Returns the number of frames taken.
+   * Runs one iteration of every shard, like the loop of its thread: takes batches of frames while
+   * the shard accepts them, then flushes. A batch is taken whole, even if the shard stops accepting
+   * in its middle. Returns the number of frames taken.
    */
   iterateShards(): number {
     if (this.options.tables === undefined) while (this.#tableParts.jobs.runNext(this.#tableParts.random));

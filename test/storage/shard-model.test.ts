@@ -149,8 +149,8 @@ class ModelRun {
     this.catalog = new SimCatalog({ random: this.random.fork('catalog'), completions: options.completions })
     this.jobs = this.makeJobs()
     this.keys = Array.from({ length: options.keys }, (_, index) => ({
-      // Beyond memory, keys use many partitions, which compactions split and join. Otherwise they use
-      // a few, which fill up.
+      // Beyond memory, keys use many partitions, which compactions split and join. Otherwise they
+      // use a few, which fill up.
       name: bytesOf(options.exceedsMemory === true ? `{${index % 29}}key${index}` : `{${'abc'[index % 3]}}key${index}`),
       model: new ModelKey(),
     }))

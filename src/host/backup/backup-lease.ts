@@ -49,8 +49,8 @@ export class BackupLease implements Omit<ControlNode, 'changeCluster'> {
   }
 
   /**
-   * Called when the disk has become full. Compactions free space only if the tables that they replace
-   * can be removed. A backup that begins later is allowed.
+   * Called when the disk has become full. Compactions free space only if the tables that they
+   * replace can be removed. A backup that begins later is allowed.
    */
   diskIsFull(): void {
     this.#present?.cut(

@@ -50,8 +50,8 @@ export async function checkDirectory(
 }
 
 /**
- * Reads every pinned table. Regularly checks that the node still pins them. Without these checks the
- * node would release them after a timeout. A table that it then removed would look damaged.
+ * Reads every pinned table. Regularly checks that the node still pins them. Without these checks
+ * the node would release them after a timeout. A table that it then removed would look damaged.
  */
 export async function checkTables(
   source: BackupSource,

@@ -360,7 +360,9 @@ export class ControlClient {
   }
 }
 
-/** Makes a change of the cluster at the node that runs on a directory. Rejects with a coded error. */
+/**
+ * Makes a change of the cluster at the node that runs on a directory. Rejects with a coded error.
+ */
 export async function changeClusterIn(directory: string, type: LocalChange): Promise<unknown> {
   const node = await ControlClient.connect(directory)
   if (node === undefined) throw new SunwiseError('NOT_READY', `No node is running in "${directory}"`)

@@ -308,8 +308,8 @@ async function createCatalog(directory: string): Promise<void> {
   rmSync(unfinished, { recursive: true, force: true })
   mkdirSync(unfinished, { mode: 0o700 })
   inheritOwner(unfinished)
-  // LMDB must create the first two pages itself, because it considers a file of zeros damaged. Space
-  // for the first commit is added after that.
+  // LMDB must create the first two pages itself, because it considers a file of zeros damaged.
+  // Space for the first commit is added after that.
   const database = openEnvironment(unfinished)
   try {
     const descriptor = openSync(join(unfinished, catalogFileName), 'r+')

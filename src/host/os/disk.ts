@@ -2,8 +2,8 @@
  * Implements `Disk` with node:fs, below one root directory.
  *
  * `writeNow` copies into the page cache and takes a few microseconds. A sync runs inline while
- * syncs are fast (see `InlineSyncPolicy`), and otherwise on the thread pool. All other operations that wait
- * for the device use the pool.
+ * syncs are fast (see `InlineSyncPolicy`), and otherwise on the thread pool. All other operations
+ * that wait for the device use the pool.
  *
  * Errors: no space or quota is DISK_FULL, no free file descriptor is OVERLOADED, everything else is
  * DISK_FAILED. The message has the path, and the cause is the system's error. After a failed sync,

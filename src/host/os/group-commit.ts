@@ -1,8 +1,8 @@
 /**
  * Decides when a shard writes its open group of records to disk. A sync costs as much for a hundred
  * records as for one. So a group that needs a sync stays open briefly while more commands arrive.
- * It closes in the first iteration without any. A lone writer therefore waits for one extra pass of the
- * event loop. A group that needs no sync closes at once: a write is cheap, and its writers can
+ * It closes in the first iteration without any. A lone writer therefore waits for one extra pass of
+ * the event loop. A group that needs no sync closes at once: a write is cheap, and its writers can
  * continue sooner.
  */
 

@@ -445,9 +445,9 @@ export class CommitLog {
 
   /**
    * Retires the oldest segment. Its live data must already be durable elsewhere. Writes the first
-   * retirement marker, syncs it, then the second. Then increments the segment's generation and frees
-   * it. Segments are retired one at a time, in order, so that no old data outlives newer data.
-   * DISK_FULL and OVERLOADED leave everything unchanged.
+   * retirement marker, syncs it, then the second. Then increments the segment's generation and
+   * frees it. Segments are retired one at a time, in order, so that no old data outlives newer
+   * data. DISK_FULL and OVERLOADED leave everything unchanged.
    */
   retireOldest(done: (error: SunwiseError | undefined) => void): void {
     const oldest = this.oldest

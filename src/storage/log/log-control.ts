@@ -1,7 +1,7 @@
 /**
- * Control records: metadata about the log, stored in the log. They start like any record (record.ts),
- * with flag `control`, bucket 0, and the kind in the place of keyBytes. The payload starts at
- * offset 24.
+ * Control records: metadata about the log, stored in the log. They start like any record
+ * (record.ts), with flag `control`, bucket 0, and the kind in the place of keyBytes. The payload
+ * starts at offset 24.
  *
  *   kind 1, segment head, the first record of every segment:
  *       u32 formatVersion, u32 segmentBytes, u32 previousSequence (0: none), u32 previousBytes (the

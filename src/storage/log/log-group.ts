@@ -15,8 +15,8 @@
  *     32 records
  *
  * The first group of a segment starts with control records (log-control.ts). When the data of a
- * segment is no longer needed, a retirement marker is written over its first group. Once that marker is
- * on stable storage, a second one is written at offset 512:
+ * segment is no longer needed, a retirement marker is written over its first group. Once that
+ * marker is on stable storage, a second one is written at offset 512:
  *
  *      0 u32 magic             0x31525753, "SWR1"
  *      4 u32 crc               of bytes 8 to 23, xor as above
@@ -37,9 +37,9 @@
  * without being cleared. When recovery looks for groups after the end of the log, it may read old
  * values. Without the secret, a client could store values that contain forged groups.
  *
- * Damage before the greatest synced position in any valid header or marker is corruption. After that
- * position, the log ends at the first bad group, even if valid groups follow, because the kernel
- * writes unsynced pages in any order.
+ * Damage before the greatest synced position in any valid header or marker is corruption. After
+ * that position, the log ends at the first bad group, even if valid groups follow, because the
+ * kernel writes unsynced pages in any order.
  */
 import type { Crc32 } from '../../base/crc32.ts'
 
@@ -151,8 +151,8 @@ export function groupSyncedBytes(i32: Int32Array, start: number): number {
 }
 
 /**
- * Returns the retirement marker of a segment. The records that replaced its data lie before `synced`,
- * on stable storage.
+ * Returns the retirement marker of a segment. The records that replaced its data lie before
+ * `synced`, on stable storage.
  */
 export function retirementMarker(sequence: number, synced: LogPosition, seal: LogSeal): Uint8Array {
   const marker = new Uint8Array(retirementMarkerBytes)
@@ -187,7 +187,8 @@ export function retiredSynced(i32: Int32Array, start: number): LogPosition {
 
 /**
  * Whether the first group at `start`, whose checksum is wrong, still contains part of a marker. A
- * torn write leaves the marker's second magic, or its upper bytes, where the group number 0 belongs.
+ * torn write leaves the marker's second magic, or its upper bytes, where the group number 0
+ * belongs.
  */
 export function endsInMarker(i32: Int32Array, start: number): boolean {
   const number = i32[(start >>> 2) + 3]!

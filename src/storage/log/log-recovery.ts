@@ -3,9 +3,9 @@
  * and visits the records, oldest first.
  *
  * The result is a prefix of what was written. At the first bad group there are two cases:
- * - No valid header or marker says that this place was on stable storage. It is a torn tail, and the
- *   log ends here. Everything after it is dropped, including later segments, and marked as retired
- *   so that it never comes back.
+ * - No valid header or marker says that this place was on stable storage. It is a torn tail, and
+ *   the log ends here. Everything after it is dropped, including later segments, and marked as
+ *   retired so that it never comes back.
  * - Otherwise it is damage. Recovery stops with LOG_CORRUPT, names the file and offset, and changes
  *   nothing. With `salvage` it continues after the damage, and reports what was lost.
  */
@@ -51,7 +51,9 @@ export type RecoveredLog = {
   readonly segments: readonly { readonly segment: number; readonly sequence: number; readonly bytes: number }[]
   readonly endSequence: number
   readonly endBytes: number
-  /** The highest sequence in any group or marker, torn ones included. New segments get higher ones. */
+  /**
+   * The highest sequence in any group or marker, torn ones included. New segments get higher ones.
+   */
   readonly sequenceMax: number
   readonly records: number
   readonly bytes: number
@@ -214,9 +216,9 @@ class Recovery {
   }
 
   /**
-   * Returns the highest sequence that was used, even if only a torn group or marker remains of it. No
-   * new segment may get that sequence: when the old file is reused, a write may happen to complete
-   * the torn group.
+   * Returns the highest sequence that was used, even if only a torn group or marker remains of it.
+   * No new segment may get that sequence: when the old file is reused, a write may happen to
+   * complete the torn group.
    */
   #findSequenceMax(): number {
     const { arena, seal } = this.#options
@@ -261,8 +263,8 @@ class Recovery {
   }
 
   /**
-   * Retires a dropped file, completes a torn marker, cancels a torn first group, or writes the unsynced
-   * part of a file again. Returns whether the file needs a sync.
+   * Retires a dropped file, completes a torn marker, cancels a torn first group, or writes the
+   * unsynced part of a file again. Returns whether the file needs a sync.
    *
    * A sync alone is not enough. After a failed sync, the page cache may hold data that is not on
    * disk, and a later sync would succeed without writing it.
@@ -289,7 +291,8 @@ class Recovery {
       BUG: if (plantedBug === 'lets a later write complete a torn segment') return false
       cancelGroup(arena.i32[slab]!, start)
     } else {
-      // Only the second marker proves that the first was synced. The file must not be reused before that.
+      // Only the second marker proves that the first was synced. The file must not be reused before
+      // that.
       const hasUnsyncedMarker = loaded.retired >= 0 && loaded.retiredBefore !== loaded.retired
       if (!hasUnsyncedMarker) return false
     }
@@ -355,7 +358,8 @@ class Recovery {
         continue
       }
       if (i32[start >>> 2] === retiredMagic) {
-        // A torn marker. The group header that it overwrote has the same sequence in the same place.
+        // A torn marker. The group header that it overwrote has the same sequence in the same
+        // place.
         this.#scan(loaded, 0, -1)
         loaded.retired = groupSequence(i32, start)
         loaded.isTorn = true
@@ -513,8 +517,8 @@ class Recovery {
   }
 
   /**
-   * Whether a missing segment was retired. Either its marker still exists, or a newer segment began in
-   * its file. Only durably retired segments are ever overwritten.
+   * Whether a missing segment was retired. Either its marker still exists, or a newer segment began
+   * in its file. Only durably retired segments are ever overwritten.
    */
   #wasRetired(sequence: number, newest: LoadedFile): boolean {
     const headed = this.#files.filter(({ head }) => head !== undefined)
@@ -524,8 +528,8 @@ class Recovery {
     if (headed.some((loaded) => loaded.sequence >= oldestSequence && loaded.sequence < sequence)) return false
     if (this.#isRetired(sequence)) return true
     const headless = this.#files.filter(({ head }) => head === undefined)
-    // If a marker is newer than the newest segment, an earlier recovery wrote it over a segment that
-    // it dropped.
+    // If a marker is newer than the newest segment, an earlier recovery wrote it over a segment
+    // that it dropped.
     const isTaken = (loaded: LoadedFile): boolean =>
       loaded.retired > newest.sequence || (loaded.claimed > newest.sequence && !this.#isFirstGroupOf(loaded, sequence))
     const own = headless.find(({ sequenceSeen }) => sequenceSeen === sequence)

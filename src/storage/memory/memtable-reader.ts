@@ -95,7 +95,9 @@ export class MemtableReader {
     return this.#positions[ControlWord.recoveredPosition / 2]!
   }
 
-  /** Log position up to which records are on stable storage. It is set before they are published. */
+  /**
+   * Log position up to which records are on stable storage. It is set before they are published.
+   */
   get syncedPosition(): number {
     return this.#positions[ControlWord.syncedPosition / 2]!
   }

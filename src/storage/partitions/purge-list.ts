@@ -2,9 +2,9 @@
  * Lists the tombstones and expiring versions that leave a partition's hash tree once they are
  * stable (versions/stability.ts). The tree can then remove them without a rebuild.
  *
- * A new record adds an entry. Removing a record appends the same entry with the negated hash, because that
- * needs no search for the first one. Both become stable together, so both leave the tree or neither
- * does. Such pairs are dropped when memory runs short.
+ * A new record adds an entry. Removing a record appends the same entry with the negated hash,
+ * because that needs no search for the first one. Both become stable together, so both leave the
+ * tree or neither does. Such pairs are dropped when memory runs short.
  *
  *   entry, i32:   0 length of the entry in words | leaf << 16   1, 2 lanes
  *                 3, 4 expiry in ms (low, high; 0: a tombstone)

@@ -216,7 +216,10 @@ export function writeDiskState(control: Int32Array, reserve: DiskReserve): void 
   Atomics.store(control, ControlWord.diskVersion, version | 0)
 }
 
-/** Returns the size of the reserve: space for the largest flush, plus the same again for a compaction. */
+/**
+ * Returns the size of the reserve: space for the largest flush, plus the same again for a
+ * compaction.
+ */
 export function reserveBytesOf(flushBytes: number, memoryBytes: number): number {
   return Math.min(2 * flushBytes, Math.floor(memoryBytes * Limits.diskReserveMemoryShare), Limits.diskReserveBytesMax)
 }

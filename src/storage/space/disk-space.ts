@@ -17,9 +17,9 @@
  * part that it lacks is subtracted from the free bytes.
  *
  * The reserve is removed after a DISK_FULL. It is created again in full when there is space for it
- * and `highBytes` more, so the state does not flap. A disk may report space and still refuse writes,
- * for example because of a quota. In that case the wait before growth resumes gets longer each
- * time.
+ * and `highBytes` more, so the state does not flap. A disk may report space and still refuse
+ * writes, for example because of a quota. In that case the wait before growth resumes gets longer
+ * each time.
  *
  * Not here: files and numbers (disk-reserve.ts), what is refused (memory-budget.ts).
  */
@@ -33,7 +33,9 @@ const highShare = 1.5
 /** A node with less data has no reserve. */
 const dataBytesMin = 2 ** 20
 const backoffMs = { first: 1_000, max: 30_000 } as const
-/** With less than this multiple of `lowBytes` free, a compaction that does not fit is not started. */
+/**
+ * With less than this multiple of `lowBytes` free, a compaction that does not fit is not started.
+ */
 const lowSpaceFactor = 8
 /** A DISK_FULL within this time after growth resumed doubles the next wait. */
 const calmMs = 60_000
@@ -67,8 +69,8 @@ export class DiskSpace {
   }
 
   /**
-   * Whether a compaction may only start if all of it fits into `freeBytes`. An unfinished compaction would
-   * take the space that deletes and other work need.
+   * Whether a compaction may only start if all of it fits into `freeBytes`. An unfinished
+   * compaction would take the space that deletes and other work need.
    */
   isLowOnSpace(freeBytes: number): boolean {
     return this.#isFull || freeBytes < lowSpaceFactor * this.lowBytes
@@ -97,7 +99,8 @@ export class DiskSpace {
 
   /**
    * Updates the state from the free bytes of the file system. Returns what to do about the reserve.
-   * The owner reports the result with `noteReleased`, `noteAllocated`, `noteAllocationFailed` or `disableReserve`.
+   * The owner reports the result with `noteReleased`, `noteAllocated`, `noteAllocationFailed` or
+   * `disableReserve`.
    */
   look(freeBytes: number, nowMs: number, dataBytes = Number.POSITIVE_INFINITY): ReserveAction {
     const missingBytes = this.#isWithoutReserve ? 0 : this.reserveBytes - this.#allocatedBytes
@@ -142,7 +145,9 @@ export class DiskSpace {
   }
 }
 
-/** Returns space to flush and to compact this much data. A power of 2, so that it rarely changes. */
+/**
+ * Returns space to flush and to compact this much data. A power of 2, so that it rarely changes.
+ */
 function reserveBytesFor(dataBytes: number): number {
   return dataBytes < dataBytesMin ? 0 : 2 ** Math.ceil(Math.log2(2 * dataBytes))
 }

@@ -58,7 +58,9 @@ const freeSegmentsMin = 1
  */
 const liveShareMin = 0.5
 const chunksPerStep = 256
-/** On a full disk, a flush waits for this multiple of its size, because compactions need space too. */
+/**
+ * On a full disk, a flush waits for this multiple of its size, because compactions need space too.
+ */
 const flushSpaceFactor = 3
 const retryMs = { first: 500, max: 10_000 } as const
 
@@ -166,7 +168,8 @@ export class Flusher {
   }
 
   /**
-   * There may be new space on the disk. Retries a flush that failed with DISK_FULL on the next step.
+   * There may be new space on the disk. Retries a flush that failed with DISK_FULL on the next
+   * step.
    */
   retrySpace(): void {
     this.#isSpaceWanted = false
@@ -175,7 +178,9 @@ export class Flusher {
     this.#retryPauseMs = retryMs.first
   }
 
-  /** Advances the machine. Call every 20 to 100 ms, and in every iteration while memory is short. */
+  /**
+   * Advances the machine. Call every 20 to 100 ms, and in every iteration while memory is short.
+   */
   step(monotonicMs: number): void {
     const { log } = this.#store
     this.#nowMs = monotonicMs
@@ -305,8 +310,8 @@ export class Flusher {
     }
     if (!this.#store.hasSuccessor()) return
     log.retireOldest((error) => {
-      // The next step retries if the marker could not be written yet. Any other error has failed the
-      // log.
+      // The next step retries if the marker could not be written yet. Any other error has failed
+      // the log.
       if (error === undefined) this.#retire()
     })
   }

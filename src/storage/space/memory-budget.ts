@@ -60,14 +60,16 @@ const spareBytesMax = 20 * 1024 * 1024
 const spareShareMin = 1 / 32
 const cachesGrowMs = 500
 /**
- * Writers are slowed down above this compaction debt, or when less than `marginShare` of the segments is
- * free.
+ * Writers are slowed down above this compaction debt, or when less than `marginShare` of the
+ * segments is free.
  */
 const debtFree = 0.5
 const marginShare = 1 / 8
 /** Maximum delay of writers while the disk is full. */
 const fullDiskDelayMs = 250
-/** The shard thread waits if the active segment has less space than this and a new one is coming. */
+/**
+ * The shard thread waits if the active segment has less space than this and a new one is coming.
+ */
 const waitBelowFreeBytes = 128 * 1024
 
 export class MemoryBudget {
@@ -211,8 +213,8 @@ export class MemoryBudget {
   // Filters and indexes of tables.
 
   /**
-   * Estimated bytes of table filters and indexes once flushes and compactions have applied the deletes
-   * in memory.
+   * Estimated bytes of table filters and indexes once flushes and compactions have applied the
+   * deletes in memory.
    */
   get #indexBytesWanted(): number {
     return this.#tables.indexBytes - this.#live.tombstones * this.#tables.indexBytesOfRecord

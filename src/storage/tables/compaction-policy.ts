@@ -1,6 +1,6 @@
 /**
- * Decides which runs of which partitions to compact next, and measures how far compaction is behind. A
- * pure function of the table rows, their stats and a little state.
+ * Decides which runs of which partitions to compact next, and measures how far compaction is
+ * behind. A pure function of the table rows, their stats and a little state.
  *
  * Young runs are tiered and the oldest is levelled (lazy levelling: Dayan, Idreos, "Dostoevsky",
  * SIGMOD 2018), without a configured fan-out. The policy bounds the cost of a read: the number of
@@ -18,28 +18,29 @@
  *              runs as the schedule allows.
  *   crowded    more than `runsWanted` runs: the compaction of the binomial schedule.
  *   dead       a large share of the stack is dead by estimate: overwritten, tombstones, expired, of
- *              deleted buckets, or deleted in memory if compactions look there. Compacts the whole stack.
+ *              deleted buckets, or deleted in memory if compactions look there. Compacts the whole
+ *              stack.
  *
  * Only while the shard is idle:
  *
  *   settle     the newer runs together exceed `idleYoungShare` of the size of the run below them:
- *              compacts them with it. A smaller dead share, or an incomplete run, compacts the whole
- *              stack.
+ *              compacts them with it. A smaller dead share, or an incomplete run, compacts the
+ *              whole stack.
  *   rewrite    rewrites one run: the oldest if it has many tombstones or expired records, any run
  *              with many records of deleted buckets, or a table whose file is mostly waste.
  *
- * The most urgent partition goes first, together with neighbours that need the same compaction, up to
- * `sliceBytesMax` of input. A large compaction is therefore many small atomic ones. An urgent compaction can
- * run between them, and a crash loses one slice at most. In small partitions the estimates of dead
- * bytes vary a lot. Compactions of whole stacks therefore include neighbours that need no compaction, up to
- * `sliceBytesMin`.
+ * The most urgent partition goes first, together with neighbours that need the same compaction, up
+ * to `sliceBytesMax` of input. A large compaction is therefore many small atomic ones. An urgent
+ * compaction can run between them, and a crash loses one slice at most. In small partitions the
+ * estimates of dead bytes vary a lot. Compactions of whole stacks therefore include neighbours that
+ * need no compaction, up to `sliceBytesMin`.
  *
- * An idle store eventually stops compacting. A compaction of several runs leaves one run in each of its
- * partitions, and only a flush adds runs, so the number of compactions is finite. A table that was just
- * rewritten does not trigger another rewrite: it has no waste, its tombstones count as retained, and
- * nothing in it has expired. This does not depend on accurate estimates. It depends on compactions that
- * report correct stats (`Compaction`), and on a caller that lists tables in `coolingDown` after a
- * rewrite that saved nothing.
+ * An idle store eventually stops compacting. A compaction of several runs leaves one run in each of
+ * its partitions, and only a flush adds runs, so the number of compactions is finite. A table that
+ * was just rewritten does not trigger another rewrite: it has no waste, its tombstones count as
+ * retained, and nothing in it has expired. This does not depend on accurate estimates. It depends
+ * on compactions that report correct stats (`Compaction`), and on a caller that lists tables in
+ * `coolingDown` after a rewrite that saved nothing.
  *
  * Not here: compaction, throttling, and which partitions are served by other nodes.
  */
@@ -74,9 +75,13 @@ export type CompactionParameters = {
   readonly deadShareMax: number
   /** The same threshold while the shard is idle. */
   readonly idleDeadShareMax: number
-  /** While idle, newer runs are compacted with the next one once they reach this share of its size. */
+  /**
+   * While idle, newer runs are compacted with the next one once they reach this share of its size.
+   */
   readonly idleYoungShare: number
-  /** Scales these thresholds and `rewriteShare` for neighbours, so they join a compaction sooner. */
+  /**
+   * Scales these thresholds and `rewriteShare` for neighbours, so they join a compaction sooner.
+   */
   readonly joinShare: number
   /** A run is rewritten if this share of its records can be dropped. */
   readonly rewriteShare: number
@@ -87,9 +92,9 @@ export type CompactionParameters = {
   readonly wasteShareMax: number
   readonly wasteBytesMin: number
   /**
-   * Below this input, `dead` and `settle` compactions include neighbours that need no compaction. The dead
-   * share of a single partition is an estimate, which varies a lot if the partition has few
-   * records. Compacting each partition alone would cut a shard into ever smaller tables.
+   * Below this input, `dead` and `settle` compactions include neighbours that need no compaction.
+   * The dead share of a single partition is an estimate, which varies a lot if the partition has
+   * few records. Compacting each partition alone would cut a shard into ever smaller tables.
    */
   readonly sliceBytesMin: number
   /** Maximum input of one compaction. Only a single larger partition exceeds it. */
@@ -136,13 +141,15 @@ export type BusyRange = PartitionRange & {
 export type CompactionState = {
   /** Compactions in progress. */
   readonly busy: readonly BusyRange[]
-  /** No flush for a while: the shard has time for compactions that are only worthwhile when idle. */
+  /**
+   * No flush for a while: the shard has time for compactions that are only worthwhile when idle.
+   */
   readonly isIdle: boolean
   /** Wall clock. Versions are removed `Limits.expiryGraceMs` after their expiry. */
   readonly nowMs: number
   /**
-   * Tables whose retained tombstones may now be dropped. The caller lists each until it was rewritten
-   * once.
+   * Tables whose retained tombstones may now be dropped. The caller lists each until it was
+   * rewritten once.
    */
   readonly released?: ReadonlySet<string>
   /**
@@ -153,9 +160,9 @@ export type CompactionState = {
   /** Known buckets: records of deleted ones may be dropped. Undefined if no bucket was deleted. */
   readonly buckets?: KnownBuckets | undefined
   /**
-   * Returns the number of records in a partition's tables that are deleted in memory, if compactions
-   * look there. It must not count records that a compaction has already left out, or compaction never
-   * stops.
+   * Returns the number of records in a partition's tables that are deleted in memory, if
+   * compactions look there. It must not count records that a compaction has already left out, or
+   * compaction never stops.
    */
   readonly hiddenRecords?: ((partition: number) => number) | undefined
 }
@@ -164,12 +171,12 @@ export type CompactionState = {
 export type CompactionReason = 'urgent' | 'crowded' | 'dead' | 'settle' | 'rewrite' | 'salvage' | 'drop'
 
 /**
- * One compaction. Writes the newest record of each key in `inputs` to tables within [firstPartition,
- * endPartition), cut between partitions. There may be no output. Each output gets one row with
- * `outputSequence` and `outputLevel`. The catalog edit removes exactly `inputs`.
+ * One compaction. Writes the newest record of each key in `inputs` to tables within
+ * [firstPartition, endPartition), cut between partitions. There may be no output. Each output gets
+ * one row with `outputSequence` and `outputLevel`. The catalog edit removes exactly `inputs`.
  *
- * The outputs' stats must report what the compaction saw. With `isLast` they have no expired versions,
- * and `retainedTombstones` equals `tombstones`. `deadBytes` comes from `deadBytesAfter`.
+ * The outputs' stats must report what the compaction saw. With `isLast` they have no expired
+ * versions, and `retainedTombstones` equals `tombstones`. `deadBytes` comes from `deadBytesAfter`.
  */
 export type Compaction = PartitionRange & {
   readonly reason: CompactionReason
@@ -218,9 +225,9 @@ type TableScore = {
 const weights = { urgent: 4000, crowded: 3000, dead: 2000, settle: 1000, rewrite: 0 } as const
 
 /**
- * Returns the most urgent compaction, or undefined if none is needed. It never overlaps a compaction in
- * `state.busy`, so several can run at once. `stats` must include every table that a row names.
- * Costs O(partitions x rows of a stack).
+ * Returns the most urgent compaction, or undefined if none is needed. It never overlaps a
+ * compaction in `state.busy`, so several can run at once. `stats` must include every table that a
+ * row names. Costs O(partitions x rows of a stack).
  */
 export function pickCompaction(
   rows: TableManifest,
@@ -232,8 +239,8 @@ export function pickCompaction(
 }
 
 /**
- * Returns the compaction of everything in a range, whatever the policy says. `salvage` replaces damaged
- * tables, `drop` removes unwanted data.
+ * Returns the compaction of everything in a range, whatever the policy says. `salvage` replaces
+ * damaged tables, `drop` removes unwanted data.
  */
 export function fullCompaction(
   reason: 'salvage' | 'drop',
@@ -309,7 +316,10 @@ class CompactionPicker {
     return this.#settling(stack, partition, ease) ?? this.#rewriting(stack, isJoining)
   }
 
-  /** Newest sequence being compacted in a partition. Infinite: leave it alone. Undefined: no compaction. */
+  /**
+   * Newest sequence being compacted in a partition. Infinite: leave it alone. Undefined: no
+   * compaction.
+   */
   #busySequence(partition: number): number | undefined {
     let floor: number | undefined
     for (const { firstPartition, endPartition, newestSequence } of this.#state.busy) {
@@ -384,8 +394,8 @@ class CompactionPicker {
   }
 
   /**
-   * Extends the compaction `candidate` of `partition` to neighbours that need the same, within the size
-   * limits.
+   * Extends the compaction `candidate` of `partition` to neighbours that need the same, within the
+   * size limits.
    */
   #sliceAround(partition: number, candidate: Candidate): Compaction {
     const inputs = new Set<TableRow>()
@@ -423,8 +433,8 @@ class CompactionPicker {
     let endPartition = partition + 1
     const before = (): number => this.#past(firstPartition - 1, -1)
     const behind = (): number => this.#past(endPartition, 1)
-    // Neighbours that need the compaction go first. Others may have just been compacted: they join only
-    // while the slice is small.
+    // Neighbours that need the compaction go first. Others may have just been compacted: they join
+    // only while the slice is small.
     for (let isGrowing = true; isGrowing; ) {
       for (let at = before(); joins(at); at = before()) firstPartition = at
       for (let at = behind(); joins(at); at = behind()) endPartition = at + 1
@@ -455,8 +465,9 @@ class CompactionPicker {
   }
 
   /**
-   * Lets a neighbour that needs no compaction join `candidate` with its whole stack. Only compactions based
-   * on estimates do this. Compactions based on the exact number of runs would just cost more.
+   * Lets a neighbour that needs no compaction join `candidate` with its whole stack. Only
+   * compactions based on estimates do this. Compactions based on the exact number of runs would
+   * just cost more.
    */
   #along(partition: number, candidate: Candidate, at: number): Candidate | undefined {
     if (
@@ -471,7 +482,10 @@ class CompactionPicker {
     return { ...candidate, oldest, level: Math.max(candidate.level, levelOf(other, oldest)) }
   }
 
-  /** Whether two compactions can be combined: both compact the same rows, or both compact whole stacks. */
+  /**
+   * Whether two compactions can be combined: both compact the same rows, or both compact whole
+   * stacks.
+   */
   #isAlike(partition: number, candidate: Candidate, at: number, other: Candidate): boolean {
     if (this.#busySequence(partition) !== this.#busySequence(at)) return false
     const stack = this.#rows.rowsOf(partition)
@@ -536,8 +550,8 @@ class CompactionPicker {
 }
 
 /**
- * Returns the compaction of the binomial schedule: the rows from the newest to index `least`, and older
- * ones that do not raise the level.
+ * Returns the compaction of the binomial schedule: the rows from the newest to index `least`, and
+ * older ones that do not raise the level.
  */
 function schedule(stack: readonly TableRow[], reason: 'urgent' | 'crowded', least: number): Candidate {
   const level = levelOf(stack, least)
@@ -600,8 +614,8 @@ function bytesOfBands({ bandBytes }: TableStats): number {
 }
 
 /**
- * Estimates `deadBytes` of each output of a compaction, whose sizes are `outputBytes`. The total is what
- * the inputs replace in older tables, minus what the compaction saved. It is divided by size.
+ * Estimates `deadBytes` of each output of a compaction, whose sizes are `outputBytes`. The total is
+ * what the inputs replace in older tables, minus what the compaction saved. It is divided by size.
  */
 export function deadBytesAfter(
   compaction: Compaction,
@@ -620,9 +634,9 @@ export function deadBytesAfter(
 }
 
 /**
- * Measures how far compaction is behind, from 0 (not at all) to 1 (writers must wait for a compaction).
- * Slow writers down in proportion well before 1, so that it is never reached. It is the greatest of
- * three linear measures, each capped at 1:
+ * Measures how far compaction is behind, from 0 (not at all) to 1 (writers must wait for a
+ * compaction). Slow writers down in proportion well before 1, so that it is never reached. It is
+ * the greatest of three linear measures, each capped at 1:
  *
  *   runs       of the worst partition, from `runsWanted + runsLate` (0) to two below `runsMax` (1)
  *   pending    bytes in runs beyond `runsWanted` of each partition, relative to `pendingBytesMax`

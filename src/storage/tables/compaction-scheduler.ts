@@ -1,17 +1,17 @@
 /**
- * Decides when a shard compacts tables, and which. compaction-policy.ts finds worthwhile compactions. This
- * class decides whether one may start now. It tracks the running and the postponed compactions, and
- * limits their size when disk space is low. It has no thread.
+ * Decides when a shard compacts tables, and which. compaction-policy.ts finds worthwhile
+ * compactions. This class decides whether one may start now. It tracks the running and the
+ * postponed compactions, and limits their size when disk space is low. It has no thread.
  *
- * After a failure, all compactions pause, and they wait until suspect tables are checked. Single compactions
- * are postponed for three reasons:
+ * After a failure, all compactions pause, and they wait until suspect tables are checked. Single
+ * compactions are postponed for three reasons:
  *
  *   too large    Even the smallest compaction of the range does not fit on the disk. It waits for space.
  *   over limit   The output would exceed the maximum table size. It waits a day, or for new inputs.
  *   cooling down A rewrite of the table removed almost nothing. The next one waits ten minutes.
  *
- * A compaction keeps tombstones that an absent replica still needs. Once all replicas have all writes
- * from before that compaction, the table is rewritten without the tombstones.
+ * A compaction keeps tombstones that an absent replica still needs. Once all replicas have all
+ * writes from before that compaction, the table is rewritten without the tombstones.
  */
 import type { SunwiseError } from '../../base/errors.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
@@ -39,11 +39,14 @@ export type DiskState = {
 export type CompactionSchedulerOptions = {
   /** The shard's control block. It shows how many compactions are running. */
   readonly control: Int32Array
-  /** Number of threads free to start another compaction. Without it a shard runs one compaction at a time. */
+  /**
+   * Number of threads free to start another compaction. Without it a shard runs one compaction at a
+   * time.
+   */
   readonly idleThreads: (() => number) | undefined
   /**
-   * Input size below which neighbouring partitions are compacted together: see compaction-policy.ts.
-   * Undefined: the default.
+   * Input size below which neighbouring partitions are compacted together: see
+   * compaction-policy.ts. Undefined: the default.
    */
   readonly sliceBytesMin: number | undefined
   readonly buckets: () => KnownBuckets
@@ -96,7 +99,9 @@ const sliceBytesFloor = 256 * 1024
 
 export class CompactionScheduler {
   readonly #options: CompactionSchedulerOptions
-  /** Running compactions. No two overlap in both partitions and age, so they may end in any order. */
+  /**
+   * Running compactions. No two overlap in both partitions and age, so they may end in any order.
+   */
   readonly #inFlight = new Set<Compaction>()
   #lastFlushMs = Number.NEGATIVE_INFINITY
   #nextPickMs = 0
@@ -108,20 +113,25 @@ export class CompactionScheduler {
   #looksIntoMemory = false
   #isLowOnSpace = false
   #failedForSpace = false
-  /** Maximum input of one compaction, in bytes. It shrinks after a compaction has filled the disk. */
+  /**
+   * Maximum input of one compaction, in bytes. It shrinks after a compaction has filled the disk.
+   */
   #sliceBytes = compactionDefaults.sliceBytesMax
   /**
-   * Ranges whose smallest compaction did not fit on the disk. They are skipped until there may be space.
+   * Ranges whose smallest compaction did not fit on the disk. They are skipped until there may be
+   * space.
    */
   readonly #tooLarge: Compaction[] = []
   /**
-   * Compactions whose output would exceed the maximum table size. While their inputs are unchanged, only
-   * newer runs of their partitions are compacted. Each covers gigabytes, so there are few.
+   * Compactions whose output would exceed the maximum table size. While their inputs are unchanged,
+   * only newer runs of their partitions are compacted. Each covers gigabytes, so there are few.
    */
   #overLimit: { readonly compaction: Compaction; readonly againAtMs: number }[] = []
   /** Tables whose rewrite removed almost nothing, and when they may be rewritten again. */
   readonly #coolingDown = new Map<string, number>()
-  /** Wall-clock time at which this process wrote each table. Infinite if the rewrite did not help. */
+  /**
+   * Wall-clock time at which this process wrote each table. Infinite if the rewrite did not help.
+   */
   readonly #writtenMs = new Map<string, number>()
   /** All other tables were written before this time. */
   #beganMs = Number.POSITIVE_INFINITY
@@ -142,14 +152,16 @@ export class CompactionScheduler {
   }
 
   /**
-   * Whether compactions also drop records that are deleted in memory. They do on a full disk, and while
-   * the shard is idle and no flush writes the tombstones to tables.
+   * Whether compactions also drop records that are deleted in memory. They do on a full disk, and
+   * while the shard is idle and no flush writes the tombstones to tables.
    */
   get looksIntoMemory(): boolean {
     return this.#looksIntoMemory
   }
 
-  /** Whether compactions may still free space on a full disk. Writes that need space wait for them. */
+  /**
+   * Whether compactions may still free space on a full disk. Writes that need space wait for them.
+   */
   get isFreeingSpace(): boolean {
     return this.#isDiskFull && (!this.isIdle || (this.#mayHaveWork && !this.#failedForSpace))
   }
@@ -194,8 +206,8 @@ export class CompactionScheduler {
     this.#isLowOnSpace = isLowOnSpace
     if (monotonicMs < this.#retryAtMs) return false
     if (this.isIdle) return true
-    // When disk space is low, only one compaction runs. A `salvage` compaction covers all tables of its
-    // partitions.
+    // When disk space is low, only one compaction runs. A `salvage` compaction covers all tables of
+    // its partitions.
     if (isLowOnSpace || isFull || [...this.#inFlight].some(({ reason }) => reason === 'salvage')) return false
     return (this.#options.idleThreads?.() ?? 0) > 0
   }
@@ -204,7 +216,10 @@ export class CompactionScheduler {
     return monotonicMs - this.#lastFlushMs > idleAfterMs
   }
 
-  /** Updates the counts of records deleted in memory. New counts may make new compactions worthwhile. */
+  /**
+   * Updates the counts of records deleted in memory. New counts may make new compactions
+   * worthwhile.
+   */
   #handleDeletions(monotonicMs: number, isFull: boolean): void {
     const { deletions } = this.#options
     if (!this.#looksIntoMemory || (isFull && !this.#isDiskFull)) {
@@ -217,9 +232,9 @@ export class CompactionScheduler {
   }
 
   /**
-   * Returns the compaction to start now, or undefined. Compactions are limited to the free disk space, and
-   * when space is low they start only if they fit. On a full disk, compactions that free space may use
-   * all of it, others only a part.
+   * Returns the compaction to start now, or undefined. Compactions are limited to the free disk
+   * space, and when space is low they start only if they fit. On a full disk, compactions that free
+   * space may use all of it, others only a part.
    */
   pick(
     candidates: CompactionCandidates,
@@ -313,7 +328,8 @@ export class CompactionScheduler {
   }
 
   /**
-   * Notes that a compaction job has succeeded. Allows larger compactions again and resets the retry pause.
+   * Notes that a compaction job has succeeded. Allows larger compactions again and resets the retry
+   * pause.
    */
   wrote(): void {
     this.#retryPauseMs = retryMs.first

@@ -1,8 +1,8 @@
 /**
- * Estimates how much free disk space a compaction needs: what it writes before its inputs are removed,
- * and what the compactions that must follow add. A table that is compacted slice by slice keeps its file
- * until the last slice. Until then, the data that the slices kept exists twice on disk. If the
- * slices are expected to drop more than that, only this slice counts.
+ * Estimates how much free disk space a compaction needs: what it writes before its inputs are
+ * removed, and what the compactions that must follow add. A table that is compacted slice by slice
+ * keeps its file until the last slice. Until then, the data that the slices kept exists twice on
+ * disk. If the slices are expected to drop more than that, only this slice counts.
  *
  * Pure functions. They assume that a table's tombstones are spread evenly and that half of them
  * replace an older record. Records deleted in memory were counted (memory-deletions.ts).

@@ -28,8 +28,8 @@ const fastBytesPerMs = 1_000_000
 const windowReads = 256
 const slowReadsMax = 2
 /**
- * A thread stops reading directly for `backoffFactor` times the duration of its last slow read, but for
- * at least `backoffMsMin`. So it spends at most about a fiftieth of its time waiting.
+ * A thread stops reading directly for `backoffFactor` times the duration of its last slow read, but
+ * for at least `backoffMsMin`. So it spends at most about a fiftieth of its time waiting.
  */
 const backoffFactor = 50
 const backoffMsMin = 5

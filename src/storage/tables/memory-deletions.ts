@@ -1,7 +1,7 @@
 /**
- * Estimates, per partition, how many records in tables are deleted in memory. A compaction can drop them
- * without a flush first (compaction.ts). That frees space on a full disk, and in an idle shard,
- * where no flush writes the tombstones to tables.
+ * Estimates, per partition, how many records in tables are deleted in memory. A compaction can drop
+ * them without a flush first (compaction.ts). That frees space on a full disk, and in an idle
+ * shard, where no flush writes the tombstones to tables.
  *
  * The count runs in slices and relies on the tables' Bloom filters, so it is approximate and
  * slightly old.

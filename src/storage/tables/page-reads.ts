@@ -1,7 +1,8 @@
 /**
  * Table reads for one page of a list, none of which blocks for long. While reads are fast
- * (inline-read-policy.ts), they go directly to the file. On a slow disk, only blocks that `fetchPage`
- * has fetched are available. Sources then end after those blocks, and the page ends there too.
+ * (inline-read-policy.ts), they go directly to the file. On a slow disk, only blocks that
+ * `fetchPage` has fetched are available. Sources then end after those blocks, and the page ends
+ * there too.
  */
 
 import { plantedBug } from '../../base/planted-bug.ts'

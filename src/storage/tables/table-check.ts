@@ -73,7 +73,9 @@ export function checkTableFile({ path, tableId }: TableCheckInput, world: JobWor
   }
 }
 
-/** Checks a table. The result lists the damage. @throws DISK_FAILED, and the errors of `throttle` */
+/**
+ * Checks a table. The result lists the damage. @throws DISK_FAILED, and the errors of `throttle`
+ */
 export function checkTable({ file, tableId, crc32, codec, throttle, memory }: TableCheckOptions): TableCheck {
   const findings: { detail: string; firstPartition: number; endPartition: number }[] = []
   let meta: Int32Array

@@ -5,9 +5,9 @@
  * then in the file.
  *
  * `find` blocks until the block is read. `seek` reads the file only while reads are fast
- * (inline-read-policy.ts). Otherwise it returns which block it needs. Every block is checked when it is read
- * from the file. A damaged block throws TABLE_CORRUPT, and is never mistaken for a value or a
- * missing key.
+ * (inline-read-policy.ts). Otherwise it returns which block it needs. Every block is checked when
+ * it is read from the file. A damaged block throws TABLE_CORRUPT, and is never mistaken for a value
+ * or a missing key.
  *
  * table-view.ts explains why no table disappears during a search. There is one finder per thread
  * and shard.

@@ -1,12 +1,12 @@
 /**
  * Tracks the damage of a shard's tables, and decides which table to check next. Suspect tables come
- * first: a compaction or a read has found damage or an error in them. All others are checked once a day,
- * in random order and at a limited rate. The order is random because a restart forgets how far the
- * last pass got. So a node that restarts often still checks all of its tables eventually.
+ * first: a compaction or a read has found damage or an error in them. All others are checked once a
+ * day, in random order and at a limited rate. The order is random because a restart forgets how far
+ * the last pass got. So a node that restarts often still checks all of its tables eventually.
  *
  * Damage is recorded per table and partition, and survives restarts in the catalog. In a partition
- * with a damaged table, compactions only use newer tables. This limits the number of runs, and older
- * values never appear in place of lost ones.
+ * with a damaged table, compactions only use newer tables. This limits the number of runs, and
+ * older values never appear in place of lost ones.
  *
  *   row `damaged/SHARD/TABLEID` of the catalog, JSON:
  *      { "format": 2, "damage": [{ "firstPartition", "endPartition", "detail" } ...] }
@@ -65,7 +65,9 @@ export class TableHealth {
     return this.#damage.size
   }
 
-  /** Whether some tables are suspect. Compactions wait until it is known which of them are damaged. */
+  /**
+   * Whether some tables are suspect. Compactions wait until it is known which of them are damaged.
+   */
   get hasSuspects(): boolean {
     return this.#suspects.size > 0
   }
@@ -88,8 +90,8 @@ export class TableHealth {
   }
 
   /**
-   * Notes that a compaction found damage or an error in a table. Compactions avoid known damage, so this
-   * damage is new.
+   * Notes that a compaction found damage or an error in a table. Compactions avoid known damage, so
+   * this damage is new.
    */
   noteNewDamage(tableId: string): void {
     if (!this.#failed.has(tableId)) this.#suspects.add(tableId)

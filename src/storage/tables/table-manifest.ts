@@ -11,11 +11,11 @@
  *   - The rows of a stack have distinct sequences, so their order is always clear. All rows of a
  *     table in a shard have the same sequence and level.
  *   - An edit that removes nothing (a flush) adds the newest row of each of its partitions.
- *   - An edit that removes rows (a compaction) replaces rows that are adjacent in age. No remaining row
- *     may lie between the old and the new ones. Otherwise an old value could hide a newer one.
+ *   - An edit that removes rows (a compaction) replaces rows that are adjacent in age. No remaining
+ *     row may lie between the old and the new ones. Otherwise an old value could hide a newer one.
  *
- * Rows are values. `TableManifest` is immutable: an edit creates a new one, so a reader can keep the
- * one that it started with.
+ * Rows are values. `TableManifest` is immutable: an edit creates a new one, so a reader can keep
+ * the one that it started with.
  *
  * Catalog rows. Keys are printable ASCII, numbers are little-endian, and ids are 16 lower-case
  * hexadecimal characters:
@@ -33,7 +33,8 @@
  *     48 bands x u48 bandBytes
  *      then u8 buckets, and for each: u32 bucketId, u32 records         (not in version 1)
  *
- * This module reads and writes no files and no catalog. compaction-policy.ts decides what to compact.
+ * This module reads and writes no files and no catalog. compaction-policy.ts decides what to
+ * compact.
  */
 import { assert } from '../../base/assert.ts'
 import { ByteReader, ByteWriter } from '../../base/bytes.ts'
@@ -70,8 +71,8 @@ export type TableRow = RowPart & {
   /** Larger is newer. The output of a compaction takes the largest sequence of its inputs. */
   readonly sequence: number
   /**
-   * Highest number of compactions that any part of the table has gone through: see compaction-policy.ts.
-   * 0 after a flush.
+   * Highest number of compactions that any part of the table has gone through: see
+   * compaction-policy.ts. 0 after a flush.
    */
   readonly level: number
 }
@@ -84,8 +85,8 @@ export type TableStats = PartitionRange & {
   /** Number of records without a live version. */
   readonly tombstones: number
   /**
-   * Tombstones that a compaction kept although nothing older was below them, because some replica may
-   * still lack them. Compacting them again is useless until that changes.
+   * Tombstones that a compaction kept although nothing older was below them, because some replica
+   * may still lack them. Compacting them again is useless until that changes.
    */
   readonly retainedTombstones: number
   /**
@@ -96,9 +97,9 @@ export type TableStats = PartitionRange & {
   readonly earliestExpiryMs: number
   readonly medianExpiryMs: number
   /**
-   * Estimated bytes in older tables that this table's records replace or delete. A compaction with those
-   * tables would free them. If unknown, it is set to `fileBytes`, the maximum, which only causes
-   * some extra compactions.
+   * Estimated bytes in older tables that this table's records replace or delete. A compaction with
+   * those tables would free them. If unknown, it is set to `fileBytes`, the maximum, which only
+   * causes some extra compactions.
    */
   readonly deadBytes: number
   /**
@@ -301,9 +302,9 @@ export class TableManifest {
   }
 
   /**
-   * Returns why `edit` cannot be applied, or undefined if it can. Ask this after a compaction during
-   * which the shard may have lost partitions. If the edit no longer fits, discard the compaction's
-   * output.
+   * Returns why `edit` cannot be applied, or undefined if it can. Ask this after a compaction
+   * during which the shard may have lost partitions. If the edit no longer fits, discard the
+   * compaction's output.
    */
   problemOf(edit: TableEdit): string | undefined {
     const made = this.#edited(edit)

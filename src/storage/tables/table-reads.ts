@@ -117,8 +117,8 @@ export class TableReads {
 
   /**
    * Prefetches the first blocks of a list page from each table of a partition, starting at
-   * (bucketId, key). Does not block. `done` runs in a later iteration, or at once if there is nothing to
-   * read.
+   * (bucketId, key). Does not block. `done` runs in a later iteration, or at once if there is
+   * nothing to read.
    */
   fetchPage(partition: number, bucketId: number, key: Uint8Array, done: (fetched: FetchedPage) => void): void {
     const fetched = new Map<string, FetchedBlocks | undefined>()
@@ -152,7 +152,8 @@ export class TableReads {
 
   /**
    * Returns the records of a partition's tables from (bucketId, key) on, newest table first. Merge
-   * them within this iteration. With `reads`, no read blocks for long, and the sources may end early.
+   * them within this iteration. With `reads`, no read blocks for long, and the sources may end
+   * early.
    *
    * @throws TABLE_CORRUPT, DISK_FAILED, both from here and from the sources
    */

@@ -1,7 +1,7 @@
 /**
- * Selects compactions that rewrite all tables of some partitions to remove data. A `drop` compaction removes
- * partitions that have moved to other nodes. A `salvage` compaction removes damaged blocks and keeps
- * everything that is readable. No other compaction runs meanwhile.
+ * Selects compactions that rewrite all tables of some partitions to remove data. A `drop`
+ * compaction removes partitions that have moved to other nodes. A `salvage` compaction removes
+ * damaged blocks and keeps everything that is readable. No other compaction runs meanwhile.
  */
 import { type Compaction, compactionDefaults, fullCompaction } from './compaction-policy.ts'
 import { compactionSpaceBytes } from './compaction-space.ts'
@@ -81,7 +81,8 @@ export class TableRewrites {
   }
 
   /**
-   * Returns the damage that is left in the compaction's input tables, in partitions outside its range.
+   * Returns the damage that is left in the compaction's input tables, in partitions outside its
+   * range.
    */
   leftBehind(range: Compaction): { readonly tableId: string; readonly left: readonly Damage[] }[] {
     const { health, rows } = this.#options
@@ -101,8 +102,8 @@ export class TableRewrites {
   }
 
   /**
-   * Returns a compaction that removes dropped partitions from the tables and keeps only their hints.
-   * Adjacent partitions are compacted together.
+   * Returns a compaction that removes dropped partitions from the tables and keeps only their
+   * hints. Adjacent partitions are compacted together.
    */
   #dropping(): Compaction | undefined {
     const { rows, stats, hasAnyOf, partitions } = this.#options
@@ -120,8 +121,8 @@ export class TableRewrites {
   }
 
   /**
-   * Returns a compaction that rewrites salvageable partitions, including intact ones between them. While
-   * more become salvageable, it waits. Otherwise each would need its own compaction.
+   * Returns a compaction that rewrites salvageable partitions, including intact ones between them.
+   * While more become salvageable, it waits. Otherwise each would need its own compaction.
    */
   #salvaging(monotonicMs: number, freeBytes: number | undefined): Compaction | undefined {
     const { salvageable } = this.#options.partitions

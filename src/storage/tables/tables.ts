@@ -57,14 +57,18 @@ export type TablesOptions = {
   /** Existing directory that holds the tables of all shards. */
   readonly directory: string
   readonly jobs: Jobs
-  /** Number of threads free to start another compaction. Without it a shard runs one compaction at a time. */
+  /**
+   * Number of threads free to start another compaction. Without it a shard runs one compaction at a
+   * time.
+   */
   readonly idleThreads?: (() => number) | undefined
   readonly random: Random
   readonly codec: BlockCodec | undefined
   /** Whether compacted tables are compressed. */
   readonly compresses: boolean
   /**
-   * Input size below which neighbouring partitions are compacted together: see compaction-policy.ts.
+   * Input size below which neighbouring partitions are compacted together: see
+   * compaction-policy.ts.
    */
   readonly sliceBytesMin?: number | undefined
   /** This shard's rows and stats in the catalog. */
@@ -154,8 +158,8 @@ export class Tables {
   readonly #orphans = new Set<string>()
 
   /**
-   * Estimated memory for filters and indexes after compactions have dropped all dead records, in total
-   * and per record.
+   * Estimated memory for filters and indexes after compactions have dropped all dead records, in
+   * total and per record.
    */
   indexBytes = 0
   indexBytesOfRecord = 0
@@ -277,7 +281,8 @@ export class Tables {
   }
 
   /**
-   * Number of compactions that are postponed because their output would exceed the maximum table size.
+   * Number of compactions that are postponed because their output would exceed the maximum table
+   * size.
    */
   get compactionsOverLimit(): number {
     return this.#schedule.overLimit
@@ -379,14 +384,16 @@ export class Tables {
     this.#schedule.retrySpace()
   }
 
-  /** Whether compactions may still free space on a full disk. Writes that need space wait for them. */
+  /**
+   * Whether compactions may still free space on a full disk. Writes that need space wait for them.
+   */
   get isFreeingSpace(): boolean {
     return this.#schedule.isFreeingSpace
   }
 
   /**
-   * Removes old tables, checks for damage and starts compactions, in small steps. Call it every 20 to
-   * 100 ms.
+   * Removes old tables, checks for damage and starts compactions, in small steps. Call it every 20
+   * to 100 ms.
    */
   step(monotonicMs: number, epochMs: number, removalMs: number, diskState: DiskState): void {
     this.#view.reclaim((table) => this.#closed(table))
@@ -395,7 +402,8 @@ export class Tables {
     if (this.#health.hasSuspects || !mayCompact) return
     const whole = this.#rewrites.next(monotonicMs, diskState.isLowOnSpace ? diskState.freeBytes : undefined)
     if (whole !== undefined) {
-      // This compaction covers all tables of its partitions, so compactions in progress must end first.
+      // This compaction covers all tables of its partitions, so compactions in progress must end
+      // first.
       if (this.#schedule.isIdle) this.#compact(whole, monotonicMs, epochMs, removalMs)
       return
     }
@@ -505,8 +513,8 @@ export class Tables {
       this.#schedule.wrote()
       const compacted = output as CompactionOutput
       if (compacted.counts.hidden === 0) return commit(compacted)
-      // The compaction dropped records because memory has their tombstones. Those tombstones must be
-      // durable before the compaction is committed.
+      // The compaction dropped records because memory has their tombstones. Those tombstones must
+      // be durable before the compaction is committed.
       this.#store.whenSynced((failure) => {
         if (this.#isClosed) return
         if (failure === undefined) return commit(compacted)

@@ -435,7 +435,9 @@ for (const { files, recycled } of [
   })
 }
 
-/** Returns a log and its files by sequence. Writes are synced until segment `syncedUntil` begins. */
+/**
+ * Returns a log and its files by sequence. Writes are synced until segment `syncedUntil` begins.
+ */
 function partlySyncedLog({ segments, syncedUntil }: { segments: number; syncedUntil: number }): {
   disk: SimDisk
   paths: Map<number, string>
@@ -470,8 +472,8 @@ test('Log recovery: a retirement marker that was not synced before a kill surviv
 })
 
 /**
- * Returns a log whose newest segment has only a torn group. `complete` supplies the missing byte, as
- * a later write to the file might. `intact` is the number of records before that group.
+ * Returns a log whose newest segment has only a torn group. `complete` supplies the missing byte,
+ * as a later write to the file might. `intact` is the number of records before that group.
  */
 function logWithTornSegment(): { disk: SimDisk; torn: Group; intact: number; complete: () => void } {
   const disk = new SimDisk()

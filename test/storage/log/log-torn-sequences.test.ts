@@ -89,7 +89,8 @@ test('Log recovery: a header torn within its sequence, over a cancelled one, is 
   }
   base.close()
 
-  // Segment 255 overwrites both markers of segment 253. Segment 256 gets 9 bytes of its header there.
+  // Segment 255 overwrites both markers of segment 253. Segment 256 gets 9 bytes of its header
+  // there.
   for (const { sequence, keptBytes } of [
     { sequence: 255, keptBytes: 2 * sectorBytes },
     { sequence: 256, keptBytes: 9 },

@@ -1,4 +1,6 @@
-/** Creates the reader that a hunt tests, with delays at its race windows or with a deliberate bug. */
+/**
+ * Creates the reader that a hunt tests, with delays at its race windows or with a deliberate bug.
+ */
 import assert from 'node:assert/strict'
 import { switchOnBug } from '../../../src/base/planted-bug.ts'
 import { MemtableReader } from '../../../src/storage/memory/memtable-reader.ts'

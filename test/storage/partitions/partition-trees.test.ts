@@ -30,8 +30,8 @@ import { treeFromScratch } from './partition-scan.ts'
 const hashSeed = { low: 5, high: 6 }
 const segmentBytes = 8192
 /**
- * Hash tags whose partitions are in the middle and near the end. A flush reaches them some iterations
- * later, between writes.
+ * Hash tags whose partitions are in the middle and near the end. A flush reaches them some
+ * iterations later, between writes.
  */
 const tags = ['tag', 'root', 'x']
 /** Actors of other nodes, by index. */

@@ -3,8 +3,8 @@ import { test } from 'node:test'
 import { WriteThrottle } from '../../../src/storage/space/write-throttle.ts'
 
 /**
- * Writes as fast as the throttle allows, at most `mostBytes` per millisecond, for `durationMs`. Returns
- * the bytes and the longest wait.
+ * Writes as fast as the throttle allows, at most `mostBytes` per millisecond, for `durationMs`.
+ * Returns the bytes and the longest wait.
  */
 function write(
   throttle: WriteThrottle,
@@ -55,7 +55,8 @@ test('WriteThrottle slows writers enough that the free margin is not used up', (
   const throttle = new WriteThrottle()
   const state = { nowMs: 0, bytes: 0 }
   write(throttle, state, { durationMs: 2000, mostBytes: 50_000, pressure: () => 0 })
-  // Writes use the margin twice as fast as it is refilled. Without a throttle, it would last 800 ms.
+  // Writes use the margin twice as fast as it is refilled. Without a throttle, it would last 800
+  // ms.
   let margin = 20_000_000
   let before = state.bytes
   let least = margin

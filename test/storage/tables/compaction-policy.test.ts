@@ -70,8 +70,8 @@ type Job = { readonly compaction: Compaction; readonly outputs: readonly Content
 
 /**
  * Simulates a shard under load, record by record. Rows and policy are real. Tables are sorted
- * arrays of keys. Compactions write at a given rate beside the flushes. Time is measured in bytes that
- * compactions could have written.
+ * arrays of keys. Compactions write at a given rate beside the flushes. Time is measured in bytes
+ * that compactions could have written.
  */
 class SimulatedShard {
   rows: TableManifest
@@ -166,7 +166,8 @@ class SimulatedShard {
   }
 
   /**
-   * Runs compactions until they have written `bytes`. In an idle shard, runs them until nothing is left.
+   * Runs compactions until they have written `bytes`. In an idle shard, runs them until nothing is
+   * left.
    */
   #work(bytes: number, isIdle = false, nowMs = 0): void {
     let left = bytes
@@ -553,7 +554,8 @@ test('CompactionPolicy: compacts newer runs above a running compaction once ther
   assert.deepEqual([inputsOf(picked), picked.isLast, picked.outputSequence], [[7, 6, 5, 4], false, 7])
   assert.equal(pickCompaction(rows, stats, { ...atWork, busy: [{ ...below, newestSequence: 4 }] }), undefined)
   assert.equal(pickCompaction(rows, stats, { ...atWork, busy: [{ firstPartition: 0, endPartition: 16 }] }), undefined)
-  // Half of the partitions are free. One compaction does not mix them with those above a running compaction.
+  // Half of the partitions are free. One compaction does not mix them with those above a running
+  // compaction.
   const half = { ...below, endPartition: 8 }
   const above = pickCompaction(rows, stats, { ...atWork, busy: [half] })!
   assert.deepEqual([above.firstPartition, above.endPartition, inputsOf(above)], [0, 8, [7, 6, 5, 4]])
@@ -814,7 +816,9 @@ class ModelShard {
   readonly #newest = new Map<string, number>()
   readonly #catalog = new Map<string, Uint8Array>()
   #running: Compaction[] = []
-  /** Compactions that were running when the shard lost partitions. Their edits may no longer apply. */
+  /**
+   * Compactions that were running when the shard lost partitions. Their edits may no longer apply.
+   */
   readonly #overtaken = new Set<Compaction>()
   #writes = 0
   #tables = 0

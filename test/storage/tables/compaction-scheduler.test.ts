@@ -1,6 +1,6 @@
 /**
- * When compactions start that depend on the progress of other replicas, with made-up stats. The policy
- * has its own tests.
+ * When compactions start that depend on the progress of other replicas, with made-up stats. The
+ * policy has its own tests.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'

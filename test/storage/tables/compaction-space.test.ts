@@ -22,8 +22,8 @@ function statsOf(tableId: string, fileBytes: number, records: number, tombstones
 }
 
 /**
- * Returns the space that a compaction of partitions [0, endPartition) needs. It compacts a young table and
- * an old one of 100,000 bytes in 100 records.
+ * Returns the space that a compaction of partitions [0, endPartition) needs. It compacts a young
+ * table and an old one of 100,000 bytes in 100 records.
  */
 function spaceBytes(young: TableStats, endPartition: number, isLast = true, hiddenBytes = 0): number {
   const old = statsOf(oldId, 100_000, 100, 0)

@@ -195,8 +195,8 @@ test('Store: a flush that starts during a retirement leaves the retiring segment
     run.step()
     if (!store.log.retiring) run.stepDisk()
   }
-  // The list ends and frees this memory, so a flush pays off. The markers of the retired segment are
-  // not written yet.
+  // The list ends and frees this memory, so a flush pays off. The markers of the retired segment
+  // are not written yet.
   store.budget.listBytes = 0
   run.step()
   assert.equal(run.jobs.waitingCount, 1, 'A flush has begun')

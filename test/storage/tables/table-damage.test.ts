@@ -2,8 +2,8 @@
  * Damaged tables in a running store.
  *
  * A key that may be in a damaged block returns TABLE_CORRUPT, never an older value or "not found".
- * All other keys work as before. Writes, flushes and compactions continue. The damage is recorded and
- * survives a restart.
+ * All other keys work as before. Writes, flushes and compactions continue. The damage is recorded
+ * and survives a restart.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'

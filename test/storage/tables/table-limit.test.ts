@@ -1,6 +1,6 @@
 /**
- * Compactions whose result would exceed the maximum table size. All keys are in one partition, and the
- * limit is small. Disk and jobs are simulated.
+ * Compactions whose result would exceed the maximum table size. All keys are in one partition, and
+ * the limit is small. Disk and jobs are simulated.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
