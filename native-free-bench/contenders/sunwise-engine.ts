@@ -15,7 +15,7 @@ import { FrameKind, writeCommandBytes, writeReplyBytes } from '../../src/shard/c
 import { Shard } from '../../src/shard/shard.ts'
 import { MemtableReader } from '../../src/storage/memory/memtable-reader.ts'
 import { ControlWord, createShardMemory, planShard, ShardState } from '../../src/storage/shard-memory.ts'
-import { emptyTables } from '../../test/storage/sim-tables.ts'
+import { emptyTables } from '../../test/support/sim-store.ts'
 import { KeySet, keyBytes, valueBytes, writeKey } from '../key-set.ts'
 
 const budgetBytesLeast = 2 ** 30

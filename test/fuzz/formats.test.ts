@@ -37,9 +37,9 @@ import { DotSet } from '../../src/versions/dot-set.ts'
 import { decodeSession, encodeSession } from '../../src/versions/session-token.ts'
 import type { Vector, VectorEntry } from '../../src/versions/version-set.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
-import { seal } from '../storage/seal.ts'
-import { logDirectory, readLog, StoreRig } from '../storage/store-rig.ts'
+import { readLog, StoreRig } from '../storage/store-rig.ts'
 import { bytesOf } from '../support/bytes.ts'
+import { logDirectory, seal } from '../support/sim-store.ts'
 import { fuzz } from './fuzzing.ts'
 
 const siphash = new SipHash(Uint8Array.from({ length: 16 }, (_, index) => index * 3))

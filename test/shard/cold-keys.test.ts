@@ -10,17 +10,14 @@ import type {
   BatchOperation as CoordinatorOperation,
   BatchResult as CoordinatorResult,
 } from '../../src/replication/requests.ts'
-import { compact } from '../../src/storage/tables/compaction.ts'
-import { flush } from '../../src/storage/tables/flush.ts'
-import { checkTableFile } from '../../src/storage/tables/table-check.ts'
 import type { LoadedBlock } from '../../src/storage/tables/table-finder.ts'
 import type { Tables } from '../../src/storage/tables/tables.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { SimJobs } from '../sim/sim-jobs.ts'
-import { crc32 } from '../storage/store-rig.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
+import { tableJobs } from '../support/sim-store.ts'
 import { scale } from '../tier.ts'
 import { bucketOf, type Result, ShardRig, send } from './shard-rig.ts'
 
@@ -84,14 +81,12 @@ class Run {
     this.random = new SeededRandom(seed)
     this.disk = new SimDisk({ random: this.random.fork('disk'), completions: 'queued' })
     const catalog = new SimCatalog({ random: this.random.fork('catalog'), completions: 'immediate' })
-    const tools = { crc32, codec: undefined }
     this.jobs = new SimJobs(this.disk, {
-      flush: (input: never, world) => flush(input, world, tools),
+      ...tableJobs,
       compact: (input: never, world) => {
         if (!this.mayCompact) throw new SunwiseError('CLOSED', 'No compactions in this run')
-        return compact(input, world, tools)
+        return tableJobs.compact(input, world)
       },
-      check: (input: never, world) => checkTableFile(input, world, tools),
     })
     const readPolicy = { mayWait: () => !this.random.chance(this.slowPercent, 100), begin: () => 0, end: () => false }
     this.rig = new ShardRig({
@@ -205,7 +200,7 @@ test('Shard: commands on a cold key stay in their order, while those on other ke
 
 test('Shard: keeps a table block while a command needs it, then reuses its buffer', () => {
   const run = new Run(1)
-  const watch = new BlockWatch(run.rig.shards[0]!.store.tables)
+  const watch = new BlockWatch(run.rig.store.tables)
   run.slowPercent = 90
   for (let round = 0; round < 2000; round++) {
     const key = `{${run.random.below(29)}}key${run.random.below(10)}`
@@ -223,7 +218,7 @@ test('Shard: keeps a table block while a command needs it, then reuses its buffe
 
 test('Shard: damage found by the slow read of a write starts a check of the table', () => {
   const run = new Run(7)
-  const { store } = run.rig.shards[0]!
+  const { store } = run.rig
   const tables = store.tables
   run.slowPercent = 100
   run.mayCompact = false

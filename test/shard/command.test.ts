@@ -20,15 +20,12 @@ import {
 } from '../../src/shard/command.ts'
 import { Shard } from '../../src/shard/shard.ts'
 import { ReadResult } from '../../src/storage/memory/memtable-reader.ts'
-import { createShardMemory } from '../../src/storage/shard-memory.ts'
 import { digestOfDot } from '../../src/versions/version-set.ts'
 import { CoordinatorRig, type SentFrame } from '../replication/coordinator/coordinator-rig.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
-import { logSecret } from '../storage/seal.ts'
-import { emptyTables } from '../storage/sim-tables.ts'
-import { crc32 } from '../storage/store-rig.ts'
 import { bytesOf } from '../support/bytes.ts'
+import { recoverStore, storeOptions } from '../support/sim-store.ts'
 import { bucketOf } from './shard-rig.ts'
 
 const bucket = bucketOf({ id: 0x8000_0007 as BucketId, valueBytesMax: 0x20_0000 })
@@ -190,23 +187,7 @@ function openShard(): { readonly shard: Shard; readonly replies: Reply[]; readon
   disk.makeDirectoryNow('log')
   let reserved: { readonly thread: number; readonly u8: Uint8Array } | undefined
   const shard = new Shard(
-    {
-      disk,
-      directory: 'log',
-      memory: createShardMemory({ segmentBytes: 8192, segments: 16, chunksMax: 4096, budgetBytes: 16 * 8192 }),
-      budgetBytes: 16 * 8192,
-      crc32,
-      logSecret,
-      hashSeed: { low: 5, high: 6 },
-      shard: 0,
-      shards: 1,
-      actor: { low: 0x1111_1111, high: 0x9222_2222 },
-      preallocate: true,
-      syncIntervalMs: 100,
-      partitionOfSlot,
-      isRetiredBucket: () => false,
-      tables: emptyTables(),
-    },
+    storeOptions(disk, { segments: 16, actor: { low: 0x1111_1111, high: 0x9222_2222 } }),
     clock,
     {
       beginReply: (thread, bytes) => {
@@ -221,7 +202,7 @@ function openShard(): { readonly shard: Shard; readonly replies: Reply[]; readon
     },
     { unsyncedWanted: ignored, actorIsStale: ignored, resumed: ignored, failed: ignored },
   )
-  shard.store.recover(ignored, (error) => assert.ifError(error))
+  recoverStore(shard.store)
   return { shard, replies, clock }
 }
 

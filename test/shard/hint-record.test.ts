@@ -7,8 +7,6 @@ import { hintBucketId, Limits } from '../../src/config.ts'
 import type { HintCursor, HintPage, ListedHint, StoredHint } from '../../src/replication/repair/local-hints.ts'
 import { decodeHintKey, encodeHintKey, mergeHintValues } from '../../src/shard/hint-record.ts'
 import { reshardLogs } from '../../src/storage/log/log-resharder.ts'
-import { compact } from '../../src/storage/tables/compaction.ts'
-import { flush } from '../../src/storage/tables/flush.ts'
 import { ActorRegistry } from '../../src/versions/actor-registry.ts'
 import { decodeSet, encodeSet } from '../../src/versions/set-codec.ts'
 import { emptyVersionSet, update } from '../../src/versions/version-set.ts'
@@ -16,9 +14,8 @@ import { SimCatalog } from '../sim/sim-catalog.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { SimJobs } from '../sim/sim-jobs.ts'
-import { seal } from '../storage/seal.ts'
-import { crc32 } from '../storage/store-rig.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
+import { seal, tableJobs } from '../support/sim-store.ts'
 import { bucketOf, directoryOf, ShardRig, type ShardRigOptions, send } from './shard-rig.ts'
 
 const key = bytesOf('key')
@@ -153,13 +150,13 @@ test('Shard: hints survive a power cut, merge later versions, and can be dropped
 test('Shard: a hint reports correctly whether it is durable', () => {
   const disk = diskOf('hints durable')
   const rig = rigOf(disk, { unsyncedNoted: true })
-  const syncs = rig.shards[0]!.store.log.syncs
+  const syncs = rig.store.log.syncs
   assert.equal(keep(rig, about, undefined, 'os'), false)
-  assert.equal(rig.shards[0]!.store.log.syncs, syncs)
+  assert.equal(rig.store.log.syncs, syncs)
   assert.equal(keep(rig, about, undefined, 'sync'), true)
-  assert.equal(rig.shards[0]!.store.log.syncs, syncs + 1)
+  assert.equal(rig.store.log.syncs, syncs + 1)
   drop(rig)
-  assert.equal(rig.shards[0]!.store.log.syncs, syncs + 1, 'Dropping a hint needs no sync')
+  assert.equal(rig.store.log.syncs, syncs + 1, 'Dropping a hint needs no sync')
   disk.crash(new SeededRandom('late'))
   assert.ok(listed(rigOf(disk)).length <= 1)
 })
@@ -167,12 +164,12 @@ test('Shard: a hint reports correctly whether it is durable', () => {
 test('Shard: a hint and the write after it share one log group and one sync', () => {
   const rig = rigOf(diskOf('hints group'))
   rig.wait((done) => rig.replica.track([partition], true, 1000, (error) => done(error, error ? undefined : true)))
-  const { groups, syncs } = rig.shards[0]!.store.log
+  const { groups, syncs } = rig.store.log
   const hint = send<Durable>((done) => rig.hints.keep(about, undefined, 'sync', 1000, done))
   assert.equal(rig.put(key, bytesOf('value')).error, undefined)
   assert.equal(hint.answer?.isDurable, true)
-  assert.equal(rig.shards[0]!.store.log.groups, groups + 1)
-  assert.equal(rig.shards[0]!.store.log.syncs, syncs + 1)
+  assert.equal(rig.store.log.groups, groups + 1)
+  assert.equal(rig.store.log.syncs, syncs + 1)
 })
 
 test('Shard: storing a hint does not change the counter or the dot set of its partition', () => {
@@ -184,7 +181,7 @@ test('Shard: storing a hint does not change the counter or the dot set of its pa
   track()
   rig.put(key, bytesOf('value'))
   const statsOf = (): unknown => {
-    const { store } = rig.shards[0]!
+    const { store } = rig
     const dotSet = store
       .dotSetOf(partition)!
       .encode({ lowOf: (index) => store.actors.lowOf(index), highOf: (index) => store.actors.highOf(index) })
@@ -216,7 +213,7 @@ test('Shard: lists omit hints, and a hint with an invalid version set is refused
 
 test('Shard: a hint that would grow too large is refused, and keeps its earlier versions', () => {
   const rig = rigOf(diskOf('hints large'))
-  const value = 'v'.repeat(0.6 * rig.shards[0]!.store.recordBytesMax)
+  const value = 'v'.repeat(0.6 * rig.store.recordBytesMax)
   keep(rig, about, setOf(`1${value}`, 1))
   assert.throws(() => keep(rig, about, setOf(`2${value}`, 2)), { code: 'VERSION_SET_TOO_LARGE', outcome: 'none' })
   assert.deepEqual(valuesOf(read(rig)!.set!), [`1${value}`])
@@ -237,7 +234,7 @@ test('Shard: memory and log reclaim the space of dropped hints', () => {
       rig.tick()
     }
   }
-  const { store } = rig.shards[0]!
+  const { store } = rig
   assert.ok(store.recycler.segments > 20, `${store.recycler.segments} segments were recycled`)
   assert.ok(store.index.entries < 3000, `${store.index.entries} tombstones are left of 4000`)
   assert.deepEqual(listed(rig), [])
@@ -247,11 +244,7 @@ test('Shard: hints are flushed to tables and read from them, and merges remove d
   const random = new SeededRandom('hints tables')
   const disk = diskOf('hints tables')
   const catalog = new SimCatalog({ random: random.fork('catalog'), completions: 'immediate' })
-  const tools = { crc32, codec: undefined }
-  const jobs = new SimJobs(disk, {
-    flush: (input: never, world) => flush(input, world, tools),
-    compact: (input: never, world) => compact(input, world, tools),
-  })
+  const jobs = new SimJobs(disk, tableJobs)
   const segmentBytes = 32768
   const rig = rigOf(disk, {
     segmentBytes,
@@ -281,7 +274,7 @@ test('Shard: hints are flushed to tables and read from them, and merges remove d
   for (let index = 0; index < count; index++) {
     go((done) => rig.hints.keep(hintOf(index), setOf(`value ${index}`, 1), 'sync', 1000, done))
   }
-  const { tables, index: inMemory } = rig.shards[0]!.store
+  const { tables, index: inMemory } = rig.store
   assert.ok(tables!.flushes > 0)
   assert.ok(inMemory.entries < count)
   const list = (): number => {

@@ -4,15 +4,13 @@ import { SunwiseError } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { DiskFile } from '../../src/env.ts'
 import type { BatchOperation, BatchResult, ListPage } from '../../src/replication/requests.ts'
-import { compact } from '../../src/storage/tables/compaction.ts'
-import { flush } from '../../src/storage/tables/flush.ts'
 import type { ReadPolicy } from '../../src/storage/tables/inline-read-policy.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { SimJobs } from '../sim/sim-jobs.ts'
-import { crc32 } from '../storage/store-rig.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
+import { tableJobs } from '../support/sim-store.ts'
 import { bucketOf, ShardRig, send } from './shard-rig.ts'
 
 const segmentBytes = 65536
@@ -53,12 +51,11 @@ export class ListRig {
     this.random = new SeededRandom(seed)
     this.disk = new WatchedDisk({ random: this.random.fork('disk') })
     const catalog = new SimCatalog({ random: this.random.fork('catalog'), completions: 'immediate' })
-    const tools = { crc32, codec: undefined }
     this.#jobs = new SimJobs(this.disk, {
-      flush: (input: never, world) => flush(input, world, tools),
+      ...tableJobs,
       compact: (input: never, world) => {
         if (!mayCompact) throw new SunwiseError('DISK_FULL', 'No space for a compaction')
-        return compact(input, world, tools)
+        return tableJobs.compact(input, world)
       },
     })
     this.rig = new ShardRig({
@@ -73,7 +70,7 @@ export class ListRig {
   }
 
   get store(): ShardRig['shards'][number]['store'] {
-    return this.rig.shards[0]!.store
+    return this.rig.store
   }
 
   /** Runs an iteration and the next job, and a tick on every eighth call. */

@@ -366,7 +366,7 @@ test('Shard: a blind write that would reuse a counter is refused, and requests a
   }
   assert.deepEqual([write('first'), write('second')], ['ok', 'ok'])
   // Simulates a shard that forgot its own counters.
-  rig.shards[0]!.store.nextCounter = () => 2
+  rig.store.nextCounter = () => 2
   assert.equal(write('lost'), 'NOT_READY')
   assert.equal(rig.actorIsStale, 1)
 })

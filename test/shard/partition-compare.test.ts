@@ -64,7 +64,7 @@ function keysOf(answer: Uint8Array): string[] {
 
 /** Returns the keys that the store has in these leaves. */
 function keysInLeaves(rig: ShardRig, first: number, count: number): string[] {
-  const { store } = rig.shards[0]!
+  const { store } = rig
   const keys: string[] = []
   visitPartition(store, hashSeed, partition, (u8, i32, at) => {
     const leaf = store.recordHasher.leafOf(u8, i32, at)

@@ -80,7 +80,7 @@ test('Shard: with lww, a read returns the latest write despite clock changes and
 const hour = 3_600_000
 /** Returns the timestamp of a key's version, as stored in the log and on other replicas. */
 function timeOf(rig: ShardRig, name: string): number {
-  const { store } = rig.shards[0]!
+  const { store } = rig
   const bytes = bytesOf(name)
   const slot = slotOfKey(bytes, 0, bytes.length)
   const hash = new KeyHash({ low: 5, high: 6 })
@@ -127,11 +127,11 @@ test('Shard: with lww, reserving timestamps costs two or three syncs per second'
   const disk = new SimDisk()
   const clock = new SimClock()
   const rig = new ShardRig({ disk, clock, durability: 'os', unsyncedNoted: true }).open()
-  const before = rig.shards[0]!.store.log.syncs
+  const before = rig.store.log.syncs
   for (let write = 0; write < 1000; write++) {
     clock.advance(1)
     rig.put(bytesOf(`key ${write % 10}`), bytesOf('value'), {}, bucket)
   }
-  const syncs = rig.shards[0]!.store.log.syncs - before
+  const syncs = rig.store.log.syncs - before
   assert.ok(syncs >= 2 && syncs <= 3, `${syncs} syncs in a second`)
 })

@@ -5,8 +5,8 @@
  */
 import assert from 'node:assert/strict'
 import type { SunwiseError } from '../../src/base/errors.ts'
-import type { SeededRandom } from '../../src/base/seeded-random.ts'
-import { firstPartitionOfShard, partitionOfSlot, shardOfPartition } from '../../src/cluster/slots.ts'
+import { SeededRandom } from '../../src/base/seeded-random.ts'
+import { partitionOfSlot, shardOfPartition } from '../../src/cluster/slots.ts'
 import type { Durability } from '../../src/config.ts'
 import type { FrameTarget, Shards } from '../../src/env.ts'
 import { zstd } from '../../src/host/os/native-codecs.ts'
@@ -17,21 +17,29 @@ import type { Bucket, ReadAnswer, WriteAnswer, WriteOptions } from '../../src/re
 import { Shard } from '../../src/shard/shard.ts'
 import type { ActorId } from '../../src/storage/log/log-control.ts'
 import { MemtableReader } from '../../src/storage/memory/memtable-reader.ts'
-import { ControlWord, createShardMemory, type ShardMemory, ShardState } from '../../src/storage/shard-memory.ts'
+import { ControlWord, type ShardMemory, ShardState } from '../../src/storage/shard-memory.ts'
 import { ShardReader } from '../../src/storage/shard-reader.ts'
-import type { StoreOptions } from '../../src/storage/store.ts'
+import type { Store } from '../../src/storage/store.ts'
 import type { ReadPolicy } from '../../src/storage/tables/inline-read-policy.ts'
-import { commitTables, loadTables, strayFiles } from '../../src/storage/tables/table-catalog.ts'
+import { strayFiles } from '../../src/storage/tables/table-catalog.ts'
 import { TableFinder } from '../../src/storage/tables/table-finder.ts'
+import type { TablesOptions } from '../../src/storage/tables/tables.ts'
 import { SingleNode } from '../replication/coordinator/single-node.ts'
-import type { SimCatalog } from '../sim/sim-catalog.ts'
+import { SimCatalog } from '../sim/sim-catalog.ts'
 import type { SimClock } from '../sim/sim-clock.ts'
 import type { SimDisk } from '../sim/sim-disk.ts'
-import type { SimJobs } from '../sim/sim-jobs.ts'
-import { logSecret } from '../storage/seal.ts'
-import { simTables, tablesDirectory } from '../storage/sim-tables.ts'
-import { crc32 } from '../storage/store-rig.ts'
+import { SimJobs } from '../sim/sim-jobs.ts'
 import { bucketOf as anyBucketOf } from '../support/bucket.ts'
+import {
+  closeStore,
+  crc32,
+  hashSeed,
+  recoverStore,
+  storeOptions,
+  tableJobs,
+  tablesDirectory,
+  tablesOptions,
+} from '../support/sim-store.ts'
 
 /** A bucket with one replica. */
 export const bucketOf = (parts: Partial<Bucket> = {}): Bucket => anyBucketOf({ n: 1, ...parts })
@@ -89,8 +97,14 @@ const replicaThread = 1
 export const directoryOf = (shard: number, generation = 0): string =>
   `log${generation === 0 ? '' : generation}/${shard}`
 
-/** The hash seed of all rigs. */
-export const hashSeed = { low: 5, high: 6 }
+const catalogs = new WeakMap<SimDisk, SimCatalog>()
+
+/** A later run on the same disk gets the same catalog. */
+function defaultTables(disk: SimDisk): NonNullable<ShardRigOptions['tables']> {
+  const catalog = catalogs.get(disk) ?? new SimCatalog()
+  catalogs.set(disk, catalog)
+  return { catalog, jobs: new SimJobs(disk, tableJobs), random: new SeededRandom(`tables ${catalog.commits}`) }
+}
 
 /** One run of a node. */
 export class ShardRig {
@@ -121,35 +135,30 @@ export class ShardRig {
     const segmentBytes = options.segmentBytes ?? 8192
     const segments = options.segments ?? 48
     const budgetBytes = options.budgetBytes ?? segments * segmentBytes
-    this.#tableParts = options.tables ?? simTables(disk)
+    this.#tableParts = options.tables ?? defaultTables(disk)
     disk.makeDirectoryNow(tablesDirectory)
     const logDirectory = options.logDirectory ?? ((shard: number) => directoryOf(shard, options.generation))
     for (let shard = 0; shard < count; shard++) {
       disk.makeDirectoryNow(logDirectory(shard))
-      const memory = createShardMemory({ segmentBytes, segments, chunksMax: 4096, budgetBytes })
-      this.memories.push(memory)
+      const all = storeOptions(disk, {
+        directory: logDirectory(shard),
+        segmentBytes,
+        segments,
+        budgetBytes,
+        indexBytesMax: options.indexBytesMax,
+        shard,
+        shards: count,
+        actor: options.actor ?? { low: 1, high: 1 },
+        preallocate: options.preallocate ?? true,
+        isRetiredBucket: (bucketId) => options.retiredBuckets?.has(bucketId) ?? false,
+        tables: this.#tables(shard, count),
+      })
+      this.memories.push(all.memory)
       this.#inboxes.push([])
       this.#queuedBytes.push(0)
       this.shards.push(
         new Shard(
-          {
-            disk,
-            directory: logDirectory(shard),
-            memory,
-            budgetBytes,
-            indexBytesMax: options.indexBytesMax,
-            crc32,
-            logSecret,
-            hashSeed,
-            shard,
-            shards: count,
-            actor: options.actor ?? { low: 1, high: 1 },
-            preallocate: options.preallocate ?? true,
-            syncIntervalMs: 100,
-            partitionOfSlot,
-            isRetiredBucket: (bucketId) => options.retiredBuckets?.has(bucketId) ?? false,
-            tables: this.#tables(shard, count),
-          },
+          all,
           clock,
           {
             beginReply: (thread, bytes) => {
@@ -209,28 +218,12 @@ export class ShardRig {
     this.hints = new LocalHints(this.replica, clock)
   }
 
-  #tables(shard: number, shards: number): StoreOptions['tables'] {
+  #tables(shard: number, shards: number): TablesOptions {
     const { disk } = this.options
-    const tables = this.#tableParts
-    const { catalog, jobs, random, readPolicy, compresses = false, scrubBytesPerSecond = 0, sliceBytesMin } = tables
-    const { compactionThreads = 1 } = tables
-    const range = {
-      firstPartition: firstPartitionOfShard(shard, shards),
-      endPartition: firstPartitionOfShard(shard + 1, shards),
-    }
+    const { catalog, compactionThreads = 1, ...parts } = this.#tableParts
     for (const name of strayFiles(catalog, disk, tablesDirectory)) disk.removeNow(`${tablesDirectory}/${name}`)
-    return {
-      directory: tablesDirectory,
-      jobs,
-      random,
-      codec: zstd,
-      ...loadTables(catalog, shard, range),
-      commit: (edits, unnamed, done) => commitTables(catalog, shards, shard, edits, unnamed, done),
-      reader: shard + 1,
-      readPolicy,
-      compresses,
-      scrubBytesPerSecond,
-      sliceBytesMin,
+    const overrides: Partial<TablesOptions> = {
+      ...parts,
       idleThreads: () => compactionThreads - this.runningCompactions,
       buckets: () => ({
         live: new Set([1, 7].filter((bucket) => !this.options.retiredBuckets?.has(bucket))),
@@ -238,6 +231,12 @@ export class ShardRig {
       }),
       report: (error) => this.reports.push(error),
     }
+    return tablesOptions(catalog, overrides, shard, shards)
+  }
+
+  /** The store of the first shard. */
+  get store(): Store {
+    return this.shards[0]!.store
   }
 
   /** Number of running compactions in all shards. */
@@ -249,18 +248,9 @@ export class ShardRig {
    * Recovers all shards. Throws the first error. With a `queued` disk, `settle` must complete the
    * pending operations.
    */
-  open(settle: () => void = () => {}): this {
+  open(settle?: () => void): this {
     for (const [index, shard] of this.shards.entries()) {
-      let outcome: { error: SunwiseError | undefined } | undefined
-      shard.store.recover(
-        () => {},
-        (error) => {
-          outcome = { error }
-        },
-      )
-      settle()
-      assert.ok(outcome !== undefined, 'Recovery has ended')
-      if (outcome.error !== undefined) throw outcome.error
+      recoverStore(shard.store, settle)
       this.#setState(index, ShardState.up)
     }
     return this
@@ -367,12 +357,8 @@ export class ShardRig {
       this.iterate()
     }
     for (const shard of this.shards) {
-      let outcome: { error: SunwiseError | undefined } | undefined
-      shard.store.close((error) => {
-        outcome = { error }
-      })
-      assert.ok(outcome !== undefined, 'The store has closed')
-      if (outcome.error !== undefined) throw outcome.error
+      const error = closeStore(shard.store)
+      if (error !== undefined) throw error
     }
   }
 

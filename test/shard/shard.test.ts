@@ -63,7 +63,7 @@ test('Shard: readers see a synced write only after its sync, and replies keep co
   const late = sendPut(rig, 'late')
   rig.iterate()
   assert.equal(late.calls, 0)
-  assert.equal(rig.shards[0]!.store.nextOrdinal, 5, 'The write was staged')
+  assert.equal(rig.store.nextOrdinal, 5, 'The write was staged')
   while (results[0]!.calls === 0) {
     assert.ok(disk.step(random))
     rig.deliverReplies()
@@ -235,7 +235,7 @@ test('Shard: a value expires on time for readers, and becomes a tombstone after 
   clock.advance(1)
   const expired = rig.get(key)
   assert.deepEqual(expired.values, [])
-  const { store } = rig.shards[0]!
+  const { store } = rig
   clock.advance(Limits.expiryGraceMs - 20)
   for (let tick = 0; tick < 200; tick++) rig.tick()
   assert.equal(store.sweep.expired, 0)
@@ -255,7 +255,7 @@ test('Shard: keys of a deleted bucket are removed from memory and stay away afte
   for (let index = 0; index < 40; index++) {
     rig.put(bytesOf(`key${index}`), bytesOf('value'), {}, index % 2 === 0 ? bucket : other)
   }
-  const { store } = rig.shards[0]!
+  const { store } = rig
   assert.equal(store.index.entries, 40)
   retiredBuckets.add(2)
   store.reclaimRetired()
@@ -264,7 +264,7 @@ test('Shard: keys of a deleted bucket are removed from memory and stay away afte
   for (let index = 0; index < 40; index += 2) assert.deepEqual(textsOf(rig.get(bytesOf(`key${index}`))), ['value'])
   rig.close()
   const next = openRig({ disk, clock, retiredBuckets }).rig
-  assert.equal(next.shards[0]!.store.index.entries, 20)
+  assert.equal(next.store.index.entries, 20)
 })
 
 test('Shard: after a log failure writes fail with its code, reads succeed, and it is reported once', () => {

@@ -9,7 +9,7 @@
  * last one that was acknowledged or read as durable.
  */
 import assert from 'node:assert/strict'
-import type { ErrorCode, SunwiseError } from '../../src/base/errors.ts'
+import type { ErrorCode } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { type Durability, Limits } from '../../src/config.ts'
 import type { ReadAnswer, WriteAnswer, WriteOptions } from '../../src/replication/requests.ts'
@@ -17,6 +17,7 @@ import { bucketOf, type Result, ShardRig, send } from '../shard/shard-rig.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { type DiskCallKind, SimCrash, SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
+import { closeStore } from '../support/sim-store.ts'
 
 /** One write of a key. `text` undefined: a delete. */
 type Write = {
@@ -158,15 +159,10 @@ export class FaultRun {
       this.#carry()
     }
     if (rig.failures.length > 0) return this.#restart()
-    let outcome: { error: SunwiseError | undefined } | undefined
-    rig.shards[0]!.store.close((error) => {
-      outcome = { error }
-    })
-    this.disk.drain(this.#random)
-    assert.ok(outcome !== undefined, 'The store has closed')
+    const error = closeStore(rig.store, () => this.disk.drain(this.#random))
     this.#countRecycled()
-    if (outcome.error !== undefined) {
-      this.#expectCode(outcome.error)
+    if (error !== undefined) {
+      this.#expectCode(error)
       this.tally.shardsFailed++
       return this.#startAnew()
     }

@@ -7,14 +7,10 @@ import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { firstPartitionOfShard } from '../../src/cluster/slots.ts'
 import { Limits } from '../../src/config.ts'
-import { zstd } from '../../src/host/os/native-codecs.ts'
 import type { WriteAnswer } from '../../src/replication/requests.ts'
 import { type PinnedShard, pinnedRows } from '../../src/storage/file-pin.ts'
 import { segmentFileName } from '../../src/storage/log/commit-log.ts'
-import { compact } from '../../src/storage/tables/compaction.ts'
-import { flush } from '../../src/storage/tables/flush.ts'
 import { tableFileName } from '../../src/storage/tables/table-catalog.ts'
-import { checkTableFile } from '../../src/storage/tables/table-check.ts'
 import { bucketOf, directoryOf, type Result, ShardRig, send } from '../shard/shard-rig.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
 import { SimClock } from '../sim/sim-clock.ts'
@@ -22,8 +18,8 @@ import { SimDisk } from '../sim/sim-disk.ts'
 import { SimJobs } from '../sim/sim-jobs.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
 import { fc } from '../support/property.ts'
+import { tableJobs } from '../support/sim-store.ts'
 import { scale } from '../tier.ts'
-import { crc32 } from './store-rig.ts'
 
 type Key = {
   readonly name: Uint8Array
@@ -62,7 +58,7 @@ class PinRun {
     this.tally = tally
     this.disk = new SimDisk({ random: this.random.fork('disk'), completions })
     this.catalog = new SimCatalog({ random: this.random.fork('catalog'), completions })
-    this.jobs = jobsOn(this.disk)
+    this.jobs = new SimJobs(this.disk, tableJobs)
     this.keys = Array.from({ length: 400 }, (_, index) => ({
       name: bytesOf(`{${index % 29}}key${index}`),
       states: [''],
@@ -213,7 +209,7 @@ class PinRun {
       const edits = pinnedRows(each, shard, range).map(([key, value]) => ({ op: 'put', key, value }) as const)
       catalog.commit(edits, (error) => assert.equal(error, undefined))
     }
-    this.compare(this.open(image, catalog, jobsOn(image), 2), before)
+    this.compare(this.open(image, catalog, new SimJobs(image, tableJobs), 2), before)
     tally.backups++
   }
 
@@ -239,15 +235,6 @@ class PinRun {
       this.backup()
     }
   }
-}
-
-function jobsOn(disk: SimDisk): SimJobs {
-  const tools = { crc32, codec: zstd }
-  return new SimJobs(disk, {
-    flush: (input: never, world) => flush(input, world, tools),
-    compact: (input: never, world) => compact(input, world, tools),
-    check: (input: never, world) => checkTableFile(input, world, tools),
-  })
 }
 
 function put(disk: SimDisk, path: string, bytes: Uint8Array): void {
@@ -285,7 +272,7 @@ for (const [shards, completions] of [
 
 test('Store.pin(): fails with NOT_READY before recovery, and releasing is harmless', () => {
   const rig = new ShardRig({ disk: new SimDisk(), clock: new SimClock() })
-  const { store } = rig.shards[0]!
+  const { store } = rig
   let answered = 0
   store.pin.begin((error, pinned) => {
     answered++

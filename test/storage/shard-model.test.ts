@@ -12,14 +12,10 @@ import type { SunwiseError } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { firstPartitionOfShard, partitionOfSlot, shardOfPartition } from '../../src/cluster/slots.ts'
 import { type Durability, Limits } from '../../src/config.ts'
-import { zstd } from '../../src/host/os/native-codecs.ts'
 import type { ReadAnswer, WriteAnswer, WriteOptions } from '../../src/replication/requests.ts'
 import { reshardLogs } from '../../src/storage/log/log-resharder.ts'
 import { ControlWord } from '../../src/storage/shard-memory.ts'
-import { compact } from '../../src/storage/tables/compaction.ts'
-import { flush } from '../../src/storage/tables/flush.ts'
 import { reshardTables } from '../../src/storage/tables/table-catalog.ts'
-import { checkTableFile } from '../../src/storage/tables/table-check.ts'
 import { bucketOf, directoryOf, type Result, ShardRig, send } from '../shard/shard-rig.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
 import { SimClock } from '../sim/sim-clock.ts'
@@ -27,9 +23,8 @@ import { SimCrash, SimDisk } from '../sim/sim-disk.ts'
 import { SimJobs } from '../sim/sim-jobs.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
 import { fc } from '../support/property.ts'
+import { closeStore, seal, tableJobs } from '../support/sim-store.ts'
 import { scale } from '../tier.ts'
-import { seal } from './seal.ts'
-import { crc32 } from './store-rig.ts'
 
 const segmentBytes = 16384
 
@@ -147,7 +142,7 @@ class ModelRun {
     this.shards = options.shards
     this.disk = new SimDisk({ random: this.random.fork('disk'), completions: options.completions })
     this.catalog = new SimCatalog({ random: this.random.fork('catalog'), completions: options.completions })
-    this.jobs = this.makeJobs()
+    this.jobs = new SimJobs(this.disk, tableJobs)
     this.keys = Array.from({ length: options.keys }, (_, index) => ({
       // Beyond memory, keys use many partitions, which compactions split and join. Otherwise they
       // use a few, which fill up.
@@ -157,20 +152,11 @@ class ModelRun {
     this.rig = this.start()
   }
 
-  makeJobs(): SimJobs {
-    const tools = { crc32, codec: zstd }
-    return new SimJobs(this.disk, {
-      flush: (input: never, world) => flush(input, world, tools),
-      compact: (input: never, world) => compact(input, world, tools),
-      check: (input: never, world) => checkTableFile(input, world, tools),
-    })
-  }
-
   start(): ShardRig {
     const { changesShards, preallocate } = this.options
     if (changesShards === true && this.random.chance(1, 2)) this.deal(this.random.between(1, this.options.shards))
     // Jobs end with their process.
-    this.jobs = this.makeJobs()
+    this.jobs = new SimJobs(this.disk, tableJobs)
     const policyRandom = this.random.fork('pace')
     const readPolicy = { mayWait: () => policyRandom.chance(1, 2), begin: () => 0, end: () => false }
     const tables = {
@@ -484,16 +470,12 @@ class ModelRun {
       this.iterate(true)
     }
     for (const shard of this.rig.shards) {
-      let error: SunwiseError | undefined
-      let isClosed = false
-      shard.store.close((failed) => {
-        error = failed
-        isClosed = true
+      const error = closeStore(shard.store, () => {
+        // Jobs may end at any time, even during the last sync of the log.
+        if (this.random.chance(1, 2)) this.jobs.runNext(this.random)
+        this.disk.drain(this.random)
       })
-      // Jobs may end at any time, even during the last sync of the log.
-      if (this.random.chance(1, 2)) this.jobs.runNext(this.random)
-      this.disk.drain(this.random)
-      assert.ok(isClosed && error === undefined, String(error))
+      assert.ifError(error)
     }
     this.tally.stops++
     this.countRecycled()

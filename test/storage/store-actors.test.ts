@@ -9,7 +9,8 @@ import { LogActors } from '../../src/storage/log/log-actors.ts'
 import { createShardMemory } from '../../src/storage/shard-memory.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf } from '../support/bytes.ts'
-import { logDirectory, StoreRig } from './store-rig.ts'
+import { logDirectory } from '../support/sim-store.ts'
+import { StoreRig } from './store-rig.ts'
 
 const newDisk = (): SimDisk => {
   const disk = new SimDisk()

@@ -55,7 +55,7 @@ function put(rig: ShardRig, key: string, text: string): Refusal {
 /** Writes new keys until memory has been flushed twice. Returns them. */
 function fill(rig: ShardRig, bytes: number): Map<string, string> {
   const held = new Map<string, string>()
-  const { store } = rig.shards[0]!
+  const { store } = rig
   const flushes = store.tables.flushes + 2
   for (let index = 0; store.tables.flushes < flushes; index++) {
     assert.ok(index < 10_000, 'Memory is flushed when it runs short')
@@ -134,7 +134,7 @@ test('Store: memory and file count stay bounded while a few keys are overwritten
       held.set(key, text)
       if (write % 4 === 0) tick(rig)
     }
-    const { store } = rig.shards[0]!
+    const { store } = rig
     assert.ok(store.recycler.segments > writes / 100, `${store.recycler.segments} segments were recycled`)
     assert.ok(store.budget.bytesUsed <= budgetBytes)
     assert.ok(disk.paths().length <= budgetBytes / segmentBytes, `${disk.paths().length} files`)
@@ -152,7 +152,7 @@ test('Store: putting and deleting new keys never fills it, because tombstones ar
     if (write >= 5) assert.equal(rig.delete(bytesOf(`{one}${write - 5}`)).error, undefined)
     if (write % 4 === 0) tick(rig)
   }
-  assert.ok(rig.shards[0]!.store.index.entries < 500, 'Tombstones go')
+  assert.ok(rig.store.index.entries < 500, 'Tombstones go')
   rig.close()
   const next = openRig('os', disk, 2).rig
   for (let write = 0; write < writes; write++) {

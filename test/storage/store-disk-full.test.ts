@@ -6,7 +6,8 @@ import { ShardRig } from '../shard/shard-rig.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
-import { logDirectory, StoreRig } from './store-rig.ts'
+import { logDirectory } from '../support/sim-store.ts'
+import { StoreRig } from './store-rig.ts'
 
 const segmentBytes = 16 * 1024
 const value = 'x'.repeat(150)

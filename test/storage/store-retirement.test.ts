@@ -16,8 +16,8 @@ import { type RecoveredLog, recoverLog } from '../../src/storage/log/log-recover
 import { Arena, createArenaMemory, slabWordMask, wordsPerSlabBits } from '../../src/storage/memory/arena.ts'
 import { SimDisk, sectorBytes } from '../sim/sim-disk.ts'
 import { bytesOf } from '../support/bytes.ts'
-import { seal } from './seal.ts'
-import { logDirectory, readLog, StoreRig } from './store-rig.ts'
+import { logDirectory, seal } from '../support/sim-store.ts'
+import { readLog, StoreRig } from './store-rig.ts'
 
 const keys = ['a', 'b', 'c', 'd']
 const options = { segments: 12, budgetBytes: 15 * 8192 }

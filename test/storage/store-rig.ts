@@ -1,15 +1,7 @@
-/**
- * A store on a simulated disk, controlled by the test. It writes single records, reports what was
- * published and what failed, and reads logs back. For tests of the store itself: requests go
- * through test/shard/shard-rig.ts.
- */
-import assert from 'node:assert/strict'
-import { crc32 as nativeCrc32 } from 'node:zlib'
 import type { SunwiseError } from '../../src/base/errors.ts'
 import { KeyHash } from '../../src/base/key-hash.ts'
 import { partitionOfSlot, slotOfKey } from '../../src/cluster/slots.ts'
 import type { Disk } from '../../src/env.ts'
-import type { ActorId } from '../../src/storage/log/log-control.ts'
 import { isControl } from '../../src/storage/log/log-control.ts'
 import type { LogPosition } from '../../src/storage/log/log-group.ts'
 import { listSegments, type RecoveredLog, recoverLog } from '../../src/storage/log/log-recovery.ts'
@@ -22,88 +14,57 @@ import {
   recordHeaderBytes,
   recordKeyBytes,
 } from '../../src/storage/record.ts'
-import { createShardMemory, type ShardMemory } from '../../src/storage/shard-memory.ts'
+import type { ShardMemory } from '../../src/storage/shard-memory.ts'
 import type { AllocationKind } from '../../src/storage/space/memory-budget.ts'
 import { Store } from '../../src/storage/store.ts'
 import type { VersionSet } from '../../src/versions/version-set.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
-import { logSecret, seal } from './seal.ts'
-import { emptyTables } from './sim-tables.ts'
+import {
+  closeStore,
+  logDirectory,
+  recoverStore,
+  resultOf,
+  type StoreOverrides,
+  seal,
+  storeOptions,
+} from '../support/sim-store.ts'
 
-export const crc32 = (bytes: Uint8Array, start: number, end: number): number => nativeCrc32(bytes.subarray(start, end))
+const hashSeed = { low: 11, high: 22 }
 
-export const logDirectory = 'log'
-
-export type StoreRigOptions = {
-  readonly segmentBytes?: number
-  readonly segments?: number
-  readonly budgetBytes?: number
-  readonly actor?: ActorId
-  readonly preallocate?: boolean
-  readonly retiredBuckets?: ReadonlySet<number>
-}
+export type StoreRigOptions = StoreOverrides & { readonly retiredBuckets?: ReadonlySet<number> }
 
 /** One run of a store. After a crash or restart, create a new one on the same disk. */
 export class StoreRig {
   readonly store: Store
   readonly memory: ShardMemory
-  readonly #hash = new KeyHash({ low: 11, high: 22 })
+  readonly #hash = new KeyHash(hashSeed)
   published = 0
   readonly failures: { readonly from: number; readonly error: SunwiseError }[] = []
   recovered: RecoveredLog | undefined
 
   constructor(disk: Disk, options: StoreRigOptions = {}) {
-    const segmentBytes = options.segmentBytes ?? 8192
-    const segments = options.segments ?? 64
-    // By default the budget allows all segments.
-    const budgetBytes = options.budgetBytes ?? 2 * segments * segmentBytes
-    this.memory = createShardMemory({
-      segmentBytes,
-      segments,
-      chunksMax: 4096,
-      budgetBytes,
+    const { retiredBuckets, ...overrides } = options
+    const all = storeOptions(disk, {
+      hashSeed,
+      actor: { low: 1, high: 2 },
+      preallocate: false,
+      isRetiredBucket: (bucketId) => retiredBuckets?.has(bucketId) ?? false,
+      ...overrides,
     })
-    this.store = new Store(
-      {
-        disk,
-        directory: logDirectory,
-        memory: this.memory,
-        budgetBytes,
-        crc32,
-        logSecret,
-        hashSeed: { low: 11, high: 22 },
-        shard: 0,
-        shards: 1,
-        actor: options.actor ?? { low: 1, high: 2 },
-        preallocate: options.preallocate ?? false,
-        syncIntervalMs: 100,
-        partitionOfSlot,
-        isRetiredBucket: (bucketId) => options.retiredBuckets?.has(bucketId) ?? false,
-        tables: emptyTables(),
+    this.memory = all.memory
+    this.store = new Store(all, {
+      published: (through) => {
+        this.published = through
       },
-      {
-        published: (through) => {
-          this.published = through
-        },
-        failed: (from, error) => {
-          this.failures.push({ from, error })
-        },
+      failed: (from, error) => {
+        this.failures.push({ from, error })
       },
-    )
+    })
   }
 
-  /** Recovers the store, or throws the error. Only for disks that complete operations at once. */
-  open(): this {
-    let outcome: { error: SunwiseError | undefined } | undefined
-    this.store.recover(
-      () => {},
-      (error, log) => {
-        outcome = { error }
-        this.recovered = log
-      },
-    )
-    assert.ok(outcome !== undefined, 'Recovery has ended')
-    if (outcome.error !== undefined) throw outcome.error
+  /** Recovers the store, or throws the error. A `queued` disk needs `settle`. */
+  open(settle?: () => void): this {
+    this.recovered = recoverStore(this.store, settle)
     return this
   }
 
@@ -191,12 +152,8 @@ export class StoreRig {
   /** Syncs and closes; throws the error. */
   close(): void {
     this.store.flush()
-    let outcome: { error: SunwiseError | undefined } | undefined
-    this.store.close((error) => {
-      outcome = { error }
-    })
-    assert.ok(outcome !== undefined, 'The store has closed')
-    if (outcome.error !== undefined) throw outcome.error
+    const error = closeStore(this.store)
+    if (error !== undefined) throw error
   }
 
   #setAt(address: number): VersionSet {
@@ -238,25 +195,23 @@ export function readLog(
 ): LogReading {
   const segments = (listSegments(disk, directory).at(-1) ?? -1) + 1
   const records: Uint8Array[] = []
-  let outcome: { error: SunwiseError | undefined; log: RecoveredLog | undefined } | undefined
-  recoverLog(
-    {
-      disk,
-      directory,
-      arena: arena ?? new Arena(createArenaMemory(segmentBytes, Math.max(1, segments))),
-      seal,
-      salvage,
-      syncedEnd,
-      readOnly,
-      alive: () => {},
-      visit: (_address, u8, i32, at) => {
-        if (!isControl(u8, at)) records.push(u8.slice(at, at + recordBytesAt(i32, at)))
+  const { error, value: log } = resultOf<RecoveredLog>((done) =>
+    recoverLog(
+      {
+        disk,
+        directory,
+        arena: arena ?? new Arena(createArenaMemory(segmentBytes, Math.max(1, segments))),
+        seal,
+        salvage,
+        syncedEnd,
+        readOnly,
+        alive: () => {},
+        visit: (_address, u8, i32, at) => {
+          if (!isControl(u8, at)) records.push(u8.slice(at, at + recordBytesAt(i32, at)))
+        },
       },
-    },
-    (error, log) => {
-      outcome = { error, log }
-    },
+      done,
+    ),
   )
-  assert.ok(outcome !== undefined, 'Recovery has ended')
-  return { ...outcome, records }
+  return { error, log, records }
 }

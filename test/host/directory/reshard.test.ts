@@ -12,7 +12,7 @@ import { ShardRig } from '../../shard/shard-rig.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
-import { logSecret } from '../../storage/seal.ts'
+import { logSecret } from '../../support/sim-store.ts'
 
 const segmentBytes = 8192
 const keys = Array.from({ length: 120 }, (_, index) => Buffer.from(`key ${index}`))

@@ -246,9 +246,9 @@ test('HintStore: a replica stores only the key of a hint and sends the current v
   node.alive.delete('n2')
   node.rig.put(bytesOf('a'), bytesOf('first'))
   node.missed('n2', 'a')
-  const writes = node.rig.shards[0]!.store.log.groups
+  const writes = node.rig.store.log.groups
   node.missed('n2', 'a')
-  assert.equal(node.rig.shards[0]!.store.log.groups, writes, 'Further writes of a key add no hint')
+  assert.equal(node.rig.store.log.groups, writes, 'Further writes of a key add no hint')
   node.restart()
   node.rig.put(bytesOf('a'), bytesOf('second'))
   node.alive.add('n2')

@@ -26,13 +26,9 @@ import { MemtableReader } from '../../../src/storage/memory/memtable-reader.ts'
 import { ControlWord, type ShardMemory, ShardState } from '../../../src/storage/shard-memory.ts'
 import { ShardReader } from '../../../src/storage/shard-reader.ts'
 import type { StoreOptions } from '../../../src/storage/store.ts'
-import { compact } from '../../../src/storage/tables/compaction.ts'
-import { flush } from '../../../src/storage/tables/flush.ts'
 import { commitTables, loadTables, strayFiles } from '../../../src/storage/tables/table-catalog.ts'
-import { checkTableFile } from '../../../src/storage/tables/table-check.ts'
 import { TableFinder } from '../../../src/storage/tables/table-finder.ts'
-import { logSecret } from '../../storage/seal.ts'
-import { crc32 } from '../../storage/store-rig.ts'
+import { crc32, logSecret, tableJobs } from '../../support/sim-store.ts'
 import { SimCatalog, type SimCatalogImage } from '../sim-catalog.ts'
 import { SimClock } from '../sim-clock.ts'
 import { SimDisk, type SimDiskImage } from '../sim-disk.ts'
@@ -85,7 +81,6 @@ const memoryPlan = {
 } satisfies MemoryPlan & { readonly budgetBytes: number }
 const jobMsMax = 30
 const tablesDirectory = 'tables'
-const tools = { crc32, codec: zstd }
 /** The longest tick interval that a node allows. It is short enough for readable transcripts. */
 const tickMs = 100
 const steadyTickMs = 50
@@ -478,20 +473,13 @@ export class SimNode {
     disk.makeDirectoryNow(tablesDirectory)
     for (const name of strayFiles(catalog, disk, tablesDirectory)) disk.removeNow(`${tablesDirectory}/${name}`)
     const starts = this.starts
-    const jobs: SimJobs = new SimJobs(
-      disk,
-      {
-        flush: (input: never, world) => flush(input, world, tools),
-        compact: (input: never, world) => compact(input, world, tools),
-        check: (input: never, world) => checkTableFile(input, world, tools),
-      },
-      () =>
-        events.after(this.#random.fraction() * jobMsMax, () => {
-          if (this.starts !== starts || !this.isUp || this.#jobs !== jobs) return
-          clock.advanceTo(events.nowMs)
-          jobs.runNext(this.#random)
-          this.#planIteration()
-        }),
+    const jobs: SimJobs = new SimJobs(disk, tableJobs, () =>
+      events.after(this.#random.fraction() * jobMsMax, () => {
+        if (this.starts !== starts || !this.isUp || this.#jobs !== jobs) return
+        clock.advanceTo(events.nowMs)
+        jobs.runNext(this.#random)
+        this.#planIteration()
+      }),
     )
     this.#jobs = jobs
     return {

@@ -18,7 +18,7 @@ import {
   retirementMarkerBytes,
   sealGroup,
 } from '../../../src/storage/log/log-group.ts'
-import { seal } from '../seal.ts'
+import { seal } from '../../support/sim-store.ts'
 
 const synced = { sequence: 0xffff_fffd, bytes: 0x4000_0000 }
 const start = 8

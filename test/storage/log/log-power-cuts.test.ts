@@ -8,8 +8,9 @@ import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { SimCrash, SimDisk } from '../../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
+import { logDirectory } from '../../support/sim-store.ts'
 import { seed as firstSeed, scale } from '../../tier.ts'
-import { decodeLogged, logDirectory, readLog, StoreRig } from '../store-rig.ts'
+import { decodeLogged, readLog, StoreRig } from '../store-rig.ts'
 
 type Write = { readonly number: number; readonly sequence: number }
 

@@ -7,9 +7,9 @@ import { Arena, createArenaMemory } from '../../../src/storage/memory/arena.ts'
 import { SimDisk, type SimDiskImage } from '../../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
 import { fc } from '../../support/property.ts'
+import { logDirectory, seal } from '../../support/sim-store.ts'
 import { scale } from '../../tier.ts'
-import { seal } from '../seal.ts'
-import { decodeLogged, type LogReading, logDirectory, readLog, StoreRig } from '../store-rig.ts'
+import { decodeLogged, type LogReading, readLog, StoreRig } from '../store-rig.ts'
 
 /**
  * One group of an undamaged log. It is parsed as log-group.ts describes it, without the code under

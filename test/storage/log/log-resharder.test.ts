@@ -17,8 +17,8 @@ import { SimClock } from '../../sim/sim-clock.ts'
 import { SimCrash, SimDisk } from '../../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
 import { fc } from '../../support/property.ts'
+import { seal } from '../../support/sim-store.ts'
 import { scale } from '../../tier.ts'
-import { seal } from '../seal.ts'
 
 type Shape = { readonly shards: number; readonly segmentBytes: number }
 
@@ -244,7 +244,7 @@ test('reshardLogs() preserves the counters of the current actor when others exce
   const clock = new SimClock()
   const others = openRig(disk, shape, 100, clock)
   for (let actor = 100; actor < 180; actor++) {
-    others.shards[0]!.store.changeActor(actorOf(actor))
+    others.store.changeActor(actorOf(actor))
     for (const key of keys.slice(0, 30)) assert.equal(others.put(bytesOf(key), bytesOf('value')).error, undefined)
   }
   others.close()

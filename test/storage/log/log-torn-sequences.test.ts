@@ -5,7 +5,8 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { segmentFileName } from '../../../src/storage/log/commit-log.ts'
 import { SimDisk, sectorBytes } from '../../sim/sim-disk.ts'
 import { bytesOf } from '../../support/bytes.ts'
-import { logDirectory, readLog, StoreRig } from '../store-rig.ts'
+import { logDirectory } from '../../support/sim-store.ts'
+import { readLog, StoreRig } from '../store-rig.ts'
 
 const pathOf = (segment: number): string => `${logDirectory}/${segmentFileName(segment)}`
 

@@ -6,7 +6,6 @@
 import assert from 'node:assert/strict'
 import { availableParallelism } from 'node:os'
 import { Worker } from 'node:worker_threads'
-import { crc32 as nativeCrc32 } from 'node:zlib'
 import { KeyHash } from '../../../src/base/key-hash.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfSlot, slotOfKey } from '../../../src/cluster/slots.ts'
@@ -14,10 +13,9 @@ import type { Disk, DiskFile } from '../../../src/env.ts'
 import { slabWordMask, wordsPerSlabBits } from '../../../src/storage/memory/arena.ts'
 import { chunkBytes } from '../../../src/storage/memory/hash-index.ts'
 import { encodeSimple, RecordFlag, recordBytesAt, simpleRecordBytes } from '../../../src/storage/record.ts'
-import { ControlWord, createShardMemory, type ShardMemory, ShardState } from '../../../src/storage/shard-memory.ts'
+import { ControlWord, type ShardMemory, ShardState } from '../../../src/storage/shard-memory.ts'
 import { Store } from '../../../src/storage/store.ts'
-import { logSecret } from '../seal.ts'
-import { emptyTables } from '../sim-tables.ts'
+import { recoverStore, storeOptions } from '../../support/sim-store.ts'
 import { type HuntReport, type HuntRound, hashSeed } from './hunt-reader.ts'
 import {
   fillValue,
@@ -108,7 +106,8 @@ class HuntedStore {
     this.#random = random
     const { segmentBytes, segments, keys } = shape
     const budgetBytes = 2 * segments * segmentBytes
-    this.memory = createShardMemory({ segmentBytes, segments, chunksMax: 4096, budgetBytes })
+    const options = storeOptions(forgetfulDisk(), { segmentBytes, segments, budgetBytes, hashSeed, preallocate: false })
+    this.memory = options.memory
     this.shared = {
       staged: new SharedArrayBuffer(keys * 4),
       published: new SharedArrayBuffer(keys * 4),
@@ -118,30 +117,8 @@ class HuntedStore {
     this.#published = new Int32Array(this.shared.published)
     this.#flags = new Int32Array(this.shared.flags)
     this.#names = Array.from({ length: keys }, (_, key) => new TextEncoder().encode(keyName(key, shape.tags, round)))
-    this.store = new Store(
-      {
-        disk: forgetfulDisk(),
-        directory: 'log',
-        memory: this.memory,
-        budgetBytes,
-        crc32: (bytes, start, end) => nativeCrc32(bytes.subarray(start, end)),
-        logSecret,
-        hashSeed,
-        shard: 0,
-        shards: 1,
-        actor: { low: 1, high: 1 },
-        preallocate: false,
-        syncIntervalMs: 100,
-        partitionOfSlot,
-        isRetiredBucket: () => false,
-        tables: emptyTables(),
-      },
-      { published: () => {}, failed: (_from, error) => assert.fail(error) },
-    )
-    this.store.recover(
-      () => {},
-      (error) => assert.equal(error, undefined),
-    )
+    this.store = new Store(options, { published: () => {}, failed: (_from, error) => assert.fail(error) })
+    recoverStore(this.store)
     Atomics.store(new Int32Array(this.memory.control), ControlWord.state, ShardState.up)
     while (this.#keys < Math.min(keys, 64)) {
       this.#grow()

@@ -7,25 +7,20 @@ import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { hintBucketId } from '../../../src/config.ts'
-import { zstd } from '../../../src/host/os/native-codecs.ts'
 import type { StoredHint } from '../../../src/replication/repair/local-hints.ts'
 import type { WriteAnswer } from '../../../src/replication/requests.ts'
 import { recordBucket } from '../../../src/storage/record.ts'
 import type { Store } from '../../../src/storage/store.ts'
-import { compact } from '../../../src/storage/tables/compaction.ts'
-import { flush } from '../../../src/storage/tables/flush.ts'
-import { checkTableFile } from '../../../src/storage/tables/table-check.ts'
-import { bucketOf, hashSeed, ShardRig, send } from '../../shard/shard-rig.ts'
+import { bucketOf, ShardRig, send } from '../../shard/shard-rig.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimCrash, SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
+import { hashSeed, tableJobs } from '../../support/sim-store.ts'
 import { scale } from '../../tier.ts'
-import { crc32 } from '../store-rig.ts'
 import { treeFromScratch, visitPartition } from './partition-scan.ts'
 
-const tools = { crc32, codec: zstd }
 const moved = partitionOfKey(bytesOf('{given}'))
 const segmentBytes = 16384
 
@@ -60,15 +55,11 @@ class DropRun {
   }
 
   get store(): Store {
-    return this.rig.shards[0]!.store
+    return this.rig.store
   }
 
   start(): void {
-    this.#jobs = new SimJobs(this.disk, {
-      flush: (input: never, world) => flush(input, world, tools),
-      compact: (input: never, world) => compact(input, world, tools),
-      check: (input: never, world) => checkTableFile(input, world, tools),
-    })
+    this.#jobs = new SimJobs(this.disk, tableJobs)
     const random = this.random.fork(`tables ${++this.#starts}`)
     this.rig = new ShardRig({
       disk: this.disk,

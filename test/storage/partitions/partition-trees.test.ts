@@ -12,9 +12,6 @@ import { CompareVerb } from '../../../src/shard/command.ts'
 import type { PartitionPass } from '../../../src/storage/partitions/partition-pass.ts'
 import { RecordTree } from '../../../src/storage/partitions/record-tree.ts'
 import type { Store } from '../../../src/storage/store.ts'
-import { compact } from '../../../src/storage/tables/compaction.ts'
-import { flush } from '../../../src/storage/tables/flush.ts'
-import { checkTableFile } from '../../../src/storage/tables/table-check.ts'
 import { encodeSet } from '../../../src/versions/set-codec.ts'
 import type { Version } from '../../../src/versions/version-set.ts'
 import { ShardRig } from '../../shard/shard-rig.ts'
@@ -23,8 +20,8 @@ import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
 import { bytesOf } from '../../support/bytes.ts'
+import { closeStore, tableJobs } from '../../support/sim-store.ts'
 import { scale, seed } from '../../tier.ts'
-import { crc32 } from '../store-rig.ts'
 import { treeFromScratch } from './partition-scan.ts'
 
 const hashSeed = { low: 5, high: 6 }
@@ -75,16 +72,11 @@ class Run {
   }
 
   get store(): Store {
-    return this.rig.shards[0]!.store
+    return this.rig.store
   }
 
   start(): void {
-    const tools = { crc32, codec: undefined }
-    this.jobs = new SimJobs(this.disk, {
-      flush: (input: never, world) => flush(input, world, tools),
-      compact: (input: never, world) => compact(input, world, tools),
-      check: (input: never, world) => checkTableFile(input, world, tools),
-    })
+    this.jobs = new SimJobs(this.disk, tableJobs)
     const policyRandom = this.random.fork('pace')
     this.rig = new ShardRig({
       disk: this.disk,
@@ -115,12 +107,7 @@ class Run {
     this.tally.checks += trees.checks
     if (this.random.chance(1, 2)) {
       this.settle()
-      let isClosed = false
-      this.store.close((error) => {
-        isClosed = error === undefined
-      })
-      this.disk.drain(this.random)
-      assert.ok(isClosed, 'The store closes cleanly')
+      assert.ifError(closeStore(this.store, () => this.disk.drain(this.random)))
     } else this.disk.kill(this.random)
   }
 

@@ -104,7 +104,7 @@ test('A compaction that drops keys deleted in memory commits only once those del
     fill(rig, 0, 9000)
     const deleted = [...rig.held.keys()]
     for (const key of deleted) assert.equal(rig.delete(key, { durability: 'os' }), undefined)
-    const tables = rig.rig.shards[0]!.store.tables
+    const tables = rig.rig.store.tables
     const compactionsBefore = tables.compactions
     for (let steps = 0; tables.compactions === compactionsBefore; steps++) {
       assert.ok(steps < 100, 'Compactions begin at once')
@@ -138,7 +138,7 @@ test('Compactions on a full disk stop even if other programs use the space that 
   rig.jobsPerTick = 1
   rig.pass(6000)
   for (const key of small.slice(0, 5900)) rig.delete(key)
-  const tables = rig.rig.shards[0]!.store.tables
+  const tables = rig.rig.store.tables
   const passTicks = (count: number): number => {
     const before = tables.compactions
     for (let tick = 0; tick < count; tick++) {

@@ -6,19 +6,16 @@
 import assert from 'node:assert/strict'
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { zstd } from '../../../src/host/os/native-codecs.ts'
 import type { WriteAnswer, WriteOptions } from '../../../src/replication/requests.ts'
 import { ControlWord } from '../../../src/storage/shard-memory.ts'
 import { DiskReserve, writeDiskState } from '../../../src/storage/space/disk-reserve.ts'
-import { compact } from '../../../src/storage/tables/compaction.ts'
-import { flush } from '../../../src/storage/tables/flush.ts'
 import { bucketOf, ShardRig, send } from '../../shard/shard-rig.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimCrash, SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
-import { crc32 } from '../store-rig.ts'
+import { tableJobs } from '../../support/sim-store.ts'
 
 const KiB = 1024
 const segmentBytes = 16 * KiB
@@ -79,11 +76,7 @@ export class DiskFullRig {
   }
 
   open(): void {
-    const tools = { crc32, codec: zstd }
-    const jobs = new KeptJobs(this.disk, {
-      flush: (input: never, world) => flush(input, world, tools),
-      compact: (input: never, world) => compact(input, world, tools),
-    })
+    const jobs = new KeptJobs(this.disk, tableJobs)
     const rig = new ShardRig({
       disk: this.disk,
       clock: this.clock,

@@ -6,17 +6,13 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfSlot, slotOfKey } from '../../../src/cluster/slots.ts'
 import { slabWordMask, wordsPerSlabBits } from '../../../src/storage/memory/arena.ts'
 import { decodeRecord, encodeRecord, recordBytesOf } from '../../../src/storage/record.ts'
-import { createShardMemory } from '../../../src/storage/shard-memory.ts'
 import { Store } from '../../../src/storage/store.ts'
-import { compact } from '../../../src/storage/tables/compaction.ts'
-import { flush } from '../../../src/storage/tables/flush.ts'
-import { commitTables, loadTables } from '../../../src/storage/tables/table-catalog.ts'
+import { commitTables } from '../../../src/storage/tables/table-catalog.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
-import { logSecret } from '../seal.ts'
-import { crc32, logDirectory } from '../store-rig.ts'
+import { logDirectory, recoverStore, storeOptions, tableJobs, tablesOptions } from '../../support/sim-store.ts'
 import { valueSet } from './table-rig.ts'
 
 const segmentBytes = 16_384
@@ -31,10 +27,7 @@ class SlowStore {
   readonly #catalog = new SimCatalog({ completions: 'queued' })
   readonly #hash = new KeyHash(hashSeed)
   readonly #model = new Map<string, string>()
-  readonly jobs = new SimJobs(this.#disk, {
-    flush: (input, world) => flush(input, world, { crc32, codec: undefined }),
-    compact: (input, world) => compact(input, world, { crc32, codec: undefined }),
-  })
+  readonly jobs = new SimJobs(this.#disk, tableJobs)
   readonly store: Store
   /** For each commit of tables: whether the whole log was on stable storage. */
   readonly syncedAtCommit: boolean[] = []
@@ -44,54 +37,21 @@ class SlowStore {
   constructor() {
     this.#disk.makeDirectoryNow(logDirectory)
     this.#disk.makeDirectoryNow('tables')
-    const everything = { firstPartition: 0, endPartition: 1024 }
-    this.store = new Store(
-      {
-        disk: this.#disk,
-        directory: logDirectory,
-        memory: createShardMemory({ segmentBytes, segments: 32, chunksMax: 4096, budgetBytes }),
-        budgetBytes,
-        indexBytesMax: 1e6,
-        crc32,
-        logSecret,
-        hashSeed,
-        shard: 0,
-        shards: 1,
-        actor: { low: 1, high: 2 },
-        preallocate: true,
-        syncIntervalMs: 1e9,
-        partitionOfSlot,
-        isRetiredBucket: () => false,
-        tables: {
-          ...loadTables(this.#catalog, 0, everything),
-          directory: 'tables',
-          jobs: this.jobs,
-          random: this.#random.fork('tables'),
-          codec: undefined,
-          commit: (edits, unnamed, done) => {
-            this.syncedAtCommit.push(!this.store.log.hasUnsynced)
-            commitTables(this.#catalog, 1, 0, edits, unnamed, done)
-          },
-          reader: 1,
-          readPolicy: undefined,
-          compresses: false,
-          scrubBytesPerSecond: 0,
-          buckets: () => ({ live: new Set([1]), below: 2 }),
-          report: (error) => assert.fail(error),
-        },
+    const tables = tablesOptions(this.#catalog, {
+      jobs: this.jobs,
+      random: this.#random.fork('tables'),
+      commit: (edits, unnamed, done) => {
+        this.syncedAtCommit.push(!this.store.log.hasUnsynced)
+        commitTables(this.#catalog, 1, 0, edits, unnamed, done)
       },
+      buckets: () => ({ live: new Set([1]), below: 2 }),
+    })
+    const sizes = { segmentBytes, segments: 32, budgetBytes, indexBytesMax: 1e6 }
+    this.store = new Store(
+      storeOptions(this.#disk, { ...sizes, hashSeed, actor: { low: 1, high: 2 }, syncIntervalMs: 1e9, tables }),
       { published: () => {}, failed: (_from, error) => assert.fail(error) },
     )
-    let isOpen = false
-    this.store.recover(
-      () => {},
-      (error) => {
-        assert.equal(error, undefined)
-        isOpen = true
-      },
-    )
-    this.settleDisk()
-    assert.ok(isOpen)
+    recoverStore(this.store, () => this.settleDisk())
   }
 
   /** Writes a key and waits for the acknowledgement. All keys are in one partition. */

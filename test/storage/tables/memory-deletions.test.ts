@@ -11,7 +11,8 @@ import { type CompactionInput, compact } from '../../../src/storage/tables/compa
 import { MemoryDeletions } from '../../../src/storage/tables/memory-deletions.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
-import { crc32, logDirectory, StoreRig } from '../store-rig.ts'
+import { crc32, logDirectory } from '../../support/sim-store.ts'
+import { StoreRig } from '../store-rig.ts'
 import { actors, compareEntries, type Entry, readAll, tableId, valueSet, writeTable } from './table-rig.ts'
 
 const keys = Array.from({ length: 18_000 }, (_, index) => `key${index}`)

@@ -10,17 +10,14 @@ import { type TestContext, test } from 'node:test'
 import { bucketIdOf } from '../../../src/base/ids.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Limits } from '../../../src/config.ts'
-import { compact } from '../../../src/storage/tables/compaction.ts'
-import { flush } from '../../../src/storage/tables/flush.ts'
 import { bucketOf, ShardRig } from '../../shard/shard-rig.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
 import { bytesOf } from '../../support/bytes.ts'
+import { tableJobs } from '../../support/sim-store.ts'
 import { scale } from '../../tier.ts'
-import { crc32 } from '../store-rig.ts'
-import { zstd } from './table-rig.ts'
 
 const KiB = 1024
 const valueBytes = 900
@@ -47,11 +44,7 @@ class SpaceRun {
   memoryBytesMost = 0
 
   constructor() {
-    const tools = { crc32, codec: zstd }
-    this.jobs = new SimJobs(this.disk, {
-      flush: (input: never, world) => flush(input, world, tools),
-      compact: (input: never, world) => compact(input, world, tools),
-    })
+    this.jobs = new SimJobs(this.disk, tableJobs)
     this.rig = new ShardRig({
       disk: this.disk,
       clock: this.clock,
@@ -78,7 +71,7 @@ class SpaceRun {
   }
 
   get figures(): string {
-    const { tables } = this.rig.shards[0]!.store
+    const { tables } = this.rig.store
     const flushes = tables!.flushes
     const kinds = `${flushes} flushes of ${mebi(tables!.bytesFlushed)}, ${tables!.compactions} compactions that wrote ${mebi(tables!.bytesCompacted)}`
     return `${kinds}; tables ${mebi(this.tableBytes)} for ${mebi(this.liveBytes)} live, at most ${mebi(this.diskBytesMost)}`
@@ -118,7 +111,7 @@ class SpaceRun {
 
   measure(): void {
     this.diskBytesMost = Math.max(this.diskBytesMost, this.tableBytes)
-    this.memoryBytesMost = Math.max(this.memoryBytesMost, this.rig.shards[0]!.store.tables.bytesUsed)
+    this.memoryBytesMost = Math.max(this.memoryBytesMost, this.rig.store.tables.bytesUsed)
   }
 
   /** Runs compactions until there is nothing to do for a minute. */
@@ -145,7 +138,7 @@ function spaceTest(name: string, body: (run: SpaceRun, t: TestContext) => void):
     run.settle()
     t.diagnostic(run.figures)
     assert.deepEqual(run.rig.reports, [])
-    const { flushes, compactions } = run.rig.shards[0]!.store.tables
+    const { flushes, compactions } = run.rig.store.tables
     assert.ok(
       flushes > 3 && compactions <= 4 * flushes,
       `A small shard does not run many tiny compactions: ${run.figures}`,

@@ -10,12 +10,8 @@ import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { firstPartitionOfShard } from '../../../src/cluster/slots.ts'
-import { zstd } from '../../../src/host/os/native-codecs.ts'
-import { compact } from '../../../src/storage/tables/compaction.ts'
 import { runsMax } from '../../../src/storage/tables/compaction-policy.ts'
-import { flush } from '../../../src/storage/tables/flush.ts'
 import { reshardTables } from '../../../src/storage/tables/table-catalog.ts'
-import { checkTableFile } from '../../../src/storage/tables/table-check.ts'
 import { damageEdit, damageOf, TableHealth } from '../../../src/storage/tables/table-health.ts'
 import { bucketOf, ShardRig } from '../../shard/shard-rig.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
@@ -23,10 +19,8 @@ import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
+import { tableJobs } from '../../support/sim-store.ts'
 import { scale } from '../../tier.ts'
-import { crc32 } from '../store-rig.ts'
-
-const tools = { crc32, codec: zstd }
 
 type Options = { readonly scrubBytesPerSecond?: number; readonly tags?: number }
 
@@ -52,11 +46,7 @@ class DamageRun {
   }
 
   start(): void {
-    this.jobs = new SimJobs(this.disk, {
-      flush: (input: never, world) => flush(input, world, tools),
-      compact: (input: never, world) => compact(input, world, tools),
-      check: (input: never, world) => checkTableFile(input, world, tools),
-    })
+    this.jobs = new SimJobs(this.disk, tableJobs)
     this.rig = new ShardRig({
       disk: this.disk,
       clock: this.clock,
@@ -103,7 +93,7 @@ class DamageRun {
   }
 
   get tables() {
-    return this.rig.shards[0]!.store.tables
+    return this.rig.store.tables
   }
 
   get paths(): string[] {

@@ -6,17 +6,15 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { type CompactionInput, compact } from '../../../src/storage/tables/compaction.ts'
-import { flush } from '../../../src/storage/tables/flush.ts'
+import type { CompactionInput } from '../../../src/storage/tables/compaction.ts'
 import { ShardRig } from '../../shard/shard-rig.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
-import { crc32 } from '../store-rig.ts'
+import { tableJobs } from '../../support/sim-store.ts'
 
-const tools = { crc32, codec: undefined }
 const dayMs = 24 * 3_600_000
 
 class LimitRun {
@@ -29,10 +27,10 @@ class LimitRun {
   /** Between the output sizes of four and six flushes. */
   tableBytesMax = 140_000
   readonly jobs = new SimJobs(this.disk, {
-    flush: (input: never, world) => flush(input, world, tools),
+    ...tableJobs,
     compact: (input: CompactionInput, world) => {
       try {
-        return compact({ ...input, tableBytesMax: this.tableBytesMax }, world, tools)
+        return tableJobs.compact({ ...input, tableBytesMax: this.tableBytesMax }, world)
       } catch (error) {
         assert.ok(error instanceof SunwiseError && error.code === 'TABLE_TOO_LARGE', String(error))
         this.refused.push(input.runs.map(({ path }) => path).join(' '))
@@ -50,7 +48,7 @@ class LimitRun {
   }).open()
 
   get tables() {
-    return this.rig.shards[0]!.store.tables
+    return this.rig.store.tables
   }
 
   /** Writes keys of one partition until `times` more flushes have completed. */

@@ -6,8 +6,6 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { compact } from '../../../src/storage/tables/compaction.ts'
-import { flush } from '../../../src/storage/tables/flush.ts'
 import { indexBytesMax, indexBytesOf, liveIndex, memoryMiBFor } from '../../../src/storage/tables/table-memory.ts'
 import { ShardRig } from '../../shard/shard-rig.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
@@ -15,10 +13,8 @@ import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
-import { crc32 } from '../store-rig.ts'
+import { tableJobs } from '../../support/sim-store.ts'
 import { defaultStats } from './default-stats.ts'
-
-const tools = { crc32, codec: undefined }
 
 class MemoryRun {
   readonly clock = new SimClock()
@@ -40,10 +36,7 @@ class MemoryRun {
   start(options: { budgetBytes?: number; indexBytesMax?: number | undefined }): void {
     const { budgetBytes = this.#budgetBytes, indexBytesMax } = options
     const { disk, clock, catalog, segmentBytes } = this
-    this.jobs = new SimJobs(disk, {
-      flush: (input: never, world) => flush(input, world, tools),
-      compact: (input: never, world) => compact(input, world, tools),
-    })
+    this.jobs = new SimJobs(disk, tableJobs)
     this.rig = new ShardRig({
       disk,
       clock,
@@ -58,7 +51,7 @@ class MemoryRun {
   }
 
   get store() {
-    return this.rig.shards[0]!.store
+    return this.rig.store
   }
 
   get tables() {

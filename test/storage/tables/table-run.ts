@@ -6,21 +6,18 @@
  * show, the disk has no files that the catalog does not name, and the store still works.
  */
 import assert from 'node:assert/strict'
-import type { ErrorCode, SunwiseError } from '../../../src/base/errors.ts'
+import type { ErrorCode } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import type { CatalogEdit, Done } from '../../../src/env.ts'
 import type { ReadAnswer, WriteAnswer } from '../../../src/replication/requests.ts'
-import { compact } from '../../../src/storage/tables/compaction.ts'
-import { flush } from '../../../src/storage/tables/flush.ts'
-import { checkTableFile } from '../../../src/storage/tables/table-check.ts'
 import { bucketOf, type Result, ShardRig, send } from '../../shard/shard-rig.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { type DiskCallKind, SimCrash, SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
+import { closeStore, tableJobs } from '../../support/sim-store.ts'
 import { Witness } from '../../support/witness.ts'
-import { crc32 } from '../store-rig.ts'
 
 /** Seed of the workload. The callers choose the faults. */
 const seed = 20_260
@@ -214,12 +211,8 @@ export class TableRun {
     this.#phase = 'stop'
     for (const { store } of this.rig.shards) {
       this.#countTables()
-      let outcome: { error: SunwiseError | undefined } | undefined
-      store.close((error) => {
-        outcome = { error }
-      })
-      assert.ok(outcome !== undefined, 'The store has closed')
-      if (outcome.error !== undefined) this.#allow(outcome.error)
+      const error = closeStore(store)
+      if (error !== undefined) this.#allow(error)
     }
     this.disk.kill(this.random)
     this.catalog.crash(this.random)
@@ -228,20 +221,19 @@ export class TableRun {
   #open(): void {
     // A process crash clears the crash plan of the disk.
     if (this.crashAtCall > this.disk.callsTotal) this.disk.crashAtCall(this.crashAtCall - this.disk.callsTotal)
-    const tools = { crc32, codec: undefined }
-    const during = <Input, Output>(phase: Phase, job: (input: Input) => Output, input: Input): Output => {
+    const during = <Output>(phase: Phase, job: () => Output): Output => {
       const before = this.#phase
       this.#phase = phase
       try {
-        return job(input)
+        return job()
       } finally {
         this.#phase = before
       }
     }
     this.#jobs = new SimJobs(this.disk, {
-      flush: (input: never, world) => during('flush', () => flush(input, world, tools), input),
-      compact: (input: never, world) => during('compact', () => compact(input, world, tools), input),
-      check: (input: never, world) => during('check', () => checkTableFile(input, world, tools), input),
+      flush: (input: never, world) => during('flush', () => tableJobs.flush(input, world)),
+      compact: (input: never, world) => during('compact', () => tableJobs.compact(input, world)),
+      check: (input: never, world) => during('check', () => tableJobs.check(input, world)),
     })
     this.#rig = new ShardRig({
       disk: this.disk,

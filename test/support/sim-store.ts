@@ -1,0 +1,114 @@
+/** Builds, recovers and closes a store on a simulated disk. All storage fixtures start here. */
+import assert from 'node:assert/strict'
+import type { SunwiseError } from '../../src/base/errors.ts'
+import { SeededRandom } from '../../src/base/seeded-random.ts'
+import { firstPartitionOfShard, partitionOfSlot } from '../../src/cluster/slots.ts'
+import type { Disk, JobWorld } from '../../src/env.ts'
+import { nativeCrc32 as crc32, zstd } from '../../src/host/os/native-codecs.ts'
+import type { LogSeal, LogSecret } from '../../src/storage/log/log-group.ts'
+import type { RecoveredLog } from '../../src/storage/log/log-recovery.ts'
+import { createShardMemory } from '../../src/storage/shard-memory.ts'
+import type { Store, StoreOptions } from '../../src/storage/store.ts'
+import { type CompactionInput, compact } from '../../src/storage/tables/compaction.ts'
+import { flush } from '../../src/storage/tables/flush.ts'
+import { commitTables, loadTables } from '../../src/storage/tables/table-catalog.ts'
+import { checkTableFile } from '../../src/storage/tables/table-check.ts'
+import type { TablesOptions } from '../../src/storage/tables/tables.ts'
+import { SimCatalog } from '../sim/sim-catalog.ts'
+
+export { crc32 }
+export const logSecret: LogSecret = { low: 0x9abc_def0, high: 0x8765_4321 }
+export const seal: LogSeal = { crc32, ...logSecret }
+export const hashSeed = { low: 5, high: 6 }
+export const logDirectory = 'log'
+export const tablesDirectory = 'tables'
+
+const tools = { crc32, codec: zstd }
+
+/** The jobs of a store, for `SimJobs`. */
+export const tableJobs = {
+  flush: (input: never, world: JobWorld) => flush(input, world, tools),
+  compact: (input: CompactionInput, world: JobWorld) => compact(input, world, tools),
+  check: (input: never, world: JobWorld) => checkTableFile(input, world, tools),
+}
+
+/** Returns the options for a shard's tables. Without `jobs` among the `overrides`, a flush fails. */
+export function tablesOptions(
+  catalog: SimCatalog,
+  overrides: Partial<TablesOptions> = {},
+  shard = 0,
+  shards = 1,
+): TablesOptions {
+  const firstPartition = firstPartitionOfShard(shard, shards)
+  return {
+    ...loadTables(catalog, shard, { firstPartition, endPartition: firstPartitionOfShard(shard + 1, shards) }),
+    directory: tablesDirectory,
+    jobs: { run: (kind) => assert.fail(`The data must fit into memory, but a ${kind} job was started`) },
+    random: new SeededRandom('tables'),
+    codec: zstd,
+    commit: (edits, unnamed, done) => commitTables(catalog, shards, shard, edits, unnamed, done),
+    reader: shard + 1,
+    readPolicy: undefined,
+    compresses: false,
+    scrubBytesPerSecond: 0,
+    buckets: () => ({ live: new Set(), below: 0 }),
+    report: (error) => assert.fail(error),
+    ...overrides,
+  }
+}
+
+/** Returns tables for a store whose data fits into memory. */
+export const emptyTables = (): TablesOptions => tablesOptions(new SimCatalog())
+
+export type StoreOverrides = Partial<StoreOptions> & { readonly segmentBytes?: number; readonly segments?: number }
+
+/** Returns the options for a `Store` or `Shard`. By default, the budget covers all segments. */
+export function storeOptions(disk: Disk, overrides: StoreOverrides = {}): StoreOptions {
+  const { segmentBytes = 8192, segments = 64, budgetBytes = segments * segmentBytes, ...rest } = overrides
+  return {
+    disk,
+    directory: logDirectory,
+    memory: createShardMemory({ segmentBytes, segments, chunksMax: 4096, budgetBytes }),
+    budgetBytes,
+    crc32,
+    logSecret,
+    hashSeed,
+    shard: 0,
+    shards: 1,
+    actor: { low: 1, high: 1 },
+    preallocate: true,
+    syncIntervalMs: 100,
+    partitionOfSlot,
+    isRetiredBucket: () => false,
+    tables: rest.tables ?? emptyTables(),
+    ...rest,
+  }
+}
+
+/**
+ * Returns the arguments of the callback that `start` gets. With a `queued` disk, `settle` must
+ * complete the pending operations.
+ */
+export function resultOf<Value>(
+  start: (done: (error: SunwiseError | undefined, value?: Value) => void) => void,
+  settle?: () => void,
+): { readonly error: SunwiseError | undefined; readonly value: Value | undefined } {
+  let result: ReturnType<typeof resultOf<Value>> | undefined
+  start((error, value) => {
+    result = { error, value }
+  })
+  settle?.()
+  assert.ok(result !== undefined, 'The operation must have called back')
+  return result
+}
+
+/** Recovers a store, or throws the error. */
+export function recoverStore(store: Store, settle?: () => void): RecoveredLog | undefined {
+  const { error, value } = resultOf<RecoveredLog>((done) => store.recover(() => {}, done), settle)
+  if (error !== undefined) throw error
+  return value
+}
+
+/** Closes a store, and returns the error. */
+export const closeStore = (store: Store, settle?: () => void): SunwiseError | undefined =>
+  resultOf((done) => store.close(done), settle).error
