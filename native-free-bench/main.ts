@@ -1,82 +1,88 @@
-/**
- * The bench: measures rows of work side by side with peers and floors and writes a report.
- *
- *     node native-free-bench/main.ts [ROW ...] [--rounds N] [--out DIR] [--paste] [--smoke | --full]
- *
- * ROW is a name or the beginning of one (`E1` means E1a and E1b); without any, all rows run. `--smoke` makes everything
- * tiny: it proves that the bench works, its figures mean nothing. `--full` takes the largest key sets too. Progress goes to
- * standard error, the table to standard output, the files to `native-free-bench/results/latest` or DIR; `--paste` also
- * publishes the measured rows in README.md and docs/benchmarks.md. The other rows there keep their results.
- */
+/** `npm run bench`. Progress goes to stderr, and the results to stdout. */
 import { execFileSync } from 'node:child_process'
-import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
-import { join, relative } from 'node:path'
-import { parseArgs } from 'node:util'
-import { readBench, withMeasured, writeBench } from '../docs/scripts/benchmarks.ts'
-import type { Row, Size } from './case.ts'
-import { measureRow, type RowResult } from './harness.ts'
-import { machineNow } from './machine.ts'
-import { publishedRows, type Report, ratioTable, writeReport } from './report.ts'
-import { chosenRows, rows, sizes } from './rows.ts'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { Command, Option } from 'commander'
+import { formatDuration } from '../src/cli/quantity.ts'
+import { textTable } from '../src/cli/text-table.ts'
+import { allCases, readmeCases } from './cases/index.ts'
+import { type Case, debianPackages } from './harness/case.ts'
+import { addCases, positiveInteger, settingsOf } from './harness/command-line.ts'
+import { resultsFolder, withDataDirectory } from './harness/data-directory.ts'
+import { describeEnvironment, root } from './harness/machine.ts'
+import { progressOf } from './harness/progress.ts'
+import { isInstalled, runCase } from './harness/run-case.ts'
+import { isComplete, type PublishedResult, readPublished, withNewResults, writePublished } from './report/published.ts'
+import { terminalTable } from './report/tables.ts'
 
-const here = import.meta.dirname
-const latest = join(here, 'results', 'latest')
-const progress = (line: string): void => void process.stderr.write(`${line}\n`)
+type Options = { all?: boolean; rounds: number; smoke?: boolean; publish?: boolean }
 
-/** A row that broke does not take the others with it, but the run has failed. */
-function failure({ name, title, group }: Row, error: unknown): RowResult {
-  const failed = error instanceof Error ? (error.stack ?? error.message) : String(error)
-  progress(`${name} FAILED: ${failed}`)
-  process.exitCode = 1
-  return { name, title, group, cases: [], failed }
+function caseList(): string {
+  const rows = allCases.map((each) => [
+    `  ${each.name}${readmeCases.includes(each) ? ' *' : ''}`,
+    formatDuration(1000 * each.estimatedSeconds),
+    each.title,
+  ])
+  return `\nCases (* runs by default):\n${textTable(['  NAME', 'TAKES', 'MEASURES'], rows)}`
 }
 
-/** Stores the rows that did not fail, and generates the tables of the pages again. */
-function publish(report: Report): void {
-  const root = join(here, '..')
-  const measured = publishedRows({ ...report, rows: report.rows.filter(({ failed }) => failed === undefined) })
-  const names = rows.map(({ name }) => name)
-  writeBench(root, withMeasured(readBench(root), measured, names))
+function reportMissingPrograms(cases: readonly Case[]): void {
+  const missing = cases.flatMap(({ baselines }) => baselines.filter((baseline) => !isInstalled(baseline)))
+  for (const [program, name] of new Map(missing.map(({ program, name }) => [program!, name]))) {
+    console.error(`Skipping ${name}: ${program} is not on the PATH. On Debian: apt install ${debianPackages[program]}`)
+  }
+}
+
+/** Runs the cases one after another. A failed case sets the exit code, and the others still run. */
+async function runCases(cases: readonly Case[], { rounds, smoke = false }: Options): Promise<PublishedResult[]> {
+  const environment = `${describeEnvironment()}; ${rounds} ${rounds === 1 ? 'round' : 'rounds'}.`
+  const results: PublishedResult[] = []
+  for (const [index, benchmark] of cases.entries()) {
+    const onStep = progressOf(cases, index, rounds, console.error)
+    try {
+      const result = await withDataDirectory((path) => runCase(benchmark, settingsOf(path, smoke), rounds, onStep))
+      results.push({ ...result, environment })
+    } catch (error) {
+      console.error(`${benchmark.name} failed:`, error)
+      process.exitCode = 1
+    }
+  }
+  return results
+}
+
+function publish(results: readonly PublishedResult[]): void {
+  for (const { name } of results.filter((result) => !isComplete(result))) {
+    console.error(`${name} is not published, because a baseline is missing.`)
+  }
+  writePublished(withNewResults(readPublished(), results))
   execFileSync(process.execPath, [join(root, 'docs', 'scripts', 'readme.ts'), '--tables'], { stdio: 'inherit' })
 }
 
-async function main(): Promise<void> {
-  const { values, positionals } = parseArgs({
-    allowPositionals: true,
-    options: {
-      smoke: { type: 'boolean', default: false },
-      full: { type: 'boolean', default: false },
-      rounds: { type: 'string' },
-      out: { type: 'string', default: latest },
-      paste: { type: 'boolean', default: false },
-    },
-  })
-  const mode = values.smoke ? 'smoke' : values.full ? 'full' : 'default'
-  const rounds = values.rounds === undefined ? (mode === 'smoke' ? 2 : 5) : Number(values.rounds)
-  if (!Number.isInteger(rounds) || rounds < 1) throw new Error('--rounds is a positive integer')
-  const chosen = chosenRows(positionals)
-  const machine = machineNow()
-  // Beside the code and not in the system's temporary directory, which may be memory: fdatasync there costs nothing.
-  mkdirSync(latest, { recursive: true })
-  const scratch = mkdtempSync(join(latest, 'scratch-'))
-  const start = performance.now()
-  const results: RowResult[] = []
-  try {
-    for (const row of chosen) {
-      // A directory per row: what one row leaves to be written back must not disturb the next.
-      const size: Size = { mode, scratch: mkdtempSync(join(scratch, `${row.name}-`)), ...sizes[mode] }
-      results.push(await measureRow(row, size, rounds, progress).catch((error: unknown) => failure(row, error)))
-      rmSync(size.scratch, { recursive: true, force: true })
-    }
-  } finally {
-    rmSync(scratch, { recursive: true, force: true })
-  }
-  const seconds = Math.round((performance.now() - start) / 1000)
-  const report: Report = { format: 1, machine, mode, rounds, seconds, rows: results }
-  writeReport(report, values.out)
-  if (values.paste) publish(report)
-  process.stdout.write(`${ratioTable(report)}\n`)
-  progress(`${seconds} s; report in ${relative(process.cwd(), values.out)}`)
+async function main(named: readonly Case[], options: Options): Promise<void> {
+  const cases = options.all ? allCases : named.length > 0 ? named : readmeCases
+  reportMissingPrograms(cases)
+  const results = await runCases(cases, options)
+  if (results.length === 0) return
+  console.log(`\n${terminalTable(results)}`)
+  console.log('The spread says how much the ratio varied between the rounds. For ns/op, lower is faster.')
+  console.log(`Measured in ${formatDuration(performance.now())}: ${results[0]!.environment}`)
+  if (results.length < cases.length) console.log(`${cases.length - results.length} of the cases failed: see above.`)
+  if (options.smoke) return console.log('This was a smoke run. Its figures mean nothing.')
+  writeFileSync(join(resultsFolder, 'latest.json'), `${JSON.stringify(results, undefined, 2)}\n`)
+  console.log('Latencies and CPU times are in native-free-bench/results/latest.json.')
+  if (options.publish) publish(results)
 }
 
-await main()
+// An ordinary exit stops the servers and removes their data.
+for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => process.exit(130))
+
+await new Command('npm run bench --')
+  .description('Measures Sunwise side by side with other stores on this machine.')
+  .argument('[cases...]', 'names of cases, or of a group such as ycsb or cluster', addCases)
+  .option('--all', 'run all cases')
+  .option('--rounds <count>', 'measured rounds per case', positiveInteger, 5)
+  .option('--smoke', 'use tiny sizes, only to check that the cases work')
+  .addOption(new Option('--publish', 'update the tables and the chart of the documentation').conflicts('smoke'))
+  .addHelpText('after', caseList)
+  .action(main)
+  .parseAsync()

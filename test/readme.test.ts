@@ -11,7 +11,7 @@ import { test } from 'node:test'
 import {
   commandFlags,
   commandNames,
-  drawnSections,
+  generatedSections,
   masked,
   pageWith,
   readPages,
@@ -22,7 +22,9 @@ import {
   tableRows,
 } from '../docs/scripts/readme.ts'
 import { readScale, scaleChart } from '../docs/scripts/scale.ts'
-import { quantityText } from '../native-free-bench/harness.ts'
+import { drawChart } from '../native-free-bench/report/chart.ts'
+import { readPublished } from '../native-free-bench/report/published.ts'
+import { numberText } from '../native-free-bench/report/tables.ts'
 import { ErrorTable } from '../src/base/errors.ts'
 import { CONFIG_VARIABLE, resolveSettings, SettingTable } from '../src/cli/settings.ts'
 import { Client, connect } from '../src/client/connect.ts'
@@ -98,7 +100,7 @@ test('Every guarantee names tests that exist in the linked files', () => {
 })
 
 test('Generated tables match the code', async () => {
-  for (const [name, section] of Object.entries(await drawnSections())) {
+  for (const [name, section] of Object.entries(await generatedSections())) {
     assert.equal(
       sectionOf(pageWith(name), name),
       section,
@@ -269,14 +271,12 @@ test('Every command, script, flag, variable and metric that the pages name exist
   const called = [...shell.matchAll(/^(?:\$ )?sunwise ([a-z]+)/gm)].map((match) => match[1]!)
   assert.ok(called.length > 20)
   for (const command of called) assert.ok(commands.includes(command), `There is no command ${command}`)
-  const programs = ['native-free-bench/main.ts', 'test/soak/soak.ts', 'test/torture/torture.ts', 'test/sim/main.ts']
+  const programs = ['test/soak/soak.ts', 'test/torture/torture.ts', 'test/sim/main.ts']
   const options = programs.map((path) => readFileSync(join(root, path), 'utf8')).join('\n')
-  // Flags of docs/scripts/readme.ts, Node, curl, npm, tar, systemctl and docker, and of db_bench in
-  // the table of benchmarks.
+  // Flags of docs/scripts/readme.ts, Node, curl, npm, tar, systemctl and docker.
   const foreign = [
     '--tables',
     '--data-binary',
-    '--sync',
     '--omit',
     '--ignore-scripts',
     '--strip-components',
@@ -351,25 +351,22 @@ test('The README states the required Node version and the default HTTP address',
   assert.ok(pageOf('README.md').includes(`http://${SettingTable.http.fallback}`))
 })
 
-test('docs/benchmarks.md has the markers for the generated benchmark tables', () => {
-  for (const name of ['bench', 'profile-e4', 'profile-q1']) {
-    assert.ok(sectionOf(pageOf('docs/benchmarks.md'), name).length > 0)
-  }
+test('docs/evidence/bench.svg matches the data that it is drawn from', () => {
+  assert.equal(readFileSync(join(root, 'docs', 'evidence', 'bench.svg'), 'utf8'), drawChart(readPublished()))
 })
 
 test('Every ratio of the benchmarks is the quotient of the two figures beside it', () => {
   const figureOf = (cell: string): number => Number.parseFloat(cell.split(': ').at(-1)!.replaceAll(',', ''))
   const lines = [
     ...tableRows(sectionOf(pageOf('README.md'), 'bench-summary')).map((cells) => cells.slice(1)),
-    ...tableRows(sectionOf(pageOf('docs/benchmarks.md'), 'bench')).map((cells) => cells.slice(2)),
+    ...tableRows(sectionOf(pageOf('docs/benchmarks.md'), 'bench-results')).map((cells) => cells.slice(2)),
   ].filter(([, , ratio]) => ratio !== '')
-  assert.ok(lines.length > 30)
-  for (const [ours, theirs, ratio, gate] of lines) {
-    const isInverted = !gate?.startsWith('<=') && !ours!.endsWith('/s')
+  assert.ok(lines.length > 15)
+  for (const [ours, theirs, ratio] of lines) {
+    const isInverted = !ours!.endsWith('/s')
     const quotient = isInverted ? figureOf(theirs!) / figureOf(ours!) : figureOf(ours!) / figureOf(theirs!)
-    assert.equal(ratio, `${quantityText(quotient)}x`, `${ours} against ${theirs}`)
+    assert.equal(ratio, `${numberText(quotient)}x`, `${ours} against ${theirs}`)
   }
-  assert.doesNotMatch(pageOf('docs/benchmarks.md'), /mode smoke/, 'A smoke run measures nothing')
 })
 
 test('Every file and name in ARCHITECTURE.md exists where it is said to be', () => {

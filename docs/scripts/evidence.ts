@@ -1,4 +1,4 @@
-/** Sums up the long test runs of docs/evidence/runs.jsonl in a table, for docs/guarantees.md. */
+/** Summarizes the long test runs of docs/evidence/runs.jsonl in a table, for docs/guarantees.md. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 
@@ -7,7 +7,7 @@ export type EvidenceRun = {
   readonly run: string
   readonly commit: string
   readonly failures: number
-  readonly [fact: string]: unknown
+  readonly [field: string]: unknown
 }
 
 export function readEvidence(root: string): readonly EvidenceRun[] {
@@ -58,12 +58,12 @@ const kinds: readonly Kind[] = [
   },
 ]
 
-/** A row for each kind of run that there was. */
+/** Returns one row for each kind of run that has been recorded. */
 export function evidenceTable(runs: readonly EvidenceRun[]): string {
   const lines = kinds.flatMap(({ run, what, text }) => {
-    const those = runs.filter((each) => each.run === run)
-    if (those.length === 0) return []
-    return [`| ${what} | ${text(those)} | ${sum(those, 'failures')} | ${latest(those).commit.slice(0, 7)} |`]
+    const ofKind = runs.filter((each) => each.run === run)
+    if (ofKind.length === 0) return []
+    return [`| ${what} | ${text(ofKind)} | ${sum(ofKind, 'failures')} | ${latest(ofKind).commit.slice(0, 7)} |`]
   })
   return ['| Test | Total | Failures | Latest commit |', '| --- | --- | --- | --- |', ...lines].join('\n')
 }

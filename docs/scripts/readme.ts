@@ -1,15 +1,13 @@
 /**
- * Keeps README.md and the pages below docs/ true.
- *
- * - Tables that the code knows (errors, limits, settings, commands, routes, evidence) are generated. Each stands between
- *   `<!-- NAME:begin -->` and `<!-- NAME:end -->` on one page.
- * - Terminals are recorded: the `console` blocks between the markers `session` of a page run in one shell, against a
- *   fresh cluster of their own, as `npm start` starts it.
+ * Generates the parts of README.md and docs/ that must match the code.
  *
  *     node docs/scripts/readme.ts [--tables]
  *
- * rewrites both in place; with `--tables` only the tables. test/readme.test.ts generates and records again and compares.
- * Values that differ between runs (ETags, contexts, ids, times) are masked there.
+ * A section is the text between `<!-- NAME:begin -->` and `<!-- NAME:end -->`. Most sections are
+ * tables. A `session` section has shell commands: this script runs them against a new cluster and
+ * records their output. `--tables` skips the sessions.
+ *
+ * test/readme.test.ts generates the same sections and compares them with the pages.
  */
 
 import { type ChildProcess, spawn } from 'node:child_process'
@@ -17,6 +15,15 @@ import { globSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync
 import { tmpdir } from 'node:os'
 import { delimiter, dirname, join } from 'node:path'
 import { PassThrough } from 'node:stream'
+import { drawChart } from '../../native-free-bench/report/chart.ts'
+import { readPublished } from '../../native-free-bench/report/published.ts'
+import {
+  metricsTable,
+  resultsTable,
+  setupTable,
+  sizingTable,
+  summaryTable,
+} from '../../native-free-bench/report/tables.ts'
 import { type ErrorCode, ErrorTable } from '../../src/base/errors.ts'
 import { freePort } from '../../src/cli/dev-ports.ts'
 import { runCommandLine } from '../../src/cli/program.ts'
@@ -25,27 +32,26 @@ import { CONFIG_VARIABLE, type SettingName, SettingTable } from '../../src/cli/s
 import type { Terminal } from '../../src/cli/terminal.ts'
 import { Limits } from '../../src/config.ts'
 import { type Route, routes } from '../../src/server/http/route-table.ts'
-import { benchSummary, benchTable, readBench } from './benchmarks.ts'
 import { evidenceTable, readEvidence } from './evidence.ts'
 import { readRepair, readScale, repairTable, scaleTables } from './scale.ts'
 
 const root = join(import.meta.dirname, '..', '..')
 const program = join(root, 'src', 'main.ts')
 
-/** Every page for readers, by its path from the root: README.md and the pages below docs/. */
+/** Returns the text of every page, by its path from the project's root. */
 export function readPages(): ReadonlyMap<string, string> {
   const paths = ['README.md', 'CONTRIBUTING.md', 'SECURITY.md', ...globSync('docs/**/*.md', { cwd: root }).sort()]
   return new Map(paths.map((path) => [path, readFileSync(join(root, path), 'utf8')]))
 }
 
-/** Returns the only page that has a section with this name. Throws if there is none, or more than one. */
+/** Returns the page that has this section. Throws unless exactly one page has it. */
 export function pageWith(name: string): string {
   const found = [...readPages().values()].filter((page) => page.includes(`<!-- ${name}:begin -->`))
   if (found.length !== 1) throw new Error(`${found.length} pages have a section ${name}`)
   return found[0]!
 }
 
-/** Returns the text between the markers of a section, without line breaks around it. Throws if there is no such section. */
+/** Returns the trimmed text of a section. Throws if the page has no such section. */
 export function sectionOf(page: string, name: string): string {
   const [from, to] = sectionBounds(page, name)
   return page.slice(from, to).replace(/^\n+|\n+$/g, '')
@@ -64,7 +70,7 @@ function sectionBounds(document: string, name: string): [number, number] {
   return [from + begin.length, to]
 }
 
-/** The cells of each body row of the first table in `text`, without blanks and backslashes around them. */
+/** Returns the rows of a Markdown table without its header, as trimmed and unescaped cells. */
 export function tableRows(text: string): string[][] {
   return text
     .split('\n')
@@ -86,10 +92,10 @@ function table(head: readonly string[], rows: readonly (readonly string[])[]): s
 
 // Errors.
 
-/** Where a code is thrown, in the sources beside the tables that only name codes. */
+/** These files list error codes without throwing them. */
 const tablesOfCodes = ['base/errors.ts', 'server/http/route-table.ts']
 
-/** Codes that stand in the table but that nothing gives yet. */
+/** Returns the error codes that are defined but never thrown. */
 export function reservedErrorCodes(): readonly ErrorCode[] {
   const folder = join(root, 'src')
   const names = (readdirSync(folder, { recursive: true }) as string[]).filter((name) => name.endsWith('.ts'))
@@ -100,7 +106,7 @@ export function reservedErrorCodes(): readonly ErrorCode[] {
   return (Object.keys(ErrorTable) as ErrorCode[]).filter((code) => !text.includes(`'${code}'`))
 }
 
-/** One row per code, by status. */
+/** Returns one row per error code, sorted by HTTP status. */
 export function errorTable(): string {
   const unused = reservedErrorCodes()
   const codes = (Object.keys(ErrorTable) as ErrorCode[]).sort((a, b) => ErrorTable[a].status - ErrorTable[b].status)
@@ -108,7 +114,7 @@ export function errorTable(): string {
     ['Code', 'Status', 'Outcome', 'Retry', 'Exit', 'Meaning'],
     codes.map((code) => {
       const { status, title, outcome, retryable, exit } = ErrorTable[code]
-      const meaning = unused.includes(code) ? `${title} (reserved: nothing gives it yet)` : title
+      const meaning = unused.includes(code) ? `${title} (reserved: never returned yet)` : title
       return [`\`${code}\``, String(status), outcome, retryable ? 'yes' : 'no', String(exit), meaning]
     }),
   )
@@ -116,7 +122,7 @@ export function errorTable(): string {
 
 // Limits.
 
-/** What each limit bounds, and the error beyond it. Undefined: users never meet this limit. */
+/** Describes each limit and its error. Limits that users never reach are undefined. */
 const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined } = {
   slots: undefined,
   partitions: undefined,
@@ -248,7 +254,7 @@ function durationText(ms: number): string {
   return unit === undefined ? `${ms} ms` : `${ms / unit[0]} ${unit[1]}`
 }
 
-/** A part as a fraction; its denominator is a power of two. */
+/** Formats a share as a fraction. Its denominator must be a power of two. */
 function shareText(value: number): string {
   let parts = 1
   while (!Number.isInteger(value * parts)) parts *= 2
@@ -261,7 +267,7 @@ function limitValue(name: string, value: number): string {
   return /Ms(Max|Default)?$/.test(name) ? durationText(value) : String(value)
 }
 
-/** One row per limit that a user can meet. */
+/** Returns one row per limit that a user can reach. */
 export function limitTable(): string {
   const names = Object.keys(Limits) as (keyof typeof Limits)[]
   const rows = names.flatMap((name) => {
@@ -273,7 +279,7 @@ export function limitTable(): string {
 
 // Settings and commands.
 
-/** One row per setting: flag, variable, key of the file, default. */
+/** Returns one row per setting: flag, variable, key in the file, default. */
 export function settingTable(): string {
   const names = Object.keys(SettingTable) as SettingName[]
   const rows = names.map((name) => {
@@ -286,7 +292,7 @@ export function settingTable(): string {
   return table(['Flag', 'Variable', 'Key', 'Default', 'What'], [...rows, config])
 }
 
-/** What `sunwise ...` prints, run in this process. */
+/** Returns the output of `sunwise WORDS --help`. Runs it in this process. */
 export async function helpText(...words: string[]): Promise<string> {
   const stdout = new PassThrough()
   let text = ''
@@ -311,7 +317,7 @@ export async function helpText(...words: string[]): Promise<string> {
   return text
 }
 
-/** Terms and their explanations in the part of a help text under `title`, continued lines joined. */
+/** Returns the terms and descriptions under `title` in a help text. Joins wrapped lines. */
 function helpEntries(help: string, title: string): [string, string][] {
   const lines = help
     .slice(help.indexOf(`${title}:\n`))
@@ -329,24 +335,24 @@ function helpEntries(help: string, title: string): [string, string][] {
   return entries
 }
 
-/** Whether every command has the option, or the table of settings explains it. */
+/** Returns true for `--help` and for options that the table of settings describes. */
 const isShared = ([option, what]: readonly [string, string]): boolean =>
   flagOf(option) === '--help' || what.includes('env: SUNWISE_')
 
 const flagOf = (term: string): string => /--[a-z0-9-]+/.exec(term)?.[0] ?? term
 
-/** Names of the commands, in their order. */
+/** Returns the names of the top-level commands, in the order of the help text. */
 export async function commandNames(): Promise<string[]> {
   const names = helpEntries(await helpText(), 'Commands').map(([term]) => term.split(/[ |]/)[0]!)
   return names.filter((name) => name !== 'help')
 }
 
-/** One row per command: how to call it, what it does, and the options that it alone has. */
+/** Returns one row per command: its usage, its description and its own options. */
 export async function commandTable(): Promise<string> {
   return table(['Command', 'What'], await commandRows())
 }
 
-/** Rows of the commands below `parents`; a command that only has others below it is not one of its own. */
+/** Returns the rows of the subcommands of `parents`. A group such as `cluster` gets no row. */
 async function commandRows(...parents: string[]): Promise<string[][]> {
   const rows: string[][] = []
   for (const [term, text] of helpEntries(await helpText(...parents), 'Commands')) {
@@ -362,7 +368,7 @@ async function commandRows(...parents: string[]): Promise<string[][]> {
   return rows
 }
 
-/** Returns the flags that each command takes, by its words, such as `cluster add`. The program itself has no words. */
+/** Returns the flags of each command, such as `cluster add`. The key '' is the program itself. */
 export async function commandFlags(): Promise<ReadonlyMap<string, ReadonlySet<string>>> {
   const flags = new Map<string, ReadonlySet<string>>()
   const commands = (await commandRows()).map(([shown]) => shown!.replaceAll('`', '').replace(/ [<[].*/, ''))
@@ -375,7 +381,7 @@ export async function commandFlags(): Promise<ReadonlyMap<string, ReadonlySet<st
 
 // Routes.
 
-/** One row per route: what it does, its query parameters, its answers. */
+/** Returns one row per route: its summary, query parameters and status codes. */
 export function routeTable(): string {
   const rows = (routes as readonly Route[]).map(({ method, path, summary, query, answers }) => [
     `\`${method} ${path}\``,
@@ -386,9 +392,9 @@ export function routeTable(): string {
   return table(['Route', 'What', 'Query', 'Answers'], rows)
 }
 
-// Terminals.
+// Shell sessions.
 
-/** A block of a terminal: its commands, each with what it printed. */
+/** One shell command and its output. */
 type Step = { readonly command: string; readonly output: string }
 
 function stepsOf(block: string): Step[] {
@@ -405,17 +411,17 @@ function stepsOf(block: string): Step[] {
 
 const consoleBlock = /(```console\n)([\s\S]*?)\n(```)/g
 
-/** Returns the recorded commands of a page, each with what the page says it prints. */
+/** Returns the commands of a page's session, each with the output that the page shows. */
 export function sessionSteps(page: string): Step[] {
   return [...sectionOf(page, 'session').matchAll(consoleBlock)].flatMap((match) => stepsOf(match[2]!))
 }
 
-/** Header fields that are the same for every answer, left out of the recording; the document says so. */
+/** Headers that every response has. The recording omits them, and the page says so. */
 const commonFields = /^(Date|Connection|Keep-Alive|Cache-Control|Sunwise-Request-Id): .*\n/gm
 
 const started = /^sunwise \S+ ready nodes=\d+ http=(\S+) .*\bpid=(\d+)$/m
 
-/** Ports in the document, and as many in a row that are free. */
+/** The ports on the pages. A recording replaces them with consecutive free ports. */
 const documentedPorts = [7070, 7071, 7072, 7073]
 const portsTried = 100
 
@@ -429,7 +435,7 @@ async function freePorts(): Promise<readonly number[]> {
   throw new Error(`There are no ${documentedPorts.length} free ports in a row`)
 }
 
-/** What `npm start` runs, in a directory of its own. */
+/** Starts the cluster of `npm start` in `directory`. */
 async function startCluster(directory: string, port: number): Promise<{ child: ChildProcess; line: string }> {
   const words = npmStart()
   const child = spawn(process.execPath, [program, ...words, '--http', `127.0.0.1:${port}`, '--memory', '128mb'], {
@@ -449,18 +455,18 @@ async function startCluster(directory: string, port: number): Promise<{ child: C
   return { child, line }
 }
 
-/** Every key has its three replicas: who types takes longer than that. */
+/** Waits until every key has three replicas. A reader who types the commands is slower than that. */
 async function untilAtRest(origin: string): Promise<void> {
-  const byMs = performance.now() + 180_000
+  const deadlineMs = performance.now() + 180_000
   for (;;) {
     const state = (await (await fetch(`${origin}/v1/cluster`)).json()) as { isAtRest: boolean; members: unknown[] }
     if (state.isAtRest && state.members.length === 3) return
-    if (performance.now() > byMs) throw new Error('The cluster did not come to rest')
+    if (performance.now() > deadlineMs) throw new Error('The cluster did not finish moving data')
     await new Promise((resolve) => setTimeout(resolve, 200))
   }
 }
 
-/** What the script `start` gives to the program. */
+/** Returns the arguments that `npm start` passes to the program. */
 function npmStart(): readonly string[] {
   const { scripts } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as {
     readonly scripts: { readonly start: string }
@@ -473,8 +479,8 @@ function cleanEnvironment(): Record<string, string | undefined> {
   return Object.fromEntries(kept)
 }
 
-/** Time for all commands of the walk. */
-const walkMs = 240_000
+/** Time limit for all commands of a session. */
+const sessionTimeoutMs = 240_000
 
 function runShell(script: string, environment: Record<string, string | undefined>): Promise<string> {
   const shell = spawn('bash', ['--noprofile', '--norc', '-c', script], {
@@ -484,65 +490,69 @@ function runShell(script: string, environment: Record<string, string | undefined
   })
   const chunks: Buffer[] = []
   shell.stdout.on('data', (chunk: Buffer) => chunks.push(chunk))
-  const said = (): string => Buffer.concat(chunks).toString('utf8')
+  const output = (): string => Buffer.concat(chunks).toString('utf8')
   return new Promise((resolve, reject) => {
     const deadline = setTimeout(() => {
       shell.kill('SIGTERM')
-      const step = said().split('\u001e').length - 2
-      reject(new Error(`The walk did not end within ${walkMs / 1000} s. It got to command ${step}, counted from 0`))
-    }, walkMs)
+      const step = output().split('\u001e').length - 2
+      reject(
+        new Error(
+          `The session did not end within ${sessionTimeoutMs / 1000} s. It reached command ${step}, counted from 0`,
+        ),
+      )
+    }, sessionTimeoutMs)
     shell.on('error', reject)
     shell.on('close', () => {
       clearTimeout(deadline)
-      resolve(said())
+      resolve(output())
     })
   })
 }
 
-/** Replaces what is on one side of each pair by what is on the other. */
+/** Replaces the first string of each pair with the second. */
 function replaced(text: string, pairs: readonly (readonly [string, string])[]): string {
   return pairs.reduce((changed, [from, to]) => changed.replaceAll(from, to), text)
 }
 
-/** Runs the commands in one shell against a fresh cluster. Gives the cluster's ready line and the steps as they went. */
+/** Runs commands in one shell against a new cluster. Returns its ready line and their output. */
 export async function recordSession(commands: readonly string[]): Promise<{ readyLine: string; steps: Step[] }> {
   const directory = mkdtempSync(join(tmpdir(), 'sunwise-readme-'))
   const ports = await freePorts()
-  const here = [
+  const toActual = [
     ...documentedPorts.map((port, index) => [`127.0.0.1:${port}`, `127.0.0.1:${ports[index]}`] as const),
-    // The shell runs where npm finds the project.
+    // The shell runs in the project's root, so the data needs an absolute path.
     ['data/', `${directory}/data/`] as const,
   ]
-  const inDocument = here.map(([documented, actual]) => [actual, documented] as const)
+  const toDocumented = toActual.map(([documented, actual]) => [actual, documented] as const)
   try {
-    // A terminal shows no progress of transfers; a pipe would.
+    // curl prints a progress meter when its output is not a terminal.
     writeFileSync(join(directory, '.curlrc'), 'silent\nshow-error\n')
     const { child, line } = await startCluster(directory, ports[0]!)
     try {
       // The pages call the program by its name.
       const sunwise = `sunwise() { node ${join(root, 'src', 'main.ts')} "$@"; }`
-      const parts = commands.map((command, index) => `printf '\\036${index}\\n'\n${replaced(command, here)}\n`)
+      const parts = commands.map((command, index) => `printf '\\036${index}\\n'\n${replaced(command, toActual)}\n`)
       const endpoint = `http://127.0.0.1:${ports[0]}`
       const environment = {
         ...cleanEnvironment(),
-        // The `node` of the commands is the one that runs this.
+        // The commands must use the same Node as this script.
         PATH: `${dirname(process.execPath)}${delimiter}${process.env['PATH']}`,
         CURL_HOME: directory,
         SUNWISE_ENDPOINT: endpoint,
         NO_COLOR: '1',
       }
-      // What it has started in the background ends with it.
+      // The trap stops the shell's background jobs when it exits.
       const script = `exec 2>&1\n${sunwise}\ntrap 'kill $(jobs -p) 2> /dev/null; wait' EXIT\n${parts.join('')}`
-      const said = await runShell(script, environment)
-      const outputs = said
+      const output = await runShell(script, environment)
+      const outputs = output
         .split('\u001e')
         .slice(1)
         .map((part) => part.slice(part.indexOf('\n') + 1))
       const steps = commands.map((command, index) => ({
         command,
-        output: textOf(replaced(outputs[index] ?? '', inDocument)),
+        output: textOf(replaced(outputs[index] ?? '', toDocumented)),
       }))
-      return { readyLine: replaced(line, inDocument), steps }
+      return { readyLine: replaced(line, toDocumented), steps }
     } finally {
       const ended = new Promise((resolve) => child.on('exit', resolve))
       child.kill('SIGTERM')
@@ -558,7 +568,7 @@ function textOf(output: string): string {
   return plain === '' || plain.endsWith('\n') ? plain : `${plain}\n`
 }
 
-/** `document` with the outputs of a recording in the places of the old ones. */
+/** Returns `document` with the output of its session replaced by a new recording. */
 function withSession(document: string, steps: readonly Step[]): string {
   let next = 0
   const section = sectionOf(document, 'session').replace(
@@ -572,7 +582,7 @@ function withSession(document: string, steps: readonly Step[]): string {
   return withSection(document, 'session', section)
 }
 
-/** What differs between two runs, replaced by its name. */
+/** Replaces values that differ between runs, such as ETags and times, with placeholders. */
 export function masked(text: string): string {
   return (
     text
@@ -582,20 +592,24 @@ export function masked(text: string): string {
       .replace(/"requestId":"[^"]*"/g, '"requestId":ID')
       .replace(/("expiresAtMs":|Sunwise-Expires: )\d{13}/g, '$1TIME')
       .replace(/Content-Length: \d+/g, 'Content-Length: BYTES')
-      // Which node is a key's first replica is drawn with the ids of nodes; only that one tells the ETag of what did not hold.
+      // A key's first replica depends on random node ids. Only that replica reports the current ETag.
       .replace(/ \([0-9a-f]{16}\)/g, '')
       .replace(/("instance":"[^"]*"),"etag":ETAG/g, '$1')
-      // One replica more may have answered in the same moment.
+      // One more replica may have responded at the same moment.
       .replace(/(Sunwise-Acks: |"acks":")[123]\/3/g, '$1ACKS')
       .replace(/\b(node|shards|pid)=\S+/g, '$1=VALUE')
   )
 }
 
-/** The tables by the names of their sections. */
-export async function drawnSections(): Promise<Readonly<Record<string, string>>> {
+/** Returns the generated tables, by the names of their sections. */
+export async function generatedSections(): Promise<Readonly<Record<string, string>>> {
+  const benchmarks = readPublished()
   return {
-    bench: benchTable(readBench(root)),
-    'bench-summary': benchSummary(readBench(root)),
+    'bench-summary': summaryTable(benchmarks),
+    'bench-results': resultsTable(benchmarks),
+    'bench-metrics': metricsTable(benchmarks),
+    'bench-setups': setupTable(benchmarks),
+    sizing: sizingTable(benchmarks),
     errors: errorTable(),
     limits: limitTable(),
     settings: settingTable(),
@@ -607,20 +621,21 @@ export async function drawnSections(): Promise<Readonly<Record<string, string>>>
   }
 }
 
-/** Generates the tables again and, unless `tablesOnly`, records the terminals. */
+/** Updates the chart and the tables. Also records the sessions, unless `tablesOnly` is set. */
 async function rewrite(tablesOnly: boolean): Promise<void> {
-  const sections = Object.entries(await drawnSections())
+  writeFileSync(join(root, 'docs', 'evidence', 'bench.svg'), drawChart(readPublished()))
+  const sections = Object.entries(await generatedSections())
   for (const [path, before] of readPages()) {
     let page = before
     for (const [name, text] of sections) {
       if (page.includes(`<!-- ${name}:begin -->`)) page = withSection(page, name, text)
     }
-    if (!tablesOnly && page.includes('<!-- session:begin -->')) page = await recordedAgain(page)
+    if (!tablesOnly && page.includes('<!-- session:begin -->')) page = await withNewRecording(page)
     if (page !== before) writeFileSync(join(root, path), page)
   }
 }
 
-async function recordedAgain(page: string): Promise<string> {
+async function withNewRecording(page: string): Promise<string> {
   const { readyLine, steps } = await recordSession(sessionSteps(page).map(({ command }) => command))
   const recorded = withSession(page, steps)
   if (!page.includes('<!-- start:begin -->')) return recorded

@@ -1,11 +1,11 @@
-/** Tables and a chart of evidence/scale.json and docs/evidence/repair.json, for docs/simulator.md. */
+/** Generates the tables and the chart of docs/simulator.md from the files in docs/evidence/. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { MembershipFigures } from '../../test/cluster/membership/membership-report.ts'
 import type { PlacementFigures, SchemeFigures } from '../../test/cluster/topology/placement-report.ts'
 import type { RepairCost } from '../../test/sim/cluster/repair-cost.ts'
 
-/** The file docs/evidence/scale.json. Placement figures that have no meaning, since nothing has to move, are absent. */
+/** The file docs/evidence/scale.json. A placement ratio is absent if no data has to move. */
 export type ScaleEvidence = {
   readonly at: string
   readonly commit: string
@@ -33,7 +33,7 @@ export function readRepair(root: string): RepairEvidence {
   return JSON.parse(readFileSync(join(root, 'docs', 'evidence', 'repair.json'), 'utf8')) as RepairEvidence
 }
 
-/** The cost of making two replicas equal. */
+/** Returns a table of the bytes that a repair of two replicas sends. */
 export function repairTable(evidence: RepairEvidence): string {
   const { keys, valueBytes, costs } = evidence
   return [
@@ -52,11 +52,11 @@ export function readScale(root: string): ScaleEvidence {
   return JSON.parse(readFileSync(join(root, 'docs', 'evidence', 'scale.json'), 'utf8')) as ScaleEvidence
 }
 
-/** The run that wrote some evidence. */
+/** Returns the date and the commit of a measurement. */
 const originOf = ({ at, commit, isModified }: Pick<ScaleEvidence, 'at' | 'commit' | 'isModified'>): string =>
   `Measured on ${at.slice(0, 10)}, commit ${commit.slice(0, 7)}${isModified ? ' with changes' : ''}`
 
-/** The chart and both tables, with their explanations. */
+/** Returns the chart's link and both tables, with their explanations. */
 export function scaleTables(scale: ScaleEvidence): string {
   const { node, machine, membership, placement } = scale
   return [
@@ -112,7 +112,7 @@ const plot = { width: 330, top: 50, bottom: 210 }
 
 type Line = { readonly label: string; readonly colour: string; readonly values: readonly number[] }
 
-/** Two charts side by side over the number of members, whose axis is logarithmic; the other axes begin at zero. */
+/** Draws two charts side by side. The x axes are logarithmic, and the y axes start at zero. */
 export function scaleChart({ membership }: ScaleEvidence): string {
   const sizes = membership.map(({ members }) => members)
   const detection: readonly Line[] = [
@@ -161,7 +161,7 @@ function plotLines(title: string, sizes: readonly number[], lines: readonly Line
   ]
 }
 
-/** The end of an axis: the next of 1, 2, 4, 6, 8 or 10 times a power of ten. */
+/** Rounds the end of an axis up to 1, 2, 4, 6, 8 or 10 times a power of ten. */
 function topOf(value: number): number {
   const power = 10 ** Math.floor(Math.log10(value))
   return [1, 2, 4, 6, 8, 10].map((step) => step * power).find((top) => top >= value)!

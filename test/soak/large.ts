@@ -27,8 +27,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
-import { onShardMemories } from '../../native-free-bench/shard-facts.ts'
-import { SteadyLoad } from '../../native-free-bench/steady-load.ts'
+import type { Worker } from 'node:worker_threads'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { connect } from '../../src/client/connect.ts'
 import { residentBytesMax } from '../../src/config.ts'
@@ -36,6 +35,7 @@ import type { BatchOperation, LocalStore } from '../../src/index.ts'
 import { ControlWord, type ShardMemory } from '../../src/storage/shard-memory.ts'
 import { ServerProcess } from '../process/server-process.ts'
 import { sourceUnderTest } from '../source-under-test.ts'
+import { SteadyLoad } from './steady-load.ts'
 
 const MiB = 1024 * 1024
 const valueBytes = 100
@@ -44,7 +44,7 @@ const batchesUnderWay = 4
 /** Number of batches that are overwritten before a backup begins, and after it ended. */
 const leadBatches = 100
 const wrongMax = 20
-/** Maximum write rate beside reads at full speed, as in row L1 of the benchmarks. */
+/** Maximum write rate beside reads at full speed. */
 const putsPerMsMost = 50
 const load = 0.5
 const probeMs = 5_000
@@ -444,8 +444,11 @@ if (plan === undefined) {
 }
 // Read before the run, since the working tree may change during it.
 const source = sourceUnderTest()
-onShardMemories((latest) => {
-  memories = latest
+// The node thread of each store sends the shared memory of its shards when it has started.
+process.on('worker', (worker: Worker) => {
+  worker.on('message', (message: { type?: string; init?: { memories: readonly ShardMemory[] } }) => {
+    if (message.type === 'started') memories = message.init!.memories
+  })
 })
 const large = new LargeStore(plan)
 large.say(`${plan.records} records in ${plan.memoryBytes / MiB} MiB; seed ${plan.seed}; ${large.directory}`)

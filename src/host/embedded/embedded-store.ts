@@ -236,11 +236,6 @@ export class EmbeddedStore {
     return this.#failure
   }
 
-  /** Number of wake-ups that this thread sent and received, for benchmarks. */
-  get wakes(): { readonly rung: number; readonly heard: number } {
-    return { rung: this.runtime.bell.bellsRung, heard: this.runtime.bell.bellsHeard }
-  }
-
   /**
    * Returns what this node knows about the members of its cluster, as `/v1/nodes` does. Rejects
    * with CONFLICT if the store runs alone.

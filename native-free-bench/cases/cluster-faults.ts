@@ -1,0 +1,34 @@
+/** How much a faulty node slows a client of three nodes: its p99 with the fault, over that without. */
+import { type Case, type Settings, scaled } from '../harness/case.ts'
+import { inChild } from '../harness/child-process.ts'
+
+const optionsOf = (settings: Settings) => ({
+  directory: settings.directory,
+  keys: scaled(10_000, settings),
+  perSecond: 1000,
+  phaseMs: 10 * settings.roundMs,
+})
+
+const load = '`sunwise/client` sends 500 gets and 500 puts per second.'
+
+export const clusterKill: Case = {
+  name: 'cluster-kill',
+  title: 'Three nodes: latency while one is killed',
+  setup: `${load} One node is killed, and restarted 5 s later.`,
+  unit: 'x normal p99',
+  estimatedSeconds: 110,
+  limit: 5,
+  sunwise: (settings) => inChild('sunwise-client', 'killedNode', optionsOf(settings)),
+  baselines: [],
+}
+
+export const clusterSlowNode: Case = {
+  name: 'cluster-slow-node',
+  title: 'Three nodes: latency while one is slow',
+  setup: `${load} One node is paused for 40 of every 50 ms.`,
+  unit: 'x normal p99',
+  estimatedSeconds: 80,
+  limit: 5,
+  sunwise: (settings) => inChild('sunwise-client', 'slowNode', optionsOf(settings)),
+  baselines: [],
+}

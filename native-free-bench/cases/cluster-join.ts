@@ -1,0 +1,27 @@
+/** How fast a fourth node receives its share of the keys, compared with appending them to a file. */
+import { type Case, scaled } from '../harness/case.ts'
+import { inChild } from '../harness/child-process.ts'
+
+export const clusterJoin: Case = {
+  name: 'cluster-join',
+  title: 'Three nodes: a fourth one joins',
+  setup: '200K keys, no limit on the transfer rate. A client sends 1,000 requests per second meanwhile.',
+  unit: 'keys/s',
+  estimatedSeconds: 300,
+  startsEmpty: true,
+  sunwise: (settings) =>
+    inChild('sunwise-client', 'joiningNode', {
+      directory: settings.directory,
+      keys: scaled(200_000, settings),
+      perSecond: 1000,
+      phaseMs: 2 * settings.roundMs,
+    }),
+  baselines: [
+    {
+      name: 'The disk',
+      usage: 'one sync per 256 records',
+      target: 0.5,
+      start: (settings) => inChild('disk', 'append', { ...settings, recordsPerSync: 256 }),
+    },
+  ],
+}

@@ -1,0 +1,25 @@
+/** All cases, in the order of the tables. */
+import type { Case } from '../harness/case.ts'
+import { batchPut } from './batch-put.ts'
+import { clientGet, clientPut } from './client-get-put.ts'
+import { clusterKill, clusterSlowNode } from './cluster-faults.ts'
+import { clusterGet, clusterPut } from './cluster-get-put.ts'
+import { clusterJoin } from './cluster-join.ts'
+import { httpGet, httpPut } from './http-get-put.ts'
+import { memoryGet, memoryGetInto } from './memory-get.ts'
+import { syncedPut } from './synced-put.ts'
+import { tableFill, tableFill1kb } from './table-fill.ts'
+import { tableGet, tableGetCold } from './table-get.ts'
+import { unsyncedPut } from './unsynced-put.ts'
+import { ycsb } from './ycsb.ts'
+
+export const allCases: readonly Case[] = [
+  ...[memoryGet, memoryGetInto, tableGet, tableGetCold],
+  ...[syncedPut, unsyncedPut, batchPut, tableFill, tableFill1kb],
+  ...ycsb,
+  ...[httpGet, httpPut, clientGet, clientPut],
+  ...[clusterGet, clusterPut, clusterKill, clusterSlowNode, clusterJoin],
+]
+
+/** The cases of the README and of the chart. `npm run bench` runs these by default. */
+export const readmeCases: readonly Case[] = [memoryGet, tableGet, syncedPut, clientGet, clientPut, clusterPut]

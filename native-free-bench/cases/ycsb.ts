@@ -1,0 +1,26 @@
+/** The YCSB workloads A to F in the application's process, with all data in memory. */
+import { type Case, type Settings, scaled } from '../harness/case.ts'
+import { inChild } from '../harness/child-process.ts'
+import { type WorkloadName, workloads } from '../load/ycsb.ts'
+
+export const ycsb = (Object.keys(workloads) as WorkloadName[]).map((workload): Case => {
+  // A list by prefix scans the whole bucket, so many lists at once would take very long.
+  const inFlight = workload === 'e' ? 1 : 64
+  const optionsOf = (settings: Settings) => ({
+    ...settings,
+    roundMs: 2 * settings.roundMs,
+    keys: scaled(100_000, settings),
+    valueBytes: 1000,
+    workload,
+    inFlight,
+  })
+  return {
+    name: `ycsb-${workload}`,
+    title: `YCSB ${workload.toUpperCase()}: ${workloads[workload].description}`,
+    setup: `In the process. 100K zipfian keys, values of 1,000 bytes, ${inFlight} in flight. Writes are not synced.`,
+    unit: 'op/s',
+    estimatedSeconds: 18,
+    sunwise: (settings) => inChild('sunwise-library', 'ycsb', optionsOf(settings)),
+    baselines: [{ name: 'lmdb', usage: 'noSync', start: (settings) => inChild('lmdb', 'ycsb', optionsOf(settings)) }],
+  }
+})

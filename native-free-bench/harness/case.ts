@@ -1,0 +1,77 @@
+/** The types that describe a case. README.md explains the terms. */
+
+/** Higher is better for rates, lower for all other units. */
+export type Unit = 'op/s' | 'keys/s' | 'ns/op' | 'x normal p99'
+
+/** Secondary figures, by a name that includes the unit. */
+export type Metrics = Readonly<Record<string, number>>
+
+/** The result of one round of one system. */
+export type Measurement = {
+  /** In the unit of the case. */
+  readonly value: number
+  readonly metrics?: Metrics
+}
+
+/** A system with its data loaded and its servers listening. It is idle between rounds. */
+export type System = {
+  /** Measures one round. */
+  run(): Promise<Measurement> | Measurement
+  /** Stops all processes and threads of the system. */
+  close(): Promise<void> | void
+}
+
+export type Settings = {
+  /** An empty directory for data. It is removed after the case. */
+  readonly directory: string
+  /** The usual duration of one round of one system. */
+  readonly roundMs: number
+  /** A smoke run uses tiny sizes. It only shows that the case works. */
+  readonly isSmoke: boolean
+}
+
+export type Start = (settings: Settings) => Promise<System>
+
+/** A system that Sunwise is compared with. */
+export type Baseline = {
+  /** The product, such as `RocksDB`. */
+  readonly name: string
+  /** How the product is used, such as `db_bench readrandom`. */
+  readonly usage: string
+  /** A program that must be on the PATH. Without it the baseline is skipped. */
+  readonly program?: Program
+  /** The lowest ratio that the project is content with. */
+  readonly target?: number
+  readonly start: Start
+}
+
+export type Case = {
+  readonly name: string
+  /** A few words for tables. */
+  readonly title: string
+  /** The sizes and settings that a reader needs to judge the result. */
+  readonly setup: string
+  readonly unit: Unit
+  /** Approximate duration of five rounds on two cores, with set-up. Used to show the time left. */
+  readonly estimatedSeconds: number
+  /** Every round starts with an empty store, so there is no warm-up round. */
+  readonly startsEmpty?: boolean
+  /** For a case without baselines: the highest value that the project is content with. */
+  readonly limit?: number
+  readonly sunwise: Start
+  readonly baselines: readonly Baseline[]
+}
+
+/** The programs that baselines need, and the Debian packages that contain them. */
+export const debianPackages = { db_bench: 'rocksdb-tools', etcd: 'etcd-server', 'redis-server': 'redis-server' }
+
+export type Program = keyof typeof debianPackages
+
+export function isRate(unit: Unit): boolean {
+  return unit.endsWith('/s')
+}
+
+/** Returns `count`, or a small number in a smoke run. */
+export function scaled(count: number, { isSmoke }: Settings): number {
+  return isSmoke ? Math.min(count, 500) : count
+}

@@ -1,0 +1,76 @@
+/**
+ * Runs a system in a process of its own, so that it shares no heap and no compiled code with the
+ * others. This file is both sides: the parent forks it, and it then serves the parent's requests.
+ */
+import { fork } from 'node:child_process'
+import { once } from 'node:events'
+import type { Measurement, System } from './case.ts'
+
+/** The files of systems/ whose exported functions start a system. */
+type Modules = {
+  disk: typeof import('../systems/disk.ts')
+  level: typeof import('../systems/level.ts')
+  lmdb: typeof import('../systems/lmdb.ts')
+  redis: typeof import('../systems/redis.ts')
+  'sunwise-client': typeof import('../systems/sunwise-client.ts')
+  'sunwise-library': typeof import('../systems/sunwise-library.ts')
+}
+
+type OptionsOf<Start> = Start extends (options: infer Options) => unknown ? Options : never
+
+type Request =
+  | { readonly type: 'start'; readonly module: string; readonly name: string; readonly options: unknown }
+  | { readonly type: 'run' | 'close' }
+
+type Response = { readonly measurement?: Measurement; readonly error?: string }
+
+/** Node flags for child processes. With `node --cpu-prof`, each of their threads writes a profile. */
+export const profilerFlags = process.execArgv.filter((flag) => flag.startsWith('--cpu-prof'))
+
+/** Calls the function `name` of `systems/MODULE.ts` in a new process. `options` is plain data. */
+export async function inChild<Module extends keyof Modules, Name extends keyof Modules[Module] & string>(
+  module: Module,
+  name: Name,
+  options: OptionsOf<Modules[Module][Name]>,
+): Promise<System> {
+  const child = fork(import.meta.filename, { serialization: 'advanced', execArgv: profilerFlags })
+  const exited = once(child, 'exit')
+  const call = async (request: Request): Promise<Response> => {
+    // A failed send means that the process has ended, which `exited` reports.
+    child.send(request, () => {})
+    const [response] = (await Promise.race([once(child, 'message'), exited.then(() => [])])) as [Response?]
+    if (response === undefined) throw new Error(`The process of systems/${module}.ts ended unexpectedly`)
+    if (response.error !== undefined) throw new Error(response.error)
+    return response
+  }
+  const stop = async (): Promise<void> => {
+    if (child.connected) child.disconnect()
+    await exited
+  }
+  try {
+    await call({ type: 'start', module, name, options })
+  } catch (error) {
+    await stop()
+    throw error
+  }
+  return {
+    run: async () => (await call({ type: 'run' })).measurement!,
+    close: async () => void (await call({ type: 'close' }).finally(stop)),
+  }
+}
+
+function serve(): void {
+  let system: System
+  const handle = async (request: Request): Promise<Response> => {
+    if (request.type === 'run') return { measurement: await system.run() }
+    if (request.type !== 'start') await system.close()
+    else system = await (await import(`../systems/${request.module}.ts`))[request.name](request.options)
+    return {}
+  }
+  process.on('message', async (request: Request) => {
+    process.send!(await handle(request).catch((error: Error) => ({ error: error.stack ?? String(error) })))
+  })
+  process.on('disconnect', () => process.exit())
+}
+
+if (import.meta.main) serve()

@@ -1,0 +1,79 @@
+/** Describes the machine, and reads what Linux counts about it and its processes. */
+import { execFileSync } from 'node:child_process'
+import { existsSync, readFileSync } from 'node:fs'
+import { availableParallelism, cpus, platform, release, totalmem } from 'node:os'
+import { delimiter, join } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
+import { debianPackages } from './case.ts'
+
+export const root = join(import.meta.dirname, '..', '..')
+
+const npmBaselines = ['lmdb', 'classic-level', 'fastify', 'ioredis']
+/** The unit of the CPU times in /proc. */
+const tickMicros = 10_000
+
+/** Returns the commit, the date, the hardware and the versions of the baselines. */
+export function describeEnvironment(): string {
+  const versions = [
+    `Node ${process.version}`,
+    ...npmBaselines.map((name) => `${name} ${packageVersion(name)}`),
+    ...Object.keys(debianPackages)
+      .filter(isOnPath)
+      .map((name) => `${name} ${programVersion(name)}`),
+  ]
+  return [
+    `commit ${currentCommit()}, ${new Date().toISOString().slice(0, 10)}`,
+    `${availableParallelism()} x ${cpus()[0]?.model}, ${Math.round(totalmem() / 2 ** 30)} GiB, ${platform()} ${release()}`,
+    versions.join(', '),
+  ].join('; ')
+}
+
+export function isOnPath(program: string): boolean {
+  return (process.env['PATH'] ?? '').split(delimiter).some((directory) => existsSync(join(directory, program)))
+}
+
+function packageVersion(name: string): string {
+  const path = join(root, 'node_modules', name, 'package.json')
+  return existsSync(path) ? JSON.parse(readFileSync(path, 'utf8')).version : 'not installed'
+}
+
+function programVersion(program: string): string {
+  return /\d+\.\d+\.\d+/.exec(outputOf(program, '--version'))?.[0] ?? 'of unknown version'
+}
+
+/** Returns the short commit id, with `+` if src/ has uncommitted changes. */
+function currentCommit(): string {
+  const commit = outputOf('git', 'rev-parse', '--short', 'HEAD') || 'unknown'
+  return outputOf('git', 'status', '--porcelain', '--', 'src') === '' ? commit : `${commit}+`
+}
+
+/** Returns an empty string if the program fails, as git does in a download without history. */
+function outputOf(program: string, ...args: string[]): string {
+  try {
+    return execFileSync(program, args, { cwd: root, encoding: 'utf8', stdio: 'pipe' }).trim()
+  } catch {
+    return ''
+  }
+}
+
+/** Returns the average number of busy cores during the next `sampleMs`. */
+export async function busyCores(sampleMs: number): Promise<number> {
+  const busyMs = (): number => cpus().reduce((sum, { times }) => sum + times.user + times.nice + times.sys, 0)
+  const before = busyMs()
+  await delay(sampleMs)
+  return (busyMs() - before) / sampleMs
+}
+
+/** Returns the CPU time that all threads of a process have used. */
+export function cpuMicrosOf(pid: number): number {
+  // The times are fields 14 and 15. The program's name before them may contain spaces.
+  const fields = readFileSync(`/proc/${pid}/stat`, 'latin1')
+    .replace(/^.*\) /s, '')
+    .split(' ')
+  return (Number(fields[11]) + Number(fields[12])) * tickMicros
+}
+
+/** Returns the number of bytes that all threads of this process have written. */
+export function bytesWritten(): number {
+  return Number(/^wchar: (\d+)$/m.exec(readFileSync('/proc/self/io', 'latin1'))![1])
+}

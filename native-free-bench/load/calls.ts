@@ -1,0 +1,55 @@
+/** The load generator for libraries and clients: loops that call a function. */
+import { setTimeout as delay } from 'node:timers/promises'
+import type { Histogram } from './histogram.ts'
+
+/** Reading the clock after every call would cost as much as a fast call. */
+const callsPerClockRead = 1000
+
+/** Repeats a synchronous call for `durationMs`. Returns the nanoseconds per call. */
+export function timeSyncCalls(durationMs: number, call: () => void): number {
+  const startMs = performance.now()
+  let calls = 0
+  do {
+    for (let index = 0; index < callsPerClockRead; index++) call()
+    calls += callsPerClockRead
+  } while (performance.now() - startMs < durationMs)
+  return ((performance.now() - startMs) * 1e6) / calls
+}
+
+export type Throughput = { readonly calls: number; readonly perSecond: number }
+
+/** Keeps `inFlight` calls running, until a time has passed or a number of calls has started. */
+export async function closedLoop(
+  until: { readonly durationMs: number } | { readonly calls: number },
+  inFlight: number,
+  call: (index: number) => unknown,
+): Promise<Throughput> {
+  const startMs = performance.now()
+  let calls = 0
+  const hasMore =
+    'calls' in until ? () => calls < until.calls : () => calls === 0 || performance.now() - startMs < until.durationMs
+  const caller = async (): Promise<void> => {
+    while (hasMore()) await call(calls++)
+  }
+  await Promise.all(Array.from({ length: inFlight }, caller))
+  return { calls, perSecond: (calls * 1000) / (performance.now() - startMs) }
+}
+
+/**
+ * Starts calls at a fixed rate, at most `inFlight` at a time. Records each latency in nanoseconds
+ * from the time when the call was due, so a stall counts for every call that it delays.
+ */
+export async function openLoop(
+  { durationMs, perSecond }: { readonly durationMs: number; readonly perSecond: number },
+  inFlight: number,
+  latency: Histogram,
+  call: (index: number) => unknown,
+): Promise<void> {
+  const startMs = performance.now()
+  await closedLoop({ calls: Math.ceil((durationMs * perSecond) / 1000) }, inFlight, async (index) => {
+    const dueMs = startMs + (index * 1000) / perSecond
+    if (dueMs > performance.now()) await delay(dueMs - performance.now())
+    await call(index)
+    latency.record((performance.now() - dueMs) * 1e6)
+  })
+}

@@ -1,0 +1,89 @@
+/**
+ * The data of the cases: keys of 16 decimal digits, as in db_bench, and random values. The data
+ * depends only on the sizes, so every system gets the same keys and values in the same order.
+ */
+import { SeededRandom } from '../../src/base/seeded-random.ts'
+
+export const keyBytes = 16
+export const defaultValueBytes = 100
+/** A longer sample would not touch more of the CPU's cache. */
+const sampleMax = 2 ** 20
+const poolBytes = 2 ** 20
+
+/** Returns the key of record `index`. */
+export function keyText(index: number): string {
+  return String(index).padStart(keyBytes, '0')
+}
+
+/** Returns the same key in a new buffer. */
+export function keyBuffer(index: number): Buffer {
+  const key = Buffer.allocUnsafe(keyBytes)
+  for (let position = keyBytes - 1, rest = index; position >= 0; position--, rest = Math.floor(rest / 10)) {
+    key[position] = 48 + (rest % 10)
+  }
+  return key
+}
+
+export class Dataset {
+  readonly count: number
+  readonly valueBytes: number
+  /** Uniformly random record numbers, drawn in advance so that a round does not pay for them. */
+  readonly sample: Uint32Array
+  readonly #pool = Buffer.allocUnsafeSlow(poolBytes)
+  #position = 0
+
+  constructor(count: number, valueBytes = defaultValueBytes) {
+    this.count = count
+    this.valueBytes = valueBytes
+    const random = new SeededRandom('dataset')
+    random.fill(this.#pool)
+    this.sample = Uint32Array.from({ length: Math.min(count, sampleMax) }, () => random.below(count))
+  }
+
+  /** Returns the value of record `index`, without copying it. */
+  value(index: number): Buffer {
+    const start = (index * 61) % (poolBytes - this.valueBytes)
+    return this.#pool.subarray(start, start + this.valueBytes)
+  }
+
+  /** Returns the next record number of the sample. The sample repeats at its end. */
+  nextIndex(): number {
+    if (this.#position === this.sample.length) this.#position = 0
+    return this.sample[this.#position++]!
+  }
+
+  /** Returns a function that cycles through the sample's keys. The strings are built in advance. */
+  textKeys(): () => string {
+    const keys = Array.from(this.sample, keyText)
+    let position = 0
+    return () => {
+      if (position === keys.length) position = 0
+      return keys[position++]!
+    }
+  }
+
+  /** Like `textKeys`, but each call overwrites and returns the same buffer. */
+  binaryKeys(): () => Buffer {
+    const keys = Buffer.concat(Array.from(this.sample, keyBuffer))
+    const key = Buffer.alloc(keyBytes)
+    let start = 0
+    return () => {
+      if (start === keys.length) start = 0
+      for (let offset = 0; offset < keyBytes; offset++) key[offset] = keys[start + offset]!
+      start += keyBytes
+      return key
+    }
+  }
+
+  /** Returns all record numbers in order, in arrays of at most `size`. */
+  *batches(size: number): Generator<number[]> {
+    for (let first = 0; first < this.count; first += size) {
+      yield Array.from({ length: Math.min(size, this.count - first) }, (_, offset) => first + offset)
+    }
+  }
+
+  /** Throws unless a read returned a value of the right length. A miss would be faster than a hit. */
+  checkLength(length: number | undefined): void {
+    if (length !== this.valueBytes) throw new Error(`A read returned ${length} bytes instead of ${this.valueBytes}`)
+  }
+}

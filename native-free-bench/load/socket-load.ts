@@ -1,0 +1,186 @@
+/**
+ * The load generator for servers. It writes prepared requests to sockets and only counts the
+ * responses, because it shares the cores with the servers that it measures.
+ *
+ * In a closed loop, each response triggers the next request. That finds the peak throughput. In an
+ * open loop, requests are due at a fixed rate, and latency counts from the due time. Otherwise a
+ * stall would hide the requests that it delays (coordinated omission).
+ */
+import { once } from 'node:events'
+import { connect, type Socket } from 'node:net'
+import { GrpcConnection } from './grpc-connection.ts'
+import { Histogram } from './histogram.ts'
+import { ResponseCounter } from './response-counter.ts'
+
+export type LoadOptions = {
+  /** Ports on 127.0.0.1. The requests are spread evenly over them. */
+  readonly ports: readonly number[]
+  /** Requests in flight. With HTTP, each has its own connection. */
+  readonly inFlight: number
+  /** Complete requests. The generator cycles through them. */
+  readonly requests: readonly Uint8Array[]
+  /** Sends the requests as gRPC messages to this method, over one connection per port. */
+  readonly grpcMethod?: string | undefined
+}
+
+export type LoadResult = {
+  readonly responses: number
+  /** Responses with a status other than 2xx, or failed gRPC calls. */
+  readonly failures: number
+  readonly perSecond: number
+  /** In nanoseconds. */
+  readonly latency: Histogram
+}
+
+type Connection = {
+  readonly socket: Socket
+  readonly counter: { readonly failures: number }
+  /** A slot is one of the `inFlight` positions, and has one request at a time. */
+  send(slot: number, request: Uint8Array): void
+}
+
+/**
+ * The open loop sleeps this long between requests, instead of spinning on a core that the server
+ * needs. Latencies may therefore read up to 0.1 ms too high.
+ */
+const sleepMs = 0.05
+const sleeper = new Int32Array(new SharedArrayBuffer(4))
+/** A run fails if a response is still missing this long after the run's end. */
+const responseTimeoutMs = 60_000
+
+/** Connects, sends load for `durationMs`, and disconnects. Without a rate, the loop is closed. */
+export async function sendLoad(options: LoadOptions, durationMs: number, perSecond?: number): Promise<LoadResult> {
+  const run = new LoadRun(options, durationMs, perSecond)
+  const timer = setTimeout(() => run.fail(new Error('The server stopped responding')), durationMs + responseTimeoutMs)
+  try {
+    return await run.start()
+  } finally {
+    clearTimeout(timer)
+    run.close()
+  }
+}
+
+class LoadRun {
+  readonly #requests: readonly Uint8Array[]
+  readonly #durationMs: number
+  /** Time between two due requests. 0 in a closed loop. */
+  readonly #intervalMs: number
+  readonly #connections: readonly Connection[]
+  readonly #freeSlots: number[]
+  /** When the request of each slot was sent (closed loop) or due (open loop). */
+  readonly #sinceMs: Float64Array
+  readonly #latency = new Histogram()
+  readonly #result = Promise.withResolvers<LoadResult>()
+  #startMs = 0
+  #sent = 0
+  #responses = 0
+  #isClosed = false
+
+  constructor({ ports, inFlight, requests, grpcMethod }: LoadOptions, durationMs: number, perSecond?: number) {
+    this.#requests = requests
+    this.#durationMs = durationMs
+    this.#intervalMs = perSecond === undefined ? 0 : 1000 / perSecond
+    this.#freeSlots = Array.from({ length: inFlight }, (_, slot) => slot)
+    this.#sinceMs = new Float64Array(inFlight)
+    this.#connections =
+      grpcMethod === undefined
+        ? this.#freeSlots.map((slot) => this.#connectHttp(ports[slot % ports.length]!, slot))
+        : ports.map((port) => this.#connectGrpc(port, grpcMethod))
+  }
+
+  start(): Promise<LoadResult> {
+    Promise.all(this.#connections.map(({ socket }) => once(socket, 'connect'))).then(() => {
+      this.#startMs = performance.now()
+      if (this.#intervalMs === 0) this.#sendDue(this.#startMs)
+      else this.#poll()
+    }, this.fail)
+    return this.#result.promise
+  }
+
+  readonly fail = (error: unknown): void => this.#result.reject(error)
+
+  close(): void {
+    this.#isClosed = true
+    for (const { socket } of this.#connections) socket.destroy()
+  }
+
+  #connectHttp(port: number, slot: number): Connection {
+    const counter = new ResponseCounter()
+    const socket = this.#connect(port, (chunk) => {
+      const responses = counter.push(chunk)
+      if (responses > 1) throw new Error('The server sent more responses than requests')
+      if (responses === 1) this.#onResponse(slot)
+    })
+    return { socket, counter, send: (_slot, request) => socket.write(request) }
+  }
+
+  #connectGrpc(port: number, method: string): Connection {
+    const socket = this.#connect(port, (chunk) => {
+      // The calls that follow one read leave in one write, as they do in etcd's own client.
+      socket.cork()
+      grpc.receive(chunk)
+      socket.uncork()
+    })
+    const grpc = new GrpcConnection(
+      method,
+      (bytes) => socket.write(bytes),
+      (slot) => this.#onResponse(slot),
+    )
+    return { socket, counter: grpc, send: (slot, request) => grpc.call(slot, request) }
+  }
+
+  #connect(port: number, onData: (chunk: Buffer) => void): Socket {
+    return connect({ host: '127.0.0.1', port, noDelay: true })
+      .on('error', this.fail)
+      .on('close', () => this.fail(new Error('The server closed a connection of the load generator')))
+      .on('data', (chunk: Buffer) => {
+        try {
+          onData(chunk)
+        } catch (error) {
+          this.fail(error)
+        }
+      })
+  }
+
+  /** Returns when the next request is due. */
+  #dueMs(nowMs: number): number {
+    return this.#intervalMs === 0 ? nowMs : this.#startMs + this.#sent * this.#intervalMs
+  }
+
+  #hasSentAll(nowMs: number): boolean {
+    return this.#dueMs(nowMs) >= this.#startMs + this.#durationMs
+  }
+
+  #sendDue(nowMs: number): void {
+    while (this.#freeSlots.length > 0 && !this.#hasSentAll(nowMs) && this.#dueMs(nowMs) <= nowMs) {
+      const slot = this.#freeSlots.pop()!
+      this.#sinceMs[slot] = this.#dueMs(nowMs)
+      const request = this.#requests[this.#sent++ % this.#requests.length]!
+      this.#connections[slot % this.#connections.length]!.send(slot, request)
+    }
+  }
+
+  /** Drives the open loop. Node's timers are too coarse for it. */
+  #poll(): void {
+    const nowMs = performance.now()
+    if (this.#isClosed || this.#hasSentAll(nowMs)) return
+    this.#sendDue(nowMs)
+    if (this.#dueMs(nowMs) - nowMs > sleepMs) Atomics.wait(sleeper, 0, 0, sleepMs)
+    setImmediate(() => this.#poll())
+  }
+
+  #onResponse(slot: number): void {
+    const nowMs = performance.now()
+    this.#latency.record((nowMs - this.#sinceMs[slot]!) * 1e6)
+    this.#responses++
+    this.#freeSlots.push(slot)
+    this.#sendDue(nowMs)
+    if (this.#responses < this.#sent || !this.#hasSentAll(nowMs)) return
+    this.#result.resolve({
+      responses: this.#responses,
+      failures: this.#connections.reduce((sum, { counter }) => sum + counter.failures, 0),
+      perSecond: (this.#responses * 1000) / (nowMs - this.#startMs),
+      latency: this.#latency,
+    })
+  }
+}

@@ -1,0 +1,136 @@
+/** Formats results for the terminal and for the pages. */
+import { textTable } from '../../src/cli/text-table.ts'
+import type { Unit } from '../harness/case.ts'
+import type { BaselineResult, CaseResult, Medians } from '../harness/run-case.ts'
+import { rounded } from '../harness/statistics.ts'
+import { serverCpu } from '../systems/server-under-load.ts'
+import { comparisonsOf, headlines, type PublishedResult } from './published.ts'
+
+/** Above this spread, a ratio is marked as noisy. */
+const spreadMax = 0.15
+
+/** Formats a number with three significant digits and thousands separators. */
+export function numberText(value: number): string {
+  return rounded(value).toLocaleString('en', { maximumSignificantDigits: 3 })
+}
+
+export function valueText(value: number, unit: Unit): string {
+  return `${numberText(value)}${unit.startsWith('x') ? '' : ' '}${unit}`
+}
+
+/** Formats a ratio in words: `2x as fast`. */
+export function speedText(ratio: number): string {
+  return `${numberText(ratio)}x as fast`
+}
+
+const labelOf = ({ name, usage }: BaselineResult): string => `${name} (${usage})`
+
+function spreadText({ spread }: BaselineResult): string {
+  return spread === undefined ? '' : `${Math.round(100 * spread)} %${spread > spreadMax ? ', noisy' : ''}`
+}
+
+/** The table at the end of a run. */
+export function terminalTable(results: readonly CaseResult[]): string {
+  const rows = results.flatMap((result) => [
+    ['', '', '', ''],
+    [result.name, '', '', ''],
+    ['  Sunwise', valueText(result.sunwise.value, result.unit), '', ''],
+    ...comparisonsOf(result).map(({ baseline, value, ratio }) => [
+      `  ${labelOf(baseline)}`,
+      valueText(value, result.unit),
+      speedText(ratio),
+      spreadText(baseline),
+    ]),
+    ...result.baselines
+      .filter(({ medians }) => medians === undefined)
+      .map((baseline) => [`  ${labelOf(baseline)}`, 'not installed', '', '']),
+  ])
+  // The titles are added afterwards, so that they do not widen the first column.
+  return results.reduce(
+    (table, { name, title, warning }) =>
+      table.replace(`\n${name}\n`, `\n${title} [${name}]${warning === undefined ? '' : `. Warning: ${warning}`}\n`),
+    textTable(['', 'MEDIAN', 'SUNWISE IS', 'SPREAD'], rows),
+  )
+}
+
+/** The README's table. */
+export function summaryTable(results: readonly CaseResult[]): string {
+  const rows = headlines(results).map(({ result: { title, sunwise, unit }, baseline, value, ratio }) => [
+    title,
+    valueText(sunwise.value, unit),
+    `${baseline.name}: ${valueText(value, unit)}`,
+    `${numberText(ratio)}x`,
+  ])
+  return markdownTable(['Work', 'Sunwise', 'Compared with', 'Ratio'], rows)
+}
+
+/** One row for each comparison, or for a case without baselines. */
+export function resultsTable(results: readonly CaseResult[]): string {
+  const rows = results.flatMap((result) => {
+    const { name, title, unit, sunwise, limit } = result
+    const own = [`\`${name}\``, title, valueText(sunwise.value, unit)]
+    if (result.baselines.length === 0) return [[...own, '', '', limit === undefined ? '' : `at most ${limit}x`, '']]
+    return comparisonsOf(result).map(({ baseline, value, ratio }) => [
+      ...own,
+      `${labelOf(baseline)}: ${valueText(value, unit)}`,
+      `${numberText(ratio)}x`,
+      baseline.target === undefined ? '' : `${baseline.target}x${ratio < baseline.target ? ', missed' : ''}`,
+      spreadText(baseline),
+    ])
+  })
+  return markdownTable(['Case', 'Work', 'Sunwise', 'Baseline', 'Ratio', 'Target', 'Spread'], rows)
+}
+
+/** Returns the case, the system and the metrics of each system that has some. */
+function metricRows(results: readonly CaseResult[]): string[][] {
+  return results.flatMap(({ name, sunwise, baselines }) => {
+    const rowOf = (system: string, medians: Medians | undefined): string[][] => {
+      const texts = Object.entries(medians?.metrics ?? {}).map(([metric, value]) => `${metric}: ${numberText(value)}`)
+      return texts.length === 0 ? [] : [[name, system, texts.join(', ')]]
+    }
+    return [...rowOf('Sunwise', sunwise), ...baselines.flatMap((each) => rowOf(labelOf(each), each.medians))]
+  })
+}
+
+export function metricsTable(results: readonly CaseResult[]): string {
+  const rows = metricRows(results).map(([name, ...cells]) => [`\`${name}\``, ...cells])
+  return markdownTable(['Case', 'System', 'Metrics'], rows)
+}
+
+/** The setup of each case, and a list of the runs that measured them. */
+export function setupTable(results: readonly PublishedResult[]): string {
+  const runs = [...new Set(results.map(({ environment }) => environment))]
+  const rows = results.map(({ name, setup, warning, environment }) => [
+    `\`${name}\``,
+    warning === undefined ? setup : `${setup} Warning: ${warning}.`,
+    String(runs.indexOf(environment) + 1),
+  ])
+  const list = runs.map((run, index) => `- Run ${index + 1}: ${run}`)
+  return `${markdownTable(['Case', 'Setup', 'Run'], rows)}\n\n${list.join('\n')}`
+}
+
+/** Reads and writes per second, for the sizing table. */
+const exampleLoads = [
+  [1000, 100],
+  [10_000, 1000],
+  [10_000, 10_000],
+  [120_000, 12_000],
+] as const
+
+/** Extrapolates from the CPU time of a cluster's requests to the cores that a load needs. */
+export function sizingTable(results: readonly CaseResult[]): string {
+  const microsOf = (name: string): number => results.find((each) => each.name === name)!.sunwise.metrics[serverCpu]!
+  const [read, write] = [microsOf('cluster-get'), microsOf('cluster-put')]
+  const rows = exampleLoads.map(([reads, writes]) => {
+    const cores = (reads * read + writes * write) / 1e6
+    return [numberText(reads), numberText(writes), cores.toFixed(1), String(Math.ceil(2 * cores))]
+  })
+  return [
+    `Measured CPU time of all nodes together: ${numberText(read)} µs per read, ${numberText(write)} µs per write.`,
+    markdownTable(['Reads per second', 'Writes per second', 'Busy cores', 'Cores to plan'], rows),
+  ].join('\n\n')
+}
+
+function markdownTable(head: readonly string[], rows: readonly (readonly string[])[]): string {
+  return [head, head.map(() => '---'), ...rows].map((cells) => `| ${cells.join(' | ')} |`).join('\n')
+}

@@ -1,0 +1,34 @@
+/** A fastify server that stores nothing: it returns a constant for GET, and reads the body of a PUT. */
+import { freePort } from '../../src/cli/dev-ports.ts'
+import { defaultValueBytes } from '../load/dataset.ts'
+import { Processes, waitUntilOk } from './processes.ts'
+import type { Servers } from './server-under-load.ts'
+
+/** Runs this file in a new process. */
+export function startFastify(): Promise<Servers> {
+  return Processes.start(async (processes) => {
+    const port = (await freePort())!
+    processes.spawnNode(import.meta.filename, [String(port)])
+    await waitUntilOk(`http://127.0.0.1:${port}/v1/kv/default/ready`)
+    return { ports: [port], processes }
+  })
+}
+
+async function serve(port: number): Promise<void> {
+  const { fastify } = await import('fastify')
+  const value = Buffer.alloc(defaultValueBytes, 'v')
+  const server = fastify()
+  server.addContentTypeParser('application/octet-stream', { parseAs: 'buffer' }, (_request, body, done) =>
+    done(null, body),
+  )
+  server.get('/v1/kv/*', (_request, reply) => {
+    reply.header('content-type', 'application/octet-stream').send(value)
+  })
+  server.put('/v1/kv/*', (request, reply) => {
+    if ((request.body as Buffer).length !== value.length) throw new Error('The body is incomplete')
+    reply.code(204).send()
+  })
+  await server.listen({ host: '127.0.0.1', port })
+}
+
+if (import.meta.main) await serve(Number(process.argv[2]))

@@ -1,0 +1,25 @@
+/** Options that Sunwise and the other libraries share, so that a case gives all the same work. */
+import type { YcsbOptions } from '../load/ycsb.ts'
+
+export type LibraryOptions = {
+  readonly directory: string
+  readonly roundMs: number
+  /** Number of records that are loaded before the first round. */
+  readonly keys: number
+  readonly valueBytes?: number
+}
+
+export type PutOptions = LibraryOptions & {
+  readonly inFlight: number
+  /** Whether a put resolves only when it is on disk. Otherwise it has reached the kernel. */
+  readonly isSynced: boolean
+}
+
+export type BatchOptions = LibraryOptions & { readonly batchSize: number }
+
+export type LibraryYcsbOptions = LibraryOptions & YcsbOptions
+
+/** For data that is larger than the memory of the store. */
+export type TableOptions = LibraryOptions & { readonly memoryBytes: number }
+
+export type ColdGetOptions = TableOptions & { readonly reads: number }

@@ -1,0 +1,70 @@
+/** The npm package lmdb, with binary values. */
+import { mkdtempSync } from 'node:fs'
+import { join } from 'node:path'
+import { open, type RootDatabase } from 'lmdb'
+import type { System } from '../harness/case.ts'
+import { closedLoop, timeSyncCalls } from '../load/calls.ts'
+import { Dataset, keyBuffer, keyText } from '../load/dataset.ts'
+import { ycsbRound } from '../load/ycsb.ts'
+import type { LibraryOptions, LibraryYcsbOptions, PutOptions } from './library-options.ts'
+
+/** `getBinary` takes a string and returns a new buffer. */
+export async function get(options: LibraryOptions): Promise<System> {
+  const { database, data } = await openLoaded(options, 'text')
+  const nextKey = data.textKeys()
+  const read = (): void => data.checkLength(database.getBinary(nextKey())?.length)
+  return { run: () => ({ value: timeSyncCalls(options.roundMs, read) }), close: () => database.close() }
+}
+
+/** `getBinaryFast` takes bytes and returns a buffer that the next call overwrites. */
+export async function getFast(options: LibraryOptions): Promise<System> {
+  const { database, data } = await openLoaded(options, 'binary')
+  const nextKey = data.binaryKeys()
+  const read = (): void => data.checkLength(database.getBinaryFast(nextKey())?.length)
+  return { run: () => ({ value: timeSyncCalls(options.roundMs, read) }), close: () => database.close() }
+}
+
+export async function put(options: PutOptions): Promise<System> {
+  const { database, data } = await openLoaded(options, 'binary')
+  const write = (call: number): Promise<boolean> => database.put(keyBuffer(data.nextIndex()), data.value(call))
+  return {
+    run: async () => ({
+      value: (await closedLoop({ durationMs: options.roundMs }, options.inFlight, write)).perSecond,
+    }),
+    close: () => database.close(),
+  }
+}
+
+export async function ycsb(options: LibraryYcsbOptions): Promise<System> {
+  const { database, data } = await openLoaded(options, 'text')
+  const run = ycsbRound(
+    {
+      get: (key) => database.getBinary(key),
+      put: (key, value) => database.put(key, value),
+      list: (prefix) => database.getRange({ start: prefix, end: `${prefix}~` }),
+    },
+    data,
+    options,
+  )
+  return { run, close: () => database.close() }
+}
+
+async function openLoaded(
+  { directory, keys, valueBytes, isSynced }: LibraryOptions & { readonly isSynced?: boolean },
+  keyType: 'text' | 'binary',
+): Promise<{ database: RootDatabase<Buffer, Buffer | string>; data: Dataset }> {
+  const database = open<Buffer, Buffer | string>({
+    path: mkdtempSync(join(directory, 'lmdb-')),
+    encoding: 'binary',
+    keyEncoding: keyType === 'binary' ? 'binary' : 'ordered-binary',
+    mapSize: 2 ** 30,
+    // By default, a put resolves before its sync has finished.
+    ...(isSynced ? { overlappingSync: false } : { noSync: true }),
+  })
+  const data = new Dataset(keys, valueBytes)
+  const keyOf = keyType === 'binary' ? keyBuffer : keyText
+  await database.transaction(() => {
+    for (let index = 0; index < keys; index++) database.putSync(keyOf(index), data.value(index))
+  })
+  return { database, data }
+}

@@ -1,0 +1,42 @@
+/** Measures servers with the socket load generator, which runs in this process. */
+import type { Measurement, System } from '../harness/case.ts'
+import { type LoadOptions, type LoadResult, sendLoad } from '../load/socket-load.ts'
+import type { Processes } from './processes.ts'
+
+/** Running servers with their data loaded. */
+export type Servers = { readonly ports: readonly number[]; readonly processes: Processes }
+
+export type ServerLoad = Omit<LoadOptions, 'ports'> & {
+  readonly roundMs: number
+  /** Additional load before the first round, so that V8 can compile the server. */
+  readonly warmUpMs: number
+}
+
+/** The CPU time of all server processes, divided by the number of requests. */
+export const serverCpu = 'server CPU µs/op'
+
+/** Each round measures the peak throughput, and then the latency at half of that rate. */
+export function underLoad({ ports, processes }: Servers, load: ServerLoad): System {
+  const send = async (durationMs: number, perSecond?: number): Promise<LoadResult> => {
+    const result = await sendLoad({ ...load, ports }, durationMs, perSecond)
+    if (result.failures > 0) throw new Error(`${result.failures} of ${result.responses} requests failed`)
+    return result
+  }
+  let peak = 0
+  const run = async (): Promise<Measurement> => {
+    if (peak === 0) await send(load.warmUpMs)
+    const [serversBefore, ownBefore] = [processes.cpuMicros(), process.cpuUsage()]
+    const { responses, perSecond } = await send(load.roundMs)
+    const [serverMicros, own] = [processes.cpuMicros() - serversBefore, process.cpuUsage(ownBefore)]
+    peak = Math.max(peak, perSecond)
+    const { latency } = await send(load.roundMs / 2, peak / 2)
+    const metrics = {
+      'p50 ms at half load': latency.percentile(50) / 1e6,
+      'p99 ms at half load': latency.percentile(99) / 1e6,
+      [serverCpu]: serverMicros / responses,
+      'load generator CPU µs/op': (own.user + own.system) / responses,
+    }
+    return { value: perSecond, metrics }
+  }
+  return { run, close: () => processes.close() }
+}

@@ -1,0 +1,146 @@
+/** Sunwise servers, used through `sunwise/client`. */
+import { setTimeout as delay } from 'node:timers/promises'
+import { connect } from '../../src/client/connect.ts'
+import { partitionOfKey } from '../../src/cluster/slots.ts'
+import type { Measurement, System } from '../harness/case.ts'
+import { openLoop } from '../load/calls.ts'
+import { Dataset, keyBuffer, keyText } from '../load/dataset.ts'
+import { Histogram } from '../load/histogram.ts'
+import { type ClientLoad, clientUnderLoad } from './client-under-load.ts'
+import { Processes } from './processes.ts'
+import { Cluster, SunwiseNode } from './sunwise-servers.ts'
+
+export function oneServer(options: ClientLoad): Promise<System> {
+  return Processes.start(async (processes) => {
+    const node = await SunwiseNode.start(processes, options.directory)
+    await node.ready()
+    const client = connect({ endpoints: [node.origin] })
+    return clientUnderLoad(
+      {
+        get: async (key) => (await client.get(key))?.value,
+        put: (key, value) => client.put(key, value),
+        close: () => client.close(),
+      },
+      processes,
+      options,
+    )
+  })
+}
+
+type ClusterOptions = {
+  readonly directory: string
+  readonly keys: number
+  /** The client's operations per second. Half of them are puts. */
+  readonly perSecond: number
+  /** Duration of each phase of a round. The first phase is undisturbed. */
+  readonly phaseMs: number
+}
+
+/** Kills one node for a phase, and restarts it in the next. */
+export function killedNode(options: ClusterOptions): Promise<System> {
+  return withFault(options, async (node, phase) => {
+    await node.kill()
+    await phase()
+    node.restart()
+    await phase()
+    await node.ready()
+  })
+}
+
+/** Pauses one node for 40 of every 50 ms, like a process on an overloaded machine. */
+export function slowNode(options: ClusterOptions): Promise<System> {
+  return withFault(options, async (node, phase) => {
+    let isOver = false
+    const load = phase().finally(() => {
+      isOver = true
+    })
+    while (!isOver) {
+      node.signal('SIGSTOP')
+      await delay(40)
+      node.signal('SIGCONT')
+      await delay(10)
+    }
+    await load
+  })
+}
+
+/** Adds a fourth node to a new cluster in each round. Measures from its start until no data moves. */
+export function joiningNode(options: ClusterOptions): System {
+  const run = async (): Promise<Measurement> => {
+    const data = new Dataset(options.keys)
+    const cluster = await Cluster.start(options.directory, data)
+    try {
+      let seconds = 0
+      const { value, metrics } = await measureSlowdown(cluster, data, options, async (phase) => {
+        const startMs = performance.now()
+        const joined = cluster
+          .addNode()
+          .then(() => cluster.balanced())
+          .finally(() => {
+            seconds = (performance.now() - startMs) / 1000
+          })
+        const load = async (): Promise<void> => {
+          while (seconds === 0) await phase()
+        }
+        await Promise.all([joined, load()])
+      })
+      const keys = await countKeysOf(cluster.nodes.at(-1)!, data)
+      return { value: keys / seconds, metrics: { 'x normal p99': value, ...metrics } }
+    } finally {
+      await cluster.processes.close()
+    }
+  }
+  return { run, close: () => {} }
+}
+
+/** Sends the client's load for one phase. */
+type Phase = () => Promise<void>
+
+/** Applies `fault` to another node of one cluster in each round. */
+async function withFault(
+  options: ClusterOptions,
+  fault: (node: SunwiseNode, phase: Phase) => Promise<void>,
+): Promise<System> {
+  const data = new Dataset(options.keys)
+  const cluster = await Cluster.start(options.directory, data)
+  let round = 0
+  const run = (): Promise<Measurement> => {
+    const node = cluster.nodes[round++ % cluster.nodes.length]!
+    return measureSlowdown(cluster, data, options, (phase) => fault(node, phase))
+  }
+  return { run, close: () => cluster.processes.close() }
+}
+
+/** Returns the client's p99 during `disturb`, divided by its p99 in the phase before. */
+async function measureSlowdown(
+  cluster: Cluster,
+  data: Dataset,
+  { perSecond, phaseMs }: ClusterOptions,
+  disturb: (phase: Phase) => Promise<void>,
+): Promise<Measurement> {
+  await using client = connect({ endpoints: cluster.nodes.map(({ origin }) => origin) })
+  let failures = 0
+  const operate = (call: number): Promise<unknown> => {
+    const index = data.nextIndex()
+    const request = call % 2 === 0 ? client.put(keyText(index), data.value(index)) : client.get(keyText(index))
+    return request.catch(() => failures++)
+  }
+  const [normal, disturbed] = [new Histogram(), new Histogram()]
+  await openLoop({ durationMs: phaseMs, perSecond }, 64, normal, operate)
+  await disturb(() => openLoop({ durationMs: phaseMs, perSecond }, 64, disturbed, operate))
+  return {
+    value: disturbed.percentile(99) / normal.percentile(99),
+    metrics: { 'p99 ms': disturbed.percentile(99) / 1e6, 'failed requests': failures },
+  }
+}
+
+/** Returns the number of keys of which a node is a replica. */
+async function countKeysOf({ origin }: SunwiseNode, data: Dataset): Promise<number> {
+  const { nodeId } = (await (await fetch(`${origin}/v1/cluster`)).json()) as { nodeId: string }
+  const { partitions } = (await (await fetch(`${origin}/v1/ring`)).json()) as { partitions: { replicas: string[] }[] }
+  let count = 0
+  for (let index = 0; index < data.count; index++) {
+    if (partitions[partitionOfKey(keyBuffer(index))]!.replicas.includes(nodeId)) count++
+  }
+  return count
+}

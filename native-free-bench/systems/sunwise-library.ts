@@ -1,0 +1,193 @@
+/** Sunwise as a library with one shard, used through its public interface. */
+import { mkdtempSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
+import { SeededRandom } from '../../src/base/seeded-random.ts'
+import { type BatchOperation, type LocalStore, open } from '../../src/index.ts'
+import type { Measurement, System } from '../harness/case.ts'
+import { dropPageCache } from '../harness/data-directory.ts'
+import { bytesWritten } from '../harness/machine.ts'
+import { closedLoop, type Throughput, timeSyncCalls } from '../load/calls.ts'
+import { Dataset, keyBuffer, keyBytes } from '../load/dataset.ts'
+import { ycsbRound } from '../load/ycsb.ts'
+import type {
+  BatchOptions,
+  ColdGetOptions,
+  LibraryOptions,
+  LibraryYcsbOptions,
+  PutOptions,
+  TableOptions,
+} from './library-options.ts'
+
+type Opened = { readonly store: LocalStore; readonly data: Dataset; readonly dir: string }
+
+/** Compaction counts as finished when the process writes less than `idleBytes` in `idleMs`. */
+const idleMs = 1500
+const idleBytes = 256 * 1024
+const compactionTimeoutMs = 120_000
+/** N random puts to N keys write this share of the keys. */
+const shareWritten = 1 - 1 / Math.E
+
+/** `getSync` takes a string and returns a new buffer. */
+export async function get(options: LibraryOptions): Promise<System> {
+  const { store, data } = await openLoaded(options)
+  const nextKey = data.textKeys()
+  const read = (): void => data.checkLength(store.getSync(nextKey())?.length)
+  return { run: () => ({ value: timeSyncCalls(options.roundMs, read) }), close: () => store.close() }
+}
+
+/** `getInto` takes bytes and copies the value into the caller's buffer. */
+export async function getInto(options: LibraryOptions): Promise<System> {
+  const { store, data } = await openLoaded(options)
+  const nextKey = data.binaryKeys()
+  const value = new Uint8Array(data.valueBytes)
+  const read = (): void => data.checkLength(store.getInto(nextKey(), value))
+  return { run: () => ({ value: timeSyncCalls(options.roundMs, read) }), close: () => store.close() }
+}
+
+export async function put(options: PutOptions): Promise<System> {
+  const { store, data } = await openLoaded(options)
+  const write = (call: number): Promise<unknown> => store.put(keyBuffer(data.nextIndex()), data.value(call))
+  return {
+    run: async () => ({
+      value: (await closedLoop({ durationMs: options.roundMs }, options.inFlight, write)).perSecond,
+    }),
+    close: () => store.close(),
+  }
+}
+
+export async function batchPut(options: BatchOptions): Promise<System> {
+  const { roundMs, batchSize } = options
+  const { store, data } = await openLoaded(options)
+  const indexes = (): number[] => Array.from({ length: batchSize }, () => data.nextIndex())
+  const write = (): Promise<void> => putAll(store, data, indexes())
+  return {
+    run: async () => ({ value: batchSize * (await closedLoop({ durationMs: roundMs }, 1, write)).perSecond }),
+    close: () => store.close(),
+  }
+}
+
+export async function ycsb(options: LibraryYcsbOptions): Promise<System> {
+  const { store, data } = await openLoaded(options)
+  const run = ycsbRound(
+    {
+      get: (key) => store.getSync(key),
+      put: (key, value) => store.put(key, value),
+      list: (prefix) => store.list({ prefix }),
+    },
+    data,
+    options,
+  )
+  return { run, close: () => store.close() }
+}
+
+/** Fills a new store in each round. The clock stops at the last acknowledgement. */
+export function fill(options: TableOptions & { readonly inFlight: number }): System {
+  const run = async (): Promise<Measurement> => {
+    const opened = await openEmpty(options)
+    try {
+      const before = bytesWritten()
+      const { perSecond } = await fillRandom(opened, options.inFlight)
+      const amplification = (bytesWritten() - before) / (options.keys * (keyBytes + opened.data.valueBytes))
+      return { value: perSecond, metrics: { 'write amplification': amplification } }
+    } finally {
+      await opened.store.close()
+      rmSync(opened.dir, { recursive: true })
+    }
+  }
+  return { run, close: () => {} }
+}
+
+/** Reads from tables whose files are in the page cache. */
+export async function tableGet(options: TableOptions): Promise<System> {
+  const opened = await openCompacted(options)
+  const nextKey = opened.data.binaryKeys()
+  return {
+    run: () => readRandom(opened, nextKey, 500, { durationMs: options.roundMs }),
+    close: () => opened.store.close(),
+  }
+}
+
+/** Reads from tables whose files are not in the page cache. */
+export async function coldTableGet(options: ColdGetOptions & { readonly inFlight: number }): Promise<System> {
+  const { reads, inFlight } = options
+  const opened = await openCompacted(options)
+  const nextKey = opened.data.binaryKeys()
+  const run = (): Promise<Measurement> => {
+    dropPageCache(opened.dir)
+    return readRandom(opened, nextKey, inFlight, { calls: Math.ceil(reads / inFlight) })
+  }
+  return { run, close: () => opened.store.close() }
+}
+
+type OpenOptions = LibraryOptions & { readonly memoryBytes?: number; readonly isSynced?: boolean }
+
+async function openEmpty(options: OpenOptions): Promise<Opened> {
+  const { directory, keys, valueBytes, memoryBytes = 2 ** 30, isSynced } = options
+  const dir = mkdtempSync(join(directory, 'sunwise-'))
+  const store = await open({ dir, shards: 1, memoryBytes, durability: isSynced ? 'sync' : 'os' })
+  return { store, data: new Dataset(keys, valueBytes), dir }
+}
+
+async function openLoaded(options: OpenOptions): Promise<Opened> {
+  const opened = await openEmpty(options)
+  for (const indexes of opened.data.batches(1000)) await putAll(opened.store, opened.data, indexes)
+  return opened
+}
+
+async function putAll(store: LocalStore, data: Dataset, indexes: readonly number[]): Promise<void> {
+  const puts = indexes.map((index): BatchOperation => ({ op: 'put', key: keyBuffer(index), value: data.value(index) }))
+  for (const { error } of await store.batch(puts)) if (error !== undefined) throw error
+}
+
+/** Does what `db_bench fillrandom` does: N puts to random keys out of N. */
+function fillRandom({ store, data }: Opened, inFlight: number): Promise<Throughput> {
+  const random = new SeededRandom('fill')
+  const write = (call: number): Promise<unknown> => store.put(keyBuffer(random.below(data.count)), data.value(call))
+  return closedLoop({ calls: data.count }, inFlight, write)
+}
+
+async function openCompacted(options: TableOptions): Promise<Opened> {
+  const opened = await openEmpty(options)
+  await fillRandom(opened, 64)
+  const deadlineMs = performance.now() + compactionTimeoutMs
+  while (performance.now() < deadlineMs) {
+    const before = bytesWritten()
+    await delay(idleMs)
+    if (bytesWritten() - before < idleBytes) return opened
+  }
+  throw new Error(`Compaction did not finish within ${compactionTimeoutMs / 1000} s`)
+}
+
+/**
+ * Reads random keys in groups. `readInto` returns a promise only when the disk is slow, and each
+ * group waits for its promises.
+ */
+async function readRandom(
+  { store, data }: Opened,
+  nextKey: () => Buffer,
+  groupSize: number,
+  until: Parameters<typeof closedLoop>[0],
+): Promise<Measurement> {
+  const value = new Uint8Array(data.valueBytes)
+  let found = 0
+  const count = (length: number): void => {
+    if (length === -1) return
+    data.checkLength(length)
+    found++
+  }
+  const { calls, perSecond } = await closedLoop(until, 1, () => {
+    const pending: Promise<void>[] = []
+    for (let read = 0; read < groupSize; read++) {
+      const length = store.readInto(nextKey(), value)
+      if (typeof length === 'number') count(length)
+      else pending.push(length.then(count))
+    }
+    return Promise.all(pending)
+  })
+  const share = found / (calls * groupSize)
+  if (Math.abs(share - shareWritten) > 0.08) {
+    throw new Error(`Sunwise found ${Math.round(100 * share)} % of the keys, but the fill wrote 63 %`)
+  }
+  return { value: perSecond * groupSize }
+}

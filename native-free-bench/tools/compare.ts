@@ -1,0 +1,68 @@
+/**
+ * Compares Sunwise in this checkout with Sunwise in another one, in alternating rounds.
+ *
+ *     node native-free-bench/tools/compare.ts OTHER_CHECKOUT CASE ...
+ *
+ * Run `npm ci` in the other checkout first. Two processes with the same code can differ by 10 % for
+ * as long as they run, so the rounds are spread over several starts.
+ */
+import { resolve } from 'node:path'
+import { Command } from 'commander'
+import type { Case, Measurement } from '../harness/case.ts'
+import { addCases, positiveInteger, settingsOf } from '../harness/command-line.ts'
+import { withDataDirectory } from '../harness/data-directory.ts'
+import { closeAll, startAll } from '../harness/run-case.ts'
+import { median, spread } from '../harness/statistics.ts'
+import { numberText } from '../report/tables.ts'
+import { serverCpu } from '../systems/server-under-load.ts'
+
+/** One round of the other checkout, and one of this checkout. */
+type Pair = [other: Measurement, own: Measurement]
+
+const warmUpRounds = 3
+const roundsPerStart = 5
+
+async function measure(other: Case, own: Case, directory: string): Promise<Pair[]> {
+  const systems = await startAll([other.sunwise, own.sunwise], settingsOf(directory, false))
+  const pairs: Pair[] = []
+  try {
+    for (let round = own.startsEmpty ? 0 : -warmUpRounds; round < roundsPerStart; round++) {
+      const pair: Measurement[] = []
+      for (const side of round % 2 === 0 ? [0, 1] : [1, 0]) pair[side] = await systems[side]!.run()
+      if (round >= 0) pairs.push(pair as Pair)
+    }
+  } finally {
+    await closeAll(systems)
+  }
+  return pairs
+}
+
+function changeText(pairs: readonly Pair[], unit: string, figureOf: (measurement: Measurement) => number): string {
+  const ratios = pairs.map(([other, own]) => figureOf(own) / figureOf(other))
+  const [from, to] = [0, 1].map((side) => numberText(median(pairs.map((pair) => figureOf(pair[side]!)))))
+  return `${from} -> ${to} ${unit}, ${median(ratios).toFixed(2)}x (spread ${Math.round(100 * spread(ratios))} %)`
+}
+
+async function main(checkout: string, cases: readonly Case[], { starts }: { starts: number }): Promise<void> {
+  const { allCases } = (await import(resolve(checkout, 'native-free-bench/cases/index.ts'))) as { allCases: Case[] }
+  for (const own of cases) {
+    const other = allCases.find(({ name }) => name === own.name)
+    if (other === undefined) throw new Error(`${checkout} has no case ${own.name}`)
+    const pairs: Pair[] = []
+    for (let start = 1; start <= starts; start++) {
+      console.error(`${own.name}: start ${start} of ${starts}`)
+      pairs.push(...(await withDataDirectory((directory) => measure(other, own, directory))))
+    }
+    console.log(`${own.name}: ${changeText(pairs, own.unit, ({ value }) => value)}`)
+    if (pairs[0]!.every(({ metrics }) => metrics?.[serverCpu] !== undefined)) {
+      console.log(`${own.name}: ${changeText(pairs, serverCpu, ({ metrics }) => metrics![serverCpu]!)}`)
+    }
+  }
+}
+
+await new Command()
+  .argument('<checkout>', 'directory of the other checkout')
+  .argument('<cases...>', 'names of cases, as in npm run bench -- --help', addCases)
+  .option('--starts <count>', `starts of the processes, with ${roundsPerStart} rounds each`, positiveInteger, 3)
+  .action(main)
+  .parseAsync()

@@ -1,0 +1,84 @@
+/** The figures that the benchmarks report are the figures that they measured. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { Baseline, Case, Start, Unit } from '../../native-free-bench/harness/case.ts'
+import { type CaseResult, runCase } from '../../native-free-bench/harness/run-case.ts'
+import { withNewResults } from '../../native-free-bench/report/published.ts'
+import { resultsTable, summaryTable } from '../../native-free-bench/report/tables.ts'
+import { measurementOf } from '../../native-free-bench/systems/rocksdb.ts'
+
+/** Returns a system that measures `values` one after another, and logs its calls. */
+function fakeSystem(name: string, values: number[], log: string[] = []): Start {
+  return async () => ({
+    run: () => {
+      log.push(name)
+      const value = values.shift()!
+      return { value, metrics: { double: 2 * value } }
+    },
+    close: () => void log.push(`close ${name}`),
+  })
+}
+
+const baseline = (usage: string, start: Start): Baseline => ({ name: 'other', usage, target: 2, start })
+
+function run(unit: Unit, rounds: number, sunwise: Start, ...baselines: Baseline[]): Promise<CaseResult> {
+  const fake: Case = { name: 'memory-get', title: 'Work', setup: '', unit, estimatedSeconds: 1, sunwise, baselines }
+  return runCase(fake, { directory: '', roundMs: 1, isSmoke: true }, rounds, () => {})
+}
+
+test('runCase() alternates the systems, and reports the medians of the rounds after the warm-up', async () => {
+  const log: string[] = []
+  const [sunwise, other] = [fakeSystem('a', [1, 300, 100, 200], log), fakeSystem('b', [1, 100, 100, 100], log)]
+  const result = await run('op/s', 3, sunwise, baseline('', other))
+  assert.deepEqual(log, [...'abababab', 'close a', 'close b'])
+  assert.deepEqual(result.sunwise, { value: 200, metrics: { double: 400 } })
+  assert.equal(result.baselines[0]?.spread, 0.5, 'the ratios 1, 2 and 3 have the quartiles 1.5 and 2.5')
+})
+
+test('runCase() fails and closes all systems if one does not start or measures nonsense', async () => {
+  const log: string[] = []
+  const broken = baseline('', () => Promise.reject(new Error('It broke')))
+  await assert.rejects(run('op/s', 1, fakeSystem('a', [1, 1], log), broken), /It broke/)
+  assert.deepEqual(log.splice(0), ['close a'])
+  const nonsense = baseline('', fakeSystem('b', [1, Number.NaN], log))
+  await assert.rejects(run('op/s', 1, fakeSystem('a', [1, 1], log), nonsense), /other measured NaN/)
+  assert.deepEqual(log.slice(-2), ['close a', 'close b'])
+})
+
+test("Ratios follow the direction of the unit, and the README shows a case's strongest baseline", async () => {
+  const measure = (unit: Unit): Promise<CaseResult> =>
+    run(
+      unit,
+      1,
+      fakeSystem('a', [1, 100.4]),
+      baseline('low', fakeSystem('b', [1, 50])),
+      baseline('high', fakeSystem('c', [1, 400])),
+    )
+  const [rates, times] = [await measure('op/s'), await measure('ns/op')]
+  assert.match(summaryTable([rates]), /\| 100 op\/s \| other: 400 op\/s \| 0\.25x \|$/)
+  assert.match(summaryTable([times]), /\| 100 ns\/op \| other: 50 ns\/op \| 0\.5x \|$/)
+  assert.match(resultsTable([rates]), /\| 2x \| 2x \| 0 % \|\n.*\| 0\.25x \| 2x, missed \| 0 % \|$/)
+})
+
+test('Publishing keeps the results of other cases, and of cases with a missing baseline', () => {
+  const sunwise = { value: 1, metrics: {} }
+  const resultOf = (name: string, environment: string, isMissing = false) => ({
+    ...{ name, environment, title: '', setup: '', unit: 'op/s' as const, sunwise },
+    baselines: [{ name: 'other', usage: '', ...(isMissing ? {} : { medians: sunwise }) }],
+  })
+  const published = ['memory-get', 'table-get', 'http-get', 'removed'].map((name) => resultOf(name, 'old'))
+  const merged = withNewResults(published, [resultOf('http-get', 'new'), resultOf('table-get', 'new', true)])
+  assert.deepEqual(
+    merged.map(({ name, environment }) => `${name} ${environment}`),
+    ['memory-get old', 'table-get old', 'http-get new'],
+  )
+})
+
+test("measurementOf() reads the rate of one benchmark from db_bench's output", () => {
+  const output = [
+    'fillrandom   :      22.128 micros/op 45190 ops/sec 1.416 seconds 64000 operations;',
+    'readrandom   :       3.547 micros/op 273811 ops/sec 1.030 seconds 281999 operations;',
+  ].join('\n')
+  assert.equal(measurementOf(output, 'readrandom').value, 273_811)
+  assert.throws(() => measurementOf('Segmentation fault', 'fillrandom'), /no ops\/sec/)
+})

@@ -1,0 +1,34 @@
+/** Runs the benchmark suite as its users do, with tiny sizes. */
+import assert from 'node:assert/strict'
+import { execFile } from 'node:child_process'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { promisify } from 'node:util'
+import { allCases } from '../../native-free-bench/cases/index.ts'
+import { isInstalled } from '../../native-free-bench/harness/run-case.ts'
+
+const main = join(import.meta.dirname, '..', '..', 'native-free-bench', 'main.ts')
+const bench = (args: readonly string[], env = process.env) =>
+  promisify(execFile)(process.execPath, [main, ...args], { env })
+
+test('Every benchmark case measures Sunwise and its installed baselines (slow)', { timeout: 600_000 }, async () => {
+  const { stdout, stderr } = await bench(['--all', '--smoke', '--rounds', '1'])
+  for (const [index, { name, baselines }] of allCases.entries()) {
+    assert.ok(stderr.includes(`[${index + 1}/${allCases.length}] ${name}: round 1 of 1, about `), name)
+    const section = stdout.split('\n\n').find((text) => text.includes(`[${name}]`)) ?? ''
+    assert.match(section, /^ {2}Sunwise +\d/m, name)
+    assert.equal(section.split('x as fast').length - 1, baselines.filter(isInstalled).length, name)
+  }
+})
+
+test('The benchmarks name a missing program, and run the other systems (slow)', async () => {
+  const { stdout, stderr } = await bench(['synced-put', '--smoke', '--rounds', '1'], { PATH: '' })
+  assert.match(stderr, /Skipping RocksDB: db_bench is not on the PATH/)
+  assert.match(stdout, /RocksDB .* not installed/)
+  assert.match(stdout, /lmdb .*x as fast/)
+})
+
+test('The benchmarks refuse an unknown case, and do not publish a smoke run (slow)', async () => {
+  await assert.rejects(bench(['no-such-case']), /There is no such case/)
+  await assert.rejects(bench(['--smoke', '--publish']), /'--publish' cannot be used with option '--smoke'/)
+})
