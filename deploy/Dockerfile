@@ -18,7 +18,8 @@ COPY tsconfig.json tsconfig.build.json ./
 COPY deploy/build.ts deploy/
 COPY src src/
 RUN node deploy/build.ts
-RUN npm ci --omit=dev --ignore-scripts
+# Without --legacy-peer-deps, npm would keep TypeScript as an optional peer of valibot.
+RUN npm ci --omit=dev --ignore-scripts --legacy-peer-deps
 
 FROM node:${NODE_VERSION}-slim
 WORKDIR /app

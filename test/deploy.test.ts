@@ -175,7 +175,7 @@ test('Deploy: the Dockerfile copies existing files, uses the tested Node, and ru
   assert.deepEqual([...copied].sort(), admitted.sort(), 'The Dockerfile copies exactly what .dockerignore admits')
   for (const [, script] of dockerfile.matchAll(/^RUN node (\S+)$/gm))
     assert.ok(copied.has(script!), `${script} is copied`)
-  assert.ok(steps.includes('RUN npm ci --omit=dev --ignore-scripts'))
+  assert.ok(steps.includes('RUN npm ci --omit=dev --ignore-scripts --legacy-peer-deps'))
 
   const last = steps.slice(steps.lastIndexOf(bases[1]!))
   const user = /^USER (\d+):(\d+)$/.exec(last.find((step) => step.startsWith('USER '))!)!
