@@ -80,8 +80,8 @@
  *
  *      0 u8 kind   1 u8 outcome   2 u16 error (0: none)   4 u32 requestId   8 u16 siblings
  *     10 u8 durable   11 u8 present   12 u16 vectorCount   16 u32 x 2 digest (low, high)
- *     24 u32 x 2 expiresAtMs; with STORE_FULL u32 MiB of memory that the node needs
- *     32 vectorCount x { u32 actorLow, u32 actorHigh, u32 counterLow, u32 counterHigh | dotBit }
+ *     24 u32 x 2 expiresAtMs   32 u32 MiB of memory that the node needs (0 unless STORE_FULL)
+ *     36 vectorCount x { u32 actorLow, u32 actorHigh, u32 counterLow, u32 counterHigh | dotBit }
  *
  * Reply to a merge, hint, track, drop or compare command, and to a write with
  * CommandFlag.replicated. The set is empty, the answer of a compare command, or the version set
@@ -194,7 +194,7 @@ export const ResyncStep = { none: 0, end: 1, salvage: 2, discard: 3 } as const
 
 export const writeCommandBytes = 52
 export const listCommandBytes = 32
-export const writeReplyBytes = 32
+export const writeReplyBytes = 36
 export const recordsReplyBytes = 16
 export const setReplyBytes = 16
 export const trackCommandBytes = 12

@@ -11,16 +11,8 @@ import { RecordFlag, recordBytesAt, simpleActor, simpleCounter, simpleExpiry } f
 import type { Store } from '../storage/store.ts'
 import type { TableFinder } from '../storage/tables/table-finder.ts'
 import { encodeSet, siblingIndexOf } from '../versions/set-codec.ts'
-import {
-  type ActorIndex,
-  counterOf,
-  digest,
-  liveVersions,
-  type ShownSet,
-  shownToWriter,
-  type VectorEntry,
-} from '../versions/version-set.ts'
-import { dotBit, FrameKind, highHalf, setReplyBytes, vectorEntryBytes } from './command.ts'
+import { type ActorIndex, counterOf, digest, liveVersions, type ShownSet, shownToWriter, type VectorEntry } from '../versions/version-set.ts'
+import { dotBit, FrameKind, highHalf, setReplyBytes, vectorEntryBytes, writeReplyBytes } from './command.ts'
 
 /** Destination of a shard's replies: ring buffers in the host, arrays in the simulator. */
 export type Replies = {
@@ -227,7 +219,7 @@ export class ShardReplies {
     const shown: ShownSet =
       errorNumber === 0 ? shownToWriter(set, { actor, counter: counterOf(set.vector, actor) }) : set
     const count = shown.vector.length + (shown.dot === undefined ? 0 : 1)
-    const target = this.#replies.beginReply(thread, 32 + count * vectorEntryBytes)
+    const target = this.#replies.beginReply(thread, writeReplyBytes + count * vectorEntryBytes)
     if (target === undefined) return
     const word = target.start >>> 2
     const { i32 } = target
@@ -239,11 +231,16 @@ export class ShardReplies {
     i32[word + 3] = count
     i32[word + 4] = present.low
     i32[word + 5] = present.high
-    i32[word + 6] = errorNumber === storeFullNumber ? this.#store.budget.memoryMiBWanted : expiresAtMs
+    i32[word + 6] = expiresAtMs
     i32[word + 7] = highHalf(expiresAtMs)
-    for (const [index, entry] of shown.vector.entries()) this.#putEntry(i32, word + 8 + index * 4, entry, 0)
-    if (shown.dot !== undefined) this.#putEntry(i32, word + 4 + count * 4, shown.dot, dotBit)
+    i32[word + 8] = this.#memoryMiBFor(errorNumber)
+    for (const [index, entry] of shown.vector.entries()) this.#putEntry(i32, word + 9 + index * 4, entry, 0)
+    if (shown.dot !== undefined) this.#putEntry(i32, word + 5 + count * 4, shown.dot, dotBit)
     this.#replies.commitReply(thread)
+  }
+
+  #memoryMiBFor(errorNumber: number): number {
+    return errorNumber === storeFullNumber ? this.#store.budget.memoryMiBWanted : 0
   }
 
   #putEntry(i32: Int32Array, at: number, { actor, counter }: VectorEntry, flag: number): void {
@@ -281,7 +278,7 @@ export class ShardReplies {
     const actor = simpleActor(u8, at)
     const counter = simpleCounter(u8, source, at)
     const expiresAtMs = simpleExpiry(u8, source, at)
-    const target = this.#replies.beginReply(thread, 32 + vectorEntryBytes)
+    const target = this.#replies.beginReply(thread, writeReplyBytes + vectorEntryBytes)
     if (target === undefined) return
     const word = target.start >>> 2
     const { i32 } = target
@@ -293,10 +290,11 @@ export class ShardReplies {
     i32[word + 5] = 0
     i32[word + 6] = expiresAtMs
     i32[word + 7] = highHalf(expiresAtMs)
-    i32[word + 8] = this.#store.actors.lowOf(actor)
-    i32[word + 9] = this.#store.actors.highOf(actor)
-    i32[word + 10] = counter
-    i32[word + 11] = highHalf(counter)
+    i32[word + 8] = this.#memoryMiBFor(errorNumber)
+    i32[word + 9] = this.#store.actors.lowOf(actor)
+    i32[word + 10] = this.#store.actors.highOf(actor)
+    i32[word + 11] = counter
+    i32[word + 12] = highHalf(counter)
     this.#replies.commitReply(thread)
   }
 

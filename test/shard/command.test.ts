@@ -71,7 +71,7 @@ test('Command: frame kinds, flags and header sizes have fixed values', () => {
   })
   assert.deepEqual(
     [writeCommandBytes, listCommandBytes, writeReplyBytes, recordsReplyBytes, vectorEntryBytes],
-    [52, 32, 32, 16, 16],
+    [52, 32, 36, 16, 16],
   )
 })
 
@@ -232,12 +232,12 @@ test('Command: replies of a shard have a fixed encoding', () => {
     replies,
     [
       // kind, outcome, error | request | siblings, durable, present | vector | digest | expiry
-      // | dot
-      `81 00 0000 ${id(0)} 0100 01 01 01000000 00000000 00000000 00000000 00000000 ${dot('01000000')}`,
-      `81 00 0000 ${id(1)} 0100 01 01 01000000 00000000 00000000 ${expiresAt} ${dot('02000000')}`,
-      `81 00 ${failed} ${id(2)} 0100 01 01 01000000 00000000 00000000 ${expiresAt} ${dot('02000000')}`,
-      `81 00 0000 ${id(3)} 0000 01 01 01000000 ${digestOfTombstone} 00000000 00000000 ${dot('03000000')}`,
-      `81 00 0000 ${id(4)} 0000 01 00 00000000 00000000 00000000 00000000 00000000`,
+      // | memory needed | dot
+      `81 00 0000 ${id(0)} 0100 01 01 01000000 00000000 00000000 00000000 00000000 00000000 ${dot('01000000')}`,
+      `81 00 0000 ${id(1)} 0100 01 01 01000000 00000000 00000000 ${expiresAt} 00000000 ${dot('02000000')}`,
+      `81 00 ${failed} ${id(2)} 0100 01 01 01000000 00000000 00000000 ${expiresAt} 00000000 ${dot('02000000')}`,
+      `81 00 0000 ${id(3)} 0000 01 01 01000000 ${digestOfTombstone} 00000000 00000000 00000000 ${dot('03000000')}`,
+      `81 00 0000 ${id(4)} 0000 01 00 00000000 00000000 00000000 00000000 00000000 00000000`,
       // kind, outcome, error | request | bytes of records | where a list goes on
       `82 00 0000 ${id(5)} 00000000 00000000`,
     ].map((hex) => ({ thread: 3, hex: hex.replaceAll(' ', '') })),

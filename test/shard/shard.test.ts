@@ -1,9 +1,12 @@
 /** How a shard applies commands: grouping, order, visibility, preconditions, limits and replies. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { errorNumberOf } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { Limits, versionSetBytesMax } from '../../src/config.ts'
 import type { ReadAnswer, WriteAnswer, WriteOptions } from '../../src/replication/requests.ts'
+import { ShardReplies } from '../../src/shard/shard-replies.ts'
+import { MemoryBudget } from '../../src/storage/space/memory-budget.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
@@ -294,4 +297,17 @@ test('Shard: a write whose reply is lost times out with outcome unknown, but is 
   rig.tick()
   assert.equal(codeOf(lost), 'TIMEOUT unknown')
   assert.deepEqual(textsOf(rig.get(key)), ['value'], 'The write was applied')
+})
+
+test('Shard: a reply with STORE_FULL advises a memory size, whatever the expiry of the key', (t) => {
+  const { rig } = openRig()
+  t.mock.getter(MemoryBudget.prototype, 'memoryMiBWanted', () => 70_000)
+  const { toWrite } = ShardReplies.prototype
+  t.mock.method(ShardReplies.prototype, 'toWrite', function (this: ShardReplies, ...args: Parameters<typeof toWrite>) {
+    args[2] = errorNumberOf.get('STORE_FULL')!
+    toWrite.apply(this, args)
+  })
+  const [lasting, expiring] = [{}, { ttlMs: 60_000 }].map((options) => rig.put(key, bytesOf('v'), options).error!)
+  assert.match(lasting!.message, /start with --memory 70000mb$/)
+  assert.equal(expiring!.message, lasting!.message)
 })

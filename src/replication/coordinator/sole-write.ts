@@ -40,7 +40,7 @@ export class SoleWrite implements SummaryReader {
     // The current ETag, but no context: the client has not seen the values that it would cover.
     const { etag } = answer
     const extra = etag === undefined ? {} : { extra: { etag } }
-    const memoryMiB = code === 'STORE_FULL' ? i32[(start >>> 2) + 6]! : 0
+    const memoryMiB = i32[(start >>> 2) + 8]!
     const advice = memoryMiB > 0 ? `: delete data, or start with --memory ${memoryMiB}mb` : ''
     this.done(new SunwiseError(code, `${messageOf(code)}${advice}`, { outcome, ...extra }), undefined)
   }

@@ -1,11 +1,11 @@
 /**
  * Messages about keys between the coordinators and replicas of different nodes. One message is one
  * operation. The transport packs many into a frame, and adds checksum, cluster and sender.
- * Little-endian, version 3:
+ * Little-endian, version 4:
  *
  *   0 u8 version   1 u8 type   2 u8 purpose: 0 client, 1 handoff, 2 repair   3 u8 0
  *   4 u32 requestId   8 u32 epoch   12 u32 minEpoch   16 u32 timeoutMs
- *   (purpose, minEpoch and timeoutMs are 0 in answers, but see type 6)
+ *   (purpose, minEpoch and timeoutMs are 0 in answers)
  *
  * 1 write     merge this version set, or keep it as a hint for another replica
  *   20 u32 bucketId   24 u8 flags: 1 last write wins, 2 hint   25 u8 durability   26 u16 0
@@ -15,26 +15,22 @@
  *      | (2) u8 count, count x { u32 actorLow, u32 actorHigh, u32 counterLow, u16 counterHigh }:
  *        return which of these writes the replica has seen
  * 3 writeReply
- *   20 failure | u8 durable | u16 credit
- *      credit, in the answer to a hint: limit of hints in flight to this replica from now on
- *      in any other answer: 0, or 0xffff if the key has other live values here, which the write
- *      did not replace
+ *   20 failure | u8 flags: 1 durable, 2 the key has other live values here | u16 credit
+ *      credit: limit of hints in flight to this replica from now on; 0 unless the write was a hint
  * 4 readReply
  *   20 failure | u32 bootId | u8 flags: 1 the set, 2 durable, 4 dots | u32 digestLow
  *      | u32 digestHigh | (1) set | (4) u16 bits (seen-dots.ts)
  * 5 forward   coordinate this write
- *   20 u32 bucketId   24 u8 operation: 1 put, 2 delete; plus 4 if expiresAtMs follows
- *   25 u8 flags: 1 context, 2 ifMatch any, 4 ifMatch, 8 ifNoneMatch, 16 ttl, 32 durability,
- *      64 sloppy, 128 not sloppy
- *   26 u8 levels: w in the low four bits, r in the high ones
- *   27 u8 durability   28 key | value | content type | (1) context
+ *   20 u32 bucketId   24 u8 operation: 1 put, 2 delete   25 u8 durability
+ *   26 u16 flags: 1 context, 2 ifMatch any, 4 ifMatch, 8 ifNoneMatch, 16 ttl, 32 durability,
+ *      64 sloppy, 128 not sloppy, 256 time of expiry
+ *   28 u8 level w   29 u8 level r   30 key | value | content type | (1) context
  *      | (4) u8 count, count x { u32 low, u32 high } | (16) u64 ttlMs, 0: none
- *      | u64 expiresAtMs
+ *      | (256) u64 expiresAtMs
  * 6 forwardReply
- *   12 u32 index of the written version among its siblings (set-codec.ts: siblingIndexOf)
- *      0: it has no siblings
  *   20 failure | u8 flags: 1 set, 2 sloppy, 4 durable | u16 repaired | u16 replicas
- *      | u8 acks, each { u8 flags: 1 fallback, 2 durable; node } | (1) set
+ *      | u16 siblingIndex | u8 acks, each { u8 flags: 1 fallback, 2 durable; node } | (1) set
+ *      siblingIndex: position of the written version in the set (set-codec.ts), 0 without siblings
  *
  * 7 compare   return part of a partition's hash tree
  *   20 u16 partition   22 u8 wants: 1 dot set, 2 children, 4 keys of leaves   23 u8 0
@@ -58,9 +54,9 @@
  * be gone.
  *
  * A failure is { u8 codeBytes (0: no failure), code of the error table, u8 outcome, u8 needed (0:
- * not caused by missing replicas), u8 acks, u8 replicas }. If bit 7 of `replicas` is set, the
- * replicas without capacity follow: u8 count, each { node, code }. Messages carry codes as text,
- * because error numbers may change between releases.
+ * not caused by missing replicas), u8 acks, u8 replicas, u8 count, count x { node, code } }. The
+ * list names the replicas without capacity. Messages carry codes as text, because error numbers may
+ * change between releases.
  *
  * Key, set, value, context, target, node, prefix, after, end, entries, content type, numbers,
  * dot set, stable, attested (versions/stability.ts) and answer are each a u32 length and the bytes.
@@ -79,7 +75,7 @@ import type { Digest } from '../../versions/version-set.ts'
 import { levelNumber, levelOfNumber, type ReplicaRefusal } from '../quorum.ts'
 import type { QuorumLevel, ReceiptNode } from '../requests.ts'
 
-export const peerMessageVersion = 3
+export const peerMessageVersion = 4
 
 /** Why a node sends a request: for a client, to hand over a hint, or to repair a replica. */
 export type Purpose = 'client' | 'handoff' | 'repair'
@@ -143,7 +139,7 @@ export type WriteReplyMessage = Head & {
    * The key has other live values at the sender, which the write did not replace. Never set for
    * hints.
    */
-  readonly hasOthers?: boolean
+  readonly hasOthers: boolean
 }
 export type ReadReplyMessage = Head & {
   readonly type: 'readReply'
@@ -277,12 +273,9 @@ const ForwardFlag = {
   durability: 32,
   sloppy: 64,
   strict: 128,
+  expiry: 256,
 } as const
-/** Added to the operation of a forward, because all bits of the flags are in use. */
-const expiryBit = 4
 const nameBytesMax = 256
-/** Sent instead of the credit: see `hasOthers`. */
-const othersMark = 0xffff
 /** Maximum number of tree nodes or leaves in one message. */
 export const comparedNodesMax = 64
 const nothing = new Uint8Array(0)
@@ -307,7 +300,7 @@ export function failedReply({ type, requestId }: RequestMessage, epoch: number, 
   const head = { requestId, epoch, minEpoch: 0, timeoutMs: 0, failure, isDurable: false }
   switch (type) {
     case 'write':
-      return { ...head, type: 'writeReply', credit: 0 }
+      return { ...head, type: 'writeReply', credit: 0, hasOthers: false }
     case 'read':
       return { ...head, type: 'readReply', bootId: 0, digest: { low: 0, high: 0 }, set: undefined }
     case 'forward':
@@ -362,7 +355,7 @@ export function encodeNumbered(
   writer.u8(0)
   writer.u32(requestId)
   writer.u32(message.epoch)
-  writer.u32(message.type === 'forwardReply' ? message.siblingIndex : message.minEpoch)
+  writer.u32(message.minEpoch)
   writer.u32(message.timeoutMs)
   switch (message.type) {
     case 'write':
@@ -384,8 +377,8 @@ export function encodeNumbered(
       break
     case 'writeReply':
       writeFailure(writer, message.failure)
-      writer.u8(message.isDurable ? 1 : 0)
-      writer.u16(message.hasOthers === true && message.credit === 0 ? othersMark : message.credit)
+      writer.u8((message.isDurable ? 1 : 0) | (message.hasOthers ? 2 : 0))
+      writer.u16(message.credit)
       break
     case 'readReply':
       writeFailure(writer, message.failure)
@@ -439,6 +432,7 @@ export function encodeNumbered(
       writer.u8((message.set === undefined ? 0 : 1) | (message.sloppy ? 2 : 0) | (message.isDurable ? 4 : 0))
       writer.u16(message.repaired)
       writer.u16(message.replicas)
+      writer.u16(message.siblingIndex)
       writer.u8(message.acks.length)
       for (const ack of message.acks) {
         writer.u8((ack.isFallback ? 1 : 0) | (ack.isDurable ? 2 : 0))
@@ -515,12 +509,12 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
     }
     case PeerMessageType.writeReply: {
       const failure = readFailure(reader)
-      const durable = reader.u8()
-      if (failure === null || durable > 1) return undefined
-      const isDurable = durable === 1
+      const flags = reader.u8()
+      if (failure === null || flags > 3) return undefined
+      const isDurable = (flags & 1) !== 0
+      const hasOthers = (flags & 2) !== 0
       const credit = reader.u16()
-      const reply = { requestId, epoch, minEpoch, timeoutMs, type: 'writeReply', failure, isDurable, credit } as const
-      return credit === othersMark ? { ...reply, credit: 0, hasOthers: true } : reply
+      return { requestId, epoch, minEpoch, timeoutMs, type: 'writeReply', failure, isDurable, hasOthers, credit }
     }
     case PeerMessageType.readReply: {
       const failure = readFailure(reader)
@@ -607,6 +601,7 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
       if (failure === null || flags > 7) return undefined
       const repaired = reader.u16()
       const replicas = reader.u16()
+      const siblingIndex = reader.u16()
       const count = reader.u8()
       const acks: ReceiptNode[] = []
       for (let index = 0; index < count && !reader.failed; index++) {
@@ -619,10 +614,10 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
       return {
         requestId,
         epoch,
-        minEpoch: 0,
+        minEpoch,
         timeoutMs,
         type: 'forwardReply',
-        siblingIndex: minEpoch,
+        siblingIndex,
         failure,
         set,
         sloppy: (flags & 2) !== 0,
@@ -668,8 +663,9 @@ function readDots(reader: ByteReader): readonly ContextEntry[] | undefined {
 function writeForward(writer: ByteWriter, message: Omit<ForwardMessage, 'requestId'>): void {
   const { operation, context, ifMatch, ifNoneMatch, ttlMs, expiresAtMs, durability, sloppy } = message
   writer.u32(message.bucketId)
-  writer.u8((operations.indexOf(operation) + 1) | (expiresAtMs === undefined ? 0 : expiryBit))
-  writer.u8(
+  writer.u8(operations.indexOf(operation) + 1)
+  writer.u8(durability === undefined ? 0 : DurabilityNumber[durability])
+  writer.u16(
     (context === undefined ? 0 : ForwardFlag.context) |
       (ifMatch === '*' ? ForwardFlag.ifMatchAny : 0) |
       (ifMatch !== undefined && ifMatch !== '*' ? ForwardFlag.ifMatch : 0) |
@@ -677,10 +673,11 @@ function writeForward(writer: ByteWriter, message: Omit<ForwardMessage, 'request
       (ttlMs === undefined ? 0 : ForwardFlag.ttl) |
       (durability === undefined ? 0 : ForwardFlag.durability) |
       (sloppy === true ? ForwardFlag.sloppy : 0) |
-      (sloppy === false ? ForwardFlag.strict : 0),
+      (sloppy === false ? ForwardFlag.strict : 0) |
+      (expiresAtMs === undefined ? 0 : ForwardFlag.expiry),
   )
-  writer.u8(levelNumber(message.level) | (levelNumber(message.r) << 4))
-  writer.u8(durability === undefined ? 0 : DurabilityNumber[durability])
+  writer.u8(levelNumber(message.level))
+  writer.u8(levelNumber(message.r))
   writer.bytes(message.key)
   writer.bytes(message.value)
   writer.text(message.contentType)
@@ -704,12 +701,12 @@ function isLevelCode(code: number): boolean {
 
 function readForward(reader: ByteReader, head: Head): ForwardMessage | undefined {
   const bucketId = reader.u32()
-  const operationCode = reader.u8()
-  const operation = operations[(operationCode & ~expiryBit) - 1]
-  const flags = reader.u8()
-  const levels = reader.u8()
-  const [levelCode, readCode] = [levels & 15, levels >>> 4]
+  const operation = operations[reader.u8() - 1]
   const durabilityCode = reader.u8()
+  const flags = reader.u16()
+  const levelCode = reader.u8()
+  const readCode = reader.u8()
+  if (flags >= 2 * ForwardFlag.expiry) return undefined
   if (operation === undefined || !isLevelCode(levelCode) || !isLevelCode(readCode)) return undefined
   const durability = (flags & ForwardFlag.durability) !== 0 ? durabilityOf(durabilityCode) : undefined
   if ((flags & ForwardFlag.durability) !== 0 ? durability === undefined : durabilityCode !== 0) return undefined
@@ -744,15 +741,13 @@ function readForward(reader: ByteReader, head: Head): ForwardMessage | undefined
     ifMatch,
     ifNoneMatch: (flags & ForwardFlag.ifNoneMatch) !== 0,
     ttlMs: ttl === 0 ? Number.POSITIVE_INFINITY : ttl,
-    ...((operationCode & expiryBit) === 0 ? {} : { expiresAtMs: reader.u64() }),
+    ...((flags & ForwardFlag.expiry) === 0 ? {} : { expiresAtMs: reader.u64() }),
     durability,
     sloppy: (flags & ForwardFlag.sloppy) !== 0 ? true : (flags & ForwardFlag.strict) !== 0 ? false : undefined,
     level: levelOfNumber(levelCode),
     ...(readCode === 0 ? {} : { r: levelOfNumber(readCode) }),
   }
 }
-
-const hasRefusalsBit = 0x80
 
 function writeFailure(writer: ByteWriter, failure: PeerFailure | undefined): void {
   const code = failure?.code ?? ''
@@ -763,9 +758,8 @@ function writeFailure(writer: ByteWriter, failure: PeerFailure | undefined): voi
   writer.u8(OutcomeNumber[failure.outcome])
   writer.u8(needed)
   writer.u8(acks)
-  const refusals = failure.quorum?.refusals
-  writer.u8(replicas | (refusals === undefined ? 0 : hasRefusalsBit))
-  if (refusals === undefined) return
+  writer.u8(replicas)
+  const refusals = failure.quorum?.refusals ?? []
   writer.u8(refusals.length)
   for (const refusal of refusals) {
     writer.text(refusal.node)
@@ -785,15 +779,14 @@ function readFailure(reader: ByteReader): PeerFailure | undefined | null {
   const quorum = { needed: reader.u8(), acks: reader.u8(), replicas: reader.u8() }
   if (code === undefined || outcome > OutcomeNumber.unknown) return null
   const failure = { code: isErrorCode(code) ? code : 'INTERNAL', outcome: outcomeOf(outcome) }
-  if (quorum.needed === 0) return failure
-  if ((quorum.replicas & hasRefusalsBit) === 0) return { ...failure, quorum }
   const refusals: ReplicaRefusal[] = []
   for (let left = reader.u8(); left > 0; left--) {
     const [node, refused] = [reader.text(texts, nameBytesMax), reader.text(texts, nameBytesMax)]
     if (node === undefined || refused === undefined || !isErrorCode(refused)) return null
     refusals.push({ node, code: refused })
   }
-  return { ...failure, quorum: { ...quorum, replicas: quorum.replicas & ~hasRefusalsBit, refusals } }
+  if (quorum.needed === 0) return failure
+  return { ...failure, quorum: refusals.length === 0 ? quorum : { ...quorum, refusals } }
 }
 
 function isErrorCode(code: string): code is ErrorCode {

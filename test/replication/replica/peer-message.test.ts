@@ -29,7 +29,11 @@ const dots = fc.array(fc.record({ high: u32, low: u32, counter: fc.integer({ min
 })
 const code = fc.constantFrom(...(Object.keys(ErrorTable) as ErrorCode[]))
 const count = fc.integer({ min: 1, max: 10 })
-const quorum = fc.record({ needed: count, acks: count, replicas: count })
+const refusals = fc.array(fc.record({ node, code }), { minLength: 1, maxLength: 3 })
+const quorum = fc.record(
+  { needed: count, acks: count, replicas: count, refusals },
+  { requiredKeys: ['needed', 'acks', 'replicas'] },
+)
 const failure = fc.option(
   fc.record(
     { code, outcome: fc.constantFrom('none', 'partial', 'unknown'), quorum },
@@ -60,15 +64,8 @@ const arbitraryMessage = fc
       type: fc.constant('writeReply'),
       failure,
       isDurable: fc.boolean(),
-      credit: fc.integer({ min: 0, max: 0xfffe }),
-    }),
-    fc.record({
-      ...head,
-      type: fc.constant('writeReply'),
-      failure,
-      isDurable: fc.boolean(),
-      credit: fc.constant(0),
-      hasOthers: fc.constant(true),
+      credit: fc.nat(0xffff),
+      hasOthers: fc.boolean(),
     }),
     fc.record({
       ...head,
@@ -108,7 +105,6 @@ const arbitraryMessage = fc
     fc.record({
       ...head,
       type: fc.constant('forwardReply'),
-      minEpoch: fc.constant(0),
       siblingIndex: fc.nat(0xffff),
       failure,
       set: fc.option(bytes, { nil: undefined }),
@@ -262,6 +258,7 @@ test('decodePeerMessage() decodes unknown error codes as INTERNAL', () => {
     failure: { code: 'TIMEOUT', outcome: 'unknown' },
     isDurable: false,
     credit: 0,
+    hasOthers: false,
   })
   encoded[21] = 'X'.charCodeAt(0)
   const decoded = decodePeerMessage(encoded)
@@ -272,7 +269,7 @@ test('decodePeerMessage() decodes unknown error codes as INTERNAL', () => {
 test('encodePeerMessage() is the protocol between nodes: its bytes never change', () => {
   const hexOf = (message: PeerMessage): string => Buffer.from(encodePeerMessage(message)).toString('hex')
   const common = { requestId: 0x0102_0304, epoch: 5, minEpoch: 4, timeoutMs: 6 }
-  const start = '03TT0000 04030201 05000000 04000000 06000000'
+  const start = '04TT0000 04030201 05000000 04000000 06000000'
   const expected = (type: string, rest: string): string => (start.replace('TT', type) + rest).replaceAll(' ', '')
   assert.equal(
     hexOf({
@@ -299,7 +296,7 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
     key: Uint8Array.of(0xaa),
     wantsSet: true,
   })
-  assert.equal(ofRepair.slice(0, 8), '03020200')
+  assert.equal(ofRepair.slice(0, 8), '04020200')
   const dots = [{ high: 2, low: 1, counter: 2 ** 32 + 3 }]
   assert.equal(
     hexOf({ ...common, type: 'read', bucketId: 7, key: Uint8Array.of(0xaa), wantsSet: false, dots }),
@@ -311,17 +308,24 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
     expected('04', '00 08000000 06 01000000 02000000 0180'),
   )
   assert.equal(
-    hexOf({ ...common, type: 'writeReply', failure: { code: 'CLOSED', outcome: 'none' }, isDurable: false, credit: 3 }),
-    expected('03', '06 434c4f534544 00 000000 00 0300'),
+    hexOf({
+      ...common,
+      type: 'writeReply',
+      failure: { code: 'CLOSED', outcome: 'none' },
+      isDurable: false,
+      credit: 3,
+      hasOthers: false,
+    }),
+    expected('03', '06 434c4f534544 00 000000 00 00 0300'),
   )
   assert.equal(
     hexOf({ ...common, type: 'writeReply', failure: undefined, isDurable: true, credit: 0, hasOthers: true }),
-    expected('03', '00 01 ffff'),
+    expected('03', '00 03 0000'),
   )
   const few = { code: 'CLOSED', outcome: 'partial', quorum: { needed: 3, acks: 1, replicas: 5 } } as const
   assert.equal(
-    hexOf({ ...common, type: 'writeReply', failure: few, isDurable: false, credit: 3 }),
-    expected('03', '06 434c4f534544 01 030105 00 0300'),
+    hexOf({ ...common, type: 'writeReply', failure: few, isDurable: false, credit: 3, hasOthers: false }),
+    expected('03', '06 434c4f534544 01 030105 00 00 0300'),
   )
   assert.equal(
     hexOf({
@@ -374,21 +378,18 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
     }),
     expected('0a', '00 0200 03 01000000 aa 02000000 ccdd'),
   )
-})
-
-test('encodePeerMessage() puts the position of a forwarded write at offset 12', () => {
-  const head = {
-    requestId: 1,
-    epoch: 2,
-    minEpoch: 0,
-    timeoutMs: 0,
-    failure: undefined,
-    siblingIndex: 3,
-    set: undefined,
-  }
+  const put = { type: 'forward', operation: 'put', bucketId: 7, key: Uint8Array.of(0xaa), contentType: '' } as const
+  const unset = { context: undefined, ifMatch: undefined, ifNoneMatch: false, ttlMs: undefined, sloppy: undefined }
+  const options = { durability: 'sync', level: 'all', r: 2, expiresAtMs: 9 } as const
+  assert.equal(
+    hexOf({ ...common, ...put, ...unset, ...options, value: Uint8Array.of(0xbb) }),
+    expected('05', '07000000 01 02 2001 03 06 01000000 aa 01000000 bb 00000000 0900000000000000'),
+  )
   const receipt = { sloppy: false, isDurable: true, repaired: 0, replicas: 1, acks: [] }
-  const bytes = encodePeerMessage({ type: 'forwardReply', ...head, ...receipt })
-  assert.equal(bytes.subarray(0, 20).toHex(), '03060000 01000000 02000000 03000000 00000000'.replaceAll(' ', ''))
+  assert.equal(
+    hexOf({ ...common, ...receipt, type: 'forwardReply', failure: undefined, siblingIndex: 3, set: undefined }),
+    expected('06', '00 04 0000 0100 0300 00'),
+  )
 })
 
 test("decodePeerMessage() takes no message about a bucket that is another node's own", () => {
