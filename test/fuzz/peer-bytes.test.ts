@@ -158,7 +158,14 @@ fuzz('messages about keys of any bytes are read as they would be written, or not
   const key = Uint8Array.of(7, 8)
   const messages: readonly PeerMessage[] = [
     { ...head, type: 'read', bucketId: 1, key, wantsSet: true },
-    { ...head, type: 'writeReply', failure: { code: 'OVERLOADED', outcome: 'none' }, isDurable: true, credit: 3, hasOthers: false },
+    {
+      ...head,
+      type: 'writeReply',
+      failure: { code: 'OVERLOADED', outcome: 'none' },
+      isDurable: true,
+      credit: 3,
+      hasOthers: false,
+    },
     {
       ...head,
       type: 'readReply',

@@ -4,19 +4,19 @@
  * left over from an interrupted attempt.
  *
  *   <directory>/
- *     manifest-000001.json      format 1, below
+ *     manifest-000001.json      two lines, below
  *     logs/000001/<shard>/NNNNN.log
  *     tables/<id>.sst           shared by all manifests that list it
  *
- *   line 1   JSON: { format, createdMs, nodeId, generation, shards, segmentBytes,
- *                    rows: [[key, value in base64] ...],   catalog rows for the restored node
- *                    files: [[path, bytes, crc32] ...] }   logs and tables, relative to the backup
+ *   line 1   JSON: `format`, and the fields of `manifestShape`
  *   line 2   crc32 of line 1 without its newline, eight hexadecimal digits
  */
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { crc32 } from 'node:zlib'
+import * as v from 'valibot'
 import { SunwiseError } from '../../base/errors.ts'
+import { hex64, type Infer, problemOf, textWhere, u32, uint } from '../../base/shape.ts'
 
 const manifestFormatVersion = 2
 /** Marker file in a data directory while a backup is restored to it. */
@@ -24,18 +24,24 @@ export const restoringName = 'RESTORING'
 const namePattern = /^manifest-(\d{6,9})\.json$/
 const pathPattern = /^(?:tables\/[0-9a-f]{16}\.sst|logs\/\d{6,9}\/\d{1,5}\/\d{5,9}\.wal)$/
 
-/** A file of a backup: its path in the backup, its length, and the CRC-32 of its content. */
-export type BackupFile = readonly [path: string, bytes: number, crc: number]
+/** Relative to the backup. Files are read and written there, so it must not point outside. */
+const pathShape = textWhere((path) => pathPattern.test(path), 'it must name a log or a table of the backup')
 
-export type BackupManifest = {
-  readonly createdMs: number
-  readonly nodeId: string
-  readonly generation: number
-  readonly shards: number
-  readonly segmentBytes: number
-  readonly rows: readonly (readonly [string, string])[]
-  readonly files: readonly BackupFile[]
-}
+/** A file of a backup: its path, its length, and the CRC-32 of its content. */
+const fileShape = v.tuple([pathShape, uint, u32])
+export type BackupFile = Infer<typeof fileShape>
+
+const manifestShape = v.object({
+  createdMs: v.number(),
+  nodeId: hex64,
+  generation: uint,
+  shards: uint,
+  segmentBytes: uint,
+  /** Catalog rows for the restored node: the key, and the value in base64. */
+  rows: v.array(v.tuple([v.string(), v.string()])),
+  files: v.array(fileShape),
+})
+export type BackupManifest = Infer<typeof manifestShape>
 
 /** Returns the file name of the manifest of backup `number`. */
 export function manifestName(number: number): string {
@@ -109,9 +115,8 @@ export function decodeManifest(text: string, name: string): BackupManifest {
   if (format !== manifestFormatVersion) {
     throw corrupt(name, `it has format ${format}, and this program reads ${manifestFormatVersion}`)
   }
-  // These paths are used to read and write files, so none may point outside the backup.
-  for (const [path] of manifest.files)
-    if (!pathPattern.test(path)) throw corrupt(name, `it lists an invalid file "${path}"`)
+  const problem = problemOf(manifestShape, manifest)
+  if (problem !== undefined) throw corrupt(name, `it has an invalid field ${problem}`)
   return manifest
 }
 

@@ -148,7 +148,16 @@ test('Quorums: writes that wait for a hung replica retain only their own memory'
     for (const bytes of sent.splice(0)) {
       const { requestId } = decodePeerMessage(bytes)!
       const isSilent = index % waitingOfEach === 0 && targets[0] === 'c'
-      const answer = { requestId, epoch: 1, minEpoch: 0, timeoutMs: 0, failure: undefined, isDurable: true, credit: 0, hasOthers: false }
+      const answer = {
+        requestId,
+        epoch: 1,
+        minEpoch: 0,
+        timeoutMs: 0,
+        failure: undefined,
+        isDurable: true,
+        credit: 0,
+        hasOthers: false,
+      }
       if (!isSilent) calls.receive(targets[0]!, { ...answer, type: 'writeReply' })
       targets.shift()
     }
@@ -248,7 +257,14 @@ test('Quorums: a late, stale replica counts for a read only after it was repaire
     )
     tell('b', older, false)
     const problem = isRepaired ? undefined : ({ code: 'OVERLOADED', outcome: 'none' } as const)
-    calls.receive('c', { ...headOf('c'), type: 'writeReply', failure: problem, isDurable: true, credit: 0, hasOthers: false })
+    calls.receive('c', {
+      ...headOf('c'),
+      type: 'writeReply',
+      failure: problem,
+      isDurable: true,
+      credit: 0,
+      hasOthers: false,
+    })
     assert.deepEqual(
       receipt?.nodes?.map(({ node }) => node),
       isRepaired ? ['a', 'c'] : undefined,

@@ -169,7 +169,14 @@ class HintRig {
     const failure = code === undefined ? undefined : ({ code, outcome: 'none' } as const)
     const { requestId } = message
     const head = { requestId, epoch: 1, minEpoch: 0, timeoutMs: 0 }
-    this.calls.receive(to, { type: 'writeReply', ...head, failure, isDurable: true, credit: this.credit, hasOthers: false })
+    this.calls.receive(to, {
+      type: 'writeReply',
+      ...head,
+      failure,
+      isDurable: true,
+      credit: this.credit,
+      hasOthers: false,
+    })
     this.rig.settle()
   }
 
@@ -277,7 +284,8 @@ test('HintStore: keeps a write that arrives while an earlier hint for its key is
     timeoutMs: 0,
     failure: undefined,
     isDurable: true,
-    credit: 1, hasOthers: false,
+    credit: 1,
+    hasOthers: false,
   } as const
   node.calls.receive('n1', { ...written, requestId: message.requestId })
   node.hints.missed('n1', bucketId, bytesOf('b'))
