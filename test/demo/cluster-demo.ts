@@ -1,3 +1,12 @@
+/**
+ * Cluster demo with three real processes and a real data set. While clients read and write, one
+ * node is killed and restarted, and a fourth node joins. Then records are deleted while a node is
+ * down, which must not bring them back. Finally every record is read through every node, from one
+ * replica each. The demo prints "every record verified: N", or exits with code 1. It also fails if
+ * a node is declared dead during the join.
+ *
+ *     node test/demo/cluster-demo.ts [--records N]
+ */
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
@@ -6,6 +15,7 @@ import { type Client, connect } from '../../src/client/connect.ts'
 import { ServerProcess } from '../process/server-process.ts'
 import { forEachConcurrently, range } from '../support/concurrency.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { until } from '../support/wait.ts'
 import { loadRows, type Row } from './cities.ts'
 
 const lanes = 16
@@ -67,10 +77,13 @@ class ClusterDemo {
         await delay(3000)
         await this.#start('n2')
         this.#say('n2 is back')
+        const before = await this.#memberFailures()
         await this.#start('n4')
         this.#say('n4 joins')
         await this.#untilAtRest(4)
-        this.#say('n4 has its share')
+        const after = await this.#memberFailures()
+        if (after.dead > before.dead) throw new Error('A running node was declared dead during the join')
+        this.#say(`n4 has its share. No node was declared dead; suspicions: ${after.suspect - before.suspect}`)
       })
       await this.#kill('n3')
       await this.#withClient((client) => this.#delete(client))
@@ -123,6 +136,29 @@ class ClusterDemo {
       if (performance.now() > byMs) throw new Error('Data did not come to rest in time')
       await delay(100)
     }
+  }
+
+  /**
+   * Waits until each node sees all nodes alive. Returns how often they have seen a member become
+   * suspect or dead, in total.
+   */
+  async #memberFailures(): Promise<{ suspect: number; dead: number }> {
+    const total = { suspect: 0, dead: 0 }
+    for (const [name, { ready }] of this.#nodes) {
+      let metrics = ''
+      const read = (metric: string, state: string): number => {
+        const found = new RegExp(`^${metric}\\{state="${state}"\\} (\\d+)$`, 'm').exec(metrics)
+        if (found === null) throw new Error(`${name} does not report ${metric}`)
+        return Number(found[1])
+      }
+      await until(`${name} sees all nodes alive`, async () => {
+        metrics = await (await fetch(`${ready.http}/metrics`)).text()
+        return read('sunwise_cluster_members', 'alive') === this.#nodes.size
+      })
+      for (const state of ['suspect', 'dead'] as const)
+        total[state] += read('sunwise_cluster_member_failures_total', state)
+    }
+    return total
   }
 
   async #withClient(work: (client: Client) => Promise<void>): Promise<void> {

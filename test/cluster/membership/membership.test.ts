@@ -37,6 +37,7 @@ for (const count of [2, 3, 5, 30]) {
       for (const { nodeId, state } of sim.observations) {
         if (nodeId !== victim.nodeId) assert.equal(state, 'alive', `No other member is suspected (seed ${seed})`)
       }
+      assert.equal(sim.members[0]!.membership.failures.dead, 1, `The crash is counted once (seed ${seed})`)
       sim.restart(victim)
       assert.ok(
         sim.runUntil(() => sim.hasConverged(), 60 * seconds) !== undefined,

@@ -11,7 +11,7 @@ import { helloFrame, idOf, listening, type PeerRig, pair, rawConnection, textOf,
 
 const { probeTimeoutMs } = membershipDefaults
 
-/** Starts a proxy to a transport. A frozen connection drops all data, like one that TCP gave up on. */
+/** Starts a proxy to a transport. A frozen connection passes no data, as after a partition. */
 async function proxyTo(t: TestContext, { transport }: PeerRig) {
   const proxy = { address: '', accepted: 0, open: new Set<Socket>(), frozen: new Set<Socket>(), freezesNew: false }
   const server = createServer(async (socket) => {
