@@ -14,7 +14,7 @@ import { httpBytesMax, Limits, residentBytesMax } from '../config.ts'
 import { refuseBackups } from '../host/backup/backup-manifest.ts'
 import { accessError, checkAccess } from '../host/directory/directory-access.ts'
 import { holderOf } from '../host/directory/directory-lock.ts'
-import { directoryFormatVersion, NodeRecord } from '../host/directory/node-record.ts'
+import { NodeRecord } from '../host/directory/node-record.ts'
 import { isNodeTooOld, nodeVersionMin } from '../host/node-version.ts'
 import { machineMemoryBytes } from '../host/os/machine-memory.ts'
 import { existingParent } from '../host/os/make-directory.ts'
@@ -147,13 +147,9 @@ async function checkFormat(directory: string): Promise<Verdict> {
   const { HostCatalog } = await import('../host/os/catalog.ts')
   const catalog = await HostCatalog.open(join(directory, 'catalog'))
   try {
-    const { identity, log } = new NodeRecord(catalog)
+    const { identity, log } = NodeRecord.open(catalog, directory)
     if (identity === undefined) return { check, state: 'ok', detail: 'no server has finished its first start here' }
     const { format, nodeId } = identity
-    if (format !== directoryFormatVersion) {
-      const advice = `this release reads format ${directoryFormatVersion}; use the release that wrote it`
-      return { check, state: 'bad', detail: `format ${format}`, advice }
-    }
     return { check, state: 'ok', detail: `format ${format}, node ${nodeId}, ${log?.shards ?? 0} shards` }
   } finally {
     await catalog.close()

@@ -193,7 +193,7 @@ export class NodeHost {
       const disk = new HostDisk(lock.directory)
       if (!disk.listNow('').includes('catalog')) refuseLostCatalog(disk, config.directory, true)
       catalog = await HostCatalog.open(join(config.directory, 'catalog'))
-      const record = new NodeRecord(catalog)
+      const record = NodeRecord.open(catalog, config.directory)
       if (record.log === undefined) refuseLostCatalog(disk, config.directory, false)
       if (options.isMember !== true) refuseMember(record, config.directory)
       else if (options.salvage) refuseSalvage(record, config.directory)

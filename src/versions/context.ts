@@ -2,11 +2,11 @@
  * The causal context: an opaque token that says what a client has seen of a key, so that its next
  * write replaces exactly that. Little-endian:
  *
- *     0 u8  format version: 1, or 2 with a time, or 3 with a dot
+ *     0 u8  variant: 1 plain, 2 with a time, 3 with a dot
  *     1 u16 partition
  *     3 u16 entries of the vector
- *    (version 2: 5 u32 timeLow  9 u16 timeHigh: time of the latest write shown, in lww buckets)
- *    (version 3: 5 the dot, in the form of an entry)
+ *    (variant 2: 5 u32 timeLow  9 u16 timeHigh: time of the latest write shown, in lww buckets)
+ *    (variant 3: 5 the dot, in the form of an entry)
  *     5, 11 or 19 vector, each actor once, ascending by actor id as unsigned 64-bit numbers:
  *         0 u32 actorLow  4 u32 actorHigh  8 u32 counterLow  12 u16 counterHigh
  *    -8 u32 macLow  u32 macHigh
@@ -33,9 +33,9 @@
 import type { SipHash } from '../base/siphash.ts'
 import type { ActorTable, Vector, VectorEntry, VersionSet } from './version-set.ts'
 
-export const contextFormatVersion = 1
-const versionWithTime = 2
-const versionWithDot = 3
+const plainVariant = 1
+const timeVariant = 2
+const dotVariant = 3
 
 /** A longer token is refused unread. Equals `Limits.contextBytesMax`, which a test checks. */
 export const contextTokenBytesMax = 928
@@ -71,11 +71,11 @@ export type ContextEntry = {
  * token is forged, or belongs to another key, bucket or cluster. Clients get BAD_CONTEXT for all of
  * them.
  */
-export type ContextFault = 'length' | 'version' | 'form' | 'partition' | 'code'
+export type ContextFault = 'length' | 'variant' | 'form' | 'partition' | 'code'
 
-/** Returns the size of a token with `entryCount` actors in its vector, by format version. */
-export function contextBytes(entryCount: number, version = contextFormatVersion): number {
-  return headerBytes + extraBytes(version) + entryCount * entryBytes + macBytes
+/** Returns the size of a token with `entryCount` actors in its vector, by variant. */
+export function contextBytes(entryCount: number, variant = plainVariant): number {
+  return headerBytes + extraBytes(variant) + entryCount * entryBytes + macBytes
 }
 
 /**
@@ -98,18 +98,18 @@ export function contextVectorOf({ vector, versions }: VersionSet): Vector {
 }
 
 /** Bytes between the header and the vector. */
-function extraBytes(version: number): number {
-  return version === versionWithTime ? timeBytes : version === versionWithDot ? entryBytes : 0
+function extraBytes(variant: number): number {
+  return variant === timeVariant ? timeBytes : variant === dotVariant ? entryBytes : 0
 }
 
 /** Whether a token has a dot in addition to its vector. */
 export function contextHasDot(token: Uint8Array): boolean {
-  return token[0] === versionWithDot
+  return token[0] === dotVariant
 }
 
 /** Returns the time of the latest write that a valid token showed, or 0 if it has none. */
 export function contextTimeOf(token: Uint8Array): number {
-  return token[0] === versionWithTime ? u16At(token, 9) * 0x1_0000_0000 + u32At(token, 5) : 0
+  return token[0] === timeVariant ? u16At(token, 9) * 0x1_0000_0000 + u32At(token, 5) : 0
 }
 
 /**
@@ -134,10 +134,10 @@ export function encodeContext(
   latestMs = 0,
   dot?: VectorEntry,
 ): number {
-  const version = dot !== undefined ? versionWithDot : latestMs > 0 ? versionWithTime : contextFormatVersion
-  const bytes = contextBytes(vector.length, version)
+  const variant = dot !== undefined ? dotVariant : latestMs > 0 ? timeVariant : plainVariant
+  const bytes = contextBytes(vector.length, variant)
   if (bytes > contextTokenBytesMax || start + bytes > into.length) return 0
-  into[start] = version
+  into[start] = variant
   putU16(into, start + 1, partition)
   putU16(into, start + 3, vector.length)
   if (dot !== undefined) {
@@ -185,10 +185,10 @@ export function decodeContext(
 ): readonly ContextEntry[] | ContextFault {
   const length = end - start
   if (length < headerBytes + macBytes || length > contextTokenBytesMax) return 'length'
-  const version = bytes[start]
-  if (version !== contextFormatVersion && version !== versionWithTime && version !== versionWithDot) return 'version'
+  const variant = bytes[start]
+  if (variant !== plainVariant && variant !== timeVariant && variant !== dotVariant) return 'variant'
   const count = u16At(bytes, start + 3)
-  if (length !== contextBytes(count, version)) return 'length'
+  if (length !== contextBytes(count, variant)) return 'length'
   if (u16At(bytes, start + 1) !== partition) return 'partition'
   const macAt = end - macBytes
   authenticate(siphash, bytes, start, macAt, bucketId, key, keyStart, keyEnd)
@@ -205,7 +205,7 @@ export function decodeContext(
     }
     entries.push(entry)
   }
-  if (version === versionWithDot) {
+  if (variant === dotVariant) {
     const dot = entryAt(bytes, start + headerBytes)
     if (dot.counter === 0) return 'form'
     entries.push({ ...dot, isDot: true })

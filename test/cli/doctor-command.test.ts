@@ -83,7 +83,8 @@ test('doctor reports a data directory that is a file, has foreign content or is 
 test('doctor reports an unsupported format and a damaged catalog', async () => {
   const dataDir = await makeDirectory('later', directoryFormatVersion + 1)
   const later = verdictOf(await examine({ ...settings, dataDir }, () => assert.fail('it cannot be read')), 'format')
-  assert.deepEqual([later.state, later.detail], ['bad', `format ${directoryFormatVersion + 1}`])
+  assert.equal(later.state, 'bad')
+  assert.ok(later.detail.includes(`has format ${directoryFormatVersion + 1}`), later.detail)
   writeFileSync(join(dataDir, 'catalog', 'data.mdb'), 'x'.repeat(8192))
   const damaged = verdictOf(await examine({ ...settings, dataDir }, undefined), 'format')
   assert.equal(damaged.state, 'bad')

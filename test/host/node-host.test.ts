@@ -104,7 +104,7 @@ test('NodeHost.start() refuses a directory of another format', async () => {
   await rowsOf(directory, async (record) => {
     await record.putIdentity({ ...record.identity!, format: 99 })
   })
-  const error = await rejectsWith(start(directory), 'CATALOG_CORRUPT')
+  const error = await rejectsWith(start(directory), 'DIRECTORY_UNUSABLE')
   assert.match(error.message, /format 99/)
   await (await acquireDirectoryLock(directory)).release()
 })

@@ -163,7 +163,7 @@ test('Record: siblings that are all deleted are marked as a tombstone', () => {
 test('Record: flags and content type codes do not change, because they are stored on disk', () => {
   assert.deepEqual(RecordFlag, { simple: 1, tombstone: 2, expiry: 4, timestamp: 8, paddingMask: 0x30, control: 0x40 })
   assert.equal(recordHeaderBytes, 24)
-  // Append only: a release must read the records of all earlier releases.
+  // A record stores the index in this list, so any other order is a new format.
   assert.deepEqual(ContentTypes.slice(0, 22), [
     'application/octet-stream',
     '',

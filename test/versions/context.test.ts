@@ -82,7 +82,7 @@ test('encodeContext() writes a stable format, sorted by actor id', () => {
   assert.equal(encoded([]).toHex(), '01ff030000fcae7d36356eae64')
 })
 
-test('encodeContext() writes a dot before the vector, with its own format version', () => {
+test('encodeContext() writes a dot before the vector, in a variant of its own', () => {
   const dot = { actor: 0, counter: 2 ** 40 + 9 }
   const expected = ['03 ff03 0100', '44332211 00000080 09000000 0001', '02000000 01000000 ffffffff ffff']
   const token = encoded(vector.slice(2), dot)
@@ -201,8 +201,8 @@ test('decodeContext() rejects truncated, extended and bit-flipped tokens', () =>
       const damaged = token.slice()
       damaged[bit >>> 3]! ^= 1 << (bit & 7)
       const at = bit >>> 3
-      const isVersion = damaged[0]! >= 1 && damaged[0]! <= 3
-      const fault = at === 0 && !isVersion ? 'version' : at === 1 || at === 2 ? 'partition' : at < 5 ? 'length' : 'code'
+      const isVariant = damaged[0]! >= 1 && damaged[0]! <= 3
+      const fault = at === 0 && !isVariant ? 'variant' : at === 1 || at === 2 ? 'partition' : at < 5 ? 'length' : 'code'
       assert.equal(decodedAs(damaged), fault, `bit ${bit}`)
     }
   }

@@ -11,14 +11,16 @@
  *   line 1   JSON: `format`, and the fields of `manifestShape`
  *   line 2   crc32 of line 1 without its newline, eight hexadecimal digits
  */
+
+import { SunwiseError } from '../../base/errors.ts'
+import { otherFormat } from '../../base/other-format.ts'
+import { hex64, type Infer, problemOf, textWhere, u32, uint } from '../../base/shape.ts'
+import { directoryFormatVersion } from '../directory/node-record.ts'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { crc32 } from 'node:zlib'
 import * as v from 'valibot'
-import { SunwiseError } from '../../base/errors.ts'
-import { hex64, type Infer, problemOf, textWhere, u32, uint } from '../../base/shape.ts'
 
-const manifestFormatVersion = 2
 /** Marker file in a data directory while a backup is restored to it. */
 export const restoringName = 'RESTORING'
 const namePattern = /^manifest-(\d{6,9})\.json$/
@@ -95,11 +97,11 @@ export function backupNumbers(directory: string): number[] {
 }
 
 export function encodeManifest(manifest: BackupManifest): string {
-  const line = JSON.stringify({ format: manifestFormatVersion, ...manifest })
+  const line = JSON.stringify({ format: directoryFormatVersion, ...manifest })
   return `${line}\n${checksumOf(line)}\n`
 }
 
-/** @throws BACKUP_CORRUPT if the manifest is damaged or has another version */
+/** @throws BACKUP_CORRUPT if the manifest is damaged, DIRECTORY_UNUSABLE if it has another format */
 export function decodeManifest(text: string, name: string): BackupManifest {
   const [line, checksum] = text.split('\n')
   if (line === undefined || checksum === undefined || checksumOf(line) !== checksum) {
@@ -112,15 +114,13 @@ export function decodeManifest(text: string, name: string): BackupManifest {
     throw corrupt(name, 'it is not JSON')
   }
   const { format, ...manifest } = parsed
-  if (format !== manifestFormatVersion) {
-    throw corrupt(name, `it has format ${format}, and this program reads ${manifestFormatVersion}`)
-  }
+  if (format !== directoryFormatVersion) throw otherFormat(`the backup "${name}"`, format, directoryFormatVersion)
   const problem = problemOf(manifestShape, manifest)
   if (problem !== undefined) throw corrupt(name, `it has an invalid field ${problem}`)
   return manifest
 }
 
-/** Reads the manifest of backup `number`. @throws BACKUP_CORRUPT, DISK_FAILED */
+/** Reads the manifest of backup `number`. @throws BACKUP_CORRUPT, DIRECTORY_UNUSABLE, DISK_FAILED */
 export function readManifest(directory: string, number: number): BackupManifest {
   const name = manifestName(number)
   let text: string

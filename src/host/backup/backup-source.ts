@@ -15,7 +15,7 @@ import { missingLogParts, refuseLostCatalog } from '../directory/data-directory.
 import { checkAccess } from '../directory/directory-access.ts'
 import { acquireDirectoryLock, holderOf } from '../directory/directory-lock.ts'
 import { missingLog } from '../directory/log-files.ts'
-import { directoryFormatVersion, isOwnRow, NodeRecord } from '../directory/node-record.ts'
+import { isOwnRow, NodeRecord } from '../directory/node-record.ts'
 import { logDirectoryOf, partitionsOf } from '../directory/reshard.ts'
 import { HostCatalog } from '../os/catalog.ts'
 import { HostDisk } from '../os/disk.ts'
@@ -116,14 +116,10 @@ async function openOffline(dataDirectory: string): Promise<OpenSource> {
   let catalog: HostCatalog | undefined
   try {
     catalog = await HostCatalog.open(join(dataDirectory, 'catalog'))
-    const record = new NodeRecord(catalog)
+    const record = NodeRecord.open(catalog, dataDirectory)
     const { identity, log, isMember } = record
-    if (identity?.format !== directoryFormatVersion || log === undefined) {
-      if (identity === undefined || log === undefined) {
-        throw noData(dataDirectory, 'no server has finished its first start in it')
-      }
-      const message = `The data directory "${dataDirectory}" has format ${identity.format}, this program reads ${directoryFormatVersion}; use a matching release`
-      throw new SunwiseError('DIRECTORY_UNUSABLE', message)
+    if (identity === undefined || log === undefined) {
+      throw noData(dataDirectory, 'no server has finished its first start in it')
     }
     const shards = Array.from({ length: log.shards }, (_, shard) => {
       const { rows, stats, flushedThrough } = loadTables(catalog!, shard, partitionsOf(shard, log.shards))

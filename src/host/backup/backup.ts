@@ -143,6 +143,8 @@ class BackupWriter {
     const damaged: string[] = []
     for (const backup of earlier) {
       if ('error' in backup) {
+        // A backup of another format is intact, so it must not be pruned as a damaged one.
+        if (backup.error.code === 'DIRECTORY_UNUSABLE') throw backup.error
         damaged.push(backup.error.message)
         continue
       }

@@ -6,15 +6,18 @@
  *   request   one line of JSON, at most 1 KiB:
  *               { "op": "pin" | "releaseLogs" | "check" | "damage" | "init" | "recover" }
  *   answer    one line of JSON:
- *               { "protocol": 1, "result": ... } or { "protocol": 1, "error": { code, message } }
+ *               { "protocol": 2, "format": of the data directory, "result": ... }
+ *               or with "error": { code, message } instead of "result"
  *
  * A connection has at most one open request. A pin belongs to its connection and ends with it,
  * even if the client crashes.
  */
+
 import { renameSync, rmSync } from 'node:fs'
 import { createConnection, createServer, type Server, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { SunwiseError } from '../../base/errors.ts'
+import { otherFormat } from '../../base/other-format.ts'
 import { Limits } from '../../config.ts'
 import type { PinnedShard } from '../../storage/file-pin.ts'
 import { inheritOwner } from '../os/file-owner.ts'
@@ -23,8 +26,9 @@ import type { ErrorMessage } from '../threads/messages.ts'
 import { errorOf } from '../threads/thread-errors.ts'
 import { newSocketName, shortPathOf } from './directory-lock.ts'
 import type { LogRow } from './node-record.ts'
+import { directoryFormatVersion } from './node-record.ts'
 
-const protocolVersion = 1
+const protocolVersion = 2
 const socketName = 'control'
 const requestBytesMax = 1024
 /** Enough for the catalog rows of very many tables. */
@@ -198,7 +202,10 @@ class ControlConnection {
 
   #say(answer: { readonly result: unknown } | { readonly error: ErrorMessage }): void {
     this.#isAsked = false
-    if (!this.#isEnded) this.#socket.write(`${JSON.stringify({ protocol: protocolVersion, ...answer })}\n`)
+    if (!this.#isEnded)
+      this.#socket.write(
+        `${JSON.stringify({ protocol: protocolVersion, format: directoryFormatVersion, ...answer })}\n`,
+      )
   }
 
   #end(): void {
@@ -330,14 +337,18 @@ export class ControlClient {
       this.#waiting = undefined
       this.#socket.setTimeout(0)
     })
-    const { protocol, result, error } = JSON.parse(line) as {
+    const { protocol, format, result, error } = JSON.parse(line) as {
       readonly protocol: number
+      readonly format: number
       readonly result?: unknown
       readonly error?: ErrorMessage
     }
     if (protocol !== protocolVersion) {
-      const message = `The node in "${this.#directory}" runs another release; use the program of that release`
+      const message = `The node in "${this.#directory}" runs another version of Sunwise; use the program of that version`
       throw new SunwiseError('DIRECTORY_LOCKED', message)
+    }
+    if (format !== directoryFormatVersion) {
+      throw otherFormat(`the data directory "${this.#directory}"`, format, directoryFormatVersion)
     }
     if (error !== undefined) throw errorOf(error)
     return result

@@ -65,13 +65,7 @@ export function randomWords(): { readonly low: number; readonly high: number } {
 
 export async function loadIdentity(record: NodeRecord): Promise<Identity> {
   const present = record.identity
-  if (present !== undefined) {
-    if (present.format !== directoryFormatVersion) {
-      const message = `The data directory has format ${present.format}, this program reads ${directoryFormatVersion}; use a matching release`
-      throw new SunwiseError('CATALOG_CORRUPT', message)
-    }
-    return present
-  }
+  if (present !== undefined) return present
   const identity: Identity = {
     format: directoryFormatVersion,
     nodeId: randomBytes(8).toString('hex'),

@@ -29,7 +29,7 @@ export type LogFinding = {
 export async function checkLogs(directory: string): Promise<readonly LogFinding[]> {
   const catalog = await HostCatalog.open(join(directory, 'catalog'))
   try {
-    const record = new NodeRecord(catalog)
+    const record = NodeRecord.open(catalog, directory)
     const { log } = record
     if (log === undefined) return []
     const missing = missingLogParts(catalog, new HostDisk(directory), log)

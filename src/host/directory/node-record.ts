@@ -25,13 +25,18 @@
  *   progress      what it has seen of other members: replication/repair/peer-progress.ts
  *   topology/     the topology log of a member: cluster/topology/topology-log-store.ts
  */
+
 import { SunwiseError } from '../../base/errors.ts'
+import { otherFormat } from '../../base/other-format.ts'
 import type { BucketSet } from '../../cluster/topology/buckets.ts'
 import type { TopologyBucket } from '../../cluster/topology/topology.ts'
 import type { Catalog, CatalogEdit } from '../../env.ts'
 import type { LogPosition, LogSecret } from '../../storage/log/log-group.ts'
 
-/** Format version of the data directory. */
+/**
+ * Format version of data directories and their backups. Raise it with any format on disk, so that
+ * data of another version is refused before anything reads or changes it.
+ */
 export const directoryFormatVersion = 4
 
 export type Identity = {
@@ -75,6 +80,14 @@ export class NodeRecord {
 
   constructor(catalog: Catalog) {
     this.#catalog = catalog
+  }
+
+  /** @throws DIRECTORY_UNUSABLE if the data directory has another format version */
+  static open(catalog: Catalog, directory: string): NodeRecord {
+    const record = new NodeRecord(catalog)
+    const { identity } = record
+    if (identity === undefined || identity.format === directoryFormatVersion) return record
+    throw otherFormat(`the data directory "${directory}"`, identity.format, directoryFormatVersion)
   }
 
   get identity(): Identity | undefined {

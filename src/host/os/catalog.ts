@@ -27,6 +27,7 @@
  * The meaning of the rows is in node-record.ts. One process at a time may use the catalog
  * (directory-lock.ts).
  */
+
 import { closeSync, existsSync, fstatSync, fsyncSync, mkdirSync, openSync, renameSync, rmSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { dirname, join } from 'node:path'
@@ -34,6 +35,7 @@ import { crc32 } from 'node:zlib'
 import type { RootDatabase } from 'lmdb'
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import { otherFormat } from '../../base/other-format.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import { Limits } from '../../config.ts'
 import type { Catalog, CatalogEdit, Done } from '../../env.ts'
@@ -81,8 +83,8 @@ export class HostCatalog implements Catalog {
 
   /**
    * Opens the catalog in `directory`, or creates it. The parent directory must exist. Rejects with
-   * CATALOG_CORRUPT if the catalog is damaged or has another version, and with DISK_FAILED or
-   * DISK_FULL if the disk fails.
+   * CATALOG_CORRUPT if the catalog is damaged, with DIRECTORY_UNUSABLE if it has another format
+   * version, and with DISK_FAILED or DISK_FULL if the disk fails.
    */
   static async open(directory: string): Promise<HostCatalog> {
     let descriptor: number | undefined
@@ -202,12 +204,7 @@ export class HostCatalog implements Catalog {
     const found = this.#get(formatKey)
     if (found === undefined) throw corrupt(this.#directory, 'it has no format row')
     const version = Buffer.from(found).toString('latin1').slice(0, 20)
-    if (version !== formatVersion) {
-      throw corrupt(
-        this.#directory,
-        `it has format ${version}, and this program reads ${formatVersion}; use a matching release`,
-      )
-    }
+    if (version !== formatVersion) throw otherFormat(`the catalog "${this.#directory}"`, version, formatVersion)
   }
 
   #get(key: string): Uint8Array | undefined {

@@ -9,7 +9,9 @@
  * - Otherwise it is damage. Recovery stops with LOG_CORRUPT, names the file and offset, and changes
  *   nothing. With `salvage` it continues after the damage, and reports what was lost.
  */
+
 import { SunwiseError } from '../../base/errors.ts'
+import { otherFormat } from '../../base/other-format.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import { Limits } from '../../config.ts'
 import type { Disk, DiskFile } from '../../env.ts'
@@ -381,10 +383,7 @@ class Recovery {
       if (at + recordHeaderBytes <= end && isControl(u8, at) && controlKind(u8, at) === ControlKind.segmentHead) {
         const head = decodeSegmentHead(u8, i32, at)
         if (head !== undefined && head.formatVersion !== logFormatVersion) {
-          throw new SunwiseError(
-            'LOG_CORRUPT',
-            `Cannot read "${loaded.path}": its format version is ${head.formatVersion}, this program reads ${logFormatVersion}; use a matching release`,
-          )
+          throw otherFormat(`the log file "${loaded.path}"`, head.formatVersion, logFormatVersion)
         }
         if (head !== undefined && head.segmentBytes === arena.segmentBytes) {
           loaded.head = head

@@ -31,7 +31,7 @@
  *     20 u48 earliestExpiryMs       26 u48 medianExpiryMs
  *     32 u32 records                36 u32 tombstones        40 u32 retainedTombstones 44 u32 expiring
  *     48 bands x u48 bandBytes
- *      then u8 buckets, and for each: u32 bucketId, u32 records         (not in version 1)
+ *      then u8 buckets, and for each: u32 bucketId, u32 records
  *
  * This module reads and writes no files and no catalog. compaction-policy.ts decides what to
  * compact.
@@ -567,8 +567,7 @@ export function encodeStats(stats: TableStats): Uint8Array {
 export function decodeStats(key: string, bytes: Uint8Array): TableStats | undefined {
   const tableId = /^table\/([0-9a-f]{16})$/.exec(key)?.[1]
   const reader = new ByteReader(bytes)
-  const version = reader.u8()
-  if (tableId === undefined || version < 1 || version > statsFormatVersion) return undefined
+  if (tableId === undefined || reader.u8() !== statsFormatVersion) return undefined
   const flags = reader.u8()
   const firstPartition = reader.u16()
   const endPartition = reader.u16()
@@ -583,7 +582,7 @@ export function decodeStats(key: string, bytes: Uint8Array): TableStats | undefi
   const retainedTombstones = reader.u32()
   const expiring = reader.u32()
   const bandBytes = Array.from({ length: bands }, () => readU48(reader))
-  const counted = version === 1 ? 0 : reader.u8()
+  const counted = reader.u8()
   if (counted > bucketsCountedMax) return undefined
   const buckets = Array.from({ length: counted }, () => ({ bucketId: reader.u32(), records: reader.u32() }))
   const stats: TableStats = {

@@ -91,7 +91,10 @@ test('HostCatalog.open() names both versions if the format differs', async (t) =
   })
   await database.put('#format', Buffer.from('172b7ac63737', 'hex'))
   await database.close()
-  await assert.rejects(HostCatalog.open(path), isCorrupt(/format 77, and this program reads 1;/))
+  await assert.rejects(HostCatalog.open(path), {
+    code: 'DIRECTORY_UNUSABLE',
+    message: /format 77, .* only format 1\. .*sunwise export/,
+  })
 })
 
 test('HostCatalog.open() refuses an LMDB file that is no catalog', async (t) => {

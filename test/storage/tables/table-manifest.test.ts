@@ -313,8 +313,9 @@ test('TableManifest: the key and bytes of table stats do not change', () => {
     ),
   )
   assert.deepEqual(decodeStats(statsKey(stats.tableId), bytes), stats)
-  const first = new Uint8Array([1, ...bytes.subarray(1, bytes.length - 17)])
-  assert.deepEqual(decodeStats(statsKey(stats.tableId), first), { ...stats, buckets: [] }, 'version 1')
+  for (const version of [1, 3]) {
+    assert.equal(decodeStats(statsKey(stats.tableId), Uint8Array.of(version, ...bytes.subarray(1))), undefined)
+  }
   const shipped = { ...stats, isComplete: false }
   assert.deepEqual(decodeStats(statsKey(stats.tableId), encodeStats(shipped)), shipped)
   assert.equal(isTableId(stats.tableId), true)
