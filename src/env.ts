@@ -232,3 +232,6 @@ export type Shards = {
   publish(): void
   isUp(shard: number): boolean
 }
+
+/** Returns the CRC-32 (IEEE 802.3) of `bytes[start, end)`. */
+export type Crc32 = (bytes: Uint8Array, start: number, end: number) => number

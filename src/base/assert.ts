@@ -16,8 +16,3 @@ export class AssertionError extends Error {
 export function assert(condition: boolean, message: string): asserts condition {
   if (!condition) throw new AssertionError(message)
 }
-
-/** Closes an exhaustive switch. The compiler proves that `value` has no cases left. */
-export function unreachable(value: never): never {
-  throw new AssertionError(`Unreachable case: ${String(value)}`)
-}

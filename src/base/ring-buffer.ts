@@ -8,8 +8,6 @@
  *          256  i32 read index        bytes ever released, modulo 2^32             by the consumer
  *          384  i32 consumer sleeps   1: ring its bell after publishing            cleared by both
  *          512  i32 producer waits    1: ring its bell when half the ring is free  cleared by both
- *          640  i32 producer death    0: alive, else the epoch in which it died    by any thread
- *          768  i32 consumer death    the same for the consumer                    by any thread
  *         1024  data, capacityBytes: a power of two
  *
  * Each index has 128 bytes of its own, which is a pair of cache lines, because the prefetcher
@@ -70,8 +68,6 @@ export const HeaderWord = {
   read: 64,
   consumerSleeps: 96,
   producerWaits: 128,
-  producerDeath: 160,
-  consumerDeath: 192,
 } as const
 
 /** See the first word in the drawing of a frame. */
@@ -127,16 +123,6 @@ export function createRingAt(buffer: SharedArrayBuffer, byteOffset: number, capa
   header[HeaderWord.capacity] = capacityBytes
   Atomics.store(header, HeaderWord.magic, ringMagic)
   return { buffer, byteOffset, capacityBytes }
-}
-
-/**
- * Records for the survivor that the other side died. `epoch` is a count of restarts and not 0. Any
- * thread may call this. It wakes no thread, so ring the survivor's bell afterwards.
- */
-export function declareDead(region: RingRegion, side: 'producer' | 'consumer', epoch: number): void {
-  assert(Number.isInteger(epoch) && epoch !== 0, 'declareDead() requires a non-zero integer epoch')
-  const word = side === 'producer' ? HeaderWord.producerDeath : HeaderWord.consumerDeath
-  Atomics.store(headerOf(region), word, epoch)
 }
 
 function assertCapacity(capacityBytes: number): void {

@@ -63,14 +63,6 @@ export class RingConsumer {
     assert(Atomics.load(this.#header, HeaderWord.read) === 0, 'A ring buffer must never have a second consumer')
   }
 
-  /**
-   * Epoch in which the producer died, or 0 while it lives. Messages that it published before can
-   * still be drained.
-   */
-  get producerDeathEpoch(): number {
-    return Atomics.load(this.#header, HeaderWord.producerDeath)
-  }
-
   /** Size of the buffer for large messages. */
   get messageBufferBytes(): number {
     return this.#messageU8 === undefined ? 0 : this.#messageU8.length

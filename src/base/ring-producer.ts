@@ -100,11 +100,6 @@ export class RingProducer {
     return this.#outbox.bytesQueued
   }
 
-  /** Epoch in which the consumer died, or 0 while it lives. */
-  get consumerDeathEpoch(): number {
-    return Atomics.load(this.#header, HeaderWord.consumerDeath)
-  }
-
   /**
    * Reserves a frame of up to `bytes` in the ring buffer, at most `frameBytesMax`, and returns
    * `start`. Returns -1 if the ring buffer is full or the outbox is in use. Any later call drops a

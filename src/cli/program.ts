@@ -75,11 +75,6 @@ const ofClusters = commandsOf(() => import('./cluster-commands.ts'))
 const ofData = commandsOf(() => import('./data-commands.ts'))
 const ofWork = commandsOf(() => import('./work-commands.ts'))
 
-/** Returns commander's name for the value of a flag: `--data-dir` is `dataDir`. */
-export function optionNameOf(flag: string): string {
-  return flag.replace(/^--/, '').replace(/-([a-z])/g, (_, letter: string) => letter.toUpperCase())
-}
-
 function addSettings(command: Command, names: readonly SettingName[]): void {
   for (const name of [...names, 'output'] as const) {
     const { flag, short, argument, env, help, fallback } = SettingTable[name]

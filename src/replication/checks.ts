@@ -1,8 +1,10 @@
 /** Validates requests before any work is done. No I/O. */
+
 import { type ErrorCode, ErrorTable, SunwiseError } from '../base/errors.ts'
 import { plainETag } from '../base/etag.ts'
 import { Limits } from '../config.ts'
 import type { Digest } from '../versions/version-set.ts'
+import { digestOfText } from '../versions/version-set.ts'
 import { checkLevel } from './quorum.ts'
 import type { Bucket, ETag, ListOptions, QuorumLevel, ReadOptions, WriteOptions } from './requests.ts'
 
@@ -118,10 +120,7 @@ function checkIfMatch(ifMatch: readonly ETag[] | '*' | undefined): SunwiseError 
 /** Parses a checked If-Match list. Drops ETags of another format, since they match nothing. */
 export function parseETags(ifMatch: readonly ETag[] | '*' | undefined): readonly Digest[] | '*' | undefined {
   if (ifMatch === undefined || ifMatch === '*') return ifMatch
-  return ifMatch
-    .map(plainETag)
-    .filter((etag) => /^[0-9a-f]{16}$/.test(etag))
-    .map((etag) => ({ high: Number.parseInt(etag.slice(0, 8), 16), low: Number.parseInt(etag.slice(8), 16) }))
+  return ifMatch.flatMap((etag) => digestOfText(plainETag(etag)) ?? [])
 }
 
 /** Returns the message for an error that a shard or another node reported by its code alone. */

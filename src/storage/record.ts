@@ -36,7 +36,7 @@
  */
 import { assert } from '../base/assert.ts'
 import { copyBytes, pad4 } from '../base/bytes.ts'
-import type { Vector, VectorEntry, Version, VersionSet } from '../versions/version-set.ts'
+import type { VectorEntry, Version, VersionSet } from '../versions/version-set.ts'
 
 /** Bits of the flags byte. They are stored on disk: never change these values. */
 export const RecordFlag = {
@@ -462,19 +462,6 @@ function decodeSimple(u8: Uint8Array, i32: Int32Array, at: number, allocate: All
     value,
   }
   return { versions: [version], vector: [{ actor, counter }] }
-}
-
-/** Decodes only the vector of the record at `at`. */
-export function decodeVector(u8: Uint8Array, i32: Int32Array, at: number): Vector {
-  if (u8[at + 12]! & RecordFlag.simple) return [{ actor: simpleActor(u8, at), counter: simpleCounter(u8, i32, at) }]
-  const vectorCount = u8[at + 16]! | (u8[at + 17]! << 8)
-  const vector: { actor: number; counter: number }[] = []
-  let word = (at + keyEndPadded(u8, at)) >>> 2
-  for (let index = 0; index < vectorCount; index++) {
-    vector.push({ actor: i32[word]! & 0xffff, counter: (i32[word]! >>> 16) * 0x1_0000_0000 + (i32[word + 1]! >>> 0) })
-    word += 2
-  }
-  return vector
 }
 
 /**

@@ -20,20 +20,12 @@ import { AsciiStringCache } from '../base/ascii-string-cache.ts'
 import { pooledCopyOf } from '../base/byte-pool.ts'
 import { ByteReader, ByteWriter } from '../base/bytes.ts'
 import type { ActorIndexer } from './dot-set.ts'
-import {
-  type ActorIndex,
-  type ActorTable,
-  counterMax,
-  type VectorEntry,
-  type Version,
-  type VersionSet,
-} from './version-set.ts'
+import type { ActorIndex, ActorTable, VectorEntry, Version, VersionSet } from './version-set.ts'
 
 export const setFormatVersion = 1
 
 const entryBytes = 14
 const versionBytes = 16
-const countMax = 0xffff
 const typeBytesMax = 0xff
 const Flag = { tombstone: 1, expiry: 2, timestamp: 4 } as const
 const flagsKnown = Flag.tombstone | Flag.expiry | Flag.timestamp
@@ -255,16 +247,4 @@ function readVersion(reader: ByteReader): Draft | SetFault {
     contentType: contentType === '' ? defaultContentType : contentType,
     value: pooledCopyOf(reader.view(valueBytes)),
   }
-}
-
-/**
- * Whether a set fits the format: counts are u16, and content types have at most 255 bytes.
- * Everything that clients may store fits.
- */
-export function fitsFormat(set: VersionSet): boolean {
-  return (
-    set.vector.length <= countMax &&
-    set.versions.length <= countMax &&
-    set.versions.every(({ contentType, counter }) => contentType.length <= typeBytesMax && counter <= counterMax)
-  )
 }

@@ -325,17 +325,6 @@ export function expire(set: VersionSet, nowMs: number, graceMs: number): Version
 }
 
 /**
- * Whether the set has one version, and a vector that covers nothing else. Records store this form
- * without a vector.
- */
-export function isSimple(set: VersionSet): boolean {
-  if (set.versions.length !== 1 || set.vector.length !== 1) return false
-  const version = set.versions[0]!
-  const entry = set.vector[0]!
-  return version.actor === entry.actor && version.counter === entry.counter
-}
-
-/**
  * Negative if `a` wins over `b`. The later timestamp wins, then the greater counter, then the
  * greater actor id. A total order over distinct dots.
  */

@@ -8,7 +8,7 @@ import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { AssertionError } from '../../src/base/assert.ts'
 import type { RingRegion } from '../../src/base/ring-buffer.ts'
-import { createRing, createRingAt, declareDead, frameBytesMaxOf, ringBytesTotal } from '../../src/base/ring-buffer.ts'
+import { createRing, createRingAt, frameBytesMaxOf, ringBytesTotal } from '../../src/base/ring-buffer.ts'
 import type { RingHandler } from '../../src/base/ring-consumer.ts'
 import { RingConsumer } from '../../src/base/ring-consumer.ts'
 import { RingProducer } from '../../src/base/ring-producer.ts'
@@ -98,13 +98,7 @@ test('createRing() uses the documented layout of header, frames, padding and pie
   assert.equal(hex(region, 1024 + 120, 1024 + 128), '00000020 2a494e47')
   assert.equal(header[32], 144)
 
-  declareDead(region, 'producer', 7)
-  declareDead(region, 'consumer', 9)
-  assert.equal(header[160], 7)
-  assert.equal(header[192], 9)
-  assert.equal(consumer.producerDeathEpoch, 7)
-  assert.equal(producer.consumerDeathEpoch, 9)
-  assert.equal(consumer.drain(nothing, 10), 2, 'what a dead producer published is still there')
+  assert.equal(consumer.drain(nothing, 10), 2, 'both published messages arrive')
 })
 
 test('createRingAt() puts ring buffers side by side in one buffer', () => {
@@ -152,7 +146,6 @@ test('Ring buffers refuse invalid capacities and offsets, second owners and fore
     () => new RingProducer(createRing(128), { outboxBytesMax: 0, messageBytesMax: 25 }),
     /larger than a frame requires an outbox/,
   )
-  assert.throws(() => declareDead(region, 'consumer', 0), AssertionError)
 })
 
 test('RingProducer refuses misuse: too many bytes, commit without or beyond a reservation, bad ranges', () => {
@@ -508,7 +501,7 @@ test('RingConsumer.drain() detects corruption and delivers no corrupt message', 
 })
 
 test('A producer that dies before publish() leaves no visible message', () => {
-  const { region, producer, consumer } = pairOf(256)
+  const { producer, consumer } = pairOf(256)
   producer.reserve(32)
   producer.u8.fill(0xff)
   assert.equal(consumer.drain(nothing, 10), 0)
@@ -516,9 +509,7 @@ test('A producer that dies before publish() leaves no visible message', () => {
   producer.commit()
   assert.equal(consumer.drain(nothing, 10), 0)
   assert.ok(consumer.prepareSleep())
-  declareDead(region, 'producer', 1)
   assert.equal(consumer.drain(nothing, 10), 0)
-  assert.equal(consumer.producerDeathEpoch, 1)
 })
 
 type AtomicsName = 'load' | 'store' | 'exchange'

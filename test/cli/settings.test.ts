@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { optionNameOf } from '../../src/cli/program.ts'
 import { resolveSettings, type SettingName, type SettingSources, SettingTable } from '../../src/cli/settings.ts'
 
 const resolve = (sources: Partial<SettingSources>) => resolveSettings({ flags: {}, environment: {}, ...sources })
@@ -165,3 +164,8 @@ test('Settings: units of Kubernetes, Windows line ends, and arrays for every lis
   }
   assert.deepEqual(resolve({ file: fileOf({ join: [] }) }).values.join, [])
 })
+
+/** Returns commander's name for the value of a flag: `--data-dir` is `dataDir`. */
+function optionNameOf(flag: string): string {
+  return flag.replace(/^--/, '').replace(/-([a-z])/g, (_, letter: string) => letter.toUpperCase())
+}

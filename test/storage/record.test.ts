@@ -4,7 +4,6 @@ import {
   ContentTypes,
   contentTypeCodeOf,
   decodeRecord,
-  decodeVector,
   encodeRecord,
   encodeSimple,
   RecordFlag,
@@ -255,7 +254,6 @@ test('Record: encoded version sets decode to the same values', () => {
       assert.equal(recordKeyBytes(bytes, 0), key.length)
       assert.deepEqual(bytes.slice(24, 24 + key.length), Uint8Array.from(key))
       assert.deepEqual(decoded(bytes), set)
-      assert.deepEqual(decodeVector(bytes, i32, 0), set.vector)
     }),
     { numRuns: 1000 * scale },
   )

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { decodeSet, encodeSet, fitsFormat } from '../../src/versions/set-codec.ts'
+import { decodeSet, encodeSet } from '../../src/versions/set-codec.ts'
 import type { ActorTable, Vector, Version, VersionSet } from '../../src/versions/version-set.ts'
 import { counterMax, emptyVersionSet } from '../../src/versions/version-set.ts'
 import { fc } from '../support/property.ts'
@@ -45,7 +45,6 @@ const arbitrarySet: fc.Arbitrary<VersionSet> = fc
 test('decodeSet() restores an encoded set and maps its actors to local indices', () => {
   fc.assert(
     fc.property(arbitrarySet, (set) => {
-      assert.ok(fitsFormat(set))
       const bytes = encodeSet(set, here)
       assert.deepEqual(decodeSet(bytes, 0, bytes.length, indexHere), set)
       const other = decodeSet(bytes, 0, bytes.length, indexThere)

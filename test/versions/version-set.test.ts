@@ -14,7 +14,6 @@ import {
   expire,
   hasLiveOthers,
   isLive,
-  isSimple,
   joinVectors,
   liveVersions,
   resolveLastWriteWins,
@@ -206,17 +205,6 @@ test('expire() turns an expired version into a tombstone with the same dot after
   assert.equal(over.versions[1], set.versions[1])
   assert.equal(over.vector, set.vector)
   assert.equal(expire(over, 1e15, 60), over, 'a tombstone does not change again')
-})
-
-test('isSimple() returns true for a single version whose dot is the entire vector', () => {
-  const first = update(emptyVersionSet, undefined, versionOf(1, 4))
-  assert.equal(isSimple(first), true)
-  assert.equal(isSimple(update(first, undefined, versionOf(1, 5))), true)
-  assert.equal(isSimple(update(first, undefined, versionOf(2, 1))), false)
-  assert.equal(isSimple(update(first, [], versionOf(1, 5))), false)
-  assert.equal(isSimple({ versions: [versionOf(1, 4)], vector: vectorOf([1, 5]) }), false)
-  assert.equal(isSimple({ versions: [versionOf(1, 4)], vector: vectorOf([2, 4]) }), false)
-  assert.equal(isSimple(emptyVersionSet), false)
 })
 
 test('winnerFirst() orders by timestamp, then counter, then unsigned 64-bit actor id, all descending', () => {

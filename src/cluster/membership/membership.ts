@@ -214,11 +214,6 @@ export class Membership {
     return this.#self.incarnation
   }
 
-  /** 0 if this node seems to work well. */
-  get awareness(): number {
-    return this.#awareness
-  }
-
   /** All known members, including this node. */
   get members(): readonly Member[] {
     return [...this.#members.values()].map(memberOf)

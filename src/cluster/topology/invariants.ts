@@ -1,21 +1,13 @@
-/**
- * What must hold for every topology, and for every step from one epoch to the next. The decoder
- * rejects topologies that violate it (topology-codec.ts), and the tests check it.
- */
+/** What must hold for every topology. The decoder (topology-codec.ts) rejects any other. */
 import { problemOf } from '../../base/shape.ts'
 import { Limits } from '../../config.ts'
 import { defaultBucketName, levelProblem } from './buckets.ts'
-import { canRollBack } from './moves.ts'
-import { readSet, replicasOf } from './replica-sets.ts'
 import {
   compareMembers,
   copiesOf,
   isSameList,
-  isSettled,
   nodesOfChange,
-  type PartitionState,
   placedMembers,
-  type Stage,
   type StagedMember,
   type Topology,
 } from './topology.ts'
@@ -115,70 +107,6 @@ function checkPartitions(topology: Topology, problems: string[]): void {
   if (new Set(moved.map(({ stage }) => stage)).size > 1) problems.push('Partitions of a batch are at different stages')
 }
 
-/** The stages that may follow each stage. */
-const followers: Readonly<Record<Stage, readonly Stage[]>> = {
-  stable: ['stable', 'writeBothReadOld'],
-  writeBothReadOld: ['writeBothReadOld', 'streaming', 'stable'],
-  streaming: ['streaming', 'writeBothReadNew', 'stable'],
-  writeBothReadNew: ['writeBothReadNew', 'cleanUp'],
-  cleanUp: ['cleanUp', 'stable'],
-}
-
-/** Returns what is wrong with the step from one epoch to the next; empty if it is valid. */
-export function stepInvariantsOf(before: Topology, after: Topology): readonly string[] {
-  const problems: string[] = []
-  if (after.clusterId !== before.clusterId) problems.push('The cluster id has changed')
-  if (after.epoch !== before.epoch + 1) problems.push(`Epoch ${after.epoch} follows ${before.epoch}`)
-  if (after.partitions.length !== before.partitions.length) problems.push('The number of partitions has changed')
-  if (after.nextBucketId < before.nextBucketId) problems.push('Bucket ids would be reused')
-  for (const { id, n, conflict, name } of before.buckets) {
-    const same = after.buckets.find((bucket) => bucket.id === id)
-    if (same !== undefined && (same.n !== n || same.conflict !== conflict || same.name !== name))
-      problems.push(`Bucket ${id} changed its n, conflict or name`)
-  }
-  const stayed = new Set(after.members.map(({ nodeId }) => nodeId))
-  const gone = new Set(before.members.map(({ nodeId }) => nodeId).filter((nodeId) => !stayed.has(nodeId)))
-  for (const [index, partition] of before.partitions.entries()) {
-    const problem = partitionStepProblem(partition, after.partitions[index]!, after.epoch, gone)
-    if (problem !== undefined) problems.push(`Partition ${index} ${problem}`)
-  }
-  return problems
-}
-
-function partitionStepProblem(
-  before: PartitionState,
-  after: PartitionState,
-  epoch: number,
-  gone: ReadonlySet<string>,
-): string | undefined {
-  if (before === after) return undefined
-  const holders = canRollBack(before.stage) ? before.old : replicasOf(before, 'stability')
-  if (holders.some((nodeId) => gone.has(nodeId))) {
-    // A replica was removed by force. It holds nothing any more, and requests from earlier epochs
-    // are refused.
-    const left = readSet(before).filter((nodeId) => !gone.has(nodeId))
-    if (after.stage !== 'stable') return 'keeps moving after a replica was removed'
-    if (left.length > 0 && !isSameList(after.old, left)) return 'changes replicas other than the removed one'
-    return after.minEpoch === epoch && after.since === epoch
-      ? undefined
-      : 'accepts earlier epochs after a replica was removed'
-  }
-  if (!followers[before.stage].includes(after.stage)) return `goes from ${before.stage} to ${after.stage}`
-  const wantedOld = before.stage === 'cleanUp' && after.stage === 'stable' ? before.new : before.old
-  if (!isSameList(after.old, wantedOld)) return `changes its list of old replicas at ${after.stage}`
-  const isPlanned = after.stage === 'stable'
-  if (!isPlanned && !isSameList(after.new, before.new)) return `changes its list of new replicas at ${after.stage}`
-  if (after.stage === before.stage) {
-    return after.since === before.since && after.minEpoch === before.minEpoch ? undefined : 'changes its minEpoch'
-  }
-  return after.since === epoch && after.minEpoch === before.since ? undefined : 'does not record its change of stage'
-}
-
 function isEpoch(value: number): boolean {
   return Number.isInteger(value) && value >= 0 && value <= 0xffff_ffff
-}
-
-/** Whether nothing is planned to move, and no member joins or leaves. */
-export function isAtRest({ partitions, members }: Topology): boolean {
-  return partitions.every(isSettled) && members.every(({ state }) => state === 'normal')
 }

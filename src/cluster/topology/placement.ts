@@ -72,17 +72,6 @@ export function placeReplicas(
   return placing.lists
 }
 
-/**
- * Returns the number of replicas that a change moves: those that `after` has and `before` has not.
- */
-export function movedReplicas(before: Placement, after: Placement): number {
-  let moved = 0
-  for (const [partition, list] of after.entries()) {
-    for (const nodeId of list) if (!before[partition]!.includes(nodeId)) moved++
-  }
-  return moved
-}
-
 class Placing {
   readonly lists: string[][]
   /** How many replicas of each list stayed. They are the first in the list. */

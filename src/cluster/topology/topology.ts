@@ -38,7 +38,6 @@ import type {
 } from './topology-shapes.ts'
 
 export type TopologyMember = Infer<typeof memberShape>
-export type MemberPhase = TopologyMember['state']
 export type StagedMember = Infer<typeof stagedMemberShape>
 export type StagedChange = Infer<typeof stagedChangeShape>
 export type TopologyBucket = Infer<typeof bucketShape>

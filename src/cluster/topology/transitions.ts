@@ -9,14 +9,7 @@
 import { assert } from '../../base/assert.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import { Limits } from '../../config.ts'
-import {
-  type BucketChange,
-  type BucketProperties,
-  defaultBucketName,
-  newBucketProperties,
-  withBucket,
-  withoutBucket,
-} from './buckets.ts'
+import { type BucketChange, defaultBucketName, newBucketProperties } from './buckets.ts'
 import { memberProblem } from './invariants.ts'
 import { canRollBack, movesLeft, rolledBack, stageOfMoves } from './moves.ts'
 import { readSet, replicasOf } from './replica-sets.ts'
@@ -345,15 +338,6 @@ export function finish(topology: Topology): Topology | Refusal {
     .map((member) => ({ ...member, state: 'normal' as const, replaces: undefined }))
   const gone = members.flatMap(({ nodeId, state }) => (state === 'leaving' ? [nodeId] : []))
   return nextOf(topology, { members: stayed, staged: stagedWithout(topology, gone) })
-}
-
-/** Creates a bucket, or changes the properties that may change. */
-export function putBucket(topology: Topology, name: string, properties: BucketProperties): Topology | Refusal {
-  return changeBuckets(topology, (before) => withBucket(before, name, properties))
-}
-
-export function deleteBucket(topology: Topology, name: string): Topology | Refusal {
-  return changeBuckets(topology, (before) => withoutBucket(before, name))
 }
 
 /** Changes the buckets. Makes a new plan if that makes preference lists longer or shorter. */

@@ -1,6 +1,6 @@
 /** The checksum and the block compression that storage uses, from Node's zlib. */
 import zlib from 'node:zlib'
-import type { Crc32 } from '../../base/crc32.ts'
+import type { Crc32 } from '../../env.ts'
 import type { BlockCodec } from '../../storage/tables/sstable.ts'
 
 // A named import would fail in an old Node before `require-node.ts` can report it.

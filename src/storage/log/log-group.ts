@@ -41,7 +41,7 @@
  * that position, the log ends at the first bad group, even if valid groups follow, because the
  * kernel writes unsynced pages in any order.
  */
-import type { Crc32 } from '../../base/crc32.ts'
+import type { Crc32 } from '../../env.ts'
 
 /** A position in the log: byte `bytes` of the segment with this sequence. */
 export type LogPosition = { readonly sequence: number; readonly bytes: number }

@@ -5,10 +5,10 @@
  * Nothing changes until the shard thread receives the answer and commits it to the catalog. If the
  * job fails half-way or its answer is lost, the next start removes its files.
  */
-import type { Crc32 } from '../../base/crc32.ts'
+
 import { SunwiseError } from '../../base/errors.ts'
 import { type HashSeed, KeyHash } from '../../base/key-hash.ts'
-import type { DiskFile, JobWorld } from '../../env.ts'
+import type { Crc32, DiskFile, JobWorld } from '../../env.ts'
 import { isRetired, type KnownBuckets } from '../known-buckets.ts'
 import type { ActorId } from '../log/log-control.ts'
 import type { ReplicatedPartitions } from '../log/partition-dot-sets.ts'

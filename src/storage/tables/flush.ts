@@ -12,10 +12,10 @@
  * The bits and the record's position are packed into one number, because sorting numbers needs no
  * comparator. Ties are resolved by comparing whole keys.
  */
-import type { Crc32 } from '../../base/crc32.ts'
+
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
-import type { JobWorld } from '../../env.ts'
+import type { Crc32, JobWorld } from '../../env.ts'
 import type { Stable } from '../../versions/stability.ts'
 import { isRetired, type KnownBuckets } from '../known-buckets.ts'
 import type { ActorId } from '../log/log-control.ts'

@@ -5,9 +5,8 @@
  */
 import { assert } from '../../base/assert.ts'
 import { type BufferAllocator, plainAllocator } from '../../base/buffer-allocator.ts'
-import type { Crc32 } from '../../base/crc32.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import type { DiskFile } from '../../env.ts'
+import type { Crc32, DiskFile } from '../../env.ts'
 import {
   type BlockCodec,
   blockHeaderBytes,

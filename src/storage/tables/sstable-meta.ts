@@ -6,10 +6,9 @@
 
 import { type BufferAllocator, plainAllocator } from '../../base/buffer-allocator.ts'
 import { compareBytes } from '../../base/bytes.ts'
-import type { Crc32 } from '../../base/crc32.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
-import type { DiskFile } from '../../env.ts'
+import type { Crc32, DiskFile } from '../../env.ts'
 import type { ActorId } from '../log/log-control.ts'
 import { filterLineBytes, mayContain } from './bloom-filter.ts'
 import {

@@ -9,11 +9,10 @@
 import { assert } from '../../base/assert.ts'
 import { type BufferAllocator, plainAllocator } from '../../base/buffer-allocator.ts'
 import { ByteWriter, copyBytes, copyWords, pad4 } from '../../base/bytes.ts'
-import type { Crc32 } from '../../base/crc32.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { KeyHash } from '../../base/key-hash.ts'
 import { Limits } from '../../config.ts'
-import type { DiskFile } from '../../env.ts'
+import type { Crc32, DiskFile } from '../../env.ts'
 import type { ActorId } from '../log/log-control.ts'
 import {
   decodeRecord,

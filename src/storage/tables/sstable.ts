@@ -54,7 +54,7 @@
  * node are not complete: older versions of their keys must be merged in.
  */
 import { pad4 } from '../../base/bytes.ts'
-import type { Crc32 } from '../../base/crc32.ts'
+import type { Crc32 } from '../../env.ts'
 import { recordBytesAt, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 
 export const tableFormatVersion = 1

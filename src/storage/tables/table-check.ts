@@ -6,11 +6,10 @@
 
 import type { BufferAllocator } from '../../base/buffer-allocator.ts'
 import { compareBytes, copyBytes } from '../../base/bytes.ts'
-import type { Crc32 } from '../../base/crc32.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { KeyHash } from '../../base/key-hash.ts'
 import { Limits } from '../../config.ts'
-import type { DiskFile, JobWorld } from '../../env.ts'
+import type { Crc32, DiskFile, JobWorld } from '../../env.ts'
 import { RecordFlag, recordBucket, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 import { filterSeed } from './bloom-filter.ts'
 import type { StorageTools } from './flush.ts'

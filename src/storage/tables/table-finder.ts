@@ -14,11 +14,10 @@
  */
 import { assert } from '../../base/assert.ts'
 import { copyWords } from '../../base/bytes.ts'
-import type { Crc32 } from '../../base/crc32.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { KeyHash } from '../../base/key-hash.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
-import type { Disk } from '../../env.ts'
+import type { Crc32, Disk } from '../../env.ts'
 import { sync, type VersionSet } from '../../versions/version-set.ts'
 import { SharedCache } from '../memory/shared-cache.ts'
 import {

@@ -469,16 +469,6 @@ function subtract(rows: readonly TableRow[], parts: readonly RowPart[]): TableRo
   return rest
 }
 
-/**
- * Returns those of `tableIds` that no shard names. Their files and stats may be removed once the
- * catalog has committed the rows.
- */
-export function tablesWithoutRows(tableIds: Iterable<string>, shards: Iterable<TableManifest>): string[] {
-  const named = new Set<string>()
-  for (const shard of shards) for (const row of shard.rows) named.add(row.tableId)
-  return [...tableIds].filter((tableId) => !named.has(tableId))
-}
-
 /** Returns the catalog key of a shard's row. */
 export function rowKey(shard: number, row: RowPart): string {
   return `${rowKeyPrefix(shard)}${row.tableId}/${String(row.firstPartition).padStart(5, '0')}`

@@ -3,8 +3,8 @@
  * that are loaded without blocking, and ordered sources for lists and passes.
  */
 import { assert } from '../../base/assert.ts'
-import type { Crc32 } from '../../base/crc32.ts'
 import type { SunwiseError } from '../../base/errors.ts'
+import type { Crc32 } from '../../env.ts'
 import type { LogActors } from '../log/log-actors.ts'
 import type { ActorId } from '../log/log-control.ts'
 import type { ReadPolicy } from './inline-read-policy.ts'

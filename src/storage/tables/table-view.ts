@@ -21,11 +21,10 @@
  * during a read, and a handle never refers to another file.
  */
 import { assert } from '../../base/assert.ts'
-import type { Crc32 } from '../../base/crc32.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import { Limits } from '../../config.ts'
-import type { Disk, DiskFile, Done, ReadDone } from '../../env.ts'
+import type { Crc32, Disk, DiskFile, Done, ReadDone } from '../../env.ts'
 import type { ActorId } from '../log/log-control.ts'
 import { createSharedCacheMemory, SharedCache, type SharedCacheMemory } from '../memory/shared-cache.ts'
 import { blockBytesWanted, MetaWord, type TableId } from './sstable.ts'

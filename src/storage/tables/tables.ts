@@ -16,12 +16,11 @@
  * (table-view.ts). Then its file is removed, unless another shard has a row of it.
  */
 import { assert } from '../../base/assert.ts'
-import type { Crc32 } from '../../base/crc32.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import type { HashSeed } from '../../base/key-hash.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import { hintBucketId, Limits } from '../../config.ts'
-import type { CatalogEdit, Disk, Jobs, Random } from '../../env.ts'
+import type { CatalogEdit, Crc32, Disk, Jobs, Random } from '../../env.ts'
 import type { KnownBuckets } from '../known-buckets.ts'
 import type { LogActors } from '../log/log-actors.ts'
 import type { ReplicatedPartitions } from '../log/partition-dot-sets.ts'

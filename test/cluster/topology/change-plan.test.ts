@@ -1,4 +1,5 @@
 /** Checks that plans predict the outcome, and that only reviewed staged changes are committed. */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
@@ -11,13 +12,15 @@ import {
   stage,
   unstage,
 } from '../../../src/cluster/topology/change-plan.ts'
-import { isAtRest } from '../../../src/cluster/topology/invariants.ts'
 import { beginMoves, movesLeft, stageOfMoves } from '../../../src/cluster/topology/moves.ts'
-import { movedReplicas, type Placement } from '../../../src/cluster/topology/placement.ts'
+import type { Placement } from '../../../src/cluster/topology/placement.ts'
 import { isRefusal, type Refusal, stages, type Topology } from '../../../src/cluster/topology/topology.ts'
 import { digestOfStaged } from '../../../src/cluster/topology/topology-codec.ts'
-import { changeMembers, forceRemove, type MemberChange, putBucket } from '../../../src/cluster/topology/transitions.ts'
+import { changeMembers, forceRemove, type MemberChange } from '../../../src/cluster/topology/transitions.ts'
 import { Limits } from '../../../src/config.ts'
+import { putBucket } from './bucket-changes.ts'
+import { movedReplicas } from './moved-replicas.ts'
+import { isAtRest } from './step-invariants.ts'
 import { clusterOf, created, idOf, joinOf, memberOf, nextMove, settled, stepped, walk } from './topology-rig.ts'
 
 const leave = (node: number): StageableChange => ({ type: 'leave', nodeId: idOf(node) })

@@ -2,15 +2,17 @@
  * Tests when the move driver advances, based on the progress of other nodes. The steps themselves
  * are tested in transitions.test.ts.
  */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { defaultBucketName } from '../../../src/cluster/topology/buckets.ts'
-import { isAtRest } from '../../../src/cluster/topology/invariants.ts'
 import { MoveDriver } from '../../../src/cluster/topology/move-driver.ts'
 import { beginMoves, type MoveProgress, movesLeft, stageOfMoves, waitsOf } from '../../../src/cluster/topology/moves.ts'
 import { isSettled, type Topology } from '../../../src/cluster/topology/topology.ts'
-import { changeMembers, forceRemove, putBucket } from '../../../src/cluster/topology/transitions.ts'
+import { changeMembers, forceRemove } from '../../../src/cluster/topology/transitions.ts'
 import { Limits } from '../../../src/config.ts'
+import { putBucket } from './bucket-changes.ts'
+import { isAtRest } from './step-invariants.ts'
 import { clusterOf, idOf, joinOf, stepped } from './topology-rig.ts'
 
 /** The drivers of all members. Messages arrive and changes are decided immediately. */

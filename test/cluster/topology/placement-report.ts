@@ -2,11 +2,13 @@
  * Compares the balance and data movement of placement with two simpler schemes, for many cluster
  * sizes. `node test/sim/scale.ts` records the results.
  */
+
 import { KeyHash } from '../../../src/base/key-hash.ts'
 import { slotOfKey } from '../../../src/cluster/slots.ts'
 import { fairShares, type PlacementMember } from '../../../src/cluster/topology/fair-shares.ts'
-import { movedReplicas, type Placement, placeReplicas } from '../../../src/cluster/topology/placement.ts'
+import { type Placement, placeReplicas } from '../../../src/cluster/topology/placement.ts'
 import { Limits } from '../../../src/config.ts'
+import { movedReplicas } from './moved-replicas.ts'
 
 const copies = 3
 const mixedWeights = [1, 2, 1, 4]

@@ -2,6 +2,7 @@
  * Tests that placements are valid for any members, that changes move little data, and how placement
  * compares with simpler schemes.
  */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
@@ -11,10 +12,11 @@ import {
   unevennessWarning,
   zoneSpreadOf,
 } from '../../../src/cluster/topology/fair-shares.ts'
-import { movedReplicas, type Placement, placeReplicas } from '../../../src/cluster/topology/placement.ts'
+import { type Placement, placeReplicas } from '../../../src/cluster/topology/placement.ts'
 import { Limits } from '../../../src/config.ts'
 import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
+import { movedReplicas } from './moved-replicas.ts'
 import { balanceOf, changes, membersOf, placementFigures } from './placement-report.ts'
 
 const memberOf = fc.record({

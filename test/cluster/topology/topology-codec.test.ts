@@ -2,6 +2,7 @@
  * Tests that each topology has exactly one encoding, that invalid bytes are rejected, and that
  * deltas are equivalent.
  */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { decode, encode } from '@msgpack/msgpack'
@@ -21,10 +22,11 @@ import {
   encodeTopology,
 } from '../../../src/cluster/topology/topology-codec.ts'
 import { bucketShape, memberShape } from '../../../src/cluster/topology/topology-shapes.ts'
-import { changeMembers, finish, putBucket } from '../../../src/cluster/topology/transitions.ts'
+import { changeMembers, finish } from '../../../src/cluster/topology/transitions.ts'
 import { Limits } from '../../../src/config.ts'
 import { fuzz } from '../../fuzz/fuzzing.ts'
 import { scale } from '../../tier.ts'
+import { putBucket } from './bucket-changes.ts'
 import { clusterOf, created, given, goldenTopology, idOf, joinOf, settled, stepped, walk } from './topology-rig.ts'
 
 const deltaOf = (before: Topology, after: Topology): Uint8Array =>

@@ -6,10 +6,11 @@
  * `EpochBook` is independent of the code of the topology log. It watches every save and every epoch
  * that a node adopts, and throws at the first violation.
  */
+
 import assert from 'node:assert/strict'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { invariantsOf, stepInvariantsOf } from '../../../src/cluster/topology/invariants.ts'
+import { invariantsOf } from '../../../src/cluster/topology/invariants.ts'
 import { type Ballot, compareBallots } from '../../../src/cluster/topology/paxos.ts'
 import type { ChangeOutcome } from '../../../src/cluster/topology/proposals.ts'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
@@ -27,7 +28,8 @@ import {
   type TopologyLogRows,
   voteCodec,
 } from '../../../src/cluster/topology/topology-log-store.ts'
-import { putBucket } from '../../../src/cluster/topology/transitions.ts'
+import { putBucket } from './bucket-changes.ts'
+import { stepInvariantsOf } from './step-invariants.ts'
 import { acceptorOf, addressOf, type Change, clusterOf, created, idOf, withAcceptors } from './topology-rig.ts'
 
 const tickMs = 50

@@ -2,16 +2,18 @@
  * Tests the topology log under network faults, disk faults and crashes. Nodes agree on one value
  * for each epoch, and each change is made once.
  */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { isAtRest } from '../../../src/cluster/topology/invariants.ts'
 import { encodeTopology } from '../../../src/cluster/topology/topology-codec.ts'
 import { forcedEpochStep, TopologyLog } from '../../../src/cluster/topology/topology-log.ts'
 import { topologyLogCodec } from '../../../src/cluster/topology/topology-log-messages.ts'
-import { changeMembers, forceRemove, putBucket } from '../../../src/cluster/topology/transitions.ts'
+import { changeMembers, forceRemove } from '../../../src/cluster/topology/transitions.ts'
 import { Limits } from '../../../src/config.ts'
 import { scale, seed } from '../../tier.ts'
+import { putBucket } from './bucket-changes.ts'
+import { isAtRest } from './step-invariants.ts'
 import { noFaults, type SimNode, TopologyLogSim } from './topology-log-sim.ts'
 import { addressOf, clusterId, clusterOf, drawnChange, idOf, joinOf, nextMove, stepped } from './topology-rig.ts'
 

@@ -1,20 +1,21 @@
 /** Helpers for topology tests: numbered members, checked steps, and seeded random histories. */
+
 import assert from 'node:assert/strict'
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { commitStaged, type StageableChange, stage, unstage } from '../../../src/cluster/topology/change-plan.ts'
-import { invariantsOf, stepInvariantsOf } from '../../../src/cluster/topology/invariants.ts'
+import { invariantsOf } from '../../../src/cluster/topology/invariants.ts'
 import { abortMoves, advanceMoves, beginMoves, stageOfMoves } from '../../../src/cluster/topology/moves.ts'
 import { isRefusal, type Refusal, signed, type Topology } from '../../../src/cluster/topology/topology.ts'
 import {
   changeMembers,
   create,
-  deleteBucket,
   finish,
   forceRemove,
   type MemberChange,
   type NewMember,
-  putBucket,
 } from '../../../src/cluster/topology/transitions.ts'
+import { deleteBucket, putBucket } from './bucket-changes.ts'
+import { stepInvariantsOf } from './step-invariants.ts'
 
 export const clusterId = 'c1c2c3c4c5c6c7c8'
 export type Change = (topology: Topology) => Topology | Refusal

@@ -2,10 +2,11 @@
  * Tests topology changes: every epoch is valid, every step is allowed, and every change is
  * completed in the end.
  */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { invariantsOf, isAtRest, stepInvariantsOf } from '../../../src/cluster/topology/invariants.ts'
+import { invariantsOf } from '../../../src/cluster/topology/invariants.ts'
 import { abortMoves, advanceMoves, beginMoves, movesLeft, stageOfMoves } from '../../../src/cluster/topology/moves.ts'
 import {
   isRefusal,
@@ -20,15 +21,15 @@ import {
 import {
   changeMembers,
   create,
-  deleteBucket,
   finish,
   forceRemove,
   foundedWith,
   type MemberChange,
-  putBucket,
 } from '../../../src/cluster/topology/transitions.ts'
 import { Limits } from '../../../src/config.ts'
 import { scale } from '../../tier.ts'
+import { deleteBucket, putBucket } from './bucket-changes.ts'
+import { isAtRest, stepInvariantsOf } from './step-invariants.ts'
 import {
   type Change,
   clusterId,

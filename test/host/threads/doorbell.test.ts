@@ -4,12 +4,12 @@ import { once } from 'node:events'
 import { test } from 'node:test'
 import { Worker } from 'node:worker_threads'
 import { AssertionError } from '../../../src/base/assert.ts'
-import { threadIdOf } from '../../../src/base/ids.ts'
+import type { ThreadId } from '../../../src/base/ids.ts'
 import { createBellPorts, Doorbell } from '../../../src/host/threads/doorbell.ts'
 import { within } from '../../support/wait.ts'
 
-const here = threadIdOf(0)
-const there = threadIdOf(3)
+const here = 0 as ThreadId
+const there = 3 as ThreadId
 
 /** Returns a connected pair, and a function that awaits the next wake of the second. */
 function pairOf(): { ringer: Doorbell; sleeper: Doorbell; nextWake: () => Promise<void> } {
@@ -43,7 +43,7 @@ test('Doorbell.ring() wakes the other side, and both sides count it', async () =
 
 test('Doorbell.ring() does nothing for a thread that is not connected', async () => {
   const { ringer, sleeper } = pairOf()
-  ringer.ring(threadIdOf(7))
+  ringer.ring(7 as ThreadId)
   ringer.disconnect(there)
   ringer.disconnect(there)
   ringer.ring(there)
@@ -54,10 +54,10 @@ test('Doorbell.ring() does nothing for a thread that is not connected', async ()
 test('Doorbell.connect() replaces and closes the port of an earlier incarnation', async () => {
   const { ringer, sleeper, nextWake } = pairOf()
   const [oldPort, oldPeer] = createBellPorts()
-  sleeper.connect(threadIdOf(1), oldPort)
+  sleeper.connect(1 as ThreadId, oldPort)
   const isClosed = once(oldPeer, 'close')
   const [newPort, newPeer] = createBellPorts()
-  sleeper.connect(threadIdOf(1), newPort)
+  sleeper.connect(1 as ThreadId, newPort)
   await within('the old port is closed', isClosed)
   const woken = nextWake()
   newPeer.postMessage(0)

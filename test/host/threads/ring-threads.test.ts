@@ -5,7 +5,7 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { createRing, declareDead } from '../../../src/base/ring-buffer.ts'
+import { createRing } from '../../../src/base/ring-buffer.ts'
 import { RingConsumer } from '../../../src/base/ring-consumer.ts'
 import { RingProducer } from '../../../src/base/ring-producer.ts'
 import { scale } from '../../tier.ts'
@@ -174,12 +174,10 @@ test('A terminated producer leaves only whole messages, and a new ring buffer wo
       await new Promise((resolve) => setImmediate(resolve))
     }
     await ended
-    declareDead(region, 'producer', epoch)
     for (let before = -1; before !== end.messages; ) {
       before = end.messages
       for (let iteration = 0; iteration < 1000; iteration++) end.drain()
     }
-    assert.equal(end.consumer.producerDeathEpoch, epoch)
     assert.ok(end.consumer.prepareSleep(), 'no complete message is left')
     total += end.messages
   }
@@ -194,18 +192,15 @@ test('A terminated consumer lets the ring buffer fill up, and a new ring buffer 
     const producing = produce(region, peer.bell, { ...traffic, messages: 20_000 })
     await producing
     await peer.worker.terminate()
-    declareDead(region, 'consumer', epoch)
     const fresh = createRing(64 * 1024)
     await using successor = new Peer('consume', fresh, { ...traffic, messages: 20_000 })
     await produce(fresh, successor.bell, { ...traffic, messages: 20_000 })
     assert.equal((await successor.summary).messages, 20_000)
   }
   const region = createRing(1024)
-  declareDead(region, 'consumer', 3)
   const producer = new RingProducer(region, { outboxBytesMax: 1024, messageBytesMax })
   while (producer.reserve(100) >= 0) producer.commit()
   assert.equal(producer.publish(), false)
-  assert.equal(producer.consumerDeathEpoch, 3)
   assert.ok(producer.send(new Uint8Array(100), 0, 100))
   while (producer.send(new Uint8Array(100), 0, 100)) assert.ok(producer.outboxBytes <= 1024)
 })

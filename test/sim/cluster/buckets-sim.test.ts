@@ -2,13 +2,15 @@
  * Buckets that are created and deleted while some nodes do not know it yet. No data is lost before
  * the deletion, and none remains afterwards.
  */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { BucketProperties } from '../../../src/cluster/topology/buckets.ts'
 import type { TopologyChange } from '../../../src/cluster/topology/proposals.ts'
-import { changeMembers, deleteBucket, putBucket } from '../../../src/cluster/topology/transitions.ts'
+import { changeMembers } from '../../../src/cluster/topology/transitions.ts'
 import { emptySet } from '../../../src/replication/replica/local-shards.ts'
 import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
+import { deleteBucket, putBucket } from '../../cluster/topology/bucket-changes.ts'
 import { ClusterSim, type ClusterSimOptions, idOf } from './cluster-sim.ts'
 import { Channel, tap } from './message-tap.ts'
 import { askForChange, SimClient } from './sim-client.ts'

@@ -3,11 +3,11 @@
  * disks and clocks, with clients that read and write, and random faults. In the first phase, faults
  * and load run together. Then all faults are healed, the load ends, and the replicas must agree.
  */
+
 import assert from 'node:assert/strict'
 import type { BucketId } from '../../../src/base/ids.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
-import { isAtRest } from '../../../src/cluster/topology/invariants.ts'
 import { movesLeft, stageOfMoves } from '../../../src/cluster/topology/moves.ts'
 import { readSet } from '../../../src/cluster/topology/replica-sets.ts'
 import {
@@ -26,6 +26,7 @@ import type { Bucket, ReadAnswer } from '../../../src/replication/requests.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { decodeSet } from '../../../src/versions/set-codec.ts'
 import type { Version } from '../../../src/versions/version-set.ts'
+import { isAtRest } from '../../cluster/topology/step-invariants.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { acksAt } from './acks.ts'
 import { DotLedger } from './dot-ledger.ts'

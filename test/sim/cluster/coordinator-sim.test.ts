@@ -1,8 +1,8 @@
 /** The coordinator in a cluster: batches, receipts, sibling limits and wrong clocks. */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { SunwiseError } from '../../../src/base/errors.ts'
-import { putBucket } from '../../../src/cluster/topology/transitions.ts'
 import { Limits } from '../../../src/config.ts'
 import { decodePeerMessage, encodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { dataBodyStart, dataMessage } from '../../../src/replication/replica/peer-network.ts'
@@ -13,6 +13,7 @@ import type {
   ReceiptNode,
   WriteOptions,
 } from '../../../src/replication/requests.ts'
+import { putBucket } from '../../cluster/topology/bucket-changes.ts'
 import { ClusterSim } from './cluster-sim.ts'
 import { Channel, tap } from './message-tap.ts'
 import { SimClient } from './sim-client.ts'

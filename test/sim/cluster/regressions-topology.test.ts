@@ -3,6 +3,7 @@
  * ownership, agreement, failure detection, and writes during changes. REGRESSIONS.md lists which
  * bug is tested where.
  */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ByteBudget } from '../../../src/base/byte-budget.ts'
@@ -11,9 +12,10 @@ import type { ChangeOutcome, TopologyChange } from '../../../src/cluster/topolog
 import { encodeTopology } from '../../../src/cluster/topology/topology-codec.ts'
 import { forcedEpochStep } from '../../../src/cluster/topology/topology-log.ts'
 import { topologyLogCodec } from '../../../src/cluster/topology/topology-log-messages.ts'
-import { changeMembers, forceRemove, type MemberChange, putBucket } from '../../../src/cluster/topology/transitions.ts'
+import { changeMembers, forceRemove, type MemberChange } from '../../../src/cluster/topology/transitions.ts'
 import { encodeFrame, FrameDecoder, FrameType } from '../../../src/host/peer/frame.ts'
 import type { WriteOptions } from '../../../src/replication/requests.ts'
+import { putBucket } from '../../cluster/topology/bucket-changes.ts'
 import { ClusterSim, type ClusterSimOptions, idOf } from './cluster-sim.ts'
 import { DotLedger } from './dot-ledger.ts'
 import { Channel, EpochWatch, tap } from './message-tap.ts'

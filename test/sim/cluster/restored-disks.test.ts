@@ -1,10 +1,11 @@
 /** Clusters whose disks were restored from snapshots, or moved to other disks. */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { putBucket } from '../../../src/cluster/topology/transitions.ts'
 import { saveIntervalMs } from '../../../src/replication/repair/peer-progress.ts'
 import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { Channel } from '../../../src/replication/replica/peer-network.ts'
+import { putBucket } from '../../cluster/topology/bucket-changes.ts'
 import { scale, seed } from '../../tier.ts'
 import { ClusterSim, type ClusterSimOptions, faultKinds } from './cluster-sim.ts'
 import { tap } from './message-tap.ts'

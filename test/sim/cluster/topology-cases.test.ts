@@ -3,11 +3,13 @@
  * "Under load" means sequential reads and writes at any node. Each read must show the last
  * acknowledged write.
  */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { abortMoves, movesLeft, stageOfMoves } from '../../../src/cluster/topology/moves.ts'
 import { isSettled, type PartitionState, type Stage } from '../../../src/cluster/topology/topology.ts'
-import { changeMembers, forceRemove, type MemberChange, putBucket } from '../../../src/cluster/topology/transitions.ts'
+import { changeMembers, forceRemove, type MemberChange } from '../../../src/cluster/topology/transitions.ts'
+import { putBucket } from '../../cluster/topology/bucket-changes.ts'
 import { ClusterSim, type ClusterSimOptions, idOf } from './cluster-sim.ts'
 import { Channel, EpochWatch, tap } from './message-tap.ts'
 import { askForChange, SimClient } from './sim-client.ts'

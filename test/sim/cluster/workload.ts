@@ -15,9 +15,9 @@
  *   ownAnswers      clients continue from the answers of their own writes, without a read in
  *                   between
  */
+
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { refusal, type TopologyBucket } from '../../../src/cluster/topology/topology.ts'
-import { deleteBucket, putBucket } from '../../../src/cluster/topology/transitions.ts'
 import type {
   BatchOperation,
   BatchResult,
@@ -28,6 +28,7 @@ import type {
   WriteAnswer,
   WriteOptions,
 } from '../../../src/replication/requests.ts'
+import { deleteBucket, putBucket } from '../../cluster/topology/bucket-changes.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { acksAt, acksOf } from './acks.ts'
 import type { ClusterSim } from './cluster-sim.ts'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { crc32 } from '../../../src/base/crc32.ts'
+import { nativeCrc32 as crc32 } from '../../../src/host/os/native-codecs.ts'
 import {
   endsInMarker,
   groupBytes,

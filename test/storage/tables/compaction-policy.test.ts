@@ -2,6 +2,7 @@
  * Tests the policy in three ways: measured with a simulated shard, against a model of reads, and
  * case by case.
  */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
@@ -27,11 +28,11 @@ import {
   TableManifest,
   type TableRow,
   type TableStats,
-  tablesWithoutRows,
 } from '../../../src/storage/tables/table-manifest.ts'
 import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 import { defaultStats } from './default-stats.ts'
+import { tablesWithoutRows } from './tables-without-rows.ts'
 
 const valueRecordBytes = 140
 const tombstoneBytes = 40

@@ -19,12 +19,12 @@ import {
   TableManifest,
   type TableRow,
   type TableStats,
-  tablesWithoutRows,
 } from '../../../src/storage/tables/table-manifest.ts'
 import { hex } from '../../support/bytes.ts'
 import { hasCode } from '../../support/errors.ts'
 import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
+import { tablesWithoutRows } from './tables-without-rows.ts'
 
 const idOf = (name: number): string => name.toString(16).padStart(16, '0')
 const shardRange = { firstPartition: 0, endPartition: 8 }

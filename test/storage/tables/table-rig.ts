@@ -1,9 +1,9 @@
 /** Test helpers that write, read and compare tables on a simulated disk. */
 import assert from 'node:assert/strict'
 import { zstdCompressSync, zstdDecompressSync } from 'node:zlib'
-import { crc32 } from '../../../src/base/crc32.ts'
 import { KeyHash } from '../../../src/base/key-hash.ts'
 import type { DiskFile } from '../../../src/env.ts'
+import { nativeCrc32 as crc32 } from '../../../src/host/os/native-codecs.ts'
 import type { ActorId } from '../../../src/storage/log/log-control.ts'
 import {
   decodeRecord,
