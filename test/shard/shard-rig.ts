@@ -30,16 +30,7 @@ import type { SimClock } from '../sim/sim-clock.ts'
 import type { SimDisk } from '../sim/sim-disk.ts'
 import { SimJobs } from '../sim/sim-jobs.ts'
 import { bucketOf as anyBucketOf } from '../support/bucket.ts'
-import {
-  closeStore,
-  crc32,
-  hashSeed,
-  recoverStore,
-  storeOptions,
-  tableJobs,
-  tablesDirectory,
-  tablesOptions,
-} from '../support/sim-store.ts'
+import { closeStore, crc32, hashSeed, recoverStore, storeOptions, tableJobs, tablesDirectory, tablesOptions } from '../support/sim-store.ts'
 
 /** A bucket with one replica. */
 export const bucketOf = (parts: Partial<Bucket> = {}): Bucket => anyBucketOf({ n: 1, ...parts })
@@ -221,7 +212,10 @@ export class ShardRig {
   #tables(shard: number, shards: number): TablesOptions {
     const { disk } = this.options
     const { catalog, compactionThreads = 1, ...parts } = this.#tableParts
-    for (const name of strayFiles(catalog, disk, tablesDirectory)) disk.removeNow(`${tablesDirectory}/${name}`)
+    // Tests that fail every call of the disk in turn expect the faults to hit the store, not the rig.
+    if (this.options.tables !== undefined) {
+      for (const name of strayFiles(catalog, disk, tablesDirectory)) disk.removeNow(`${tablesDirectory}/${name}`)
+    }
     const overrides: Partial<TablesOptions> = {
       ...parts,
       idleThreads: () => compactionThreads - this.runningCompactions,
