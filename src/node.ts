@@ -1,7 +1,7 @@
 /**
  * One member of a cluster. Composes the parts that agree on the topology, detect which nodes are
  * alive, and coordinate, store and repair data. Passes each message to the part that handles it. A
- * single node is a cluster of one.
+ * standalone node has no `Node`: see replication/coordinator/standalone.ts.
  *
  * The class has no thread. Requests go to `coordinator` and `change`. `receive` handles messages of
  * peers, `receiveReply` handles replies of shards, and `tick` runs timers.

@@ -30,7 +30,16 @@ import type { SimClock } from '../sim/sim-clock.ts'
 import type { SimDisk } from '../sim/sim-disk.ts'
 import { SimJobs } from '../sim/sim-jobs.ts'
 import { bucketOf as anyBucketOf } from '../support/bucket.ts'
-import { closeStore, crc32, hashSeed, recoverStore, storeOptions, tableJobs, tablesDirectory, tablesOptions } from '../support/sim-store.ts'
+import {
+  closeStore,
+  crc32,
+  hashSeed,
+  recoverStore,
+  storeOptions,
+  tableJobs,
+  tablesDirectory,
+  tablesOptions,
+} from '../support/sim-store.ts'
 
 /** A bucket with one replica. */
 export const bucketOf = (parts: Partial<Bucket> = {}): Bucket => anyBucketOf({ n: 1, ...parts })
