@@ -3,7 +3,7 @@
  * HdrHistogram. Each power of two is divided into 64 equal buckets, so a percentile is off by at
  * most 1/128 (0.8 %) of its value. Values below 128 are exact. Recording allocates nothing.
  *
- * The layout is one array of u32 words, which may be in shared memory:
+ * The layout is one array of u32 words:
  *
  *     word  0        1        2        3        4 ... 4 + 2367
  *          +--------+--------+--------+--------+-----------------------+
@@ -14,9 +14,7 @@
  *     bucket of v < 128:                v
  *     bucket of v in [2^e, 2^(e+1)):    64 * (e - 6) + (v >> (e - 6))        e from 7 to 41
  *
- * There is one writer, and its words only grow until `reset`. A reader on another thread can see a
- * value in some words and not yet in others. That is good enough for metrics, but not for
- * decisions. Counts saturate at 2^32-1 instead of wrapping.
+ * Counts saturate at 2^32-1 instead of wrapping.
  */
 import { assert } from '../../src/base/assert.ts'
 

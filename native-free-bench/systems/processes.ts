@@ -66,10 +66,16 @@ export class Processes {
 /** Polls until `isTrue` resolves to true. A rejection counts as false. */
 export async function waitUntil(condition: string, isTrue: () => Promise<boolean>): Promise<void> {
   const deadlineMs = performance.now() + waitMsMax
-  while (!(await isTrue().catch(() => false))) {
-    if (performance.now() > deadlineMs) throw new Error(`Timed out waiting until ${condition}`)
+  let cause: unknown
+  while (performance.now() < deadlineMs) {
+    try {
+      if (await isTrue()) return
+    } catch (error) {
+      cause = error
+    }
     await delay(pollMs)
   }
+  throw new Error(`Timed out waiting until ${condition}`, { cause })
 }
 
 export function waitUntilOk(url: string): Promise<void> {

@@ -117,8 +117,14 @@ export class Cluster implements Servers {
 async function load({ origin }: SunwiseNode, data: Dataset): Promise<void> {
   await using client = connect({ endpoints: [origin], timeoutMs: 30_000 })
   for (const indexes of data.batches(500)) {
-    const puts = indexes.map((index) => ({ op: 'put' as const, key: keyText(index), value: data.value(index) }))
-    for (const { error } of await client.batch(puts)) if (error !== undefined) throw error
+    let puts = indexes.map((index) => ({ op: 'put' as const, key: keyText(index), value: data.value(index) }))
+    // On a busy machine, a node that has just started may miss the time limit of some puts.
+    await waitUntil('the records are written', async () => {
+      const results = await client.batch(puts)
+      puts = puts.filter((_, index) => results[index]!.error !== undefined)
+      for (const { error } of results) if (error !== undefined) throw error
+      return true
+    })
   }
   const value = (await client.get(keyText(0)))?.value
   if (value === undefined || !data.value(0).equals(value)) {
