@@ -592,7 +592,7 @@ export function masked(text: string): string {
       .replace(/"requestId":"[^"]*"/g, '"requestId":ID')
       .replace(/("expiresAtMs":|Sunwise-Expires: )\d{13}/g, '$1TIME')
       .replace(/Content-Length: \d+/g, 'Content-Length: BYTES')
-      // A key's first replica depends on random node ids. Only that replica reports the current ETag.
+      // Only a key's first replica reports the current ETag, and random ids decide which that is.
       .replace(/ \([0-9a-f]{16}\)/g, '')
       .replace(/("instance":"[^"]*"),"etag":ETAG/g, '$1')
       // One more replica may have responded at the same moment.

@@ -1,4 +1,4 @@
-/** How much a faulty node slows a client of three nodes: its p99 with the fault, over that without. */
+/** How much one faulty node of three slows a client: its p99 with the fault over that without. */
 import { type Case, type Settings, scaled } from '../harness/case.ts'
 import { inChild } from '../harness/child-process.ts'
 

@@ -24,7 +24,7 @@ type Request =
 
 type Response = { readonly measurement?: Measurement; readonly error?: string }
 
-/** Node flags for child processes. With `node --cpu-prof`, each of their threads writes a profile. */
+/** Node flags for child processes. With `node --cpu-prof`, every thread writes a profile. */
 export const profilerFlags = process.execArgv.filter((flag) => flag.startsWith('--cpu-prof'))
 
 /** Calls the function `name` of `systems/MODULE.ts` in a new process. `options` is plain data. */

@@ -3,7 +3,7 @@ import { InvalidArgumentError } from 'commander'
 import { allCases } from '../cases/index.ts'
 import type { Case, Settings } from './case.ts'
 
-/** Adds the cases that `name` selects to `chosen`. A name also selects a group: `ycsb`, `cluster`. */
+/** Adds the case `name` to `chosen`, or all cases of a group such as `ycsb`. */
 export function addCases(name: string, chosen: readonly Case[] = []): Case[] {
   const exact = allCases.filter((each) => each.name === name)
   const cases = exact.length > 0 ? exact : allCases.filter((each) => each.name.startsWith(`${name}-`))

@@ -48,7 +48,8 @@ export async function openLoop(
   const startMs = performance.now()
   await closedLoop({ calls: Math.ceil((durationMs * perSecond) / 1000) }, inFlight, async (index) => {
     const dueMs = startMs + (index * 1000) / perSecond
-    if (dueMs > performance.now()) await delay(dueMs - performance.now())
+    const waitMs = dueMs - performance.now()
+    if (waitMs > 0) await delay(waitMs)
     await call(index)
     latency.record((performance.now() - dueMs) * 1e6)
   })

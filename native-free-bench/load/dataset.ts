@@ -82,7 +82,7 @@ export class Dataset {
     }
   }
 
-  /** Throws unless a read returned a value of the right length. A miss would be faster than a hit. */
+  /** Throws unless a read returned a whole value. A miss would be faster than a hit. */
   checkLength(length: number | undefined): void {
     if (length !== this.valueBytes) throw new Error(`A read returned ${length} bytes instead of ${this.valueBytes}`)
   }

@@ -43,7 +43,7 @@ export class GrpcConnection {
   #receivedBytes = 0
   #partialFrame: Buffer | undefined
 
-  /** `method` is the path of the calls. `onResponse` receives the slot of each call that has ended. */
+  /** `method` is the path of the calls. `onResponse` receives the slot of each finished call. */
   constructor(method: string, write: (bytes: Buffer) => void, onResponse: (slot: number) => void) {
     this.#write = write
     this.#onResponse = onResponse

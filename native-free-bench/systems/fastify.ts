@@ -1,4 +1,4 @@
-/** A fastify server that stores nothing: it returns a constant for GET, and reads the body of a PUT. */
+/** A fastify server that stores nothing. GET returns a constant, and PUT only reads the body. */
 import { freePort } from '../../src/cli/dev-ports.ts'
 import { defaultValueBytes } from '../load/dataset.ts'
 import { Processes, waitUntilOk } from './processes.ts'

@@ -64,7 +64,7 @@ export function slowNode(options: ClusterOptions): Promise<System> {
   })
 }
 
-/** Adds a fourth node to a new cluster in each round. Measures from its start until no data moves. */
+/** Adds a fourth node to a new cluster in each round, and measures until no data moves. */
 export function joiningNode(options: ClusterOptions): System {
   const run = async (): Promise<Measurement> => {
     const data = new Dataset(options.keys)

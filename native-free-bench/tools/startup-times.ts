@@ -89,7 +89,7 @@ async function untilReady(origins: readonly string[]): Promise<void> {
   for (const origin of origins) await waitUntilOk(`${origin}/readyz`)
 }
 
-/** Compares the first second after `/readyz` with the rate after 15 seconds. Half of the load writes. */
+/** Compares the first second after `/readyz` with the rate after 15 s. Half of the load writes. */
 async function firstSecond(readyLine: string): Promise<Figures> {
   const origins = originsIn(readyLine)
   const data = new Dataset(10_000)
