@@ -163,7 +163,8 @@ const readObjectBytes = 1200
 function bytesExpected({ batchReadBytes }: Front, operations: readonly BatchOperation[]): number {
   let reads = 0
   for (const { op } of operations) if (op === 'get') reads++
-  return Math.min(Limits.responseBytesMax, reads * batchReadBytes) + reads * readObjectBytes
+  // A budget must count whole bytes: sums of fractions do not return to exactly zero.
+  return Math.min(Limits.responseBytesMax, Math.ceil(reads * batchReadBytes)) + reads * readObjectBytes
 }
 
 function noteReads(front: Front, results: readonly BatchResult[]): void {
