@@ -134,7 +134,7 @@ export const Limits = {
   listLimitDefault: 1000,
   listLimitMax: 10_000,
   /**
-   * A stream reads a partition with at most this many keys, and at most `listReplyBytesMax`, in one
+   * A stream reads a partition with at most this many keys, and at most `listResponseBytesMax`, in one
    * piece. It then sees the partition as of one moment.
    */
   listWholeKeysMax: 1000,
@@ -218,7 +218,7 @@ export const Limits = {
    */
   ringMessageBytesMax: 100 * MiB,
   /**
-   * Replies of a shard that can wait for the disk. Near the limit, the shard stops reading its
+   * Responses of a shard that can wait for the disk. Near the limit, the shard stops reading its
    * ring buffers.
    */
   shardAnswersPendingMax: 1 << 16,
@@ -250,7 +250,7 @@ export const Limits = {
    */
   openGroupBytesMax: 512 * KiB,
   /** Maximum size of the records in one list frame. The next frame continues the page. */
-  listReplyBytesMax: 4 * MiB,
+  listResponseBytesMax: 4 * MiB,
   /** Commits that can wait for the catalog. Further ones get 503 OVERLOADED. */
   catalogCommitsPendingMax: 1024,
   /**

@@ -213,7 +213,7 @@ export type FrameTarget = {
 
 /**
  * The shards of this node as seen by one thread. The caller writes a frame in place between `begin`
- * and `commit`, which saves a copy. The reply arrives through the thread's `receive`, with the
+ * and `commit`, which saves a copy. The response arrives through the thread's `receive`, with the
  * frame's request id.
  */
 export type Shards = {

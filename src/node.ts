@@ -4,7 +4,7 @@
  * standalone node has no `Node`: see replication/coordinator/standalone.ts.
  *
  * The class has no thread. Requests go to `coordinator` and `change`. `receive` handles messages of
- * peers, `receiveReply` handles replies of shards, and `tick` runs timers.
+ * peers, `receiveResponse` handles responses of shards, and `tick` runs timers.
  */
 import { ByteReader } from './base/bytes.ts'
 import { Codec } from './base/codec.ts'
@@ -18,9 +18,9 @@ import { bucketInForce } from './cluster/topology/buckets.ts'
 import { MoveDriver, type MoveParameters } from './cluster/topology/move-driver.ts'
 import type { ChangeDone, TopologyChange } from './cluster/topology/proposals.ts'
 import { replicasOf } from './cluster/topology/replica-sets.ts'
-import { isRetiredBucket, type Topology } from './cluster/topology/topology.ts'
-import { TopologyLog } from './cluster/topology/topology-log.ts'
 import { CatalogTopologyLogStore } from './cluster/topology/topology-log-store.ts'
+import { TopologyLog } from './cluster/topology/topology-log.ts'
+import { isRetiredBucket, type Topology } from './cluster/topology/topology.ts'
 import { type Durability, Limits } from './config.ts'
 import type { Catalog, Clock, Network, Random, Shards } from './env.ts'
 import { CatchUp } from './replication/coordinator/catch-up.ts'
@@ -43,15 +43,7 @@ import { HintCredit } from './replication/replica/hint-credit.ts'
 import { LocalShards } from './replication/replica/local-shards.ts'
 import { PeerCalls } from './replication/replica/peer-calls.ts'
 import { decodePeerMessage, encodePeerMessage, isRequest, refusalOf } from './replication/replica/peer-message.ts'
-import {
-  admissionMessage,
-  Channel,
-  dataBodyStart,
-  framed,
-  type Peer,
-  PeerNetwork,
-  type Respond,
-} from './replication/replica/peer-network.ts'
+import { admissionMessage, Channel, dataBodyStart, framed, type Peer, PeerNetwork, type Respond } from './replication/replica/peer-network.ts'
 import { RepeatedRequests } from './replication/replica/repeated-requests.ts'
 import { ReplicaServer } from './replication/replica/replica-server.ts'
 import { Replicas } from './replication/replica/replicas.ts'
@@ -155,7 +147,7 @@ export class Node {
   #isFounding = false
   readonly #options: NodeOptions
   readonly #server: ReplicaServer
-  /** Changes when data may have been lost here, which invalidates this node's earlier replies. */
+  /** Changes when data may have been lost here, which invalidates this node's earlier responses. */
   #bootId: number
   readonly clockSkew: ClockSkewMonitor
   readonly #catchUp: CatchUp
@@ -200,7 +192,7 @@ export class Node {
     })
     const routing = (): TopologyRouting => this.#routing!
     const send = (to: string, bytes: Uint8Array): boolean => {
-      // Asks a member that has not answered the rollback check. Otherwise its reply would be dropped.
+      // Asks a member that has not answered the rollback check. Otherwise its response would be dropped.
       this.#rollback.admits(to)
       return this.#peers.send(to, Channel.data, bytes)
     }
@@ -591,8 +583,8 @@ export class Node {
     to.receive(from.nodeId, bytes)
   }
 
-  /** Handles a reply of a shard. */
-  receiveReply(u8: Uint8Array, i32: Int32Array, start: number): void {
+  /** Handles a response of a shard. */
+  receiveResponse(u8: Uint8Array, i32: Int32Array, start: number): void {
     this.localShards.receive(u8, i32, start)
   }
 

@@ -35,7 +35,7 @@ const sampleNames = [
   'removes a down member that may hold the only copy',
   'ignores the session in a read',
   'skips read repair',
-  'ignores differing replies',
+  'ignores differing responses',
   'counts a failure as an ack',
   'retries a write that may be applied',
   'lists from the live replicas, however few',

@@ -194,7 +194,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   shardAnswersPendingMax: undefined,
   stagedRecordsMax: undefined,
   openGroupBytesMax: undefined,
-  listReplyBytesMax: undefined,
+  listResponseBytesMax: undefined,
   diskReserveBytesMax: 'Size of the reserve for a full disk. The smallest of these three values applies',
   diskReserveMemoryShare: 'The same, as a share of `--memory`',
   diskReserveDiskShare: 'The same, as a share of the disk',

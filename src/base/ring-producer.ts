@@ -6,19 +6,7 @@
 import { assert } from './assert.ts'
 import { copyBytes, copyWords } from './bytes.ts'
 import { plantedBug } from './planted-bug.ts'
-import type { RingRegion } from './ring-buffer.ts'
-import {
-  FrameKind,
-  firstPrefixBytes,
-  frameBytesMaxOf,
-  frameHeaderBytes,
-  HeaderWord,
-  headerOf,
-  kindShift,
-  pad8,
-  ringHeaderBytes,
-  stampMask,
-} from './ring-buffer.ts'
+import { type RingRegion, FrameKind, firstPrefixBytes, frameBytesMaxOf, frameHeaderBytes, HeaderWord, headerOf, kindShift, pad8, ringHeaderBytes, stampMask } from './ring-buffer.ts'
 import { RingOutbox } from './ring-outbox.ts'
 
 export type RingProducerOptions = {
@@ -115,7 +103,7 @@ export class RingProducer {
   /**
    * Reserves space for a message of up to `bytes`, at most `messageBytesMax`, in the ring buffer or
    * else in the outbox. Returns `start`, or -1 if the outbox is full too. Use it for messages that
-   * cannot be refused, such as replies, and for messages larger than a frame.
+   * cannot be refused, such as responses, and for messages larger than a frame.
    */
   reserveOrQueue(bytes: number): number {
     assert(bytes >= 0 && bytes <= this.#messageBytesMax, 'A message must have 0 to messageBytesMax bytes')

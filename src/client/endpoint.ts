@@ -9,7 +9,7 @@ import { IntMap } from '../base/int-map.ts'
 import { keyJsonBytesMax } from '../config.ts'
 import { LatencyEstimate } from '../replication/coordinator/latency-estimate.ts'
 import { Circuit } from './circuit.ts'
-import type { Reply } from './http-answer.ts'
+import type { HttpResponse } from './http-answer.ts'
 
 /** Largest response that is read into memory. A larger one fails with RESPONSE_LIMIT. */
 const RESPONSE_BYTES_MAX = keyJsonBytesMax
@@ -57,7 +57,7 @@ export type AttemptLimits = { readonly answerMs: number; readonly connectMs: num
 /** A request in progress. */
 export type Attempt = {
   /** @throws SunwiseError */
-  readonly reply: Promise<Reply>
+  readonly response: Promise<HttpResponse>
   /** Cancels the attempt. Its answer is no longer needed. */
   cancel(): void
 }
@@ -115,7 +115,7 @@ export class Endpoint {
   /** Sends `call` once. */
   attempt(call: Call, { answerMs, connectMs }: AttemptLimits): Attempt {
     const { signal } = call.options
-    const { promise, resolve, reject } = Promise.withResolvers<Reply>()
+    const { promise, resolve, reject } = Promise.withResolvers<HttpResponse>()
     const where = this.origin
     const isSecure = this.#url.protocol === 'https:'
     this.#attempts = (this.#attempts + 1) | 0
@@ -124,14 +124,14 @@ export class Endpoint {
     let isSettled = false
     let request: ClientRequest | undefined
     let connectTimer: NodeJS.Timeout | undefined
-    const settle = (error: SunwiseError | undefined, reply?: Reply): void => {
+    const settle = (error: SunwiseError | undefined, response?: HttpResponse): void => {
       if (isSettled) return
       isSettled = true
       clearTimeout(timer)
       clearTimeout(connectTimer)
       signal?.removeEventListener('abort', abort)
       this.#underWay.delete(number)
-      if (error === undefined) resolve(reply!)
+      if (error === undefined) resolve(response!)
       else {
         reject(error)
         // An abandoned write must not reach the server later, for example when a broken network
@@ -155,10 +155,10 @@ export class Endpoint {
       () => fail('TIMEOUT', `No answer from ${where} within ${Math.round(answerMs)} ms`),
       Math.max(0, answerMs),
     )
-    // The attempt may fail before the caller awaits the reply. An unhandled rejection would end the
+    // The attempt may fail before the caller awaits the response. An unhandled rejection would end the
     // process.
     promise.catch(ignore)
-    const attempt: Attempt = { reply: promise, cancel: () => fail('ABORTED', 'Another server answered first') }
+    const attempt: Attempt = { response: promise, cancel: () => fail('ABORTED', 'Another server answered first') }
     if (signal?.aborted) abort()
     else if (this.#isClosed) fail('CLOSED', 'The client is closed')
     if (isSettled) return attempt
@@ -196,18 +196,18 @@ export class Endpoint {
         })
       }
     })
-    sent.on('response', (response: IncomingMessage) => {
+    sent.on('response', (incoming: IncomingMessage) => {
       const chunks: Buffer[] = []
       let bytes = 0
-      response.on('data', (chunk: Buffer) => {
+      incoming.on('data', (chunk: Buffer) => {
         bytes += chunk.length
         if (bytes > RESPONSE_BYTES_MAX) fail('RESPONSE_LIMIT', `The answer is larger than ${RESPONSE_BYTES_MAX} bytes`)
         else chunks.push(chunk)
       })
-      response.on('error', onError)
-      response.on('end', () => {
+      incoming.on('error', onError)
+      incoming.on('end', () => {
         const body = chunks.length === 1 ? chunks[0]! : Buffer.concat(chunks)
-        settle(undefined, { status: response.statusCode ?? 0, headers: response.headers, body })
+        settle(undefined, { status: incoming.statusCode ?? 0, headers: incoming.headers, body })
       })
     })
     return attempt

@@ -11,7 +11,7 @@ import type { Receipt } from '../replication/requests.ts'
 import { textOfBytes } from './key-bytes.ts'
 
 /** A complete HTTP response. */
-export type Reply = { readonly status: number; readonly headers: IncomingHttpHeaders; readonly body: Buffer }
+export type HttpResponse = { readonly status: number; readonly headers: IncomingHttpHeaders; readonly body: Buffer }
 
 export type ClientValue = {
   readonly value: Uint8Array
@@ -147,22 +147,22 @@ export function errorOfStatus(status: number, detail: string, isRead: boolean): 
 }
 
 /** Returns the error that an answer describes. */
-export function errorOfReply(reply: Reply, isRead: boolean): SunwiseError {
-  const type = reply.headers['content-type'] ?? ''
+export function errorOfResponse(response: HttpResponse, isRead: boolean): SunwiseError {
+  const type = response.headers['content-type'] ?? ''
   if (/^application\/(problem\+)?json\b/.test(type)) {
     try {
-      const problem: unknown = JSON.parse(reply.body.toString('utf8'))
-      if (isObject(problem)) return errorOfProblem(problem, reply.status, isRead)
+      const problem: unknown = JSON.parse(response.body.toString('utf8'))
+      if (isObject(problem)) return errorOfProblem(problem, response.status, isRead)
     } catch {
       // The body is not JSON. Use the status.
     }
   }
-  return errorOfStatus(reply.status, `The server returned HTTP status ${reply.status}`, isRead)
+  return errorOfStatus(response.status, `The server returned HTTP status ${response.status}`, isRead)
 }
 
 /** Returns the value of a header that occurs once. */
-export function headerOf(reply: Reply, name: string): string | undefined {
-  const value = reply.headers[name]
+export function headerOf(response: HttpResponse, name: string): string | undefined {
+  const value = response.headers[name]
   return typeof value === 'string' ? value : undefined
 }
 
@@ -196,12 +196,12 @@ function receiptInField(text: string | undefined): Receipt | undefined {
 }
 
 /** Returns the metadata in the headers of an answer about one key. */
-export function receiptOf(reply: Reply, siblingsDefault: number): ClientReceipt {
+export function receiptOf(response: HttpResponse, siblingsDefault: number): ClientReceipt {
   return {
-    receipt: receiptInField(headerOf(reply, 'sunwise-receipt')) ?? unknownReceipt,
-    expiresAtMs: numberIn(headerOf(reply, 'sunwise-expires')),
-    siblings: numberIn(headerOf(reply, 'sunwise-siblings')) ?? siblingsDefault,
-    etag: etagOf(headerOf(reply, 'etag')),
-    context: headerOf(reply, 'sunwise-context'),
+    receipt: receiptInField(headerOf(response, 'sunwise-receipt')) ?? unknownReceipt,
+    expiresAtMs: numberIn(headerOf(response, 'sunwise-expires')),
+    siblings: numberIn(headerOf(response, 'sunwise-siblings')) ?? siblingsDefault,
+    etag: etagOf(headerOf(response, 'etag')),
+    context: headerOf(response, 'sunwise-context'),
   }
 }

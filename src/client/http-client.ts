@@ -30,13 +30,13 @@ import {
   type ClientReceipt,
   entryIn,
   errorOfProblem,
-  errorOfReply,
+  errorOfResponse,
   errorOfStatus,
+  type HttpResponse,
   headerOf,
   isObject,
   type Json,
   parseJson,
-  type Reply,
   receiptOf,
   stringIn,
   valuesIn,
@@ -244,7 +244,7 @@ export class HttpClient {
   }
 
   /** Sends a request about keys, within the session if there is one. */
-  #call(call: Call): Promise<Reply> {
+  #call(call: Call): Promise<HttpResponse> {
     if (this.#session === undefined) return this.#sender.call(call)
     const { timeoutMs = this.#timeoutMs, signal } = call.options
     return this.#session.run(
@@ -253,14 +253,14 @@ export class HttpClient {
         const headers = { ...call.headers, 'sunwise-session': session }
         return this.#sender.call({ ...call, headers, options: { ...call.options, timeoutMs: leftMs } })
       },
-      (reply) => headerOf(reply, 'sunwise-session'),
+      (response) => headerOf(response, 'sunwise-session'),
     )
   }
 
   /** Returns the entry of `key`. It has no values if the key does not exist. */
   async get(key: string | Uint8Array, options: GetOptions = {}): Promise<ClientEntry> {
     const timeout = durationOf(options.timeoutMs ?? this.#timeoutMs)
-    const reply = await this.#call({
+    const response = await this.#call({
       method: 'GET',
       path: this.#keyTarget('kv', key, { siblings: options.siblings, r: options.r, timeout, receipt: 1 }),
       isRead: true,
@@ -269,17 +269,20 @@ export class HttpClient {
       accepted: [200, 300, 404],
       options,
     })
-    if (reply.status === 404) {
-      const error = errorOfReply(reply, true)
+    if (response.status === 404) {
+      const error = errorOfResponse(response, true)
       if (error.code !== 'NOT_FOUND') throw error
-      return { ...this.#receiptOf(reply, 0), siblings: 0, values: [] }
+      return { ...this.#receiptOf(response, 0), siblings: 0, values: [] }
     }
-    const receipt = this.#receiptOf(reply, 1)
-    if (reply.status === 200) {
-      const contentType = headerOf(reply, 'content-type') ?? 'application/octet-stream'
-      return { ...receipt, values: [{ value: plainBytes(reply.body), contentType, expiresAtMs: receipt.expiresAtMs }] }
+    const receipt = this.#receiptOf(response, 1)
+    if (response.status === 200) {
+      const contentType = headerOf(response, 'content-type') ?? 'application/octet-stream'
+      return {
+        ...receipt,
+        values: [{ value: plainBytes(response.body), contentType, expiresAtMs: receipt.expiresAtMs }],
+      }
     }
-    const content = parseJson(reply.body)
+    const content = parseJson(response.body)
     const values = valuesIn(isObject(content) ? (content['values'] ?? content['siblings']) : content)
     if (values === undefined) throw new SunwiseError('INTERNAL', 'The server returned an unreadable list of siblings')
     return { ...receipt, siblings: values.length, expiresAtMs: values[0]?.expiresAtMs, values }
@@ -288,7 +291,7 @@ export class HttpClient {
   async put(key: string | Uint8Array, value: Uint8Array, options: PutOptions = {}): Promise<ClientReceipt> {
     const { r, w, durability, ttlMs: ttl } = options
     const timeout = durationOf(options.timeoutMs ?? this.#timeoutMs)
-    const reply = await this.#call({
+    const response = await this.#call({
       method: 'PUT',
       path: this.#keyTarget('kv', key, {
         r,
@@ -308,14 +311,14 @@ export class HttpClient {
       accepted: [200, 201, 204],
       options,
     })
-    return this.#receiptOf(reply, 1)
+    return this.#receiptOf(response, 1)
   }
 
   /** Deletes `key`. Succeeds if it does not exist. */
   async delete(key: string | Uint8Array, options: WriteCallOptions = {}): Promise<ClientReceipt> {
     const { r, w, durability } = options
     const timeout = durationOf(options.timeoutMs ?? this.#timeoutMs)
-    const reply = await this.#call({
+    const response = await this.#call({
       method: 'DELETE',
       path: this.#keyTarget('kv', key, { r, w, durability, timeout, sloppy: choiceOf(options.sloppy), receipt: 1 }),
       headers: writeHeaders(options),
@@ -325,7 +328,7 @@ export class HttpClient {
       accepted: [200, 204],
       options,
     })
-    return this.#receiptOf(reply, 0)
+    return this.#receiptOf(response, 0)
   }
 
   /**
@@ -357,7 +360,7 @@ export class HttpClient {
       sloppy: choiceOf(options.sloppy),
       receipt: 1,
     })
-    const reply = await this.#call({
+    const response = await this.#call({
       method: 'POST',
       path: `/v1/batch/${bucketSegment(this.#bucket)}${query}`,
       headers: { 'content-type': 'application/json', accept: 'application/json' },
@@ -368,7 +371,7 @@ export class HttpClient {
       accepted: [200],
       options,
     })
-    const content = parseJson(reply.body)
+    const content = parseJson(response.body)
     const results = isObject(content) ? content['results'] : content
     if (!Array.isArray(results) || results.length !== operations.length) {
       throw new SunwiseError('INTERNAL', 'The server returned an unreadable batch', {
@@ -405,8 +408,8 @@ export class HttpClient {
     })
     const path = `/v1/kv/${bucketSegment(this.#bucket)}${query}`
     const headers = { accept: 'application/json' }
-    const reply = await this.#sender.call({ method: 'GET', path, headers, isRead: true, accepted: [200], options })
-    const content = parseJson(reply.body)
+    const response = await this.#sender.call({ method: 'GET', path, headers, isRead: true, accepted: [200], options })
+    const content = parseJson(response.body)
     const rows = isObject(content) ? content['keys'] : undefined
     if (!isObject(content) || !Array.isArray(rows)) {
       throw new SunwiseError('INTERNAL', 'The server returned an unreadable list', { outcome: 'none' })
@@ -466,7 +469,7 @@ export class HttpClient {
     properties: Json,
     options: CallOptions = {},
   ): Promise<{ readonly isNew: boolean; readonly bucket: unknown }> {
-    const reply = await this.#sender.call({
+    const response = await this.#sender.call({
       method: 'PUT',
       path: `/v1/buckets/${bucketSegment(name)}`,
       headers: { 'content-type': 'application/json' },
@@ -475,7 +478,7 @@ export class HttpClient {
       accepted: [200, 201],
       options,
     })
-    return { isNew: reply.status === 201, bucket: parseJson(reply.body) }
+    return { isNew: response.status === 201, bucket: parseJson(response.body) }
   }
 
   /** Deletes the bucket `name` with all its keys. */
@@ -501,7 +504,7 @@ export class HttpClient {
    * change. Data moves afterwards. With mode `preview`, only returns the effects of the change.
    */
   async changeCluster(change: ClusterChangeName, body: Json = {}, options: CallOptions = {}): Promise<unknown> {
-    const reply = await this.#sender.call({
+    const response = await this.#sender.call({
       method: 'POST',
       path: `/v1/cluster/${change}`,
       headers: { 'content-type': 'application/json' },
@@ -510,12 +513,12 @@ export class HttpClient {
       accepted: [200],
       options,
     })
-    return parseJson(reply.body)
+    return parseJson(response.body)
   }
 
   /** Starts a comparison of all replicas. Resolves when it has started. */
   async repair(options: CallOptions = {}): Promise<unknown> {
-    const reply = await this.#sender.call({
+    const response = await this.#sender.call({
       method: 'POST',
       path: '/v1/repair',
       isRead: false,
@@ -523,7 +526,7 @@ export class HttpClient {
       accepted: [200],
       options,
     })
-    return parseJson(reply.body)
+    return parseJson(response.body)
   }
 
   /** Returns the server's version document. */
@@ -552,8 +555,8 @@ export class HttpClient {
     this.close()
   }
 
-  #receiptOf(reply: Reply, siblingsDefault: number): ClientReceipt {
-    const told = receiptOf(reply, siblingsDefault)
+  #receiptOf(response: HttpResponse, siblingsDefault: number): ClientReceipt {
+    const told = receiptOf(response, siblingsDefault)
     this.#noteEpoch(told.receipt)
     return told
   }

@@ -23,7 +23,7 @@ import { plantedBug } from '../base/planted-bug.ts'
 import { roundMs } from '../base/round-ms.ts'
 import { Limits } from '../config.ts'
 import { type Call, type CallOptions, Endpoint, type LatencyClass } from './endpoint.ts'
-import { errorOfReply, headerOf, numberIn, parseJson, type Reply } from './http-answer.ts'
+import { headerOf, numberIn, parseJson, errorOfResponse, type HttpResponse } from './http-answer.ts'
 import { identityIn, type Ring, replicasOf, ringIn } from './ring-routes.ts'
 
 export type { Call, CallOptions }
@@ -55,8 +55,8 @@ export type SenderOptions = {
 
 /** The result of an attempt at one server. */
 type Result = { readonly endpoint: Endpoint } & (
-  | { readonly reply: Reply; readonly error?: undefined }
-  | { readonly error: SunwiseError; readonly reply?: undefined }
+  | { readonly response: HttpResponse; readonly error?: undefined }
+  | { readonly error: SunwiseError; readonly response?: undefined }
 )
 
 /** Whether another server may be able to answer now. */
@@ -111,7 +111,7 @@ export class HttpSender {
   }
 
   /** Sends `call` and retries it if that is safe. @throws SunwiseError, always by the deadline */
-  async call(call: Call): Promise<Reply> {
+  async call(call: Call): Promise<HttpResponse> {
     const timeoutMs = roundMs(call.options.timeoutMs ?? this.#options.timeoutMs)
     checkTimeout(timeoutMs)
     checkSignal(call.options.signal)
@@ -135,7 +135,7 @@ export class HttpSender {
     }
   }
 
-  async #callUntil(call: Call, deadline: number): Promise<Reply> {
+  async #callUntil(call: Call, deadline: number): Promise<HttpResponse> {
     const tried = new Set<Endpoint>()
     /** An earlier attempt may have been applied. */
     let isUnsure = false
@@ -150,8 +150,8 @@ export class HttpSender {
       tried.add(endpoint)
       const result = await this.#race(call, endpoint, order, deadline - startedAt)
       tried.add(result.endpoint)
-      if (result.reply !== undefined && call.accepted.includes(result.reply.status)) return result.reply
-      const error = result.error ?? errorOfReply(result.reply, call.isRead)
+      if (result.response !== undefined && call.accepted.includes(result.response.status)) return result.response
+      const error = result.error ?? errorOfResponse(result.response, call.isRead)
       if (error.code === 'WRONG_EPOCH') this.#refreshRingSoon()
       const mayRepeat = call.isRead || call.isRepeatable === true || error.outcome === 'none'
       const isOver = !mayRepeat || !error.retryable || error.code === 'ABORTED' || error.code === 'RESPONSE_LIMIT'
@@ -161,8 +161,8 @@ export class HttpSender {
       if (isElsewhere && isAway(error)) pauseMs = 0
       // Respect `retry-after` unless another server can be tried. The jitter spreads out the
       // clients' retries.
-      else if (!isElsewhere && result.reply !== undefined) {
-        pauseMs += 1000 * Math.max(0, numberIn(headerOf(result.reply, 'retry-after')) ?? 0)
+      else if (!isElsewhere && result.response !== undefined) {
+        pauseMs += 1000 * Math.max(0, numberIn(headerOf(result.response, 'retry-after')) ?? 0)
       }
       // An attempt that cannot finish in time would only replace a known failure with a timeout of
       // unknown outcome.
@@ -206,14 +206,14 @@ export class HttpSender {
           underWay.delete(attempt.cancel)
           if (isSettled) return
           this.#learn(to, result, latencyClass, performance.now() - startedAt)
-          const isGood = result.reply !== undefined && result.reply.status < 500
+          const isGood = result.response !== undefined && result.response.status < 500
           // The first server was slower, and its answer will be ignored. Count a failure, so that a
           // server that stays slow is used last.
           if (isGood && to !== endpoint && underWay.size > 0) endpoint.circuit.failed(performance.now())
           if (isGood || underWay.size === 0) settle(result)
         }
-        attempt.reply.then(
-          (reply) => done({ endpoint: to, reply }),
+        attempt.response.then(
+          (response) => done({ endpoint: to, response }),
           (error: SunwiseError) => done({ endpoint: to, error }),
         )
       }
@@ -229,18 +229,18 @@ export class HttpSender {
 
   #learn(
     endpoint: Endpoint,
-    { reply, error }: Result,
+    { response, error }: Result,
     latencyClass: LatencyClass | undefined,
     durationMs: number,
   ): void {
-    const code = error?.code ?? (reply!.status === 503 ? errorOfReply(reply!, true).code : undefined)
+    const code = error?.code ?? (response!.status === 503 ? errorOfResponse(response!, true).code : undefined)
     const isWell = error === undefined && code !== 'NOT_READY'
-    const isClosing = reply !== undefined && headerOf(reply, 'connection') === 'close'
+    const isClosing = response !== undefined && headerOf(response, 'connection') === 'close'
     const isLeaving = isClosing && endpoint.keepsConnections
-    if (reply !== undefined && !isClosing) endpoint.keepsConnections = true
+    if (response !== undefined && !isClosing) endpoint.keepsConnections = true
     if (isLeaving) endpoint.circuit.leaves(performance.now())
     else if (isWell) endpoint.circuit.succeeded()
-    if (reply !== undefined && reply.status < 500 && latencyClass !== undefined)
+    if (response !== undefined && response.status < 500 && latencyClass !== undefined)
       endpoint.latency[latencyClass].record(durationMs)
     if (code !== 'NOT_READY' && code !== 'TIMEOUT' && code !== 'INTERNAL') return
     endpoint.circuit.failed(performance.now())
@@ -284,10 +284,10 @@ export class HttpSender {
   }
 
   async #probe(endpoint: Endpoint): Promise<void> {
-    const reply = await this.#ask(endpoint, '/readyz')
+    const response = await this.#ask(endpoint, '/readyz')
     // A proxy may not have this route, so any answer below 500 counts as healthy.
-    if (reply !== undefined && reply.status < 500) {
-      endpoint.keepsConnections = headerOf(reply, 'connection') !== 'close'
+    if (response !== undefined && response.status < 500) {
+      endpoint.keepsConnections = headerOf(response, 'connection') !== 'close'
       endpoint.circuit.succeeded()
     } else endpoint.circuit.probeFailed(performance.now())
   }
@@ -296,24 +296,24 @@ export class HttpSender {
     const asked = this.#endpoints.filter(({ circuit }) => !circuit.isOpen)
     const epochs = await Promise.all(
       asked.map(async (endpoint) => {
-        const reply = await this.#ask(endpoint, '/v1/cluster')
-        const identity = reply?.status === 200 ? identityIn(jsonOf(reply)) : undefined
+        const response = await this.#ask(endpoint, '/v1/cluster')
+        const identity = response?.status === 200 ? identityIn(jsonOf(response)) : undefined
         if (identity !== undefined) endpoint.nodeId = identity.nodeId
         return identity?.epoch ?? -1
       }),
     )
     const newest = Math.max(-1, ...epochs)
     if (newest < 0 || newest === this.#ring?.epoch) return
-    const reply = await this.#ask(asked[epochs.indexOf(newest)]!, '/v1/ring')
-    const ring = reply?.status === 200 ? ringIn(jsonOf(reply)) : undefined
+    const response = await this.#ask(asked[epochs.indexOf(newest)]!, '/v1/ring')
+    const ring = response?.status === 200 ? ringIn(jsonOf(response)) : undefined
     if (ring !== undefined) this.#ring = ring
   }
 
   /** Sends one request. Returns undefined if it fails. */
-  async #ask(endpoint: Endpoint, path: string): Promise<Reply | undefined> {
+  async #ask(endpoint: Endpoint, path: string): Promise<HttpResponse | undefined> {
     const call: Call = { method: 'GET', path, isRead: true, accepted: [], options: {} }
     try {
-      return await endpoint.attempt(call, { answerMs: ASIDE_MS, connectMs: CONNECT_MS_MAX }).reply
+      return await endpoint.attempt(call, { answerMs: ASIDE_MS, connectMs: CONNECT_MS_MAX }).response
     } catch {
       return undefined
     }
@@ -341,9 +341,9 @@ export class HttpSender {
   }
 }
 
-function jsonOf(reply: Reply): unknown {
+function jsonOf(response: HttpResponse): unknown {
   try {
-    return parseJson(reply.body)
+    return parseJson(response.body)
   } catch {
     return undefined
   }

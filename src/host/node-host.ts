@@ -608,8 +608,8 @@ export class NodeHost {
   async #carryOut(id: number, request: AdminRequest): Promise<ToThread> {
     const [outcome] = await Promise.allSettled([this.admin(request)])
     return outcome.status === 'fulfilled'
-      ? { type: 'adminReply', id, error: undefined, result: outcome.value }
-      : { type: 'adminReply', id, error: errorMessageOf(outcome.reason), result: undefined }
+      ? { type: 'adminResponse', id, error: undefined, result: outcome.value }
+      : { type: 'adminResponse', id, error: errorMessageOf(outcome.reason), result: undefined }
   }
 
   // Supervision.

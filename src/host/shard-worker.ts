@@ -1,11 +1,9 @@
 /**
  * Entry point of a shard worker: one shard, a coordinator and, in a server, an HTTP listener. Every
  * event of the thread ends in an iteration of its loop. An iteration drains the ring buffers,
- * flushes the shard and publishes the replies.
+ * flushes the shard and publishes the responses.
  */
 
-import { once } from 'node:events'
-import { parentPort, workerData } from 'node:worker_threads'
 import { assert } from '../base/assert.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { partitionOfSlot } from '../cluster/slots.ts'
@@ -22,18 +20,12 @@ import { GroupCommit } from './os/group-commit.ts'
 import { nativeCrc32, zstd } from './os/native-codecs.ts'
 import { HostRandom } from './os/random.ts'
 import { runDelayFile } from './os/run-delay.ts'
-import type {
-  ErrorMessage,
-  FromThread,
-  HttpInit,
-  ThreadInit,
-  ToThread,
-  WorkerData,
-  WorkerStart,
-} from './threads/messages.ts'
+import type { ErrorMessage, FromThread, HttpInit, ThreadInit, ToThread, WorkerData, WorkerStart } from './threads/messages.ts'
 import { RemoteJobs } from './threads/remote-jobs.ts'
 import { iterationMsMax, ThreadLoop } from './threads/thread-loop.ts'
 import { ThreadRuntime } from './threads/thread-runtime.ts'
+import { once } from 'node:events'
+import { parentPort, workerData } from 'node:worker_threads'
 
 const tickMs = 20
 /** An idle thread ticks less often, because waking up costs more than the background work. */
@@ -148,7 +140,7 @@ const loop = new ThreadLoop(runtime.links, runtime.bell, () => {
 })
 runtime.links.handle(
   (thread, u8, i32, start, bytes) => shard.receive(thread, u8, i32, start, bytes),
-  runtime.receiveReply,
+  runtime.receiveResponse,
   loop.schedule,
 )
 runtime.connect(init)
@@ -161,7 +153,7 @@ function beginService(): void {
   let dueMs = tickMs
   const tick = (): void => {
     const nowMs = performance.now()
-    // After a pause of the process, replies that came in time may still be in the ring buffers.
+    // After a pause of the process, responses that came in time may still be in the ring buffers.
     // Take them all before requests are checked for timeouts.
     const isLate = nowMs - lastTickMs > dueMs + 4 * tickMs
     control[ControlWord.lateUs] = Math.max(0, Math.round((nowMs - lastTickMs - dueMs) * 1000))

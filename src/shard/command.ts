@@ -1,5 +1,5 @@
 /**
- * The frames between the threads of one process: commands to a shard and their replies. All numbers
+ * The frames between the threads of one process: commands to a shard and their responses. All numbers
  * are little-endian, and frames start at a multiple of 4. Both sides run the same release, so
  * frames have no version, and they never reach a disk or another node.
  *
@@ -76,14 +76,14 @@
  *     with ListFlag.forReplica, a `now` of 0 includes dead keys:
  *      2 u16 count   32 prefix padded | after padded | count x u16 partition padded
  *
- * Reply to a write:
+ * Response to a write:
  *
  *      0 u8 kind   1 u8 outcome   2 u16 error (0: none)   4 u32 requestId   8 u16 siblings
  *     10 u8 durable   11 u8 present   12 u16 vectorCount   16 u32 x 2 digest (low, high)
  *     24 u32 x 2 expiresAtMs   32 u32 MiB of memory that the node needs (0 unless STORE_FULL)
  *     36 vectorCount x { u32 actorLow, u32 actorHigh, u32 counterLow, u32 counterHigh | dotBit }
  *
- * Reply to a merge, hint, track, drop or compare command, and to a write with
+ * Response to a merge, hint, track, drop or compare command, and to a write with
  * CommandFlag.replicated. The set is empty, the answer of a compare command, or the version set
  * after the write.
  *
@@ -92,7 +92,7 @@
  *     10 u16 position of the written version in the set, from 1; 0 if it has no siblings
  *     12 u32 setBytes   16 set (versions/set-codec.ts) padded
  *
- * Reply to a read or list:
+ * Response to a read or list:
  *
  *      0 u8 kind   1 u8 outcome   2 u16 error   4 u32 requestId   8 u32 recordBytes
  *     12 u16 partition where the list continues   14 u8 ListEnd
@@ -123,9 +123,9 @@ export const FrameKind = {
   dropHint: 9,
   ask: 10,
   drop: 11,
-  writeReply: 129,
-  recordsReply: 130,
-  setReply: 131,
+  writeResponse: 129,
+  recordsResponse: 130,
+  setResponse: 131,
   answer: 132,
 } as const
 
@@ -159,7 +159,7 @@ export const CommandFlag = {
   /** The digest of the live versions must be one of those given. */
   ifMatch: 16,
   /**
-   * Other replicas will receive the result. So the reply has the whole version set, and a delete
+   * Other replicas will receive the result. So the response has the whole version set, and a delete
    * leaves a tombstone even if there was no value.
    */
   replicated: 32,
@@ -194,9 +194,9 @@ export const ResyncStep = { none: 0, end: 1, salvage: 2, discard: 3 } as const
 
 export const writeCommandBytes = 52
 export const listCommandBytes = 32
-export const writeReplyBytes = 36
-export const recordsReplyBytes = 16
-export const setReplyBytes = 16
+export const writeResponseBytes = 36
+export const recordsResponseBytes = 16
+export const setResponseBytes = 16
 export const trackCommandBytes = 12
 export const compareCommandBytes = 16
 export const vectorEntryBytes = 16

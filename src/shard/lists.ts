@@ -16,7 +16,7 @@ import type { Store } from '../storage/store.ts'
 import type { FetchedPage } from '../storage/tables/page-reads.ts'
 import { encodeSet } from '../versions/set-codec.ts'
 import type { ActorTable } from '../versions/version-set.ts'
-import { FrameKind, joinHalves, ListEnd, ListFlag, listCommandBytes, recordsReplyBytes } from './command.ts'
+import { FrameKind, joinHalves, ListEnd, ListFlag, listCommandBytes, recordsResponseBytes } from './command.ts'
 import { firstKeyOf, KeyLister, type KeyPage, type KeyRange, keyOf, type ListedRecord } from './key-lister.ts'
 import { SortedKeysCache } from './sorted-keys-cache.ts'
 
@@ -27,8 +27,8 @@ export type ListsOptions = {
   readonly budgetBytes: number
   readonly actors: ActorTable
   readonly monotonicMs: () => number
-  readonly beginReply: (thread: number, bytes: number) => FrameTarget | undefined
-  readonly commitReply: (thread: number) => void
+  readonly beginResponse: (thread: number, bytes: number) => FrameTarget | undefined
+  readonly commitResponse: (thread: number) => void
   readonly fail: (thread: number, requestId: number, errorNumber: number) => void
   /** Called when there is more work: the shard needs another iteration. */
   readonly resumed: () => void
@@ -101,7 +101,7 @@ export class Lists {
   #fetches = 0
   /** Number of lists that have no answer yet. */
   #unanswered = 0
-  /** Buffer for encoded entries until they are copied into the reply. */
+  /** Buffer for encoded entries until they are copied into the response. */
   readonly #entries = new ByteWriter()
 
   constructor(options: ListsOptions) {
@@ -207,7 +207,7 @@ export class Lists {
         if (!(error instanceof SunwiseError)) throw error
         // Return what was found so far. The next request gets the error.
         if (!isFirst) break
-        if (hasFound(wanted)) return this.#reply(wanted, chosen, bytes, visited, stopAtStart(wanted))
+        if (hasFound(wanted)) return this.#respond(wanted, chosen, bytes, visited, stopAtStart(wanted))
         this.#unanswered--
         this.#options.fail(wanted.thread, wanted.requestId, errorNumberOf.get(error.code)!)
         return visited
@@ -232,18 +232,18 @@ export class Lists {
       if (chosen.length - before < page.records.length) {
         // Continue after the last key taken from this partition, or at its start if none fit.
         const goesOn = chosen.length > before ? ListEnd.afterLastRecord : ListEnd.atPartition
-        return this.#reply(wanted, chosen, bytes, visited, { index, goesOn, stoppedAt: undefined, isFinal: true })
+        return this.#respond(wanted, chosen, bytes, visited, { index, goesOn, stoppedAt: undefined, isFinal: true })
       }
       const { stoppedAt } = page
       if (stoppedAt !== undefined) {
         const isFinal = chosen.length >= limit
-        return this.#reply(wanted, chosen, bytes, visited, { index, goesOn: ListEnd.afterKey, stoppedAt, isFinal })
+        return this.#respond(wanted, chosen, bytes, visited, { index, goesOn: ListEnd.afterKey, stoppedAt, isFinal })
       }
       after = undefined
       index++
     }
     const isFinal = index === partitions.length || chosen.length >= limit
-    return this.#reply(wanted, chosen, bytes, visited, {
+    return this.#respond(wanted, chosen, bytes, visited, {
       index,
       goesOn: ListEnd.atPartition,
       stoppedAt: undefined,
@@ -270,18 +270,24 @@ export class Lists {
     }
   }
 
-  #reply(wanted: ListCommand, chosen: readonly ListedRecord[], bytes: number, visited: number, stop: ListStop): number {
+  #respond(
+    wanted: ListCommand,
+    chosen: readonly ListedRecord[],
+    bytes: number,
+    visited: number,
+    stop: ListStop,
+  ): number {
     if (wanted.forReplica) {
-      this.#replyToReplica(wanted, chosen, bytes, visited, stop)
+      this.#respondToReplica(wanted, chosen, bytes, visited, stop)
       return visited
     }
     this.#unanswered--
-    this.#replyRecords(wanted, chosen, bytes, stop)
+    this.#respondWithRecords(wanted, chosen, bytes, stop)
     return visited
   }
 
   /** Answers with version sets, or continues in a later iteration if the answer has space left. */
-  #replyToReplica(
+  #respondToReplica(
     wanted: ListCommand,
     chosen: readonly ListedRecord[],
     bytes: number,
@@ -297,7 +303,7 @@ export class Lists {
     if (isFinal || !wanted.isMerged || bytes >= wanted.bytesMax || visits >= visitsPerAnswerMax) {
       this.#unanswered--
       const parts = [...found.entries, entries]
-      return this.#replyEntries(wanted, parts, end === undefined ? covered : covered + 1, end)
+      return this.#respondWithEntries(wanted, parts, end === undefined ? covered : covered + 1, end)
     }
     this.#queue.push({
       ...wanted,
@@ -333,24 +339,24 @@ export class Lists {
     return entries.written
   }
 
-  #replyEntries(
+  #respondWithEntries(
     { thread, requestId }: ListCommand,
     parts: readonly Uint8Array[],
     covered: number,
     end: Uint8Array | undefined,
   ): void {
-    const { beginReply, commitReply } = this.#options
+    const { beginResponse, commitResponse } = this.#options
     const bytes = parts.reduce((sum, part) => sum + part.length, 0)
     const keyBytes = end === undefined ? 0 : 4 + pad4(end.length)
-    const target = beginReply(thread, recordsReplyBytes + pad4(bytes) + keyBytes)
+    const target = beginResponse(thread, recordsResponseBytes + pad4(bytes) + keyBytes)
     if (target === undefined) return
     const { u8, i32, start } = target
     const word = start >>> 2
-    i32[word] = FrameKind.recordsReply
+    i32[word] = FrameKind.recordsResponse
     i32[word + 1] = requestId
     i32[word + 2] = bytes
     i32[word + 3] = covered | ((end === undefined ? ListEnd.atPartition : ListEnd.afterKey) << 16)
-    let at = start + recordsReplyBytes
+    let at = start + recordsResponseBytes
     for (const part of parts) {
       u8.set(part, at)
       at += part.length
@@ -360,22 +366,22 @@ export class Lists {
       i32[at >>> 2] = end.length
       u8.set(end, at + 4)
     }
-    commitReply(thread)
+    commitResponse(thread)
   }
 
   /** Answers a list of hints with whole records. */
-  #replyRecords(
+  #respondWithRecords(
     { thread, requestId, partitions }: ListCommand,
     chosen: readonly ListedRecord[],
     bytes: number,
     { index, goesOn, stoppedAt }: ListStop,
   ): void {
-    const { beginReply, commitReply } = this.#options
+    const { beginResponse, commitResponse } = this.#options
     const keyBytes = stoppedAt === undefined ? 0 : 4 + pad4(stoppedAt.length)
-    const target = beginReply(thread, recordsReplyBytes + bytes + keyBytes)
+    const target = beginResponse(thread, recordsResponseBytes + bytes + keyBytes)
     if (target === undefined) return
     let word = target.start >>> 2
-    target.i32[word] = FrameKind.recordsReply
+    target.i32[word] = FrameKind.recordsResponse
     target.i32[word + 1] = requestId
     target.i32[word + 2] = bytes
     target.i32[word + 3] = (partitions[index] ?? partitions.at(-1)! + 1) | (goesOn << 16)
@@ -390,7 +396,7 @@ export class Lists {
       target.i32[word] = stoppedAt.length
       target.u8.set(stoppedAt, (word + 1) << 2)
     }
-    commitReply(thread)
+    commitResponse(thread)
   }
 }
 

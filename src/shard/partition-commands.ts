@@ -4,13 +4,13 @@ import type { Store } from '../storage/store.ts'
 import { compareCommandBytes } from './command.ts'
 import { readPartitions } from './command-codec.ts'
 import { PartitionCompare } from './partition-compare.ts'
-import { AnswerForm, noOrdinal, type ShardReplies } from './shard-replies.ts'
+import { AnswerForm, noOrdinal, type ShardResponses } from './shard-responses.ts'
 
 type Refuse = (thread: number, requestId: number, error: SunwiseError) => void
 
 export class PartitionCommands {
   readonly #store: Store
-  readonly #answers: ShardReplies
+  readonly #answers: ShardResponses
   readonly #refuse: Refuse
   readonly #compare: PartitionCompare
   /** Track commands that wait until their dot sets are in the log. */
@@ -20,7 +20,7 @@ export class PartitionCommands {
     readonly partitions: readonly number[]
   }[] = []
 
-  constructor(store: Store, answers: ShardReplies, epochMs: () => number, refuse: Refuse) {
+  constructor(store: Store, answers: ShardResponses, epochMs: () => number, refuse: Refuse) {
     this.#store = store
     this.#answers = answers
     this.#refuse = refuse

@@ -1,11 +1,11 @@
 /**
  * A shard is the only writer of its partitions. It applies command frames to its store in order,
- * and replies when the records are as durable as requested. It has no thread of its own: the host
+ * and responds when the records are as durable as requested. It has no thread of its own: the host
  * calls `receive` for each frame, `flush` at the end of an iteration, and `tick`.
  *
  * A write takes these steps: find the newest version set, including staged ones. Check the
  * precondition and the context, and assign the dot, which happens only here. Encode the record into
- * the arena and stage it. The reply is sent after the group is written, and synced if one of its
+ * the arena and stage it. The response is sent after the group is written, and synced if one of its
  * writes requires that.
  *
  * The common write has no context and no precondition, and replaces at most one version of the same
@@ -18,41 +18,19 @@ import { plantedBug } from '../base/planted-bug.ts'
 import { firstPartitionOfShard } from '../cluster/slots.ts'
 import { DurabilityNumber, hintBucketId, Limits } from '../config.ts'
 import { slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
-import {
-  encodeRecord,
-  encodeSimple,
-  RecordFlag,
-  recordBytesOf,
-  simpleActor,
-  simpleCounter,
-  simpleRecordBytes,
-  simpleTimestamp,
-} from '../storage/record.ts'
+import { encodeRecord, encodeSimple, RecordFlag, recordBytesOf, simpleActor, simpleCounter, simpleRecordBytes, simpleTimestamp } from '../storage/record.ts'
 import { ControlWord, type ShardMemory } from '../storage/shard-memory.ts'
 import { Store, type StoreOptions } from '../storage/store.ts'
 import { Seek } from '../storage/tables/table-finder.ts'
 import { DotSet } from '../versions/dot-set.ts'
 import { decodeSet } from '../versions/set-codec.ts'
-import {
-  counterOf,
-  digest,
-  hasLiveOthers,
-  latestOf,
-  liveVersions,
-  resolveLastWriteWins,
-  syncWithDotSet,
-  syncWithDotSets,
-  update,
-  type Vector,
-  type VectorEntry,
-  type VersionSet,
-} from '../versions/version-set.ts'
-import { CommandFlag, dotBit, FrameKind, joinHalves, vectorEntryBytes, writeCommandBytes } from './command.ts'
+import { counterOf, digest, hasLiveOthers, latestOf, liveVersions, resolveLastWriteWins, syncWithDotSet, syncWithDotSets, update, type Vector, type VectorEntry, type VersionSet } from '../versions/version-set.ts'
 import { readContext, readVersion } from './command-codec.ts'
+import { CommandFlag, dotBit, FrameKind, joinHalves, vectorEntryBytes, writeCommandBytes } from './command.ts'
 import { isHintValue, mergeHintValues } from './hint-record.ts'
 import { Lists } from './lists.ts'
 import { PartitionCommands } from './partition-commands.ts'
-import { AnswerForm, noOrdinal, type Replies, readOrdinal, type ShardClock, ShardReplies } from './shard-replies.ts'
+import { AnswerForm, noOrdinal, readOrdinal, type ShardClock, type Responses, ShardResponses } from './shard-responses.ts'
 import { publishStatistics, type ShardCounts } from './shard-statistics.ts'
 import { type WaitingCommand, WaitingCommands } from './waiting-commands.ts'
 
@@ -88,13 +66,13 @@ export class Shard {
   readonly #waiting: WaitingCommands
   #unsyncedNoted = false
 
-  readonly #answers: ShardReplies
+  readonly #answers: ShardResponses
   readonly #counts: ShardCounts = { writes: 0, shardThreadReads: 0, siblingWarnings: 0, refusedFull: 0 }
   #isFailed = false
   /** Whether writers must pause until the next iteration or tick. */
   #isDelayed = false
 
-  constructor(options: StoreOptions, clock: ShardClock, replies: Replies, events: ShardEvents) {
+  constructor(options: StoreOptions, clock: ShardClock, responses: Responses, events: ShardEvents) {
     this.#options = options
     this.#clock = clock
     this.#events = events
@@ -103,15 +81,15 @@ export class Shard {
       published: (through) => this.#answers.published(through),
       failed: (from, error) => this.#answers.failed(from, error),
     })
-    this.#answers = new ShardReplies(this.store, clock, replies)
+    this.#answers = new ShardResponses(this.store, clock, responses)
     this.#lists = new Lists({
       store: this.store,
       endPartition: firstPartitionOfShard(options.shard + 1, options.shards),
       budgetBytes: options.budgetBytes,
       actors: this.store.actors,
       monotonicMs: () => clock.monotonicMs(),
-      beginReply: (thread, bytes) => replies.beginReply(thread, bytes),
-      commitReply: (thread) => replies.commitReply(thread),
+      beginResponse: (thread, bytes) => responses.beginResponse(thread, bytes),
+      commitResponse: (thread) => responses.commitResponse(thread),
       fail: (thread, requestId, errorNumber) => this.#answers.failedRead(thread, requestId, errorNumber),
       resumed: events.resumed,
     })
@@ -167,7 +145,7 @@ export class Shard {
     return this.#waiting.isFullWith(this.#lists.unanswered)
   }
 
-  /** Whether nothing waits for the disk or for a reply. */
+  /** Whether nothing waits for the disk or for a response. */
   get isIdle(): boolean {
     return this.#waiting.isEmpty && this.#lists.unanswered === 0 && this.#answers.isEmpty && this.store.isIdle
   }
@@ -481,7 +459,7 @@ export class Shard {
     return false
   }
 
-  /** Stages the key's new version set at `address`, and replies when it is published. */
+  /** Stages the key's new version set at `address`, and responds when it is published. */
   #stageSet(
     thread: number,
     requestId: number,

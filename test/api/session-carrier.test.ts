@@ -1,16 +1,16 @@
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import { SessionCarrier } from '../../src/api/session-carrier.ts'
 import { SunwiseError } from '../../src/base/errors.ts'
 import { Limits } from '../../src/config.ts'
 import { rejectsWith } from '../support/errors.ts'
+import { test } from 'node:test'
 
 const ample = { timeoutMs: 10_000 }
-type Reply = { readonly token: string | undefined }
-const tokenOf = ({ token }: Reply): string | undefined => token
+type Result = { readonly token: string | undefined }
+const tokenOf = ({ token }: Result): string | undefined => token
 
 /**
- * A server that holds each reply until the test releases it. The token of a reply covers the number
+ * A server that holds each response until the test releases it. The token of a response covers the number
  * of its request and all tokens that the request carried.
  */
 class Server {
@@ -18,8 +18,8 @@ class Server {
   readonly #seen = new Map<string, ReadonlySet<number>>([['new', new Set()]])
   #last = 0
 
-  readonly send = (brought: string): Promise<Reply> => {
-    const { promise, resolve } = Promise.withResolvers<Reply>()
+  readonly send = (brought: string): Promise<Result> => {
+    const { promise, resolve } = Promise.withResolvers<Result>()
     const number = ++this.#last
     const answer = async (hasToken = true): Promise<void> => {
       const token = `t${number}`
@@ -36,7 +36,7 @@ class Server {
   }
 }
 
-test('SessionCarrier covers all earlier replies with a bounded number of tokens', async () => {
+test('SessionCarrier covers all earlier responses with a bounded number of tokens', async () => {
   const server = new Server()
   const carrier = new SessionCarrier()
   const answered = new Set<number>()
@@ -72,7 +72,7 @@ test('SessionCarrier limits concurrent requests; queued ones can time out or be 
   await Promise.all(calls)
 })
 
-test('SessionCarrier keeps its token when a reply has none, and can start from a given token', async () => {
+test('SessionCarrier keeps its token when a response has none, and can start from a given token', async () => {
   const server = new Server()
   const carrier = new SessionCarrier()
   assert.equal(carrier.token, undefined)

@@ -211,8 +211,8 @@ export const bugs: readonly Bug[] = [
   {
     name: 'proposes its own value over an accepted one',
     plant: () =>
-      wrap(Proposer, 'receive', (original, voter, reply) =>
-        original(voter, reply.type === 'promised' ? { ...reply, accepted: undefined } : reply),
+      wrap(Proposer, 'receive', (original, voter, response) =>
+        original(voter, response.type === 'promised' ? { ...response, accepted: undefined } : response),
       ),
     test: topologyRegression('reads of what is being decided. A change is visible only once it is decided'),
   },

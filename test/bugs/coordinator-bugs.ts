@@ -21,23 +21,7 @@ import { ShardReader } from '../../src/storage/shard-reader.ts'
 import { contextHasDot, contextTimeOf } from '../../src/versions/context.ts'
 import { shownToWriter } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
-import {
-  allFaults,
-  answers,
-  bucketsTest,
-  clusterSimTest,
-  failover,
-  lists,
-  listsOfOthers,
-  listsTest,
-  ownReads,
-  ownReadsOfLosses,
-  regression,
-  scenario,
-  sessionsTest,
-  slowRepair,
-  topologyRegression,
-} from './catchers.ts'
+import { allFaults, answers, bucketsTest, clusterSimTest, failover, lists, listsOfOthers, listsTest, ownReads, ownReadsOfLosses, regression, scenario, sessionsTest, slowRepair, topologyRegression } from './catchers.ts'
 import { during, overriding, stubIf, withOptions, wrap, wrapFunction, wrapGetter } from './inject.ts'
 
 export const bugs: readonly Bug[] = [
@@ -123,7 +107,7 @@ export const bugs: readonly Bug[] = [
     foundBySeed: 1_000_000,
   },
   {
-    name: 'ignores differing replies',
+    name: 'ignores differing responses',
     hasSwitch: true,
     test: allFaults,
   },
@@ -244,9 +228,9 @@ export const bugs: readonly Bug[] = [
     test: clusterSimTest('a forwarded write that arrives twice is applied once'),
   },
   {
-    name: 'accepts replies to its previous process',
+    name: 'accepts responses to its previous process',
     plant: () => withOptions(PeerCalls, ({ random }) => ({ random: overriding(random, { u32: () => 0 }) })),
-    test: clusterSimTest('a restarted node ignores late replies to its previous process'),
+    test: clusterSimTest('a restarted node ignores late responses to its previous process'),
   },
   {
     name: 'counts former replicas in a receipt',
@@ -269,7 +253,7 @@ export const bugs: readonly Bug[] = [
     test: clusterSimTest('a coordinator stores the hint for a down replica before it applies the write'),
   },
   {
-    name: 'extends a list page to the end of the longest reply',
+    name: 'extends a list page to the end of the longest response',
     plant: () =>
       wrapFunction(mergePages, (original, pages) => {
         const end = pages
@@ -321,7 +305,7 @@ export const bugs: readonly Bug[] = [
     test: listsTest('an epoch mismatch is retried, and malformed answers of replicas are rejected'),
   },
   {
-    name: 'counts a late stale reply',
+    name: 'counts a late stale response',
     hasSwitch: true,
     test: {
       file: 'test/replication/coordinator/quorums.test.ts',

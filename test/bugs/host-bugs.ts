@@ -33,11 +33,11 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
-    name: 'sends old replies to a restarted thread',
+    name: 'sends old responses to a restarted thread',
     hasSwitch: true,
     test: {
       file: 'test/host/threads/thread-links.test.ts',
-      name: 'ThreadLinks drops replies to a peer that has restarted',
+      name: 'ThreadLinks drops responses to a peer that has restarted',
     },
   },
   {

@@ -213,7 +213,7 @@ export const bugs: readonly Bug[] = [
     name: 'counts a resyncing replica for a move',
     plant: () =>
       wrapFunction(encodePeerMessage, (original, message, ...rest) =>
-        original(message.type === 'compareReply' ? { ...message, isResyncing: false } : message, ...rest),
+        original(message.type === 'compareResponse' ? { ...message, isResyncing: false } : message, ...rest),
       ),
     test: lossTest('after a lost disk, a move waits until a majority has the acknowledged writes'),
   },

@@ -119,7 +119,7 @@ const documents: Documents = {
   },
 }
 
-/** A fake server that replies with fixed documents and records POST requests, except previews. */
+/** A fake server that responds with fixed documents and records POST requests, except previews. */
 class Stand implements AsyncDisposable {
   readonly bodies: string[] = []
   readonly #documents: Record<string, unknown>

@@ -28,7 +28,7 @@ const numbered = (count: number): ImportRecord[] =>
 test('Importer keeps the order of records of the same key with several batches in flight', async () => {
   await using server = await FakeServer.start()
   await using client = new HttpClient({ endpoint: server.origin })
-  // Replies arrive in any order. Each batch is applied just before its reply.
+  // Responses arrive in any order. Each batch is applied just before its response.
   server.intercept = async () => {
     await sleep(Math.random() * 4)
     return false
@@ -64,7 +64,7 @@ test('Importer sends batches concurrently, up to its limit', async () => {
       for (const answer of waiting) answer()
       waiting = []
     })
-  // 8 full batches. Replies wait until 4 batches are in flight, so a lower concurrency would hang.
+  // 8 full batches. Responses wait until 4 batches are in flight, so a lower concurrency would hang.
   await addAll(new Importer(client, options), numbered(40))
   assert.equal(server.concurrencyMax, options.concurrency)
   assert.equal(server.values.size, 40)
@@ -127,7 +127,7 @@ test('Importer stops when the server fails as a whole, and reports where to resu
   assert.equal(importer.resumeAfter, 15)
 })
 
-test('Importer counts a batch without a reply as unknown, and does not retry it', async () => {
+test('Importer counts a batch without a response as unknown, and does not retry it', async () => {
   await using server = await FakeServer.start()
   await using client = new HttpClient({ endpoint: server.origin })
   server.intercept = (_, response) => {

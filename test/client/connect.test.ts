@@ -96,7 +96,7 @@ test('Client gets, puts, deletes, lists and batches', async () => {
   )
 })
 
-test('Client returns the receipt of each reply, or an empty one if a proxy removed it', async () => {
+test('Client returns the receipt of each response, or an empty one if a proxy removed it', async () => {
   await using rig = await Rig.start(1)
   const receipt = { acks: 2, replicas: 3, sloppy: false, durable: true, epoch: 4, nodes: [{ node: 'a' }] }
   let hasReceipt = true
@@ -213,7 +213,7 @@ test('Client retries a write with an etag precondition, and reports a failed ret
   rig.failNext(1, 'QUORUM_NOT_MET')
   const { etag } = await client.put('k', 'v', { ifMatch: first! })
   assert.equal(rig.requests, 2)
-  /** Applies the next request, but drops its reply. */
+  /** Applies the next request, but drops its response. */
   const loseNext = (): void => {
     let left = 1
     rig.intercept((request, response) => {
@@ -274,7 +274,7 @@ test('Client leaves a server that closes connections, and returns when it is rea
   })
 })
 
-test('Client avoids a server that closes connections, despite other replies in flight', async () => {
+test('Client avoids a server that closes connections, despite other responses in flight', async () => {
   await using rig = await Rig.start(2, { batchMax: 1 })
   const { client, servers } = rig
   const [first] = servers
@@ -317,7 +317,7 @@ test('Client sends a slow read to a second server as well', async () => {
   assert.ok(performance.now() - startedAt < 20_000, 'the call ends well before half of its deadline')
 })
 
-test('A server that stops replying delays few reads, and each only briefly', async () => {
+test('A server that stops responding delays few reads, and each only briefly', async () => {
   await using rig = await Rig.start(2, { timeoutMs: 8_000, hedges: true, batchMax: 1 })
   const { client, servers } = rig
   rig.set('k', 'v')

@@ -19,7 +19,7 @@ export type FakeRequest = {
   body: Buffer
 }
 
-/** May reply to a request itself. Returns true if it did, or if the request shall get no reply. */
+/** May respond to a request itself. Returns true if it did, or if the request shall get no response. */
 export type Interceptor = (request: FakeRequest, response: ServerResponse) => boolean | Promise<boolean>
 
 const receipt = { acks: 1, replicas: 1, sloppy: false, durable: true, epoch: 1 }
@@ -73,7 +73,7 @@ export class FakeServer {
     await new Promise((resolve) => this.#server.close(resolve))
   }
 
-  /** Replies with a problem document. */
+  /** Responds with a problem document. */
   static problem(
     response: ServerResponse,
     code: ErrorCode,

@@ -267,7 +267,7 @@ test('HttpClient reports a write as unknown after a lost connection, and retries
   assert.equal((await client.get('k')).values.length, 0)
 })
 
-test('HttpClient maps unexpected replies to error codes', async () => {
+test('HttpClient maps unexpected responses to error codes', async () => {
   await using server = await FakeServer.start()
   await using client = new HttpClient({ endpoint: server.origin, attemptsMax: 1 })
   const answers: [number, string, string, ErrorCode, Outcome][] = [

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import type { EpochMs, MonotonicMs } from '../../src/base/ids.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { ClockSkewMonitor, clockCodec, medianOffset } from '../../src/cluster/clock-skew.ts'
+import { test } from 'node:test'
 
 /** Nodes whose wall clocks are off by `offsets` milliseconds. Messages take `delayMs` each way. */
 class Clocks {
@@ -107,7 +107,7 @@ test('ClockSkewMonitor: a slow network does not make a correct clock look wrong'
   assert.deepEqual(clocks.astray, [false, false, false, false, false])
 })
 
-test('ClockSkewMonitor: unsolicited replies and malformed messages are ignored', () => {
+test('ClockSkewMonitor: unsolicited responses and malformed messages are ignored', () => {
   const clocks = new Clocks([0, 0], 5)
   clocks.pass(3000)
   const [watch] = clocks.watches

@@ -12,12 +12,12 @@ export type ShardsUnderTest = {
   /** Ends the iteration of the thread that owns `shards`. */
   readonly endIteration: () => void
   /**
-   * Sends a reply from a shard. Its first byte must be at least 129. Returns false if it was
+   * Sends a response from a shard. Its first byte must be at least 129. Returns false if it was
    * dropped.
    */
-  readonly reply: (shard: number, frame: Uint8Array) => boolean
-  /** Returns copies of the replies received since the last call, in order. */
-  readonly takeReplies: () => readonly Uint8Array[]
+  readonly respond: (shard: number, frame: Uint8Array) => boolean
+  /** Returns copies of the responses received since the last call, in order. */
+  readonly takeResponses: () => readonly Uint8Array[]
   /** Ends the thread of a shard. */
   readonly takeDown: (shard: number) => void
   /** Starts a new thread for the shard. It does not receive frames sent before. */
@@ -27,9 +27,9 @@ export type ShardsUnderTest = {
 }
 
 const frameBytesMin = 8
-/** First byte of every command here. Replies start with 129 or more. */
+/** First byte of every command here. Responses start with 129 or more. */
 const commandKind = 1
-const replyKind = 130
+const responseKind = 130
 
 function byteOf(number: number, index: number): number {
   return (number * 37 + index * 11 + (index >> 8)) & 255
@@ -198,24 +198,27 @@ export function shardsSuite(name: string, makeShards: (t: TestContext) => Shards
     assertFrames(take(1), [fresh])
   })
 
-  on('replies come whole, once, in the order in which each shard made them', ({ shards, take, reply, takeReplies }) => {
-    const frames = numbers(200).map((number) => frameOf(number, 16 + ((number * 13) % 700), replyKind))
-    for (const [number, frame] of frames.entries()) {
-      send(shards, number % 3, frameOf(number, 16))
-      shards.publish()
-      assert.equal(take(number % 3).length, 1)
-      assert.ok(reply(number % 3, frame))
-    }
-    const replies = takeReplies()
-    for (const shard of numbers(3)) {
-      assertFrames(
-        replies.filter((frame) => new DataView(frame.buffer, frame.byteOffset).getUint32(4, true) % 3 === shard),
-        frames.filter((_, number) => number % 3 === shard),
-      )
-    }
-    assert.equal(replies.length, frames.length)
-    assert.deepEqual(takeReplies(), [])
-  })
+  on(
+    'responses come whole, once, in the order in which each shard made them',
+    ({ shards, take, respond, takeResponses }) => {
+      const frames = numbers(200).map((number) => frameOf(number, 16 + ((number * 13) % 700), responseKind))
+      for (const [number, frame] of frames.entries()) {
+        send(shards, number % 3, frameOf(number, 16))
+        shards.publish()
+        assert.equal(take(number % 3).length, 1)
+        assert.ok(respond(number % 3, frame))
+      }
+      const responses = takeResponses()
+      for (const shard of numbers(3)) {
+        assertFrames(
+          responses.filter((frame) => new DataView(frame.buffer, frame.byteOffset).getUint32(4, true) % 3 === shard),
+          frames.filter((_, number) => number % 3 === shard),
+        )
+      }
+      assert.equal(responses.length, frames.length)
+      assert.deepEqual(takeResponses(), [])
+    },
+  )
 
   test(`${name}: each queue is a queue, whatever is sent, published, taken, ended and restarted`, (t) => {
     const shard = fc.integer({ min: 0, max: 2 })

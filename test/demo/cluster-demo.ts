@@ -37,10 +37,10 @@ type DemoOptions = {
   readonly sabotage?: number
 }
 
-/** A task in the reply of /v1/tasks. */
+/** A task in the response of /v1/tasks. */
 type Task = { readonly about: string; readonly left: number; readonly unit: string }
 
-/** The reply of /v1/repair. */
+/** The response of /v1/repair. */
 type RepairState = {
   readonly silent: readonly string[]
   readonly run: { readonly pairs: number; readonly done: number } | null

@@ -1,5 +1,5 @@
 /**
- * Fuzzes JSON input: batch bodies, import records and server replies. `JSON.parse` is the
+ * Fuzzes JSON input: batch bodies, import records and server responses. `JSON.parse` is the
  * reference.
  */
 import assert from 'node:assert/strict'
@@ -10,7 +10,7 @@ import { ImportReader } from '../../src/cli/import-reader.ts'
 import { parseImportRecord } from '../../src/cli/import-record.ts'
 import {
   entryIn,
-  errorOfReply,
+  errorOfResponse,
   isObject,
   parseJson as parseAnswer,
   receiptOf,
@@ -222,13 +222,13 @@ fuzz('answers of any server are read, or become a coded error', () => ({
   look: (input, random) => {
     const status = 100 + (random.u32() % 500)
     const headers = { 'content-type': 'application/problem+json', etag: Buffer.from(input).toString('latin1') }
-    const reply = { status, headers, body: Buffer.from(input) }
+    const response = { status, headers, body: Buffer.from(input) }
     for (const isRead of [true, false]) {
-      const error = errorOfReply(reply, isRead)
+      const error = errorOfResponse(response, isRead)
       assert.ok(error instanceof SunwiseError && typeof error.message === 'string')
       assert.ok(['none', 'partial', 'unknown'].includes(error.outcome))
     }
-    assert.ok(Number.isFinite(receiptOf(reply, 1).siblings))
+    assert.ok(Number.isFinite(receiptOf(response, 1).siblings))
     let json: unknown
     try {
       json = parseAnswer(input)

@@ -63,9 +63,9 @@ class Operated implements AsyncDisposable {
 }
 
 const get = async (server: RunningServer, path: string): Promise<Document> => {
-  const reply = await askAt(server.address.port, false, 'GET', path)
-  assert.equal(reply.status, 200, `${path}: ${reply.body}`)
-  return JSON.parse(reply.body.toString())
+  const response = await askAt(server.address.port, false, 'GET', path)
+  assert.equal(response.status, 200, `${path}: ${response.body}`)
+  return JSON.parse(response.body.toString())
 }
 
 /** Runs a command against a node. */
@@ -101,8 +101,8 @@ test('A node joins by plan and commit, is removed by force, and rejoins only on 
   const a = await cluster.start('a', [])
   await a.joined
   for (let index = 0; index < 40; index++) {
-    const reply = await askAt(a.address.port, false, 'PUT', pathOf(`key ${index}`), `value ${index}`)
-    assert.equal(reply.status, 204)
+    const response = await askAt(a.address.port, false, 'PUT', pathOf(`key ${index}`), `value ${index}`)
+    assert.equal(response.status, 204)
   }
   assert.equal(await sunwise(a, 'cluster plan'), 'nothing is planned\n')
   const b = await cluster.start('b', ['a:1'], { isStaged: true, weight: 0.5 })

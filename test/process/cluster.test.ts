@@ -11,7 +11,7 @@ import { connect } from '../../src/client/connect.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { until } from '../support/wait.ts'
 import { ClientLoad } from './client-load.ts'
-import { askAt, pathOf, problemOf, type Reply, ServerProcess } from './server-process.ts'
+import { askAt, type HttpResponse, pathOf, problemOf, ServerProcess } from './server-process.ts'
 
 const root = temporaryDirectory()
 
@@ -44,10 +44,10 @@ class Writer {
     await until(
       `${key} is taken`,
       async () => {
-        const reply = await server.ask('PUT', pathOf(key), value)
-        if (reply.status !== 204) this.refused++
-        assert.ok(reply.status === 204 || reply.status >= 503, reply.body.toString())
-        return reply.status === 204
+        const response = await server.ask('PUT', pathOf(key), value)
+        if (response.status !== 204) this.refused++
+        assert.ok(response.status === 204 || response.status >= 503, response.body.toString())
+        return response.status === 204
       },
       server.waiting(),
     )
@@ -60,10 +60,10 @@ class Writer {
       await until(
         `${key} can be read`,
         async () => {
-          const reply = await server.ask('GET', pathOf(key))
-          text = reply.body.toString()
-          assert.ok(reply.status === 200 || reply.status >= 503, `${key}: ${text}`)
-          return reply.status === 200
+          const response = await server.ask('GET', pathOf(key))
+          text = response.body.toString()
+          assert.ok(response.status === 200 || response.status >= 503, `${key}: ${text}`)
+          return response.status === 200
         },
         { explain: () => text },
       )
@@ -85,10 +85,10 @@ class Writer {
         'a page can be read',
         async () => {
           const server = servers[pages++ % servers.length]!
-          const reply = await server.ask('GET', path)
-          text = reply.body.toString()
-          assert.ok(reply.status === 200 || reply.status >= 503, `${path}: ${text}`)
-          return reply.status === 200
+          const response = await server.ask('GET', path)
+          text = response.body.toString()
+          assert.ok(response.status === 200 || response.status >= 503, `${path}: ${text}`)
+          return response.status === 200
         },
         { explain: () => text },
       )
@@ -120,8 +120,8 @@ test('A cluster of processes keeps all acknowledged writes through a kill, a res
   await until(
     'three replicas take a write',
     async () => {
-      const reply = await b.ask('PUT', `${pathOf('all')}?w=3`, 'x')
-      return reply.status === 204 && reply.headers['sunwise-acks'] === '3/3'
+      const response = await b.ask('PUT', `${pathOf('all')}?w=3`, 'x')
+      return response.status === 204 && response.headers['sunwise-acks'] === '3/3'
     },
     a.waiting(),
   )
@@ -180,7 +180,7 @@ test('Nodes with the same --join list wait for "cluster init", which works only 
   }
   await using first = waiting('first', firstPeer, firstHttp)
   await using second = waiting('second', secondPeer, secondHttp)
-  const ask = (port: number, method: string, path: string): Promise<Reply> => askAt(port, false, method, path)
+  const ask = (port: number, method: string, path: string): Promise<HttpResponse> => askAt(port, false, method, path)
   const command = `sunwise cluster init --endpoint http://127.0.0.1:${firstHttp}`
   for (const port of [firstHttp, secondHttp])
     await until('it listens', async () => (await ask(port, 'GET', '/healthz').catch(() => undefined))?.status === 200)

@@ -163,9 +163,9 @@ test('A founder notices a snapshot from the time when it ran alone (slow)', asyn
   for (const [key, value] of Object.entries({ '{one}key': 'new', '{one}later': 'later' })) {
     let body = ''
     await until(`"${key}" can be read`, async () => {
-      const reply = await witness.ask('GET', `${pathOf(key)}?r=all`)
-      body = reply.body.toString()
-      return reply.status < 500
+      const response = await witness.ask('GET', `${pathOf(key)}?r=all`)
+      body = response.body.toString()
+      return response.status < 500
     })
     assert.equal(body, value)
   }
@@ -183,9 +183,9 @@ describe('Three members with restored or moved disks (slow)', () => {
   const put = async (name: Name, key: string, value: string, headers = {}): Promise<string> => {
     let context = ''
     await until(`all replicas have "${key}"`, async () => {
-      const reply = await nodes[name].ask('PUT', `${pathOf(key)}?w=3`, value, headers)
-      context = String(reply.headers['sunwise-context'])
-      return reply.status === 204
+      const response = await nodes[name].ask('PUT', `${pathOf(key)}?w=3`, value, headers)
+      context = String(response.headers['sunwise-context'])
+      return response.status === 204
     })
     return context
   }

@@ -3,16 +3,16 @@
  * between runs, on the same ports or on others.
  */
 import assert from 'node:assert/strict'
+import { decodePeerPorts } from '../../src/cli/dev-ports.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { program, TestProcess } from '../support/test-process.ts'
+import { until, within } from '../support/wait.ts'
+import { askAt, pathOf, type HttpResponse } from './server-process.ts'
 import { once } from 'node:events'
 import { existsSync, readFileSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { decodePeerPorts } from '../../src/cli/dev-ports.ts'
-import { temporaryDirectory } from '../support/temporary-directory.ts'
-import { program, TestProcess } from '../support/test-process.ts'
-import { until, within } from '../support/wait.ts'
-import { askAt, pathOf, type Reply } from './server-process.ts'
 
 const directory = temporaryDirectory()
 
@@ -60,30 +60,30 @@ class Dev extends TestProcess {
   }
 
   /** Sends a request, and retries while the status is 503 or higher. */
-  async ask(index: number, method: string, key: string, value?: string): Promise<Reply> {
+  async ask(index: number, method: string, key: string, value?: string): Promise<HttpResponse> {
     const port = Number(new URL(this.nodes[index]!.http).port)
-    let reply: Reply | undefined
+    let response: HttpResponse | undefined
     await until(
       `${method} ${key}`,
       async () => {
-        reply = await askAt(port, false, method, pathOf(key), value)
-        return reply.status < 503
+        response = await askAt(port, false, method, pathOf(key), value)
+        return response.status < 503
       },
-      { explain: () => `${reply?.body} ${this.stderr}` },
+      { explain: () => `${response?.body} ${this.stderr}` },
     )
-    return reply!
+    return response!
   }
 
   async write(index: number, key: string, value: string): Promise<void> {
-    const reply = await this.ask(index, 'PUT', key, value)
-    assert.equal(reply.status, 204, reply.body.toString())
+    const response = await this.ask(index, 'PUT', key, value)
+    assert.equal(response.status, 204, response.body.toString())
   }
 
   async check(key: string, value: string): Promise<void> {
     for (const [index] of this.nodes.entries()) {
-      const reply = await this.ask(index, 'GET', key)
-      assert.equal(reply.status, 200, `${key} at ${this.nodes[index]!.name}: ${reply.body}`)
-      assert.equal(reply.body.toString(), value)
+      const response = await this.ask(index, 'GET', key)
+      assert.equal(response.status, 200, `${key} at ${this.nodes[index]!.name}: ${response.body}`)
+      assert.equal(response.body.toString(), value)
     }
   }
 
@@ -147,8 +147,8 @@ test('dev --nodes: a taken port is replaced, a third node joins, and a killed no
     'n2 serves again',
     async () => {
       const port = Number(new URL(dev.nodes[1]!.http).port)
-      const reply = await askAt(port, false, 'GET', pathOf('without n2')).catch(() => undefined)
-      return reply?.status === 200
+      const response = await askAt(port, false, 'GET', pathOf('without n2')).catch(() => undefined)
+      return response?.status === 200
     },
     dev.waiting(),
   )

@@ -7,17 +7,17 @@
  * By default, a few random n are tested. With SUNWISE_TEST_SCALE of 20 or more, all are.
  */
 import assert from 'node:assert/strict'
-import { cpSync, rmSync } from 'node:fs'
-import { join } from 'node:path'
-import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import type { ProcessExit } from '../support/test-process.ts'
 import { Witness } from '../support/witness.ts'
 import { scale, seed } from '../tier.ts'
 import { faultEnvironment } from './faults.ts'
-import { noteReply, readBack } from './load.ts'
+import { readBack, noteResponse } from './load.ts'
 import { pathOf, ServerProcess } from './server-process.ts'
+import { cpSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { test } from 'node:test'
 
 const runsOfScenario = Math.ceil(3 * scale)
 const allFrom = 20
@@ -39,8 +39,8 @@ async function work(server: ServerProcess, witness: Witness): Promise<void> {
   const write = async (key: string, value: string | undefined, query = ''): Promise<void> => {
     if (server.isGone) return
     try {
-      const reply = await server.ask(value === undefined ? 'DELETE' : 'PUT', pathOf(key) + query, value)
-      noteReply(witness, key, value, reply, refusals)
+      const response = await server.ask(value === undefined ? 'DELETE' : 'PUT', pathOf(key) + query, value)
+      noteResponse(witness, key, value, response, refusals)
     } catch {
       witness.unknown(key, value)
     }

@@ -15,9 +15,9 @@ const flagsOf = (durability: string): string[] => ['--shards', '1', '--durabilit
 /** Writes a new key, and returns the last actor in the context of the response. */
 async function actorOf(server: ServerProcess, query = ''): Promise<string> {
   const key = `new key ${Math.random()}`
-  const reply = await server.ask('PUT', pathOf(key) + query, 'value')
-  assert.equal(reply.status, 204)
-  return Buffer.from(String(reply.headers['sunwise-context']), 'base64url').subarray(5, 13).toString('hex')
+  const response = await server.ask('PUT', pathOf(key) + query, 'value')
+  assert.equal(response.status, 204)
+  return Buffer.from(String(response.headers['sunwise-context']), 'base64url').subarray(5, 13).toString('hex')
 }
 
 type Run = { readonly durability: string; readonly query?: string; readonly ending: 'stop' | 'kill' }

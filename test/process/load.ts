@@ -7,7 +7,7 @@ import { randomInt } from 'node:crypto'
 import { forEachConcurrently } from '../support/concurrency.ts'
 import { Load } from '../support/load.ts'
 import type { Witness } from '../support/witness.ts'
-import { pathOf, problemOf, type Reply, type ServerProcess } from './server-process.ts'
+import { pathOf, problemOf, type HttpResponse, type ServerProcess } from './server-process.ts'
 
 /** What the clients write. */
 export type LoadShape = {
@@ -39,28 +39,28 @@ export function startLoad(
     const value = isDelete
       ? undefined
       : `${++uniqueValues} ${'x'.repeat(randomInt(sizesMax[randomInt(sizesMax.length)]!))}`
-    let reply: Reply
+    let response: HttpResponse
     try {
-      reply = await server.ask(isDelete ? 'DELETE' : 'PUT', pathOf(key), value)
+      response = await server.ask(isDelete ? 'DELETE' : 'PUT', pathOf(key), value)
     } catch {
       witness.unknown(key, value)
       return server.isGone && 'done'
     }
-    return noteReply(witness, key, value, reply, refusals)
+    return noteResponse(witness, key, value, response, refusals)
   })
   return { refusals, stop: () => load.stop() }
 }
 
 /** Reports the response to a write to the witness. */
-export function noteReply(
+export function noteResponse(
   witness: Witness,
   key: string,
   value: string | undefined,
-  reply: Reply,
+  response: HttpResponse,
   refusals: Map<string, number>,
 ): void {
-  if (reply.status >= 200 && reply.status < 300) return witness.acknowledged(key, value)
-  const { code, outcome } = problemOf(reply)
+  if (response.status >= 200 && response.status < 300) return witness.acknowledged(key, value)
+  const { code, outcome } = problemOf(response)
   refusals.set(code, (refusals.get(code) ?? 0) + 1)
   if (outcome !== 'none') witness.unknown(key, value)
 }
@@ -69,12 +69,12 @@ export function noteReply(
 export async function readBack(server: ServerProcess, witness: Witness): Promise<string[]> {
   const wrong: string[] = []
   await forEachConcurrently([...witness.keys], 8, async (key) => {
-    const reply = await server.ask('GET', pathOf(key))
-    if (reply.status !== 200 && reply.status !== 404) {
-      wrong.push(`${key} answers ${reply.status}: ${reply.body.toString('utf8').slice(0, 500)}`)
+    const response = await server.ask('GET', pathOf(key))
+    if (response.status !== 200 && response.status !== 404) {
+      wrong.push(`${key} answers ${response.status}: ${response.body.toString('utf8').slice(0, 500)}`)
       return
     }
-    const problem = witness.judge(key, reply.status === 200 ? reply.body.toString('utf8') : undefined)
+    const problem = witness.judge(key, response.status === 200 ? response.body.toString('utf8') : undefined)
     if (problem !== undefined) wrong.push(problem)
   })
   return wrong

@@ -86,14 +86,14 @@ test('Writes that clients abandoned on a paused node do not override later write
     for (const server of [first, second, third]) {
       for (const [index, key] of abandoned.entries()) {
         const read = () => server.ask('GET', `${pathOf(key)}?r=3`)
-        let reply = await read()
+        let response = await read()
         // On a busy machine, nodes may consider each other down for a while.
         const isAnswered = async (): Promise<boolean> => {
-          if (reply.status === 503) reply = await read()
-          return reply.status !== 503
+          if (response.status === 503) response = await read()
+          return response.status !== 503
         }
-        await until(`${key} is read`, isAnswered, { explain: () => reply.body.toString() })
-        const found = reply.status === 404 ? 'deleted' : reply.body.toString()
+        await until(`${key} is read`, isAnswered, { explain: () => response.body.toString() })
+        const found = response.status === 404 ? 'deleted' : response.body.toString()
         assert.equal(found, index % 4 < 2 ? 'later' : 'deleted', `${key} at port ${server.ready.port}`)
       }
     }

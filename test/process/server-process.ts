@@ -15,7 +15,11 @@ export type Ready = {
 }
 
 /** A complete HTTP response. */
-export type Reply = { readonly status: number; readonly headers: NodeJS.Dict<string | string[]>; readonly body: Buffer }
+export type HttpResponse = {
+  readonly status: number
+  readonly headers: NodeJS.Dict<string | string[]>
+  readonly body: Buffer
+}
 
 export type StartOptions = {
   readonly flags?: readonly string[]
@@ -90,7 +94,12 @@ export class ServerProcess extends TestProcess {
    * Sends one request over a kept connection. Rejects if no complete response arrives. The error
    * then includes the server's output, which usually has the reason.
    */
-  async ask(method: string, path: string, body?: Uint8Array | string, headers?: OutgoingHttpHeaders): Promise<Reply> {
+  async ask(
+    method: string,
+    path: string,
+    body?: Uint8Array | string,
+    headers?: OutgoingHttpHeaders,
+  ): Promise<HttpResponse> {
     try {
       return await askAt(this.ready.port, this.#agent, method, path, body, headers)
     } catch (error) {
@@ -113,18 +122,18 @@ export function askAt(
   body?: Uint8Array | string,
   headers: OutgoingHttpHeaders = {},
   patienceMs = 30_000,
-): Promise<Reply> {
+): Promise<HttpResponse> {
   return new Promise((resolve, reject) => {
     const length = body === undefined ? {} : { 'content-length': Buffer.byteLength(body) }
     const sent = request(
       { host: '127.0.0.1', port, agent, method, path, headers: { ...length, ...headers }, timeout: patienceMs },
-      (reply) => {
+      (response) => {
         const parts: Buffer[] = []
-        reply.on('data', (part: Buffer) => parts.push(part))
-        reply.on('error', reject)
-        reply.on('end', () => {
-          if (!reply.complete) return reject(new Error('The answer was cut'))
-          resolve({ status: reply.statusCode!, headers: reply.headers, body: Buffer.concat(parts) })
+        response.on('data', (part: Buffer) => parts.push(part))
+        response.on('error', reject)
+        response.on('end', () => {
+          if (!response.complete) return reject(new Error('The answer was cut'))
+          resolve({ status: response.statusCode!, headers: response.headers, body: Buffer.concat(parts) })
         })
       },
     )
@@ -135,8 +144,12 @@ export function askAt(
 }
 
 /** Returns code, outcome and detail of a problem document. */
-export function problemOf(reply: Reply): { readonly code: string; readonly outcome: string; readonly detail: string } {
-  return JSON.parse(reply.body.toString('utf8')) as { code: string; outcome: string; detail: string }
+export function problemOf(response: HttpResponse): {
+  readonly code: string
+  readonly outcome: string
+  readonly detail: string
+} {
+  return JSON.parse(response.body.toString('utf8')) as { code: string; outcome: string; detail: string }
 }
 
 /** The path of a key in the bucket `default`. */

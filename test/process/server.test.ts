@@ -34,9 +34,9 @@ test('SIGTERM: the server answers all pending requests, then exits with 0', { ti
     sent.write('abc')
     const status = new Promise<number>((resolve, reject) => {
       sent.on('error', reject)
-      sent.on('response', (reply) => {
-        reply.resume()
-        reply.on('end', () => resolve(reply.statusCode!))
+      sent.on('response', (response) => {
+        response.resume()
+        response.on('end', () => resolve(response.statusCode!))
       })
     })
     return { sent, status }
@@ -49,10 +49,10 @@ test('SIGTERM: the server answers all pending requests, then exits with 0', { ti
   const clients = Array.from({ length: 16 }, async (_, client) => {
     for (let index = 0; ; index++) {
       const key = `client ${client} ${index}`
-      const reply = await askAt(port, agent, 'PUT', pathOf(key), key).catch(() => undefined)
-      if (reply?.status === 204) acknowledged.push(key)
-      else if (reply !== undefined) refusals.push(problemOf(reply).code)
-      if (reply === undefined || reply.status !== 204) return
+      const response = await askAt(port, agent, 'PUT', pathOf(key), key).catch(() => undefined)
+      if (response?.status === 204) acknowledged.push(key)
+      else if (response !== undefined) refusals.push(problemOf(response).code)
+      if (response === undefined || response.status !== 204) return
     }
   })
   await until('a hundred writes are acknowledged', () => acknowledged.length >= 100)
@@ -123,9 +123,9 @@ test('A PUT with the context of an earlier PUT keeps concurrent values of other 
   await using server = await ServerProcess.start(temporaryPath(), { flags: ['--shards', '1'] })
   const put = async (value: string, context?: string): Promise<{ etag: string; context: string }> => {
     const headers = context === undefined ? {} : { 'sunwise-context': context }
-    const reply = await server.ask('PUT', pathOf('cart'), value, headers)
-    assert.equal(reply.status, 204)
-    return { etag: String(reply.headers['etag']), context: String(reply.headers['sunwise-context']) }
+    const response = await server.ask('PUT', pathOf('cart'), value, headers)
+    assert.equal(response.status, 204)
+    return { etag: String(response.headers['etag']), context: String(response.headers['sunwise-context']) }
   }
   const { context } = await put('empty')
   await put('apples, by Ada', context)
@@ -160,12 +160,12 @@ test('Changing --shards keeps every key, delete, content type and expiry (slow)'
     await using server = await ServerProcess.start(directory, { flags: ['--shards', String(shards)] })
     assert.equal(server.ready.shards, shards)
     for (let index = 0; index < 60 * round; index++) {
-      const reply = await server.ask('GET', pathOf(`key ${index}`))
-      assert.equal(reply.status, index % 4 === 0 ? 404 : 200)
-      assert.equal(reply.headers['sunwise-context'], contexts.get(`key ${index}`))
+      const response = await server.ask('GET', pathOf(`key ${index}`))
+      assert.equal(response.status, index % 4 === 0 ? 404 : 200)
+      assert.equal(response.headers['sunwise-context'], contexts.get(`key ${index}`))
       if (index % 4 === 0) continue
-      assert.equal(reply.body.toString(), `value ${index}`)
-      assert.equal(reply.headers['content-type'], 'text/x-test')
+      assert.equal(response.body.toString(), `value ${index}`)
+      assert.equal(response.headers['content-type'], 'text/x-test')
     }
     if (round > 0) assert.equal((await server.ask('GET', pathOf('expiring'))).headers['sunwise-expires'], expires)
     else expires = String((await server.ask('PUT', `${pathOf('expiring')}?ttl=10m`, 'v')).headers['sunwise-expires'])
@@ -191,18 +191,18 @@ test('Data beyond the memory budget is served from tables, after a kill, too (sl
   const contentOf = (index: number): Buffer => Buffer.alloc(512 * 1024, index)
   for (let index = 0; index < values; ) {
     // Writes wait for the disk, which may be slow.
-    const reply = await server.ask('PUT', `${pathOf(`fill ${index}`)}?timeout=20s`, contentOf(index))
-    if (reply.status === 204) index++
-    else assert.deepEqual([problemOf(reply).code, problemOf(reply).outcome], ['OVERLOADED', 'none'])
+    const response = await server.ask('PUT', `${pathOf(`fill ${index}`)}?timeout=20s`, contentOf(index))
+    if (response.status === 204) index++
+    else assert.deepEqual([problemOf(response).code, problemOf(response).outcome], ['OVERLOADED', 'none'])
   }
   for (let index = 0; index < values; index += 2) {
     assert.equal((await server.ask('DELETE', `${pathOf(`fill ${index}`)}?timeout=20s`)).status, 204)
   }
   const check = async (from: ServerProcess): Promise<void> => {
     for (let index = 0; index < values; index++) {
-      const reply = await from.ask('GET', pathOf(`fill ${index}`))
-      assert.equal(reply.status, index % 2 === 0 ? 404 : 200, `fill ${index}`)
-      if (index % 2 === 1) assert.ok(reply.body.equals(contentOf(index)), `fill ${index}`)
+      const response = await from.ask('GET', pathOf(`fill ${index}`))
+      assert.equal(response.status, index % 2 === 0 ? 404 : 200, `fill ${index}`)
+      if (index % 2 === 1) assert.ok(response.body.equals(contentOf(index)), `fill ${index}`)
     }
   }
   await check(server)
@@ -249,9 +249,9 @@ test('A start fails with the file and offset of log damage, unless --salvage is 
   assert.match(salvaged.stderr, new RegExp(`Salvage skipped damage in .*${name}`))
   let missing = 0
   for (let index = 0; index < count; index++) {
-    const reply = await salvaged.ask('GET', pathOf(`key ${index}`))
-    if (reply.status === 404) missing++
-    else assert.equal(reply.body.toString(), `value number ${index}.`)
+    const response = await salvaged.ask('GET', pathOf(`key ${index}`))
+    if (response.status === 404) missing++
+    else assert.equal(response.body.toString(), `value number ${index}.`)
   }
   assert.equal(missing, 1)
   assert.equal((await salvaged.ask('PUT', pathOf('key 20'), 'written anew')).status, 204)

@@ -16,8 +16,8 @@ import { until } from '../support/wait.ts'
 import { Witness } from '../support/witness.ts'
 import { faultEnvironment, giveOrder } from './faults.ts'
 import { foundCluster } from './found-cluster.ts'
-import { noteReply, readBack } from './load.ts'
-import { askAt, pathOf, problemOf, type Reply, ServerProcess } from './server-process.ts'
+import { noteResponse, readBack } from './load.ts'
+import { askAt, pathOf, problemOf, type HttpResponse, ServerProcess } from './server-process.ts'
 
 const root = temporaryDirectory()
 let directories = 0
@@ -50,7 +50,7 @@ function keysOf(shard: number, count: number): string[] {
  * kernel gave the connection to the dying worker. Callers then retry, as any client would for a
  * read.
  */
-async function askAnew(server: ServerProcess, method: string, path: string, body?: string): Promise<Reply | undefined> {
+async function askAnew(server: ServerProcess, method: string, path: string, body?: string): Promise<HttpResponse | undefined> {
   try {
     return await askAt(server.ready.port, false, method, path, body)
   } catch {
@@ -65,8 +65,8 @@ const isReady = (server: ServerProcess) => async (): Promise<boolean> =>
  * Returns the actor in the context of a response. It identifies the writes of one incarnation of
  * the node.
  */
-function actorOf(reply: Reply): string {
-  return Buffer.from(String(reply.headers['sunwise-context']), 'base64url').subarray(5, 13).toString('hex')
+function actorOf(response: HttpResponse): string {
+  return Buffer.from(String(response.headers['sunwise-context']), 'base64url').subarray(5, 13).toString('hex')
 }
 
 for (const [fault, message] of [
@@ -87,9 +87,9 @@ for (const [fault, message] of [
     await using load = new Load(12, async (client, count) => {
       const key = keys[(client + 12 * count) % keys.length]!
       const value = `${fault} ${++values}`
-      const reply = await askAt(server.ready.port, agent, 'PUT', pathOf(key), value).catch(() => undefined)
-      if (reply === undefined) witness.unknown(key, value)
-      else noteReply(witness, key, value, reply, refusals)
+      const response = await askAt(server.ready.port, agent, 'PUT', pathOf(key), value).catch(() => undefined)
+      if (response === undefined) witness.unknown(key, value)
+      else noteResponse(witness, key, value, response, refusals)
     })
     await until('writes are under way', () => witness.acknowledgedWrites > 300)
     await giveOrder(paths.orders, 1, fault)
@@ -144,10 +144,10 @@ test('A worker with data in tables restarts after a crash without losing acknowl
   const write = async (key: string, fresh: boolean): Promise<boolean> => {
     const value = `${++values} ${'x'.repeat(200_000)}`
     const ask = fresh ? askAnew(server, 'PUT', pathOf(key), value) : server.ask('PUT', pathOf(key), value)
-    const reply = await ask
-    if (reply === undefined) witness.unknown(key, value)
-    else noteReply(witness, key, value, reply, new Map())
-    return reply?.status === 204
+    const response = await ask
+    if (response === undefined) witness.unknown(key, value)
+    else noteResponse(witness, key, value, response, new Map())
+    return response?.status === 204
   }
   const keys = keysOf(0, 400)
   for (let round = 0; (await tables()) < 2; round++) {
@@ -173,7 +173,7 @@ test('Two workers that crash at the same time both restart and reach each other 
   const witness = new Witness()
   const keys = [...keysOf(0, 20), ...keysOf(1, 20)]
   for (const key of keys) {
-    noteReply(witness, key, 'before', await server.ask('PUT', pathOf(key), 'before'), new Map())
+    noteResponse(witness, key, 'before', await server.ask('PUT', pathOf(key), 'before'), new Map())
   }
   await Promise.all([giveOrder(paths.orders, 0, 'exit'), giveOrder(paths.orders, 1, 'exit')])
   await until('both crashes are told', () => (server.stderr.match(/Shard \d crashed/g) ?? []).length === 2)
@@ -181,8 +181,8 @@ test('Two workers that crash at the same time both restart and reach each other 
   // Many connections, so that each worker must reach the other one.
   for (const key of keys) {
     for (let connection = 0; connection < 4; connection++) {
-      const reply = await askAnew(server, 'PUT', pathOf(key), 'after')
-      assert.equal(reply?.status, 204, `${key}: ${reply?.body}`)
+      const response = await askAnew(server, 'PUT', pathOf(key), 'after')
+      assert.equal(response?.status, 204, `${key}: ${response?.body}`)
       witness.acknowledged(key, 'after')
     }
   }
@@ -204,11 +204,11 @@ test('A worker in an endless loop is detected and restarted while the other shar
   await giveOrder(paths.orders, 1, 'hang')
   const hungAt = performance.now()
   const answers = agents.map(async (agent, index) => {
-    const reply = await askAt(server.ready.port, agent, 'PUT', `${pathOf(served!)}?timeout=4s`, `while ${index}`)
-    return { reply, agent, ms: performance.now() - hungAt }
+    const response = await askAt(server.ready.port, agent, 'PUT', `${pathOf(served!)}?timeout=4s`, `while ${index}`)
+    return { response, agent, ms: performance.now() - hungAt }
   })
   const firstOne = await Promise.any(answers)
-  assert.equal(firstOne.reply.status, 204)
+  assert.equal(firstOne.response.status, 204)
   assert.ok(firstOne.ms < 4_500, 'The healthy shard responds before the hung one is detected')
   // A write to the hung shard ends at its deadline, with outcome unknown.
   const late = await askAt(server.ready.port, firstOne.agent, 'PUT', `${pathOf(hung!)}?timeout=300ms`, 'during')
@@ -238,7 +238,7 @@ test('SIGTERM ends a server with a worker in an endless loop, and nothing acknow
   await using server = await start(paths, '--drain-timeout', '100ms')
   const witness = new Witness()
   for (const key of [...keysOf(0, 10), ...keysOf(1, 10)]) {
-    noteReply(witness, key, 'value', await server.ask('PUT', pathOf(key), 'value'), new Map())
+    noteResponse(witness, key, 'value', await server.ask('PUT', pathOf(key), 'value'), new Map())
   }
   await giveOrder(paths.orders, 1, 'hang')
   assert.equal((await server.stop()).signal, null, 'A hung worker does not block a stop')
@@ -282,29 +282,29 @@ test('Requests for a shard that is down get 503 SHARD_UNAVAILABLE with outcome n
   const agents = Array.from({ length: 16 }, () => new Agent({ keepAlive: true, maxSockets: 1 }))
   await Promise.all(agents.map((agent) => askAt(server.ready.port, agent, 'GET', '/healthz')))
   await giveOrder(paths.orders, 1, 'exit')
-  const refusals: Reply[] = []
+  const refusals: HttpResponse[] = []
   let buckets = 0
   await until('a request was refused, and one was served again', async () => {
     // All threads receive bucket changes, even the one that recovers its log.
     await askAnew(server, 'PUT', `/v1/buckets/during-${buckets++}`)
     for (const agent of agents) {
-      const reply = await askAt(server.ready.port, agent, 'GET', pathOf(key!)).catch(() => undefined)
-      if (reply?.status === 503) refusals.push(reply)
-      else if (reply?.status === 200) assert.equal(reply.body.toString(), 'acknowledged')
-      else if (reply !== undefined) assert.fail(`A read got ${reply.status}: ${reply.body}`)
+      const response = await askAt(server.ready.port, agent, 'GET', pathOf(key!)).catch(() => undefined)
+      if (response?.status === 503) refusals.push(response)
+      else if (response?.status === 200) assert.equal(response.body.toString(), 'acknowledged')
+      else if (response !== undefined) assert.fail(`A read got ${response.status}: ${response.body}`)
       const put = await askAt(server.ready.port, agent, 'PUT', pathOf('elsewhere'), 'x').catch(() => undefined)
       if (put?.status === 503) refusals.push(put)
     }
     return refusals.length > 0 && (await isReady(server)())
   })
   for (const agent of agents) agent.destroy()
-  for (const reply of refusals) {
-    const { code, outcome } = problemOf(reply)
+  for (const response of refusals) {
+    const { code, outcome } = problemOf(response)
     assert.equal(code, 'SHARD_UNAVAILABLE')
-    assert.ok(reply.headers['retry-after'] !== undefined)
+    assert.ok(response.headers['retry-after'] !== undefined)
     assert.ok(outcome === 'none' || outcome === 'unknown')
   }
-  assert.ok(refusals.some((reply) => problemOf(reply).outcome === 'none'))
+  assert.ok(refusals.some((response) => problemOf(response).outcome === 'none'))
 })
 
 test('The third crash within a minute ends the process with code 1 and says why (slow)', {
@@ -338,24 +338,24 @@ test('A write whose fdatasync fails is not acknowledged, and the shard restarts 
   const [fresh, ...keys] = keysOf(1, 21)
   let actor = ''
   for (const key of keys) {
-    const reply = await server.ask('PUT', pathOf(key), 'before')
-    noteReply(witness, key, 'before', reply, refusals)
-    actor = actorOf(reply)
+    const response = await server.ask('PUT', pathOf(key), 'before')
+    noteResponse(witness, key, 'before', response, refusals)
+    actor = actorOf(response)
   }
   assert.deepEqual([...refusals], [])
   // The order applies to the next sync, whether it is synchronous or runs in the thread pool.
   await giveOrder(paths.orders, 1, 'fail fdatasync EIO')
   const key = keys[0]!
-  let reply: Reply | undefined
+  let response: HttpResponse | undefined
   try {
-    reply = await server.ask('PUT', pathOf(key), 'during')
-    noteReply(witness, key, 'during', reply, refusals)
+    response = await server.ask('PUT', pathOf(key), 'during')
+    noteResponse(witness, key, 'during', response, refusals)
   } catch {
     witness.unknown(key, 'during')
   }
-  if (reply !== undefined) {
-    assert.ok(reply.status >= 500, `A write whose sync failed got ${reply.status}`)
-    assert.equal(problemOf(reply).outcome, 'unknown')
+  if (response !== undefined) {
+    assert.ok(response.status >= 500, `A write whose sync failed got ${response.status}`)
+    assert.equal(problemOf(response).outcome, 'unknown')
   }
   await until('the crash is told', () => /Shard 1 crashed: .*EIO/.test(server.stderr))
   await until('the shard is back', isReady(server))
@@ -401,14 +401,14 @@ test('A cluster member whose only shard crashes keeps its connections and serves
   const agent = new Agent({ keepAlive: true, maxSockets: 1 })
   const connections = new Set<Socket>()
   agent.on('free', (socket: Socket) => connections.add(socket))
-  const ask = (method: string, path: string, body?: string): Promise<Reply> =>
+  const ask = (method: string, path: string, body?: string): Promise<HttpResponse> =>
     askAt(server.ready.port, agent, method, path, body)
   assert.equal((await ask('PUT', `${pathOf('key')}?w=all`, 'acknowledged')).status, 204)
   await giveOrder(paths.orders, 0, 'throw')
   let reads = 0
   await until('the shard is back', async () => {
-    const reply = await ask('GET', `${pathOf('key')}?r=one`)
-    assert.deepEqual([reply.status, reply.body.toString()], [200, 'acknowledged'])
+    const response = await ask('GET', `${pathOf('key')}?r=one`)
+    assert.deepEqual([response.status, response.body.toString()], [200, 'acknowledged'])
     reads++
     return /Shard 0 crashed/.test(server.stderr) && (await ask('GET', '/readyz')).status === 200
   })

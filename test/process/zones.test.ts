@@ -7,7 +7,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { TorturedCluster, type TorturedNode } from '../torture/tortured-cluster.ts'
-import type { Reply } from './server-process.ts'
+import type { HttpResponse } from './server-process.ts'
 
 const delayMs = 50
 const keys = Array.from({ length: 24 }, (_, index) => `key ${index}`)
@@ -18,11 +18,11 @@ test('Zones 50 ms apart: r=one reads stay local, and a lost zone costs no acknow
   const zones = ['a', 'a', 'b', 'c']
   await cluster.begin(zones.length, zones)
   const [one, two, , lost] = cluster.nodes as [TorturedNode, TorturedNode, TorturedNode, TorturedNode]
-  const put = async (node: TorturedNode, key: string, value: string, w: string): Promise<Reply> =>
+  const put = async (node: TorturedNode, key: string, value: string, w: string): Promise<HttpResponse> =>
     node.server!.ask('PUT', pathOf(key, `w=${w}&timeout=20s`), value)
   const mustPut = async (node: TorturedNode, key: string, value: string, w: string): Promise<void> => {
-    const reply = await put(node, key, value, w)
-    assert.equal(reply.status, 204, reply.body.toString())
+    const response = await put(node, key, value, w)
+    assert.equal(response.status, 204, response.body.toString())
   }
   for (const key of keys) await mustPut(one, key, `${key}, first`, 'all')
   for (const [from, position] of zones.entries()) {
@@ -35,9 +35,9 @@ test('Zones 50 ms apart: r=one reads stay local, and a lost zone costs no acknow
     let near = 0
     for (const key of keys) {
       const beganMs = performance.now()
-      const reply = await node.server!.ask('GET', pathOf(key, `r=${r}&timeout=20s`))
+      const response = await node.server!.ask('GET', pathOf(key, `r=${r}&timeout=20s`))
       if (performance.now() - beganMs < 2 * delayMs) near++
-      assert.deepEqual([reply.status, reply.body.toString()], [200, `${key}, ${value}`])
+      assert.deepEqual([response.status, response.body.toString()], [200, `${key}, ${value}`])
     }
     return near
   }

@@ -104,7 +104,7 @@ class Run {
     this.rig.iterate()
     if (this.random.chance(1, this.jobsEvery)) this.jobs.runNext(this.random)
     for (let left = this.random.below(4); left > 0 && this.disk.step(this.random); left--);
-    this.rig.deliverReplies()
+    this.rig.deliverResponses()
     if (this.random.chance(1, 10)) {
       this.rig.options.clock.advance(20)
       this.rig.tick()

@@ -1,23 +1,12 @@
-/** Tests the encoding of frames between threads: commands of coordinators, replies of shards. */
+/** Tests the encoding of frames between threads: commands of coordinators, responses of shards. */
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import { errorNumberOf } from '../../src/base/errors.ts'
 import type { BucketId } from '../../src/base/ids.ts'
 import { KeyHash } from '../../src/base/key-hash.ts'
 import { partitionOfSlot, slotOfKey } from '../../src/cluster/slots.ts'
 import { LocalHints } from '../../src/replication/repair/local-hints.ts'
 import { emptySet } from '../../src/replication/replica/local-shards.ts'
-import {
-  CommandFlag,
-  FrameKind,
-  highHalf,
-  joinHalves,
-  listCommandBytes,
-  recordsReplyBytes,
-  vectorEntryBytes,
-  writeCommandBytes,
-  writeReplyBytes,
-} from '../../src/shard/command.ts'
+import { CommandFlag, FrameKind, highHalf, joinHalves, listCommandBytes, vectorEntryBytes, writeCommandBytes, recordsResponseBytes, writeResponseBytes } from '../../src/shard/command.ts'
 import { Shard } from '../../src/shard/shard.ts'
 import { ReadResult } from '../../src/storage/memory/memtable-reader.ts'
 import { digestOfDot } from '../../src/versions/version-set.ts'
@@ -27,6 +16,7 @@ import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf } from '../support/bytes.ts'
 import { recoverStore, storeOptions } from '../support/sim-store.ts'
 import { bucketOf } from './shard-rig.ts'
+import { test } from 'node:test'
 
 const bucket = bucketOf({ id: 0x8000_0007 as BucketId, valueBytesMax: 0x20_0000 })
 const key = bytesOf('key-1')
@@ -59,7 +49,7 @@ test('Command: frame kinds, flags and header sizes have fixed values', () => {
     ask: 10,
     drop: 11,
   }
-  assert.deepEqual(FrameKind, { ...commands, writeReply: 129, recordsReply: 130, setReply: 131, answer: 132 })
+  assert.deepEqual(FrameKind, { ...commands, writeResponse: 129, recordsResponse: 130, setResponse: 131, answer: 132 })
   assert.deepEqual(CommandFlag, {
     context: 1,
     ifMatchAny: 2,
@@ -70,7 +60,7 @@ test('Command: frame kinds, flags and header sizes have fixed values', () => {
     ifAlone: 64,
   })
   assert.deepEqual(
-    [writeCommandBytes, listCommandBytes, writeReplyBytes, recordsReplyBytes, vectorEntryBytes],
+    [writeCommandBytes, listCommandBytes, writeResponseBytes, recordsResponseBytes, vectorEntryBytes],
     [52, 32, 36, 16, 16],
   )
 })
@@ -85,7 +75,7 @@ test('Command: joinHalves() restores a number from its halves', () => {
 
 test('Command: a put with all options has a fixed encoding', () => {
   const rig = new CoordinatorRig()
-  // The context of a first write, as its reply shows it.
+  // The context of a first write, as its response shows it.
   let context: Uint8Array | undefined
   rig.coordinator.put(bucket, key, bytesOf('v'), {}, (_, answer) => {
     context = answer!.context
@@ -178,10 +168,10 @@ test('Command: deletes, reads and lists have a fixed encoding', () => {
 
 // A shard's answers.
 
-type Reply = { readonly thread: number; readonly hex: string }
+type SentResponse = { readonly thread: number; readonly hex: string }
 
-function openShard(): { readonly shard: Shard; readonly replies: Reply[]; readonly clock: SimClock } {
-  const replies: Reply[] = []
+function openShard(): { readonly shard: Shard; readonly responses: SentResponse[]; readonly clock: SimClock } {
+  const responses: SentResponse[] = []
   const clock = new SimClock()
   const disk = new SimDisk()
   disk.makeDirectoryNow('log')
@@ -190,20 +180,20 @@ function openShard(): { readonly shard: Shard; readonly replies: Reply[]; readon
     storeOptions(disk, { segments: 16, actor: { low: 0x1111_1111, high: 0x9222_2222 } }),
     clock,
     {
-      beginReply: (thread, bytes) => {
+      beginResponse: (thread, bytes) => {
         const u8 = new Uint8Array((bytes + 3) & ~3).fill(0xa5)
         reserved = { thread, u8 }
         return { u8, i32: new Int32Array(u8.buffer), start: 0 }
       },
-      commitReply: (thread) => {
+      commitResponse: (thread) => {
         assert.equal(reserved?.thread, thread)
-        replies.push({ thread, hex: reserved!.u8.toHex() })
+        responses.push({ thread, hex: reserved!.u8.toHex() })
       },
     },
     { unsyncedWanted: ignored, actorIsStale: ignored, resumed: ignored, failed: ignored },
   )
   recoverStore(shard.store)
-  return { shard, replies, clock }
+  return { shard, responses, clock }
 }
 
 function tell(shard: Shard, frame: SentFrame): void {
@@ -211,9 +201,9 @@ function tell(shard: Shard, frame: SentFrame): void {
   shard.flush()
 }
 
-test('Command: replies of a shard have a fixed encoding', () => {
+test('Command: responses of a shard have a fixed encoding', () => {
   const rig = new CoordinatorRig(1)
-  const { shard, replies, clock } = openShard()
+  const { shard, responses, clock } = openShard()
   const id = (index: number): string => u32(rig.sent[index]!.i32[1]!)
   const dot = (counter: string): string => `11111111 22222292 ${counter} 00000000`
   const expiresAt = u32(clock.epochMs() + 1000) + u32(Math.floor((clock.epochMs() + 1000) / 2 ** 32))
@@ -229,7 +219,7 @@ test('Command: replies of a shard have a fixed encoding', () => {
   const tombstone = digestOfDot(0x1111_1111, 0x9222_2222, 3, true)
   const digestOfTombstone = u32(tombstone.low) + u32(tombstone.high)
   assert.deepEqual(
-    replies,
+    responses,
     [
       // kind, outcome, error | request | siblings, durable, present | vector | digest | expiry
       // | memory needed | dot
@@ -246,7 +236,7 @@ test('Command: replies of a shard have a fixed encoding', () => {
 
 test('Command: a write that reaches its shard after the deadline changes nothing', () => {
   const rig = new CoordinatorRig(1)
-  const { shard, replies, clock } = openShard()
+  const { shard, responses, clock } = openShard()
   rig.coordinator.put(bucket, key, bytesOf('late'), { timeoutMs: 1000 }, ignored)
   rig.coordinator.delete(bucket, key, { timeoutMs: 1000 }, ignored)
   rig.coordinator.put(bucket, key, bytesOf('in time'), { timeoutMs: 2000 }, ignored)
@@ -254,10 +244,10 @@ test('Command: a write that reaches its shard after the deadline changes nothing
   for (const frame of rig.sent) tell(shard, frame)
   const late = `8100${u16(errorNumberOf.get('TIMEOUT')!)}`
   assert.deepEqual(
-    replies.map(({ hex }) => hex.slice(0, 8)),
+    responses.map(({ hex }) => hex.slice(0, 8)),
     [late, late, '81000000'],
   )
-  assert.ok(replies[2]!.hex.endsWith('0100000000000000'), 'It is the first write of the shard')
+  assert.ok(responses[2]!.hex.endsWith('0100000000000000'), 'It is the first write of the shard')
 })
 
 /** Returns a hash tag in a partition below this one. A command visits at most 256 partitions. */
@@ -268,9 +258,9 @@ function tagInPartitionBelow(partition: number): string {
   }
 }
 
-test('Command: a list reply contains version sets and the cursor to continue', () => {
+test('Command: a list response contains version sets and the cursor to continue', () => {
   const rig = new CoordinatorRig(1)
-  const { shard, replies } = openShard()
+  const { shard, responses } = openShard()
   const tag = tagInPartitionBelow(64)
   const names = [`${tag}a`, `${tag}b`, `${tag}c`]
   for (const name of names) rig.coordinator.put(bucket, bytesOf(name), bytesOf('val'), {}, ignored)
@@ -297,7 +287,7 @@ test('Command: a list reply contains version sets and the cursor to continue', (
     `82 00 0000 ${id(index)} ${u32(bytes)} ${u32(next)}`
   const more = (partition + 1) | (2 << 16)
   assert.deepEqual(
-    replies.slice(3).map(({ hex }) => hex),
+    responses.slice(3).map(({ hex }) => hex),
     [
       // A sole replica leaves out the sets if only keys are listed.
       `${head(3, 22, more)} ${bare(names[0]!)} ${bare(names[1]!)} a5a5 ${end(names[1]!)}`,

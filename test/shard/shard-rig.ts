@@ -125,7 +125,7 @@ export class ShardRig {
   readonly #queuedBytes: number[] = []
   #replies: Frame[] = []
   #reserved: Frame | undefined
-  #replyReserved: Frame | undefined
+  #responseReserved: Frame | undefined
   #isDown = new Set<number>()
 
   constructor(options: ShardRigOptions) {
@@ -161,16 +161,16 @@ export class ShardRig {
           all,
           clock,
           {
-            beginReply: (thread, bytes) => {
-              assert.equal(this.#replyReserved, undefined, 'One reply is begun at a time')
+            beginResponse: (thread, bytes) => {
+              assert.equal(this.#responseReserved, undefined, 'One response is begun at a time')
               const frame = frameOf(thread, bytes)
-              this.#replyReserved = frame
+              this.#responseReserved = frame
               return { u8: frame.u8, i32: frame.i32, start: 0 }
             },
-            commitReply: (thread) => {
-              assert.equal(this.#replyReserved?.thread, thread)
-              this.#replies.push(this.#replyReserved!)
-              this.#replyReserved = undefined
+            commitResponse: (thread) => {
+              assert.equal(this.#responseReserved?.thread, thread)
+              this.#replies.push(this.#responseReserved!)
+              this.#responseReserved = undefined
             },
           },
           {
@@ -317,21 +317,21 @@ export class ShardRig {
     return taken
   }
 
-  /** Delivers replies to the coordinator, or drops them. */
-  deliverReplies(drop = false): void {
-    const replies = this.#replies
+  /** Delivers responses to the coordinator, or drops them. */
+  deliverResponses(drop = false): void {
+    const responses = this.#replies
     this.#replies = []
     if (drop) return
-    for (const reply of replies) {
-      if (reply.thread === replicaThread) this.replica.receive(reply.u8, reply.i32, 0)
-      else this.front.receive(reply.u8, reply.i32, 0)
-      reply.u8.fill(0xbd)
+    for (const response of responses) {
+      if (response.thread === replicaThread) this.replica.receive(response.u8, response.i32, 0)
+      else this.front.receive(response.u8, response.i32, 0)
+      response.u8.fill(0xbd)
     }
   }
 
   iterate(): void {
     this.iterateShards()
-    this.deliverReplies()
+    this.deliverResponses()
   }
 
   tick(): void {

@@ -1,4 +1,4 @@
-/** How a shard applies commands: grouping, order, visibility, preconditions, limits and replies. */
+/** How a shard applies commands: grouping, order, visibility, preconditions, limits and responses. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { errorNumberOf } from '../../src/base/errors.ts'
@@ -46,7 +46,7 @@ test('Shard: commands of one iteration share one write and one sync, and are ans
   assert.deepEqual([disk.calls.write - write, disk.calls.sync - sync], [1, 1])
 })
 
-test('Shard: readers see a synced write only after its sync, and replies keep command order', () => {
+test('Shard: readers see a synced write only after its sync, and responses keep command order', () => {
   const { rig, disk } = openRig({ disk: new SimDisk({ completions: 'queued' }), segmentBytes: 1 << 20, segments: 12 })
   const random = new SeededRandom(2)
   const results = [
@@ -69,13 +69,13 @@ test('Shard: readers see a synced write only after its sync, and replies keep co
   assert.equal(rig.store.nextOrdinal, 5, 'The write was staged')
   while (results[0]!.calls === 0) {
     assert.ok(disk.step(random))
-    rig.deliverReplies()
+    rig.deliverResponses()
   }
   assert.ok(results.every(({ calls, answer }) => calls === 1 && answer!.receipt.durable))
   assert.deepEqual(textsOf(readNow(rig)), ['second'])
   assert.equal(late.calls, 0)
   disk.drain(random)
-  rig.deliverReplies()
+  rig.deliverResponses()
   assert.equal(late.answer?.receipt.durable, true)
   assert.deepEqual(textsOf(readNow(rig)), ['late'])
 })
@@ -287,11 +287,11 @@ test('Shard: after a log failure writes fail with its code, reads succeed, and i
   assert.deepEqual(textsOf(rig.get(key)), ['kept'])
 })
 
-test('Shard: a write whose reply is lost times out with outcome unknown, but is applied', () => {
+test('Shard: a write whose response is lost times out with outcome unknown, but is applied', () => {
   const { rig } = openRig()
   const lost = sendPut(rig, 'value', { timeoutMs: 1000 })
   rig.iterateShards()
-  rig.deliverReplies(true)
+  rig.deliverResponses(true)
   assert.equal(lost.calls, 0)
   rig.options.clock.advance(1000)
   rig.tick()

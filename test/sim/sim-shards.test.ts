@@ -19,8 +19,8 @@ function underTest(): ShardsUnderTest {
     )
   }
   const lengths = new Map<number, number>()
-  let replies: Uint8Array[] = []
-  links.listen(0, (u8, i32, start) => replies.push(u8.slice(start, start + lengths.get(i32[(start >>> 2) + 1]!)!)))
+  let responses: Uint8Array[] = []
+  links.listen(0, (u8, i32, start) => responses.push(u8.slice(start, start + lengths.get(i32[(start >>> 2) + 1]!)!)))
   return {
     shards: links.door(0),
     take: (shard) => {
@@ -30,20 +30,20 @@ function underTest(): ShardsUnderTest {
       return taken[shard]!.splice(0)
     },
     endIteration: () => links.publish(0),
-    reply: (shard, frame) => {
-      const door = links.replies(shard)
-      const target = door.beginReply(0, frame.length)
+    respond: (shard, frame) => {
+      const door = links.responses(shard)
+      const target = door.beginResponse(0, frame.length)
       if (target === undefined) return false
       target.u8.set(frame, target.start)
       lengths.set(target.i32[(target.start >>> 2) + 1]!, frame.length)
-      door.commitReply(0)
+      door.commitResponse(0)
       links.publish(shard + 1)
       return true
     },
-    takeReplies: () => {
+    takeResponses: () => {
       links.drain()
-      const all = replies
-      replies = []
+      const all = responses
+      responses = []
       return all
     },
     takeDown: (shard) => links.takeDown(shard),
@@ -152,13 +152,13 @@ test('SimShards holds frames for a shard that does not accept, and reports that 
   assert.equal(taken, 1)
 })
 
-test('SimShards drops and counts replies from and to shards that are down', () => {
+test('SimShards drops and counts responses from and to shards that are down', () => {
   const links = new SimShards({ shards: 2 })
-  assert.ok(links.replies(0).beginReply(2, 16) !== undefined)
+  assert.ok(links.responses(0).beginResponse(2, 16) !== undefined)
   links.takeDown(1)
-  assert.equal(links.replies(0).beginReply(2, 16), undefined)
-  assert.equal(links.replies(1).beginReply(0, 16), undefined)
-  assert.equal(links.droppedReplies, 2)
+  assert.equal(links.responses(0).beginResponse(2, 16), undefined)
+  assert.equal(links.responses(1).beginResponse(0, 16), undefined)
+  assert.equal(links.droppedResponses, 2)
   links.bringUp(1)
-  assert.ok(links.replies(1).beginReply(0, 16) !== undefined)
+  assert.ok(links.responses(1).beginResponse(0, 16) !== undefined)
 })

@@ -1,6 +1,6 @@
 /**
  * Simulates the links between the threads of one node. Implements `Shards` for each thread and
- * `Replies` for each shard, with queues instead of ring buffers. Like in production, thread 0 is
+ * `Responses` for each shard, with queues instead of ring buffers. Like in production, thread 0 is
  * the front end, and shard `s` is thread `s + 1`.
  *
  *   bytes       Frames are copied at `commit` and again at delivery. Lent memory contains garbage
@@ -16,7 +16,7 @@
 import assert from 'node:assert/strict'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { FrameTarget, Shards } from '../../src/env.ts'
-import type { Replies } from '../../src/shard/shard-replies.ts'
+import type { Responses } from '../../src/shard/shard-responses.ts'
 
 export type SimShardsOptions = {
   readonly shards: number
@@ -34,7 +34,7 @@ export type SimShardsOptions = {
 }
 
 export type SimCommandHandler = (thread: number, u8: Uint8Array, i32: Int32Array, start: number, bytes: number) => void
-export type SimReplyHandler = (u8: Uint8Array, i32: Int32Array, start: number) => void
+export type SimResponseHandler = (u8: Uint8Array, i32: Int32Array, start: number) => void
 
 /** Number of frames delivered before `canAccept` is checked again, as in the real links. */
 const framesPerPortion = 64
@@ -45,7 +45,7 @@ const garbage = 0xa5
 type Lane = {
   readonly from: number
   readonly to: number
-  readonly isReply: boolean
+  readonly isResponse: boolean
   /** Committed, but not yet visible to the receiver. */
   committed: Uint8Array[]
   /** Visible to the receiver, oldest first. */
@@ -69,10 +69,10 @@ export class SimShards {
   readonly #down = new Set<number>()
   readonly #commandHandlers: (SimCommandHandler | undefined)[] = []
   readonly #canAccept: (() => boolean)[] = []
-  readonly #replyHandlers: (SimReplyHandler | undefined)[] = []
+  readonly #responseHandlers: (SimResponseHandler | undefined)[] = []
   readonly #deliveries = newLoan(4096)
-  /** Number of replies dropped because of a full queue or a missing receiver. */
-  droppedReplies = 0
+  /** Number of responses dropped because of a full queue or a missing receiver. */
+  droppedResponses = 0
 
   constructor(options: SimShardsOptions) {
     this.#options = options
@@ -85,9 +85,9 @@ export class SimShards {
     this.#canAccept[shard] = canAccept
   }
 
-  /** Sets the handler for replies to a thread. */
-  listen(thread: number, onReply: SimReplyHandler): void {
-    this.#replyHandlers[thread] = onReply
+  /** Sets the handler for responses to a thread. */
+  listen(thread: number, onResponse: SimResponseHandler): void {
+    this.#responseHandlers[thread] = onResponse
   }
 
   /** Returns the `Shards` interface of a thread. */
@@ -102,16 +102,16 @@ export class SimShards {
     }
   }
 
-  /** Returns the `Replies` interface of a shard. */
-  replies(shard: number): Replies {
+  /** Returns the `Responses` interface of a shard. */
+  responses(shard: number): Responses {
     return {
-      beginReply: (thread, bytes) => {
+      beginResponse: (thread, bytes) => {
         const isGone = this.#down.has(shard) || this.#down.has(thread - 1)
         const target = isGone ? undefined : this.#begin(this.#lane(shard + 1, thread, true), bytes)
-        if (target === undefined) this.droppedReplies++
+        if (target === undefined) this.droppedResponses++
         return target
       },
-      commitReply: (thread) => this.#commit(this.#lane(shard + 1, thread, true)),
+      commitResponse: (thread) => this.#commit(this.#lane(shard + 1, thread, true)),
     }
   }
 
@@ -174,17 +174,17 @@ export class SimShards {
     this.#down.delete(shard)
   }
 
-  #takes({ to, isReply }: Lane): boolean {
-    return isReply ? this.#replyHandlers[to] !== undefined : (this.#canAccept[to - 1]?.() ?? false)
+  #takes({ to, isResponse }: Lane): boolean {
+    return isResponse ? this.#responseHandlers[to] !== undefined : (this.#canAccept[to - 1]?.() ?? false)
   }
 
-  #lane(from: number, to: number, isReply: boolean): Lane {
-    const found = this.#lanes.find((lane) => lane.from === from && lane.to === to && lane.isReply === isReply)
+  #lane(from: number, to: number, isResponse: boolean): Lane {
+    const found = this.#lanes.find((lane) => lane.from === from && lane.to === to && lane.isResponse === isResponse)
     if (found !== undefined) return found
     const lane: Lane = {
       from,
       to,
-      isReply,
+      isResponse,
       committed: [],
       visible: [],
       bytes: 0,
@@ -227,7 +227,7 @@ export class SimShards {
     const start = this.#lend(this.#deliveries, frame.length)
     const { u8, i32 } = this.#deliveries
     u8.set(frame, start)
-    if (lane.isReply) this.#replyHandlers[lane.to]!(u8, i32, start)
+    if (lane.isResponse) this.#responseHandlers[lane.to]!(u8, i32, start)
     else this.#commandHandlers[lane.to - 1]!(lane.from, u8, i32, start, frame.length)
     u8.fill(garbage, 0, start + frame.length + 8)
   }

@@ -30,7 +30,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { residentBytesMax } from '../../src/config.ts'
-import { problemOf, type Reply, ServerProcess } from '../process/server-process.ts'
+import { problemOf, type HttpResponse, ServerProcess } from '../process/server-process.ts'
 import { sourceUnderTest } from '../source-under-test.ts'
 import { forEachConcurrently, range } from '../support/concurrency.ts'
 import { Load } from '../support/load.ts'
@@ -229,34 +229,34 @@ class Soak {
     const value = this.#values.of(write)
     const fromMs = Date.now() - clockSlackMs
     const path = ttlMs === 0 ? pathOf(key) : `${pathOf(key)}?ttl=${ttlMs}ms`
-    const reply = await server.ask('PUT', path, value).catch(() => undefined)
+    const response = await server.ask('PUT', path, value).catch(() => undefined)
     this.stats.puts++
     if (ttlMs > 0) this.stats.expiring++
     const expiry = ttlMs === 0 ? undefined : { fromMs: fromMs + ttlMs, toMs: Date.now() + clockSlackMs + ttlMs }
-    const isKnown = this.#noted(key, reply, write, expiry)
+    const isKnown = this.#noted(key, response, write, expiry)
     if (isKnown) this.filledBytes += value.length
     return isKnown
   }
 
   async #delete(server: ServerProcess, key: number): Promise<void> {
-    const reply = await server.ask('DELETE', pathOf(key)).catch(() => undefined)
+    const response = await server.ask('DELETE', pathOf(key)).catch(() => undefined)
     this.stats.deletes++
-    this.#noted(key, reply)
+    this.#noted(key, response)
   }
 
   /** Records the outcome of a write in the witness. Returns whether it was acknowledged. */
-  #noted(key: number, reply: Reply | undefined, write?: number, expiry?: Interval): boolean {
-    if (reply === undefined) this.witness.unknown(key, write, expiry)
-    else if (reply.status < 300) {
+  #noted(key: number, response: HttpResponse | undefined, write?: number, expiry?: Interval): boolean {
+    if (response === undefined) this.witness.unknown(key, write, expiry)
+    else if (response.status < 300) {
       this.witness.acknowledged(key, write, expiry)
       return true
-    } else if (this.#refused(reply)) this.witness.unknown(key, write, expiry)
+    } else if (this.#refused(response)) this.witness.unknown(key, write, expiry)
     return false
   }
 
   /** Counts a refusal. Returns whether the request may have taken effect. */
-  #refused(reply: Reply): boolean {
-    const { code, outcome, detail } = problemOf(reply)
+  #refused(response: HttpResponse): boolean {
+    const { code, outcome, detail } = problemOf(response)
     this.refusals.set(code, (this.refusals.get(code) ?? 0) + 1)
     if (!/^(OVERLOADED|TIMEOUT|CLOSED|SHARD_STARTING)$/.test(code))
       this.#note(`A healthy server answers ${code}: ${detail}`)
@@ -265,17 +265,17 @@ class Soak {
 
   async #get(server: ServerProcess, key: number): Promise<boolean> {
     const fromMs = Date.now() - clockSlackMs
-    const reply = await server.ask('GET', pathOf(key)).catch(() => undefined)
-    if (reply === undefined) return false
+    const response = await server.ask('GET', pathOf(key)).catch(() => undefined)
+    if (response === undefined) return false
     this.stats.gets++
     const toMs = Date.now() + clockSlackMs
-    if (reply.status !== 200 && reply.status !== 404) {
-      if (reply.status === 300)
+    if (response.status !== 200 && response.status !== 404) {
+      if (response.status === 300)
         this.#note(`${nameOf(key)} has siblings, though each write of it followed the one before`)
-      else this.#refused(reply)
+      else this.#refused(response)
       return false
     }
-    const write = reply.status === 404 ? undefined : this.#values.writeOf(reply.body)
+    const write = response.status === 404 ? undefined : this.#values.writeOf(response.body)
     const problem = this.witness.judge(key, write, { fromMs, toMs })
     if (problem !== undefined) this.#note(`${nameOf(key)}: key ${problem}`)
     return true
@@ -285,15 +285,15 @@ class Soak {
   async #list(server: ServerProcess, group: number): Promise<void> {
     const fromMs = Date.now() - clockSlackMs
     const path = `/v1/kv/default?prefix=${encodeURIComponent(`{${group}}`)}&limit=${2 * groupKeys}&values=1`
-    const reply = await server.ask('GET', path).catch(() => undefined)
-    if (reply === undefined) return
+    const response = await server.ask('GET', path).catch(() => undefined)
+    if (response === undefined) return
     this.stats.lists++
     const toMs = Date.now() + clockSlackMs
-    if (reply.status !== 200) {
-      this.#refused(reply)
+    if (response.status !== 200) {
+      this.#refused(response)
       return
     }
-    const page = JSON.parse(reply.body.toString('utf8')) as ListedPage
+    const page = JSON.parse(response.body.toString('utf8')) as ListedPage
     // Pages with large values end early. An incomplete page is not checked.
     if (!page.complete) return
     const shown = new Map(page.keys.map((row) => [row.key, row]))
@@ -327,9 +327,9 @@ class Soak {
     const fromMs = Date.now() - clockSlackMs
     for (let cursor: string | undefined = ''; cursor !== undefined; ) {
       const path = `/v1/kv/default?limit=1000${cursor === '' ? '' : `&cursor=${encodeURIComponent(cursor)}`}`
-      const reply = await server.ask('GET', path)
-      if (reply.status !== 200) return this.#note(`The list answers ${reply.status}: ${reply.body.toString('utf8')}`)
-      const page = JSON.parse(reply.body.toString('utf8')) as ListedPage
+      const response = await server.ask('GET', path)
+      if (response.status !== 200) return this.#note(`The list answers ${response.status}: ${response.body.toString('utf8')}`)
+      const page = JSON.parse(response.body.toString('utf8')) as ListedPage
       for (const { key } of page.keys) {
         if (listed.has(key)) this.#note(`The list shows ${key} twice`)
         listed.add(key)

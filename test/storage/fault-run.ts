@@ -314,7 +314,7 @@ export class FaultRun {
     this.rig.iterate()
     if (this.options.completions === 'queued') {
       for (let left = this.#random.below(4); left > 0 && this.disk.step(this.#random); left--);
-      this.rig.deliverReplies()
+      this.rig.deliverResponses()
     }
     this.#collect()
   }

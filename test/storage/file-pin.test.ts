@@ -96,7 +96,7 @@ class PinRun {
       }
       if (random.chance(1, 4)) this.disk.step(random)
       if (random.chance(1, 4)) this.catalog.step()
-      this.rig.deliverReplies()
+      this.rig.deliverResponses()
       this.collect()
     }
     assert.deepEqual([...this.rig.failures, ...this.rig.reports], [])

@@ -244,7 +244,7 @@ class ModelRun {
     if (this.options.completions === 'immediate') return
     for (let left = whole ? 1000 : this.random.below(3); left > 0 && this.disk.step(this.random); left--);
     for (let left = whole ? 1000 : this.random.below(3); left > 0 && this.catalog.step(); left--);
-    this.rig.deliverReplies()
+    this.rig.deliverResponses()
   }
 
   settle(): void {
@@ -505,7 +505,7 @@ class ModelRun {
       this.rig.iterate()
       this.disk.drain(this.random)
       while (this.catalog.step());
-      this.rig.deliverReplies()
+      this.rig.deliverResponses()
     }
     this.disk.heal()
     this.tally.faultsInJobs++

@@ -6,15 +6,15 @@
  * They rely on the outcome that an error reports: after `none`, the write must not have had any
  * effect.
  */
-import { Agent } from 'node:http'
-import { setTimeout as sleep } from 'node:timers/promises'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { QuorumLevel, Receipt } from '../../src/replication/requests.ts'
-import { askAt, problemOf, type Reply } from '../process/server-process.ts'
+import { askAt, problemOf, type HttpResponse } from '../process/server-process.ts'
 import { acksAt, acksOf } from '../sim/cluster/acks.ts'
 import { type History, HistoryViolation, type Look, type Space, type WriteRecord } from '../sim/cluster/history.ts'
 import { Load } from '../support/load.ts'
 import type { TorturedCluster, TorturedNode } from './tortured-cluster.ts'
+import { Agent } from 'node:http'
+import { setTimeout as sleep } from 'node:timers/promises'
 
 /** Timeout of a request at the node. Clients wait a little longer, to receive the timeout error. */
 const timeoutMs = 1_500
@@ -138,22 +138,22 @@ export class TortureClients {
   ): Promise<Seen | undefined> {
     const { history, nowMs, stats } = this.#options
     const beganMs = nowMs()
-    const reply = await this.#ask(at, 'GET', `${pathOf(key)}&r=${level}&siblings=all`, undefined, headersOf(session))
+    const response = await this.#ask(at, 'GET', `${pathOf(key)}&r=${level}&siblings=all`, undefined, headersOf(session))
     const endedMs = nowMs()
-    if (reply === undefined || typeof reply === 'string') return undefined
-    if (reply.status !== 200 && reply.status !== 404) {
-      this.#refused(reply, session)
+    if (response === undefined || typeof response === 'string') return undefined
+    if (response.status !== 200 && response.status !== 404) {
+      this.#refused(response, session)
       return undefined
     }
-    goOn(session, reply)
+    goOn(session, response)
     stats.reads++
-    const values = shownIn(reply, history, key)
-    const acks = acksOf(receiptOf(reply), level, defaultSpace)
+    const values = shownIn(response, history, key)
+    const acks = acksOf(receiptOf(response), level, defaultSpace)
     // A read from less than a quorum does not repair replicas, so later reads may miss its values.
     const isRead = acks >= acksAt('quorum', defaultSpace)
     const of = { space: defaultSpace, key, session: session?.id }
     history.looks.push({ ...of, shown: values, beganMs, endedMs, acks, isRead })
-    return { context: contextOf(reply), values }
+    return { context: contextOf(response), values }
   }
 
   async #write(
@@ -175,29 +175,29 @@ export class TortureClients {
     const headers = { ...headersOf(session), ...(context === undefined ? {} : { 'sunwise-context': context }) }
     const body = kind === 'put' ? textOf(write.id, `client ${client} through ${at.name}`) : undefined
     stats.writes++
-    const reply = await this.#ask(at, kind === 'put' ? 'PUT' : 'DELETE', path, body, headers)
-    this.#judge(write, reply, level, session)
+    const response = await this.#ask(at, kind === 'put' ? 'PUT' : 'DELETE', path, body, headers)
+    this.#judge(write, response, level, session)
     stats[write.outcome === 'maybe' ? 'unknown' : write.outcome]++
   }
 
   #judge(
     write: WriteRecord,
-    reply: Reply | 'unsent' | undefined,
+    response: HttpResponse | 'unsent' | undefined,
     level: QuorumLevel,
     session: Session | undefined,
   ): void {
-    if (reply === undefined) return
-    if (reply === 'unsent') {
+    if (response === undefined) return
+    if (response === 'unsent') {
       write.outcome = 'none'
       return
     }
-    if (reply.status !== 204) {
-      if (this.#refused(reply, session) === 'none') write.outcome = 'none'
+    if (response.status !== 204) {
+      if (this.#refused(response, session) === 'none') write.outcome = 'none'
       return
     }
-    goOn(session, reply)
+    goOn(session, response)
     if (session !== undefined) write.session = session.id
-    const acks = acksOf(receiptOf(reply), level, defaultSpace)
+    const acks = acksOf(receiptOf(response), level, defaultSpace)
     write.outcome = 'acked'
     write.endedMs = this.#options.nowMs()
     // A write on less than a majority may be lost with one disk, or still be in transfer to new
@@ -206,8 +206,8 @@ export class TortureClients {
   }
 
   /** Returns the outcome of an error. Throws if it is unexpected. */
-  #refused(reply: Reply, session: Session | undefined): string {
-    const { code, outcome, detail } = problemOf(reply)
+  #refused(response: HttpResponse, session: Session | undefined): string {
+    const { code, outcome, detail } = problemOf(response)
     const { refusals } = this.#options
     refusals.set(code, (refusals.get(code) ?? 0) + 1)
     if (code === 'SESSION_NOT_MET') session!.token = ''
@@ -222,7 +222,7 @@ export class TortureClients {
     path: string,
     body?: string,
     headers = {},
-  ): Promise<Reply | 'unsent' | undefined> {
+  ): Promise<HttpResponse | 'unsent' | undefined> {
     if (server === undefined) return 'unsent'
     try {
       return await askAt(server.ready.port, this.#agent, method, path, body, headers, patienceMs)
@@ -246,7 +246,7 @@ export async function finalLooks(
   for (const key of keys) {
     const beganMs = nowMs()
     const replicas = await Promise.all(cluster.up.map((node) => replicaOf(node, key)))
-    const shown = replicas.flatMap((reply) => (reply === undefined ? [] : [shownIn(reply, history, key)]))
+    const shown = replicas.flatMap((response) => (response === undefined ? [] : [shownIn(response, history, key)]))
     looks.push(agreedLook(key, shown, beganMs, nowMs()))
   }
   return looks
@@ -270,13 +270,13 @@ export function agreedLook(
 }
 
 /** Reads the replica of a node. Returns undefined without one. */
-async function replicaOf(node: TorturedNode, key: string): Promise<Reply | undefined> {
+async function replicaOf(node: TorturedNode, key: string): Promise<HttpResponse | undefined> {
   const triesMax = 50
   for (let tries = 0; tries < triesMax; tries++) {
-    const reply = await node.server?.ask('GET', `${pathOf(key)}&r=one&siblings=all&receipt=1`).catch(() => undefined)
-    const isAnswered = reply?.status === 200 || reply?.status === 404
-    const [asked, ...others] = isAnswered ? (receiptOf(reply).nodes ?? []) : []
-    if (asked?.node === node.nodeId && others.length === 0) return reply
+    const response = await node.server?.ask('GET', `${pathOf(key)}&r=one&siblings=all&receipt=1`).catch(() => undefined)
+    const isAnswered = response?.status === 200 || response?.status === 404
+    const [asked, ...others] = isAnswered ? (receiptOf(response).nodes ?? []) : []
+    if (asked?.node === node.nodeId && others.length === 0) return response
     // If the local replica is slow, the node also asks another one. That may happen sometimes, but
     // not repeatedly.
     if (asked !== undefined && tries >= 5) return undefined
@@ -289,9 +289,9 @@ const headersOf = (session: Session | undefined): Readonly<Record<string, string
   session === undefined ? {} : { 'sunwise-session': session.token }
 
 /** Stores the session token, which every response must have. */
-function goOn(session: Session | undefined, reply: Reply): void {
+function goOn(session: Session | undefined, response: HttpResponse): void {
   if (session === undefined) return
-  const token = headerOf(reply, 'sunwise-session')
+  const token = headerOf(response, 'sunwise-session')
   if (token === undefined) throw new HistoryViolation('session: an answer has no token')
   session.token = token
 }
@@ -301,9 +301,9 @@ const pathOf = (key: string): string => `/v1/kv/default/${encodeURIComponent(key
 /** Returns a value that names its write and its writer. */
 const textOf = (id: number, who: string): string => `${id} ${who}`
 
-function shownIn(reply: Reply, history: History, key: string): readonly number[] {
-  if (reply.status === 404) return []
-  const values = JSON.parse(reply.body.toString()) as readonly { readonly value64: string }[]
+function shownIn(response: HttpResponse, history: History, key: string): readonly number[] {
+  if (response.status === 404) return []
+  const values = JSON.parse(response.body.toString()) as readonly { readonly value64: string }[]
   return values.map(({ value64 }) => {
     const text = Buffer.from(value64, 'base64url').toString()
     const id = Number.parseInt(text, 10)
@@ -312,16 +312,16 @@ function shownIn(reply: Reply, history: History, key: string): readonly number[]
   })
 }
 
-function headerOf(reply: Reply, name: string): string | undefined {
-  const value = reply.headers[name]
+function headerOf(response: HttpResponse, name: string): string | undefined {
+  const value = response.headers[name]
   return typeof value === 'string' ? value : undefined
 }
 
-const contextOf = (reply: Reply): string | undefined => headerOf(reply, 'sunwise-context')
+const contextOf = (response: HttpResponse): string | undefined => headerOf(response, 'sunwise-context')
 
-function receiptOf(reply: Reply): Pick<Receipt, 'acks' | 'replicas' | 'sloppy' | 'nodes'> {
-  const whole = headerOf(reply, 'sunwise-receipt')
+function receiptOf(response: HttpResponse): Pick<Receipt, 'acks' | 'replicas' | 'sloppy' | 'nodes'> {
+  const whole = headerOf(response, 'sunwise-receipt')
   if (whole !== undefined) return JSON.parse(whole) as Receipt
-  const [acks = 0, replicas = 0] = (headerOf(reply, 'sunwise-acks') ?? '').split('/').map(Number)
-  return { acks, replicas, sloppy: headerOf(reply, 'sunwise-sloppy') === '1' }
+  const [acks = 0, replicas = 0] = (headerOf(response, 'sunwise-acks') ?? '').split('/').map(Number)
+  return { acks, replicas, sloppy: headerOf(response, 'sunwise-sloppy') === '1' }
 }

@@ -5,15 +5,15 @@
  *
  * It only ends processes that it started, by their ids. All files are in one directory.
  */
-import { appendFileSync, cpSync, existsSync, mkdirSync, mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import { faultEnvironment } from '../process/faults.ts'
 import { isFounded } from '../process/found-cluster.ts'
-import { type Reply, ServerProcess } from '../process/server-process.ts'
+import { ServerProcess, type HttpResponse } from '../process/server-process.ts'
 import { until } from '../support/wait.ts'
 import { PeerLinks } from './peer-links.ts'
+import { appendFileSync, cpSync, existsSync, mkdirSync, mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 
 /** Maximum time until a started node serves requests. */
 const startMsMax = 300_000
@@ -214,7 +214,7 @@ export class TorturedCluster implements AsyncDisposable {
   }
 
   /** Sends a request to a node. Returns undefined if no complete response arrives. */
-  async ask(node: TorturedNode, method: string, path: string, body?: Document): Promise<Reply | undefined> {
+  async ask(node: TorturedNode, method: string, path: string, body?: Document): Promise<HttpResponse | undefined> {
     const text = body === undefined ? undefined : JSON.stringify(body)
     const headers = text === undefined ? {} : { 'content-type': 'application/json' }
     try {
@@ -232,9 +232,9 @@ export class TorturedCluster implements AsyncDisposable {
   async leave(node: TorturedNode): Promise<void> {
     const { nodeId } = node
     await this.#until(`${node.name} may leave`, async () => {
-      const reply = await this.ask(node, 'POST', '/v1/cluster/leave', { nodeId })
+      const response = await this.ask(node, 'POST', '/v1/cluster/leave', { nodeId })
       // 409: the node is already leaving, because an earlier response was lost.
-      return reply?.status === 200 || reply?.status === 409
+      return response?.status === 200 || response?.status === 409
     })
     await this.#until(`${node.name} has left`, async () => {
       const seen = await Promise.all(this.nodes.map((other) => this.#read(other, '/v1/cluster')))
@@ -291,8 +291,8 @@ export class TorturedCluster implements AsyncDisposable {
   }
 
   async #read(node: TorturedNode, path: string): Promise<Document | undefined> {
-    const reply = await this.ask(node, 'GET', path)
-    return reply?.status === 200 ? (JSON.parse(reply.body.toString()) as Document) : undefined
+    const response = await this.ask(node, 'GET', path)
+    return response?.status === 200 ? (JSON.parse(response.body.toString()) as Document) : undefined
   }
 
   #until(what: string, isDone: () => boolean | Promise<boolean>): Promise<void> {
@@ -304,8 +304,8 @@ export class TorturedCluster implements AsyncDisposable {
     const [first] = this.nodes
     const isSilent = (document: Document): boolean => (document['silent'] as readonly string[]).length > 0
     await this.#until('a repair begins at all nodes', async () => {
-      const reply = await this.ask(first!, 'POST', '/v1/repair')
-      return reply?.status === 200 && !isSilent(JSON.parse(reply.body.toString()) as Document)
+      const response = await this.ask(first!, 'POST', '/v1/repair')
+      return response?.status === 200 && !isSilent(JSON.parse(response.body.toString()) as Document)
     })
     await this.#until('all replicas are equal', async () => {
       const [repair, transfers] = [await this.#read(first!, '/v1/repair'), await this.#read(first!, '/v1/transfers')]

@@ -12,7 +12,7 @@
  * quorums must have a voter in common (Howard et al., "Flexible Paxos", 2016).
  *
  * The voter is a pure function of its state. The proposer is an object without a thread: it takes
- * replies and returns what to send. Values are opaque; undefined means none.
+ * responses and returns what to send. Values are opaque; undefined means none.
  */
 import { assert } from '../../base/assert.ts'
 import type { Infer } from '../../base/shape.ts'
@@ -22,7 +22,7 @@ export type Ballot = Infer<typeof ballotShape>
 export type Accepted<Value> = Infer<typeof acceptedShape, Value>
 export type VoterState<Value> = Infer<typeof voterStateShape, Value>
 export type PaxosRequest<Value> = Infer<typeof paxosRequestShape, Value>
-export type PaxosReply<Value> = Infer<typeof paxosReplyShape, Value>
+export type PaxosResponse<Value> = Infer<typeof paxosReplyShape, Value>
 
 export function compareBallots(a: Ballot, b: Ballot): number {
   return a.counter - b.counter || (a.proposer < b.proposer ? -1 : a.proposer > b.proposer ? 1 : 0)
@@ -33,27 +33,27 @@ export function newVoter<Value>(): VoterState<Value> {
 }
 
 /**
- * Answers a request. The caller must make the new state durable before it sends the reply. A
+ * Answers a request. The caller must make the new state durable before it sends the response. A
  * refusal or a repeated `prepare` returns the same state object.
  */
 export function vote<Value>(
   state: VoterState<Value>,
   request: PaxosRequest<Value>,
-): { readonly state: VoterState<Value>; readonly reply: PaxosReply<Value> } {
+): { readonly state: VoterState<Value>; readonly response: PaxosResponse<Value> } {
   const { ballot } = request
   const { promised, accepted } = state
   const order = promised === undefined ? 1 : compareBallots(ballot, promised)
   // A repeated ballot gets the same answer again.
-  if (order < 0) return { state, reply: { type: 'refused', ballot, promised: promised! } }
+  if (order < 0) return { state, response: { type: 'refused', ballot, promised: promised! } }
   if (request.type === 'prepare') {
     return {
       state: order === 0 ? state : { promised: ballot, accepted },
-      reply: { type: 'promised', ballot, accepted },
+      response: { type: 'promised', ballot, accepted },
     }
   }
   return {
     state: { promised: ballot, accepted: { ballot, value: request.value } },
-    reply: { type: 'accepted', ballot },
+    response: { type: 'accepted', ballot },
   }
 }
 
@@ -62,7 +62,7 @@ export function majorityOf(nodes: number): number {
   return Math.floor(nodes / 2) + 1
 }
 
-/** Returns whether the replies of these voters complete a phase. */
+/** Returns whether the responses of these voters complete a phase. */
 export type IsQuorum = (voters: ReadonlySet<string>) => boolean
 
 export class Proposer<Value> {
@@ -115,7 +115,7 @@ export class Proposer<Value> {
   }
 
   /**
-   * The request to send to every voter now, or to resend if replies may have been lost. Undefined:
+   * The request to send to every voter now, or to resend if responses may have been lost. Undefined:
    * nothing to send.
    */
   get request(): PaxosRequest<Value> | undefined {
@@ -125,20 +125,20 @@ export class Proposer<Value> {
   }
 
   /**
-   * Takes a voter's reply and ignores stale ones. Returns true if there is a new request to send,
+   * Takes a voter's response and ignores stale ones. Returns true if there is a new request to send,
    * or if the value is now decided.
    */
-  receive(voter: string, reply: PaxosReply<Value>): boolean {
+  receive(voter: string, response: PaxosResponse<Value>): boolean {
     if (this.#phase === 'decided') return false
-    if (reply.type === 'refused') {
-      this.#counter = Math.max(this.#counter, reply.promised.counter)
-      if (compareBallots(reply.ballot, this.#ballot()) === 0) this.#phase = 'idle'
+    if (response.type === 'refused') {
+      this.#counter = Math.max(this.#counter, response.promised.counter)
+      if (compareBallots(response.ballot, this.#ballot()) === 0) this.#phase = 'idle'
       return false
     }
-    if (compareBallots(reply.ballot, this.#ballot()) !== 0) return false
-    if (reply.type === 'promised') {
+    if (compareBallots(response.ballot, this.#ballot()) !== 0) return false
+    if (response.type === 'promised') {
       if (this.#phase !== 'preparing') return false
-      this.#promises.set(voter, reply.accepted)
+      this.#promises.set(voter, response.accepted)
       if (!this.#isQuorum(new Set(this.#promises.keys()))) return false
       this.#value = this.#chosen()
       this.#phase = 'accepting'

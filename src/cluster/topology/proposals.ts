@@ -18,11 +18,12 @@ import { SunwiseError } from '../../base/errors.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import { Limits } from '../../config.ts'
 import type { Random } from '../../env.ts'
+import type { ChainResponse } from './chain-messages.ts'
 import { Proposer } from './paxos.ts'
-import { isRefusal, type Refusal, signed, type Topology } from './topology.ts'
 import { decodeTopology, encodeTopology } from './topology-codec.ts'
 import type { TopologyLogReply, TopologyLogRequest } from './topology-log-messages.ts'
 import { counterCodec, type TopologyLogStore } from './topology-log-store.ts'
+import { isRefusal, type Refusal, signed, type Topology } from './topology.ts'
 
 export type ProposalParameters = {
   /**
@@ -155,16 +156,16 @@ export class Proposals {
     }
   }
 
-  /** Takes an acceptor's reply, and ignores stale ones. */
-  receive(acceptor: string, epoch: number, reply: TopologyLogReply, nowMs: number): void {
+  /** Takes an acceptor's response, and ignores stale ones. */
+  receive(acceptor: string, epoch: number, response: TopologyLogResponse, nowMs: number): void {
     this.#nowMs = nowMs
     const proposal = this.#proposal
     if (proposal?.epoch !== epoch || proposal.isStoring) return
     const { proposer } = proposal
-    const told = reply.type === 'promised' ? reply.accepted : undefined
+    const told = response.type === 'promised' ? response.accepted : undefined
     if (told !== undefined && !isSuccessor(proposal.before, told.value)) return
     const wasAsking = proposer.request !== undefined
-    if (proposer.receive(acceptor, reply)) {
+    if (proposer.receive(acceptor, response)) {
       proposal.resends = 0
       if (proposer.isDecided) this.#options.decided(proposer.decision!)
       else this.#ask(proposal)

@@ -2,12 +2,12 @@
 import * as v from 'valibot'
 import { Codec } from '../../base/codec.ts'
 import { hex64, hexId, type Infer, u32 } from '../../base/shape.ts'
-import type { PaxosReply, PaxosRequest } from './paxos.ts'
-import { paxosReplyShape, paxosRequestShape, valueShape } from './paxos-shapes.ts'
+import type { PaxosResponse, PaxosRequest } from './paxos.ts'
+import { paxosResponseShape, paxosRequestShape, valueShape } from './paxos-shapes.ts'
 
 /** The values of Paxos are encoded topologies. */
 export type TopologyLogRequest = PaxosRequest<Uint8Array>
-export type TopologyLogReply = PaxosReply<Uint8Array>
+export type TopologyLogResponse = PaxosResponse<Uint8Array>
 
 const header = {
   /** `noId` if the sender has no cluster yet. */
@@ -24,7 +24,7 @@ const messageShape = v.variant('type', [
   v.object({ ...header, type: v.picklist(['whole', 'delta']), value: valueShape }),
   // In both, `epoch` is the one that is being decided.
   v.object({ ...header, type: v.literal('request'), epoch: u32, request: paxosRequestShape }),
-  v.object({ ...header, type: v.literal('reply'), epoch: u32, reply: paxosReplyShape }),
+  v.object({ ...header, type: v.literal('response'), epoch: u32, response: paxosResponseShape }),
 ])
 
 export type TopologyLogMessage = Infer<typeof messageShape>

@@ -1,5 +1,5 @@
 /**
- * This node's vote on the epoch after its current one. A reply is sent only after the state that it
+ * This node's vote on the epoch after its current one. A response is sent only after the state that it
  * reports is durable.
  *
  * The node votes on one epoch at a time. Before it moves on, it has stored the epoch that was
@@ -8,6 +8,7 @@
  */
 
 import { plantedBug } from '../../base/planted-bug.ts'
+import type { ChainResponse } from './chain-messages.ts'
 import { newVoter, type VoterState, vote } from './paxos.ts'
 import type { TopologyLogReply, TopologyLogRequest } from './topology-log-messages.ts'
 import { type StoredVote, type TopologyLogStore, voteCodec } from './topology-log-store.ts'
@@ -47,10 +48,10 @@ export class TopologyLogVoter {
   }
 
   /** Answers a request about the current epoch. Does not answer if the vote cannot be stored. */
-  ask(request: TopologyLogRequest, answer: (reply: TopologyLogReply) => void): void {
-    const { state, reply } = vote(this.#state, request)
-    BUG: if (plantedBug === 'answers a repeated vote too early' && state === this.#state) return answer(reply)
-    if (reply.type === 'refused' || state === this.#durable) return answer(reply)
+  ask(request: TopologyLogRequest, answer: (response: TopologyLogResponse) => void): void {
+    const { state, response } = vote(this.#state, request)
+    BUG: if (plantedBug === 'answers a repeated vote too early' && state === this.#state) return answer(response)
+    if (response.type === 'refused' || state === this.#durable) return answer(response)
     if (this.#saves >= savesMax) return
     this.#state = state
     this.#saves++
@@ -58,7 +59,7 @@ export class TopologyLogVoter {
       this.#saves--
       if (error !== undefined) return
       if (state === this.#state) this.#durable = state
-      answer(reply)
+      answer(response)
     })
   }
 }

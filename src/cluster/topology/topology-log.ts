@@ -37,33 +37,14 @@ import { noId } from '../../base/hex-id.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import { Limits } from '../../config.ts'
 import type { Random } from '../../env.ts'
+import type { ChainResponse } from './chain-messages.ts'
 import { majorityOf } from './paxos.ts'
-import {
-  type ChangeDone,
-  failed,
-  isSuccessor,
-  newChange,
-  type ProposalParameters,
-  Proposals,
-  type TopologyChange,
-} from './proposals.ts'
-import { isRefusal, nextOf, signed, type Topology, type TopologyMember, votersOf } from './topology.ts'
+import { type ChangeDone, failed, isSuccessor, newChange, type ProposalParameters, Proposals, type TopologyChange } from './proposals.ts'
 import { applyDelta, baseEpochOf, decodeTopology, digestOf, encodeDelta, encodeTopology } from './topology-codec.ts'
-import {
-  type TopologyLogContent,
-  type TopologyLogMessage,
-  type TopologyLogReply,
-  type TopologyLogRequest,
-  topologyLogCodec,
-} from './topology-log-messages.ts'
-import {
-  acceptorCodec,
-  counterCodec,
-  type TopologyLogRows,
-  type TopologyLogStore,
-  voteCodec,
-} from './topology-log-store.ts'
+import { type TopologyLogContent, type TopologyLogMessage, type TopologyLogReply, type TopologyLogRequest, topologyLogCodec } from './topology-log-messages.ts'
+import { acceptorCodec, counterCodec, type TopologyLogRows, type TopologyLogStore, voteCodec } from './topology-log-store.ts'
 import { TopologyLogVoter } from './topology-log-voter.ts'
+import { isRefusal, nextOf, signed, type Topology, type TopologyMember, votersOf } from './topology.ts'
 import { nameAcceptor, withAcceptor } from './transitions.ts'
 
 export type TopologyLogParameters = ProposalParameters & {
@@ -325,7 +306,7 @@ export class TopologyLog {
       case 'request':
         return this.#onRequest(from, message.epoch, message.request)
       default:
-        this.#proposals.receive(message.acceptor, message.epoch, message.reply, nowMs)
+        this.#proposals.receive(message.acceptor, message.epoch, message.response, nowMs)
     }
   }
 
@@ -444,10 +425,10 @@ export class TopologyLog {
     if (epoch <= topology.epoch) return this.#sendUpdate(from, epoch - 1)
     // This node lags behind. It asks for the epochs that it lacks, and the proposer will ask again.
     if (epoch > topology.epoch + 1) return this.#sendHave(from)
-    this.#vote(epoch, request, (reply) => this.#send(from, { type: 'reply', epoch, reply }))
+    this.#vote(epoch, request, (response) => this.#send(from, { type: 'response', epoch, response }))
   }
 
-  #vote(epoch: number, request: TopologyLogRequest, answer: (reply: TopologyLogReply) => void): void {
+  #vote(epoch: number, request: TopologyLogRequest, answer: (response: TopologyLogResponse) => void): void {
     const { topology } = this.#epoch!
     if (this.#voter!.epoch !== epoch || this.#adopting !== 0) return
     if (this.#options.remembersVotes?.(topology.voters) === false) return
@@ -519,7 +500,7 @@ export class TopologyLog {
     }
     // This node votes last, because its vote may decide.
     if (!members.some((member) => member.nodeId === nodeId)) return
-    this.#vote(epoch, request, (reply) => this.#proposals.receive(this.#acceptor, epoch, reply, this.#nowMs))
+    this.#vote(epoch, request, (response) => this.#proposals.receive(this.#acceptor, epoch, response, this.#nowMs))
   }
 
   /** A quorum is a majority of the acceptors that the epoch names as voters, or all members. */

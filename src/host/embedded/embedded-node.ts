@@ -102,8 +102,8 @@ port.on('message', (message: ToNode) => {
   starting
     .then(({ node }) => node.admin(request))
     .then(
-      (result) => post({ type: 'adminReply', id, error: undefined, result }),
-      (error: unknown) => post({ type: 'adminReply', id, error: errorMessageOf(error), result: undefined }),
+      (result) => post({ type: 'adminResponse', id, error: undefined, result }),
+      (error: unknown) => post({ type: 'adminResponse', id, error: errorMessageOf(error), result: undefined }),
     )
 })
 

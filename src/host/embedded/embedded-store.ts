@@ -4,7 +4,6 @@
  * only while requests are pending. In a cluster member, the requests go to the node thread, which
  * knows the other nodes and has the ring buffers to the shards.
  */
-import { Worker } from 'node:worker_threads'
 import { BytePool } from '../../base/byte-pool.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import type { ClusterRequests } from '../../cluster/admin-requests.ts'
@@ -22,6 +21,7 @@ import { iterationMsMax, ThreadLoop } from '../threads/thread-loop.ts'
 import { ThreadRuntime } from '../threads/thread-runtime.ts'
 import { moduleUrl, workerOptions } from '../threads/worker-options.ts'
 import type { EmbeddedData, EmbeddedMember, FromNode, Started, ToNode } from './embedded-messages.ts'
+import { Worker } from 'node:worker_threads'
 
 const tickMs = 20
 /** Polling interval of a store that leaves its cluster. */
@@ -183,7 +183,7 @@ export class EmbeddedStore {
     this.#attached = { runtime, reads, promptReads, loop }
     links.handle(
       () => {},
-      this.runtime.receiveReply,
+      this.runtime.receiveResponse,
       () => this.#onSend(),
     )
     this.runtime.connect(init)
@@ -330,7 +330,7 @@ export class EmbeddedStore {
   }
 
   #tick(): void {
-    // If the application was blocked, replies that arrived in time may still be in the ring
+    // If the application was blocked, responses that arrived in time may still be in the ring
     // buffers. Handle them before checking deadlines.
     this.runtime.links.drain(() => true)
     this.runtime.tick()

@@ -17,27 +17,20 @@
  * member-lifecycle.ts handles what happens to the membership after that.
  */
 
-import { setTimeout as delay } from 'node:timers/promises'
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Admission, type ClusterIdentity } from '../../cluster/membership/admission.ts'
 import type { BucketChange } from '../../cluster/topology/buckets.ts'
 import { unevennessWarning } from '../../cluster/topology/fair-shares.ts'
 import { MoveMonitor } from '../../cluster/topology/moves.ts'
-import { copiesOf, type Refusal, type Topology } from '../../cluster/topology/topology.ts'
 import { decodeTopology } from '../../cluster/topology/topology-codec.ts'
+import { copiesOf, type Refusal, type Topology } from '../../cluster/topology/topology.ts'
 import { changeBuckets, create, foundedWith, type NewMember } from '../../cluster/topology/transitions.ts'
 import type { Config } from '../../config.ts'
 import type { Network } from '../../env.ts'
 import { Node, type NodeOptions } from '../../node.ts'
 import { type NodeProblem, nodeProblems } from '../../replication/repair/node-report.ts'
-import {
-  admissionMessage,
-  admissionOf,
-  Channel,
-  type Peer,
-  type Respond,
-} from '../../replication/replica/peer-network.ts'
+import { admissionMessage, admissionOf, Channel, type Peer, type Respond } from '../../replication/replica/peer-network.ts'
 import type { HttpServer } from '../../server/http/server.ts'
 import { ControlWord, WriteRefusal } from '../../storage/shard-memory.ts'
 import type { NodeHost } from '../node-host.ts'
@@ -56,6 +49,7 @@ import { problemTexts } from './cluster-work.ts'
 import { EpochGate } from './epoch-gate.ts'
 import { MemberLifecycle, type MemberSettings } from './member-lifecycle.ts'
 import { clockWarning, type MemberStatus, type PeerTraffic, SharedStatus } from './shared-status.ts'
+import { setTimeout as delay } from 'node:timers/promises'
 
 /** Exchanges messages with other nodes. */
 export type Peers = Network & {
@@ -238,7 +232,7 @@ export class ClusterMember {
     this.#loop = new ThreadLoop(links, bell, () => (links.drain(() => true, iterationMsMax) > 0 ? 'worked' : 'idle'))
     links.handle(
       requestServer(links, clock, this.#run),
-      (u8, i32, start) => this.#node?.receiveReply(u8, i32, start),
+      (u8, i32, start) => this.#node?.receiveResponse(u8, i32, start),
       this.#loop.schedule,
     )
     this.#runtime.connect(init)
@@ -626,7 +620,7 @@ export class ClusterMember {
 
   #tick(): void {
     const nowMs = this.#runtime.clock.monotonicMs()
-    // After a pause of the process, replies that arrived in time may still be in the ring buffers.
+    // After a pause of the process, responses that arrived in time may still be in the ring buffers.
     // Handle them before checking deadlines.
     this.#runtime.links.drain(() => true, iterationMsMax)
     this.#admission?.tick(nowMs)
@@ -654,10 +648,10 @@ export class ClusterMember {
     if (bytes[0] === Channel.epochs)
       return this.#gateOf()?.sync.receive(from.nodeId, bytes.subarray(1), this.#runtime.clock.monotonicMs())
     const admission = admissionOf(bytes)
-    const reply =
+    const response =
       admission === undefined ? undefined : this.#admission?.receive(from, admission, this.#runtime.clock.monotonicMs())
     // A node that is in a cluster does not vote for founders.
-    if (reply !== undefined && this.#node === undefined) answer?.(admissionMessage(reply))
+    if (response !== undefined && this.#node === undefined) answer?.(admissionMessage(response))
     this.#node?.receive(from, bytes, ageMs, answer)
     this.#loop.schedule()
   }
@@ -676,11 +670,11 @@ export class ClusterMember {
   #answerAdmin(message: FromThread): void {
     if (message.type !== 'admin') return
     const { id, request } = message
-    const reply = (error: ReturnType<typeof errorMessageOf> | undefined, result: unknown): void =>
-      this.#receiveHost({ type: 'adminReply', id, error, result })
+    const respond = (error: ReturnType<typeof errorMessageOf> | undefined, result: unknown): void =>
+      this.#receiveHost({ type: 'adminResponse', id, error, result })
     this.#options.host.admin(request).then(
-      (result) => reply(undefined, result),
-      (error: unknown) => reply(errorMessageOf(error), undefined),
+      (result) => respond(undefined, result),
+      (error: unknown) => respond(errorMessageOf(error), undefined),
     )
   }
 

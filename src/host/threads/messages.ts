@@ -109,7 +109,7 @@ export type ToThread =
       readonly bucketsBelow: number
     }
   | {
-      readonly type: 'adminReply'
+      readonly type: 'adminResponse'
       readonly id: number
       readonly error: ErrorMessage | undefined
       readonly result: unknown

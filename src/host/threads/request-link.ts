@@ -100,28 +100,28 @@ export class RequestLink {
 
 /** Returns the receiving end: a handler of frames that runs their requests with `run`. */
 export function requestServer(
-  links: Pick<ThreadLinks, 'beginReply' | 'commitReply'>,
+  links: Pick<ThreadLinks, 'beginResponse' | 'commitResponse'>,
   clock: Clock,
   run: AskNode,
 ): (caller: number, u8: Uint8Array, i32: Int32Array, start: number) => void {
   return (caller, u8, i32, start) => {
     const requestId = i32[(start >> 2) + 1]!
-    const reply: Callback<unknown> = (error, answer) => {
+    const respond: Callback<unknown> = (error, answer) => {
       const message = encodeMessage(error ?? answer)
-      const target = links.beginReply(caller, pad4(headBytes + message.length))
+      const target = links.beginResponse(caller, pad4(headBytes + message.length))
       if (target === undefined) return
       writeFrame(target, FrameKind.answer, requestId, message, 0)
-      links.commitReply(caller)
+      links.commitResponse(caller)
     }
     const request = messageAt(u8, i32, start) as NodeRequest
     // The time in the ring buffer counts towards the deadline.
     const waitedMs = (Math.floor(clock.monotonicMs()) - i32[(start >> 2) + 3]!) | 0
     if (waitedMs > 0 && 'options' in request) {
       const timeoutMs = timeoutOf(request) - waitedMs
-      if (timeoutMs <= 0) return reply(tooLate(), undefined)
+      if (timeoutMs <= 0) return respond(tooLate(), undefined)
       Object.assign(request.options, { timeoutMs })
     }
-    run(request, reply)
+    run(request, respond)
   }
 }
 

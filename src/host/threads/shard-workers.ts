@@ -8,7 +8,6 @@
  * 3. Create new memory and new ring buffers, and tell every thread.
  * 4. Start a thread that recovers the shard from its log.
  */
-import type { Worker } from 'node:worker_threads'
 import { SunwiseError } from '../../base/errors.ts'
 import { createRing } from '../../base/ring-buffer.ts'
 import { Limits } from '../../config.ts'
@@ -24,6 +23,7 @@ import { HangWatch } from './hang-watch.ts'
 import type { FromThread, ToThread } from './messages.ts'
 import { errorOf, workerFailure } from './thread-errors.ts'
 import { applicationThread, type Link, threadOfShard } from './thread-links.ts'
+import type { Worker } from 'node:worker_threads'
 
 export type BellPort = ReturnType<typeof createBellPorts>[number]
 
@@ -51,7 +51,7 @@ export type ShardWorkersOptions = {
   /** Starts the shard's thread with its current memory and these ring buffers. */
   readonly startThread: (shard: ShardWorker, links: readonly Link[]) => Worker
   /**
-   * Handles a message of a worker. Replies to a worker that has ended are dropped, because its
+   * Handles a message of a worker. Responses to a worker that has ended are dropped, because its
    * successor uses the same request ids again.
    */
   readonly receive: (shard: ShardWorker, message: FromThread, answer: (message: ToThread) => void) => void
@@ -183,9 +183,9 @@ export class ShardWorkers {
     if (down !== undefined) {
       throw new SunwiseError('SHARD_UNAVAILABLE', `Cannot pin the files: shard ${down.shard} is not running; try again`)
     }
-    const replies = this.#shards.map((shard) => this.#awaited.next(shard.shard, 'pinned'))
+    const outcomes = this.#shards.map((shard) => this.#awaited.next(shard.shard, 'pinned'))
     this.tell({ type: 'pin' })
-    return (await Promise.all(replies)).map(({ error, pinned }) => {
+    return (await Promise.all(outcomes)).map(({ error, pinned }) => {
       if (pinned === undefined) throw errorOf(error!)
       return pinned
     })
@@ -254,8 +254,8 @@ export class ShardWorkers {
     this.beginStop()
     const closed = this.#shards.filter(({ isUp }) => isUp).map(({ shard }) => this.#awaited.next(shard, 'closed'))
     this.tell({ type: 'close' })
-    const ends = (await Promise.allSettled(closed)).flatMap((reply) =>
-      reply.status === 'fulfilled' ? [reply.value.end] : [],
+    const ends = (await Promise.allSettled(closed)).flatMap((outcome) =>
+      outcome.status === 'fulfilled' ? [outcome.value.end] : [],
     )
     return ends.length === this.#shards.length ? ends : undefined
   }

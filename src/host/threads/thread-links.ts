@@ -1,6 +1,6 @@
 /**
  * The ring buffers between this thread and all others that it exchanges frames with, and their
- * bells. Implements `Shards` and, for a shard worker, `Replies`. Both write frames directly into a
+ * bells. Implements `Shards` and, for a shard worker, `Responses`. Both write frames directly into a
  * ring buffer.
  *
  * Thread numbers:
@@ -13,12 +13,11 @@
  * those of other threads.
  *
  * A **caller** is a thread number and a run number. The run changes when the thread restarts. The
- * new thread could otherwise mistake the reply to an old request for the reply to its own.
+ * new thread could otherwise mistake the response to an old request for the response to its own.
  *
  * In each iteration the thread calls `drain`, flushes its shard and calls `publish`. It may sleep only
  * if `prepareSleep` returns true.
  */
-import type { MessagePort } from 'node:worker_threads'
 import type { ThreadId } from '../../base/ids.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import type { RingRegion } from '../../base/ring-buffer.ts'
@@ -27,8 +26,9 @@ import { RingProducer } from '../../base/ring-producer.ts'
 import { Limits } from '../../config.ts'
 import type { FrameTarget, Shards } from '../../env.ts'
 import { FrameKind } from '../../shard/command.ts'
-import type { Replies } from '../../shard/shard-replies.ts'
+import type { Responses } from '../../shard/shard-responses.ts'
 import type { Doorbell } from './doorbell.ts'
+import type { MessagePort } from 'node:worker_threads'
 
 /**
  * Number of frames after which they are published before the end of the iteration. The other thread can
@@ -64,7 +64,7 @@ export function threadOfShard(shard: number): number {
 }
 
 type CommandHandler = (caller: number, u8: Uint8Array, i32: Int32Array, start: number, bytes: number) => void
-type ReplyHandler = (u8: Uint8Array, i32: Int32Array, start: number) => void
+type ResponseHandler = (u8: Uint8Array, i32: Int32Array, start: number) => void
 
 /** A caller has the thread number in its lowest bits and the run number above them. */
 const threadBits = 8
@@ -83,7 +83,7 @@ type Peer = {
   unpublished: number
 }
 
-export class ThreadLinks implements Shards, Replies {
+export class ThreadLinks implements Shards, Responses {
   readonly count: number
   readonly #bell: Doorbell
   readonly #isShardUp: (shard: number) => boolean
@@ -94,12 +94,12 @@ export class ThreadLinks implements Shards, Replies {
   /** The ring buffer with which the next drain begins. */
   #first = 0
   #onCommand: CommandHandler = () => {}
-  #onReply: ReplyHandler = () => {}
+  #onResponse: ResponseHandler = () => {}
   #onSend: () => void = () => {}
   /**
-   * Replies dropped because the caller was gone or its outbox was full. Their requests time out.
+   * Responses dropped because the caller was gone or its outbox was full. Their requests time out.
    */
-  droppedReplies = 0
+  droppedResponses = 0
 
   constructor(shards: number, bell: Doorbell, isShardUp: (shard: number) => boolean) {
     this.count = shards
@@ -108,12 +108,12 @@ export class ThreadLinks implements Shards, Replies {
   }
 
   /**
-   * Sets the handlers: `onCommand` for a shard, `onReply` for a coordinator. `onSend` is called
+   * Sets the handlers: `onCommand` for a shard, `onResponse` for a coordinator. `onSend` is called
    * when frames wait to be published.
    */
-  handle(onCommand: CommandHandler, onReply: ReplyHandler, onSend: () => void): void {
+  handle(onCommand: CommandHandler, onResponse: ResponseHandler, onSend: () => void): void {
     this.#onCommand = onCommand
-    this.#onReply = onReply
+    this.#onResponse = onResponse
     this.#onSend = onSend
   }
 
@@ -132,7 +132,7 @@ export class ThreadLinks implements Shards, Replies {
       }),
       consumer: new RingConsumer(link.incoming, { messageBytesMax: Limits.ringMessageBytesMax }),
       handle: (u8, i32, start, bytes) => {
-        if (u8[start]! >= FrameKind.writeReply) this.#onReply(u8, i32, start)
+        if (u8[start]! >= FrameKind.writeResponse) this.#onResponse(u8, i32, start)
         else this.#onCommand(caller, u8, i32, start, bytes)
       },
       isDirty: false,
@@ -165,18 +165,18 @@ export class ThreadLinks implements Shards, Replies {
   }
 
   /**
-   * Returns where to write a reply. Returns undefined if the caller is gone or its outbox is full.
-   * The reply is then dropped.
+   * Returns where to write a response. Returns undefined if the caller is gone or its outbox is full.
+   * The response is then dropped.
    */
-  beginReply(caller: number, bytes: number): FrameTarget | undefined {
+  beginResponse(caller: number, bytes: number): FrameTarget | undefined {
     const thread = caller & threadMask
-    BUG: if (plantedBug === 'sends old replies to a restarted thread') return this.beginTo(thread, bytes)
+    BUG: if (plantedBug === 'sends old responses to a restarted thread') return this.beginTo(thread, bytes)
     const target = this.#peers[thread]?.caller === caller ? this.beginTo(thread, bytes) : undefined
-    if (target === undefined) this.droppedReplies++
+    if (target === undefined) this.droppedResponses++
     return target
   }
 
-  commitReply(caller: number): void {
+  commitResponse(caller: number): void {
     this.commitTo(caller & threadMask)
   }
 

@@ -71,7 +71,7 @@ export class ThreadRuntime {
     this.buckets = new BucketTable(init.buckets, post)
     const { clock, links } = this
     const { member, hashSeed, clusterKey, durability } = init
-    // On the node thread the ring buffers belong to the `Node`, which gets all their replies.
+    // On the node thread the ring buffers belong to the `Node`, which gets all their responses.
     const shards = askNode === undefined ? links : new ThreadLinks(init.shards, this.bell, () => false)
     const readerOf = (shard: number): ShardReader => this.readers[shard]!
     this.localShards = new LocalShards({ clock, shards, hashSeed, readerOf, isStandalone: member === undefined })
@@ -98,8 +98,8 @@ export class ThreadRuntime {
     return this.localShards.pendingCount + others + this.buckets.waitingCount > 0
   }
 
-  /** Handles a reply of a shard or of the node thread. */
-  readonly receiveReply = (u8: Uint8Array, i32: Int32Array, start: number): void => {
+  /** Handles a response of a shard or of the node thread. */
+  readonly receiveResponse = (u8: Uint8Array, i32: Int32Array, start: number): void => {
     if (u8[start] === FrameKind.answer) this.#toNode?.receive(u8, i32, start)
     else this.localShards.receive(u8, i32, start)
   }
@@ -165,7 +165,7 @@ export class ThreadRuntime {
       case 'buckets':
         this.buckets.replace(message.buckets)
         return true
-      case 'adminReply':
+      case 'adminResponse':
         this.buckets.settle(message.id, message.error, message.result)
         return true
       default:

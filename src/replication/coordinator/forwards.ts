@@ -15,7 +15,7 @@ import type { ActorRegistry } from '../../versions/actor-registry.ts'
 import { emptyVersionSet } from '../../versions/version-set.ts'
 import { decodedSet, tooLate } from '../quorum.ts'
 import { CallError } from '../replica/peer-calls.ts'
-import type { ForwardReplyMessage } from '../replica/peer-message.ts'
+import type { ForwardResponseMessage } from '../replica/peer-message.ts'
 import type { ForwardRequest } from '../replica/remote-replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Callback } from '../requests.ts'
@@ -58,17 +58,17 @@ export class Forwards {
     }
     let isSent = true
     budget.enter(heldBytes)
-    replicas.remote(to).forward(request, { purpose: 'client', timeoutMs }, (error, reply) => {
+    replicas.remote(to).forward(request, { purpose: 'client', timeoutMs }, (error, response) => {
       budget.leave(heldBytes)
-      if (reply !== undefined) this.#decode(reply, done)
+      if (response !== undefined) this.#decode(response, done)
       else if (error instanceof CallError && error.reason === 'unreachable') isSent = false
       else done(error, undefined)
     })
     return isSent
   }
 
-  #decode(reply: ForwardReplyMessage, done: Callback<WriteResult>): void {
-    const { set, acks, replicas, sloppy, isDurable, epoch, repaired, siblingIndex } = reply
+  #decode(response: ForwardResponseMessage, done: Callback<WriteResult>): void {
+    const { set, acks, replicas, sloppy, isDurable, epoch, repaired, siblingIndex } = response
     const decoded = set === undefined ? emptyVersionSet : decodedSet(set, this.#options.actors)
     if (decoded instanceof SunwiseError) {
       return done(new SunwiseError(decoded.code, decoded.message, { outcome: 'unknown' }), undefined)

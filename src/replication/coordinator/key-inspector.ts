@@ -9,7 +9,7 @@ import type { Clock } from '../../env.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
 import { digest, digestText, liveVersions } from '../../versions/version-set.ts'
 import { decodedSet } from '../quorum.ts'
-import type { ReadReply } from '../replica/replica.ts'
+import type { ReplicaReadResponse } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 import type { Bucket, Callback } from '../requests.ts'
@@ -74,14 +74,14 @@ export class KeyInspector {
       else {
         replicas
           .of(node)
-          .read(request, call, (error, reply) =>
-            answered(reply === undefined ? { nodeId: node, error: error!.code } : this.#describe(node, reply)),
+          .read(request, call, (error, response) =>
+            answered(response === undefined ? { nodeId: node, error: error!.code } : this.#describe(node, response)),
           )
       }
     }
   }
 
-  #describe(nodeId: string, { set: bytes, isDurable }: ReadReply): InspectedReplica {
+  #describe(nodeId: string, { set: bytes, isDurable }: ReplicaReadResponse): InspectedReplica {
     const { actors } = this.#options
     const set = bytes && decodedSet(bytes, actors)
     if (set instanceof SunwiseError) return { nodeId, error: set.code }

@@ -4,7 +4,7 @@
  * dead ones, and the answers are merged by key.
  *
  * Each node gets one request for all its partitions in the round. It returns them in order until
- * its reply is full. The round ends where the shortest reply ends, and the next round
+ * its response is full. The round ends where the shortest response ends, and the next round
  * begins there.
  *
  * If nodes are slower than usual, one more replica of each unanswered partition is asked, as for
@@ -22,7 +22,7 @@
  * again, under the topology of that time. If a partition cannot be read, the page fails.
  *
  * Memory: requests that are sent together share `askBytesMax`, plus one key per node. Hedges and
- * retries get that much again. A page ends at `Limits.listReplyBytesMax`, and this node may answer
+ * retries get that much again. A page ends at `Limits.listResponseBytesMax`, and this node may answer
  * with a whole page if it is the only replica.
  *
  * Has no thread of its own: the caller starts lists with a callback, and drives them with `tick`.
@@ -296,7 +296,7 @@ export class QuorumList {
     const request = isAlone
       ? {
           ...asked,
-          bytesMax: Limits.listReplyBytesMax,
+          bytesMax: Limits.listResponseBytesMax,
           sole: { nowMs: clock.epochMs(), wholePartitions: list.wholePartitions },
         }
       : asked
@@ -505,7 +505,7 @@ function endBefore(list: List, partition: number | undefined): void {
 
 /** Returns whether the page has reached its limit of keys or bytes. */
 function isPageFull({ keys, limit, bytes }: List): boolean {
-  return keys.length >= limit || bytes >= Limits.listReplyBytesMax
+  return keys.length >= limit || bytes >= Limits.listResponseBytesMax
 }
 
 function receiptOf({ pages, replicas, epoch }: PartitionRead): Receipt {

@@ -31,16 +31,9 @@ import type { Clock } from '../../env.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
 import type { ContextEntry } from '../../versions/context.ts'
 import { encodeSet } from '../../versions/set-codec.ts'
-import {
-  type Digest,
-  digest,
-  emptyVersionSet,
-  resolveLastWriteWins,
-  sync,
-  type VersionSet,
-} from '../../versions/version-set.ts'
+import { type Digest, digest, emptyVersionSet, resolveLastWriteWins, sync, type VersionSet } from '../../versions/version-set.ts'
 import { acksNeeded, decodedSet, isTransientForRead, lacksCapacity, quorumNotMet, retryDelayMs } from '../quorum.ts'
-import { clientCall, type ReadReply } from '../replica/replica.ts'
+import { clientCall, type ReplicaReadResponse } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 import { allSeen, aloneBit } from '../replica/seen-dots.ts'
@@ -69,8 +62,8 @@ const repairMs = 500
 /** The versions that a quorum of replicas holds, and the consistency that the read achieved. */
 export type Found = { readonly set: VersionSet; readonly receipt: Receipt }
 
-/** A decoded `ReadReply`. */
-type Reply = {
+/** A decoded `ReplicaReadResponse`. */
+type ReplicaResponse = {
   readonly digest: Digest
   readonly set: VersionSet | undefined
   /** Size of the encoded set. */
@@ -94,7 +87,7 @@ type Read = {
   /** Writes that the answer must include, or have replaced. */
   readonly dots: readonly ContextEntry[]
   heldBytes: number
-  readonly replies: NodeMap<Reply>
+  readonly responses: NodeMap<ReplicaResponse>
   /** Replicas that have not answered yet, with the time of the request. */
   readonly waiting: NodeMap<number>
   /** Replicas that can still be asked, preferred first. */
@@ -106,7 +99,7 @@ type Read = {
    * infinite.
    */
   againAtMs: number
-  /** The merged versions, once replies differ. */
+  /** The merged versions, once responses differ. */
   merged: VersionSet | undefined
   readonly repairing: NodeMap<true>
   repaired: number
@@ -195,7 +188,7 @@ export class QuorumReads {
       isPatient,
       dots,
       heldBytes: key.length,
-      replies: new NodeMap(),
+      responses: new NodeMap(),
       waiting: new NodeMap(),
       others,
       failure: undefined,
@@ -224,7 +217,7 @@ export class QuorumReads {
   }
 
   /**
-   * Repeats a read without replicas whose repair failed. It gets a new id, so that late replies to
+   * Repeats a read without replicas whose repair failed. It gets a new id, so that late responses to
    * the old one do not count. Returns false if too few replicas are left.
    */
   #readWithout(id: number, read: Read, nodes: readonly string[]): boolean {
@@ -264,12 +257,12 @@ export class QuorumReads {
     const node = read.others.shift()
     if (node === undefined) {
       // If there are enough sets, ignore replicas that sent a digest but not their set.
-      const { replies, needed } = read
-      const silent = replies.nodes().filter((other) => replies.get(other)!.set === undefined)
-      if (replies.size - silent.length >= needed) for (const other of silent) replies.delete(other)
+      const { responses, needed } = read
+      const silent = responses.nodes().filter((other) => responses.get(other)!.set === undefined)
+      if (responses.size - silent.length >= needed) for (const other of silent) responses.delete(other)
       return this.#judge(id, read)
     }
-    const hasSet = read.replies.values().some(({ set }) => set !== undefined)
+    const hasSet = read.responses.values().some(({ set }) => set !== undefined)
     this.#ask(id, read, node, !hasSet)
   }
 
@@ -278,70 +271,70 @@ export class QuorumReads {
     const { clock, replicas } = this.#options
     read.waiting.set(node, clock.monotonicMs())
     const request = { partition, bucketId: bucket.id, key, wantsSet, dots: dots.length === 0 ? undefined : dots }
-    replicas.of(node).read(request, clientCall(clock, deadlineMs), (error, reply) => {
-      if (this.#reads.get(id) === read) this.#take(id, read, node, error ?? this.#decode(reply!))
+    replicas.of(node).read(request, clientCall(clock, deadlineMs), (error, response) => {
+      if (this.#reads.get(id) === read) this.#take(id, read, node, error ?? this.#decode(response!))
     })
   }
 
-  #decode(reply: ReadReply): Reply | SunwiseError {
-    const { isDurable, seen = 0 } = reply
-    if (reply.set === undefined) return { digest: reply.digest!, set: undefined, bytes: 0, isDurable, seen }
+  #decode(response: ReplicaReadResponse): ReplicaResponse | SunwiseError {
+    const { isDurable, seen = 0 } = response
+    if (response.set === undefined) return { digest: response.digest!, set: undefined, bytes: 0, isDurable, seen }
     const { actors } = this.#options
-    const set = decodedSet(reply.set, actors)
+    const set = decodedSet(response.set, actors)
     if (set instanceof SunwiseError) return set
-    return { digest: digest(set, actors), set, bytes: reply.set.length, isDurable, seen }
+    return { digest: digest(set, actors), set, bytes: response.set.length, isDurable, seen }
   }
 
-  #take(id: number, read: Read, from: string, reply: Reply | SunwiseError): void {
+  #take(id: number, read: Read, from: string, response: ReplicaResponse | SunwiseError): void {
     const askedMs = read.waiting.get(from)
     if (askedMs === undefined) return
     read.waiting.delete(from)
-    if (from !== this.#options.self && !(reply instanceof SunwiseError)) {
+    if (from !== this.#options.self && !(response instanceof SunwiseError)) {
       this.#latency.record(this.#options.clock.monotonicMs() - askedMs)
     }
-    BUG: if (plantedBug === 'counts a late stale reply' && !(reply instanceof SunwiseError))
-      read.replies.set(from, reply)
-    // This reply is too late to be merged, so its replica does not count toward the quorum.
+    BUG: if (plantedBug === 'counts a late stale response' && !(response instanceof SunwiseError))
+      read.responses.set(from, response)
+    // This response is too late to be merged, so its replica does not count toward the quorum.
     if (read.merged !== undefined) return
-    if (reply instanceof SunwiseError) {
-      read.failure = reply
-      read.replies.delete(from)
+    if (response instanceof SunwiseError) {
+      read.failure = response
+      read.responses.delete(from)
       return this.#askNext(id, read)
     }
-    read.replies.set(from, reply)
-    // A reply is kept even if it exceeds the memory limit, which only refuses new requests.
-    read.heldBytes += reply.bytes
-    this.#options.budget.reserve(reply.bytes)
+    read.responses.set(from, response)
+    // A response is kept even if it exceeds the memory limit, which only refuses new requests.
+    read.heldBytes += response.bytes
+    this.#options.budget.reserve(response.bytes)
     this.#judge(id, read)
   }
 
   #judge(id: number, read: Read): void {
-    const { replies, waiting, needed } = read
+    const { responses, waiting, needed } = read
     if (!isAsking(read)) return
-    if (replies.size < needed) {
-      if (replies.size + waiting.size + read.others.length >= needed) return
+    if (responses.size < needed) {
+      if (responses.size + waiting.size + read.others.length >= needed) return
       const { failure } = read
       if (read.isPatient && isTransientForRead(failure)) {
         read.againAtMs = this.#options.clock.monotonicMs() + retryDelayMs
         return
       }
       const isTold = failure !== undefined && failure.code !== 'QUORUM_NOT_MET'
-      return this.#end(id, read, isTold ? failure : quorumNotMet(needed, replies.size, read.replicas, 'none'))
+      return this.#end(id, read, isTold ? failure : quorumNotMet(needed, responses.size, read.replicas, 'none'))
     }
     if (!showsSeen(read)) return this.#askFurther(id, read)
-    const told = replies.values()
+    const told = responses.values()
     const whole = told.find(({ set }) => set !== undefined)
-    BUG: if (plantedBug === 'ignores differing replies' && whole) return this.#answer(id, read, whole.set!)
-    if (whole !== undefined && told.every((reply) => sameDigest(reply.digest, whole.digest))) {
+    BUG: if (plantedBug === 'ignores differing responses' && whole) return this.#answer(id, read, whole.set!)
+    if (whole !== undefined && told.every((response) => sameDigest(response.digest, whole.digest))) {
       return this.#answer(id, read, whole.set!)
     }
-    if (replies.size > needed && this.#answerAgreed(id, read)) return
+    if (responses.size > needed && this.#answerAgreed(id, read)) return
     let isMissing = false
-    for (const node of replies.nodes()) {
+    for (const node of responses.nodes()) {
       // `#ask` may have ended the read, if it could not send a message.
       if (this.#reads.get(id) !== read || !isAsking(read)) return
-      const reply = replies.get(node)
-      if (reply === undefined || reply.set !== undefined) continue
+      const response = responses.get(node)
+      if (response === undefined || response.set !== undefined) continue
       isMissing = true
       // `#judge` runs again when the set arrives.
       if (!waiting.has(node)) this.#ask(id, read, node, true)
@@ -350,19 +343,19 @@ export class QuorumReads {
   }
 
   /**
-   * Answers if at least `needed` replies agree. The other replicas differ, but have not sent their
+   * Answers if at least `needed` responses agree. The other replicas differ, but have not sent their
    * sets.
    */
   #answerAgreed(id: number, read: Read): boolean {
-    const { replies, needed } = read
-    for (const { set, digest: agreed } of replies.values()) {
+    const { responses, needed } = read
+    for (const { set, digest: agreed } of responses.values()) {
       if (set === undefined) continue
-      const others = replies.nodes().filter((node) => !sameDigest(replies.get(node)!.digest, agreed))
-      if (replies.size - others.length < needed) continue
-      const left = new NodeMap<Reply>()
-      for (const node of replies.nodes()) if (!others.includes(node)) left.set(node, replies.get(node)!)
-      if (!showsSeen({ ...read, replies: left })) continue
-      for (const node of others) replies.delete(node)
+      const others = responses.nodes().filter((node) => !sameDigest(responses.get(node)!.digest, agreed))
+      if (responses.size - others.length < needed) continue
+      const left = new NodeMap<ReplicaResponse>()
+      for (const node of responses.nodes()) if (!others.includes(node)) left.set(node, responses.get(node)!)
+      if (!showsSeen({ ...read, responses: left })) continue
+      for (const node of others) responses.delete(node)
       this.#answer(id, read, set)
       return true
     }
@@ -370,7 +363,7 @@ export class QuorumReads {
   }
 
   /**
-   * Enough replicas replied, but a write of the session is missing on all of them. Asks all others
+   * Enough replicas responded, but a write of the session is missing on all of them. Asks all others
    * at once, since this is rare.
    */
   #askFurther(id: number, read: Read): void {
@@ -384,24 +377,24 @@ export class QuorumReads {
     else this.#end(id, read, this.#sessionNotMet(read))
   }
 
-  #sessionNotMet({ replies, replicas, partition, bucket }: Read): SunwiseError {
+  #sessionNotMet({ responses, replicas, partition, bucket }: Read): SunwiseError {
     const silent = this.#options
       .routing()
       .readersOf(partition, bucket.n)
-      .filter((node) => !replies.has(node))
+      .filter((node) => !responses.has(node))
     const others = silent.length === 0 ? 'all replicas were asked' : `no answer from ${silent.join(', ')}`
-    const message = `None of ${replies.size} replicas has caught up with the session for this key; ${others}`
-    return new SunwiseError('SESSION_NOT_MET', message, { extra: { acks: replies.size, replicas, silent } })
+    const message = `None of ${responses.size} replicas has caught up with the session for this key; ${others}`
+    return new SunwiseError('SESSION_NOT_MET', message, { extra: { acks: responses.size, replicas, silent } })
   }
 
   /**
-   * Merges replies that differ and sends the result to stale replicas. The read is answered once
+   * Merges responses that differ and sends the result to stale replicas. The read is answered once
    * enough replicas have it.
    */
   #repair(id: number, read: Read): void {
-    const { bucket, key, replies, deadlineMs } = read
+    const { bucket, key, responses, deadlineMs } = read
     let merged = emptyVersionSet
-    for (const { set } of replies.values()) merged = sync(merged, set!)
+    for (const { set } of responses.values()) merged = sync(merged, set!)
     if (bucket.conflict === 'lww') merged = resolveLastWriteWins(merged, this.#options.actors)
     read.merged = merged
     read.hedgeAtMs = this.#options.clock.monotonicMs() + repairMs
@@ -410,7 +403,7 @@ export class QuorumReads {
     const lastWriteWins = bucket.conflict === 'lww'
     const durability = bucket.durability ?? this.#options.durability
     const call = clientCall(this.#options.clock, deadlineMs)
-    const stale = replies.nodes().filter((node) => !sameDigest(replies.get(node)!.digest, target))
+    const stale = responses.nodes().filter((node) => !sameDigest(responses.get(node)!.digest, target))
     BUG: if (plantedBug === 'skips read repair') stale.length = 0
     for (const node of stale) read.repairing.set(node, true)
     for (const node of stale) {
@@ -427,25 +420,25 @@ export class QuorumReads {
     read.repairing.delete(node)
     if (!(result instanceof SunwiseError)) {
       read.repaired++
-      read.replies.set(node, { ...read.replies.get(node)!, isDurable: result.isDurable })
+      read.responses.set(node, { ...read.responses.get(node)!, isDurable: result.isDurable })
     } else if (result.code !== 'VERSION_SET_TOO_LARGE') {
       read.failure = result
       read.failed.push(node)
-      read.replies.delete(node)
+      read.responses.delete(node)
     }
     this.#judgeRepair(id, read)
   }
 
   #judgeRepair(id: number, read: Read): void {
     if (this.#reads.get(id) !== read) return
-    const { replies, repairing, needed } = read
-    BUG: if (plantedBug === 'does not wait for read repair' && replies.size >= needed)
+    const { responses, repairing, needed } = read
+    BUG: if (plantedBug === 'does not wait for read repair' && responses.size >= needed)
       return this.#answer(id, read, read.merged!)
-    if (replies.size - repairing.size >= needed) return this.#answer(id, read, read.merged!)
-    if (replies.size >= needed) return
+    if (responses.size - repairing.size >= needed) return this.#answer(id, read, read.merged!)
+    if (responses.size >= needed) return
     if (!read.isOfFull && this.#readWithout(id, read, read.failed)) return
     if (read.failure !== undefined && lacksCapacity(read.failure.code)) return this.#readFull(id, read)
-    this.#end(id, read, quorumNotMet(needed, replies.size, read.replicas, 'none'))
+    this.#end(id, read, quorumNotMet(needed, responses.size, read.replicas, 'none'))
   }
 
   /** Repeats a read with only the replicas that are too full for a repair, if they are enough. */
@@ -461,10 +454,10 @@ export class QuorumReads {
 
   #answer(id: number, read: Read, set: VersionSet): void {
     this.#remove(id, read)
-    const { replies, repairing, replicas, epoch, repaired } = read
+    const { responses, repairing, replicas, epoch, repaired } = read
     const nodes: ReceiptNode[] = []
-    for (const node of replies.nodes()) {
-      if (!repairing.has(node)) nodes.push({ node, isFallback: false, isDurable: replies.get(node)!.isDurable })
+    for (const node of responses.nodes()) {
+      if (!repairing.has(node)) nodes.push({ node, isFallback: false, isDurable: responses.get(node)!.isDurable })
     }
     const durable = nodes.every(({ isDurable }) => isDurable)
     const receipt = { acks: nodes.length, replicas, sloppy: false, durable, epoch, nodes, repaired }
@@ -478,10 +471,10 @@ export class QuorumReads {
 
   #expire(id: number, read: Read): void {
     if (!isAsking(read) && read.merged === undefined) return this.#end(id, read, read.failure!)
-    if (read.merged === undefined && read.replies.size >= read.needed && !showsSeen(read)) {
+    if (read.merged === undefined && read.responses.size >= read.needed && !showsSeen(read)) {
       return this.#end(id, read, this.#sessionNotMet(read))
     }
-    const message = `${read.replies.size} of the ${read.needed} required replicas answered before the deadline`
+    const message = `${read.responses.size} of the ${read.needed} required replicas answered before the deadline`
     this.#end(id, read, new SunwiseError('TIMEOUT', message, { outcome: 'none' }))
   }
 
@@ -495,12 +488,12 @@ export class QuorumReads {
   }
 }
 
-function tooFullToAgree({ needed, replies, replicas, failed, failure }: Read): SunwiseError {
+function tooFullToAgree({ needed, responses, replicas, failed, failure }: Read): SunwiseError {
   const why = `they differ, and ${failed.join(', ')} cannot store the newer version (${failure!.code})`
   const message = `Cannot read from ${needed} of the key's ${replicas} replicas: ${why}. Read with a lower r`
   return new SunwiseError('QUORUM_NOT_MET', message, {
     outcome: 'none',
-    extra: { needed, acks: replies.size, replicas },
+    extra: { needed, acks: responses.size, replicas },
   })
 }
 
@@ -514,12 +507,12 @@ function eitherOf(done: Callback<Found>): Callback<Found> {
   }
 }
 
-/** Returns whether each write of the session was seen by at least one replica that replied. */
-function showsSeen({ dots, replies, replicas }: Read): boolean {
+/** Returns whether each write of the session was seen by at least one replica that responded. */
+function showsSeen({ dots, responses, replicas }: Read): boolean {
   BUG: if (plantedBug === 'ignores the session in a read') return true
   if (dots.length === 0) return true
   let seen = 0
-  for (const reply of replies.values()) seen |= reply.seen
+  for (const response of responses.values()) seen |= response.seen
   const all = allSeen(dots)
   // A sole replica keeps no clock, but has everything that was ever written.
   return (seen & all) === all || (replicas === 1 && (seen & aloneBit) !== 0)
@@ -530,7 +523,7 @@ function sameDigest(a: Digest, b: Digest): boolean {
 }
 
 /**
- * Returns whether a read is still collecting replies, rather than repairing or waiting to retry.
+ * Returns whether a read is still collecting responses, rather than repairing or waiting to retry.
  */
 function isAsking({ merged, againAtMs }: Read): boolean {
   return merged === undefined && againAtMs === Number.POSITIVE_INFINITY

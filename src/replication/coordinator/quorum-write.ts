@@ -10,7 +10,7 @@
  *            After it, the outcome can be unknown. If no replica answers and fallbacks are allowed,
  *            this node creates the version (fallback-versions.ts) and is a fallback itself.
  * answered   W replicas of each group have the write, or no further ack can come.
- * ended      No reply is outstanding.
+ * ended      No response is outstanding.
  *
  * Two nodes may create the same key at the same moment, since neither sees a value. So each replica
  * reports whether it already has another value. Such an ack does not count for a create
@@ -33,19 +33,9 @@ import type { Clock, Random } from '../../env.ts'
 import { type ContextEntry, contextTimeOf } from '../../versions/context.ts'
 import { encodeSet } from '../../versions/set-codec.ts'
 import type { VersionSet } from '../../versions/version-set.ts'
-import {
-  acksNeeded,
-  decodedSet,
-  isTransient,
-  lacksCapacity,
-  nodesOf,
-  quorumNotMet,
-  type ReplicaRefusal,
-  retryDelayMs,
-  tooLate,
-} from '../quorum.ts'
+import { acksNeeded, decodedSet, isTransient, lacksCapacity, nodesOf, quorumNotMet, type ReplicaRefusal, retryDelayMs, tooLate } from '../quorum.ts'
 import type { ForwardMessage } from '../replica/peer-message.ts'
-import { clientCall, type HintSink, type MergeReply } from '../replica/replica.ts'
+import { clientCall, type HintSink, type MergeResponse } from '../replica/replica.ts'
 import type { Routing } from '../replica/routing.ts'
 import type { Bucket, Callback, QuorumLevel, Receipt, ReceiptNode, WriteOptions } from '../requests.ts'
 import { FallbackVersions, type FallbackWrite } from './fallback-versions.ts'
@@ -393,10 +383,10 @@ export class QuorumWrites {
     const lastWriteWins = bucket.conflict === 'lww'
     const request = { partition, bucketId: bucket.id, key, set, lastWriteWins, durability, hintFor }
     let isSent: boolean | undefined
-    replicas.of(node).merge(request, clientCall(clock, deadlineMs), (error, reply) => {
+    replicas.of(node).merge(request, clientCall(clock, deadlineMs), (error, response) => {
       // A success needs a shard or a peer, so only a failure can come before `merge` returns.
       if (isSent === undefined) isSent = false
-      else if (this.#writes.get(id) === operation) this.#receiveWritten(id, operation, node, error, reply)
+      else if (this.#writes.get(id) === operation) this.#receiveWritten(id, operation, node, error, response)
     })
     isSent ??= true
     return isSent
@@ -416,7 +406,13 @@ export class QuorumWrites {
     }
   }
 
-  #receiveWritten(id: number, operation: WriteOperation, from: string, error?: SunwiseError, reply?: MergeReply): void {
+  #receiveWritten(
+    id: number,
+    operation: WriteOperation,
+    from: string,
+    error?: SunwiseError,
+    response?: MergeResponse,
+  ): void {
     if (!operation.waiting.has(from)) return
     const hintFor = operation.waiting.get(from)
     if (hintFor === undefined && operation.done !== undefined && isTransient(error)) {
@@ -434,9 +430,13 @@ export class QuorumWrites {
         operation.refusals = [...(operation.refusals ?? []), { node: from, code: error.code }]
       this.#miss(id, operation, hintFor ?? from)
     } else {
-      operation.acks.set(from, { node: from, isFallback: hintFor !== undefined, isDurable: reply?.isDurable === true })
+      operation.acks.set(from, {
+        node: from,
+        isFallback: hintFor !== undefined,
+        isDurable: response?.isDurable === true,
+      })
       if (hintFor !== undefined) operation.covered.set(hintFor, true)
-      if (reply?.hasOthers === true && operation.isCreate) {
+      if (response?.hasOthers === true && operation.isCreate) {
         operation.crossed ??= new NodeMap()
         operation.crossed.set(from, true)
       }
@@ -460,7 +460,7 @@ export class QuorumWrites {
 
   /**
    * Answers a write when enough replicas have it, or when no further ack can come. Ends it when no
-   * reply is outstanding.
+   * response is outstanding.
    */
   #judge(id: number, operation: WriteOperation): void {
     if (operation.done !== undefined) {

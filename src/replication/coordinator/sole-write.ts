@@ -1,6 +1,6 @@
 /**
- * A write to a partition that no other node holds. No replica needs its versions, so the shard
- * replies with a short summary (shard/command.ts: reply to a write).
+ * A write to a partition that no other node holds. No replica needs its versions, so the shard responds
+ * with a short summary (shard/command.ts: response to a write).
  *
  * These are classes because V8 pretenures object literals that tend to survive garbage collection.
  * After one large batch it would allocate them all in the old generation. They would keep
@@ -8,7 +8,7 @@
  */
 import { errorCodeOf, outcomeOf, SunwiseError } from '../../base/errors.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
-import { dotBit, joinHalves, writeReplyBytes } from '../../shard/command.ts'
+import { dotBit, joinHalves, writeResponseBytes } from '../../shard/command.ts'
 import { digestOfDot, digestText, type VectorEntry } from '../../versions/version-set.ts'
 import { messageOf } from '../checks.ts'
 import type { SummaryReader } from '../replica/local-shards.ts'
@@ -66,7 +66,7 @@ class SummaryAnswer implements WriteAnswer {
   constructor(write: SoleWrite, u8: Uint8Array, i32: Int32Array, start: number) {
     const word = start >>> 2
     const count = i32[word + 3]!
-    const first = word + writeReplyBytes / 4
+    const first = word + writeResponseBytes / 4
     this.siblings = u8[start + 8]! | (u8[start + 9]! << 8)
     this.expiresAtMs = joinHalves(i32[word + 6]!, i32[word + 7]!) || undefined
     this.receipt = write.answers.ownReceipt(write.shown, 1, u8[start + 10] === 1, this.siblings)

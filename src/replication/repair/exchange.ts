@@ -258,9 +258,9 @@ export class ReplicaExchange {
     const wantsDotSet = this.#dotSet.length === 0
     const request = { partition, of, numbers, wantsDotSet, stable: this.#stable }
     const look = (): void =>
-      replicas.own.compare({ ...request, wantsDotSet: false }, this.#call, (_error, reply) => {
-        if (reply === undefined) return this.cut()
-        own = reply.answer
+      replicas.own.compare({ ...request, wantsDotSet: false }, this.#call, (_error, response) => {
+        if (response === undefined) return this.cut()
+        own = response.answer
         settle()
       })
     replicas.of(peer).compare(request, this.#call, (_error, answer) => {
@@ -361,9 +361,9 @@ export class ReplicaExchange {
       )
     // If the peer has seen a version but no longer stores it, the version was deleted there.
     if (!difference.isThere) return pull(emptySet)
-    peer.read(read, this.#call, (_error, reply) => {
-      if (reply?.set === undefined || reply.bootId !== this.#bootId) done(false, false)
-      else pull(reply.set)
+    peer.read(read, this.#call, (_error, response) => {
+      if (response?.set === undefined || response.bootId !== this.#bootId) done(false, false)
+      else pull(response.set)
     })
   }
 

@@ -239,7 +239,7 @@ export class HintStore implements HintSink {
     })
   }
 
-  /** Handles a node's reply to a hint. `revision` is the value of `hint.revision` when it was sent. */
+  /** Handles a node's response to a hint. `revision` is the value of `hint.revision` when it was sent. */
   #answered(hint: Hint, revision: number, from: string, credit: number, failure?: SunwiseError): void {
     const nowMs = this.#options.clock.monotonicMs()
     BUG: if (plantedBug === 'drops a hint that changed in flight') revision = hint.revision
@@ -379,8 +379,8 @@ export class HintStore implements HintSink {
     this.#readState(hint, (state) => {
       if (state === undefined) return retry()
       const call: Call = { purpose: 'handoff', timeoutMs: flightMs, throttle: budget.throttle('hints') }
-      replicas.of(to).merge(this.#mergeOf(hint, bucket, state.set), call, (error, reply) => {
-        if (reply !== undefined) this.#answered(hint, revision, to, reply.credit ?? inFlightMax)
+      replicas.of(to).merge(this.#mergeOf(hint, bucket, state.set), call, (error, response) => {
+        if (response !== undefined) this.#answered(hint, revision, to, response.credit ?? inFlightMax)
         else if (!(error instanceof CallError)) retry()
         else if (error.reason === 'refused') this.#answered(hint, revision, to, error.credit, error)
         else if (error.reason === 'timeout') this.#slowDown(hint)

@@ -8,23 +8,10 @@ import type { SunwiseError } from '../../base/errors.ts'
 import { partitionOfSlot, slotOfKey } from '../../cluster/slots.ts'
 import { type Durability, DurabilityNumber, hintBucketId, Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
-import { FrameKind, ListEnd, listCommandBytes, recordsReplyBytes, writeCommandBytes } from '../../shard/command.ts'
-import {
-  encodeGetCommand,
-  encodeHintCommand,
-  encodeHintListCommand,
-  mergeCommandSize,
-} from '../../shard/command-codec.ts'
+import { encodeGetCommand, encodeHintCommand, encodeHintListCommand, mergeCommandSize } from '../../shard/command-codec.ts'
+import { FrameKind, ListEnd, listCommandBytes, writeCommandBytes, recordsResponseBytes } from '../../shard/command.ts'
 import { decodeHintKey, encodeHintKey, type HintKey } from '../../shard/hint-record.ts'
-import {
-  decodeRecord,
-  recordBytesAt,
-  recordHeaderBytes,
-  recordKeyBytes,
-  simpleTimestamp,
-  simpleValueStart,
-  valuePadding,
-} from '../../storage/record.ts'
+import { decodeRecord, recordBytesAt, recordHeaderBytes, recordKeyBytes, simpleTimestamp, simpleValueStart, valuePadding } from '../../storage/record.ts'
 import { type LocalShards, type Merged, mergedIn, type ShardCommand } from '../replica/local-shards.ts'
 
 /** A hint as stored in its record. Without a set it names only a key. */
@@ -128,20 +115,20 @@ export class LocalHints {
 }
 
 function hintIn(u8: Uint8Array, i32: Int32Array, start: number): StoredHint | undefined {
-  assert(u8[start] === FrameKind.recordsReply, 'Hints must be answered by a records reply')
+  assert(u8[start] === FrameKind.recordsResponse, 'Hints must be answered by a records response')
   if (i32[(start >>> 2) + 2] === 0) return undefined
-  const version = decodeRecord(u8, i32, start + recordsReplyBytes).versions[0]
+  const version = decodeRecord(u8, i32, start + recordsResponseBytes).versions[0]
   if (version === undefined || version.tombstone) return undefined
   return { set: version.value.length === 0 ? undefined : version.value }
 }
 
 function pageIn(u8: Uint8Array, i32: Int32Array, start: number): HintPage {
-  assert(u8[start] === FrameKind.recordsReply, 'Hints must be answered by a records reply')
+  assert(u8[start] === FrameKind.recordsResponse, 'Hints must be answered by a records response')
   const word = start >>> 2
-  const end = start + recordsReplyBytes + i32[word + 2]!
+  const end = start + recordsResponseBytes + i32[word + 2]!
   const hints: ListedHint[] = []
   let last: Uint8Array | undefined
-  for (let at = start + recordsReplyBytes; at < end; at += recordBytesAt(i32, at)) {
+  for (let at = start + recordsResponseBytes; at < end; at += recordBytesAt(i32, at)) {
     const keyStart = at + recordHeaderBytes
     last = u8.slice(keyStart, keyStart + recordKeyBytes(u8, at))
     const key = decodeHintKey(last)

@@ -104,7 +104,7 @@ export class PartitionReplica {
   initialDotSet: InitialDotSet | undefined
   wanted: WantedPartition | undefined
   /**
-   * Number of drops in this run. Each invalidates this node's earlier replies about the partition.
+   * Number of drops in this run. Each invalidates this node's earlier responses about the partition.
    */
   drops = 0
 

@@ -295,7 +295,7 @@ export class ReplicaManager implements ComparedPartitions {
     }
   }
 
-  /** Sends one query per partition at a time, so that a stale reply cannot clear a newer loss. */
+  /** Sends one query per partition at a time, so that a stale response cannot clear a newer loss. */
   #ask(partition: number, step: number, mayForget: boolean): void {
     const { resyncList, localShards } = this.#options
     if (this.#asked.has(partition)) return

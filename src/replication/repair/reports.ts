@@ -60,8 +60,8 @@ export class Reports {
     if (nodes.includes(self)) reports.set(self, report())
     for (const nodeId of others) {
       const ask = (question: number): void => send(nodeId, reportCodec.encode({ type: 'ask', question, intent }))
-      this.#calls.ask(nodeId, answerMs, ask, (_error, reply) => {
-        if (reply !== undefined) reports.set(nodeId, reply)
+      this.#calls.ask(nodeId, answerMs, ask, (_error, response) => {
+        if (response !== undefined) reports.set(nodeId, response)
         settle()
       })
     }

@@ -76,8 +76,8 @@ export type RollbackCheckOptions = {
 
 /** Time limit for the shards to return their counters. */
 const answerMs = 1000
-/** Time limit for a member's reply. The question is repeated meanwhile. */
-const replyMs = 10_000
+/** Time limit for a member's response. The question is repeated meanwhile. */
+const responseTimeoutMs = 10_000
 /** Interval between two questions, and the same for those that are not urgent. */
 const askMs = 100
 const askLateMs = 1000
@@ -267,7 +267,7 @@ export class RollbackCheck {
   #askCounters(other: string): void {
     const { actor, send } = this.#options
     const request = (question: number): void => send(other, rollbackCodec.encode({ type: 'ask', question, actor }))
-    this.#calls.ask(other, replyMs, request, (_error, counters) => {
+    this.#calls.ask(other, responseTimeoutMs, request, (_error, counters) => {
       if (counters !== undefined) this.#compare(other, counters)
     })
   }

@@ -250,10 +250,10 @@ export class Transfers {
     const after = bucket.id === cursor.bucketId ? cursor.after : undefined
     const range = { partitions: [partition], prefix: noBytes, after }
     const request = { ...range, bucketId: bucket.id, withValues: true, limit: keysPerPage, bytesMax: pageBytesMax }
-    replicas.of(from).page(request, this.#call, (_error, reply) => {
-      const page = reply && readPages(range, reply)?.[0]
-      if (reply === undefined || page === undefined) return this.#fail(transfer)
-      this.#bytesDone += reply.entries.length
+    replicas.of(from).page(request, this.#call, (_error, response) => {
+      const page = response && readPages(range, response)?.[0]
+      if (response === undefined || page === undefined) return this.#fail(transfer)
+      this.#bytesDone += response.entries.length
       this.#merge(transfer, bucket, page)
     })
   }

@@ -1,9 +1,9 @@
 /**
- * Sends commands to the shards of this node and matches their replies. own-replica.ts builds the
+ * Sends commands to the shards of this node and matches their responses. own-replica.ts builds the
  * `Replica` calls on it. Version sets have the encoding used between nodes (versions/set-codec.ts).
  *
  * It knows nothing of other nodes, quorum levels or receipts. The class has no thread: requests
- * take a callback, `receive` handles replies, and `tick` checks deadlines.
+ * take a callback, `receive` handles responses, and `tick` checks deadlines.
  */
 import { assert } from '../../base/assert.ts'
 import { pooledBytes, pooledCopyOf } from '../../base/byte-pool.ts'
@@ -14,30 +14,8 @@ import { plantedBug } from '../../base/planted-bug.ts'
 import { firstPartitionOfShard, partitionOfSlot, shardOfPartition, slotOfKey } from '../../cluster/slots.ts'
 import { type Durability, DurabilityNumber, Limits } from '../../config.ts'
 import type { Clock, FrameTarget, Shards } from '../../env.ts'
-import {
-  CommandFlag,
-  CompareVerb,
-  FrameKind,
-  ListEnd,
-  recordsReplyBytes,
-  setReplyBytes,
-  writeCommandBytes,
-} from '../../shard/command.ts'
-import {
-  compareCommandSize,
-  encodeCompareCommand,
-  encodeGetCommand,
-  encodeMergeCommand,
-  encodePartitionsCommand,
-  encodeReplicaListCommand,
-  encodeWriteCommand,
-  mergeCommandSize,
-  partitionsCommandSize,
-  type ReplicaListRequest,
-  replicaListSize,
-  spelledBytes,
-  writeCommandSize,
-} from '../../shard/command-codec.ts'
+import { compareCommandSize, encodeCompareCommand, encodeGetCommand, encodeMergeCommand, encodePartitionsCommand, encodeReplicaListCommand, encodeWriteCommand, mergeCommandSize, partitionsCommandSize, type ReplicaListRequest, replicaListSize, spelledBytes, writeCommandSize } from '../../shard/command-codec.ts'
+import { CommandFlag, CompareVerb, FrameKind, ListEnd, writeCommandBytes, recordsResponseBytes, setResponseBytes } from '../../shard/command.ts'
 import type { ActorId } from '../../storage/log/log-control.ts'
 import { ReadResult } from '../../storage/memory/memtable-reader.ts'
 import { type Allocate, contentTypeCodeOf, decodeRecord } from '../../storage/record.ts'
@@ -113,7 +91,7 @@ export type Merged = { readonly isDurable: boolean; readonly hasOthers?: boolean
 
 type Done<Answer> = (error: SunwiseError | undefined, answer: Answer | undefined) => void
 
-/** Decodes a reply that reports no error. Its bytes may change after this returns. */
+/** Decodes a response that reports no error. Its bytes may change after this returns. */
 type Decode<Answer> = (u8: Uint8Array, i32: Int32Array, start: number) => Answer
 
 /** A command for the shard of a partition. */
@@ -121,20 +99,20 @@ export type ShardCommand<Answer> = {
   readonly partition: number
   /** Size of the frame. */
   readonly bytes: number
-  /** Whether the command changes nothing. Otherwise its outcome is unknown if no reply comes. */
+  /** Whether the command changes nothing. Otherwise its outcome is unknown if no response comes. */
   readonly isRead: boolean
   readonly encode: (target: FrameTarget, requestId: number) => void
   readonly decode: Decode<Answer>
 }
 
-/** Decodes the shard's reply to `writeAlone`. `done` gets the errors that come without a reply. */
+/** Decodes the shard's response to `writeAlone`. `done` gets the errors that come without a response. */
 export type SummaryReader = {
   readonly kind: 'summary'
   readonly done: Done<never>
   receive(errorNumber: number, u8: Uint8Array, i32: Int32Array, start: number): void
 }
 
-/** A command that waits for its reply. */
+/** A command that waits for its response. */
 type Waiting<Answer> = {
   readonly kind: 'read' | 'write'
   decode(u8: Uint8Array, i32: Int32Array, start: number): Answer
@@ -530,7 +508,7 @@ export class LocalShards {
   }
 
   /**
-   * Handles a reply frame for this thread. The bytes may change after this returns. Returns false
+   * Handles a response frame for this thread. The bytes may change after this returns. Returns false
    * if the frame answers none of this object's requests.
    */
   receive(u8: Uint8Array, i32: Int32Array, start: number): boolean {
@@ -549,8 +527,8 @@ export class LocalShards {
   }
 
   #storedPage(shard: number, u8: Uint8Array, i32: Int32Array, start: number): StoredPage {
-    assert(u8[start] === FrameKind.recordsReply, 'A list must be answered by a records reply')
-    const at = start + recordsReplyBytes
+    assert(u8[start] === FrameKind.recordsResponse, 'A list must be answered by a records response')
+    const at = start + recordsResponseBytes
     const bytes = i32[(start >>> 2) + 2]!
     const goesOn = (i32[(start >>> 2) + 3]! >>> 16) & 0xff
     let end: Uint8Array | undefined
@@ -641,10 +619,10 @@ function outcomeFor(request: Pending): 'unknown' | 'none' {
   return request.kind === 'read' ? 'none' : 'unknown'
 }
 
-/** Returns a copy of the bytes in a set reply. */
+/** Returns a copy of the bytes in a set response. */
 function bytesIn(u8: Uint8Array, i32: Int32Array, start: number): Uint8Array {
-  assert(u8[start] === FrameKind.setReply, 'The command must be answered by a set reply')
-  const at = start + setReplyBytes
+  assert(u8[start] === FrameKind.setResponse, 'The command must be answered by a set response')
+  const at = start + setResponseBytes
   return pooledCopyOf(u8, at, at + (i32[(start >>> 2) + 3]! >>> 0))
 }
 
@@ -652,15 +630,15 @@ function writtenIn(u8: Uint8Array, i32: Int32Array, start: number): WrittenSet {
   return { set: bytesIn(u8, i32, start), isDurable: u8[start + 8] === 1, siblingIndex: i32[(start >>> 2) + 2]! >>> 16 }
 }
 
-/** Decodes the reply to a change that returns no set. */
+/** Decodes the response to a change that returns no set. */
 export function mergedIn(u8: Uint8Array, _: Int32Array, start: number): Merged {
-  assert(u8[start] === FrameKind.setReply, 'The command must be answered by a set reply')
+  assert(u8[start] === FrameKind.setResponse, 'The command must be answered by a set response')
   return { isDurable: u8[start + 8] === 1, hasOthers: u8[start + 9] === 1 }
 }
 
 function setIn(u8: Uint8Array, i32: Int32Array, start: number): VersionSet | undefined {
-  assert(u8[start] === FrameKind.recordsReply, 'A read must be answered by a records reply')
-  return i32[(start >>> 2) + 2]! > 0 ? decodeRecord(u8, i32, start + recordsReplyBytes, pooledBytes) : undefined
+  assert(u8[start] === FrameKind.recordsResponse, 'A read must be answered by a records response')
+  return i32[(start >>> 2) + 2]! > 0 ? decodeRecord(u8, i32, start + recordsResponseBytes, pooledBytes) : undefined
 }
 
 /** Returns the items before the first for which `isEnd` is true. */

@@ -1,21 +1,11 @@
 /** Implements `Replica` with the shards of this node. */
 import { SunwiseError } from '../../base/errors.ts'
-import { CompareVerb } from '../../shard/command.ts'
 import type { ReplicaListRequest } from '../../shard/command-codec.ts'
+import { CompareVerb } from '../../shard/command.ts'
 import { ActorRegistry } from '../../versions/actor-registry.ts'
 import type { Callback } from '../requests.ts'
 import type { LocalShards, LocalWrite, StoredPage, WrittenSet } from './local-shards.ts'
-import type {
-  Call,
-  CompareReply,
-  CompareRequest,
-  HintSink,
-  MergeReply,
-  MergeRequest,
-  ReadReply,
-  ReadRequest,
-  Replica,
-} from './replica.ts'
+import type { Call, CompareRequest, HintSink, MergeRequest, ReadRequest, Replica, CompareResponse, MergeResponse, ReplicaReadResponse } from './replica.ts'
 import { readWithSeen } from './seen-dots.ts'
 
 export type OwnReplicaOptions = {
@@ -49,7 +39,11 @@ export class OwnReplica implements Replica {
   }
 
   /** Always returns the set. */
-  read(request: ReadRequest, { purpose, timeoutMs }: Call, done: Callback<ReadReply & { set: Uint8Array }>): void {
+  read(
+    request: ReadRequest,
+    { purpose, timeoutMs }: Call,
+    done: Callback<ReplicaReadResponse & { set: Uint8Array }>,
+  ): void {
     const { bucketId, key, dots } = request
     if (dots === undefined) return this.#shards.read(bucketId, key, timeoutMs, done, purpose === 'repair')
     readWithSeen(this.#shards, this.#actors, request, dots, timeoutMs, (error, existing, seen) =>
@@ -58,7 +52,7 @@ export class OwnReplica implements Replica {
   }
 
   /** With the `dotSet` of the set's source, also removes the versions that were deleted there. */
-  merge(request: MergeRequest, call: Call, done: Callback<MergeReply>, dotSet?: Uint8Array): void {
+  merge(request: MergeRequest, call: Call, done: Callback<MergeResponse>, dotSet?: Uint8Array): void {
     const { bucketId, key, set, lastWriteWins, durability, hintFor } = request
     if (hintFor === undefined) {
       return this.#shards.merge(bucketId, key, set, lastWriteWins, durability, call.timeoutMs, done, dotSet)
@@ -75,18 +69,18 @@ export class OwnReplica implements Replica {
   /**
    * Reads the dot set before the tree. So a peer that merges everything in the tree has everything
    * that the dot set covers. The shard gets all commands at once, because waking it costs more than
-   * a reply. It replies in order.
+   * a response. It responds in order.
    */
-  compare(request: CompareRequest, { timeoutMs }: Call, done: Callback<CompareReply>): void {
+  compare(request: CompareRequest, { timeoutMs }: Call, done: Callback<CompareResponse>): void {
     const { partition } = request
     const isResyncing = this.isResyncing(partition)
     let dotSet: Uint8Array = nothing
     let attested: Uint8Array = nothing
     let isEnded = false
-    const end: Callback<CompareReply> = (error, reply) => {
+    const end: Callback<CompareResponse> = (error, response) => {
       if (isEnded) return
       isEnded = true
-      done(error, reply)
+      done(error, response)
     }
     const ask = (verb: number, payload: Uint8Array, use: (bytes: Uint8Array) => void): void =>
       this.#shards.compare(verb, partition, payload, timeoutMs, (error, bytes) =>

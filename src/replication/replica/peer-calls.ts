@@ -15,26 +15,26 @@ import { messageOf } from '../checks.ts'
 import { refusalsText } from '../quorum.ts'
 import type { Callback } from '../requests.ts'
 import {
-  type CompareReplyMessage,
+  type CompareResponseMessage,
   encodeNumbered,
-  type ForwardReplyMessage,
-  type ListReplyMessage,
+  type ForwardResponseMessage,
+  type ListResponseMessage,
   type PeerFailure,
-  type ReadReplyMessage,
-  type ReplyMessage,
+  type ReadResponseMessage,
+  type ResponseMessage,
   type RequestMessage,
   type Unnumbered,
-  type WriteReplyMessage,
+  type WriteResponseMessage,
 } from './peer-message.ts'
 import type { Call, Throttle } from './replica.ts'
 
 type RequestType = RequestMessage['type']
-type Replies = {
-  readonly write: WriteReplyMessage
-  readonly read: ReadReplyMessage
-  readonly forward: ForwardReplyMessage
-  readonly compare: CompareReplyMessage
-  readonly list: ListReplyMessage
+type Responses = {
+  readonly write: WriteResponseMessage
+  readonly read: ReadResponseMessage
+  readonly forward: ForwardResponseMessage
+  readonly compare: CompareResponseMessage
+  readonly list: ListResponseMessage
 }
 /** A request without its id and purpose. */
 export type PeerRequest<Type extends RequestType = RequestType> = Unnumbered<Extract<RequestMessage, { type: Type }>>
@@ -42,7 +42,7 @@ export type PeerRequest<Type extends RequestType = RequestType> = Unnumbered<Ext
 /** A failed call to another node. */
 export class CallError extends SunwiseError {
   /**
-   * `unreachable`: nothing was sent. `refused`: the node replied with an error. `timeout`: the
+   * `unreachable`: nothing was sent. `refused`: the node responded with an error. `timeout`: the
    * deadline passed. `lost`: the connection was lost.
    */
   readonly reason: 'unreachable' | 'refused' | 'timeout' | 'lost'
@@ -57,17 +57,17 @@ export class CallError extends SunwiseError {
 }
 
 /** Calls whose messages have their own channel and format. */
-export type SideCalls<Reply> = {
+export type SideCalls<Expected> = {
   /** Starts a call. `send` sends the request with this id. Calls `done` exactly once. */
-  ask(to: string, timeoutMs: number, send: (requestId: number) => void, done: Callback<Reply>): void
-  /** Ends the call that a reply belongs to, if it is still pending. */
-  receive(from: string, requestId: number, reply: Reply): void
+  ask(to: string, timeoutMs: number, send: (requestId: number) => void, done: Callback<Expected>): void
+  /** Ends the call that a response belongs to, if it is still pending. */
+  receive(from: string, requestId: number, response: Expected): void
 }
 
 type PendingCall = {
   readonly to: string
-  /** The type of the reply, or the `SideCalls` that expects it. */
-  readonly expects: ReplyMessage['type'] | object
+  /** The type of the response, or the `SideCalls` that expects it. */
+  readonly expects: ResponseMessage['type'] | object
   readonly deadlineMs: number
   readonly throttle: Throttle | undefined
   readonly done: Callback<never>
@@ -80,12 +80,12 @@ export type PeerCallsOptions = {
   readonly send: (node: string, bytes: Uint8Array) => boolean
 }
 
-const replyTypes = {
-  write: 'writeReply',
-  read: 'readReply',
-  forward: 'forwardReply',
-  compare: 'compareReply',
-  list: 'listReply',
+const responseTypes = {
+  write: 'writeResponse',
+  read: 'readResponse',
+  forward: 'forwardResponse',
+  compare: 'compareResponse',
+  list: 'listResponse',
 } as const
 const idMask = 0x3fff_ffff
 
@@ -111,7 +111,7 @@ export class PeerCalls {
     to: string,
     request: Request,
     call: Call,
-    done: Callback<Replies[Request['type']]>,
+    done: Callback<Responses[Request['type']]>,
   ): void {
     const { purpose, throttle } = call
     const { type } = request
@@ -121,16 +121,16 @@ export class PeerCalls {
     else throttle.admit(bytes.length, () => this.#send(to, type, requestId, bytes, call, done))
   }
 
-  /** Returns the calls of another channel. Its replies cannot end the calls of other channels. */
-  side<Reply>(): SideCalls<Reply> {
-    const side: SideCalls<Reply> = {
+  /** Returns the calls of another channel. Its responses cannot end the calls of other channels. */
+  side<Expected>(): SideCalls<Expected> {
+    const side: SideCalls<Expected> = {
       ask: (to, timeoutMs, send, done) => {
         const requestId = this.#nextId()
         const deadlineMs = this.#options.clock.monotonicMs() + timeoutMs
         this.#calls.set(requestId | 0, { to, expects: side, deadlineMs, throttle: undefined, done })
         send(requestId)
       },
-      receive: (from, requestId, reply) => this.#take(from, requestId, side)?.done(undefined, reply as never),
+      receive: (from, requestId, response) => this.#take(from, requestId, side)?.done(undefined, response as never),
     }
     return side
   }
@@ -145,7 +145,7 @@ export class PeerCalls {
     if (!send(to, bytes)) return done(this.#cannotReach(to), undefined)
     const { timeoutMs, throttle } = call
     const deadlineMs = clock.monotonicMs() + timeoutMs
-    this.#calls.set(requestId | 0, { to, expects: replyTypes[type], deadlineMs, throttle, done })
+    this.#calls.set(requestId | 0, { to, expects: responseTypes[type], deadlineMs, throttle, done })
   }
 
   #cannotReach(to: string): CallError {
@@ -156,15 +156,15 @@ export class PeerCalls {
     return this.#unreachable.error
   }
 
-  /** Handles a reply. Returns false if no request here waits for it. */
-  receive(from: string, reply: ReplyMessage): boolean {
-    const call = this.#take(from, reply.requestId, reply.type)
+  /** Handles a response. Returns false if no request here waits for it. */
+  receive(from: string, response: ResponseMessage): boolean {
+    const call = this.#take(from, response.requestId, response.type)
     if (call === undefined) return false
-    call.throttle?.charge(sizeOf(reply))
-    const { failure } = reply
-    if (failure === undefined) call.done(undefined, reply as never)
+    call.throttle?.charge(sizeOf(response))
+    const { failure } = response
+    if (failure === undefined) call.done(undefined, response as never)
     else {
-      const credit = reply.type === 'writeReply' ? reply.credit : 0
+      const credit = response.type === 'writeResponse' ? response.credit : 0
       const { code, quorum } = failure
       const message =
         quorum?.refusals === undefined
@@ -188,7 +188,7 @@ export class PeerCalls {
    */
   lost(node: string, hasEnded: boolean): void {
     for (const [requestId, call] of this.#calls) {
-      if (call.to === node && (hasEnded || call.expects !== 'forwardReply')) this.#abort(requestId, call, 'lost')
+      if (call.to === node && (hasEnded || call.expects !== 'forwardResponse')) this.#abort(requestId, call, 'lost')
     }
   }
 
@@ -204,14 +204,14 @@ export class PeerCalls {
     const message =
       reason === 'lost' ? `Lost the connection to ${to} before it answered` : `${to} did not answer before the deadline`
     // The node may have applied a write.
-    const outcome = expects === 'writeReply' || expects === 'forwardReply' ? 'unknown' : 'none'
+    const outcome = expects === 'writeResponse' || expects === 'forwardResponse' ? 'unknown' : 'none'
     done(new CallError(reason, message, { code: 'TIMEOUT', outcome }), undefined)
   }
 }
 
-/** Returns the approximate size of a reply in bytes. */
-function sizeOf(reply: ReplyMessage): number {
-  if (reply.type === 'compareReply') return 64 + reply.dotSet.length + reply.attested.length + reply.answer.length
-  if (reply.type === 'listReply') return 64 + reply.entries.length
-  return 64 + (reply.type === 'readReply' ? (reply.set?.length ?? 0) : 0)
+/** Returns the approximate size of a response in bytes. */
+function sizeOf(response: ResponseMessage): number {
+  if (response.type === 'compareResponse') return 64 + response.dotSet.length + response.attested.length + response.answer.length
+  if (response.type === 'listResponse') return 64 + response.entries.length
+  return 64 + (response.type === 'readResponse' ? (response.set?.length ?? 0) : 0)
 }

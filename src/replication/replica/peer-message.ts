@@ -14,10 +14,10 @@
  *   20 u32 bucketId   24 u8 flags: 1 also return the set, 2 dots   25 u8 0   26 u16 0   28 key
  *      | (2) u8 count, count x { u32 actorLow, u32 actorHigh, u32 counterLow, u16 counterHigh }:
  *        return which of these writes the replica has seen
- * 3 writeReply
+ * 3 writeResponse
  *   20 failure | u8 flags: 1 durable, 2 the key has other live values here | u16 credit
  *      credit: limit of hints in flight to this replica from now on; 0 unless the write was a hint
- * 4 readReply
+ * 4 readResponse
  *   20 failure | u32 bootId | u8 flags: 1 the set, 2 durable, 4 dots | u32 digestLow
  *      | u32 digestHigh | (1) set | (4) u16 bits (seen-dots.ts)
  * 5 forward   coordinate this write
@@ -27,7 +27,7 @@
  *   28 u8 level w   29 u8 level r   30 key | value | content type | (1) context
  *      | (4) u8 count, count x { u32 low, u32 high } | (16) u64 ttlMs, 0: none
  *      | (256) u64 expiresAtMs
- * 6 forwardReply
+ * 6 forwardResponse
  *   20 failure | u8 flags: 1 set, 2 sloppy, 4 durable | u16 repaired | u16 replicas
  *      | u16 siblingIndex | u8 acks, each { u8 flags: 1 fallback, 2 durable; node } | (1) set
  *      siblingIndex: position of the written version in the set (set-codec.ts), 0 without siblings
@@ -35,7 +35,7 @@
  * 7 compare   return part of a partition's hash tree
  *   20 u16 partition   22 u8 wants: 1 dot set, 2 children, 4 keys of leaves   23 u8 0
  *   24 numbers of nodes or leaves, u16 each | what the sender knows to be stable
- * 8 compareReply, in the shard's format (shard/command.ts)
+ * 8 compareResponse, in the shard's format (shard/command.ts)
  *   20 failure | u32 bootId | u8 1: the replica lost data and has not recovered it
  *      | dotSet | attested | answer
  *
@@ -43,7 +43,7 @@
  *   20 u8 flags: 1 with values, 2 after a key of the first partition   21 u8 0
  *   22 u32 bucketId   26 u32 limit   30 u32 bytesMax
  *   34 u16 count, count x u16 partition, ascending | prefix | (2) after
- * 10 listReply: keys in the order of partitions and keys, including dead keys
+ * 10 listResponse: keys in the order of partitions and keys, including dead keys
  *   20 failure | u16 number of partitions covered | u8 flags: 1 an end, 2 durable | (1) end
  *      | entries without gaps { u16 keyBytes, u32 setBytes, key, set }
  *      The last covered partition is covered up to the end, all others completely. Sets have
@@ -126,8 +126,8 @@ export type ReadMessage = Head & {
   /** Writes that a client session saw. The answer says which of them the replica has seen. */
   readonly dots?: readonly ContextEntry[] | undefined
 }
-export type WriteReplyMessage = Head & {
-  readonly type: 'writeReply'
+export type WriteResponseMessage = Head & {
+  readonly type: 'writeResponse'
   readonly failure: PeerFailure | undefined
   readonly isDurable: boolean
   /**
@@ -141,8 +141,8 @@ export type WriteReplyMessage = Head & {
    */
   readonly hasOthers: boolean
 }
-export type ReadReplyMessage = Head & {
-  readonly type: 'readReply'
+export type ReadResponseMessage = Head & {
+  readonly type: 'readResponse'
   readonly failure: PeerFailure | undefined
   readonly bootId: number
   readonly isDurable: boolean
@@ -171,8 +171,8 @@ export type ForwardMessage = Head & {
   /** Level of the read before the write. Default: the bucket's. */
   readonly r?: QuorumLevel | undefined
 }
-export type ForwardReplyMessage = Head & {
-  readonly type: 'forwardReply'
+export type ForwardResponseMessage = Head & {
+  readonly type: 'forwardResponse'
   /** Position of the written version among its siblings in `set`. */
   readonly siblingIndex: number
   readonly failure: PeerFailure | undefined
@@ -196,8 +196,8 @@ export type CompareMessage = Head & {
    */
   readonly stable: Uint8Array
 }
-export type CompareReplyMessage = Head & {
-  readonly type: 'compareReply'
+export type CompareResponseMessage = Head & {
+  readonly type: 'compareResponse'
   readonly failure: PeerFailure | undefined
   readonly bootId: number
   /** The replica lost data, so it may lack keys that it once acknowledged. */
@@ -222,8 +222,8 @@ export type ListMessage = Head & {
   /** Undefined: from the beginning of the first partition. */
   readonly after: Uint8Array | undefined
 }
-export type ListReplyMessage = Head & {
-  readonly type: 'listReply'
+export type ListResponseMessage = Head & {
+  readonly type: 'listResponse'
   readonly failure: PeerFailure | undefined
   readonly isDurable: boolean
   /** Number of partitions covered by the answer. */
@@ -233,13 +233,13 @@ export type ListReplyMessage = Head & {
   readonly entries: Uint8Array
 }
 export type RequestMessage = WriteMessage | ReadMessage | ForwardMessage | CompareMessage | ListMessage
-export type ReplyMessage =
-  | WriteReplyMessage
-  | ReadReplyMessage
-  | ForwardReplyMessage
-  | CompareReplyMessage
-  | ListReplyMessage
-export type PeerMessage = RequestMessage | ReplyMessage
+export type ResponseMessage =
+  | WriteResponseMessage
+  | ReadResponseMessage
+  | ForwardResponseMessage
+  | CompareResponseMessage
+  | ListResponseMessage
+export type PeerMessage = RequestMessage | ResponseMessage
 
 /** A message without its request id. */
 export type Unnumbered<Message extends PeerMessage = PeerMessage> = Message extends PeerMessage
@@ -249,14 +249,14 @@ export type Unnumbered<Message extends PeerMessage = PeerMessage> = Message exte
 export const PeerMessageType = {
   write: 1,
   read: 2,
-  writeReply: 3,
-  readReply: 4,
+  writeResponse: 3,
+  readResponse: 4,
   forward: 5,
-  forwardReply: 6,
+  forwardResponse: 6,
   compare: 7,
-  compareReply: 8,
+  compareResponse: 8,
   list: 9,
-  listReply: 10,
+  listResponse: 10,
 } as const
 const purposes = [undefined, 'handoff', 'repair'] as const
 const operations = ['put', 'delete'] as const
@@ -295,18 +295,18 @@ export function isRequest(message: PeerMessage): message is RequestMessage {
   return type === 'write' || type === 'read' || type === 'forward' || type === 'compare' || type === 'list'
 }
 
-/** Returns the reply that reports a failure of a request. `epoch` is that of this node. */
-export function failedReply({ type, requestId }: RequestMessage, epoch: number, failure: PeerFailure): ReplyMessage {
+/** Returns the response that reports a failure of a request. `epoch` is that of this node. */
+export function failedResponse({ type, requestId }: RequestMessage, epoch: number, failure: PeerFailure): ResponseMessage {
   const head = { requestId, epoch, minEpoch: 0, timeoutMs: 0, failure, isDurable: false }
   switch (type) {
     case 'write':
-      return { ...head, type: 'writeReply', credit: 0, hasOthers: false }
+      return { ...head, type: 'writeResponse', credit: 0, hasOthers: false }
     case 'read':
-      return { ...head, type: 'readReply', bootId: 0, digest: { low: 0, high: 0 }, set: undefined }
+      return { ...head, type: 'readResponse', bootId: 0, digest: { low: 0, high: 0 }, set: undefined }
     case 'forward':
       return {
         ...head,
-        type: 'forwardReply',
+        type: 'forwardResponse',
         siblingIndex: 0,
         set: undefined,
         sloppy: false,
@@ -317,7 +317,7 @@ export function failedReply({ type, requestId }: RequestMessage, epoch: number, 
     case 'compare':
       return {
         ...head,
-        type: 'compareReply',
+        type: 'compareResponse',
         bootId: 0,
         isResyncing: false,
         dotSet: nothing,
@@ -325,17 +325,17 @@ export function failedReply({ type, requestId }: RequestMessage, epoch: number, 
         answer: nothing,
       }
     case 'list':
-      return { ...head, type: 'listReply', covered: 0, end: undefined, entries: nothing }
+      return { ...head, type: 'listResponse', covered: 0, end: undefined, entries: nothing }
   }
 }
 
 /**
- * Returns the reply to a request whose target is down or does not serve yet. So the caller need
- * not wait for its deadline. Comparisons get no reply, because they are repeated anyway.
+ * Returns the response to a request whose target is down or does not serve yet. So the caller need
+ * not wait for its deadline. Comparisons get no response, because they are repeated anyway.
  */
-export function refusalOf(message: PeerMessage, epoch: number): ReplyMessage | undefined {
+export function refusalOf(message: PeerMessage, epoch: number): ResponseMessage | undefined {
   if (!isRequest(message) || message.type === 'compare') return undefined
-  return failedReply(message, epoch, { code: 'SHARD_UNAVAILABLE', outcome: 'none' })
+  return failedResponse(message, epoch, { code: 'SHARD_UNAVAILABLE', outcome: 'none' })
 }
 
 export function encodePeerMessage(message: PeerMessage): Uint8Array {
@@ -375,12 +375,12 @@ export function encodeNumbered(
       writer.bytes(message.key)
       if (message.dots !== undefined) writeDots(writer, message.dots)
       break
-    case 'writeReply':
+    case 'writeResponse':
       writeFailure(writer, message.failure)
       writer.u8((message.isDurable ? 1 : 0) | (message.hasOthers ? 2 : 0))
       writer.u16(message.credit)
       break
-    case 'readReply':
+    case 'readResponse':
       writeFailure(writer, message.failure)
       writer.u32(message.bootId)
       writer.u8(
@@ -401,7 +401,7 @@ export function encodeNumbered(
       writer.bytes(message.numbers)
       writer.bytes(message.stable)
       break
-    case 'compareReply':
+    case 'compareResponse':
       writeFailure(writer, message.failure)
       writer.u32(message.bootId)
       writer.u8(message.isResyncing ? 1 : 0)
@@ -420,14 +420,14 @@ export function encodeNumbered(
       writer.bytes(message.prefix)
       if (message.after !== undefined) writer.bytes(message.after)
       break
-    case 'listReply':
+    case 'listResponse':
       writeFailure(writer, message.failure)
       writer.u16(message.covered)
       writer.u8((message.end === undefined ? 0 : 1) | (message.isDurable ? 2 : 0))
       if (message.end !== undefined) writer.bytes(message.end)
       writer.bytes(message.entries)
       break
-    case 'forwardReply':
+    case 'forwardResponse':
       writeFailure(writer, message.failure)
       writer.u8((message.set === undefined ? 0 : 1) | (message.sloppy ? 2 : 0) | (message.isDurable ? 4 : 0))
       writer.u16(message.repaired)
@@ -507,16 +507,16 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
       const request = { requestId, epoch, minEpoch, timeoutMs, type: 'read', bucketId, key, wantsSet } as const
       return dots === undefined ? request : { ...request, dots }
     }
-    case PeerMessageType.writeReply: {
+    case PeerMessageType.writeResponse: {
       const failure = readFailure(reader)
       const flags = reader.u8()
       if (failure === null || flags > 3) return undefined
       const isDurable = (flags & 1) !== 0
       const hasOthers = (flags & 2) !== 0
       const credit = reader.u16()
-      return { requestId, epoch, minEpoch, timeoutMs, type: 'writeReply', failure, isDurable, hasOthers, credit }
+      return { requestId, epoch, minEpoch, timeoutMs, type: 'writeResponse', failure, isDurable, hasOthers, credit }
     }
-    case PeerMessageType.readReply: {
+    case PeerMessageType.readResponse: {
       const failure = readFailure(reader)
       const bootId = reader.u32()
       const flags = reader.u8()
@@ -524,19 +524,19 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
       const digest = { low: reader.u32(), high: reader.u32() }
       const set = (flags & 1) !== 0 ? reader.view() : undefined
       const isDurable = (flags & 2) !== 0
-      const reply = {
+      const response = {
         requestId,
         epoch,
         minEpoch,
         timeoutMs,
-        type: 'readReply',
+        type: 'readResponse',
         failure,
         bootId,
         isDurable,
         digest,
         set,
       } as const
-      return (flags & 4) !== 0 ? { ...reply, seen: reader.u16() } : reply
+      return (flags & 4) !== 0 ? { ...response, seen: reader.u16() } : response
     }
     case PeerMessageType.forward:
       return readForward(reader, head)
@@ -548,18 +548,18 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
       const of = (wants & 2) !== 0 ? 'children' : 'leafKeys'
       const wantsDotSet = (wants & 1) !== 0
       const numbers = reader.view()
-      // Limit the request, because its reply is many times larger.
+      // Limit the request, because its response is many times larger.
       if (numbers.length > 2 * comparedNodesMax) return undefined
       return { ...head, type: 'compare', partition, wantsDotSet, of, numbers, stable: reader.view() }
     }
-    case PeerMessageType.compareReply: {
+    case PeerMessageType.compareResponse: {
       const failure = readFailure(reader)
       if (failure === null) return undefined
       const bootId = reader.u32()
       const flags = reader.u8()
       if (flags > 1) return undefined
-      const reply = { failure, bootId, isResyncing: flags === 1, dotSet: reader.view() }
-      return { ...head, type: 'compareReply', ...reply, attested: reader.view(), answer: reader.view() }
+      const response = { failure, bootId, isResyncing: flags === 1, dotSet: reader.view() }
+      return { ...head, type: 'compareResponse', ...response, attested: reader.view(), answer: reader.view() }
     }
     case PeerMessageType.list: {
       const flags = reader.u8()
@@ -571,7 +571,7 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
       if (partitions === undefined) return undefined
       const prefix = reader.view()
       const after = (flags & 2) !== 0 ? reader.view() : undefined
-      const isUsable = limit > 0 && limit <= Limits.listLimitMax && bytesMax <= Limits.listReplyBytesMax
+      const isUsable = limit > 0 && limit <= Limits.listLimitMax && bytesMax <= Limits.listResponseBytesMax
       if (!isUsable || !isBucket(bucketId) || prefix.length > Limits.keyBytesMax) return undefined
       if (after !== undefined && !isKey(after)) return undefined
       return {
@@ -586,16 +586,16 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
         after,
       }
     }
-    case PeerMessageType.listReply: {
+    case PeerMessageType.listResponse: {
       const failure = readFailure(reader)
       const covered = reader.u16()
       const flags = reader.u8()
       if (failure === null || flags > 3) return undefined
       const end = (flags & 1) !== 0 ? reader.view() : undefined
       if (end !== undefined && !isKey(end)) return undefined
-      return { ...head, type: 'listReply', failure, isDurable: (flags & 2) !== 0, covered, end, entries: reader.view() }
+      return { ...head, type: 'listResponse', failure, isDurable: (flags & 2) !== 0, covered, end, entries: reader.view() }
     }
-    case PeerMessageType.forwardReply: {
+    case PeerMessageType.forwardResponse: {
       const failure = readFailure(reader)
       const flags = reader.u8()
       if (failure === null || flags > 7) return undefined
@@ -616,7 +616,7 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
         epoch,
         minEpoch,
         timeoutMs,
-        type: 'forwardReply',
+        type: 'forwardResponse',
         siblingIndex,
         failure,
         set,

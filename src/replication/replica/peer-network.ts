@@ -32,7 +32,7 @@ export type PeerNetworkOptions = {
 /** The sender of a message, as identified by the transport. */
 export type Peer = { readonly nodeId: string; readonly address: string }
 
-/** Sends a short reply on the connection of a message. Returns false if that is impossible. */
+/** Sends a short response on the connection of a message. Returns false if that is impossible. */
 export type Respond = (bytes: Uint8Array) => boolean
 
 export const Channel = {
@@ -71,7 +71,7 @@ export class PeerNetwork {
     this.#members = new Map(members.map(({ nodeId, address }) => [nodeId, address]))
   }
 
-  /** Remembers a sender's address, so that it gets replies before it is known as a member. */
+  /** Remembers a sender's address, so that it gets responses before it is known as a member. */
   remember({ nodeId, address }: Peer): void {
     if (this.#members.has(nodeId)) return
     this.#nonMembers.delete(nodeId)

@@ -1,7 +1,7 @@
 /**
  * The requests of one thread that wait for a shard or the node thread, in a fixed table of slots.
  * Its owner calls `sweep` to expire them. A request id combines the slot with a counter of its
- * uses. So a late reply is recognised and dropped if the slot already serves another request.
+ * uses. So a late response is recognised and dropped if the slot already serves another request.
  */
 import { assert } from '../../base/assert.ts'
 import { Limits } from '../../config.ts'

@@ -8,16 +8,16 @@ import type { ReplicaListRequest } from '../../shard/command-codec.ts'
 import type { Callback } from '../requests.ts'
 import type { StoredPage } from './local-shards.ts'
 import type { PeerCalls, PeerRequest } from './peer-calls.ts'
-import type { ForwardReplyMessage } from './peer-message.ts'
+import type { ForwardResponseMessage } from './peer-message.ts'
 import type {
   Call,
-  CompareReply,
   CompareRequest,
-  MergeReply,
+  CompareResponse,
   MergeRequest,
-  ReadReply,
+  MergeResponse,
   ReadRequest,
   Replica,
+  ReplicaReadResponse,
 } from './replica.ts'
 import type { Routing } from './routing.ts'
 
@@ -38,14 +38,18 @@ export class RemoteReplica implements Replica {
     this.#options = options
   }
 
-  read({ partition, bucketId, key, wantsSet, dots }: ReadRequest, call: Call, done: Callback<ReadReply>): void {
+  read(
+    { partition, bucketId, key, wantsSet, dots }: ReadRequest,
+    call: Call,
+    done: Callback<ReplicaReadResponse>,
+  ): void {
     const { calls, routing } = this.#options
     const { epoch, minEpoch } = routing().epochsAt(partition)
     const { timeoutMs } = call
     calls.ask(this.#node, { type: 'read', epoch, minEpoch, timeoutMs, bucketId, key, wantsSet, dots }, call, done)
   }
 
-  merge(request: MergeRequest, call: Call, done: Callback<MergeReply>): void {
+  merge(request: MergeRequest, call: Call, done: Callback<MergeResponse>): void {
     const { calls, routing } = this.#options
     const { partition, bucketId, key, set, lastWriteWins, durability, hintFor } = request
     const { epoch, minEpoch } = routing().epochsAt(partition)
@@ -65,14 +69,14 @@ export class RemoteReplica implements Replica {
     calls.ask(this.#node, { ...request, type: 'list', epoch, minEpoch, timeoutMs: call.timeoutMs }, call, done)
   }
 
-  compare(request: CompareRequest, call: Call, done: Callback<CompareReply>): void {
+  compare(request: CompareRequest, call: Call, done: Callback<CompareResponse>): void {
     const { calls, routing } = this.#options
     const { epoch, minEpoch } = routing().epochsAt(request.partition)
     calls.ask(this.#node, { ...request, type: 'compare', epoch, minEpoch, timeoutMs: call.timeoutMs }, call, done)
   }
 
   /** Asks the node to apply a client's write and to replicate it (coordinator/forwards.ts). */
-  forward(request: ForwardRequest, call: Call, done: Callback<ForwardReplyMessage>): void {
+  forward(request: ForwardRequest, call: Call, done: Callback<ForwardResponseMessage>): void {
     const { calls, routing } = this.#options
     const { epoch, minEpoch } = routing().epochsAt(partitionOfKey(request.key))
     calls.ask(this.#node, { ...request, type: 'forward', epoch, minEpoch, timeoutMs: call.timeoutMs }, call, done)

@@ -12,19 +12,8 @@ import { bucketNotHere, decodedSet, isTransient, type ReplicaRefusal, wrongEpoch
 import type { Bucket, Callback, Receipt } from '../requests.ts'
 import type { HintCredit } from './hint-credit.ts'
 import { type LocalShards, upTo } from './local-shards.ts'
-import {
-  type CompareMessage,
-  encodePeerMessage,
-  type ForwardMessage,
-  failedReply,
-  type ListMessage,
-  type PeerFailure,
-  type ReadMessage,
-  type ReplyMessage,
-  type RequestMessage,
-  type WriteMessage,
-} from './peer-message.ts'
-import type { Call, MergeReply } from './replica.ts'
+import { type CompareMessage, encodePeerMessage, type ForwardMessage, type ListMessage, type PeerFailure, type ReadMessage, type RequestMessage, type WriteMessage, failedResponse, type ResponseMessage } from './peer-message.ts'
+import type { Call, MergeResponse } from './replica.ts'
 import type { Replicas } from './replicas.ts'
 import type { Routing } from './routing.ts'
 
@@ -91,10 +80,10 @@ export class ReplicaServer {
     const isHandoff = call.purpose === 'handoff'
     const ended = isHandoff ? this.#options.credit.begin(from) : undefined
     const partition = partitionOfKey(key)
-    const reply = (error: SunwiseError | undefined, merged?: MergeReply): void => {
+    const respond = (error: SunwiseError | undefined, merged?: MergeResponse): void => {
       if (error?.code === 'VERSION_SET_TOO_LARGE') this.#options.oversized?.note(partition)
-      this.#reply(from, {
-        type: 'writeReply',
+      this.#respond(from, {
+        type: 'writeResponse',
         requestId,
         epoch: routing().epoch,
         minEpoch: 0,
@@ -107,13 +96,13 @@ export class ReplicaServer {
       })
     }
     const refusal = this.#refusal(message, partition)
-    if (refusal !== undefined) return reply(refusal)
+    if (refusal !== undefined) return respond(refusal)
     // The key of a late hint may have been deleted long ago. A replica that lost data cannot tell.
     if (isHandoff && replicas.own.isResyncing(partition)) {
       this.#options.repairFirst(partition)
-      return reply(notCompared(partition))
+      return respond(notCompared(partition))
     }
-    replicas.own.merge({ partition, bucketId, key, set, lastWriteWins, durability, hintFor }, call, reply)
+    replicas.own.merge({ partition, bucketId, key, set, lastWriteWins, durability, hintFor }, call, respond)
   }
 
   #read(from: string, message: ReadMessage, call: Call): void {
@@ -128,10 +117,10 @@ export class ReplicaServer {
       if (set instanceof SunwiseError) {
         return this.#fail(from, message, new SunwiseError(set.code, set.message, { outcome: 'none' }))
       }
-      const reply: Callback<number> = (failed, bootId) => {
+      const respond: Callback<number> = (failed, bootId) => {
         if (bootId === undefined) return this.#fail(from, message, failed!)
-        this.#reply(from, {
-          type: 'readReply',
+        this.#respond(from, {
+          type: 'readResponse',
           requestId,
           epoch: routing().epoch,
           minEpoch: 0,
@@ -144,8 +133,8 @@ export class ReplicaServer {
           seen: held.seen,
         })
       }
-      if (call.purpose === 'repair') this.#bootIdOf(partition, call.timeoutMs, reply)
-      else reply(undefined, this.#options.bootId())
+      if (call.purpose === 'repair') this.#bootIdOf(partition, call.timeoutMs, respond)
+      else respond(undefined, this.#options.bootId())
     })
   }
 
@@ -157,8 +146,8 @@ export class ReplicaServer {
     coordinate(bucket, message, ageMs, (error, result) => {
       if (result === undefined) return this.#fail(from, message, error!)
       const { set, siblingIndex, receipt } = result
-      this.#reply(from, {
-        type: 'forwardReply',
+      this.#respond(from, {
+        type: 'forwardResponse',
         requestId,
         epoch: routing().epoch,
         minEpoch: 0,
@@ -181,13 +170,13 @@ export class ReplicaServer {
     const partitions = upTo(message.partitions, (partition) => this.#refusal(message, partition) !== undefined)
     this.#options.replicas.own.page({ ...message, partitions }, call, (error, page) => {
       if (page === undefined) this.#fail(from, message, error!)
-      else this.#reply(from, { ...this.#headOf(message), type: 'listReply', ...page })
+      else this.#respond(from, { ...this.#headOf(message), type: 'listResponse', ...page })
     })
   }
 
   /**
    * Fails if data was lost between reading the dot set and the tree, because the peer would treat
-   * the missing keys as deleted. If data is lost later, the next reply has another `bootId`.
+   * the missing keys as deleted. If data is lost later, the next response has another `bootId`.
    */
   #compare(from: string, message: CompareMessage, call: Call): void {
     const { partition, wantsDotSet, timeoutMs } = message
@@ -195,7 +184,7 @@ export class ReplicaServer {
     const refusal = this.#refusal(message, partition)
     if (refusal !== undefined) return this.#fail(from, message, refusal)
     if (own.isResyncing(partition)) this.#options.repairFirst(partition)
-    // The shard replies in order. If this call fails, `before` differs from every boot id.
+    // The shard responds in order. If this call fails, `before` differs from every boot id.
     let before: number | undefined
     if (wantsDotSet) {
       this.#bootIdOf(partition, timeoutMs, (_error, bootId) => {
@@ -207,7 +196,7 @@ export class ReplicaServer {
       this.#bootIdOf(partition, timeoutMs, (failed, bootId) => {
         if (bootId === undefined) this.#fail(from, message, failed!)
         else if (wantsDotSet && bootId !== before) this.#fail(from, message, notCompared(partition))
-        else this.#reply(from, { ...this.#headOf(message), type: 'compareReply', ...tree, bootId })
+        else this.#respond(from, { ...this.#headOf(message), type: 'compareResponse', ...tree, bootId })
       })
     })
   }
@@ -230,17 +219,17 @@ export class ReplicaServer {
     })
   }
 
-  /** Returns the head of a successful reply. Reads and writes inline it for speed. */
+  /** Returns the head of a successful response. Reads and writes inline it for speed. */
   #headOf({ requestId }: RequestMessage) {
     return { requestId, epoch: this.#options.routing().epoch, minEpoch: 0, timeoutMs: 0, failure: undefined }
   }
 
   #fail(to: string, request: RequestMessage, error: SunwiseError): void {
-    this.#reply(to, failedReply(request, this.#options.routing().epoch, failureOf(error)))
+    this.#respond(to, failedResponse(request, this.#options.routing().epoch, failureOf(error)))
   }
 
-  /** Sends a reply. If that fails, the request times out at its sender. */
-  #reply(to: string, message: ReplyMessage): void {
+  /** Sends a response. If that fails, the request times out at its sender. */
+  #respond(to: string, message: ResponseMessage): void {
     this.#options.send(to, encodePeerMessage(message))
   }
 }

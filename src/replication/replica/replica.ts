@@ -20,13 +20,13 @@ import type { Purpose } from './peer-message.ts'
 
 export type Replica = {
   /** Reads a key. Fails with RESYNCING if the partition lost data, unless the purpose is repair. */
-  read(request: ReadRequest, call: Call, done: Callback<ReadReply>): void
+  read(request: ReadRequest, call: Call, done: Callback<ReplicaReadResponse>): void
   /** Merges versions of a key. Merging the same versions twice is harmless. */
-  merge(request: MergeRequest, call: Call, done: Callback<MergeReply>): void
+  merge(request: MergeRequest, call: Call, done: Callback<MergeResponse>): void
   /** Returns the next keys of partitions, including deleted keys. */
   page(request: ReplicaListRequest, call: Call, done: Callback<StoredPage>): void
   /** Returns a part of a partition's hash tree. */
-  compare(request: CompareRequest, call: Call, done: Callback<CompareReply>): void
+  compare(request: CompareRequest, call: Call, done: Callback<CompareResponse>): void
 }
 
 export type Call = {
@@ -40,7 +40,7 @@ export type Call = {
 export type Throttle = {
   /** Calls `send` once a request of this size may be sent. */
   admit(bytes: number, send: () => void): void
-  /** Counts the size of a reply. */
+  /** Counts the size of a response. */
   charge(bytes: number): void
 }
 
@@ -58,7 +58,7 @@ export type ReadRequest = ReplicaKey & {
   readonly dots?: readonly ContextEntry[] | undefined
 }
 
-export type ReadReply = {
+export type ReplicaReadResponse = {
   readonly set: Uint8Array | undefined
   /** Always present if `set` is not. */
   readonly digest?: Digest
@@ -77,7 +77,7 @@ export type MergeRequest = ReplicaKey & {
   readonly hintFor?: string | undefined
 }
 
-export type MergeReply = Merged & {
+export type MergeResponse = Merged & {
   /** After a handoff to another node: the number of hints it accepts at a time (hint-credit.ts). */
   readonly credit?: number
 }
@@ -93,7 +93,7 @@ export type CompareRequest = {
   readonly stable: Uint8Array
 }
 
-export type CompareReply = {
+export type CompareResponse = {
   /** The hashes or keys, in the shard's format (shard/command.ts). */
   readonly answer: Uint8Array
   /** The partition's dot set from before the tree was read. Empty without `wantsDotSet`. */
@@ -102,7 +102,7 @@ export type CompareReply = {
   readonly attested: Uint8Array
   /** The replica lost data, so it may lack keys that it acknowledged. */
   readonly isResyncing: boolean
-  /** See `ReadReply`. */
+  /** See `ReplicaReadResponse`. */
   readonly bootId?: number
 }
 

@@ -50,10 +50,10 @@ function bytesOf(page: ListPage): number {
  * because they are copied once.
  */
 function bytesAtMost({ limit, values }: ListOptions): number {
-  const { listReplyBytesMax, keyBytesMax } = Limits
+  const { listResponseBytesMax, keyBytesMax } = Limits
   return values
-    ? limit * readObjectBytes + 2 * listReplyBytesMax
-    : limit * keyObjectBytes + 2 * Math.min(listReplyBytesMax, limit * keyBytesMax)
+    ? limit * readObjectBytes + 2 * listResponseBytesMax
+    : limit * keyObjectBytes + 2 * Math.min(listResponseBytesMax, limit * keyBytesMax)
 }
 
 /**

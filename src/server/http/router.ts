@@ -6,7 +6,7 @@
  * loads this file with the first request that needs it, or a few seconds after the start.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http'
-import Fastify, { type FastifyError, type FastifyReply, type FastifyRequest } from 'fastify'
+import Fastify, { type FastifyError, type FastifyRequest, type FastifyResponse } from 'fastify'
 import { assert } from '../../base/assert.ts'
 import { type ErrorCode, ErrorTable } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
@@ -50,7 +50,7 @@ function compileNothing(): never {
 }
 
 /** Stops fastify from answering the request, and returns its `HttpRequest`. */
-function requestOf(routed: FastifyRequest, reply: FastifyReply): HttpRequest {
+function requestOf(routed: FastifyRequest, reply: FastifyResponse): HttpRequest {
   reply.hijack()
   const known: KnownRequest = routed.raw
   const request = known[requestKey]
@@ -58,7 +58,7 @@ function requestOf(routed: FastifyRequest, reply: FastifyReply): HttpRequest {
   return request
 }
 
-function failWith(error: FastifyError, routed: FastifyRequest, reply: FastifyReply): void {
+function failWith(error: FastifyError, routed: FastifyRequest, reply: FastifyResponse): void {
   const request = requestOf(routed, reply)
   if (request.begun) return
   const code = codeOfStatus(error.statusCode)

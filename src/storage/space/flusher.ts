@@ -10,7 +10,7 @@
  *   committing   one catalog commit adds the table and advances the log's flushed end
  *   sweeping     readers see the table. Removes index entries that point into the segments, some
  *                chunks at a time.
- *   retiring     waits for replies that may use the segments' records, then retires the segments,
+ *   retiring     waits for responses that may use the segments' records, then retires the segments,
  *                oldest first
  *
  * A crash before the commit changes nothing. After the commit, recovery skips the segments

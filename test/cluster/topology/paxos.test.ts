@@ -8,8 +8,8 @@ import {
   compareBallots,
   majorityOf,
   newVoter,
-  type PaxosReply,
   type PaxosRequest,
+  type PaxosResponse,
   Proposer,
   type VoterState,
   vote,
@@ -18,7 +18,7 @@ import { scale } from '../../tier.ts'
 
 type Flight =
   | { readonly kind: 'request'; readonly from: string; readonly to: string; readonly request: PaxosRequest<string> }
-  | { readonly kind: 'reply'; readonly from: string; readonly to: string; readonly reply: PaxosReply<string> }
+  | { readonly kind: 'response'; readonly from: string; readonly to: string; readonly response: PaxosResponse<string> }
 
 type Voting = (state: VoterState<string>, request: PaxosRequest<string>) => ReturnType<typeof vote<string>>
 
@@ -53,16 +53,16 @@ function run(
     if (loss && random.chance(1, 5)) return
     deliveries++
     if (flight.kind === 'request') {
-      const { state, reply } = voting(states.get(flight.to)!, flight.request)
-      // The state is durable before the reply. A voter that crashes now forgets nothing and sends
-      // no reply.
+      const { state, response } = voting(states.get(flight.to)!, flight.request)
+      // The state is durable before the response. A voter that crashes now forgets nothing and sends
+      // no response.
       states.set(flight.to, state)
       if (loss && random.chance(1, 10)) return
-      flights.push({ kind: 'reply', from: flight.to, to: flight.from, reply })
+      flights.push({ kind: 'response', from: flight.to, to: flight.from, response })
       return
     }
     const proposer = proposers.get(flight.to)!
-    if (!proposer.receive(flight.from, flight.reply)) return
+    if (!proposer.receive(flight.from, flight.response)) return
     if (proposer.isDecided) decisions.add(proposer.decision!)
     else send(flight.to, proposer.request!)
   }
@@ -111,8 +111,8 @@ for (const [name, voting] of [
   [
     'does not tell what it accepted',
     (state, request) => {
-      const { state: after, reply } = vote(state, request)
-      return { state: after, reply: reply.type === 'promised' ? { ...reply, accepted: undefined } : reply }
+      const { state: after, response } = vote(state, request)
+      return { state: after, response: response.type === 'promised' ? { ...response, accepted: undefined } : response }
     },
   ],
 ] as const satisfies readonly (readonly [string, Voting])[]) {
@@ -128,13 +128,13 @@ test('Paxos: a voter answers each kind of request', () => {
   const second = { counter: 1, proposer: 'b' }
   assert.ok(compareBallots(first, second) < 0)
   const promised = vote(newVoter<string>(), { type: 'prepare', ballot: second })
-  assert.deepEqual(promised.reply, { type: 'promised', ballot: second, accepted: undefined })
+  assert.deepEqual(promised.response, { type: 'promised', ballot: second, accepted: undefined })
   const refused = vote(promised.state, { type: 'accept', ballot: first, value: 'x' })
-  assert.deepEqual(refused, { state: promised.state, reply: { type: 'refused', ballot: first, promised: second } })
+  assert.deepEqual(refused, { state: promised.state, response: { type: 'refused', ballot: first, promised: second } })
   const accepted = vote(promised.state, { type: 'accept', ballot: second, value: 'y' })
-  assert.deepEqual(accepted.reply, { type: 'accepted', ballot: second })
+  assert.deepEqual(accepted.response, { type: 'accepted', ballot: second })
   const later = { counter: 2, proposer: 'a' }
-  assert.deepEqual(vote(accepted.state, { type: 'prepare', ballot: later }).reply, {
+  assert.deepEqual(vote(accepted.state, { type: 'prepare', ballot: later }).response, {
     type: 'promised',
     ballot: later,
     accepted: { ballot: second, value: 'y' },

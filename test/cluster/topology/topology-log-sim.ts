@@ -13,21 +13,11 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { invariantsOf } from '../../../src/cluster/topology/invariants.ts'
 import { type Ballot, compareBallots } from '../../../src/cluster/topology/paxos.ts'
 import type { ChangeOutcome } from '../../../src/cluster/topology/proposals.ts'
-import type { Topology } from '../../../src/cluster/topology/topology.ts'
-import {
-  decodeTopology,
-  digestOf,
-  digestOfBytes,
-  encodeTopology,
-} from '../../../src/cluster/topology/topology-codec.ts'
-import { TopologyLog, type TopologyLogParameters } from '../../../src/cluster/topology/topology-log.ts'
+import { decodeTopology, digestOf, digestOfBytes, encodeTopology } from '../../../src/cluster/topology/topology-codec.ts'
 import { type TopologyLogMessage, topologyLogCodec } from '../../../src/cluster/topology/topology-log-messages.ts'
-import {
-  acceptorCodec,
-  counterCodec,
-  type TopologyLogRows,
-  voteCodec,
-} from '../../../src/cluster/topology/topology-log-store.ts'
+import { acceptorCodec, counterCodec, type TopologyLogRows, voteCodec } from '../../../src/cluster/topology/topology-log-store.ts'
+import { TopologyLog, type TopologyLogParameters } from '../../../src/cluster/topology/topology-log.ts'
+import type { Topology } from '../../../src/cluster/topology/topology.ts'
 import { putBucket } from './bucket-changes.ts'
 import { stepInvariantsOf } from './step-invariants.ts'
 import { acceptorOf, addressOf, type Change, clusterOf, created, idOf, withAcceptors } from './topology-rig.ts'
@@ -319,17 +309,17 @@ export class TopologyLogSim {
       this.#ballots.set(`${ballot.proposer} ${ballot.counter}`, boot)
       if (message.request.type === 'accept') this.book.proposed(message.epoch, ballot, message.request.value)
     }
-    if (message.type !== 'reply' || message.reply.type === 'refused') return
-    const { epoch, reply } = message
+    if (message.type !== 'response' || message.response.type === 'refused') return
+    const { epoch, response } = message
     const vote = durable.vote === undefined ? undefined : voteCodec.decode(durable.vote)
     // A vote on a later epoch implies that this epoch is decided and stored.
     if (vote !== undefined && vote.epoch > epoch) return
     const isPromised =
       vote?.epoch === epoch &&
       vote.state.promised !== undefined &&
-      compareBallots(vote.state.promised, reply.ballot) >= 0
+      compareBallots(vote.state.promised, response.ballot) >= 0
     assert.ok(isPromised, `${nodeId} answers about ${epoch} before its promise is stored`)
-    const told = reply.type === 'accepted' ? reply.ballot : reply.accepted?.ballot
+    const told = response.type === 'accepted' ? response.ballot : response.accepted?.ballot
     if (told === undefined) return
     const stored = vote!.state.accepted?.ballot
     const isAccepted = stored !== undefined && compareBallots(stored, told) >= 0

@@ -411,7 +411,7 @@ test('TopologyLog: a node that lost its disk does not reuse its ballots', () => 
     const { counter, proposer } = message.request.ballot
     used.at(-1)!.push(`${counter} ${proposer}`)
   }
-  // At first, no node replies. Then only one does, and it sends the decided epochs.
+  // At first, no node responds. Then only one does, and it sends the decided epochs.
   sim.reaches = () => false
   sim.proposeNamed(node)
   sim.run(2 * seconds)

@@ -16,8 +16,8 @@ test('Every member acts on a change of buckets once it has returned (slow)', asy
   await until('all vote', async () => (await rig.read<{ voters: [] }>('a', '/v1/cluster')).voters.length > 2)
   rig.peers.delayMsOf = (to, bytes) => (to === 'c:1' && bytes[0] === Channel.topologyLog ? 150 : 0)
   const change = async (method: string, bucket: string, properties?: object): Promise<void> => {
-    const reply = await rig.ask('a', method, `/v1/buckets/${bucket}`, properties && JSON.stringify(properties))
-    assert.ok(reply.status < 300, reply.body.toString())
+    const response = await rig.ask('a', method, `/v1/buckets/${bucket}`, properties && JSON.stringify(properties))
+    assert.ok(response.status < 300, response.body.toString())
   }
   let keys = 0
   /** Writes through `c`, and returns how many of the values expire. Each member coordinates some. */
@@ -25,13 +25,13 @@ test('Every member acts on a change of buckets once it has returned (slow)', asy
     const paths = Array.from({ length: 12 }, () => `/v1/kv/${bucket}/key${keys++}`)
     const put = (path: string): Promise<void> =>
       until('the write is accepted', async () => {
-        const reply = await rig.ask('c', 'PUT', path, 'value')
-        assert.ok(reply.status === 204 || reply.status === 503, reply.body.toString())
-        return reply.status === 204
+        const response = await rig.ask('c', 'PUT', path, 'value')
+        assert.ok(response.status === 204 || response.status === 503, response.body.toString())
+        return response.status === 204
       })
     await Promise.all(paths.map(put))
-    const replies = await Promise.all(paths.map((path) => rig.ask('a', 'GET', path)))
-    return replies.filter(({ headers }) => headers['sunwise-expires'] !== undefined).length
+    const responses = await Promise.all(paths.map((path) => rig.ask('a', 'GET', path)))
+    return responses.filter(({ headers }) => headers['sunwise-expires'] !== undefined).length
   }
 
   await context.test('a slow member', async () => {

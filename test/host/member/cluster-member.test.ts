@@ -1,12 +1,5 @@
 /** Cluster members with their own threads and directories, on a test double of the network. */
 import assert from 'node:assert/strict'
-import { spawnSync } from 'node:child_process'
-import { subscribe, unsubscribe } from 'node:diagnostics_channel'
-import { cpSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
-import type { ServerResponse } from 'node:http'
-import { join } from 'node:path'
-import { test } from 'node:test'
-import { crc32 } from 'node:zlib'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { connect } from '../../../src/client/connect.ts'
 import { admissionCodec } from '../../../src/cluster/membership/admission.ts'
@@ -18,11 +11,18 @@ import { type RunningServer, startServer } from '../../../src/host/server.ts'
 import type { InspectedReplica } from '../../../src/replication/coordinator/key-inspector.ts'
 import { admissionOf } from '../../../src/replication/replica/peer-network.ts'
 import type { Receipt } from '../../../src/replication/requests.ts'
-import { askAt, pathOf, problemOf, type Reply } from '../../process/server-process.ts'
+import { askAt, pathOf, problemOf, type HttpResponse } from '../../process/server-process.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { until } from '../../support/wait.ts'
 import { Authority, writeCertificates } from '../peer/certificates.ts'
 import { PeersDouble } from '../peers-double.ts'
+import { spawnSync } from 'node:child_process'
+import { subscribe, unsubscribe } from 'node:diagnostics_channel'
+import { cpSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import type { ServerResponse } from 'node:http'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { crc32 } from 'node:zlib'
 
 const MiB = 1024 * 1024
 const root = temporaryDirectory()
@@ -82,7 +82,7 @@ async function begin(
   return server
 }
 
-const ask = (server: RunningServer, method: string, path: string, body?: string, headers = {}): Promise<Reply> =>
+const ask = (server: RunningServer, method: string, path: string, body?: string, headers = {}): Promise<HttpResponse> =>
   askAt(server.address.port, false, method, path, body, headers)
 
 /**
@@ -125,9 +125,9 @@ function askWhileStuck(server: RunningServer, paths: readonly string[]): readonl
   const script = `
     const get = async (url) => {
       try {
-        const reply = await fetch(url, { signal: AbortSignal.timeout(url.endsWith('r=1') ? 30_000 : 300) })
-        const { headers } = reply
-        return [reply.status, headers.get('sunwise-acks'), headers.get('sunwise-context'), await reply.text()]
+        const response = await fetch(url, { signal: AbortSignal.timeout(url.endsWith('r=1') ? 30_000 : 300) })
+        const { headers } = response
+        return [response.status, headers.get('sunwise-acks'), headers.get('sunwise-context'), await response.text()]
       } catch {}
     }
     const got = []
@@ -339,8 +339,8 @@ test('Each batch result reports its acks and whether fallbacks were used (slow)'
   type Result = { readonly status: number; readonly acks?: string; readonly sloppy?: true; readonly receipt?: Receipt }
   const batch = async (server: RunningServer, op: string, query: string): Promise<Result[]> => {
     const rows = keys.map((key) => ({ op, key, ...(op === 'put' ? { value: 'v' } : {}) }))
-    const reply = await ask(server, 'POST', `/v1/batch/pairs?${query}`, JSON.stringify(rows), json)
-    return JSON.parse(reply.body.toString())
+    const response = await ask(server, 'POST', `/v1/batch/pairs?${query}`, JSON.stringify(rows), json)
+    return JSON.parse(response.body.toString())
   }
   const servers = [first!, others[0]!]
   for (const server of servers) {
@@ -513,8 +513,8 @@ test('Members that all restart under new addresses find each other and agree on 
   assert.equal(new Set([...before, ...now]).size, 6, 'Every node has a new address')
   for (const server of servers) {
     await until('all are asked', async () => {
-      const reply = await ask(server, 'GET', `${pathOf('all')}?r=3`)
-      return reply.status === 200 && reply.body.toString() === 'kept'
+      const response = await ask(server, 'GET', `${pathOf('all')}?r=3`)
+      return response.status === 200 && response.body.toString() === 'kept'
     })
     await until('the new addresses are agreed on', async () => {
       const known = (await clusterOf(server)).members.map(({ address }) => address)
@@ -596,9 +596,9 @@ test('Nodes join by themselves, serve every key and share all buckets (slow)', a
   const write = async (server: RunningServer, key: string, value: string): Promise<void> => {
     // While partitions move, a node that is an epoch behind answers 503. Such writes are retried.
     await until(`${key} is taken`, async () => {
-      const reply = await ask(server, 'PUT', pathOf(key), value)
-      assert.ok(reply.status === 204 || reply.status === 503, reply.body.toString())
-      return reply.status === 204
+      const response = await ask(server, 'PUT', pathOf(key), value)
+      assert.ok(response.status === 204 || response.status === 503, response.body.toString())
+      return response.status === 204
     })
     acknowledged.set(key, value)
   }
@@ -609,8 +609,8 @@ test('Nodes join by themselves, serve every key and share all buckets (slow)', a
   const servers = [first, second, third]
   for (let index = 0; index < 60; index++) await write(servers[index % 3]!, `moving ${index}`, `value ${index}`)
   await until('all has moved', async () => {
-    const reply = await ask(third, 'PUT', `${pathOf('w3')}?w=3`, 'x')
-    return reply.status === 204 && reply.headers['sunwise-acks'] === '3/3'
+    const response = await ask(third, 'PUT', `${pathOf('w3')}?w=3`, 'x')
+    return response.status === 204 && response.headers['sunwise-acks'] === '3/3'
   })
   const bucket = await ask(second, 'PUT', '/v1/buckets/shared', '{"n":3}', { 'content-type': 'application/json' })
   assert.equal(bucket.status, 201, bucket.body.toString())
@@ -661,8 +661,8 @@ test('Nodes join by themselves, serve every key and share all buckets (slow)', a
   peers.cut.add('c:1')
   await until('the others notice', async () => (await ask(first, 'PUT', pathOf('cut'), 'x')).status === 204)
   for (let index = 0; index < 20; index++) {
-    const reply = await ask(servers[index % 2]!, 'PUT', pathOf(`cut ${index}`), `value ${index}`)
-    if (reply.status === 204) acknowledged.set(`cut ${index}`, `value ${index}`)
+    const response = await ask(servers[index % 2]!, 'PUT', pathOf(`cut ${index}`), `value ${index}`)
+    if (response.status === 204) acknowledged.set(`cut ${index}`, `value ${index}`)
   }
   assert.ok(acknowledged.size > 120, `${acknowledged.size} writes were acknowledged`)
   peers.cut.clear()

@@ -30,8 +30,8 @@ class Rig {
       this.#frames.push({ u8: new Uint8Array(buffer).fill(0xee), i32: new Int32Array(buffer), start: 16 })
       return this.#frames.at(-1)
     }
-    const commitReply = (): void => this.#deliver((u8, i32, start) => this.link.receive(u8, i32, start))
-    const serve = requestServer({ beginReply: begin, commitReply }, clock, (request, done) =>
+    const commitResponse = (): void => this.#deliver((u8, i32, start) => this.link.receive(u8, i32, start))
+    const serve = requestServer({ beginResponse: begin, commitResponse }, clock, (request, done) =>
       this.asked.push({ request, done }),
     )
     const commitTo = (): void => {

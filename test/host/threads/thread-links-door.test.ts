@@ -25,10 +25,10 @@ function underTest(t: TestContext): ShardsUnderTest {
   }
   const front = new ThreadLinks(shardCount, bellOf(), always)
   const lengths = new Map<number, number>()
-  let replies: Uint8Array[] = []
+  let responses: Uint8Array[] = []
   front.handle(
     () => {},
-    (u8, i32, start) => replies.push(u8.slice(start, start + lengths.get(i32[(start >>> 2) + 1]!)!)),
+    (u8, i32, start) => responses.push(u8.slice(start, start + lengths.get(i32[(start >>> 2) + 1]!)!)),
     () => {},
   )
   const taken: Uint8Array[][] = []
@@ -56,20 +56,20 @@ function underTest(t: TestContext): ShardsUnderTest {
       return taken[shard]!.splice(0)
     },
     endIteration: () => front.publish(),
-    reply: (shard, frame) => {
+    respond: (shard, frame) => {
       const worker = workers[shard]!
-      const target = worker.beginReply(0, frame.length)
+      const target = worker.beginResponse(0, frame.length)
       if (target === undefined) return false
       target.u8.set(frame, target.start)
       lengths.set(target.i32[(target.start >>> 2) + 1]!, frame.length)
-      worker.commitReply(0)
+      worker.commitResponse(0)
       worker.publish()
       return true
     },
-    takeReplies: () => {
+    takeResponses: () => {
       while (front.drain(always) > 0);
-      const all = replies
-      replies = []
+      const all = responses
+      responses = []
       return all
     },
     takeDown: (shard) => front.disconnect(threadOfShard(shard)),

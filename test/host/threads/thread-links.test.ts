@@ -1,16 +1,16 @@
 /**
- * ThreadLinks between peers: frames, replies, bells and limits. Both ends live on this thread,
+ * ThreadLinks between peers: frames, responses, bells and limits. Both ends live on this thread,
  * which makes no difference to the ring buffers.
  */
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
-import { setImmediate as nextIteration } from 'node:timers/promises'
 import { createRing } from '../../../src/base/ring-buffer.ts'
 import { Limits } from '../../../src/config.ts'
 import { createBellPorts, Doorbell } from '../../../src/host/threads/doorbell.ts'
 import { type Link, ThreadLinks, threadOfShard } from '../../../src/host/threads/thread-links.ts'
 import { FrameKind } from '../../../src/shard/command.ts'
 import { until } from '../../support/wait.ts'
+import { test } from 'node:test'
+import { setImmediate as nextIteration } from 'node:timers/promises'
 
 type Received = { readonly from: number; readonly kind: number; readonly payload: number }
 
@@ -18,7 +18,7 @@ class End implements Disposable {
   readonly bell = new Doorbell()
   readonly links: ThreadLinks
   readonly commands: Received[] = []
-  readonly replies: Received[] = []
+  readonly responses: Received[] = []
   sends = 0
   heard = 0
   isShardUp = true
@@ -28,7 +28,7 @@ class End implements Disposable {
     this.links = new ThreadLinks(shards, this.bell, () => this.isShardUp)
     this.links.handle(
       (from, u8, i32, start) => this.commands.push({ from, kind: u8[start]!, payload: i32[(start >>> 2) + 1]! }),
-      (u8, i32, start) => this.replies.push({ from: -1, kind: u8[start]!, payload: i32[(start >>> 2) + 1]! }),
+      (u8, i32, start) => this.responses.push({ from: -1, kind: u8[start]!, payload: i32[(start >>> 2) + 1]! }),
       () => this.sends++,
     )
   }
@@ -70,12 +70,12 @@ function send(end: End, payload: number, bytes = 16): boolean {
   return true
 }
 
-function reply(end: End, thread: number, payload: number): boolean {
-  const target = end.links.beginReply(thread, 16)
+function respond(end: End, thread: number, payload: number): boolean {
+  const target = end.links.beginResponse(thread, 16)
   if (target === undefined) return false
-  target.i32[target.start >>> 2] = FrameKind.writeReply
+  target.i32[target.start >>> 2] = FrameKind.writeResponse
   target.i32[(target.start >>> 2) + 1] = payload
-  end.links.commitReply(thread)
+  end.links.commitResponse(thread)
   return true
 }
 
@@ -92,7 +92,7 @@ function connectFurther(worker: End, thread: number): End {
   return end
 }
 
-test('ThreadLinks carries commands to a shard and replies back, in order', () => {
+test('ThreadLinks carries commands to a shard and responses back, in order', () => {
   using pair = connectedPair()
   const { front, worker } = pair
   for (let payload = 0; payload < 100; payload++) assert.ok(send(front, payload))
@@ -102,11 +102,11 @@ test('ThreadLinks carries commands to a shard and replies back, in order', () =>
     worker.commands,
     Array.from({ length: 100 }, (_, payload) => ({ from: 0, kind: FrameKind.put, payload })),
   )
-  for (const { from, payload } of worker.commands) assert.ok(reply(worker, from, payload + 1000))
+  for (const { from, payload } of worker.commands) assert.ok(respond(worker, from, payload + 1000))
   worker.links.publish()
   assert.equal(front.links.drain(always), 100)
   assert.deepEqual(
-    front.replies.map(({ payload }) => payload),
+    front.responses.map(({ payload }) => payload),
     Array.from({ length: 100 }, (_, payload) => payload + 1000),
   )
   assert.equal(front.commands.length, 0)
@@ -123,7 +123,7 @@ test('ThreadLinks makes messages visible at publish(), or earlier in groups of s
   assert.equal(worker.links.drain(always), 32)
   front.links.publish()
   assert.equal(worker.links.drain(always), 8)
-  for (const { payload } of worker.commands.slice(0, 17)) reply(worker, 0, payload)
+  for (const { payload } of worker.commands.slice(0, 17)) respond(worker, 0, payload)
   assert.equal(front.links.drain(always), 16)
   worker.links.publish()
   assert.equal(front.links.drain(always), 1)
@@ -161,10 +161,10 @@ test('ThreadLinks delivers frames that a thread sends to itself', () => {
   end.links.publish()
   assert.equal(end.links.drain(always), 1)
   assert.deepEqual(end.commands, [{ from: 1, kind: FrameKind.put, payload: 7 }])
-  assert.ok(reply(end, 1, 8))
+  assert.ok(respond(end, 1, 8))
   end.links.publish()
   assert.equal(end.links.drain(always), 1)
-  assert.equal(end.replies[0]!.payload, 8)
+  assert.equal(end.responses[0]!.payload, 8)
 })
 
 test('ThreadLinks rings only the bell of a sleeping peer', async () => {
@@ -237,10 +237,10 @@ test('ThreadLinks.begin() and isUp() detect a shard that is down or disconnected
   front.links.disconnect(threadOfShard(0))
   assert.equal(front.links.isUp(0), false)
   assert.equal(send(front, 1), false)
-  assert.equal(worker.links.droppedReplies, 0)
+  assert.equal(worker.links.droppedResponses, 0)
   worker.links.disconnect(0)
-  assert.equal(reply(worker, 0, 1), false)
-  assert.equal(worker.links.droppedReplies, 1)
+  assert.equal(respond(worker, 0, 1), false)
+  assert.equal(worker.links.droppedResponses, 1)
 })
 
 test('ThreadLinks.connect() to a restarted peer drops messages for the old one', () => {
@@ -260,7 +260,7 @@ test('ThreadLinks.connect() to a restarted peer drops messages for the old one',
   assert.equal(worker.links.drain(always), 1)
 })
 
-test('ThreadLinks drops replies to a peer that has restarted', () => {
+test('ThreadLinks drops responses to a peer that has restarted', () => {
   using pair = connectedPair()
   const { front, worker } = pair
   send(front, 1)
@@ -272,13 +272,13 @@ test('ThreadLinks drops replies to a peer that has restarted', () => {
   successor.links.publish()
   worker.links.drain(always)
   const [before, after] = worker.commands
-  assert.equal(reply(worker, before!.from, 1001), false)
-  assert.equal(worker.links.droppedReplies, 1)
-  assert.ok(reply(worker, after!.from, 1002))
+  assert.equal(respond(worker, before!.from, 1001), false)
+  assert.equal(worker.links.droppedResponses, 1)
+  assert.ok(respond(worker, after!.from, 1002))
   worker.links.publish()
   successor.links.drain(always)
   assert.deepEqual(
-    successor.replies.map(({ payload }) => payload),
+    successor.responses.map(({ payload }) => payload),
     [1002],
   )
 })

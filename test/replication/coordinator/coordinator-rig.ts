@@ -68,7 +68,7 @@ export class CoordinatorRig {
   }
 
   /**
-   * Replies to a write. By default, the key has one live version of actor (1, 2) with counter 9, on
+   * Responds to a write. By default, the key has one live version of actor (1, 2) with counter 9, on
    * stable storage.
    */
   answerWrite(
@@ -83,7 +83,7 @@ export class CoordinatorRig {
   ): void {
     const i32 = new Int32Array(13)
     const number = error === undefined ? 0 : errorNumberOf.get(error)!
-    i32[0] = FrameKind.writeReply | (OutcomeNumber[outcome] << 8) | (number << 16)
+    i32[0] = FrameKind.writeResponse | (OutcomeNumber[outcome] << 8) | (number << 16)
     i32[1] = frame.i32[1]!
     i32[2] = siblings | (isDurable ? 1 << 16 : 0) | (isPresent ? 1 << 24 : 0)
     i32[3] = isPresent ? 1 : 0
@@ -91,10 +91,10 @@ export class CoordinatorRig {
     this.front.receive(new Uint8Array(i32.buffer), i32, 0)
   }
 
-  /** Replies to a read or list, without records. */
+  /** Responds to a read or list, without records. */
   answerRead(frame: SentFrame, error?: ErrorCode, next = 0): void {
     const i32 = new Int32Array(4)
-    i32[0] = FrameKind.recordsReply | ((error === undefined ? 0 : errorNumberOf.get(error)!) << 16)
+    i32[0] = FrameKind.recordsResponse | ((error === undefined ? 0 : errorNumberOf.get(error)!) << 16)
     i32[1] = frame.i32[1]!
     i32[3] = next
     this.front.receive(new Uint8Array(i32.buffer), i32, 0)

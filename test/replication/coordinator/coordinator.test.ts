@@ -71,7 +71,7 @@ test('Coordinator.put() copies the value before it returns', () => {
   assert.equal(textOf(rig.get(key).values[0]!.value), 'own value')
 })
 
-test('Coordinator: receive() ignores late, duplicate and unknown replies', () => {
+test('Coordinator: receive() ignores late, duplicate and unknown responses', () => {
   const rig = new CoordinatorRig()
   const late = put(rig, { timeoutMs: 100 })
   rig.pass(100)

@@ -3,9 +3,6 @@
  * the requests to its own replica.
  */
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
-import { setFlagsFromString } from 'node:v8'
-import { runInNewContext } from 'node:vm'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Limits } from '../../../src/config.ts'
@@ -22,6 +19,9 @@ import { digest, emptyVersionSet, update, type VersionSet } from '../../../src/v
 import { SimClock } from '../../sim/sim-clock.ts'
 import { bucketOf } from '../../support/bucket.ts'
 import { replicasOf } from '../replicas-double.ts'
+import { test } from 'node:test'
+import { setFlagsFromString } from 'node:v8'
+import { runInNewContext } from 'node:vm'
 
 const bucket = bucketOf({ name: 'some' })
 const key = Buffer.from('key')
@@ -158,7 +158,7 @@ test('Quorums: writes that wait for a hung replica retain only their own memory'
         credit: 0,
         hasOthers: false,
       }
-      if (!isSilent) calls.receive(targets[0]!, { ...answer, type: 'writeReply' })
+      if (!isSilent) calls.receive(targets[0]!, { ...answer, type: 'writeResponse' })
       targets.shift()
     }
     if (index % 100 === 0) quorums.tick()
@@ -244,7 +244,7 @@ test('Quorums: a late, stale replica counts for a read only after it was repaire
     const tell = (node: string, set: VersionSet, isWhole: boolean): void => {
       const found = { failure: undefined, bootId: 1, isDurable: true, digest: digest(set, actors) }
       const message = { ...headOf(node), ...found, set: isWhole ? encodeSet(set, actors) : undefined }
-      calls.receive(node, { type: 'readReply', ...message })
+      calls.receive(node, { type: 'readResponse', ...message })
     }
     tell('a', newer, true)
     clock.advance(Limits.timeoutMsDefault / 2)
@@ -259,7 +259,7 @@ test('Quorums: a late, stale replica counts for a read only after it was repaire
     const problem = isRepaired ? undefined : ({ code: 'OVERLOADED', outcome: 'none' } as const)
     calls.receive('c', {
       ...headOf('c'),
-      type: 'writeReply',
+      type: 'writeResponse',
       failure: problem,
       isDurable: true,
       credit: 0,

@@ -3,7 +3,6 @@
  * exchange fails or finds no difference.
  */
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { AntiEntropy, type ComparedPartition } from '../../../src/replication/repair/anti-entropy.ts'
 import type { PartitionReplica, WantedPartition } from '../../../src/replication/repair/partition-replica.ts'
@@ -19,6 +18,7 @@ import { encodeAttested, encodeStable, nothingStable } from '../../../src/versio
 import { SimClock } from '../../sim/sim-clock.ts'
 import { replicasOf } from '../replicas-double.ts'
 import { ReplicaRig } from './replica-rig.ts'
+import { test } from 'node:test'
 
 const actors = new ActorRegistry()
 const noDotSet = new DotSet().encode(actors)
@@ -131,7 +131,7 @@ class Rig {
       this.underWay.splice(this.underWay.indexOf(message.partition), 1)
       const failure = this.failing.has(name) ? ({ code: 'OVERLOADED', outcome: 'none' } as const) : undefined
       const head = { requestId: message.requestId, epoch: 1, minEpoch: 0, timeoutMs: 0, bootId: 1, isResyncing: false }
-      this.calls.receive(to, { type: 'compareReply', ...head, failure, dotSet: noDotSet, attested, answer: lanes })
+      this.calls.receive(to, { type: 'compareResponse', ...head, failure, dotSet: noDotSet, attested, answer: lanes })
     })
     return true
   }

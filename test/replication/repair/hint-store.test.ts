@@ -3,7 +3,6 @@
  * other nodes.
  */
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
@@ -21,6 +20,7 @@ import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
 import { replicasOf } from '../replicas-double.ts'
+import { test } from 'node:test'
 
 const bucketId = 1
 const all = Array.from({ length: Limits.partitions }, (_, index) => index)
@@ -170,7 +170,7 @@ class HintRig {
     const { requestId } = message
     const head = { requestId, epoch: 1, minEpoch: 0, timeoutMs: 0 }
     this.calls.receive(to, {
-      type: 'writeReply',
+      type: 'writeResponse',
       ...head,
       failure,
       isDurable: true,
@@ -278,7 +278,7 @@ test('HintStore: keeps a write that arrives while an earlier hint for its key is
   node.pass()
   const { message } = node.sent.splice(0)[0]!
   const written = {
-    type: 'writeReply',
+    type: 'writeResponse',
     epoch: 1,
     minEpoch: 0,
     timeoutMs: 0,

@@ -1,6 +1,5 @@
 /** Tests how new partitions are filled page by page. All replicas are simulated. */
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import { ByteWriter } from '../../../src/base/bytes.ts'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
@@ -15,6 +14,7 @@ import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { bucketOf } from '../../support/bucket.ts'
 import { replicasOf } from '../replicas-double.ts'
+import { test } from 'node:test'
 
 const self = 'n9'
 const replicaNodes = ['n0', 'n1', 'n2']
@@ -94,7 +94,7 @@ class Rig {
   }
 
   #answer(to: string, { requestId, after, limit }: ListMessage): void {
-    const head = { type: 'listReply', requestId, epoch: 5, minEpoch: 0, timeoutMs: 0, isDurable: true } as const
+    const head = { type: 'listResponse', requestId, epoch: 5, minEpoch: 0, timeoutMs: 0, isDurable: true } as const
     if (this.failing.has(to)) {
       const failure = { code: 'NOT_READY', outcome: 'none' } as const
       this.calls.receive(to, { ...head, failure, covered: 0, end: undefined, entries: new Uint8Array(0) })

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { CallError, PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
 import { decodePeerMessage, type PeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { RecentIds, RepeatedRequests } from '../../../src/replication/replica/repeated-requests.ts'
 import type { Throttle } from '../../../src/replication/replica/replica.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
+import { test } from 'node:test'
 
 const epochs = { epoch: 1, minEpoch: 1 }
 const key = Uint8Array.of(1)
@@ -43,8 +43,8 @@ class Rig {
   })
 
   ask(request: typeof read | typeof forward, purpose: 'client' | 'repair' = 'client'): void {
-    this.calls.ask('b', request, { purpose, timeoutMs: 100 }, (error, reply) =>
-      this.answers.push(error instanceof CallError ? error.reason : reply!.type),
+    this.calls.ask('b', request, { purpose, timeoutMs: 100 }, (error, response) =>
+      this.answers.push(error instanceof CallError ? error.reason : response!.type),
     )
   }
 
@@ -53,7 +53,7 @@ class Rig {
     const { requestId } = this.sent.at(-1)!
     const head = { requestId, epoch: 1, minEpoch: 0, timeoutMs: 0 }
     const found = { failure: undefined, bootId: 1, isDurable: true, digest: { low: 0, high: 0 }, set: undefined }
-    return this.calls.receive(from, { type: 'readReply', ...head, ...found })
+    return this.calls.receive(from, { type: 'readResponse', ...head, ...found })
   }
 }
 
@@ -66,7 +66,7 @@ test('PeerCalls: a request ends once, with the answer of the node that was asked
   assert.equal(rig.answer('b'), false)
   rig.clock.advance(1000)
   rig.calls.tick()
-  assert.deepEqual(rig.answers, ['readReply'])
+  assert.deepEqual(rig.answers, ['readResponse'])
   assert.equal(rig.calls.pendingCount, 0)
 })
 
@@ -130,7 +130,7 @@ test('PeerCalls: only the channel that started a side call can answer it', () =>
       to,
       100,
       (id) => ids.push(id),
-      (error, reply) => results.push(reply ?? error?.code),
+      (error, response) => results.push(response ?? error?.code),
     )
   other.receive('b', ids[0]!, 'wrong channel')
   side.receive('c', ids[0]!, 'wrong node')

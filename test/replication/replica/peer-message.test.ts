@@ -61,7 +61,7 @@ const arbitraryMessage = fc
     ),
     fc.record({
       ...head,
-      type: fc.constant('writeReply'),
+      type: fc.constant('writeResponse'),
       failure,
       isDurable: fc.boolean(),
       credit: fc.nat(0xffff),
@@ -69,7 +69,7 @@ const arbitraryMessage = fc
     }),
     fc.record({
       ...head,
-      type: fc.constant('readReply'),
+      type: fc.constant('readResponse'),
       failure,
       bootId: u32,
       isDurable: fc.boolean(),
@@ -78,7 +78,7 @@ const arbitraryMessage = fc
     }),
     fc.record({
       ...head,
-      type: fc.constant('readReply'),
+      type: fc.constant('readResponse'),
       failure: fc.constant(undefined),
       bootId: u32,
       isDurable: fc.boolean(),
@@ -104,7 +104,7 @@ const arbitraryMessage = fc
     }),
     fc.record({
       ...head,
-      type: fc.constant('forwardReply'),
+      type: fc.constant('forwardResponse'),
       siblingIndex: fc.nat(0xffff),
       failure,
       set: fc.option(bytes, { nil: undefined }),
@@ -125,7 +125,7 @@ const arbitraryMessage = fc
     }),
     fc.record({
       ...head,
-      type: fc.constant('compareReply'),
+      type: fc.constant('compareResponse'),
       failure,
       bootId: u32,
       isResyncing: fc.boolean(),
@@ -142,13 +142,13 @@ const arbitraryMessage = fc
       bucketId,
       withValues: fc.boolean(),
       limit: fc.integer({ min: 1, max: Limits.listLimitMax }),
-      bytesMax: fc.integer({ min: 0, max: Limits.listReplyBytesMax }),
+      bytesMax: fc.integer({ min: 0, max: Limits.listResponseBytesMax }),
       prefix: bytes,
       after: fc.option(key, { nil: undefined }),
     }),
     fc.record({
       ...head,
-      type: fc.constant('listReply'),
+      type: fc.constant('listResponse'),
       failure,
       isDurable: fc.boolean(),
       covered: fc.nat(Limits.partitions),
@@ -241,7 +241,7 @@ test('decodePeerMessage() refuses list requests with invalid limits, partitions 
   assert.ok(isTaken(usual))
   assert.ok(!isTaken({ ...usual, limit: 0 }))
   assert.ok(!isTaken({ ...usual, limit: Limits.listLimitMax + 1 }))
-  assert.ok(!isTaken({ ...usual, bytesMax: Limits.listReplyBytesMax + 1 }))
+  assert.ok(!isTaken({ ...usual, bytesMax: Limits.listResponseBytesMax + 1 }))
   for (const partitions of [[], [0, Limits.partitions], [1, 0], [1, 1]]) assert.ok(!isTaken({ ...usual, partitions }))
   assert.ok(!isTaken({ ...usual, prefix: new Uint8Array(Limits.keyBytesMax + 1) }))
   assert.ok(!isTaken({ ...usual, after: new Uint8Array(0) }))
@@ -250,7 +250,7 @@ test('decodePeerMessage() refuses list requests with invalid limits, partitions 
 
 test('decodePeerMessage() decodes unknown error codes as INTERNAL', () => {
   const encoded = encodePeerMessage({
-    type: 'writeReply',
+    type: 'writeResponse',
     requestId: 1,
     epoch: 1,
     minEpoch: 1,
@@ -262,7 +262,7 @@ test('decodePeerMessage() decodes unknown error codes as INTERNAL', () => {
   })
   encoded[21] = 'X'.charCodeAt(0)
   const decoded = decodePeerMessage(encoded)
-  assert.ok(decoded?.type === 'writeReply')
+  assert.ok(decoded?.type === 'writeResponse')
   assert.deepEqual(decoded.failure, { code: 'INTERNAL', outcome: 'unknown' })
 })
 
@@ -302,7 +302,7 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
     hexOf({ ...common, type: 'read', bucketId: 7, key: Uint8Array.of(0xaa), wantsSet: false, dots }),
     expected('02', '07000000 02 00 0000 01000000 aa 01 01000000 02000000 03000000 0100'),
   )
-  const found = { ...common, type: 'readReply', failure: undefined, bootId: 8, isDurable: true } as const
+  const found = { ...common, type: 'readResponse', failure: undefined, bootId: 8, isDurable: true } as const
   assert.equal(
     hexOf({ ...found, digest: { low: 1, high: 2 }, set: undefined, seen: 0x8001 }),
     expected('04', '00 08000000 06 01000000 02000000 0180'),
@@ -310,7 +310,7 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
   assert.equal(
     hexOf({
       ...common,
-      type: 'writeReply',
+      type: 'writeResponse',
       failure: { code: 'CLOSED', outcome: 'none' },
       isDurable: false,
       credit: 3,
@@ -319,18 +319,18 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
     expected('03', '06 434c4f534544 00 000000 00 00 0300'),
   )
   assert.equal(
-    hexOf({ ...common, type: 'writeReply', failure: undefined, isDurable: true, credit: 0, hasOthers: true }),
+    hexOf({ ...common, type: 'writeResponse', failure: undefined, isDurable: true, credit: 0, hasOthers: true }),
     expected('03', '00 03 0000'),
   )
   const few = { code: 'CLOSED', outcome: 'partial', quorum: { needed: 3, acks: 1, replicas: 5 } } as const
   assert.equal(
-    hexOf({ ...common, type: 'writeReply', failure: few, isDurable: false, credit: 3, hasOthers: false }),
+    hexOf({ ...common, type: 'writeResponse', failure: few, isDurable: false, credit: 3, hasOthers: false }),
     expected('03', '06 434c4f534544 01 030105 00 00 0300'),
   )
   assert.equal(
     hexOf({
       ...common,
-      type: 'readReply',
+      type: 'readResponse',
       failure: undefined,
       bootId: 3,
       isDurable: true,
@@ -353,7 +353,7 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
   )
   const bytes = { dotSet: Uint8Array.of(0xaa), attested: Uint8Array.of(0xbb), answer: Uint8Array.of(0xcc) }
   assert.equal(
-    hexOf({ ...common, type: 'compareReply', failure: undefined, bootId: 3, isResyncing: true, ...bytes }),
+    hexOf({ ...common, type: 'compareResponse', failure: undefined, bootId: 3, isResyncing: true, ...bytes }),
     expected('08', '00 03000000 01 01000000 aa 01000000 bb 01000000 cc'),
   )
   const position = { partitions: [9, 0x102], bucketId: 7, limit: 2, bytesMax: 0x100, prefix: Uint8Array.of(0xaa) }
@@ -369,7 +369,7 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
   assert.equal(
     hexOf({
       ...common,
-      type: 'listReply',
+      type: 'listResponse',
       failure: undefined,
       isDurable: true,
       covered: 2,
@@ -387,7 +387,7 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
   )
   const receipt = { sloppy: false, isDurable: true, repaired: 0, replicas: 1, acks: [] }
   assert.equal(
-    hexOf({ ...common, ...receipt, type: 'forwardReply', failure: undefined, siblingIndex: 3, set: undefined }),
+    hexOf({ ...common, ...receipt, type: 'forwardResponse', failure: undefined, siblingIndex: 3, set: undefined }),
     expected('06', '00 04 0000 0100 0300 00'),
   )
 })

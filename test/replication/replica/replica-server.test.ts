@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { LocalShards } from '../../../src/replication/replica/local-shards.ts'
-import { type CompareReplyMessage, decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
+import { type CompareResponseMessage, decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { ReplicaServer, type ReplicaServerOptions } from '../../../src/replication/replica/replica-server.ts'
 import type { Routing } from '../../../src/replication/replica/routing.ts'
 import { replicasOf } from '../replicas-double.ts'
@@ -15,7 +15,7 @@ class Rig {
   bootId = 1
   /** Unanswered requests to the shard. */
   readonly questions: (() => void)[] = []
-  readonly said: CompareReplyMessage[] = []
+  readonly said: CompareResponseMessage[] = []
   readonly #shards: Pick<LocalShards, 'isResyncing' | 'compare'> = {
     isResyncing: () => false,
     compare: (_verb, _partition, _payload, _timeoutMs, done) => {
@@ -30,7 +30,7 @@ class Rig {
     routing: () => ({ epoch: 1, accepts: () => true, holds: () => true }) as unknown as Routing,
     localShards: this.#shards,
     replicas: replicasOf('n0', this.#shards),
-    send: (_to, bytes) => this.said.push(decodePeerMessage(bytes) as CompareReplyMessage) > 0,
+    send: (_to, bytes) => this.said.push(decodePeerMessage(bytes) as CompareResponseMessage) > 0,
   } as Partial<ReplicaServerOptions> as ReplicaServerOptions)
 
   ask(): void {

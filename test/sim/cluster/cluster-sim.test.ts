@@ -1,5 +1,4 @@
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import { decodePeerMessage, encodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { dataBodyStart, dataMessage } from '../../../src/replication/replica/peer-network.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
@@ -9,6 +8,7 @@ import { ClusterSim, type ClusterSimOptions, faultKinds, losingKinds } from './c
 import { Channel, tap } from './message-tap.ts'
 import { clientsOf, profileOf } from './profile.ts'
 import type { SimNode } from './sim-node.ts'
+import { test } from 'node:test'
 
 const sweepOperations = 200
 
@@ -168,7 +168,7 @@ test('ClusterSim: a coordinator stores the hint for a down replica before it app
     const [first, , last] = sim.replicasOf('key')
     last!.kill()
     sim.passUntilNoticed()
-    // The node is killed before any reply, and perhaps before it writes anything.
+    // The node is killed before any response, and perhaps before it writes anything.
     first!.act(({ coordinator }) => coordinator.put(sim.bucket, Buffer.from('key'), Buffer.from('value'), {}, () => {}))
     sim.pass(0.02 * seed)
     first!.kill()
@@ -253,7 +253,7 @@ test('ClusterSim: an exchange that fails to repair a key does not merge dot sets
     const message =
       bytes[0] === 1 && from === writer!.name ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
     if (message?.type === 'write') return
-    if (message?.type !== 'readReply') return deliver(from, to, bytes)
+    if (message?.type !== 'readResponse') return deliver(from, to, bytes)
     failed++
     const failure = { code: 'OVERLOADED', outcome: 'none' } as const
     deliver(from, to, dataMessage(0, 0, encodePeerMessage({ ...message, failure, set: undefined })))
@@ -270,7 +270,7 @@ test('ClusterSim: an exchange that fails to repair a key does not merge dot sets
     assert.ok(Buffer.from(sim.held(node, keys[1]!)).includes('value'), `${node.name} has the value`)
 })
 
-test('ClusterSim: a restarted node ignores late replies to its previous process', () => {
+test('ClusterSim: a restarted node ignores late responses to its previous process', () => {
   const keys = Array.from({ length: 20 }, (_, index) => `{tag}key${index}`)
   const sim = new ClusterSim({ seed: 'late answer', nodes: 2, operations: 0, faults: [], keys })
   // The first replica coordinates its own writes.
@@ -290,7 +290,7 @@ test('ClusterSim: a restarted node ignores late replies to its previous process'
   let lostWrites = 0
   tap(sim, ({ from, to, channel, body }) => {
     const message = channel === Channel.data ? decodePeerMessage(body) : undefined
-    if (first!.starts === 1 && from === second!.name && message?.type === 'writeReply') {
+    if (first!.starts === 1 && from === second!.name && message?.type === 'writeResponse') {
       lateAnswers.set(message.requestId, body)
       return false
     }

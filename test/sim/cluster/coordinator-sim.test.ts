@@ -137,7 +137,7 @@ test('Coordinator: a write is retried at a replica that refuses it temporarily',
     const { deliver } = sim.network
     sim.network.deliver = (from, to, bytes) => {
       const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
-      const isAnswer = from === second!.name && to === first!.name && message?.type === 'writeReply'
+      const isAnswer = from === second!.name && to === first!.name && message?.type === 'writeResponse'
       if (!isAnswer || refused >= 3) return deliver(from, to, bytes)
       refused++
       deliver(from, to, dataMessage(0, 0, encodePeerMessage({ ...message, failure: { code, outcome: 'none' } })))
@@ -156,7 +156,7 @@ test('Coordinator: a write that one replica keeps refusing fails at its deadline
   const { deliver } = sim.network
   sim.network.deliver = (from, to, bytes) => {
     const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
-    const isAnswer = from === second!.name && to === first!.name && message?.type === 'writeReply'
+    const isAnswer = from === second!.name && to === first!.name && message?.type === 'writeResponse'
     if (!isAnswer) return deliver(from, to, bytes)
     const failure = { code: 'WRONG_EPOCH', outcome: 'none' } as const
     deliver(from, to, dataMessage(0, 0, encodePeerMessage({ ...message, failure })))

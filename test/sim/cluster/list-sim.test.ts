@@ -11,7 +11,7 @@ import type { StoredPage } from '../../../src/replication/replica/local-shards.t
 import {
   decodePeerMessage,
   encodePeerMessage,
-  type ListReplyMessage,
+  type ListResponseMessage,
   type PeerMessage,
 } from '../../../src/replication/replica/peer-message.ts'
 import { dataBodyStart, dataMessage } from '../../../src/replication/replica/peer-network.ts'
@@ -227,10 +227,10 @@ test('Lists: an epoch mismatch is retried, and malformed answers of replicas are
   client.put(first!, 'key7', 'key7!', { w: 'all' })
   const { deliver } = sim.network
   const answers: PeerMessage[] = []
-  let change: (message: ListReplyMessage) => ListReplyMessage = (message) => message
+  let change: (message: ListResponseMessage) => ListResponseMessage = (message) => message
   sim.network.deliver = (from, to, bytes) => {
     const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
-    if (message?.type !== 'listReply') return deliver(from, to, bytes)
+    if (message?.type !== 'listResponse') return deliver(from, to, bytes)
     answers.push(message)
     deliver(from, to, dataMessage(0, 0, encodePeerMessage(change(message))))
   }
@@ -249,12 +249,12 @@ test('Lists: an epoch mismatch is retried, and malformed answers of replicas are
     after: undefined,
   } as const
   const peer = { nodeId: first!.nodeId, address: first!.name }
-  const ask = (message: PeerMessage): ListReplyMessage => {
+  const ask = (message: PeerMessage): ListResponseMessage => {
     answers.length = 0
     second!.receive(peer, dataMessage(0, 0, encodePeerMessage(message)))
     assert.ok(sim.passUntil(() => answers.length > 0, 5000))
     const [answer] = answers
-    assert.ok(answer?.type === 'listReply')
+    assert.ok(answer?.type === 'listResponse')
     return answer
   }
   assert.equal(ask(question).failure?.code, 'WRONG_EPOCH')

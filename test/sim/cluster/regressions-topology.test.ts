@@ -627,7 +627,7 @@ function halfDecided(seed: string, hearers: readonly string[], hearsAnswers: boo
     if (channel !== Channel.topologyLog) return true
     const message = topologyLogCodec.decode(body)!
     if (message.type === 'request' && message.request.type === 'accept') return hearers.includes(to)
-    if (message.type === 'reply' && message.reply.type === 'accepted') return hearsAnswers
+    if (message.type === 'response' && message.response.type === 'accepted') return hearsAnswers
     return message.type !== 'whole' && message.type !== 'delta' && !(message.type === 'have' && from === first!.name)
   })
   askForChange(first!, bucketChange('early'))

@@ -377,7 +377,7 @@ function watchHintsTo(client: SimClient, target: SimNode): { first: number; all:
       underWay.add(`${from} ${message.requestId}`)
       most.all = Math.max(most.all, underWay.size)
       if (sim.events.nowMs < beganMs + 100) most.first = most.all
-    } else if (message?.type === 'writeReply' && from === target.name) underWay.delete(`${to} ${message.requestId}`)
+    } else if (message?.type === 'writeResponse' && from === target.name) underWay.delete(`${to} ${message.requestId}`)
     deliver(from, to, bytes)
   }
   return most

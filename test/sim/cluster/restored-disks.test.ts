@@ -156,18 +156,18 @@ test('Restored disks: a member that joined after the snapshot gets no data befor
   client.put(restored, key, 'new', { w: 'all' })
   restored.restoreSnapshot(true)
   // The restored node reaches only the joiner, and does not learn its epoch.
-  const replies = new Set<string | undefined>()
+  const responses = new Set<string | undefined>()
   tap(sim, ({ from, to, channel, body }) => {
     if (from !== restored.name && to !== restored.name) return true
     const message = channel === Channel.data && to === joiner.name ? decodePeerMessage(body) : undefined
-    if (message?.type === 'readReply') replies.add(message.failure?.code)
+    if (message?.type === 'readResponse') responses.add(message.failure?.code)
     return channel === Channel.membership || (channel === Channel.data && [from, to].includes(joiner.name))
   })
   restored.start()
   assert.ok(sim.passUntil(() => restored.node.topology !== undefined, 2000))
   joiner.act(({ coordinator }) => coordinator.get(sim.bucket, Buffer.from(key), { r: 'all', timeoutMs: 500 }, () => {}))
   sim.pass(500)
-  assert.deepEqual([...replies], ['SHARD_UNAVAILABLE'])
+  assert.deepEqual([...responses], ['SHARD_UNAVAILABLE'])
 })
 
 test('Restored disks: the voters regain their votes after every disk was moved', () => {

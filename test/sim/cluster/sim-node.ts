@@ -290,7 +290,7 @@ export class SimNode {
       this.#couldNotOpen(failure)
       return
     }
-    links.listen(0, (u8, i32, start) => node.receiveReply(u8, i32, start))
+    links.listen(0, (u8, i32, start) => node.receiveResponse(u8, i32, start))
     this.#run = run
     this.#planIteration()
     this.#planTick(run)
@@ -335,7 +335,7 @@ export class SimNode {
         tables: this.#tables(),
       },
       this.clock,
-      links.replies(0),
+      links.responses(0),
       {
         unsyncedWanted: () => {
           this.#mayMissWrites = true

@@ -19,7 +19,7 @@ const project = join(import.meta.dirname, '..', '..', '..')
 const sayEvery = 100
 
 /**
- * Runs in a worker thread. Crashes a node at each place received and replies with the error, if
+ * Runs in a worker thread. Crashes a node at each place received and responds with the error, if
  * any.
  */
 function work(): void {

@@ -1,5 +1,5 @@
 /**
- * Encodes the replies of a shard (command.ts). A reply waits until the records that it reflects are
+ * Encodes the responses of a shard (command.ts). A response waits until the records that it reflects are
  * published, because a crash must not undo what a client has seen.
  */
 import { copyBytes, pad4 } from '../base/bytes.ts'
@@ -11,25 +11,17 @@ import { RecordFlag, recordBytesAt, simpleActor, simpleCounter, simpleExpiry } f
 import type { Store } from '../storage/store.ts'
 import type { TableFinder } from '../storage/tables/table-finder.ts'
 import { encodeSet, siblingIndexOf } from '../versions/set-codec.ts'
-import {
-  type ActorIndex,
-  counterOf,
-  digest,
-  liveVersions,
-  type ShownSet,
-  shownToWriter,
-  type VectorEntry,
-} from '../versions/version-set.ts'
-import { dotBit, FrameKind, highHalf, setReplyBytes, vectorEntryBytes, writeReplyBytes } from './command.ts'
+import { type ActorIndex, counterOf, digest, liveVersions, type ShownSet, shownToWriter, type VectorEntry } from '../versions/version-set.ts'
+import { dotBit, FrameKind, highHalf, vectorEntryBytes, writeReplyBytes, setResponseBytes } from './command.ts'
 
-/** Destination of a shard's replies: ring buffers in the host, arrays in the simulator. */
-export type Replies = {
+/** Destination of a shard's responses: ring buffers in the host, arrays in the simulator. */
+export type Responses = {
   /**
-   * Starts a reply of `bytes` to `thread`. Returns undefined if the thread is gone or its queue is
-   * full. The reply is then dropped, and the request times out.
+   * Starts a response of `bytes` to `thread`. Returns undefined if the thread is gone or its queue is
+   * full. The response is then dropped, and the request times out.
    */
-  beginReply(thread: number, bytes: number): FrameTarget | undefined
-  commitReply(thread: number): void
+  beginResponse(thread: number, bytes: number): FrameTarget | undefined
+  commitResponse(thread: number): void
 }
 
 /** The clocks of a shard. */
@@ -45,25 +37,25 @@ const pendingMax = Limits.shardAnswersPendingMax
 export const noOrdinal = -1
 export const readOrdinal = -2
 /**
- * What a reply says about the key's record: a summary for the client, nothing, the whole set, or
+ * What a response says about the key's record: a summary for the client, nothing, the whole set, or
  * only that the key has live values that the sender did not send.
  */
 export const AnswerForm = { summary: 0, nothing: 1, set: 2, hasOthers: 3 } as const
 const emptyBytes = new Uint8Array(0)
 const storeFullNumber = errorNumberOf.get('STORE_FULL')!
 
-export class ShardReplies {
+export class ShardResponses {
   readonly #store: Store
   readonly #clock: ShardClock
-  readonly #replies: Replies
+  readonly #replies: Responses
 
-  // Replies that wait for publication, as a ring buffer in the order of their commands.
+  // Responses that wait for publication, as a ring buffer in the order of their commands.
   readonly #through = new Float64Array(pendingMax)
   readonly #ordinal = new Float64Array(pendingMax)
   readonly #thread = new Uint16Array(pendingMax)
   readonly #request = new Uint32Array(pendingMax)
   readonly #address = new Uint32Array(pendingMax)
-  /** Actor of the write. The node may have a new one when the reply is sent. */
+  /** Actor of the write. The node may have a new one when the response is sent. */
   readonly #actor = new Uint16Array(pendingMax)
   readonly #error = new Uint16Array(pendingMax)
   readonly #durable = new Uint8Array(pendingMax)
@@ -72,25 +64,25 @@ export class ShardReplies {
   #head = 0
   #tail = 0
 
-  constructor(store: Store, clock: ShardClock, replies: Replies) {
+  constructor(store: Store, clock: ShardClock, responses: Responses) {
     this.#store = store
     this.#clock = clock
-    this.#replies = replies
+    this.#replies = responses
   }
 
-  /** Whether no reply waits. */
+  /** Whether no response waits. */
   get isEmpty(): boolean {
     return this.#head === this.#tail
   }
 
-  /** Whether the buffer for waiting replies is almost full. */
+  /** Whether the buffer for waiting responses is almost full. */
   get isNearlyFull(): boolean {
     return this.#tail - this.#head >= pendingMax - 1024
   }
 
   /**
-   * Replies once everything staged so far is published, because a crash must not undo what the
-   * reply shows.
+   * Responds once everything staged so far is published, because a crash must not undo what the
+   * response shows.
    */
   whenPublished(
     thread: number,
@@ -103,7 +95,7 @@ export class ShardReplies {
   ): void {
     const { actor } = this.#store
     if (ordinal === noOrdinal && this.#head === this.#tail && this.#store.isPublished) {
-      if (form !== AnswerForm.summary) this.#replySet(thread, requestId, form, address, durable, actor)
+      if (form !== AnswerForm.summary) this.#respondWithSet(thread, requestId, form, address, durable, actor)
       else this.toWrite(thread, requestId, errorNumber, OutcomeNumber.none, address, durable, actor)
       return
     }
@@ -131,7 +123,14 @@ export class ShardReplies {
       const form = this.#form[at]!
       const actor = this.#actor[at]!
       if (form !== AnswerForm.summary) {
-        this.#replySet(this.#thread[at]!, this.#request[at]!, form, this.#address[at]!, this.#durable[at] === 1, actor)
+        this.#respondWithSet(
+          this.#thread[at]!,
+          this.#request[at]!,
+          form,
+          this.#address[at]!,
+          this.#durable[at] === 1,
+          actor,
+        )
         continue
       }
       this.toWrite(
@@ -162,8 +161,8 @@ export class ShardReplies {
     this.#tail = first
   }
 
-  /** Replies to a merge, hint or track command, or to a replicated write. */
-  #replySet(
+  /** Responds to a merge, hint or track command, or to a replicated write. */
+  #respondWithSet(
     thread: number,
     requestId: number,
     form: number,
@@ -182,7 +181,7 @@ export class ShardReplies {
   }
 
   /**
-   * Replies with `bytes`. `siblingIndex` is the position of the written version in the set, from 1,
+   * Responds with `bytes`. `siblingIndex` is the position of the written version in the set, from 1,
    * or 0 if it has no siblings.
    */
   bytes(
@@ -193,19 +192,19 @@ export class ShardReplies {
     hasOthers = false,
     siblingIndex = 0,
   ): void {
-    const target = this.#replies.beginReply(thread, setReplyBytes + pad4(bytes.length))
+    const target = this.#replies.beginResponse(thread, setResponseBytes + pad4(bytes.length))
     if (target === undefined) return
     const word = target.start >>> 2
-    target.i32[word] = FrameKind.setReply
+    target.i32[word] = FrameKind.setResponse
     target.i32[word + 1] = requestId
     target.i32[word + 2] = (durable ? 1 : 0) | (hasOthers ? 1 << 8 : 0) | (siblingIndex << 16)
     target.i32[word + 3] = bytes.length
-    copyBytes(bytes, 0, target.u8, target.start + setReplyBytes, bytes.length)
-    this.#replies.commitReply(thread)
+    copyBytes(bytes, 0, target.u8, target.start + setResponseBytes, bytes.length)
+    this.#replies.commitResponse(thread)
   }
 
   /**
-   * Replies to a write. `address` is the key's current record, or 0. `actor` is the actor of the
+   * Responds to a write. `address` is the key's current record, or 0. `actor` is the actor of the
    * write, and is only needed without an error.
    */
   toWrite(
@@ -218,7 +217,7 @@ export class ShardReplies {
     actor: ActorIndex = 0,
   ): void {
     if (address !== 0 && this.#isPlainLive(address)) {
-      this.#replyPlain(thread, requestId, errorNumber, outcome, address, durable)
+      this.#respondPlain(thread, requestId, errorNumber, outcome, address, durable)
       return
     }
     const set = this.#store.setAt(address)
@@ -227,13 +226,13 @@ export class ShardReplies {
     const shown: ShownSet =
       errorNumber === 0 ? shownToWriter(set, { actor, counter: counterOf(set.vector, actor) }) : set
     const count = shown.vector.length + (shown.dot === undefined ? 0 : 1)
-    const target = this.#replies.beginReply(thread, writeReplyBytes + count * vectorEntryBytes)
+    const target = this.#replies.beginResponse(thread, writeReplyBytes + count * vectorEntryBytes)
     if (target === undefined) return
     const word = target.start >>> 2
     const { i32 } = target
     const present = address === 0 ? { low: 0, high: 0 } : digest(shown, this.#store.actors)
     const expiresAtMs = live.length === 1 ? live[0]!.expiresAtMs : 0
-    i32[word] = FrameKind.writeReply | (outcome << 8) | (errorNumber << 16)
+    i32[word] = FrameKind.writeResponse | (outcome << 8) | (errorNumber << 16)
     i32[word + 1] = requestId
     i32[word + 2] = live.length | (durable ? 1 << 16 : 0) | (address === 0 ? 0 : 1 << 24)
     i32[word + 3] = count
@@ -244,7 +243,7 @@ export class ShardReplies {
     i32[word + 8] = this.#memoryMiBFor(errorNumber)
     for (const [index, entry] of shown.vector.entries()) this.#putEntry(i32, word + 9 + index * 4, entry, 0)
     if (shown.dot !== undefined) this.#putEntry(i32, word + 5 + count * 4, shown.dot, dotBit)
-    this.#replies.commitReply(thread)
+    this.#replies.commitResponse(thread)
   }
 
   #memoryMiBFor(errorNumber: number): number {
@@ -268,10 +267,10 @@ export class ShardReplies {
   }
 
   /**
-   * Replies for a single live version without allocating. The digest 0, 0 makes the receiver
+   * Responds for a single live version without allocating. The digest 0, 0 makes the receiver
    * compute it from the dot.
    */
-  #replyPlain(
+  #respondPlain(
     thread: number,
     requestId: number,
     errorNumber: number,
@@ -286,11 +285,11 @@ export class ShardReplies {
     const actor = simpleActor(u8, at)
     const counter = simpleCounter(u8, source, at)
     const expiresAtMs = simpleExpiry(u8, source, at)
-    const target = this.#replies.beginReply(thread, writeReplyBytes + vectorEntryBytes)
+    const target = this.#replies.beginResponse(thread, writeReplyBytes + vectorEntryBytes)
     if (target === undefined) return
     const word = target.start >>> 2
     const { i32 } = target
-    i32[word] = FrameKind.writeReply | (outcome << 8) | (errorNumber << 16)
+    i32[word] = FrameKind.writeResponse | (outcome << 8) | (errorNumber << 16)
     i32[word + 1] = requestId
     i32[word + 2] = 1 | (durable ? 1 << 16 : 0) | (1 << 24)
     i32[word + 3] = 1
@@ -303,7 +302,7 @@ export class ShardReplies {
     i32[word + 10] = this.#store.actors.highOf(actor)
     i32[word + 11] = counter
     i32[word + 12] = highHalf(counter)
-    this.#replies.commitReply(thread)
+    this.#replies.commitResponse(thread)
   }
 
   record(thread: number, requestId: number, address: number): void {
@@ -311,24 +310,24 @@ export class ShardReplies {
     const target = this.#beginRecords(thread, requestId, bytes)
     if (target === undefined) return
     if (address !== 0) this.#copyRecord(address, bytes, target.i32, (target.start >>> 2) + 4)
-    this.#replies.commitReply(thread)
+    this.#replies.commitResponse(thread)
   }
 
-  /** Replies with the record that a search of the tables has found. */
+  /** Responds with the record that a search of the tables has found. */
   tableRecord(thread: number, requestId: number, { i32, at }: TableFinder): void {
     const bytes = recordBytesAt(i32, at)
     const target = this.#beginRecords(thread, requestId, bytes)
     if (target === undefined) return
     target.i32.set(i32.subarray(at >>> 2, (at + bytes) >>> 2), (target.start >>> 2) + 4)
-    this.#replies.commitReply(thread)
+    this.#replies.commitResponse(thread)
   }
 
-  /** Starts a reply with one record of `bytes`, or with none. */
+  /** Starts a response with one record of `bytes`, or with none. */
   #beginRecords(thread: number, requestId: number, bytes: number): FrameTarget | undefined {
-    const target = this.#replies.beginReply(thread, 16 + bytes)
+    const target = this.#replies.beginResponse(thread, 16 + bytes)
     if (target === undefined) return undefined
     const to = target.start >>> 2
-    target.i32[to] = FrameKind.recordsReply
+    target.i32[to] = FrameKind.recordsResponse
     target.i32[to + 1] = requestId
     target.i32[to + 2] = bytes
     target.i32[to + 3] = 0
@@ -336,14 +335,14 @@ export class ShardReplies {
   }
 
   failedRead(thread: number, requestId: number, errorNumber: number): void {
-    const target = this.#replies.beginReply(thread, 16)
+    const target = this.#replies.beginResponse(thread, 16)
     if (target === undefined) return
     const to = target.start >>> 2
-    target.i32[to] = FrameKind.recordsReply | (errorNumber << 16)
+    target.i32[to] = FrameKind.recordsResponse | (errorNumber << 16)
     target.i32[to + 1] = requestId
     target.i32[to + 2] = 0
     target.i32[to + 3] = 0
-    this.#replies.commitReply(thread)
+    this.#replies.commitResponse(thread)
   }
 
   #copyRecord(address: number, bytes: number, i32: Int32Array, word: number): void {
