@@ -127,7 +127,7 @@ export const Limits = {
   /** Largest body of a batch. A larger one is 413 REQUEST_TOO_LARGE. */
   batchBytesMax: 16 * MiB,
   /**
-   * Maximum size of the values in a batch answer. Operations beyond it get 413 RESPONSE_LIMIT each.
+   * Maximum size of the values in a batch response. Operations beyond it get 413 RESPONSE_LIMIT each.
    */
   responseBytesMax: 16 * MiB,
   /** Keys per page of a list. */
@@ -167,7 +167,7 @@ export const Limits = {
   hintBytesMax: 64 * MiB,
   /**
    * Maximum number of write counters that a node tracks for its hints. Beyond it, the node stops
-   * answering the rollback checks of other nodes.
+   * responding to the rollback checks of other nodes.
    */
   hintedCountersMax: 65_536,
   /**
@@ -221,7 +221,7 @@ export const Limits = {
    * Responses of a shard that can wait for the disk. Near the limit, the shard stops reading its
    * ring buffers.
    */
-  shardAnswersPendingMax: 1 << 16,
+  shardResponsesPendingMax: 1 << 16,
   /**
    * Commands of a shard that can wait for slow reads of tables, and their total size. At the limit,
    * the shard stops reading its ring buffers.
@@ -299,16 +299,16 @@ export const Limits = {
    */
   requestBodiesShare: 1 / 8,
   /**
-   * The same for answers that wait for slow clients. A read that does not fit gets 503 OVERLOADED.
+   * The same for responses that wait for slow clients. A read that does not fit gets 503 OVERLOADED.
    */
-  answersWaitingShare: 1 / 8,
+  responsesWaitingShare: 1 / 8,
   /**
-   * Lists and batches of one thread that can wait for memory for their answers. Further ones get
+   * Lists and batches of one thread that can wait for memory for their responses. Further ones get
    * 503 OVERLOADED.
    */
-  answerBudgetWaitingMax: 1024,
+  responseBudgetWaitingMax: 1024,
   /**
-   * Lower bound of each thread's budget for bodies, and of its budget for answers: slightly more
+   * Lower bound of each thread's budget for bodies, and of its budget for responses: slightly more
    * than the largest batch.
    */
   httpBytesMin: 24 * MiB,
@@ -380,7 +380,7 @@ export const Limits = {
   /** Time between two pings on a bulk connection. */
   peerPingMs: 5_000,
   /**
-   * A connection is dead if a ping was not answered, or nothing could be written, for this long.
+   * A connection is dead if a ping got no response, or nothing could be written, for this long.
    */
   peerDeadMs: 10_000,
   /** A bulk connection without messages for this long is closed. */
@@ -476,7 +476,7 @@ export const ConfigDefaults = {
 export const backupsKeptDefault = 7
 
 /**
- * Returns how many bytes one of `shards` HTTP threads may hold in bodies or answers, if all of them
+ * Returns how many bytes one of `shards` HTTP threads may hold in bodies or responses, if all of them
  * may hold `share` of the memory budget.
  */
 export function httpBytesMax(share: number, { memoryBytes, shards }: Pick<Config, 'memoryBytes' | 'shards'>): number {
@@ -494,7 +494,7 @@ export function residentBytesMax(memoryBytes: number): number {
 
 /**
  * Returns the heap limit for old objects of a shard's thread, in bytes. Beyond it, the thread dies
- * and the node restarts it. The thread needs 15 MiB plus the bodies and answers in flight. The
+ * and the node restarts it. The thread needs 15 MiB plus the bodies and responses in flight. The
  * limit allows twice their share of the budget.
  *
  * The limit also controls how often V8 collects garbage. Below 2 GiB, V8 lets a heap grow to 1.3 to
@@ -504,7 +504,7 @@ export function residentBytesMax(memoryBytes: number): number {
 export function shardHeapBytesMax({ memoryBytes, shards }: Pick<Config, 'memoryBytes' | 'shards'>): number {
   return Math.max(
     1 * GiB,
-    Math.floor(((Limits.requestBodiesShare + Limits.answersWaitingShare) * 2 * memoryBytes) / shards),
+    Math.floor(((Limits.requestBodiesShare + Limits.responsesWaitingShare) * 2 * memoryBytes) / shards),
   )
 }
 

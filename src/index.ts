@@ -69,7 +69,7 @@ export { LocalBucket, SunwiseError }
  * with LOG_CORRUPT, BAD_CONFIG or ABORTED.
  *
  * With `peer` or `join`, the store is a member of a cluster. The promise then resolves when the
- * member serves requests. To join, it waits until one of the given nodes answers. After
+ * member serves requests. To join, it waits until one of the given nodes responds. After
  * `joinTimeoutMs` it rejects with TIMEOUT, and says what it waited for.
  */
 export async function open(options: OpenOptions): Promise<LocalStore> {

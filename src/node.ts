@@ -18,9 +18,9 @@ import { bucketInForce } from './cluster/topology/buckets.ts'
 import { MoveDriver, type MoveParameters } from './cluster/topology/move-driver.ts'
 import type { ChangeDone, TopologyChange } from './cluster/topology/proposals.ts'
 import { replicasOf } from './cluster/topology/replica-sets.ts'
-import { CatalogTopologyLogStore } from './cluster/topology/topology-log-store.ts'
-import { TopologyLog } from './cluster/topology/topology-log.ts'
 import { isRetiredBucket, type Topology } from './cluster/topology/topology.ts'
+import { TopologyLog } from './cluster/topology/topology-log.ts'
+import { CatalogTopologyLogStore } from './cluster/topology/topology-log-store.ts'
 import { type Durability, Limits } from './config.ts'
 import type { Catalog, Clock, Network, Random, Shards } from './env.ts'
 import { CatchUp } from './replication/coordinator/catch-up.ts'
@@ -43,7 +43,15 @@ import { HintCredit } from './replication/replica/hint-credit.ts'
 import { LocalShards } from './replication/replica/local-shards.ts'
 import { PeerCalls } from './replication/replica/peer-calls.ts'
 import { decodePeerMessage, encodePeerMessage, isRequest, refusalOf } from './replication/replica/peer-message.ts'
-import { admissionMessage, Channel, dataBodyStart, framed, type Peer, PeerNetwork, type Respond } from './replication/replica/peer-network.ts'
+import {
+  admissionMessage,
+  Channel,
+  dataBodyStart,
+  framed,
+  type Peer,
+  PeerNetwork,
+  type Respond,
+} from './replication/replica/peer-network.ts'
 import { RepeatedRequests } from './replication/replica/repeated-requests.ts'
 import { ReplicaServer } from './replication/replica/replica-server.ts'
 import { Replicas } from './replication/replica/replicas.ts'
@@ -110,7 +118,7 @@ export type NodeOptions = {
   readonly problems?: () => NodeReport['problems']
   /** Shows all threads of this node which requests need no other node. */
   readonly sharedRouting: SharedRouting
-  /** Allocates memory for values and contexts of answers. Default: a new array for each. */
+  /** Allocates memory for values and contexts of responses. Default: a new array for each. */
   readonly allocate?: Allocate
   /** Whether this node is about to learn of changes that it missed. Default: false. */
   readonly isCatchingUp?: () => boolean
@@ -160,7 +168,7 @@ export class Node {
   #routing: TopologyRouting | undefined
   readonly #peers: PeerNetwork
   #buckets: ReadonlyMap<number, Bucket> = new Map()
-  /** Whether the shared routing has all partitions that this node may answer from. */
+  /** Whether the shared routing has all partitions that this node may respond from. */
   #isAllPublished = true
   /** Since when barred voters block changes. Undefined: they do not. */
   #barredSinceMs: number | undefined
@@ -192,7 +200,7 @@ export class Node {
     })
     const routing = (): TopologyRouting => this.#routing!
     const send = (to: string, bytes: Uint8Array): boolean => {
-      // Asks a member that has not answered the rollback check. Otherwise its response would be dropped.
+      // Asks a member that has not responded to the rollback check. Otherwise its response would be dropped.
       this.#rollback.admits(to)
       return this.#peers.send(to, Channel.data, bytes)
     }
@@ -421,10 +429,10 @@ export class Node {
   }
 
   /**
-   * Handles a message of another node that was in transit for at most `ageMs`. `answer` replies
+   * Handles a message of another node that was in transit for at most `ageMs`. `respond` sends a response
    * on the connection of the message.
    */
-  receive(from: Peer, bytes: Uint8Array, ageMs: number, answer?: Respond): void {
+  receive(from: Peer, bytes: Uint8Array, ageMs: number, respond?: Respond): void {
     if (bytes[0] === Channel.data) return this.#receiveData(from, bytes, ageMs)
     const nowMs = this.#options.clock.monotonicMs()
     const body = bytes.subarray(1)
@@ -434,7 +442,7 @@ export class Node {
           from.address,
           body,
           nowMs,
-          answer && ((ack) => answer(framed(Channel.membership, ack))),
+          respond && ((ack) => respond(framed(Channel.membership, ack))),
         )
       case Channel.topologyLog:
         return this.#isChecking ? undefined : this.topologyLog.receive(from.address, body, nowMs)
@@ -450,23 +458,23 @@ export class Node {
         this.#peers.remember(from)
         return this.#rollback.receive(from.nodeId, body)
       case Channel.admission:
-        return this.#welcome(body, answer)
+        return this.#welcome(body, respond)
       default:
         this.malformed++
     }
   }
 
   /**
-   * Tells a node that wants to join which cluster this is. Answers on the same connection, not at
+   * Tells a node that wants to join which cluster this is. Responds on the same connection, not at
    * the address that the node claims to have.
    */
-  #welcome(bytes: Uint8Array, answer: Respond | undefined): void {
+  #welcome(bytes: Uint8Array, respond: Respond | undefined): void {
     const { topology } = this
     const message = admissionCodec.decode(bytes)
     if (topology === undefined || message?.type !== 'ask') return
     const { clusterKey } = this.#options
     const { clusterId } = topology
-    answer?.(admissionMessage(admissionCodec.encode({ type: 'welcome', nonce: message.nonce, clusterId, clusterKey })))
+    respond?.(admissionMessage(admissionCodec.encode({ type: 'welcome', nonce: message.nonce, clusterId, clusterKey })))
   }
 
   /** Returns a bucket of the current topology. */
@@ -638,7 +646,7 @@ export class Node {
   /** Switches to another topology. */
   #adopt(topology: Topology, before: Topology | undefined): void {
     const { valueBytesMax = Limits.valueBytesDefault, sharedRouting } = this.#options
-    // No thread may answer under the old epoch once this node acts under the new one.
+    // No thread may respond under the old epoch once this node acts under the new one.
     sharedRouting.clear()
     if (topology.buckets !== before?.buckets)
       this.#buckets = new Map(topology.buckets.map((bucket) => [bucket.id, bucketInForce(bucket, valueBytesMax)]))

@@ -84,10 +84,10 @@ format(
     { ...header, type: 'delta', value },
     { ...header, type: 'request', epoch: 5, request: { type: 'prepare', ballot } },
     { ...header, type: 'request', epoch: 5, request: { type: 'accept', ballot, value } },
-    { ...header, type: 'reply', epoch: 5, reply: { type: 'promised', ballot, accepted: undefined } },
-    { ...header, type: 'reply', epoch: 5, reply: { type: 'promised', ballot: higher, accepted: { ballot, value } } },
-    { ...header, type: 'reply', epoch: 5, reply: { type: 'accepted', ballot } },
-    { ...header, type: 'reply', epoch: 5, reply: { type: 'refused', ballot, promised: higher } },
+    { ...header, type: 'response', epoch: 5, response: { type: 'promised', ballot, accepted: undefined } },
+    { ...header, type: 'response', epoch: 5, response: { type: 'promised', ballot: higher, accepted: { ballot, value } } },
+    { ...header, type: 'response', epoch: 5, response: { type: 'accepted', ballot } },
+    { ...header, type: 'response', epoch: 5, response: { type: 'refused', ballot, promised: higher } },
   ],
   [
     { ...header, type: 'whole', value: new Uint8Array(Limits.topologyBytesMax + 1) },
@@ -204,14 +204,14 @@ const report: NodeReport = {
 format('report messages', reportCodec, [
   { type: 'ask', question: 5, intent: 'know' },
   { type: 'ask', question: 0xffff_ffff, intent: 'repair' },
-  { type: 'answer', question: 7, report },
+  { type: 'response', question: 7, report },
 ])
 
 test('A report contains at most reportEntriesMax entries of each kind', () => {
   const many = <Entry>([entry]: readonly Entry[]): Entry[] => Array(100).fill(entry)
   const long = { ...report, waits: many(report.waits), transfers: many(report.transfers), hints: many(report.hints) }
-  const message = reportCodec.decode(reportCodec.encode({ type: 'answer', question: 1, report: shortened(long) }))
-  assert.ok(message?.type === 'answer')
+  const message = reportCodec.decode(reportCodec.encode({ type: 'response', question: 1, report: shortened(long) }))
+  assert.ok(message?.type === 'response')
   const { waits, transfers, hints } = message.report
   for (const entries of [waits, transfers, hints]) assert.equal(entries.length, reportEntriesMax)
 })

@@ -29,7 +29,7 @@ const root = join(import.meta.dirname, '..')
 
 /** The gravest bugs of each list. */
 const sampleNames = [
-  'answers a vote before it is durable',
+  'responds to a vote before it is durable',
   'counts only acks of the old replicas during a move',
   'waits forever for a new member that died',
   'removes a down member that may hold the only copy',
@@ -50,7 +50,7 @@ const sampleNames = [
   'drops a partition without logging it',
   'drops a partition before the new replicas have it',
   'treats a lost partition as empty',
-  'drops an unanswered hint',
+  'drops an unacknowledged hint',
   'keeps hints only in memory',
   'joins dot sets although a key failed',
   'ignores If-Match',

@@ -204,7 +204,7 @@ test('Deploy: the health check of the image exits with 0 only if the node is rea
   ) as string[]
   assert.deepEqual(command.slice(0, 2), ['node', '-e'])
   let status = 200
-  const server = createServer((_, answer) => answer.writeHead(status).end())
+  const server = createServer((_, response) => response.writeHead(status).end())
   const port = await listen(server)
   context.after(() => server.close())
   const script = command[2]!.replace(`:${httpPort}`, `:${port}`)

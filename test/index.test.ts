@@ -438,7 +438,7 @@ test('An invalid timeout is BAD_TIMEOUT in every call', async () => {
   }
 })
 
-test('A timeout during an event-loop stall does not hide an answer that came in time', async () => {
+test('A timeout during an event-loop stall does not hide a response that came in time', async () => {
   await store.put('stalled', 'before')
   const writing = store.put('stalled', 'during', { timeoutMs: 100 })
   setImmediate(() => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 300))
@@ -1047,7 +1047,7 @@ class Modelled {
 
   /**
    * A write replaces what its context covers, or everything if it has none. The context of its
-   * answer does not cover the versions that the write left.
+   * response does not cover the versions that the write left.
    */
   #noteWrite(
     model: ModelKey,

@@ -37,9 +37,9 @@ async function fillTwice(http: string): Promise<void> {
   const value = Buffer.alloc(32_768, 'x')
   await forEachConcurrently(range(8_250), 16, async (index) => {
     const key = (index * 7919) % 100_003
-    const answer = await fetch(`${http}/v1/kv/default/key${key}`, { method: 'PUT', body: value })
-    await answer.arrayBuffer()
-    assert.equal(answer.status, 204)
+    const response = await fetch(`${http}/v1/kv/default/key${key}`, { method: 'PUT', body: value })
+    await response.arrayBuffer()
+    assert.equal(response.status, 204)
   })
 }
 

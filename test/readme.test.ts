@@ -157,8 +157,9 @@ for (const [path, page] of pages) {
 }
 
 test('masked() hides only the parts of an output that differ between runs', () => {
-  const answer = 'ETag: "709c4d337afac087"\nSunwise-Context: AdgDAQBnN7lMrZZO\nContent-Length: 243\nSunwise-Siblings: 2'
-  assert.equal(masked(answer), 'ETag: ETAG\nSunwise-Context: CONTEXT\nContent-Length: BYTES\nSunwise-Siblings: 2')
+  const response =
+    'ETag: "709c4d337afac087"\nSunwise-Context: AdgDAQBnN7lMrZZO\nContent-Length: 243\nSunwise-Siblings: 2'
+  assert.equal(masked(response), 'ETag: ETAG\nSunwise-Context: CONTEXT\nContent-Length: BYTES\nSunwise-Siblings: 2')
   assert.equal(masked('{"expiresAtMs":1795394827620,"value":"Ada"}'), '{"expiresAtMs":TIME,"value":"Ada"}')
   assert.notEqual(masked('HTTP/1.1 204 No Content'), masked('HTTP/1.1 200 OK'))
   assert.notEqual(masked('{"code":"NOT_FOUND"}'), masked('{"code":"CONFLICT"}'))
@@ -330,9 +331,9 @@ test('Every documented command line uses only flags of its command', async () =>
 })
 
 test('Every documented error code and header exists, and no prose mentions reserved codes', () => {
-  const fields = routes.flatMap(({ fields, answers }) => [
+  const fields = routes.flatMap(({ fields, responses }) => [
     ...fields,
-    ...Object.values(answers).flatMap((answer) => ('fields' in answer ? answer.fields : [])),
+    ...Object.values(responses).flatMap((response) => ('fields' in response ? response.fields : [])),
   ])
   const known = [...fields, 'Sunwise-Request-Id']
   for (const [field] of text.matchAll(/\bSunwise-[A-Z][A-Za-z-]+/g)) assert.ok(known.includes(field), field)

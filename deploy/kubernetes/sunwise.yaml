@@ -185,7 +185,7 @@ spec:
             - name: peer
               containerPort: 7071
               protocol: TCP
-          # HTTP answers only after the node has read its logs. This probe allows 15 minutes for that.
+          # HTTP responds only after the node has read its logs. This probe allows 15 minutes for that.
           startupProbe:
             httpGet:
               path: /healthz

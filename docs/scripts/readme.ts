@@ -166,7 +166,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   batchOperationsMax: 'Operations in one batch. Above it: `REQUEST_TOO_LARGE`',
   batchBytesMax: 'Size of the body of a batch. Above it: `REQUEST_TOO_LARGE`',
   responseBytesMax:
-    'Size of all values in the answer to a batch. Reads beyond it, except the first: `RESPONSE_LIMIT` each',
+    'Size of all values in the response to a batch. Reads beyond it, except the first: `RESPONSE_LIMIT` each',
   listLimitDefault: 'Keys per page of a list, unless `limit` says otherwise',
   listLimitMax: 'Highest `limit` of a list. Above it: `BAD_REQUEST`',
   listWholeKeysMax: 'Keys per partition that a streamed list of a single node shows as of one moment',
@@ -191,7 +191,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   shardColdBytesMax: undefined,
   purgeListBytesMax: undefined,
   shardComparesPendingMax: undefined,
-  shardAnswersPendingMax: undefined,
+  shardResponsesPendingMax: undefined,
   stagedRecordsMax: undefined,
   openGroupBytesMax: undefined,
   listResponseBytesMax: undefined,
@@ -208,7 +208,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   descriptorsKeptShare: "Share of the file descriptors (`ulimit -n`) that is reserved for the store's files",
   connectionsMax: 'HTTP connections of one thread. The server closes further ones at once',
   requestBodiesShare: 'Share of `--memory` for request bodies, in addition to the data. Above it: `OVERLOADED`',
-  answersWaitingShare: 'Share of `--memory` for answers that slow clients have not read. Above it: `OVERLOADED`',
+  responsesWaitingShare: 'Share of `--memory` for responses that slow clients have not read. Above it: `OVERLOADED`',
   answerBudgetWaitingMax: undefined,
   httpBytesMin: undefined,
   targetCharactersMax: 'Length of the path and query of a request. Above it: `URI_TOO_LONG`',
@@ -383,13 +383,13 @@ export async function commandFlags(): Promise<ReadonlyMap<string, ReadonlySet<st
 
 /** Returns one row per route: its summary, query parameters and status codes. */
 export function routeTable(): string {
-  const rows = (routes as readonly Route[]).map(({ method, path, summary, query, answers }) => [
+  const rows = (routes as readonly Route[]).map(({ method, path, summary, query, responses }) => [
     `\`${method} ${path}\``,
     summary,
     query.map((name) => `\`${name}\``).join(' '),
-    Object.keys(answers).join(' '),
+    Object.keys(responses).join(' '),
   ])
-  return table(['Route', 'What', 'Query', 'Answers'], rows)
+  return table(['Route', 'What', 'Query', 'Responses'], rows)
 }
 
 // Shell sessions.

@@ -1,9 +1,9 @@
 /**
- * Carries the session token from answers to the next request, whichever server handles it.
- * Concurrent requests branch the session, because each answer reflects only its own request. The
- * next request then sends all of their tokens, and its answer joins them.
+ * Carries the session token from responses to the next request, whichever server handles it.
+ * Concurrent requests branch the session, because each result reflects only its own request. The
+ * next request then sends all of their tokens, and its result joins them.
  *
- * There are never more tokens than a request can carry. An answer replaces the tokens that were
+ * There are never more tokens than a request can carry. A result replaces the tokens that were
  * sent with its request, so the remaining ones all belong to concurrent requests. At most
  * `Limits.sessionTokensMax` requests run at once. Others wait, and their deadline keeps running.
  */
@@ -32,23 +32,23 @@ export class SessionCarrier {
    * @throws SunwiseError as `send` does. TIMEOUT or ABORTED with outcome none if the call had to
    *   wait too long for other requests.
    */
-  async run<Answer>(
+  async run<Result>(
     { timeoutMs, signal }: { readonly timeoutMs: number; readonly signal?: AbortSignal | undefined },
-    send: (session: string, timeoutMs: number) => Promise<Answer>,
-    tokenOf: (answer: Answer) => string | undefined,
-  ): Promise<Answer> {
+    send: (session: string, timeoutMs: number) => Promise<Result>,
+    tokenOf: (result: Result) => string | undefined,
+  ): Promise<Result> {
     checkTimeout(timeoutMs)
     const deadline = performance.now() + timeoutMs
     while (this.#underWay >= Limits.sessionTokensMax) await this.#waitForSlot(deadline, signal)
     this.#underWay++
     try {
       const sent = this.#tokens
-      const answer = await send(this.token ?? 'new', Math.max(1, deadline - performance.now()))
-      const token = tokenOf(answer)
+      const result = await send(this.token ?? 'new', Math.max(1, deadline - performance.now()))
+      const token = tokenOf(result)
       if (token !== undefined) {
         this.#tokens = [...this.#tokens.filter((other) => !sent.includes(other) && other !== token), token]
       }
-      return answer
+      return result
     } finally {
       this.#underWay--
       for (const [go] of this.#waiting.entries().take(1)) go()

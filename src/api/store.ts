@@ -2,7 +2,7 @@
 /**
  * The common interface of all stores. `open` from `sunwise` returns a store in this process, and
  * `connect` from `sunwise/client` returns one behind HTTP. Code that uses this interface works with
- * both: names, options, answers and error codes are the same.
+ * both: names, options, results and error codes are the same.
  *
  * ```ts
  * const store: Store = await open({ dir: './data' })
@@ -52,13 +52,13 @@ export type CallOptions = {
 }
 
 export type GetOptions = CallOptions & {
-  /** Replicas that must answer. Default: the bucket's setting. */
+  /** Replicas that must respond. Default: the bucket's setting. */
   readonly r?: QuorumLevel
 }
 
 export type WriteOptions = CallOptions & {
   /**
-   * Replicas that must answer if the call has to read first, as `update` and preconditions do.
+   * Replicas that must respond if the call has to read first, as `update` and preconditions do.
    * Default: the bucket's setting.
    */
   readonly r?: QuorumLevel
@@ -88,8 +88,8 @@ export type ValueOptions = {
 /** Controls what a write replaces, and when it applies. */
 export type Preconditions = {
   /**
-   * The context of an earlier answer about the key. The write replaces exactly the values of that
-   * answer, and leaves concurrent ones as siblings. A write without a context replaces all values.
+   * The context of an earlier result about the key. The write replaces exactly the values of that
+   * result, and leaves concurrent ones as siblings. A write without a context replaces all values.
    */
   readonly context?: string | undefined
   /**
@@ -116,7 +116,7 @@ export type UpdateOptions = WriteOptions & ValueOptions
 export type BatchOptions = GetOptions & WriteOptions
 
 export type ListOptions = CallOptions & {
-  /** Replicas per partition that must answer. Default: the bucket's setting for reads. */
+  /** Replicas per partition that must respond. Default: the bucket's setting for reads. */
   readonly r?: QuorumLevel
   readonly prefix?: Key
   /** Maximum number of keys. */
@@ -165,7 +165,7 @@ export type ListedEntry = ListedKey &
 
 /** The result of `get`. */
 export type Entry = ListedEntry & {
-  /** The consistency of the answer. */
+  /** The consistency of the result. */
   readonly receipt: Receipt
 }
 
@@ -261,7 +261,7 @@ export interface Bucket {
 
 /**
  * A client session over any number of buckets. Its reads reflect all its earlier reads and writes,
- * whichever node answers. A read that cannot guarantee this rejects with SESSION_NOT_MET.
+ * whichever node responds. A read that cannot guarantee this rejects with SESSION_NOT_MET.
  */
 export interface Session extends Bucket {
   /**

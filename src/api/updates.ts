@@ -4,8 +4,8 @@
  */
 import { SunwiseError } from '../base/errors.ts'
 import { ownBytesOfKey } from '../base/to-bytes.ts'
-import { EntryAnswer, entryOf, type Found, textOfContext, ValueAnswer } from './answers.ts'
 import { checkTimeout } from './option-checks.ts'
+import { EntryResult, entryOf, type Found, textOfContext, ValueResult } from './results.ts'
 import type {
   CallOptions,
   DeleteOptions,
@@ -85,7 +85,7 @@ export class Updates {
       const beganMs = performance.now()
       const found = await bucket.find(ownKey, { ...call(), ...(write.r === undefined ? {} : { r: write.r }) })
       const readMs = performance.now() - beganMs
-      const values = found.values.map((value) => new ValueAnswer(value))
+      const values = found.values.map((value) => new ValueResult(value))
       const merged = await lock.duringMerge(() => settledBy(deadline, signal, merge(values)))
       const isAbsent = found.values.length === 0
       if (merged === undefined || (merged === null && isAbsent)) return entryOf(ownKey, found)
@@ -107,7 +107,7 @@ export class Updates {
         const written = await bucket.put(ownKey, value, { ...call(), ...write, ...kept, context, ...condition })
         const { etag, expiresAtMs, receipt } = written
         const left = [{ value, contentType, expiresAtMs }]
-        return new EntryAnswer(ownKey, { values: left, etag, context: written.context, receipt })
+        return new EntryResult(ownKey, { values: left, etag, context: written.context, receipt })
       } catch (error) {
         const isConflict =
           error instanceof SunwiseError && error.code === 'PRECONDITION_FAILED' && error.outcome === 'none'
@@ -156,13 +156,13 @@ export class Updates {
 }
 
 /** Returns the content type of the winner, unless it has none or `merged` is a stored value. */
-function contentTypeAfter([winner]: readonly ValueAnswer[], merged: Value): string {
-  const isKept = winner !== undefined && winner.contentType !== defaultType && !(merged instanceof ValueAnswer)
+function contentTypeAfter([winner]: readonly ValueResult[], merged: Value): string {
+  const isKept = winner !== undefined && winner.contentType !== defaultType && !(merged instanceof ValueResult)
   return isKept ? winner.contentType : (contentTypeOf(merged) ?? defaultType)
 }
 
 /** Returns the latest expiry of the values, so that a merge shortens the life of no sibling. */
-function expiryAfter(values: readonly ValueAnswer[]): Pick<UpdatePutOptions, 'ttlMs' | 'expiresAtMs'> {
+function expiryAfter(values: readonly ValueResult[]): Pick<UpdatePutOptions, 'ttlMs' | 'expiresAtMs'> {
   if (values.length === 0) return {}
   const expiresAtMs = Math.max(...values.map((value) => value.expiresAtMs ?? Number.POSITIVE_INFINITY))
   return expiresAtMs === Number.POSITIVE_INFINITY ? { ttlMs: Number.POSITIVE_INFINITY } : { expiresAtMs }

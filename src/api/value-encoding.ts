@@ -4,7 +4,7 @@
  */
 import { SunwiseError } from '../base/errors.ts'
 import { type BytesLike, bytesOfValue, isBytesLike } from '../base/to-bytes.ts'
-import { ValueAnswer } from './answers.ts'
+import { ValueResult } from './results.ts'
 import type { Value } from './store.ts'
 
 const jsonType = 'application/json'
@@ -23,7 +23,7 @@ function isPlain(value: Value): value is string | BytesLike {
  */
 export function contentTypeOf(value: Value): string | undefined {
   if (isPlain(value)) return undefined
-  return value instanceof ValueAnswer ? value.contentType : jsonType
+  return value instanceof ValueResult ? value.contentType : jsonType
 }
 
 /**
@@ -32,7 +32,7 @@ export function contentTypeOf(value: Value): string | undefined {
  */
 export function encodeValue(value: Value): Uint8Array {
   if (isPlain(value)) return bytesOfValue(value)
-  return value instanceof ValueAnswer ? value.value : encoder.encode(jsonOf(value))
+  return value instanceof ValueResult ? value.value : encoder.encode(jsonOf(value))
 }
 
 function jsonOf(value: Value): string {

@@ -6,7 +6,19 @@
 import { assert } from './assert.ts'
 import { copyBytes, copyWords } from './bytes.ts'
 import { plantedBug } from './planted-bug.ts'
-import { type RingRegion, FrameKind, firstPrefixBytes, frameBytesMaxOf, frameHeaderBytes, HeaderWord, headerOf, kindShift, pad8, ringHeaderBytes, stampMask } from './ring-buffer.ts'
+import {
+  FrameKind,
+  firstPrefixBytes,
+  frameBytesMaxOf,
+  frameHeaderBytes,
+  HeaderWord,
+  headerOf,
+  kindShift,
+  pad8,
+  type RingRegion,
+  ringHeaderBytes,
+  stampMask,
+} from './ring-buffer.ts'
 import { RingOutbox } from './ring-outbox.ts'
 
 export type RingProducerOptions = {

@@ -6,7 +6,7 @@
 import { open } from 'node:fs/promises'
 import type { Readable } from 'node:stream'
 import { SunwiseError } from '../base/errors.ts'
-import type { ClientReceipt, ClientValue } from '../client/http-answer.ts'
+import type { ClientReceipt, ClientValue } from '../client/http-response.ts'
 import { keyMember, textOfBytes, valueMember } from '../client/key-bytes.ts'
 import { type Durability, Limits } from '../config.ts'
 import type { QuorumLevel } from '../replication/requests.ts'

@@ -125,7 +125,7 @@ async function checkRunning(directory: string): Promise<Verdict> {
   const check = 'tables'
   const { ControlClient } = await import('../host/directory/control-socket.ts')
   const client = await ControlClient.connect(directory)
-  if (client === undefined) return { check, state: 'ok', detail: 'not known: the server does not answer yet' }
+  if (client === undefined) return { check, state: 'ok', detail: 'not known: the server does not respond yet' }
   try {
     const damage = await client.damage()
     if (damage.length === 0)

@@ -16,7 +16,7 @@
 
 import { durationExpected, parseDurationMs } from '../base/duration.ts'
 import { suggestionFor } from '../base/suggestion.ts'
-import type { ClientEntry } from '../client/http-answer.ts'
+import type { ClientEntry } from '../client/http-response.ts'
 import { keyMember, textOfBytes, valueMember } from '../client/key-bytes.ts'
 import { Limits } from '../config.ts'
 

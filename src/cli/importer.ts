@@ -104,7 +104,7 @@ export class Importer {
   }
 
   /**
-   * Sends the last batch and waits for all answers. @throws SunwiseError if the server failed as a
+   * Sends the last batch and waits for all responses. @throws SunwiseError if the server failed as a
    * whole
    */
   async finish(): Promise<void> {

@@ -193,7 +193,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
   ).option('--nodes <count>', `number of nodes, 1 to ${devNodesMax} (default: 1)`)
   addKey64(add('get <key>', 'print a value', clientSettings, {}, ofData('getCommand')))
     .option('--all', 'print all values of the key, as JSON')
-    .option('--r <level>', 'replicas that must answer: one, quorum, all or a number')
+    .option('--r <level>', 'replicas that must respond: one, quorum, all or a number')
   const addLevels = (command: Command): Command =>
     command
       .option('--w <level>', 'replicas that must confirm: one, quorum, all or a number')
@@ -289,7 +289,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
   )
     .alias('put')
     .option('--n <count>', 'number of replicas of each key. It cannot be changed later')
-    .option('--r <level>', 'replicas that must answer a read: one, quorum, all or a number')
+    .option('--r <level>', 'replicas that must respond to a read: one, quorum, all or a number')
     .option('--w <level>', 'replicas that must confirm a write')
     .option('--sloppy', 'other nodes may accept writes for replicas that are down')
     .option('--no-sloppy', 'only replicas may accept writes')

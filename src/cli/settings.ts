@@ -361,7 +361,7 @@ export const SettingTable: { readonly [Name in SettingName]: Setting<SettingValu
     flag: '--endpoint',
     argument: '<url,...>',
     env: 'SUNWISE_ENDPOINT',
-    help: 'comma-separated URLs of servers of one cluster. The first that answers is used',
+    help: 'comma-separated URLs of servers of one cluster. The first that responds is used',
     expected: 'comma-separated URLs such as http://127.0.0.1:7070',
     fallback: 'http://127.0.0.1:7070',
     parse: parseEndpoints,

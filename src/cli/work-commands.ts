@@ -7,10 +7,10 @@ import { formatCount, formatDuration } from './quantity.ts'
 import { note } from './terminal.ts'
 import { textTable } from './text-table.ts'
 
-/** Lists the nodes that did not answer. Their work is missing in the document. */
+/** Lists the nodes that did not respond. Their work is missing in the document. */
 function silentText(document: Row): string {
   const silent = document['silent']
-  return Array.isArray(silent) && silent.length > 0 ? `these nodes did not answer: ${silent.join(', ')}\n` : ''
+  return Array.isArray(silent) && silent.length > 0 ? `these nodes did not respond: ${silent.join(', ')}\n` : ''
 }
 
 /** Formats a task and its progress, with one more line for each node that it waits for. */
@@ -96,9 +96,9 @@ export async function repairCommand(context: CommandContext): Promise<void> {
         const { pairs, done, blocked } = runOf()
         const nowMs = performance.now()
         if (silentText(document) === '') heardAllMs = nowMs
-        // The totals do not include nodes that did not answer yet.
-        const haveAllAnswered = heardAllMs === nowMs || blocked > 0 || nowMs - heardAllMs > silentMsMax
-        if (done + blocked >= pairs && haveAllAnswered) break
+        // The totals do not include nodes that did not respond yet.
+        const haveAllResponded = heardAllMs === nowMs || blocked > 0 || nowMs - heardAllMs > silentMsMax
+        if (done + blocked >= pairs && haveAllResponded) break
         if (done > progressed.done) progressed = { done, atMs: nowMs }
         // A node that refuses data keeps its pairs from ever becoming equal.
         if (problemsText(document) !== '' && nowMs - progressed.atMs > silentMsMax) break
@@ -119,7 +119,7 @@ export async function repairCommand(context: CommandContext): Promise<void> {
   note(terminal, silent)
   const what =
     blocked === 0 ? 'Some replicas may not have been compared' : `${blocked} pairs of replicas were not compared`
-  throw new SunwiseError('NOT_READY', `${what}: not all nodes answer`)
+  throw new SunwiseError('NOT_READY', `${what}: not all nodes respond`)
 }
 
 function repairText(document: Row): string {

@@ -25,14 +25,14 @@ export class Circuit {
     return this.#failures >= failuresMax
   }
 
-  /** Call this when the endpoint answered a request or a probe. */
+  /** Call this when the endpoint responded to a request or a probe. */
   succeeded(): void {
     this.#failures = 0
     this.#probesFailed = 0
   }
 
   /**
-   * Call this when the endpoint did not answer a request, or said that it is not ready. Failures
+   * Call this when the endpoint did not respond to a request, or said that it is not ready. Failures
    * while the circuit is open are ignored, since concurrent requests fail together.
    */
   failed(nowMs: number): void {

@@ -15,7 +15,6 @@
  * The client does not cache, merges siblings only in `update`, and contacts only its endpoints.
  */
 import '../host/require-node.ts'
-import { entryOf, KeyAnswer, ListedAnswer, WrittenAnswer } from '../api/answers.ts'
 import {
   checkOperation,
   isTimeout,
@@ -28,6 +27,7 @@ import {
   optionsOfUpdate,
   propertiesOfBucket,
 } from '../api/option-checks.ts'
+import { entryOf, KeyResult, ListedResult, WrittenResult } from '../api/results.ts'
 import { SessionCarrier } from '../api/session-carrier.ts'
 import type {
   BatchOperation,
@@ -270,7 +270,7 @@ class ClientBucket implements Bucket {
       const written = isPlain(options)
         ? await this.#batcher.add({ op: 'put', key: own, value: bytes, context, ttlMs, contentType })
         : await this.#http.put(own, bytes, { ...withTags(options), isRepeatable: isRepeatable(options) })
-      return new WrittenAnswer(written)
+      return new WrittenResult(written)
     })
   }
 
@@ -282,7 +282,7 @@ class ClientBucket implements Bucket {
       const written = isPlain(options)
         ? await this.#batcher.add({ op: 'delete', key: own, context })
         : await this.#http.delete(own, { ...withTags(options), isRepeatable: isRepeatable(options) })
-      return new WrittenAnswer(written)
+      return new WrittenResult(written)
     })
   }
 
@@ -294,9 +294,9 @@ class ClientBucket implements Bucket {
         name: this.name,
         find: (own: Key, call: GetOptions) => http.get(bytesOfKey(own), call),
         put: async (own: Key, value: Uint8Array, wanted: UpdatePutOptions) =>
-          new WrittenAnswer(await http.put(bytesOfKey(own), value, withTags(wanted))),
+          new WrittenResult(await http.put(bytesOfKey(own), value, withTags(wanted))),
         delete: async (own: Key, wanted: DeleteOptions) =>
-          new WrittenAnswer(await http.delete(bytesOfKey(own), withTags(wanted))),
+          new WrittenResult(await http.delete(bytesOfKey(own), withTags(wanted))),
       }
       return await this.#connection.updates.run(bucket, key, merge, options, this.#connection.timeoutMs)
     })
@@ -316,7 +316,7 @@ class ClientBucket implements Bucket {
       return results.map(({ entry, error }, index): BatchResult => {
         if (error !== undefined) return { error }
         const { op, key } = rows[index]!
-        return op === 'get' ? { entry: entryOf(key, entry) } : { written: new WrittenAnswer(entry) }
+        return op === 'get' ? { entry: entryOf(key, entry) } : { written: new WrittenResult(entry) }
       })
     })
   }
@@ -329,7 +329,7 @@ class ClientBucket implements Bucket {
     const { prefix, values = true, ...others } = options
     const own = prefix === undefined ? {} : { prefix: ownBytesOfKey(prefix) }
     for await (const { key, entry } of this.#http.list({ ...others, ...own, values })) {
-      yield entry === undefined ? new KeyAnswer(key) : new ListedAnswer(key, entry)
+      yield entry === undefined ? new KeyResult(key) : new ListedResult(key, entry)
     }
   }
 }

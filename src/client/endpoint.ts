@@ -9,7 +9,7 @@ import { IntMap } from '../base/int-map.ts'
 import { keyJsonBytesMax } from '../config.ts'
 import { LatencyEstimate } from '../replication/coordinator/latency-estimate.ts'
 import { Circuit } from './circuit.ts'
-import type { HttpResponse } from './http-answer.ts'
+import type { HttpResponse } from './http-response.ts'
 
 /** Largest response that is read into memory. A larger one fails with RESPONSE_LIMIT. */
 const RESPONSE_BYTES_MAX = keyJsonBytesMax
@@ -49,16 +49,16 @@ export type Call = {
 export type LatencyClass = 'get' | 'batch'
 
 /**
- * Time limits of one attempt, in milliseconds: for the answer, and for the connection if another
+ * Time limits of one attempt, in milliseconds: for the response, and for the connection if another
  * server can be tried instead.
  */
-export type AttemptLimits = { readonly answerMs: number; readonly connectMs: number | undefined }
+export type AttemptLimits = { readonly responseTimeoutMs: number; readonly connectMs: number | undefined }
 
 /** A request in progress. */
 export type Attempt = {
   /** @throws SunwiseError */
   readonly response: Promise<HttpResponse>
-  /** Cancels the attempt. Its answer is no longer needed. */
+  /** Cancels the attempt. Its response is no longer needed. */
   cancel(): void
 }
 
@@ -75,7 +75,7 @@ export class Endpoint {
   /** Id of the node at this endpoint, once it is known. */
   nodeId: string | undefined = undefined
   /**
-   * Whether the server keeps connections open. If so, an answer that closes one means that the
+   * Whether the server keeps connections open. If so, a response that closes one means that the
    * server is stopping.
    */
   keepsConnections = false
@@ -113,7 +113,7 @@ export class Endpoint {
   }
 
   /** Sends `call` once. */
-  attempt(call: Call, { answerMs, connectMs }: AttemptLimits): Attempt {
+  attempt(call: Call, { responseTimeoutMs, connectMs }: AttemptLimits): Attempt {
     const { signal } = call.options
     const { promise, resolve, reject } = Promise.withResolvers<HttpResponse>()
     const where = this.origin
@@ -149,16 +149,16 @@ export class Endpoint {
       const reason = error.code ?? error.message
       if (!isConnected) fail('NOT_READY', `No connection to ${where}: ${reason}. Is the server running?`, error)
       else if (reason.startsWith('HPE_')) fail('INTERNAL', `The server at ${where} does not speak HTTP`, error)
-      else fail('NOT_READY', `The connection to ${where} ended before the answer: ${reason}`, error)
+      else fail('NOT_READY', `The connection to ${where} ended before the response: ${reason}`, error)
     }
     const timer = setTimeout(
-      () => fail('TIMEOUT', `No answer from ${where} within ${Math.round(answerMs)} ms`),
-      Math.max(0, answerMs),
+      () => fail('TIMEOUT', `No response from ${where} within ${Math.round(responseTimeoutMs)} ms`),
+      Math.max(0, responseTimeoutMs),
     )
     // The attempt may fail before the caller awaits the response. An unhandled rejection would end the
     // process.
     promise.catch(ignore)
-    const attempt: Attempt = { response: promise, cancel: () => fail('ABORTED', 'Another server answered first') }
+    const attempt: Attempt = { response: promise, cancel: () => fail('ABORTED', 'Another server responded first') }
     if (signal?.aborted) abort()
     else if (this.#isClosed) fail('CLOSED', 'The client is closed')
     if (isSettled) return attempt
@@ -201,7 +201,8 @@ export class Endpoint {
       let bytes = 0
       incoming.on('data', (chunk: Buffer) => {
         bytes += chunk.length
-        if (bytes > RESPONSE_BYTES_MAX) fail('RESPONSE_LIMIT', `The answer is larger than ${RESPONSE_BYTES_MAX} bytes`)
+        if (bytes > RESPONSE_BYTES_MAX)
+          fail('RESPONSE_LIMIT', `The response is larger than ${RESPONSE_BYTES_MAX} bytes`)
         else chunks.push(chunk)
       })
       incoming.on('error', onError)

@@ -4,7 +4,7 @@
  *
  * - Every promise settles by its deadline, which covers all attempts, or when its signal aborts.
  * - A request is retried only if it is a read or certainly changed nothing: there was no
- *   connection, or the server answered `outcome: none` and retryable. A write whose answer was lost
+ *   connection, or the server returned `outcome: none` and retryable. A write whose response was lost
  *   fails with outcome `unknown`, unless the caller says that its precondition makes it repeatable.
  * - Failures are SunwiseErrors, with the code and outcome of the server's problem document if there
  *   is one.
@@ -40,7 +40,7 @@ import {
   receiptOf,
   stringIn,
   valuesIn,
-} from './http-answer.ts'
+} from './http-response.ts'
 import { type Call, type CallOptions, HttpSender } from './http-sender.ts'
 import { bytesOfKey, keyMember, keySegment, valueMember } from './key-bytes.ts'
 
@@ -95,7 +95,7 @@ export type WriteCallOptions = CallOptions & {
   readonly r?: QuorumLevel
   readonly w?: QuorumLevel
   readonly durability?: Durability
-  /** The context of an earlier answer. Opaque. */
+  /** The context of an earlier response. Opaque. */
   readonly context?: string | undefined
   /** Etags without quotes, or `*`. */
   readonly ifMatch?: readonly string[] | '*'
@@ -140,7 +140,7 @@ export type ClientBatchResult =
   | { readonly status: number; readonly error: SunwiseError; readonly entry?: undefined }
 
 export type ListCallOptions = CallOptions & {
-  /** Replicas per partition that must answer. */
+  /** Replicas per partition that must respond. */
   readonly r?: QuorumLevel
   readonly prefix?: string | Uint8Array
   readonly values?: boolean

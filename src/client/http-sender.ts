@@ -1,9 +1,9 @@
 /**
- * Sends each request to one of several servers that can answer it.
+ * Sends each request to one of several servers that can respond to it.
  *
  * - Every promise settles by its deadline, which covers all attempts, or when its signal aborts.
  * - A request is retried only if it is a read, if it certainly changed nothing (there was no
- *   connection, or the server answered `outcome: none` and retryable), or if its precondition
+ *   connection, or the server returned `outcome: none` and retryable), or if its precondition
  *   prevents a second application.
  * - The number of waiting requests and the size of their bodies are bounded. Beyond that, requests
  *   fail with `OVERLOADED` and outcome none.
@@ -13,7 +13,7 @@
  * once. After any other refusal, the retry waits for a random time.
  *
  * A read that takes longer than the server's 95th percentile for its kind of request is also sent
- * to a second server, and the first answer wins (Dean and Barroso, "The tail at scale", 2013). At
+ * to a second server, and the first response wins (Dean and Barroso, "The tail at scale", 2013). At
  * most one read in ten is hedged in this way.
  */
 import { checkTimeout } from '../api/option-checks.ts'
@@ -23,7 +23,7 @@ import { plantedBug } from '../base/planted-bug.ts'
 import { roundMs } from '../base/round-ms.ts'
 import { Limits } from '../config.ts'
 import { type Call, type CallOptions, Endpoint, type LatencyClass } from './endpoint.ts'
-import { headerOf, numberIn, parseJson, errorOfResponse, type HttpResponse } from './http-answer.ts'
+import { errorOfResponse, type HttpResponse, headerOf, numberIn, parseJson } from './http-response.ts'
 import { identityIn, type Ring, replicasOf, ringIn } from './ring-routes.ts'
 
 export type { Call, CallOptions }
@@ -59,7 +59,7 @@ type Result = { readonly endpoint: Endpoint } & (
   | { readonly error: SunwiseError; readonly response?: undefined }
 )
 
-/** Whether another server may be able to answer now. */
+/** Whether another server may be able to respond now. */
 const isAway = (error: SunwiseError): boolean =>
   error.code === 'NOT_READY' ||
   error.code === 'SHARD_UNAVAILABLE' ||
@@ -105,7 +105,7 @@ export class HttpSender {
     return this.#endpoints.indexOf(this.#inOrder(key)[0]!)
   }
 
-  /** Refreshes the ring soon if an answer has a different epoch. */
+  /** Refreshes the ring soon if a response has a different epoch. */
   noteEpoch(epoch: number): void {
     if (this.#ring !== undefined && this.#ring.epoch !== epoch) this.#refreshRingSoon()
   }
@@ -185,7 +185,7 @@ export class HttpSender {
     const second = order.find((other) => other !== endpoint && !other.circuit.isOpen)
     const hasOthers = order.length > 1
     // A silent server must leave enough time to try another one.
-    const answerMs = hasOthers && call.isRead ? remainingMs / 2 : remainingMs
+    const responseTimeoutMs = hasOthers && call.isRead ? remainingMs / 2 : remainingMs
     const connectMs = hasOthers ? Math.min(CONNECT_MS_MAX, remainingMs / 2) : undefined
     if (call.isRead) this.#hedgesLeft = Math.min(HEDGES.max, this.#hedgesLeft + HEDGES.perRead)
     return new Promise((resolve) => {
@@ -200,14 +200,14 @@ export class HttpSender {
       }
       const send = (to: Endpoint): void => {
         const startedAt = performance.now()
-        const attempt = to.attempt(call, { answerMs, connectMs })
+        const attempt = to.attempt(call, { responseTimeoutMs, connectMs })
         underWay.add(attempt.cancel)
         const done = (result: Result): void => {
           underWay.delete(attempt.cancel)
           if (isSettled) return
           this.#learn(to, result, latencyClass, performance.now() - startedAt)
           const isGood = result.response !== undefined && result.response.status < 500
-          // The first server was slower, and its answer will be ignored. Count a failure, so that a
+          // The first server was slower, and its response will be ignored. Count a failure, so that a
           // server that stays slow is used last.
           if (isGood && to !== endpoint && underWay.size > 0) endpoint.circuit.failed(performance.now())
           if (isGood || underWay.size === 0) settle(result)
@@ -285,7 +285,7 @@ export class HttpSender {
 
   async #probe(endpoint: Endpoint): Promise<void> {
     const response = await this.#ask(endpoint, '/readyz')
-    // A proxy may not have this route, so any answer below 500 counts as healthy.
+    // A proxy may not have this route, so any response below 500 counts as healthy.
     if (response !== undefined && response.status < 500) {
       endpoint.keepsConnections = headerOf(response, 'connection') !== 'close'
       endpoint.circuit.succeeded()
@@ -313,7 +313,7 @@ export class HttpSender {
   async #ask(endpoint: Endpoint, path: string): Promise<HttpResponse | undefined> {
     const call: Call = { method: 'GET', path, isRead: true, accepted: [], options: {} }
     try {
-      return await endpoint.attempt(call, { answerMs: ASIDE_MS, connectMs: CONNECT_MS_MAX }).response
+      return await endpoint.attempt(call, { responseTimeoutMs: ASIDE_MS, connectMs: CONNECT_MS_MAX }).response
     } catch {
       return undefined
     }

@@ -8,7 +8,7 @@
  */
 import { slotOfKey } from '../cluster/slots.ts'
 import { Limits } from '../config.ts'
-import { isObject, stringIn } from './http-answer.ts'
+import { isObject, stringIn } from './http-response.ts'
 
 /** Node ids of each partition's replicas, the preferred one first. */
 export type Ring = { readonly epoch: number; readonly partitions: readonly (readonly string[])[] }
@@ -16,7 +16,7 @@ export type Ring = { readonly epoch: number; readonly partitions: readonly (read
 /** The node at an endpoint, and its current epoch. */
 export type Identity = { readonly nodeId: string; readonly epoch: number }
 
-/** Parses an answer of `/v1/cluster`. Returns undefined if it is invalid. */
+/** Parses a response of `/v1/cluster`. Returns undefined if it is invalid. */
 export function identityIn(document: unknown): Identity | undefined {
   if (!isObject(document)) return undefined
   const nodeId = stringIn(document, 'nodeId')
@@ -24,7 +24,7 @@ export function identityIn(document: unknown): Identity | undefined {
   return nodeId === undefined || typeof epoch !== 'number' ? undefined : { nodeId, epoch }
 }
 
-/** Parses an answer of `/v1/ring`. Returns undefined if any part of it is invalid. */
+/** Parses a response of `/v1/ring`. Returns undefined if any part of it is invalid. */
 export function ringIn(document: unknown): Ring | undefined {
   if (!isObject(document)) return undefined
   const { epoch, partitions: rows } = document

@@ -10,8 +10,8 @@
 import type { SunwiseError } from '../base/errors.ts'
 import { plantedBug } from '../base/planted-bug.ts'
 import { Limits } from '../config.ts'
-import type { ClientEntry } from './http-answer.ts'
 import type { ClientBatchOperation, HttpClient } from './http-client.ts'
+import type { ClientEntry } from './http-response.ts'
 import { bytesOfKey } from './key-bytes.ts'
 
 /** Maximum size of the keys and values in a batch. In JSON, keys can be six times as large. */

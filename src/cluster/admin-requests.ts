@@ -53,8 +53,8 @@ export type ClusterRequest =
   | { readonly op: 'question'; readonly question: ClusterQuestion }
   | { readonly op: 'change'; readonly change: ClusterChange }
 
-/** The answer is a JSON document. */
-type Done = (error: SunwiseError | undefined, answer: unknown) => void
+/** The response is a JSON document. */
+type Done = (error: SunwiseError | undefined, response: unknown) => void
 
 export type ClusterRequests = {
   question(question: ClusterQuestion, done: Done): void

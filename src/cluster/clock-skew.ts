@@ -28,13 +28,13 @@ import type { Clock, Random } from '../env.ts'
 export const clockOffsetMsMax = Limits.clockOffsetMsMax
 const askIntervalMs = 1000
 /**
- * How long an offset counts while other peers answer. In this time clocks drift apart by a tenth of
+ * How long an offset counts while other peers respond. In this time clocks drift apart by a tenth of
  * a second at worst.
  */
 const rememberMs = 120_000
 /** Maximum number of offsets kept. A median of this many is as good as one of all. */
 const peersMax = 64
-/** A slower answer is ignored: its offset is too uncertain. */
+/** A slower response is ignored: its offset is too uncertain. */
 const roundTripMsMax = 2000
 
 /** `askedMs` is the time of the asking node, which the peer copies. `epochMs` is the peer's time. */
@@ -70,7 +70,7 @@ export class ClockSkewMonitor {
   readonly #options: ClockSkewMonitorOptions
   /** By peer, the least recent first. */
   readonly #heard = new Map<string, { readonly offsetMs: number; readonly atMs: number }>()
-  /** Time of the latest answer. */
+  /** Time of the latest response. */
   #heardMs = 0
   #asked: Asked | undefined
   #nextAskMs = 0
@@ -95,7 +95,7 @@ export class ClockSkewMonitor {
 
   /**
    * Milliseconds to add to this node's time to decide what has expired. 0 if the clock can be
-   * trusted. NaN until a first peer has answered: nothing should be removed before that. If all
+   * trusted. NaN until a first peer has responded: nothing should be removed before that. If all
    * peers fall silent, the last value stays.
    */
   get correctionMs(): number {

@@ -1,5 +1,5 @@
 /**
- * Manages the buckets on the node thread. A change is answered once the catalog has it and all
+ * Manages the buckets on the node thread. A change gets a response once the catalog has it and all
  * threads use it. A single node decides changes itself. A cluster decides them in its topology.
  */
 import { SunwiseError } from '../base/errors.ts'

@@ -246,7 +246,7 @@ export function renderProcessMetrics(): string {
   const { user, system } = process.cpuUsage()
   return (
     `# HELP process_resident_memory_bytes Resident memory\n# TYPE process_resident_memory_bytes gauge\nprocess_resident_memory_bytes ${rss}\n` +
-    `# HELP nodejs_heap_used_bytes Heap of the thread that answers\n# TYPE nodejs_heap_used_bytes gauge\nnodejs_heap_used_bytes ${heapUsed}\n` +
+    `# HELP nodejs_heap_used_bytes Heap of the thread that responds\n# TYPE nodejs_heap_used_bytes gauge\nnodejs_heap_used_bytes ${heapUsed}\n` +
     `# HELP process_cpu_seconds_total Processor time of all threads\n# TYPE process_cpu_seconds_total counter\nprocess_cpu_seconds_total ${(user + system) / 1e6}\n` +
     `# HELP process_uptime_seconds Time since the start\n# TYPE process_uptime_seconds gauge\nprocess_uptime_seconds ${process.uptime().toFixed(1)}\n`
   )

@@ -120,7 +120,7 @@ export class NodeHost {
   readonly #workers = new ShardWorkers({
     createMemory: (shard) => this.#createMemory(shard),
     startThread: (shard, links) => this.#startThread(shard, links),
-    receive: (shard, message, answer) => this.#receive(shard, message, answer),
+    receive: (shard, message, respond) => this.#receive(shard, message, respond),
     changed: () => this.#bucketBroadcast.settle(),
     beforeRestart: (cause) => this.#beforeRestart(cause),
     log: (line) => this.#options.log(line),
@@ -372,7 +372,7 @@ export class NodeHost {
     return this.#member!.status
   }
 
-  /** Where the member publishes which reads the workers may answer themselves. */
+  /** Where the member publishes which reads the workers may respond themselves. */
   get sharedRouting(): SharedRouting {
     return new SharedRouting(this.#member!.replicas)
   }
@@ -547,13 +547,13 @@ export class NodeHost {
     return { rows: rows.rows, stats: [...stats.values()], ...others }
   }
 
-  #receive(shard: ShardWorker, message: FromThread, answer: (message: ToThread) => void): void {
+  #receive(shard: ShardWorker, message: FromThread, respond: (message: ToThread) => void): void {
     switch (message.type) {
       case 'job':
-        this.#runJob(message, answer)
+        this.#runJob(message, respond)
         return
       case 'tableCommit':
-        this.#commitTables(shard.shard, message, answer)
+        this.#commitTables(shard.shard, message, respond)
         return
       case 'problem':
         this.#options.log(`Shard ${shard.shard}: ${message.error.message}`)
@@ -569,16 +569,16 @@ export class NodeHost {
         void this.#actor.replace(message).catch((error: unknown) => this.#fatal(error))
         return
       case 'admin':
-        void this.#carryOut(message.id, message.request).then(answer)
+        void this.#carryOut(message.id, message.request).then(respond)
         return
       default:
     }
   }
 
-  #runJob({ id, kind, input }: FromThread & { type: 'job' }, answer: (message: ToThread) => void): void {
+  #runJob({ id, kind, input }: FromThread & { type: 'job' }, respond: (message: ToThread) => void): void {
     this.#jobs.run(kind, input, (error, output) => {
       this.#diskMonitor.jobEnded(error)
-      answer({ type: 'jobDone', id, error: error && errorMessageOf(error), output })
+      respond({ type: 'jobDone', id, error: error && errorMessageOf(error), output })
     })
   }
 
@@ -589,7 +589,7 @@ export class NodeHost {
   #commitTables(
     shard: number,
     { id, edits, unnamed }: FromThread & { type: 'tableCommit' },
-    answer: (message: ToThread) => void,
+    respond: (message: ToThread) => void,
   ): void {
     const commit = (): Promise<void> =>
       new Promise((resolve) => {
@@ -599,7 +599,7 @@ export class NodeHost {
           // safely assume either outcome.
           if (error?.code === 'DISK_FAILED') return this.#fatal(error)
           if (error?.code === 'DISK_FULL') this.#diskMonitor.noteDiskFull()
-          answer({ type: 'tableCommitted', id, error: error && errorMessageOf(error), orphans })
+          respond({ type: 'tableCommitted', id, error: error && errorMessageOf(error), orphans })
         })
       })
     this.#tablesCommitted = this.#tablesCommitted.then(commit).catch((error: unknown) => this.#fatal(error))

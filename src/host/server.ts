@@ -34,7 +34,7 @@ export type ServerOptions = {
   readonly insecure: boolean
   /** Names that clients may send as Host, besides localhost and the server's address. */
   readonly allowedHosts?: readonly string[] | undefined
-  /** Time for the warm-up (http/warm-up.ts), during which `/readyz` answers 503. Default: 0. */
+  /** Time for the warm-up (http/warm-up.ts), during which `/readyz` returns 503. Default: 0. */
   readonly warmUpMs?: number | undefined
   /** Makes the node a cluster member. If left out, the node serves alone. */
   readonly cluster?: ClusterOptions | undefined

@@ -4,6 +4,8 @@
  * flushes the shard and publishes the responses.
  */
 
+import { once } from 'node:events'
+import { parentPort, workerData } from 'node:worker_threads'
 import { assert } from '../base/assert.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { partitionOfSlot } from '../cluster/slots.ts'
@@ -20,12 +22,18 @@ import { GroupCommit } from './os/group-commit.ts'
 import { nativeCrc32, zstd } from './os/native-codecs.ts'
 import { HostRandom } from './os/random.ts'
 import { runDelayFile } from './os/run-delay.ts'
-import type { ErrorMessage, FromThread, HttpInit, ThreadInit, ToThread, WorkerData, WorkerStart } from './threads/messages.ts'
+import type {
+  ErrorMessage,
+  FromThread,
+  HttpInit,
+  ThreadInit,
+  ToThread,
+  WorkerData,
+  WorkerStart,
+} from './threads/messages.ts'
 import { RemoteJobs } from './threads/remote-jobs.ts'
 import { iterationMsMax, ThreadLoop } from './threads/thread-loop.ts'
 import { ThreadRuntime } from './threads/thread-runtime.ts'
-import { once } from 'node:events'
-import { parentPort, workerData } from 'node:worker_threads'
 
 const tickMs = 20
 /** An idle thread ticks less often, because waking up costs more than the background work. */

@@ -131,5 +131,5 @@ function clockWarnings(offsetMs: number): string[] {
 
 /** Only a warning: the node still serves some keys, and other nodes may be no better off. */
 function quorumWarnings(missing: number): string[] {
-  return missing === 0 ? [] : ['too few of the other nodes answer: some keys cannot be read or written']
+  return missing === 0 ? [] : ['too few of the other nodes respond: some keys cannot be read or written']
 }

@@ -99,7 +99,7 @@ export function quorumNotMet(
     const extra = { needed, acks, replicas, refusals }
     return new SunwiseError('QUORUM_NOT_MET', refusalsText(needed, replicas, refusals), { outcome, extra })
   }
-  const message = `Cannot reach ${needed} of the key's ${replicas} replicas: ${acks} ${acks === 1 ? 'answers' : 'answer'}`
+  const message = `Cannot reach ${needed} of the key's ${replicas} replicas: ${acks} ${acks === 1 ? 'responses' : 'response'}`
   return new SunwiseError('QUORUM_NOT_MET', message, { outcome, extra: { needed, acks, replicas } })
 }
 
@@ -134,7 +134,7 @@ export function isTransient(failure: { readonly code: SunwiseError['code'] } | u
 }
 
 /**
- * Like `isTransient`, for reads. A replica that lost data can answer again once it is repaired.
+ * Like `isTransient`, for reads. A replica that lost data can respond again once it is repaired.
  * Writes try the next replica instead.
  */
 export function isTransientForRead(failure: { readonly code: SunwiseError['code'] } | undefined): boolean {

@@ -4,9 +4,9 @@
  * coordinator, which serves all callers on that thread.
  *
  * Ownership: `key`, `value` and `context` belong to the coordinator only until the method returns
- * (it copies them into the shard's queue). Answers are new objects and belong to the receiver.
- * `done` is called exactly once, possibly before the method returns, with either an error or an
- * answer.
+ * (it copies them into the shard's queue). Responses are new objects and belong to the receiver.
+ * `done` is called exactly once, possibly before the method returns, with either an error or a
+ * response.
  */
 import type { SunwiseError } from '../base/errors.ts'
 import type { BucketId } from '../base/ids.ts'
@@ -24,7 +24,7 @@ export type QuorumLevel = 'one' | 'quorum' | 'all' | number
 export type ETag = string
 
 /**
- * Tokens of a client session. The answer reflects at least the writes that they name, and carries
+ * Tokens of a client session. The response reflects at least the writes that they name, and carries
  * one token that replaces them. There are several tokens if requests of the session ran at the same
  * time. An empty list begins a session. BAD_SESSION if a token is unreadable.
  */
@@ -50,7 +50,7 @@ export type BatchOptions = {
 }
 
 export type WriteOptions = {
-  /** Replicas that must answer if the write has to read first (prior-reads.ts). */
+  /** Replicas that must respond if the write has to read first (prior-reads.ts). */
   readonly r?: QuorumLevel | undefined
   readonly w?: QuorumLevel | undefined
   /**
@@ -60,7 +60,7 @@ export type WriteOptions = {
   readonly sloppy?: boolean | undefined
   readonly timeoutMs?: number | undefined
   /**
-   * Opaque bytes from an earlier answer. The write replaces exactly what that answer showed.
+   * Opaque bytes from an earlier response. The write replaces exactly what that response showed.
    * BAD_CONTEXT if they are unreadable.
    */
   readonly context?: Uint8Array | undefined
@@ -87,18 +87,18 @@ export type WriteOptions = {
   readonly session?: SessionTokens | undefined
 }
 
-/** One node's part in an answer. */
+/** One node's part in a response. */
 export type ReceiptNode = {
   readonly node: string
   /** The node keeps the value for a replica that was unreachable. */
   readonly isFallback: boolean
-  /** The node's data was on stable storage when it answered. */
+  /** The node's data was on stable storage when it responded. */
   readonly isDurable: boolean
 }
 
 /** The consistency that a request actually achieved. */
 export type Receipt = {
-  /** Number of the key's replicas that answered in time. */
+  /** Number of the key's replicas that responded in time. */
   readonly acks: number
   readonly replicas: number
   /** At least one fallback was counted. */
@@ -107,7 +107,7 @@ export type Receipt = {
   readonly durable: boolean
   /** Epoch of the topology that the request used. */
   readonly epoch: number
-  /** The nodes that answered. Undefined outside of a cluster. */
+  /** The nodes that responded. Undefined outside of a cluster. */
   readonly nodes?: readonly ReceiptNode[] | undefined
   /** Number of live values of the key. Undefined for a page of a list. */
   readonly siblings?: number | undefined
@@ -122,7 +122,7 @@ export type StoredValue = {
   readonly expiresAtMs: number | undefined
 }
 
-export type ReadAnswer = {
+export type ReadResponse = {
   /**
    * Live values: none (absent or deleted), one, or siblings with the deterministic winner first.
    */
@@ -133,13 +133,13 @@ export type ReadAnswer = {
   readonly context: Uint8Array | undefined
   readonly receipt: Receipt
   /**
-   * The new token, if the request had a session. In a batch, every answer has the token of the
+   * The new token, if the request had a session. In a batch, every response has the token of the
    * whole batch.
    */
   readonly session?: Uint8Array | undefined
 }
 
-export type WriteAnswer = {
+export type WriteResponse = {
   /** Undefined if a delete found nothing. */
   readonly etag: ETag | undefined
   readonly context: Uint8Array | undefined
@@ -147,7 +147,7 @@ export type WriteAnswer = {
   readonly siblings: number
   readonly expiresAtMs: number | undefined
   readonly receipt: Receipt
-  /** See `ReadAnswer`. */
+  /** See `ReadResponse`. */
   readonly session?: Uint8Array | undefined
 }
 
@@ -163,8 +163,8 @@ export type BatchOperation =
 
 /** One result for each operation, in the order of the request. */
 export type BatchResult =
-  | { readonly op: 'get'; readonly answer: ReadAnswer }
-  | { readonly op: 'put' | 'delete'; readonly answer: WriteAnswer }
+  | { readonly op: 'get'; readonly response: ReadResponse }
+  | { readonly op: 'put' | 'delete'; readonly response: WriteResponse }
   | { readonly op: 'get' | 'put' | 'delete'; readonly error: SunwiseError }
 
 export type ListOptions = {
@@ -185,10 +185,10 @@ export type ListOptions = {
 }
 
 export type ListedKey = {
-  /** Without `answer`, this may be a view of all listed keys of its partition. */
+  /** Without `response`, this may be a view of all listed keys of its partition. */
   readonly key: Uint8Array
   /** Present if `values` was set. Siblings have the winner first. */
-  readonly answer: ReadAnswer | undefined
+  readonly response: ReadResponse | undefined
 }
 
 /** Keys are ordered by partition, then by their bytes. So they are not sorted across the bucket. */
@@ -203,16 +203,16 @@ export type ListPage = {
   readonly receipt?: Receipt | undefined
 }
 
-export type Callback<Answer> = (error: SunwiseError | undefined, answer: Answer | undefined) => void
+export type Callback<Response> = (error: SunwiseError | undefined, response: Response | undefined) => void
 
 /**
  * All requests for data. Keys and values of single-key requests are copied before the call returns,
  * so the caller may reuse their memory.
  */
 export type DataRequests = {
-  get(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadAnswer>): void
-  put(bucket: Bucket, key: Uint8Array, value: Uint8Array, options: WriteOptions, done: Callback<WriteAnswer>): void
-  delete(bucket: Bucket, key: Uint8Array, options: WriteOptions, done: Callback<WriteAnswer>): void
+  get(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadResponse>): void
+  put(bucket: Bucket, key: Uint8Array, value: Uint8Array, options: WriteOptions, done: Callback<WriteResponse>): void
+  delete(bucket: Bucket, key: Uint8Array, options: WriteOptions, done: Callback<WriteResponse>): void
   /**
    * Not atomic. Operations on the same key apply in the order of the request. `done` is called when
    * all have ended. `timeoutMs` is one deadline for all.
@@ -239,11 +239,11 @@ export type DataRequest = { readonly bucketId: number } & (
   | { readonly op: 'list'; readonly options: ListOptions }
 )
 
-/** The answer to each kind of request. */
-export type DataAnswers = {
-  readonly get: ReadAnswer
-  readonly put: WriteAnswer
-  readonly delete: WriteAnswer
+/** The response to each kind of request. */
+export type DataResponses = {
+  readonly get: ReadResponse
+  readonly put: WriteResponse
+  readonly delete: WriteResponse
   readonly batch: readonly BatchResult[]
   readonly list: ListPage
 }
@@ -251,7 +251,7 @@ export type DataAnswers = {
 /** Asks the node thread of a cluster member to coordinate a request. */
 export type Coordinate = <Request extends DataRequest>(
   request: Request,
-  done: Callback<DataAnswers[Request['op']]>,
+  done: Callback<DataResponses[Request['op']]>,
 ) => void
 
 /** All requests for buckets. Names have 1 to 128 bytes of A-Z a-z 0-9 . _ - */

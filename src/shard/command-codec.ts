@@ -9,18 +9,7 @@ import type { FrameTarget } from '../env.ts'
 import { ContentTypes, contentTypeSpelledOut } from '../storage/record.ts'
 import type { ContextEntry } from '../versions/context.ts'
 import type { ActorIndex, Digest, Vector, VectorEntry, Version } from '../versions/version-set.ts'
-import {
-  compareCommandBytes,
-  dotBit,
-  FrameKind,
-  highHalf,
-  joinHalves,
-  ListFlag,
-  listCommandBytes,
-  trackCommandBytes,
-  vectorEntryBytes,
-  writeCommandBytes,
-} from './command.ts'
+import { compareCommandBytes, dotBit, FrameKind, highHalf, joinHalves, ListFlag, listCommandBytes, trackCommandBytes, vectorEntryBytes, writeCommandBytes } from './command.ts'
 
 const emptyBytes = new Uint8Array(0)
 
@@ -240,7 +229,7 @@ export function encodeHintCommand(
 }
 
 /**
- * Encodes a command that lists a shard's hints with their values, starting after a key. The answer
+ * Encodes a command that lists a shard's hints with their values, starting after a key. The response
  * can exceed `bytesMax` slightly.
  */
 export function encodeHintListCommand(
@@ -272,13 +261,13 @@ export type ReplicaListRequest = {
   /** Resumes after this key in the first partition. Undefined: starts at its first key. */
   readonly after: Uint8Array | undefined
   readonly limit: number
-  /** Approximate size of the answer. It has at least one key. */
+  /** Approximate size of the response. It has at least one key. */
   readonly bytesMax: number
   readonly withValues: boolean
   /**
-   * Set if this node's own replica is the only one. The answer then has only keys that are live at
+   * Set if this node's own replica is the only one. The response then has only keys that are live at
    * `nowMs`, and without `withValues` it may leave out their sets. With `wholePartitions` it does
-   * not split partitions between answers.
+   * not split partitions between responses.
    */
   readonly sole?: { readonly nowMs: number; readonly wholePartitions: boolean }
 }

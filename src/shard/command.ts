@@ -15,7 +15,7 @@
  *        | contextCount x { u32 actorLow, u32 actorHigh, u32 counterLow, u32 counterHigh | dotBit }
  *        | ifMatchCount x { u32 low, u32 high } | content type padded | value padded
  *
- * Read command (kind get), for reads that only the shard thread can answer: the same fields up to
+ * Read command (kind get), for reads that only the shard thread can respond: the same fields up to
  * the key, with zeros for those it does not use. Byte 1 is 1 if the read must see all writes before
  * it.
  *
@@ -44,14 +44,14 @@
  *      0 u8 kind   1 u8 CompareVerb   2 u16 partition   4 u32 requestId   8 u32 payloadBytes
  *     12 u32 0   16 payload padded
  *
- * Each verb has a payload and an answer:
+ * Each verb has a payload and a response:
  *
  *     dotSet      -
  *                 -> the partition's dot set (versions/dot-set.ts), empty if it has none
  *     children    u16 x inner nodes of the tree
  *                 -> i32 x 2 x 16 per node: the lanes of its children (versions/hash-tree.ts)
  *     leafKeys    u16 x leaves
- *                 -> u16 number of leaves that fit in the answer, then for each of their keys
+ *                 -> u16 number of leaves that fit in the response, then for each of their keys
  *                    { u16 leaf, u16 keyBytes, u32 bucketId, u32 digestLow, u32 digestHigh, key }
  *     joinDotSet  u32 resync generation when the comparison began | the other replica's dot set
  *                 -> empty; NOT_READY if that generation has changed
@@ -84,7 +84,7 @@
  *     36 vectorCount x { u32 actorLow, u32 actorHigh, u32 counterLow, u32 counterHigh | dotBit }
  *
  * Response to a merge, hint, track, drop or compare command, and to a write with
- * CommandFlag.replicated. The set is empty, the answer of a compare command, or the version set
+ * CommandFlag.replicated. The set is empty, the response of a compare command, or the version set
  * after the write.
  *
  *      0 u8 kind   1 u8 outcome   2 u16 error (0: none)   4 u32 requestId   8 u8 durable
@@ -106,7 +106,7 @@
  *        The sets have values only with ListFlag.withValues. Without that flag and with a `now`,
  *        the set of a key with a single version is left out.
  *
- * The kinds ask and answer never reach a shard. A serving thread and the node thread of a cluster
+ * The kinds ask and response never reach a shard. A serving thread and the node thread of a cluster
  * member exchange them (host/threads/request-link.ts).
  */
 
@@ -126,7 +126,7 @@ export const FrameKind = {
   writeResponse: 129,
   recordsResponse: 130,
   setResponse: 131,
-  answer: 132,
+  response: 132,
 } as const
 
 /**

@@ -1,8 +1,8 @@
 /**
  * Collects the keys in some leaves of a hash tree, with the digests of their dots, during a pass
- * over the partition. It is the answer to the `leafKeys` command (command.ts).
+ * over the partition. It is the response to the `leafKeys` command (command.ts).
  *
- * The answer is bounded. If there are too many keys, the last leaves of the request are left out,
+ * The response is bounded. If there are too many keys, the last leaves of the request are left out,
  * and the other replica must ask for them again.
  */
 import { ByteWriter } from '../base/bytes.ts'
@@ -11,9 +11,9 @@ import type { RecordHasher } from '../storage/partitions/record-hasher.ts'
 import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../storage/record.ts'
 import { compareRecordKey } from '../storage/tables/sstable.ts'
 
-/** Maximum size of the keys in one answer. */
+/** Maximum size of the keys in one response. */
 const keysBytesMax = 1024 * 1024
-/** Bytes per key in the answer, in addition to the key. */
+/** Bytes per key in the response, in addition to the key. */
 const entryBytes = 16
 
 type LeafKey = { readonly bucketId: number; readonly key: Uint8Array; readonly low: number; readonly high: number }
@@ -65,20 +65,20 @@ export class LeafKeys implements RecordCollector {
     for (const { key } of keys) this.#bytes -= entryBytes + key.length
   }
 
-  /** Encodes the answer as command.ts describes. */
+  /** Encodes the response as command.ts describes. */
   encode(): Uint8Array {
-    const answer = new ByteWriter(1024)
-    answer.u16(this.#keys.size)
+    const result = new ByteWriter(1024)
+    result.u16(this.#keys.size)
     for (const [leaf, keys] of this.#keys) {
       for (const { bucketId, key, low, high } of keys) {
-        answer.u16(leaf)
-        answer.u16(key.length)
-        answer.u32(bucketId)
-        answer.u32(low)
-        answer.u32(high)
-        answer.raw(key)
+        result.u16(leaf)
+        result.u16(key.length)
+        result.u32(bucketId)
+        result.u32(low)
+        result.u32(high)
+        result.raw(key)
       }
     }
-    return answer.toBytes()
+    return result.toBytes()
   }
 }

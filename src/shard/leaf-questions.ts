@@ -1,7 +1,7 @@
 /**
- * Answers requests for the keys in hash tree leaves (leaf-keys.ts). Each needs a pass over the
+ * Handles requests for the keys in hash tree leaves (leaf-keys.ts). Each needs a pass over the
  * partition. A pass can take longer than the requester waits. So the latest result is kept and
- * updated with each write, and a repeated request is answered at once.
+ * updated with each write, and a repeated request gets a response at once.
  */
 import type { SunwiseError } from '../base/errors.ts'
 import type { PartitionPass } from '../storage/partitions/partition-pass.ts'
@@ -21,7 +21,7 @@ type Question = {
 export class LeafQuestions {
   readonly #passes: PartitionPasses
   readonly #recordHasher: RecordHasher
-  /** Questions with waiting requesters, and the one that was answered last. */
+  /** Questions with waiting requesters, and the one that got a response last. */
   #questions: readonly Question[] = []
 
   constructor(passes: PartitionPasses, recordHasher: RecordHasher) {

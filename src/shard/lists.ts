@@ -1,5 +1,5 @@
 /**
- * Answers the list commands of a shard. An answer has the next keys of a bucket, ordered by
+ * Handles the list commands of a shard. A response has the next keys of a bucket, ordered by
  * partition and key. If it ends early, it says where to continue (command.ts).
  *
  * Each iteration checks a bounded number of records, and remaining lists wait for the next
@@ -41,12 +41,12 @@ const partitionVisitsMax = 2000
 const partitionsMax = 256
 /** Cost of visiting an empty partition, in records. */
 const visitsPerPartition = 20
-/** Maximum records checked for one answer, over all iterations. */
-const visitsPerAnswerMax = 50_000
+/** Maximum records checked for one response, over all iterations. */
+const visitsPerResponseMax = 50_000
 /** Lists that fetch blocks at the same time. Each may hold a few hundred KiB. */
 const fetchesMax = 16
 const emptyBytes = new Uint8Array(0)
-/** Size of the reused buffer for answers to replicas. It is larger than a page of a transfer. */
+/** Size of the reused buffer for responses to replicas. It is larger than a page of a transfer. */
 const entriesBytesKept = 512 * 1024
 
 /** A decoded list command. */
@@ -62,11 +62,11 @@ type ListCommand = {
   readonly after: Uint8Array | undefined
   readonly nowMs: number
   readonly withValues: boolean
-  /** Returns all keys of a partition if they fit in the answer, even if that exceeds `limit`. */
+  /** Returns all keys of a partition if they fit in the response, even if that exceeds `limit`. */
   readonly wholePartitions: boolean
-  /** The answer has version sets instead of records. */
+  /** The response has version sets instead of records. */
   readonly forReplica: boolean
-  /** The answer will be merged with those of other replicas, so it includes dead keys. */
+  /** The response will be merged with those of other replicas, so it includes dead keys. */
   readonly isMerged: boolean
   /** Blocks fetched for the first partition. */
   readonly fetched: FetchedPage | undefined
@@ -77,13 +77,13 @@ type ListCommand = {
 /** Results of earlier iterations. Only lists with `isMerged` span iterations. */
 type Found = { readonly partitions: number; readonly entries: readonly Uint8Array[]; readonly visits: number }
 
-/** Where an answer, or an iteration's part of it, ends. */
+/** Where a response, or an iteration's part of it, ends. */
 type ListStop = {
   /** Index in `partitions` where the list continues. */
   readonly index: number
   readonly goesOn: number
   readonly stoppedAt: Uint8Array | undefined
-  /** The answer must be sent now, not continued in a later iteration. */
+  /** The response must be sent now, not continued in a later iteration. */
   readonly isFinal: boolean
 }
 
@@ -99,8 +99,8 @@ export class Lists {
   readonly #toFetch: ListCommand[] = []
   /** Number of running fetches. */
   #fetches = 0
-  /** Number of lists that have no answer yet. */
-  #unanswered = 0
+  /** Number of lists that have no response yet. */
+  #pendingCount = 0
   /** Buffer for encoded entries until they are copied into the response. */
   readonly #entries = new ByteWriter()
 
@@ -111,9 +111,9 @@ export class Lists {
     this.#orders = new SortedKeysCache(arena, index, Limits.listOrdersShare * options.budgetBytes)
   }
 
-  /** Number of unanswered lists. */
-  get unanswered(): number {
-    return this.#unanswered
+  /** Number of pending lists. */
+  get pendingCount(): number {
+    return this.#pendingCount
   }
 
   /** Queues a list command for the end of the iteration. */
@@ -127,7 +127,7 @@ export class Lists {
     const partition = u8[start + 2]! | (u8[start + 3]! << 8)
     const count = Math.min(flags & ListFlag.alone ? 1 : partitionsMax, this.#options.endPartition - partition)
     const nowMs = joinHalves(i32[word + 6]!, i32[word + 7]!)
-    this.#unanswered++
+    this.#pendingCount++
     this.#queue.push({
       thread,
       requestId: i32[word + 1]! >>> 0,
@@ -151,8 +151,8 @@ export class Lists {
 
   /** Does one iteration's share of the work. */
   step(): void {
-    if (this.#unanswered === 0) return
-    for (let visits = 0; visits < visitsMax && this.#queue.length > 0; ) visits += this.#answer(this.#queue.shift()!)
+    if (this.#pendingCount === 0) return
+    for (let visits = 0; visits < visitsMax && this.#queue.length > 0; ) visits += this.#serve(this.#queue.shift()!)
     this.#orders.step(this.#options.monotonicMs())
     if (this.#queue.length > 0 || this.#orders.isBuilding) this.#options.resumed()
   }
@@ -163,8 +163,8 @@ export class Lists {
     this.#options.store.budget.listBytes = this.#orders.bytes
   }
 
-  /** Answers a list or makes it wait. Returns the number of records checked. */
-  #answer(wanted: ListCommand): number {
+  /** Handles a list or makes it wait. Returns the number of records checked. */
+  #serve(wanted: ListCommand): number {
     const { store, monotonicMs } = this.#options
     const { partitions, bucketId, limit, prefix, nowMs, isMerged } = wanted
     let { after } = wanted
@@ -208,7 +208,7 @@ export class Lists {
         // Return what was found so far. The next request gets the error.
         if (!isFirst) break
         if (hasFound(wanted)) return this.#respond(wanted, chosen, bytes, visited, stopAtStart(wanted))
-        this.#unanswered--
+        this.#pendingCount--
         this.#options.fail(wanted.thread, wanted.requestId, errorNumberOf.get(error.code)!)
         return visited
       }
@@ -221,7 +221,7 @@ export class Lists {
       visited += page.visits + visitsPerPartition
       const before = chosen.length
       const isWhole = staysWhole && page.stoppedAt === undefined && page.records.length <= capacity
-      // A partition that does not fit starts the next answer, which has the most space.
+      // A partition that does not fit starts the next response, which has the most space.
       if (staysWhole && !isFirst && !(isWhole && bytes + sizeOf(page, wanted) <= wanted.bytesMax)) break
       for (const record of page.records) {
         const size = listedBytes(record, wanted.withValues)
@@ -281,12 +281,12 @@ export class Lists {
       this.#respondToReplica(wanted, chosen, bytes, visited, stop)
       return visited
     }
-    this.#unanswered--
+    this.#pendingCount--
     this.#respondWithRecords(wanted, chosen, bytes, stop)
     return visited
   }
 
-  /** Answers with version sets, or continues in a later iteration if the answer has space left. */
+  /** Responds with version sets, or continues in a later iteration if the response has space left. */
   #respondToReplica(
     wanted: ListCommand,
     chosen: readonly ListedRecord[],
@@ -299,9 +299,9 @@ export class Lists {
     const end = goesOn === ListEnd.afterLastRecord ? keyOf(chosen.at(-1)!) : stoppedAt
     const visits = found.visits + visited
     const covered = found.partitions + index
-    // An answer must be a snapshot, unless it will be merged with those of other replicas.
-    if (isFinal || !wanted.isMerged || bytes >= wanted.bytesMax || visits >= visitsPerAnswerMax) {
-      this.#unanswered--
+    // A response must be a snapshot, unless it will be merged with those of other replicas.
+    if (isFinal || !wanted.isMerged || bytes >= wanted.bytesMax || visits >= visitsPerResponseMax) {
+      this.#pendingCount--
       const parts = [...found.entries, entries]
       return this.#respondWithEntries(wanted, parts, end === undefined ? covered : covered + 1, end)
     }
@@ -369,7 +369,7 @@ export class Lists {
     commitResponse(thread)
   }
 
-  /** Answers a list of hints with whole records. */
+  /** Handles a list of hints with whole records. */
   #respondWithRecords(
     { thread, requestId, partitions }: ListCommand,
     chosen: readonly ListedRecord[],

@@ -4,13 +4,13 @@ import type { Store } from '../storage/store.ts'
 import { compareCommandBytes } from './command.ts'
 import { readPartitions } from './command-codec.ts'
 import { PartitionCompare } from './partition-compare.ts'
-import { AnswerForm, noOrdinal, type ShardResponses } from './shard-responses.ts'
+import { noOrdinal, ResponseForm, type ShardResponses } from './shard-responses.ts'
 
 type Refuse = (thread: number, requestId: number, error: SunwiseError) => void
 
 export class PartitionCommands {
   readonly #store: Store
-  readonly #answers: ShardResponses
+  readonly #responses: ShardResponses
   readonly #refuse: Refuse
   readonly #compare: PartitionCompare
   /** Track commands that wait until their dot sets are in the log. */
@@ -20,9 +20,9 @@ export class PartitionCommands {
     readonly partitions: readonly number[]
   }[] = []
 
-  constructor(store: Store, answers: ShardResponses, epochMs: () => number, refuse: Refuse) {
+  constructor(store: Store, responses: ShardResponses, epochMs: () => number, refuse: Refuse) {
     this.#store = store
-    this.#answers = answers
+    this.#responses = responses
     this.#refuse = refuse
     this.#compare = new PartitionCompare(store, store.actors, epochMs)
   }
@@ -31,28 +31,28 @@ export class PartitionCommands {
     const flag = u8[start + 1]!
     const partitions = readPartitions(u8, i32, start)
     const requestId = i32[(start >>> 2) + 1]! >>> 0
-    if (!this.#store.partitions.track(partitions, flag !== 0, flag === 2)) this.#answer(thread, requestId, false)
+    if (!this.#store.partitions.track(partitions, flag !== 0, flag === 2)) this.#respond(thread, requestId, false)
     else this.#tracking.push({ thread, requestId, partitions })
   }
 
   /**
-   * Answers track commands after the log was written, because a failed write undoes the new dot
+   * Handles track commands after the log was written, because a failed write undoes the new dot
    * sets.
    */
-  answerTracking(): void {
+  respondToTrack(): void {
     if (this.#tracking.length === 0) return
     for (const { thread, requestId, partitions } of this.#tracking.splice(0)) {
-      this.#answer(thread, requestId, this.#store.partitions.areTracked(partitions))
+      this.#respond(thread, requestId, this.#store.partitions.areTracked(partitions))
     }
   }
 
   drop(thread: number, u8: Uint8Array, i32: Int32Array, start: number): void {
     const isDone = this.#store.partitions.drop(readPartitions(u8, i32, start))
-    this.#answer(thread, i32[(start >>> 2) + 1]! >>> 0, isDone)
+    this.#respond(thread, i32[(start >>> 2) + 1]! >>> 0, isDone)
   }
 
-  #answer(thread: number, requestId: number, isDone: boolean): void {
-    if (isDone) return this.#answers.whenPublished(thread, requestId, noOrdinal, 0, 0, false, AnswerForm.nothing)
+  #respond(thread: number, requestId: number, isDone: boolean): void {
+    if (isDone) return this.#responses.whenPublished(thread, requestId, noOrdinal, 0, 0, false, ResponseForm.nothing)
     const refusal =
       this.#store.failure ?? new SunwiseError('OVERLOADED', 'The commit log has not caught up yet; try again')
     this.#refuse(thread, requestId, refusal)
@@ -64,8 +64,8 @@ export class PartitionCommands {
     const partition = u8[start + 2]! | (u8[start + 3]! << 8)
     const payloadStart = start + compareCommandBytes
     const payload = u8.slice(payloadStart, payloadStart + (i32[word + 2]! >>> 0))
-    this.#compare.ask(u8[start + 1]!, partition, payload, (error, answer) => {
-      if (error === undefined) this.#answers.bytes(thread, requestId, answer, false)
+    this.#compare.ask(u8[start + 1]!, partition, payload, (error, result) => {
+      if (error === undefined) this.#responses.bytes(thread, requestId, result, false)
       else this.#refuse(thread, requestId, error)
     })
   }

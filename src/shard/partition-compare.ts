@@ -1,9 +1,9 @@
 /**
- * Answers the compare commands of a shard (command.ts), with which replicas find their differences.
- * Each answer reflects one moment, between two groups of writes.
+ * Handles the compare commands of a shard (command.ts), with which replicas find their differences.
+ * Each response reflects one moment, between two groups of writes.
  *
  * Building a hash tree, and finding the keys of leaves, takes a pass over the partition. The pass
- * runs in slices between other requests, and the answer waits for it.
+ * runs in slices between other requests, and the response waits for it.
  */
 import { ByteReader, ByteWriter } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
@@ -18,7 +18,7 @@ import { LeafQuestions } from './leaf-questions.ts'
 
 const nothing = new Uint8Array(0)
 
-type Done = (error: SunwiseError | undefined, answer: Uint8Array) => void
+type Done = (error: SunwiseError | undefined, result: Uint8Array) => void
 
 export class PartitionCompare {
   readonly #store: Store
@@ -36,22 +36,22 @@ export class PartitionCompare {
   }
 
   /**
-   * Answers a question, now or in a later iteration. Errors are TABLE_CORRUPT, DISK_FAILED,
+   * Handles a question, now or in a later iteration. Errors are TABLE_CORRUPT, DISK_FAILED,
    * OVERLOADED, UNPROCESSABLE, and NOT_READY if the partition has no other replicas.
    */
   ask(verb: number, partition: number, payload: Uint8Array, done: Done): void {
-    let answer: Uint8Array | undefined
+    let result: Uint8Array | undefined
     try {
-      answer = this.#answer(verb, partition, payload, done)
+      result = this.#respond(verb, partition, payload, done)
     } catch (error) {
       if (!(error instanceof SunwiseError)) throw error
       return done(error, nothing)
     }
-    if (answer !== undefined) done(undefined, answer)
+    if (result !== undefined) done(undefined, result)
   }
 
-  /** Returns the answer, or undefined if `done` will receive it later. */
-  #answer(verb: number, partition: number, payload: Uint8Array, done: Done): Uint8Array | undefined {
+  /** Returns the response, or undefined if `done` will receive it later. */
+  #respond(verb: number, partition: number, payload: Uint8Array, done: Done): Uint8Array | undefined {
     if (verb === CompareVerb.trace)
       return Uint8Array.from({ length: payload[0] ?? 1 }, (_, index) => this.#trace(partition + index))
     if (verb === CompareVerb.isWhole) return this.#isWhole(partition, payload)
@@ -106,9 +106,9 @@ export class PartitionCompare {
       )
     }
     this.#waiting++
-    return (error, answer) => {
+    return (error, result) => {
       this.#waiting--
-      done(error, answer)
+      done(error, result)
     }
   }
 
@@ -127,9 +127,9 @@ export class PartitionCompare {
   #resync(partition: number, payload: Uint8Array): Uint8Array {
     const { partitions } = this.#store
     if (payload.length === 4) partitions.completeResync(partition, new ByteReader(payload).u32())
-    const answer = new ByteWriter(4)
-    answer.u32(partitions.resyncGeneration(partition))
-    return answer.toBytes()
+    const result = new ByteWriter(4)
+    result.u32(partitions.resyncGeneration(partition))
+    return result.toBytes()
   }
 
   #trace(partition: number): number {
@@ -143,10 +143,10 @@ export class PartitionCompare {
     const low = reader.u32()
     const actor = this.#store.actors.find(low, reader.u32())
     const count = reader.u16()
-    const answer = new ByteWriter(8 * count)
+    const result = new ByteWriter(8 * count)
     const { dotSets } = this.#store.partitions
-    for (let each = 0; each < count; each++) answer.u64(actor < 0 ? 0 : dotSets.highestCounter(partition + each, actor))
-    return answer.toBytes()
+    for (let each = 0; each < count; each++) result.u64(actor < 0 ? 0 : dotSets.highestCounter(partition + each, actor))
+    return result.toBytes()
   }
 
   #isWhole(partition: number, payload: Uint8Array): Uint8Array {

@@ -32,7 +32,7 @@ export type ShardClock = {
   removalMs?(): number
 }
 
-const pendingMax = Limits.shardAnswersPendingMax
+const pendingMax = Limits.shardResponsesPendingMax
 /** Placeholder ordinals for pending writes and reads that staged no record. */
 export const noOrdinal = -1
 export const readOrdinal = -2
@@ -40,14 +40,14 @@ export const readOrdinal = -2
  * What a response says about the key's record: a summary for the client, nothing, the whole set, or
  * only that the key has live values that the sender did not send.
  */
-export const AnswerForm = { summary: 0, nothing: 1, set: 2, hasOthers: 3 } as const
+export const ResponseForm = { summary: 0, nothing: 1, set: 2, hasOthers: 3 } as const
 const emptyBytes = new Uint8Array(0)
 const storeFullNumber = errorNumberOf.get('STORE_FULL')!
 
 export class ShardResponses {
   readonly #store: Store
   readonly #clock: ShardClock
-  readonly #replies: Responses
+  readonly #responses: Responses
 
   // Responses that wait for publication, as a ring buffer in the order of their commands.
   readonly #through = new Float64Array(pendingMax)
@@ -59,7 +59,7 @@ export class ShardResponses {
   readonly #actor = new Uint16Array(pendingMax)
   readonly #error = new Uint16Array(pendingMax)
   readonly #durable = new Uint8Array(pendingMax)
-  /** An AnswerForm. */
+  /** An ResponseForm. */
   readonly #form = new Uint8Array(pendingMax)
   #head = 0
   #tail = 0
@@ -67,7 +67,7 @@ export class ShardResponses {
   constructor(store: Store, clock: ShardClock, responses: Responses) {
     this.#store = store
     this.#clock = clock
-    this.#replies = responses
+    this.#responses = responses
   }
 
   /** Whether no response waits. */
@@ -91,11 +91,11 @@ export class ShardResponses {
     address: number,
     errorNumber: number,
     durable: boolean,
-    form: number = AnswerForm.summary,
+    form: number = ResponseForm.summary,
   ): void {
     const { actor } = this.#store
     if (ordinal === noOrdinal && this.#head === this.#tail && this.#store.isPublished) {
-      if (form !== AnswerForm.summary) this.#respondWithSet(thread, requestId, form, address, durable, actor)
+      if (form !== ResponseForm.summary) this.#respondWithSet(thread, requestId, form, address, durable, actor)
       else this.toWrite(thread, requestId, errorNumber, OutcomeNumber.none, address, durable, actor)
       return
     }
@@ -122,7 +122,7 @@ export class ShardResponses {
       }
       const form = this.#form[at]!
       const actor = this.#actor[at]!
-      if (form !== AnswerForm.summary) {
+      if (form !== ResponseForm.summary) {
         this.#respondWithSet(
           this.#thread[at]!,
           this.#request[at]!,
@@ -170,8 +170,8 @@ export class ShardResponses {
     durable: boolean,
     actor: ActorIndex,
   ): void {
-    if (form !== AnswerForm.set) {
-      return this.bytes(thread, requestId, emptyBytes, durable, form === AnswerForm.hasOthers)
+    if (form !== ResponseForm.set) {
+      return this.bytes(thread, requestId, emptyBytes, durable, form === ResponseForm.hasOthers)
     }
     const { actors } = this.#store
     const set = this.#store.setAt(address)
@@ -192,7 +192,7 @@ export class ShardResponses {
     hasOthers = false,
     siblingIndex = 0,
   ): void {
-    const target = this.#replies.beginResponse(thread, setResponseBytes + pad4(bytes.length))
+    const target = this.#responses.beginResponse(thread, setResponseBytes + pad4(bytes.length))
     if (target === undefined) return
     const word = target.start >>> 2
     target.i32[word] = FrameKind.setResponse
@@ -200,7 +200,7 @@ export class ShardResponses {
     target.i32[word + 2] = (durable ? 1 : 0) | (hasOthers ? 1 << 8 : 0) | (siblingIndex << 16)
     target.i32[word + 3] = bytes.length
     copyBytes(bytes, 0, target.u8, target.start + setResponseBytes, bytes.length)
-    this.#replies.commitResponse(thread)
+    this.#responses.commitResponse(thread)
   }
 
   /**
@@ -226,7 +226,7 @@ export class ShardResponses {
     const shown: ShownSet =
       errorNumber === 0 ? shownToWriter(set, { actor, counter: counterOf(set.vector, actor) }) : set
     const count = shown.vector.length + (shown.dot === undefined ? 0 : 1)
-    const target = this.#replies.beginResponse(thread, writeReplyBytes + count * vectorEntryBytes)
+    const target = this.#responses.beginResponse(thread, writeReplyBytes + count * vectorEntryBytes)
     if (target === undefined) return
     const word = target.start >>> 2
     const { i32 } = target
@@ -243,7 +243,7 @@ export class ShardResponses {
     i32[word + 8] = this.#memoryMiBFor(errorNumber)
     for (const [index, entry] of shown.vector.entries()) this.#putEntry(i32, word + 9 + index * 4, entry, 0)
     if (shown.dot !== undefined) this.#putEntry(i32, word + 5 + count * 4, shown.dot, dotBit)
-    this.#replies.commitResponse(thread)
+    this.#responses.commitResponse(thread)
   }
 
   #memoryMiBFor(errorNumber: number): number {
@@ -285,7 +285,7 @@ export class ShardResponses {
     const actor = simpleActor(u8, at)
     const counter = simpleCounter(u8, source, at)
     const expiresAtMs = simpleExpiry(u8, source, at)
-    const target = this.#replies.beginResponse(thread, writeReplyBytes + vectorEntryBytes)
+    const target = this.#responses.beginResponse(thread, writeReplyBytes + vectorEntryBytes)
     if (target === undefined) return
     const word = target.start >>> 2
     const { i32 } = target
@@ -302,7 +302,7 @@ export class ShardResponses {
     i32[word + 10] = this.#store.actors.highOf(actor)
     i32[word + 11] = counter
     i32[word + 12] = highHalf(counter)
-    this.#replies.commitResponse(thread)
+    this.#responses.commitResponse(thread)
   }
 
   record(thread: number, requestId: number, address: number): void {
@@ -310,7 +310,7 @@ export class ShardResponses {
     const target = this.#beginRecords(thread, requestId, bytes)
     if (target === undefined) return
     if (address !== 0) this.#copyRecord(address, bytes, target.i32, (target.start >>> 2) + 4)
-    this.#replies.commitResponse(thread)
+    this.#responses.commitResponse(thread)
   }
 
   /** Responds with the record that a search of the tables has found. */
@@ -319,12 +319,12 @@ export class ShardResponses {
     const target = this.#beginRecords(thread, requestId, bytes)
     if (target === undefined) return
     target.i32.set(i32.subarray(at >>> 2, (at + bytes) >>> 2), (target.start >>> 2) + 4)
-    this.#replies.commitResponse(thread)
+    this.#responses.commitResponse(thread)
   }
 
   /** Starts a response with one record of `bytes`, or with none. */
   #beginRecords(thread: number, requestId: number, bytes: number): FrameTarget | undefined {
-    const target = this.#replies.beginResponse(thread, 16 + bytes)
+    const target = this.#responses.beginResponse(thread, 16 + bytes)
     if (target === undefined) return undefined
     const to = target.start >>> 2
     target.i32[to] = FrameKind.recordsResponse
@@ -335,14 +335,14 @@ export class ShardResponses {
   }
 
   failedRead(thread: number, requestId: number, errorNumber: number): void {
-    const target = this.#replies.beginResponse(thread, 16)
+    const target = this.#responses.beginResponse(thread, 16)
     if (target === undefined) return
     const to = target.start >>> 2
     target.i32[to] = FrameKind.recordsResponse | (errorNumber << 16)
     target.i32[to + 1] = requestId
     target.i32[to + 2] = 0
     target.i32[to + 3] = 0
-    this.#replies.commitResponse(thread)
+    this.#responses.commitResponse(thread)
   }
 
   #copyRecord(address: number, bytes: number, i32: Int32Array, word: number): void {

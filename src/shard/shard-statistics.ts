@@ -5,7 +5,7 @@ import type { Store } from '../storage/store.ts'
 /** Counters that the shard itself maintains. */
 export type ShardCounts = {
   writes: number
-  /** Reads that the shard thread had to answer, because a lock-free read could not. */
+  /** Reads that the shard thread had to respond, because a lock-free read could not. */
   shardThreadReads: number
   siblingWarnings: number
   /** Writes refused with STORE_FULL. */

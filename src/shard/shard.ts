@@ -30,7 +30,7 @@ import { CommandFlag, dotBit, FrameKind, joinHalves, vectorEntryBytes, writeComm
 import { isHintValue, mergeHintValues } from './hint-record.ts'
 import { Lists } from './lists.ts'
 import { PartitionCommands } from './partition-commands.ts'
-import { AnswerForm, noOrdinal, readOrdinal, type ShardClock, type Responses, ShardResponses } from './shard-responses.ts'
+import { noOrdinal, readOrdinal, type ShardClock, type Responses, ShardResponses, ResponseForm } from './shard-responses.ts'
 import { publishStatistics, type ShardCounts } from './shard-statistics.ts'
 import { type WaitingCommand, WaitingCommands } from './waiting-commands.ts'
 
@@ -66,7 +66,7 @@ export class Shard {
   readonly #waiting: WaitingCommands
   #unsyncedNoted = false
 
-  readonly #answers: ShardResponses
+  readonly #responses: ShardResponses
   readonly #counts: ShardCounts = { writes: 0, shardThreadReads: 0, siblingWarnings: 0, refusedFull: 0 }
   #isFailed = false
   /** Whether writers must pause until the next iteration or tick. */
@@ -78,10 +78,10 @@ export class Shard {
     this.#events = events
     this.#control = new Int32Array((options.memory satisfies ShardMemory).control)
     this.store = new Store(options, {
-      published: (through) => this.#answers.published(through),
-      failed: (from, error) => this.#answers.failed(from, error),
+      published: (through) => this.#responses.published(through),
+      failed: (from, error) => this.#responses.failed(from, error),
     })
-    this.#answers = new ShardResponses(this.store, clock, responses)
+    this.#responses = new ShardResponses(this.store, clock, responses)
     this.#lists = new Lists({
       store: this.store,
       endPartition: firstPartitionOfShard(options.shard + 1, options.shards),
@@ -90,11 +90,11 @@ export class Shard {
       monotonicMs: () => clock.monotonicMs(),
       beginResponse: (thread, bytes) => responses.beginResponse(thread, bytes),
       commitResponse: (thread) => responses.commitResponse(thread),
-      fail: (thread, requestId, errorNumber) => this.#answers.failedRead(thread, requestId, errorNumber),
+      fail: (thread, requestId, errorNumber) => this.#responses.failedRead(thread, requestId, errorNumber),
       resumed: events.resumed,
     })
     const epochMs = (): number => clock.epochMs()
-    this.#partitions = new PartitionCommands(this.store, this.#answers, epochMs, (thread, requestId, error) =>
+    this.#partitions = new PartitionCommands(this.store, this.#responses, epochMs, (thread, requestId, error) =>
       this.#refuse(thread, requestId, error),
     )
     this.#waiting = new WaitingCommands(this.store, {
@@ -125,7 +125,7 @@ export class Shard {
   get canAccept(): boolean {
     return (
       !this.#waiting.hasParked &&
-      !this.#answers.isNearlyFull &&
+      !this.#responses.isNearlyFull &&
       !this.#isFullOfCold &&
       !this.#isDelayed &&
       this.store.canAccept
@@ -142,12 +142,12 @@ export class Shard {
   }
 
   get #isFullOfCold(): boolean {
-    return this.#waiting.isFullWith(this.#lists.unanswered)
+    return this.#waiting.isFullWith(this.#lists.pendingCount)
   }
 
   /** Whether nothing waits for the disk or for a response. */
   get isIdle(): boolean {
-    return this.#waiting.isEmpty && this.#lists.unanswered === 0 && this.#answers.isEmpty && this.store.isIdle
+    return this.#waiting.isEmpty && this.#lists.pendingCount === 0 && this.#responses.isEmpty && this.store.isIdle
   }
 
   /**
@@ -193,12 +193,12 @@ export class Shard {
   }
 
   /**
-   * Ends an iteration: writes everything staged to the disk, and publishes and answers what is
+   * Ends an iteration: writes everything staged to the disk, and publishes and acknowledges what is
    * durable.
    */
   flush(): void {
     this.store.flush()
-    this.#partitions.answerTracking()
+    this.#partitions.respondToTrack()
     this.#isDelayed = this.store.budget.isDelayed(this.#clock.monotonicMs())
     if (this.#waiting.retryParked()) this.store.flush()
     this.#lists.step()
@@ -220,7 +220,7 @@ export class Shard {
     publishStatistics(this.#control, this.store, this.#counts)
   }
 
-  /** Answers a read that the caller could not serve from shared memory. */
+  /** Handles a read that the caller could not serve from shared memory. */
   #get(thread: number, u8: Uint8Array, i32: Int32Array, start: number): void {
     const word = start >>> 2
     const requestId = i32[word + 1]! >>> 0
@@ -235,21 +235,21 @@ export class Shard {
       // The read must see earlier writes, so it waits until their staged records are visible.
       const staged = this.store.find(partition, hash, bucketId, u8, keyStart, keyBytes)
       if (staged !== 0) {
-        this.#answers.whenPublished(thread, requestId, readOrdinal, staged, 0, true)
+        this.#responses.whenPublished(thread, requestId, readOrdinal, staged, 0, true)
         return
       }
     }
     const address = this.store.index.find(partition, hash, bucketId, u8, keyStart, keyBytes)
-    if (address !== 0) return this.#answers.record(thread, requestId, address)
+    if (address !== 0) return this.#responses.record(thread, requestId, address)
     try {
       const found = tables.finder.seek(partition, bucketId, u8, keyStart, keyBytes, this.#waiting.blocks)
       if (found === Seek.waits) return this.#waiting.waitForBlock(thread, u8, i32, start)
-      if (found === Seek.absent) return this.#answers.record(thread, requestId, 0)
+      if (found === Seek.absent) return this.#responses.record(thread, requestId, 0)
     } catch (error) {
       if (!(error instanceof SunwiseError)) throw error
-      return this.#answers.failedRead(thread, requestId, errorNumberOf.get(error.code)!)
+      return this.#responses.failedRead(thread, requestId, errorNumberOf.get(error.code)!)
     }
-    this.#answers.tableRecord(thread, requestId, tables.finder)
+    this.#responses.tableRecord(thread, requestId, tables.finder)
   }
 
   /** Applies a put or delete. */
@@ -299,7 +299,14 @@ export class Shard {
       isDelete &&
       (old === 0 ? !this.store.mayBeInTables(partition, bucketId, u8, keyStart, keyBytes) : this.#isTombstone(old))
     if (isGone && this.#mayStayAsItIs(old, durability)) {
-      this.#answers.whenPublished(thread, requestId, noOrdinal, old, 0, old === 0 || this.store.isDurableOncePublished)
+      this.#responses.whenPublished(
+        thread,
+        requestId,
+        noOrdinal,
+        old,
+        0,
+        old === 0 || this.store.isDurableOncePublished,
+      )
       return
     }
     const sync = this.#mustSync(durability)
@@ -345,8 +352,8 @@ export class Shard {
       typeStart + pad4(typeBytes),
       valueBytes,
     )
-    const form = isReplicated ? AnswerForm.set : AnswerForm.summary
-    this.#answers.whenPublished(thread, requestId, this.store.stage(address, hash, sync), address, 0, sync, form)
+    const form = isReplicated ? ResponseForm.set : ResponseForm.summary
+    this.#responses.whenPublished(thread, requestId, this.store.stage(address, hash, sync), address, 0, sync, form)
   }
 
   /** Applies any write, using the version set. */
@@ -395,7 +402,7 @@ export class Shard {
     }
     const ifMatchCount = u8[start + 31]!
     if (!this.#preconditionHolds(flags, set, live.length, i32, at, ifMatchCount)) {
-      this.#answers.whenPublished(thread, requestId, noOrdinal, old, errorNumberOf.get('PRECONDITION_FAILED')!, true)
+      this.#responses.whenPublished(thread, requestId, noOrdinal, old, errorNumberOf.get('PRECONDITION_FAILED')!, true)
       return
     }
     at += ifMatchCount * 8
@@ -404,7 +411,14 @@ export class Shard {
     const isReplicated = (flags & CommandFlag.replicated) !== 0
     const isNothingToDo = isDelete && isGone && !isReplicated && (old === 0 || context === undefined)
     if (isNothingToDo && this.#mayStayAsItIs(old, u8[start + 30]!)) {
-      this.#answers.whenPublished(thread, requestId, noOrdinal, old, 0, old === 0 || this.store.isDurableOncePublished)
+      this.#responses.whenPublished(
+        thread,
+        requestId,
+        noOrdinal,
+        old,
+        0,
+        old === 0 || this.store.isDurableOncePublished,
+      )
       return
     }
     let timestamp = joinHalves(i32[word + 10]!, i32[word + 11]!)
@@ -419,7 +433,7 @@ export class Shard {
     // Tombstones and expired versions count too. A client that repeats a delete with an old context
     // adds one each time.
     if (next.versions.length > Limits.siblingsMax && next.versions.length > set.versions.length) {
-      this.#answers.whenPublished(thread, requestId, noOrdinal, old, errorNumberOf.get('TOO_MANY_SIBLINGS')!, true)
+      this.#responses.whenPublished(thread, requestId, noOrdinal, old, errorNumberOf.get('TOO_MANY_SIBLINGS')!, true)
       return
     }
     const bytes = recordBytesOf(next, keyBytes)
@@ -429,14 +443,30 @@ export class Shard {
     // of all replicas would not fit into one record.
     const isSmaller = bytes <= oldBytes && (isDelete || !isReplicated)
     if (bytes > bytesMax && !isSmaller && next.versions.length > 1) {
-      this.#answers.whenPublished(thread, requestId, noOrdinal, old, errorNumberOf.get('VERSION_SET_TOO_LARGE')!, true)
+      this.#responses.whenPublished(
+        thread,
+        requestId,
+        noOrdinal,
+        old,
+        errorNumberOf.get('VERSION_SET_TOO_LARGE')!,
+        true,
+      )
       return
     }
     const purpose = (isDelete && old !== 0) || bytes <= oldBytes ? 'delete' : 'grow'
     const address = this.store.allocate(bytes, bytes - oldBytes, purpose)
     if (address === 0) return this.#parkOrRefuse(thread, requestId, u8, start)
     this.store.useCounter(partition, counter)
-    this.#stageSet(thread, requestId, u8, i32, start, address, next, isReplicated ? AnswerForm.set : AnswerForm.summary)
+    this.#stageSet(
+      thread,
+      requestId,
+      u8,
+      i32,
+      start,
+      address,
+      next,
+      isReplicated ? ResponseForm.set : ResponseForm.summary,
+    )
   }
 
   #preconditionHolds(
@@ -480,7 +510,7 @@ export class Shard {
     encodeRecord(arena.u8[slab]!, arena.i32[slab]!, at, slot, bucketId, u8, start + writeCommandBytes, keyBytes, set)
     const sync = this.#mustSync(u8[start + 30]!)
     const ordinal = this.store.stage(address, i32[word + 3]! >>> 0, sync)
-    this.#answers.whenPublished(thread, requestId, ordinal, address, 0, sync, form)
+    this.#responses.whenPublished(thread, requestId, ordinal, address, 0, sync, form)
   }
 
   /**
@@ -530,13 +560,13 @@ export class Shard {
     const local = this.store.setAt(old)
     let next =
       theirs === undefined ? syncWithDotSet(local, incoming, dotSet) : syncWithDotSets(local, incoming, dotSet, theirs)
-    const form = hasLiveOthers(next, incoming, this.#clock.epochMs()) ? AnswerForm.hasOthers : AnswerForm.nothing
+    const form = hasLiveOthers(next, incoming, this.#clock.epochMs()) ? ResponseForm.hasOthers : ResponseForm.nothing
     if (u8[start + 1]! & CommandFlag.lastWriteWins) next = resolveLastWriteWins(next, this.store.actors)
     if (u8[start + 1]! & CommandFlag.lastWriteWins) this.#seeTimestamps(incoming)
     const isNothingToDo = next === local || (old === 0 && next.versions.length === 0)
     if (isNothingToDo && this.#mayStayAsItIs(old, u8[start + 30]!)) {
       const isDurable = old === 0 || this.store.isDurableOncePublished
-      return this.#answers.whenPublished(thread, requestId, noOrdinal, old, 0, isDurable, form)
+      return this.#responses.whenPublished(thread, requestId, noOrdinal, old, 0, isDurable, form)
     }
     const bytes = recordBytesOf(next, keyBytes)
     const oldBytes = old === 0 ? 0 : this.store.bytesAt(old)
@@ -579,7 +609,7 @@ export class Shard {
     const value = existing === undefined ? incoming : mergeHintValues(existing, incoming)
     if (value === existing && this.#mayStayAsItIs(old, durability)) {
       const isDurable = this.store.isDurableOncePublished
-      return this.#answers.whenPublished(thread, requestId, noOrdinal, old, 0, isDurable, AnswerForm.nothing)
+      return this.#responses.whenPublished(thread, requestId, noOrdinal, old, 0, isDurable, ResponseForm.nothing)
     }
     const { recordBytesMax } = this.store
     if (simpleRecordBytes(RecordFlag.timestamp, keyBytes, 0, value.length) > recordBytesMax) {
@@ -604,7 +634,7 @@ export class Shard {
     const isGone =
       old === 0 ? !this.store.mayBeInTables(partition, bucketId, u8, keyStart, keyBytes) : this.#isTombstone(old)
     if (isGone && this.store.failure === undefined) {
-      return this.#answers.whenPublished(thread, i32[word + 1]! >>> 0, noOrdinal, old, 0, false, AnswerForm.nothing)
+      return this.#responses.whenPublished(thread, i32[word + 1]! >>> 0, noOrdinal, old, 0, false, ResponseForm.nothing)
     }
     this.#stageHint(thread, u8, i32, start, old, RecordFlag.tombstone, emptyBytes, false)
   }
@@ -652,7 +682,7 @@ export class Shard {
       value.length,
     )
     const ordinal = this.store.stage(address, i32[word + 3]! >>> 0, sync)
-    this.#answers.whenPublished(thread, requestId, ordinal, address, 0, sync, AnswerForm.nothing)
+    this.#responses.whenPublished(thread, requestId, ordinal, address, 0, sync, ResponseForm.nothing)
   }
 
   /**
@@ -761,14 +791,14 @@ export class Shard {
 
   #refuse(thread: number, requestId: number, error: SunwiseError): void {
     if (error.code === 'STORE_FULL') this.#counts.refusedFull++
-    this.#answers.toWrite(thread, requestId, errorNumberOf.get(error.code)!, OutcomeNumber.none, 0, false)
+    this.#responses.toWrite(thread, requestId, errorNumberOf.get(error.code)!, OutcomeNumber.none, 0, false)
     this.#noteFailure()
   }
 
-  /** Answers a command for which a table block could not be read. */
+  /** Handles a command for which a table block could not be read. */
   #failRead({ thread, u8, i32 }: WaitingCommand, error: SunwiseError): void {
     const requestId = i32[1]! >>> 0
-    if (u8[0] === FrameKind.get) this.#answers.failedRead(thread, requestId, errorNumberOf.get(error.code)!)
+    if (u8[0] === FrameKind.get) this.#responses.failedRead(thread, requestId, errorNumberOf.get(error.code)!)
     else this.#refuse(thread, requestId, withoutOutcome(error))
   }
 

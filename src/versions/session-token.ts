@@ -1,7 +1,7 @@
 /**
  * The session token: what a client session has written and seen (Terry et al., "Session Guarantees
  * for Weakly Consistent Replicated Data", 1994). The client carries it from node to node. It tells
- * the node that serves a read which writes the answer must include. Little-endian, version 1:
+ * the node that serves a read which writes the response must include. Little-endian, version 1:
  *
  *     0 u8  format version
  *     1 u8  dropped keys: 0 none, 1 only keys on a majority of their replicas, 2 others, too

@@ -177,7 +177,7 @@ export function update(set: VersionSet, context: Vector | undefined, version: Ve
 }
 
 /**
- * The part of a set that an answer reveals: the dots that its context covers, and the versions that
+ * The part of a set that a response reveals: the dots that its context covers, and the versions that
  * its ETag names.
  */
 export type ShownSet = VersionSet & {
@@ -186,9 +186,9 @@ export type ShownSet = VersionSet & {
 }
 
 /**
- * Returns the part of the resulting set that the answer to a write reveals. If there are no other
+ * Returns the part of the resulting set that the response to a write reveals. If there are no other
  * values, that is the whole set. Otherwise the other values are left out, because the writer may
- * not have seen them. A write with the context of this answer must not replace them, and a write
+ * not have seen them. A write with the context of this response must not replace them, and a write
  * with its ETag must fail.
  *
  * `written` is the dot of the write. If it is unknown, all values are left out.
@@ -436,7 +436,7 @@ function keepFromZero(sum: MutableDigest): void {
 const digits = Uint8Array.from('0123456789abcdef', (digit) => digit.charCodeAt(0))
 
 /**
- * Returns a digest as 16 lower-case hexadecimal digits, the form of an ETag. Every answer has one.
+ * Returns a digest as 16 lower-case hexadecimal digits, the form of an ETag. Every response has one.
  * This takes a twentieth of the time of `toString(16)` with padding.
  */
 export function digestText(value: Digest): string {

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
+import { test } from 'node:test'
 import { SessionCarrier } from '../../src/api/session-carrier.ts'
 import { SunwiseError } from '../../src/base/errors.ts'
 import { Limits } from '../../src/config.ts'
 import { rejectsWith } from '../support/errors.ts'
-import { test } from 'node:test'
 
 const ample = { timeoutMs: 10_000 }
 type Result = { readonly token: string | undefined }
@@ -14,20 +14,20 @@ const tokenOf = ({ token }: Result): string | undefined => token
  * of its request and all tokens that the request carried.
  */
 class Server {
-  readonly waiting: { readonly brought: string; readonly answer: (hasToken?: boolean) => Promise<void> }[] = []
+  readonly waiting: { readonly brought: string; readonly result: (hasToken?: boolean) => Promise<void> }[] = []
   readonly #seen = new Map<string, ReadonlySet<number>>([['new', new Set()]])
   #last = 0
 
   readonly send = (brought: string): Promise<Result> => {
     const { promise, resolve } = Promise.withResolvers<Result>()
     const number = ++this.#last
-    const answer = async (hasToken = true): Promise<void> => {
+    const result = async (hasToken = true): Promise<void> => {
       const token = `t${number}`
       this.#seen.set(token, new Set([number, ...this.seenBy(brought)]))
       resolve({ token: hasToken ? token : undefined })
       await new Promise((done) => setImmediate(done))
     }
-    this.waiting.push({ brought, answer })
+    this.waiting.push({ brought, result })
     return promise
   }
 
@@ -39,23 +39,23 @@ class Server {
 test('SessionCarrier covers all earlier responses with a bounded number of tokens', async () => {
   const server = new Server()
   const carrier = new SessionCarrier()
-  const answered = new Set<number>()
+  const responded = new Set<number>()
   let number = 0
   let draw = 7
   for (let step = 0; step < 300; step++) {
     draw = (draw * 48271) % 0x7fff_ffff
     if (draw % 2 === 0 && server.waiting.length < Limits.sessionTokensMax) {
-      const before = new Set(answered)
+      const before = new Set(responded)
       const mine = ++number
-      void carrier.run(ample, server.send, tokenOf).then(() => answered.add(mine))
+      void carrier.run(ample, server.send, tokenOf).then(() => responded.add(mine))
       const { brought } = server.waiting.at(-1)!
       assert.ok(brought.split(', ').length <= Limits.sessionTokensMax, brought)
       for (const seen of before) assert.ok(server.seenBy(brought).includes(seen), `Request ${mine} knows of ${seen}`)
     } else if (server.waiting.length > 0) {
-      await server.waiting.splice(draw % server.waiting.length, 1)[0]!.answer()
+      await server.waiting.splice(draw % server.waiting.length, 1)[0]!.result()
     }
   }
-  assert.ok(answered.size > 100)
+  assert.ok(responded.size > 100)
 })
 
 test('SessionCarrier limits concurrent requests; queued ones can time out or be aborted', async () => {
@@ -66,9 +66,9 @@ test('SessionCarrier limits concurrent requests; queued ones can time out or be 
   await rejectsWith(carrier.run({ timeoutMs: 1 }, server.send, tokenOf), 'TIMEOUT', 'none')
   const signal = AbortSignal.abort()
   await rejectsWith(carrier.run({ ...ample, signal }, server.send, tokenOf), 'ABORTED', 'none')
-  await server.waiting.shift()!.answer()
+  await server.waiting.shift()!.result()
   assert.equal(server.waiting.length, Limits.sessionTokensMax, 'The next request was sent')
-  while (server.waiting.length > 0) await server.waiting.shift()!.answer()
+  while (server.waiting.length > 0) await server.waiting.shift()!.result()
   await Promise.all(calls)
 })
 
@@ -77,9 +77,9 @@ test('SessionCarrier keeps its token when a response has none, and can start fro
   const carrier = new SessionCarrier()
   assert.equal(carrier.token, undefined)
   const first = carrier.run(ample, server.send, tokenOf)
-  await server.waiting.shift()!.answer()
+  await server.waiting.shift()!.result()
   const second = carrier.run(ample, server.send, tokenOf)
-  await server.waiting.shift()!.answer(false)
+  await server.waiting.shift()!.result(false)
   await Promise.all([first, second])
   assert.equal(carrier.token, 't1')
   const failed = carrier.run(ample, () => Promise.reject(new SunwiseError('SESSION_NOT_MET', 'No')), tokenOf)

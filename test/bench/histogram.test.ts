@@ -126,18 +126,18 @@ test('Histograms over the same shared memory see the same values', () => {
 test('An empty Histogram returns 0 for everything, and reset() empties it', () => {
   const words = new Uint32Array(histogramWords)
   const histogram = new Histogram(words)
-  const answers = (): number[] => [
+  const responses = (): number[] => [
     histogram.count(),
     histogram.percentile(99),
     histogram.mean(),
     histogram.max(),
     histogram.sum(),
   ]
-  assert.deepEqual(answers(), [0, 0, 0, 0, 0])
+  assert.deepEqual(responses(), [0, 0, 0, 0, 0])
   histogram.record(histogramValueMax)
-  assert.notDeepEqual(answers(), [0, 0, 0, 0, 0])
+  assert.notDeepEqual(responses(), [0, 0, 0, 0, 0])
   histogram.reset()
-  assert.deepEqual(answers(), [0, 0, 0, 0, 0])
+  assert.deepEqual(responses(), [0, 0, 0, 0, 0])
   assert.ok(words.every((word) => word === 0))
 })
 

@@ -52,7 +52,10 @@ export const clusterSimTest = (name: string) => ({
   file: 'test/sim/cluster/cluster-sim.test.ts',
   name: `ClusterSim: ${name}`,
 })
-export const answers = (name: string) => ({ file: 'test/sim/cluster/write-answers.test.ts', name: `Answers: ${name}` })
+export const responses = (name: string) => ({
+  file: 'test/sim/cluster/write-responses.test.ts',
+  name: `Responses: ${name}`,
+})
 export const failover = (name: string) => ({
   file: 'test/sim/cluster/write-failover.test.ts',
   name: `Coordinator: ${name}`,
@@ -91,7 +94,7 @@ export const allFaults = clusterSimTest(
 )
 export const slowRepair = {
   file: 'test/sim/cluster/read-failover.test.ts',
-  name: 'Coordinator: a read waits for a slow repair if the third replica does not answer',
+  name: 'Coordinator: a read waits for a slow repair if the third replica does not respond',
 }
 export const damageTest = (name: string) => ({
   file: 'test/sim/cluster/regressions-damage.test.ts',
@@ -102,7 +105,7 @@ export const lossTest = (name: string) => ({
   name: `Regression: ${name}`,
 })
 export const damageFound = damageTest('damaged tables are repaired from other replicas, and no data is deleted')
-export const damageAlone = damageTest('damaged partitions answer no reads until both other replicas are reachable')
+export const damageAlone = damageTest('damaged partitions serve no reads until both other replicas are reachable')
 export const damageRestarted = damageTest('damage is remembered across restarts until it is repaired')
 export const damageBeforeTree = damageTest(
   'damage during an exchange, between its dot set and its tree. The lost keys are not deleted on other replicas',
@@ -130,7 +133,7 @@ export const movedAway = {
   name: 'Moves: a node that was down during a move hands over its unique data, then deletes it',
 }
 export const ownReads = (name: string) => ({ file: 'test/sim/cluster/own-reads.test.ts', name: `Own reads: ${name}` })
-export const ownReadsOfLosses = ownReads('a node that lost data answers nothing locally until it is repaired')
+export const ownReadsOfLosses = ownReads('a node that lost data serves nothing locally until it is repaired')
 export const treesTest = (name: string) => ({
   file: 'test/storage/partitions/partition-trees.test.ts',
   name: `PartitionTrees: ${name}`,

@@ -25,7 +25,7 @@ import { withOptions, wrap, wrapFunction } from './inject.ts'
 
 export const bugs: readonly Bug[] = [
   {
-    name: 'answers a vote before it is durable',
+    name: 'responds to a vote before it is durable',
     plant: () =>
       withOptions(TopologyLogVoter, (store) => ({
         save(rows, done) {
@@ -36,7 +36,7 @@ export const bugs: readonly Bug[] = [
     test: topologyLogAgrees,
   },
   {
-    name: 'answers a repeated vote too early',
+    name: 'responds to a repeated vote too early',
     hasSwitch: true,
     test: topologyLogAgrees,
   },

@@ -21,7 +21,23 @@ import { ShardReader } from '../../src/storage/shard-reader.ts'
 import { contextHasDot, contextTimeOf } from '../../src/versions/context.ts'
 import { shownToWriter } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
-import { allFaults, answers, bucketsTest, clusterSimTest, failover, lists, listsOfOthers, listsTest, ownReads, ownReadsOfLosses, regression, scenario, sessionsTest, slowRepair, topologyRegression } from './catchers.ts'
+import {
+  allFaults,
+  bucketsTest,
+  clusterSimTest,
+  failover,
+  lists,
+  listsOfOthers,
+  listsTest,
+  ownReads,
+  ownReadsOfLosses,
+  regression,
+  responses,
+  scenario,
+  sessionsTest,
+  slowRepair,
+  topologyRegression,
+} from './catchers.ts'
 import { during, overriding, stubIf, withOptions, wrap, wrapFunction, wrapGetter } from './inject.ts'
 
 export const bugs: readonly Bug[] = [
@@ -36,7 +52,7 @@ export const bugs: readonly Bug[] = [
         return words[partition]
       })
     },
-    test: ownReads('during moves, nodes answer locally only for partitions that they fully hold'),
+    test: ownReads('during moves, nodes respond locally only for partitions that they fully hold'),
   },
   {
     name: 'lets workers read a lost partition before its shard knows of the loss',
@@ -125,7 +141,7 @@ export const bugs: readonly Bug[] = [
     test: allFaults,
   },
   {
-    name: 'reports an unanswered forwarded write as not applied',
+    name: 'reports an unacknowledged forwarded write as not applied',
     plant: () =>
       wrap(Forwards, 'send', (original, to, message, deadlineMs, done) =>
         original(to, message, deadlineMs, (error, written) =>
@@ -140,7 +156,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'gives a writer a context that covers unseen siblings',
     plant: () => wrapFunction(shownToWriter, (_, set) => set),
-    test: answers('a writer that continues from its own answer keeps siblings that it has not seen'),
+    test: responses('a writer that continues from its own response keeps siblings that it has not seen'),
   },
   {
     name: 'forgets which version a forwarded write created',
@@ -148,7 +164,7 @@ export const bugs: readonly Bug[] = [
       wrap(Forwards, 'send', (original, to, message, deadlineMs, done) =>
         original(to, message, deadlineMs, (error, written) => done(error, written && { ...written, siblingIndex: 0 })),
       ),
-    test: answers('a writer that continues from its own answer keeps siblings that it has not seen'),
+    test: responses('a writer that continues from its own response keeps siblings that it has not seen'),
   },
   {
     name: 'does not fetch the last write of a client before the next one',
@@ -156,7 +172,7 @@ export const bugs: readonly Bug[] = [
       const deciding = during(PriorReads, 'areNeeded')
       wrapFunction(contextHasDot, (original, token) => !deciding() && original(token))
     },
-    test: answers('a replica that missed the last write of a client fetches it before the next write'),
+    test: responses('a replica that missed the last write of a client fetches it before the next write'),
   },
   {
     name: 'checks a precondition against one replica',
@@ -213,7 +229,7 @@ export const bugs: readonly Bug[] = [
     test: failover('fallbacks keep a sloppy write while all replicas are down, then hand it over'),
   },
   {
-    name: 'reports an unanswered local write as not applied',
+    name: 'reports an unacknowledged local write as not applied',
     hasSwitch: true,
     test: allFaults,
   },
@@ -302,7 +318,7 @@ export const bugs: readonly Bug[] = [
       stubIf(isList, TopologyRouting, 'accepts', true)
       stubIf(isList, TopologyRouting, 'holds', true)
     },
-    test: listsTest('an epoch mismatch is retried, and malformed answers of replicas are rejected'),
+    test: listsTest('an epoch mismatch is retried, and malformed responses of replicas are rejected'),
   },
   {
     name: 'counts a late stale response',
@@ -323,7 +339,7 @@ export const bugs: readonly Bug[] = [
     test: ownReadsOfLosses,
   },
   {
-    name: 'answers from a partition that was dropped during the read',
+    name: 'responds from a partition that was dropped during the read',
     plant() {
       const reading = during(Coordinator, 'get')
       const firstSeen = new WeakMap<object, number>()
@@ -335,7 +351,7 @@ export const bugs: readonly Bug[] = [
     },
     test: {
       file: 'test/replication/coordinator/own-reads.test.ts',
-      name: 'A worker does not answer from partitions that are incomplete, moved away or being dropped',
+      name: 'A worker does not respond from partitions that are incomplete, moved away or being dropped',
     },
   },
   {
@@ -346,7 +362,7 @@ export const bugs: readonly Bug[] = [
     },
     test: {
       file: 'test/replication/coordinator/batch.test.ts',
-      name: 'runBatch() applies operations on one key in request order, whatever the order of answers',
+      name: 'runBatch() applies operations on one key in request order, whatever the order of responses',
     },
   },
   {

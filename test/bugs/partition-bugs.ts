@@ -154,12 +154,12 @@ export const bugs: readonly Bug[] = [
     test: damageAlone,
   },
   {
-    name: 'answers reads from a damaged partition',
+    name: 'serves reads from a damaged partition',
     plant: () => stubIf(during(LocalShards, 'read'), LocalShards, 'isResyncing', false),
     test: damageAlone,
   },
   {
-    name: 'answers with a dot set from before damage and a tree from after it',
+    name: 'responds with a dot set from before damage and a tree from after it',
     plant: () =>
       withOptions(ReplicaServer, ({ localShards }) => ({
         localShards: overriding(localShards, {
@@ -218,7 +218,7 @@ export const bugs: readonly Bug[] = [
     test: lossTest('after a lost disk, a move waits until a majority has the acknowledged writes'),
   },
   {
-    name: 'answers reads from an old disk image',
+    name: 'serves reads from an old disk image',
     plant: () => withOptions(Store, () => ({ resyncList: [] })),
     test: lossTest('restoring an old disk image does not bring back deleted values'),
   },
@@ -227,7 +227,7 @@ export const bugs: readonly Bug[] = [
     plant: () => wrap(NodeRecord, 'putActor', (original, actor) => original(actor, [])),
     test: {
       file: 'test/host/member/cluster-member.test.ts',
-      name: 'A member started from a copied directory answers nothing until it has resynced',
+      name: 'A member started from a copied directory serves nothing until it has resynced',
     },
   },
   {

@@ -73,7 +73,7 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
-    name: 'drops an unanswered hint',
+    name: 'drops an unacknowledged hint',
     hasSwitch: true,
     test: clusterSimTest('hints reach their targets despite lost messages'),
   },
@@ -144,7 +144,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'floods a returning node with hints',
     hasSwitch: true,
-    test: hintStoreTest('retries hints that were refused or not answered while others continue'),
+    test: hintStoreTest('retries hints that were refused or unacknowledged while others continue'),
   },
   {
     name: 'reports a peer as equal after it missed a write',

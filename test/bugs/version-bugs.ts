@@ -7,7 +7,7 @@ import { stableOf } from '../../src/versions/stability.ts'
 import { TimestampClock } from '../../src/versions/timestamp-clock.ts'
 import { joinVectors, sync, syncWithDotSet, syncWithDotSets, update } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
-import { allFaults, answers, regression, sessionsTest } from './catchers.ts'
+import { allFaults, regression, responses, sessionsTest } from './catchers.ts'
 import { overriding, wrap, wrapFunction } from './inject.ts'
 
 export const bugs: readonly Bug[] = [
@@ -66,7 +66,7 @@ export const bugs: readonly Bug[] = [
       wrapFunction(update, (original, set, context, version, dot) =>
         original(set, context && dot ? joinVectors(context, [dot]) : context, version, dot),
       ),
-    test: answers('a replica that cannot fetch the last write of a client keeps it as a sibling'),
+    test: responses('a replica that cannot fetch the last write of a client keeps it as a sibling'),
   },
   {
     name: 'overwrites local versions with those of another replica',

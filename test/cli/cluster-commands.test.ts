@@ -90,7 +90,7 @@ const documents: Documents = {
         left: 200,
         ratePerSecond: 4.2,
         etaMs: 130_000,
-        waitsOn: [{ nodeId: 'bb', name: 'db2', why: 'does not answer' }],
+        waitsOn: [{ nodeId: 'bb', name: 'db2', why: 'does not respond' }],
       },
       {
         task: 'hints',
@@ -323,9 +323,9 @@ test('tasks, transfers and repair print progress and what the nodes wait for', a
   assert.equal(
     await stand.print('tasks'),
     'cc is joining: 60%, 312 of 512 partitions, 4.2 per second, about 2m10s left\n' +
-      '  waiting for db2, which does not answer\n' +
+      '  waiting for db2, which does not respond\n' +
       'bb is receiving the writes that it missed: 0%, 0 of 1,200 writes\n' +
-      'these nodes did not answer: 00000000000000bb\n',
+      'these nodes did not respond: 00000000000000bb\n',
   )
   const transfers = await stand.print('transfers')
   assert.match(transfers, /^17 +cc +receives +1\/2 +30$/m)
@@ -342,5 +342,5 @@ test('repair exits with an error when some replicas could not be compared', asyn
   await using stand = new Stand({ 'GET /v1/repair': blocked })
   const { code, terminal } = await stand.run(['repair'])
   assert.equal(code, 5)
-  assert.match(terminal.errorText, /did not answer: bb\n.*2 pairs of replicas were not compared/)
+  assert.match(terminal.errorText, /did not respond: bb\n.*2 pairs of replicas were not compared/)
 })

@@ -61,7 +61,7 @@ test('Importer sends batches concurrently, up to its limit', async () => {
     new Promise<boolean>((resolve) => {
       waiting.push(() => resolve(false))
       if (waiting.length < options.concurrency) return
-      for (const answer of waiting) answer()
+      for (const respond of waiting) respond()
       waiting = []
     })
   // 8 full batches. Responses wait until 4 batches are in flight, so a lower concurrency would hang.

@@ -40,16 +40,16 @@ async function run(
 test('bucket delete asks for confirmation on a terminal', async () => {
   await using server = await FakeServer.start()
   server.buckets.set('old', new Map())
-  const answered = (line: string): Promise<Run> =>
+  const responded = (line: string): Promise<Run> =>
     run(server, ['bucket', 'delete', 'old'], (terminal) => {
       terminal.stdin = Object.assign(Readable.from([line]), { isTTY: true })
       Object.assign(terminal.stderr, { isTTY: true })
     })
-  const refused = await answered('no\n')
+  const refused = await responded('no\n')
   assert.equal(refused.code, 2)
   assert.match(refused.errors, /permanently deletes all keys of bucket "old"\. Type yes/)
   assert.ok(server.buckets.has('old'))
-  assert.equal((await answered('yes\n')).code, 0)
+  assert.equal((await responded('yes\n')).code, 0)
   assert.ok(!server.buckets.has('old'))
 })
 

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Circuit } from '../../src/client/circuit.ts'
 
-test('Circuit opens after three failures in a row, and any answer closes it', () => {
+test('Circuit opens after three failures in a row, and any response closes it', () => {
   const circuit = new Circuit(() => 0.5)
   circuit.failed(0)
   circuit.failed(0)

@@ -266,7 +266,7 @@ test('Client leaves a server that closes connections, and returns when it is rea
   })
   second!.intercept = undefined
   for (let index = 0; index < 20; index++) await rig.client.get(`b ${index}`)
-  assert.equal(first!.requests.length, 1, 'One answer was enough')
+  assert.equal(first!.requests.length, 1, 'One response was enough')
   first!.isReady = true
   await until('the server is asked again', async () => {
     await rig.client.get('c')
@@ -332,7 +332,7 @@ test('A server that stops responding delays few reads, and each only briefly', a
     longestMs = Math.max(longestMs, performance.now() - startedAt)
   }
   assert.ok(longestMs < 3_000, `${longestMs} ms`)
-  // The server still answers probes. After each probe, the client sends it a few reads again.
+  // The server still responds to probes. After each probe, the client sends it a few reads again.
   const askedMax = 15 + (3 * (performance.now() - beganAt)) / 1000
   assert.ok(servers[0]!.requests.length < askedMax, `It was asked ${servers[0]!.requests.length} times`)
 })
@@ -352,7 +352,7 @@ test('Client limits the number of hedged reads', async () => {
   await delay(200)
   assert.equal(rig.requests, 70, 'the retry budget held ten retries')
   isOver = true
-  for (const answer of waiting) answer()
+  for (const respond of waiting) respond()
   await reads
 })
 
@@ -521,7 +521,7 @@ test('Client.update() retries after conflicting writes until its deadline', asyn
       { timeoutMs },
     )
   assert.equal(textOf((await disturbed(20, 20_000))?.value), 'mine')
-  await until('an update ends between two tries, not while it waits for an answer', async () => {
+  await until('an update ends between two tries, not while it waits for a response', async () => {
     const error = await disturbed(Number.POSITIVE_INFINITY, 500).catch((thrown: SunwiseError) => thrown)
     assert.ok(error instanceof SunwiseError)
     if (error.code === 'TIMEOUT') return false

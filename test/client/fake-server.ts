@@ -107,31 +107,31 @@ export class FakeServer {
         body: Buffer.concat(chunks),
       }
       if (/^\/(readyz|v1\/cluster|v1\/ring)$/.test(received.path)) {
-        this.#answerAside(received.path, response)
+        this.#handleAside(received.path, response)
         return
       }
       this.requests.push(received)
       if (this.intercept !== undefined && (await this.intercept(received, response))) return
-      this.#answer(received, response)
+      this.#respond(received, response)
     })
   }
 
-  #answer(request: FakeRequest, response: ServerResponse): ServerResponse {
+  #respond(request: FakeRequest, response: ServerResponse): ServerResponse {
     const [, version, route, bucketName, ...rest] = request.path.split('/')
     if (request.path === '/version') return this.#json(response, 200, { version: 'fake' })
     if (version !== 'v1') return FakeServer.problem(response, 'ROUTE_NOT_FOUND')
-    if (route === 'buckets') return this.#answerBuckets(request, response, bucketName)
+    if (route === 'buckets') return this.#handleBuckets(request, response, bucketName)
     const bucket = this.buckets.get(decodeURIComponent(bucketName ?? ''))
     if (bucket === undefined) return FakeServer.problem(response, 'BUCKET_NOT_FOUND')
-    if (route === 'batch') return this.#answerBatch(request, response, bucket)
-    if (route === 'kv' && rest.length === 0) return this.#answerList(request, response, bucket)
+    if (route === 'batch') return this.#handleBatch(request, response, bucket)
+    if (route === 'kv' && rest.length === 0) return this.#handleList(request, response, bucket)
     const segment = rest.join('/')
     const key = request.query.has('key64') ? Buffer.from(segment, 'base64url').toString('latin1') : binaryOf(segment)
-    if (route === 'kv') return this.#answerKey(request, response, bucket, key)
+    if (route === 'kv') return this.#handleKey(request, response, bucket, key)
     return FakeServer.problem(response, 'ROUTE_NOT_FOUND')
   }
 
-  #answerAside(path: string, response: ServerResponse): ServerResponse {
+  #handleAside(path: string, response: ServerResponse): ServerResponse {
     this.asides.push(path)
     if (path === '/readyz') return this.#json(response, this.isReady ? 200 : 503, { ok: this.isReady })
     if (this.cluster === undefined) return FakeServer.problem(response, 'CONFLICT')
@@ -146,7 +146,7 @@ export class FakeServer {
     return response.end(JSON.stringify(content))
   }
 
-  #answerKey(
+  #handleKey(
     request: FakeRequest,
     response: ServerResponse,
     bucket: Map<string, FakeValue[]>,
@@ -198,7 +198,7 @@ export class FakeServer {
     bucket.set(key, [{ value, contentType: contentType ?? 'application/octet-stream', expiresAtMs, etag }])
   }
 
-  #answerBatch(request: FakeRequest, response: ServerResponse, bucket: Map<string, FakeValue[]>): ServerResponse {
+  #handleBatch(request: FakeRequest, response: ServerResponse, bucket: Map<string, FakeValue[]>): ServerResponse {
     const operations = JSON.parse(request.body.toString()) as Row[]
     const told = { receipt }
     const results = operations.map((row): Row => {
@@ -222,7 +222,7 @@ export class FakeServer {
     return this.#json(response, 200, results)
   }
 
-  #answerList(request: FakeRequest, response: ServerResponse, bucket: Map<string, FakeValue[]>): ServerResponse {
+  #handleList(request: FakeRequest, response: ServerResponse, bucket: Map<string, FakeValue[]>): ServerResponse {
     const { query } = request
     const prefix64 = query.get('prefix64')
     const prefix = Buffer.from(
@@ -253,7 +253,7 @@ export class FakeServer {
     return this.#json(response, 200, { keys, cursor, complete: isComplete })
   }
 
-  #answerBuckets(request: FakeRequest, response: ServerResponse, name: string | undefined): ServerResponse {
+  #handleBuckets(request: FakeRequest, response: ServerResponse, name: string | undefined): ServerResponse {
     if (name === undefined)
       return this.#json(
         response,

@@ -134,7 +134,7 @@ test('HttpClient.list() reads all pages and respects prefix and limit', async ()
   assert.deepEqual(await read({ prefix: 'nothing' }), [])
 })
 
-test('HttpClient.list() asks for smaller pages when an answer was too large', async () => {
+test('HttpClient.list() asks for smaller pages when a response was too large', async () => {
   await using server = await FakeServer.start()
   await using client = new HttpClient({ endpoint: server.origin })
   for (let index = 0; index < 20; index++) {
@@ -270,14 +270,14 @@ test('HttpClient reports a write as unknown after a lost connection, and retries
 test('HttpClient maps unexpected responses to error codes', async () => {
   await using server = await FakeServer.start()
   await using client = new HttpClient({ endpoint: server.origin, attemptsMax: 1 })
-  const answers: [number, string, string, ErrorCode, Outcome][] = [
+  const responses: [number, string, string, ErrorCode, Outcome][] = [
     [502, 'text/html', '<h1>Bad gateway</h1>', 'NOT_READY', 'unknown'],
     [500, 'application/problem+json', '{"code":"toString","detail":"x"}', 'INTERNAL', 'unknown'],
     [400, 'application/json', 'not json', 'BAD_REQUEST', 'none'],
     [404, 'text/plain', 'no', 'ROUTE_NOT_FOUND', 'none'],
     [418, 'application/problem+json', '[]', 'BAD_REQUEST', 'none'],
   ]
-  for (const [status, type, body, code, outcome] of answers) {
+  for (const [status, type, body, code, outcome] of responses) {
     server.intercept = (_, response) => {
       response.writeHead(status, { 'content-type': type })
       response.end(body)

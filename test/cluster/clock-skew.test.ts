@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
+import { test } from 'node:test'
 import type { EpochMs, MonotonicMs } from '../../src/base/ids.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { ClockSkewMonitor, clockCodec, medianOffset } from '../../src/cluster/clock-skew.ts'
-import { test } from 'node:test'
 
 /** Nodes whose wall clocks are off by `offsets` milliseconds. Messages take `delayMs` each way. */
 class Clocks {

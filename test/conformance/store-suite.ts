@@ -44,19 +44,19 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
     assert.deepEqual(Object.keys(written.receipt).sort(), Object.keys(entry.receipt).sort())
   })
 
-  storeTest('console.log shows every property of an answer', async (store) => {
+  storeTest('console.log shows every property of a response', async (store) => {
     const written = await store.put('shown/key', 'value')
     const entry = (await store.get('shown/key'))!
     const listed = (await store.list({ prefix: 'shown/' }).next()).value!
     const key = (await store.list({ prefix: 'shown/', values: false }).next()).value!
     const properties = ['key', 'value', 'contentType', 'expiresAtMs', 'values', 'etag', 'context']
-    for (const [answer, names] of [
+    for (const [response, names] of [
       [written, ['etag', 'context', 'expiresAtMs', 'siblings', 'receipt']],
       [entry, [...properties, 'receipt']],
       [listed, properties],
       [key, ['key']],
     ] as const) {
-      const text = inspect(answer)
+      const text = inspect(response)
       for (const name of names) assert.match(text, new RegExp(`^  ${name}: |^{ ${name}: `, 'm'), text)
     }
     assert.match(inspect(entry), /key: 'shown\/key'/)

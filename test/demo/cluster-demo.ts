@@ -188,7 +188,7 @@ class ClusterDemo {
       const running = Promise.all(Array.from({ length: lanes }, (_, lane) => this.#load(client, lane)))
       const shown = this.#showProgress()
       try {
-        // A wrong answer ends the race at once. Lanes that finish before `work` do not.
+        // A wrong response ends the race at once. Lanes that finish before `work` do not.
         await Promise.race([work(), running.then(() => new Promise<never>(() => {}))])
       } finally {
         this.#isLoading = false

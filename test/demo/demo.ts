@@ -195,7 +195,7 @@ export async function runDemo(options: DemoOptions): Promise<number> {
     })
     check(after.wrong, 'are wrong after the crash')
     log(
-      `nothing acknowledged is lost; ${formatCount(unacknowledgedNew)} writes were stored although their answer was cut off`,
+      `nothing acknowledged is lost; ${formatCount(unacknowledgedNew)} writes were stored although their response was cut off`,
     )
 
     const { code, signal } = await server.stop()

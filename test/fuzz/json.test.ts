@@ -12,10 +12,10 @@ import {
   entryIn,
   errorOfResponse,
   isObject,
-  parseJson as parseAnswer,
+  parseJson as parseResponse,
   receiptOf,
   valuesIn,
-} from '../../src/client/http-answer.ts'
+} from '../../src/client/http-response.ts'
 import { Limits } from '../../src/config.ts'
 import { batchOperationOf } from '../../src/server/http/batch-operation.ts'
 import { JsonElements, parseJson } from '../../src/server/http/json-elements.ts'
@@ -210,7 +210,7 @@ fuzz('records of an import come whole from any pieces, and are read or named a p
   }
 })
 
-fuzz('answers of any server are read, or become a coded error', () => ({
+fuzz('responses of any server are read, or become a coded error', () => ({
   inputs: inputsOf([
     { value: 'text', etag: '"a"', context: 'AA', acks: '1/1', siblings: 1 },
     { siblings: [{ value64: 'AAE=', contentType: 'a/b', expiresAtMs: 5 }, { value: '' }] },
@@ -231,7 +231,7 @@ fuzz('answers of any server are read, or become a coded error', () => ({
     assert.ok(Number.isFinite(receiptOf(response, 1).siblings))
     let json: unknown
     try {
-      json = parseAnswer(input)
+      json = parseResponse(input)
     } catch (error) {
       assert.ok(error instanceof SunwiseError && error.code === 'INTERNAL', String(error))
       return false

@@ -126,7 +126,7 @@ fuzz('news of members of any bytes are read as they would be written, or not at 
   const messages: readonly MembershipMessage[] = [
     { type: 'ping', sequence: 1, target: nodeId, sender: nodeId, updates },
     { type: 'pingRequest', sequence: 1, target: nodeId, address, sender: nodeId, updates: [] },
-    { type: 'state', wantsAnswer: true, sender: nodeId, updates: [...updates, ...updates, ...updates] },
+    { type: 'state', wantsResponse: true, sender: nodeId, updates: [...updates, ...updates, ...updates] },
   ]
   return {
     inputs: messages.map(encodeMessage),

@@ -12,24 +12,24 @@ import { hasCode } from '../support/errors.ts'
 
 const MiB = 1024 * 1024
 
-test('BucketRegistry answers a change only after all threads have applied it', async () => {
+test('BucketRegistry responds to a change only after all threads have applied it', async () => {
   const told: { readonly names: readonly string[]; readonly take: () => void }[] = []
   const changed = (buckets: readonly Bucket[]): Promise<void> =>
     new Promise((resolve) => told.push({ names: buckets.map(({ name }) => name), take: resolve }))
   const registry = new BucketRegistry(new NodeRecord(new SimCatalog()), MiB, changed)
-  const answers: string[] = []
-  void registry.put('carts', {}).then(() => answers.push('put'))
-  void registry.delete('carts').then(() => answers.push('delete'))
+  const responses: string[] = []
+  void registry.put('carts', {}).then(() => responses.push('put'))
+  void registry.delete('carts').then(() => responses.push('delete'))
   await nextIteration()
   assert.deepEqual(told[0]?.names, ['carts'])
-  assert.deepEqual(answers, [])
+  assert.deepEqual(responses, [])
   told[0].take()
   await nextIteration()
-  assert.deepEqual(answers, ['put'])
+  assert.deepEqual(responses, ['put'])
   assert.deepEqual(told[1]?.names, [])
   told[1].take()
   await nextIteration()
-  assert.deepEqual(answers, ['put', 'delete'])
+  assert.deepEqual(responses, ['put', 'delete'])
 })
 
 test('BucketRegistry limits values to the smaller of the bucket and server limits', async () => {

@@ -58,14 +58,14 @@ const program = `
   const countWrong = async () => {
     let wrong = 0
     for (const key of held) {
-      const answer = await fetch(url(key))
-      if (answer.status !== 200 || !Buffer.from(await answer.arrayBuffer()).equals(value(key))) wrong++
+      const response = await fetch(url(key))
+      if (response.status !== 200 || !Buffer.from(await response.arrayBuffer()).equals(value(key))) wrong++
     }
     return wrong
   }
   const seen = async (path) => {
-    const answer = await fetch(base + path)
-    return { status: answer.status, body: await answer.json() }
+    const response = await fetch(base + path)
+    return { status: response.status, body: await response.json() }
   }
   await start()
   // A new node has no reserve before it has data.
@@ -78,10 +78,10 @@ const program = `
   writeFileSync(root + '/filler', new Uint8Array(Math.max(0, bavail * bsize - 60_000_000)))
   let refusal
   for (let key = 0; refusal === undefined; key++) {
-    const answer = await put(key)
-    if (answer.status === 204) held.add(key)
-    else if (answer.status === 507) refusal = { status: answer.status, body: await answer.json() }
-    else if (answer.status !== 503) throw new Error(answer.status + ' ' + await answer.text())
+    const response = await put(key)
+    if (response.status === 204) held.add(key)
+    else if (response.status === 507) refusal = { status: response.status, body: await response.json() }
+    else if (response.status !== 503) throw new Error(response.status + ' ' + await response.text())
     if (key > 5000) throw new Error('The disk does not end')
   }
   const stored = held.size

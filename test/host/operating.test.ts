@@ -92,7 +92,7 @@ const atRest = (server: RunningServer, members: number): Promise<void> =>
     const cluster = await get(server, '/v1/cluster')
     return cluster['isAtRest'] === true && (cluster['members'] as readonly unknown[]).length === members
   })
-/** Waits until a newly started node knows that all members answer. */
+/** Waits until a newly started node knows that all members respond. */
 const seesAll = (server: RunningServer): Promise<void> =>
   until('it sees all members', async () => !/ down /.test(await sunwise(server, 'cluster members')))
 
@@ -211,9 +211,9 @@ test('Three nodes report tasks, repair on demand, change weights and zones, and 
   })
   assert.match(
     await sunwise(a, 'transfers'),
-    new RegExp(`writes for ${c.nodeId}\n(.*\n)*these nodes did not answer: .*${c.nodeId}`),
+    new RegExp(`writes for ${c.nodeId}\n(.*\n)*these nodes did not respond: .*${c.nodeId}`),
   )
-  assert.match(await sunwise(a, 'repair', 5), /pairs of replicas were not compared: not all nodes answer/)
+  assert.match(await sunwise(a, 'repair', 5), /pairs of replicas were not compared: not all nodes respond/)
   const metrics = async (): Promise<string> => (await askAt(a.address.port, false, 'GET', '/metrics')).body.toString()
   await until('metrics show it', async () =>
     /^sunwise_cluster_members\{state="(dead|suspect)"\} [12]$/m.test(await metrics()),

@@ -15,12 +15,12 @@ export class PeersDouble {
   /** Returns the extra delay of a message. */
   delayMsOf: (to: string, bytes: Uint8Array) => number = () => 0
 
-  #carry(from: Peer, to: string, bytes: Uint8Array, answer: Respond | undefined): true {
+  #carry(from: Peer, to: string, bytes: Uint8Array, respond: Respond | undefined): true {
     const copy = bytes.slice()
     const sentMs = performance.now()
     const deliver = (): void => {
       if (this.cut.has(from.address) || this.cut.has(to)) return
-      this.#byAddress.get(to)?.received(from, copy, performance.now() - sentMs, answer)
+      this.#byAddress.get(to)?.received(from, copy, performance.now() - sentMs, respond)
     }
     const delayMs = this.delayMsOf(to, copy)
     if (delayMs > 0) setTimeout(deliver, delayMs)
@@ -34,9 +34,9 @@ export class PeersDouble {
       return {
         address,
         send: (to, bytes) => {
-          this.#carry({ nodeId, address }, to, bytes, (answer) => {
+          this.#carry({ nodeId, address }, to, bytes, (response) => {
             const from = this.#byAddress.get(to)
-            return from !== undefined && this.#carry({ nodeId: from.nodeId, address: to }, address, answer, undefined)
+            return from !== undefined && this.#carry({ nodeId: from.nodeId, address: to }, address, response, undefined)
           })
           return true
         },

@@ -89,7 +89,7 @@ test('A copy of a live member exits with an error, but a copy of a stopped membe
   })
   const { code, stderr } = await duplicate.end()
   assert.equal(code, 1, stderr)
-  assert.match(stderr, new RegExp(`node id ${nodeId} is in use by a member that answers at ${address}`))
+  assert.match(stderr, new RegExp(`node id ${nodeId} is in use by a member that responds at ${address}`))
   assert.match(stderr, /DIRECTORY_UNUSABLE/)
   assert.equal(await addressOf(nodeId, first), address)
 
@@ -100,9 +100,9 @@ test('A copy of a live member exits with an error, but a copy of a stopped membe
   await until('it serves', async () => (await moved.ask('GET', `${pathOf('all')}?r=3`)).status === 200)
   await using late = spawn('second', seeds, address)
   const lateEnding = await late.end()
-  assert.match(lateEnding.stderr, new RegExp(`member that answers at ${moved.ready.peer}`))
+  assert.match(lateEnding.stderr, new RegExp(`member that responds at ${moved.ready.peer}`))
   await until(
-    'the one that answers is asked',
+    'the one that responds is asked',
     async () => (await moved.ask('GET', `${pathOf('all')}?r=3`)).status === 200,
   )
 

@@ -3,16 +3,16 @@
  * between runs, on the same ports or on others.
  */
 import assert from 'node:assert/strict'
-import { decodePeerPorts } from '../../src/cli/dev-ports.ts'
-import { temporaryDirectory } from '../support/temporary-directory.ts'
-import { program, TestProcess } from '../support/test-process.ts'
-import { until, within } from '../support/wait.ts'
-import { askAt, pathOf, type HttpResponse } from './server-process.ts'
 import { once } from 'node:events'
 import { existsSync, readFileSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { decodePeerPorts } from '../../src/cli/dev-ports.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { program, TestProcess } from '../support/test-process.ts'
+import { until, within } from '../support/wait.ts'
+import { askAt, type HttpResponse, pathOf } from './server-process.ts'
 
 const directory = temporaryDirectory()
 

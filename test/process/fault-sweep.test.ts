@@ -7,17 +7,17 @@
  * By default, a few random n are tested. With SUNWISE_TEST_SCALE of 20 or more, all are.
  */
 import assert from 'node:assert/strict'
+import { cpSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import type { ProcessExit } from '../support/test-process.ts'
 import { Witness } from '../support/witness.ts'
 import { scale, seed } from '../tier.ts'
 import { faultEnvironment } from './faults.ts'
-import { readBack, noteResponse } from './load.ts'
+import { noteResponse, readBack } from './load.ts'
 import { pathOf, ServerProcess } from './server-process.ts'
-import { cpSync, rmSync } from 'node:fs'
-import { join } from 'node:path'
-import { test } from 'node:test'
 
 const runsOfScenario = Math.ceil(3 * scale)
 const allFrom = 20

@@ -8,7 +8,7 @@ import { askAt, ServerProcess, type StartOptions } from './server-process.ts'
 
 export type Founder = StartOptions & { readonly directory: string }
 
-/** Sends `cluster init` to a node. Returns false while it or another founder does not answer. */
+/** Sends `cluster init` to a node. Returns false while it or another founder does not respond. */
 export async function isFounded(httpPort: number): Promise<boolean> {
   return (await askAt(httpPort, false, 'POST', '/v1/cluster/init').catch(() => undefined))?.status === 200
 }

@@ -68,8 +68,8 @@ function startNode(root: string, host: number): TestProcess {
 type Cluster = { readonly isAtRest: boolean; readonly members: readonly { address: string; isAlive: boolean }[] }
 
 async function clusterAt(host: number): Promise<Cluster> {
-  const answer = await fetch(`http://${addressOf(host)}:7070/v1/cluster`, { signal: AbortSignal.timeout(2000) })
-  return (await answer.json()) as Cluster
+  const response = await fetch(`http://${addressOf(host)}:7070/v1/cluster`, { signal: AbortSignal.timeout(2000) })
+  return (await response.json()) as Cluster
 }
 
 const areAllUp = async (host: number): Promise<boolean> => {

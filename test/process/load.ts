@@ -3,11 +3,12 @@
  * keys, one request at a time, and reports the results to a witness. `readBack` reads all keys and
  * checks them with the witness.
  */
+
 import { randomInt } from 'node:crypto'
 import { forEachConcurrently } from '../support/concurrency.ts'
 import { Load } from '../support/load.ts'
 import type { Witness } from '../support/witness.ts'
-import { pathOf, problemOf, type HttpResponse, type ServerProcess } from './server-process.ts'
+import { type HttpResponse, pathOf, problemOf, type ServerProcess } from './server-process.ts'
 
 /** What the clients write. */
 export type LoadShape = {
@@ -71,7 +72,7 @@ export async function readBack(server: ServerProcess, witness: Witness): Promise
   await forEachConcurrently([...witness.keys], 8, async (key) => {
     const response = await server.ask('GET', pathOf(key))
     if (response.status !== 200 && response.status !== 404) {
-      wrong.push(`${key} answers ${response.status}: ${response.body.toString('utf8').slice(0, 500)}`)
+      wrong.push(`${key} returns ${response.status}: ${response.body.toString('utf8').slice(0, 500)}`)
       return
     }
     const problem = witness.judge(key, response.status === 200 ? response.body.toString('utf8') : undefined)

@@ -1,12 +1,12 @@
 /** Tests that a server keeps serving if its output cannot be written, or if its terminal closes. */
 import assert from 'node:assert/strict'
+import { closeSync, openSync } from 'node:fs'
+import { type TestContext, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { freePort } from '../../src/cli/dev-ports.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { program, TestProcess } from '../support/test-process.ts'
 import { until } from '../support/wait.ts'
-import { closeSync, openSync } from 'node:fs'
-import { type TestContext, test } from 'node:test'
-import { setTimeout as sleep } from 'node:timers/promises'
 
 async function isServing(server: TestProcess, port: number): Promise<boolean> {
   assert.equal(server.child.exitCode, null, 'The server must keep running')

@@ -88,11 +88,11 @@ test('Writes that clients abandoned on a paused node do not override later write
         const read = () => server.ask('GET', `${pathOf(key)}?r=3`)
         let response = await read()
         // On a busy machine, nodes may consider each other down for a while.
-        const isAnswered = async (): Promise<boolean> => {
+        const hasResponse = async (): Promise<boolean> => {
           if (response.status === 503) response = await read()
           return response.status !== 503
         }
-        await until(`${key} is read`, isAnswered, { explain: () => response.body.toString() })
+        await until(`${key} is read`, hasResponse, { explain: () => response.body.toString() })
         const found = response.status === 404 ? 'deleted' : response.body.toString()
         assert.equal(found, index % 4 < 2 ? 'later' : 'deleted', `${key} at port ${server.ready.port}`)
       }

@@ -132,12 +132,12 @@ export function askAt(
         response.on('data', (part: Buffer) => parts.push(part))
         response.on('error', reject)
         response.on('end', () => {
-          if (!response.complete) return reject(new Error('The answer was cut'))
+          if (!response.complete) return reject(new Error('The response was cut'))
           resolve({ status: response.statusCode!, headers: response.headers, body: Buffer.concat(parts) })
         })
       },
     )
-    sent.on('timeout', () => sent.destroy(new Error(`No answer within ${patienceMs} ms`)))
+    sent.on('timeout', () => sent.destroy(new Error(`No response within ${patienceMs} ms`)))
     sent.on('error', reject)
     sent.end(body)
   })

@@ -16,7 +16,7 @@ function failureOf(ending: ProcessExit): { readonly error: string; readonly code
   return JSON.parse(line) as { error: string; code: string }
 }
 
-test('SIGTERM: the server answers all pending requests, then exits with 0', { timeout: 240_000 }, async () => {
+test('SIGTERM: the server responds to all pending requests, then exits with 0', { timeout: 240_000 }, async () => {
   const directory = temporaryPath()
   await using server = await ServerProcess.start(directory, { flags: ['--shards', '2'] })
   const { port } = server.ready
@@ -41,7 +41,7 @@ test('SIGTERM: the server answers all pending requests, then exits with 0', { ti
     })
     return { sent, status }
   })
-  // The server has received them once both workers have answered later requests.
+  // The server has received them once both workers have responded to later requests.
   for (let index = 0; index < 40; index++) await askAt(port, false, 'PUT', pathOf(`before ${index}`), 'value')
   const agent = new Agent({ keepAlive: true, maxSockets: 32 })
   const acknowledged: string[] = []

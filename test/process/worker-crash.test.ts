@@ -17,7 +17,7 @@ import { Witness } from '../support/witness.ts'
 import { faultEnvironment, giveOrder } from './faults.ts'
 import { foundCluster } from './found-cluster.ts'
 import { noteResponse, readBack } from './load.ts'
-import { askAt, pathOf, problemOf, type HttpResponse, ServerProcess } from './server-process.ts'
+import { askAt, type HttpResponse, pathOf, problemOf, ServerProcess } from './server-process.ts'
 
 const root = temporaryDirectory()
 let directories = 0
@@ -50,7 +50,12 @@ function keysOf(shard: number, count: number): string[] {
  * kernel gave the connection to the dying worker. Callers then retry, as any client would for a
  * read.
  */
-async function askAnew(server: ServerProcess, method: string, path: string, body?: string): Promise<HttpResponse | undefined> {
+async function askAnew(
+  server: ServerProcess,
+  method: string,
+  path: string,
+  body?: string,
+): Promise<HttpResponse | undefined> {
   try {
     return await askAt(server.ready.port, false, method, path, body)
   } catch {
@@ -197,17 +202,17 @@ test('A worker in an endless loop is detected and restarted while the other shar
   await using server = await start(paths)
   const [hung] = keysOf(1, 1)
   const [served] = keysOf(0, 1)
-  // Some of these connections belong to the worker of shard 0, which answers while shard 1 hangs.
+  // Some of these connections belong to the worker of shard 0, which responds while shard 1 hangs.
   assert.equal((await server.ask('PUT', pathOf(hung!), 'before')).status, 204)
   const agents = Array.from({ length: 24 }, () => new Agent({ keepAlive: true, maxSockets: 1 }))
   await Promise.all(agents.map((agent) => askAt(server.ready.port, agent, 'GET', '/healthz')))
   await giveOrder(paths.orders, 1, 'hang')
   const hungAt = performance.now()
-  const answers = agents.map(async (agent, index) => {
+  const responses = agents.map(async (agent, index) => {
     const response = await askAt(server.ready.port, agent, 'PUT', `${pathOf(served!)}?timeout=4s`, `while ${index}`)
     return { response, agent, ms: performance.now() - hungAt }
   })
-  const firstOne = await Promise.any(answers)
+  const firstOne = await Promise.any(responses)
   assert.equal(firstOne.response.status, 204)
   assert.ok(firstOne.ms < 4_500, 'The healthy shard responds before the hung one is detected')
   // A write to the hung shard ends at its deadline, with outcome unknown.
@@ -222,7 +227,7 @@ test('A worker in an endless loop is detected and restarted while the other shar
   await until('the hang is told', () => found.test(server.stderr))
   // This excludes the time in which the worker had no processor, so a busy machine takes longer.
   assert.match(found.exec(server.stderr)![1]!, /^[567]$/)
-  await Promise.allSettled(answers)
+  await Promise.allSettled(responses)
   for (const agent of agents) agent.destroy()
   await until('the shard is back', isReady(server))
   const now = await server.ask('GET', pathOf(hung!))
@@ -251,7 +256,7 @@ test('A worker that stalls for a second is not treated as hung (slow)', { timeou
   await using server = await start(paths)
   await giveOrder(paths.orders, 1, 'stall')
   const [key] = keysOf(1, 1)
-  await until('the shard answers again', async () => {
+  await until('the shard responds again', async () => {
     return (await askAnew(server, 'PUT', pathOf(key!), 'value'))?.status === 204
   })
   assert.doesNotMatch(server.stderr, /crashed/)

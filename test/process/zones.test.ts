@@ -52,7 +52,7 @@ test('Zones 50 ms apart: r=one reads stay local, and a lost zone costs no acknow
   // are retried.
   const asked = await put(two, keys[0]!, `${keys[0]}, second`, 'quorum')
   if (asked.status !== 204)
-    assert.match(asked.body.toString(), /Lost the connection to .* before it answered.*"outcome":"unknown"/)
+    assert.match(asked.body.toString(), /Lost the connection to .* before it responded.*"outcome":"unknown"/)
   for (const key of keys) await mustPut(two, key, `${key}, second`, 'quorum')
   // Without a session, a read of one replica may miss a recent write, so these reads need a quorum.
   for (const node of [one, two]) await readAll(node, 'quorum', 'second')

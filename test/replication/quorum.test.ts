@@ -40,7 +40,7 @@ const routing = {
   isSuspect: (node: string) => node.startsWith('s'),
 } as Routing
 
-test('waitsForSuspects() is true if a write fails now but may succeed once suspects answer', () => {
+test('waitsForSuspects() is true if a write fails now but may succeed once suspects respond', () => {
   const waits = (groups: readonly string[][], fallbacks: string[] = []): boolean =>
     waitsForSuspects(groups, 'quorum', fallbacks, routing)
   assert.equal(waits([['a1', 'a2', 's3']]), false, 'A write with a live quorum does not wait')

@@ -35,6 +35,7 @@
  *   # Shows: one or more sentences.
  *   # Where: what happens, src/file.ts: name; what happens next, src/other.ts.
  */
+
 import { readFileSync } from 'node:fs'
 import type { SunwiseError } from '../../src/base/errors.ts'
 import { abortMoves, movesLeft } from '../../src/cluster/topology/moves.ts'
@@ -45,9 +46,9 @@ import type {
   BatchResult,
   ListPage,
   QuorumLevel,
-  ReadAnswer,
+  ReadResponse,
   Receipt,
-  WriteAnswer,
+  WriteResponse,
 } from '../../src/replication/requests.ts'
 import { ActorRegistry } from '../../src/versions/actor-registry.ts'
 import { decodeSet } from '../../src/versions/set-codec.ts'
@@ -56,7 +57,7 @@ import { acceptorOf, ClusterSim, idOf, nameOf } from '../sim/cluster/cluster-sim
 import type { SimNode } from '../sim/cluster/sim-node.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
 
-const answerMs = 6000
+const responseTimeoutMs = 6000
 const pauseMs = 600_000
 /** Maximum time for all moves of a change. */
 const movesMs = 600_000
@@ -129,7 +130,7 @@ class Scenario {
       case 'start':
         this.#node(first).start()
         this.#cluster.pass(1000)
-        // A member serves once the others have reported its latest writes, or have not answered in
+        // A member serves once the others have reported its latest writes, or have not responded in
         // time.
         if (this.#node(first).node.topologyLog.topology !== undefined)
           this.#cluster.passUntil(() => this.#node(first).node.topology !== undefined, 1000)
@@ -213,7 +214,7 @@ class Scenario {
       timeoutMs: 3000,
     }
     const { bucket } = this.#cluster
-    const said = this.#wait<WriteAnswer>(at, ({ coordinator }, done) => {
+    const said = this.#wait<WriteResponse>(at, ({ coordinator }, done) => {
       if (value === undefined) coordinator.delete(bucket, bytesOf(key), options, done)
       else coordinator.put(bucket, bytesOf(key), bytesOf(value), options, done)
     })
@@ -223,7 +224,7 @@ class Scenario {
 
   #get(at: string, key: string, words: readonly string[]): string[] {
     const options = { r: levelOf(words, 'r'), timeoutMs: 3000 }
-    const said = this.#wait<ReadAnswer>(at, ({ coordinator }, done) =>
+    const said = this.#wait<ReadResponse>(at, ({ coordinator }, done) =>
       coordinator.get(this.#cluster.bucket, bytesOf(key), options, done),
     )
     if (typeof said === 'string') return [said]
@@ -264,8 +265,8 @@ class Scenario {
     if (typeof said === 'string') return [said]
     const name = words[words.indexOf('as') + 1]
     if (words.includes('as') && name !== undefined) this.#cursors.set(name, said.cursor)
-    const shown = said.keys.map(({ key, answer }) => {
-      const values = answer?.values.map(({ value }) => textOf(value)).join(', ')
+    const shown = said.keys.map(({ key, response }) => {
+      const values = response?.values.map(({ value }) => textOf(value)).join(', ')
       return values === undefined ? textOf(key) : `${textOf(key)}: ${values}`
     })
     const { acks, replicas } = said.receipt!
@@ -288,7 +289,7 @@ class Scenario {
       }),
     )
     this.#cluster.passUntil(() => said !== undefined, movesMs)
-    if (said === undefined) return ['no answer']
+    if (said === undefined) return ['no response']
     if (said.type === 'decided')
       return [`epoch ${said.topology.epoch}: ${movesLeft(said.topology)} partitions are to move`]
     return [
@@ -329,21 +330,24 @@ class Scenario {
     return this.#contexts.get(name)
   }
 
-  /** Returns the answer, or a description of the error. */
-  #wait<Answer>(
+  /** Returns the response, or a description of the error. */
+  #wait<Response>(
     at: string,
-    start: (node: SimNode['node'], done: (error: SunwiseError | undefined, answer: Answer | undefined) => void) => void,
-  ): Answer | string {
-    let said: Answer | string | undefined
+    start: (
+      node: SimNode['node'],
+      done: (error: SunwiseError | undefined, response: Response | undefined) => void,
+    ) => void,
+  ): Response | string {
+    let said: Response | string | undefined
     this.#node(at).act((node) =>
-      start(node, (error, answer) => {
-        said = answer ?? named(`${error!.code}, outcome ${error!.outcome}: ${error!.message}`)
+      start(node, (error, response) => {
+        said = response ?? named(`${error!.code}, outcome ${error!.outcome}: ${error!.message}`)
       }),
     )
     // A paused node handles the request when it continues.
     this.#cluster.passUntil(() => said !== undefined || !this.#node(at).isPaused, pauseMs)
-    this.#cluster.passUntil(() => said !== undefined, answerMs)
-    return said ?? 'no answer'
+    this.#cluster.passUntil(() => said !== undefined, responseTimeoutMs)
+    return said ?? 'no response'
   }
 
   #dump(key: string): string[] {
@@ -384,7 +388,7 @@ function named(text: string): string {
 function batchResultText(result: BatchResult): string {
   if ('error' in result) return `${result.error.code}, outcome ${result.error.outcome}`
   if (result.op !== 'get') return 'ok'
-  return result.answer.values.map(({ value }) => textOf(value)).join(', ') || '(nothing)'
+  return result.response.values.map(({ value }) => textOf(value)).join(', ') || '(nothing)'
 }
 
 function receiptText({ acks, replicas, durable, nodes, repaired }: Receipt): string {

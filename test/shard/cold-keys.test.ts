@@ -113,7 +113,7 @@ class Run {
       if (result.calls === 0) continue
       this.busy.delete(key)
       assert.equal(result.error, undefined)
-      this.judge(key, operations, result.answer!)
+      this.judge(key, operations, result.response!)
     }
   }
 
@@ -132,7 +132,7 @@ class Run {
         }
       } else if (operation.op === 'get') {
         assert.equal(result.op, 'get')
-        const seen = result.op === 'get' ? result.answer.values.map(({ value }) => textOf(value)) : []
+        const seen = result.op === 'get' ? result.response.values.map(({ value }) => textOf(value)) : []
         assert.deepEqual(seen, before === undefined ? [] : [before], where)
         this.judged++
       } else if (operation.op === 'put') this.model.set(key, textOf(operation.value))

@@ -1,12 +1,23 @@
 /** Tests the encoding of frames between threads: commands of coordinators, responses of shards. */
 import assert from 'node:assert/strict'
+import { test } from 'node:test'
 import { errorNumberOf } from '../../src/base/errors.ts'
 import type { BucketId } from '../../src/base/ids.ts'
 import { KeyHash } from '../../src/base/key-hash.ts'
 import { partitionOfSlot, slotOfKey } from '../../src/cluster/slots.ts'
 import { LocalHints } from '../../src/replication/repair/local-hints.ts'
 import { emptySet } from '../../src/replication/replica/local-shards.ts'
-import { CommandFlag, FrameKind, highHalf, joinHalves, listCommandBytes, vectorEntryBytes, writeCommandBytes, recordsResponseBytes, writeResponseBytes } from '../../src/shard/command.ts'
+import {
+  CommandFlag,
+  FrameKind,
+  highHalf,
+  joinHalves,
+  listCommandBytes,
+  recordsResponseBytes,
+  vectorEntryBytes,
+  writeCommandBytes,
+  writeResponseBytes,
+} from '../../src/shard/command.ts'
 import { Shard } from '../../src/shard/shard.ts'
 import { ReadResult } from '../../src/storage/memory/memtable-reader.ts'
 import { digestOfDot } from '../../src/versions/version-set.ts'
@@ -16,7 +27,6 @@ import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf } from '../support/bytes.ts'
 import { recoverStore, storeOptions } from '../support/sim-store.ts'
 import { bucketOf } from './shard-rig.ts'
-import { test } from 'node:test'
 
 const bucket = bucketOf({ id: 0x8000_0007 as BucketId, valueBytesMax: 0x20_0000 })
 const key = bytesOf('key-1')
@@ -49,7 +59,13 @@ test('Command: frame kinds, flags and header sizes have fixed values', () => {
     ask: 10,
     drop: 11,
   }
-  assert.deepEqual(FrameKind, { ...commands, writeResponse: 129, recordsResponse: 130, setResponse: 131, answer: 132 })
+  assert.deepEqual(FrameKind, {
+    ...commands,
+    writeResponse: 129,
+    recordsResponse: 130,
+    setResponse: 131,
+    response: 132,
+  })
   assert.deepEqual(CommandFlag, {
     context: 1,
     ifMatchAny: 2,
@@ -77,10 +93,10 @@ test('Command: a put with all options has a fixed encoding', () => {
   const rig = new CoordinatorRig()
   // The context of a first write, as its response shows it.
   let context: Uint8Array | undefined
-  rig.coordinator.put(bucket, key, bytesOf('v'), {}, (_, answer) => {
-    context = answer!.context
+  rig.coordinator.put(bucket, key, bytesOf('v'), {}, (_, response) => {
+    context = response!.context
   })
-  rig.answerWrite(rig.sent[0]!)
+  rig.respondToWrite(rig.sent[0]!)
   rig.clock.jumpEpoch(0x0000_0200_0000_1000 - rig.clock.epochMs())
   rig.coordinator.put(
     bucket,
@@ -157,7 +173,7 @@ test('Command: deletes, reads and lists have a fixed encoding', () => {
     u32(rig.sent[2]!.i32[1]!),
     '07000080',
     '4d000000', // limit
-    '00004000', // greatest answer
+    '00004000', // greatest response
     '0200 0000', // bytes of the prefix, of the key before
     '00100000 00020000', // now
     '6b65',
@@ -166,7 +182,7 @@ test('Command: deletes, reads and lists have a fixed encoding', () => {
   ])
 })
 
-// A shard's answers.
+// A shard's responses.
 
 type SentResponse = { readonly thread: number; readonly hex: string }
 

@@ -1,6 +1,5 @@
 /** How a shard stores hints: merging, durability, isolation from other data, and cleanup. */
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { partitionOfSlot, shardOfPartition, slotOfKey } from '../../src/cluster/slots.ts'
 import { hintBucketId, Limits } from '../../src/config.ts'
@@ -17,6 +16,7 @@ import { SimJobs } from '../sim/sim-jobs.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
 import { seal, tableJobs } from '../support/sim-store.ts'
 import { bucketOf, directoryOf, ShardRig, type ShardRigOptions, send } from './shard-rig.ts'
+import { test } from 'node:test'
 
 const key = bytesOf('key')
 const partition = partitionOfSlot(slotOfKey(key, 0, key.length))
@@ -46,9 +46,9 @@ function valuesOf(set: Uint8Array): string[] {
 type Durable = { readonly isDurable: boolean }
 
 function keep(rig: ShardRig, hint = about, set?: Uint8Array, durability: 'sync' | 'os' = 'sync'): boolean {
-  const { error, answer } = rig.wait<Durable>((done) => rig.hints.keep(hint, set, durability, 1000, done))
+  const { error, response } = rig.wait<Durable>((done) => rig.hints.keep(hint, set, durability, 1000, done))
   if (error !== undefined) throw error
-  return answer!.isDurable
+  return response!.isDurable
 }
 
 function drop(rig: ShardRig, hint = about): void {
@@ -59,11 +59,11 @@ function drop(rig: ShardRig, hint = about): void {
 }
 
 function read(rig: ShardRig, hint = about): StoredHint | undefined {
-  const { error, answer } = rig.wait<{ readonly hint: StoredHint | undefined }>((done) =>
+  const { error, response } = rig.wait<{ readonly hint: StoredHint | undefined }>((done) =>
     rig.hints.read(hint, 1000, done),
   )
   if (error !== undefined) throw error
-  return answer!.hint
+  return response!.hint
 }
 
 /** Returns all hints, read in small pages. */
@@ -72,10 +72,10 @@ function listed(rig: ShardRig): ListedHint[] {
   let cursor: HintCursor | undefined = { partition: 0, after: undefined }
   while (cursor !== undefined) {
     const from: HintCursor = cursor
-    const { error, answer } = rig.wait<HintPage>((done) => rig.hints.list(from, false, 200, 1000, done))
+    const { error, response } = rig.wait<HintPage>((done) => rig.hints.list(from, false, 200, 1000, done))
     if (error !== undefined) throw error
-    hints.push(...answer!.hints)
-    cursor = answer!.next
+    hints.push(...response!.hints)
+    cursor = response!.next
   }
   return hints
 }
@@ -167,7 +167,7 @@ test('Shard: a hint and the write after it share one log group and one sync', ()
   const { groups, syncs } = rig.store.log
   const hint = send<Durable>((done) => rig.hints.keep(about, undefined, 'sync', 1000, done))
   assert.equal(rig.put(key, bytesOf('value')).error, undefined)
-  assert.equal(hint.answer?.isDurable, true)
+  assert.equal(hint.response?.isDurable, true)
   assert.equal(rig.store.log.groups, groups + 1)
   assert.equal(rig.store.log.syncs, syncs + 1)
 })
@@ -203,10 +203,10 @@ test('Shard: lists omit hints, and a hint with an invalid version set is refused
   const rig = rigOf(diskOf('hints lists'))
   rig.put(key, bytesOf('value'))
   keep(rig)
-  const { answer } = rig.wait<{ readonly keys: readonly unknown[] }>((done) =>
+  const { response } = rig.wait<{ readonly keys: readonly unknown[] }>((done) =>
     rig.coordinator.list(bucketOf(), { limit: 10, values: false }, done),
   )
-  assert.equal(answer!.keys.length, 1)
+  assert.equal(response!.keys.length, 1)
   assert.throws(() => keep(rig, about, bytesOf('nonsense')), { code: 'UNPROCESSABLE' })
   assert.deepEqual(read(rig), { set: undefined })
 })
@@ -252,8 +252,8 @@ test('Shard: hints are flushed to tables and read from them, and merges remove d
     budgetBytes: 16 * segmentBytes,
     tables: { catalog, jobs, random: random.fork('tables') },
   })
-  const go = <Answer>(start: Parameters<typeof rig.wait<Answer>>[0]): Answer => {
-    const result = send<Answer>(start)
+  const go = <Response>(start: Parameters<typeof rig.wait<Response>>[0]): Response => {
+    const result = send<Response>(start)
     for (let round = 0; result.calls === 0; round++) {
       assert.ok(round < 5000)
       rig.iterate()
@@ -262,7 +262,7 @@ test('Shard: hints are flushed to tables and read from them, and merges remove d
       rig.tick()
     }
     if (result.error !== undefined) throw result.error
-    return result.answer!
+    return result.response!
   }
   const target = 'n'.repeat(Limits.hintTargetBytesMax)
   const hintOf = (index: number): typeof about => ({

@@ -20,7 +20,7 @@ test('A list over many deleted keys ends pages early, and its cursor leads to al
       lists.step()
     }
     assert.equal(result.error, undefined)
-    for (const each of result.answer!) assert.equal('error' in each && each.error, false)
+    for (const each of result.response!) assert.equal('error' in each && each.error, false)
   }
   const keyOf = (index: number): Uint8Array => bytesOf(`{one}${String(index).padStart(7, '0')}`)
   const ofAll = (operationOf: (index: number) => BatchOperation | undefined): void => {
@@ -46,11 +46,11 @@ test('A list over many deleted keys ends pages early, and its cursor leads to al
     )
     rig.settle()
     assert.equal(result.error, undefined)
-    const { answer } = result
-    for (const { key } of answer!.keys) found.push(textOf(key))
-    cursor = answer!.cursor
+    const { response } = result
+    for (const { key } of response!.keys) found.push(textOf(key))
+    cursor = response!.cursor
     pages++
-    if (cursor !== undefined && answer!.keys.length < 10_000) shortPages++
+    if (cursor !== undefined && response!.keys.length < 10_000) shortPages++
     assert.ok(pages < 100)
   } while (cursor !== undefined)
   const wanted = Array.from({ length: deadKeys }, (_, index) => index).filter(isLive)

@@ -92,11 +92,11 @@ export class ListRig {
         this.rig.coordinator.batch(bucketOf(), some, { timeoutMs: 600_000 }, done),
       )
       for (let round = 0; result.calls === 0; round++) {
-        assert.ok(round < 5000, 'Writes are answered')
+        assert.ok(round < 5000, 'Writes get responses')
         this.step()
       }
       const again = some.filter((_, index) => {
-        const each = result.answer![index]!
+        const each = result.response![index]!
         if (!('error' in each)) return false
         assert.equal(each.error.code, 'OVERLOADED')
         return true
@@ -124,12 +124,12 @@ export class ListRig {
     const result = send<ListPage>((done) => this.rig.coordinator.list(bucketOf(), options, done))
     let iterations = 0
     for (; result.calls === 0; iterations++) {
-      assert.ok(iterations < 20_000, 'A list is answered')
+      assert.ok(iterations < 20_000, 'A list gets a response')
       this.step()
       if (result.calls === 0) meanwhile()
     }
     if (result.error !== undefined) throw result.error
-    return { keys: result.answer!.keys.map(({ key }) => textOf(key)), cursor: result.answer!.cursor, iterations }
+    return { keys: result.response!.keys.map(({ key }) => textOf(key)), cursor: result.response!.cursor, iterations }
   }
 
   /** Returns the keys of all pages. */

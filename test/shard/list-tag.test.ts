@@ -32,13 +32,13 @@ test('A list whose prefix contains a whole hash tag returns all matches from one
     const found: string[] = []
     let cursor: Uint8Array | undefined
     do {
-      const { error, answer } = rig.wait<Page>((done) => {
+      const { error, response } = rig.wait<Page>((done) => {
         rig.coordinator.list(bucketOf(), { prefix: bytesOf(prefix), limit, values: false, cursor }, done)
       })
       assert.equal(error, undefined)
       frames++
-      found.push(...answer!.keys.map(({ key }) => textOf(key)))
-      cursor = answer!.cursor
+      found.push(...response!.keys.map(({ key }) => textOf(key)))
+      cursor = response!.cursor
     } while (cursor !== undefined)
     return found
   }
@@ -58,7 +58,7 @@ test('A list whose prefix contains a whole hash tag returns all matches from one
     before,
   )
   // The cursor of another list is refused.
-  const first = rig.wait<Page>((done) => rig.coordinator.list(bucketOf(), { limit: 5, values: false }, done)).answer!
+  const first = rig.wait<Page>((done) => rig.coordinator.list(bucketOf(), { limit: 5, values: false }, done)).response!
   const rest = rig.wait<Page>((done) => {
     rig.coordinator.list(bucketOf(), { prefix: bytesOf('{3}'), limit: 1000, values: false, cursor: first.cursor }, done)
   })

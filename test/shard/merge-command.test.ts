@@ -229,15 +229,15 @@ function joinStable(
 ): { readonly attested: Attested | undefined; readonly stable: Stable } {
   const registry = new ActorRegistry()
   const payload = stable === undefined ? new Uint8Array(0) : encodeStable(stable, actors)
-  let answer: Uint8Array | undefined
+  let response: Uint8Array | undefined
   node.act(({ localShards }) =>
     localShards.compare(CompareVerb.joinStable, partition, payload, 1000, (error, bytes) => {
       assert.equal(error, undefined)
-      answer = bytes
+      response = bytes
     }),
   )
-  assert.ok(sim.passUntil(() => answer !== undefined, 2000))
-  const decoded = decodeAttested(answer!, registry.indexOf)
+  assert.ok(sim.passUntil(() => response !== undefined, 2000))
+  const decoded = decodeAttested(response!, registry.indexOf)
   assert.ok(typeof decoded !== 'string')
   const known = decodeStable(decoded.stable, registry.indexOf)
   assert.ok(typeof known !== 'string')

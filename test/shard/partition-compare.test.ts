@@ -47,9 +47,9 @@ const numbers = (first: number, count: number): Uint8Array =>
 const ask = (rig: ShardRig, verb: number, payload: Uint8Array): Result<Uint8Array> =>
   send((done) => rig.replica.compare(verb, partition, payload, 60_000, done))
 
-/** Decodes the keys of an answer. */
-function keysOf(answer: Uint8Array): string[] {
-  const reader = new ByteReader(answer)
+/** Decodes the keys of a response. */
+function keysOf(response: Uint8Array): string[] {
+  const reader = new ByteReader(response)
   reader.u16()
   const keys: string[] = []
   while (reader.remaining > 0) {
@@ -81,7 +81,7 @@ test('PartitionCompare: writes are served while a hash tree is built in slices',
   while (asked.calls === 0) {
     write(rig, `new${iterations++}`)
     rig.iterate()
-    assert.equal(rig.replica.pendingCount, asked.calls === 0 ? 1 : 0, 'The write was answered without delay')
+    assert.equal(rig.replica.pendingCount, asked.calls === 0 ? 1 : 0, 'The write got a response without delay')
   }
   assert.equal(asked.error, undefined)
   assert.ok(iterations >= keyCount / sliceRecordsMax, `${iterations} iterations`)
@@ -97,12 +97,12 @@ test('PartitionCompare: the keys of leaves are a consistent snapshot despite con
     }
     rig.iterate()
   }
-  const told = keysOf(asked.answer!)
+  const told = keysOf(asked.response!)
   assert.ok(told.length > 300)
   assert.deepEqual(told, keysInLeaves(rig, 100, 400))
 })
 
-test('PartitionCompare: a repeated request is answered at once and includes newer writes', () => {
+test('PartitionCompare: a repeated request gets a response at once and includes newer writes', () => {
   const rig = rigWithKeys()
   const late = ask(rig, CompareVerb.leafKeys, numbers(0, 300))
   rig.settle()
@@ -112,8 +112,8 @@ test('PartitionCompare: a repeated request is answered at once and includes newe
   const again = ask(rig, CompareVerb.leafKeys, numbers(0, 300))
   rig.iterate()
   assert.equal(again.calls, 1, 'The second comparison needs no scan')
-  assert.notDeepEqual(keysOf(again.answer!), keysOf(late.answer!))
-  assert.deepEqual(keysOf(again.answer!), keysInLeaves(rig, 0, 300))
+  assert.notDeepEqual(keysOf(again.response!), keysOf(late.response!))
+  assert.deepEqual(keysOf(again.response!), keysInLeaves(rig, 0, 300))
 })
 
 test('PartitionCompare: a request beyond the queue limit is refused and can be retried', () => {

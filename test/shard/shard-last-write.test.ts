@@ -28,7 +28,7 @@ test('Shard: with lww, a write with an old context wins over higher counters of 
   const disk = new SimDisk()
   const clock = new SimClock()
   const first = new ShardRig({ disk, clock, actor: { low: 1, high: 1 } }).open()
-  const old = first.put(key, bytesOf('first'), {}, bucket).answer!.context
+  const old = first.put(key, bytesOf('first'), {}, bucket).response!.context
   for (let write = 0; write < 5; write++) first.put(key, bytesOf(`later ${write}`), {}, bucket)
   disk.kill(new SeededRandom(1))
   const second = new ShardRig({ disk, clock, actor: { low: 2, high: 2 } }).open()
@@ -66,10 +66,10 @@ test('Shard: with lww, a read returns the latest write despite clock changes and
           rig = new ShardRig({ disk, clock, actor: { low: ++actors, high: 1 } }).open()
         } else if (kind === 'put') {
           expected = `value ${index}`
-          contexts.push(rig.put(key, bytesOf(expected), options, bucket).answer!.context)
+          contexts.push(rig.put(key, bytesOf(expected), options, bucket).response!.context)
         } else {
           expected = undefined
-          contexts.push(rig.delete(key, { context: options.context }, bucket).answer!.context)
+          contexts.push(rig.delete(key, { context: options.context }, bucket).response!.context)
         }
         assert.equal(shown(rig), expected)
       }

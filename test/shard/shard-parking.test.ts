@@ -2,14 +2,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
-import type { ReadAnswer, WriteAnswer } from '../../src/replication/requests.ts'
+import type { ReadResponse, WriteResponse } from '../../src/replication/requests.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
 import { bucketOf, ShardRig, send } from './shard-rig.ts'
 
 const value = (index: number): Uint8Array => bytesOf(String(index).padEnd(1000, '.'))
-const numberOf = (answer: ReadAnswer): number => Number.parseInt(textOf(answer.values[0]!.value), 10)
+const numberOf = (response: ReadResponse): number => Number.parseInt(textOf(response.values[0]!.value), 10)
 
 /**
  * Opens a node whose disk completes operations only between iterations. The next segment is then
@@ -34,7 +34,7 @@ test('Shard.receive() keeps all commands of a batch when one of them waits for a
   const { rig, settle } = openRig()
   // These need several segments. The first command that waits is in the middle of a batch.
   const results = Array.from({ length: 60 }, (_, index) =>
-    send<WriteAnswer>((done) => rig.coordinator.put(bucketOf(), bytesOf(`key-${index}`), value(index), {}, done)),
+    send<WriteResponse>((done) => rig.coordinator.put(bucketOf(), bytesOf(`key-${index}`), value(index), {}, done)),
   )
   settle()
   for (const [index, { error, calls }] of results.entries()) {
@@ -49,8 +49,8 @@ test('Shard.receive() applies commands on one key in order while they wait for a
   const key = bytesOf('key')
   const results = Array.from({ length: 60 }, (_, index) =>
     index % 7 === 2
-      ? send<WriteAnswer>((done) => rig.coordinator.delete(bucketOf(), key, {}, done))
-      : send<WriteAnswer>((done) => rig.coordinator.put(bucketOf(), key, value(index), {}, done)),
+      ? send<WriteResponse>((done) => rig.coordinator.delete(bucketOf(), key, {}, done))
+      : send<WriteResponse>((done) => rig.coordinator.put(bucketOf(), key, value(index), {}, done)),
   )
   settle()
   assert.ok(results.every(({ error, calls }) => error === undefined && calls === 1))
@@ -62,7 +62,7 @@ test('Shard.receive() refuses each waiting command exactly once when the disk is
   const { rig, disk, settle } = openRig()
   disk.fail({ kind: 'create', error: 'ENOSPC', times: Number.POSITIVE_INFINITY })
   const results = Array.from({ length: 60 }, (_, index) =>
-    send<WriteAnswer>((done) => rig.coordinator.put(bucketOf(), bytesOf(`key-${index}`), value(index), {}, done)),
+    send<WriteResponse>((done) => rig.coordinator.put(bucketOf(), bytesOf(`key-${index}`), value(index), {}, done)),
   )
   settle()
   const refused = results.filter(({ error }) => error !== undefined)

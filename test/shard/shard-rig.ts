@@ -13,7 +13,7 @@ import { zstd } from '../../src/host/os/native-codecs.ts'
 import type { Coordinator } from '../../src/replication/coordinator/coordinator.ts'
 import { LocalHints } from '../../src/replication/repair/local-hints.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
-import type { Bucket, ReadAnswer, WriteAnswer, WriteOptions } from '../../src/replication/requests.ts'
+import type { Bucket, ReadResponse, WriteOptions, WriteResponse } from '../../src/replication/requests.ts'
 import { Shard } from '../../src/shard/shard.ts'
 import type { ActorId } from '../../src/storage/log/log-control.ts'
 import { MemtableReader } from '../../src/storage/memory/memtable-reader.ts'
@@ -87,8 +87,8 @@ export type ShardRigOptions = {
 
 type Frame = { readonly thread: number; readonly u8: Uint8Array; readonly i32: Int32Array }
 
-/** The result of a request. Empty until it is answered. */
-export type Result<Answer> = { error: SunwiseError | undefined; answer: Answer | undefined; calls: number }
+/** The result of a request. Empty until it gets a response. */
+export type Result<Response> = { error: SunwiseError | undefined; response: Response | undefined; calls: number }
 
 /** The links between threads use the same batch size. */
 const framesPerPortion = 64
@@ -123,7 +123,7 @@ export class ShardRig {
   readonly #tableParts: NonNullable<ShardRigOptions['tables']>
   readonly #inboxes: Frame[][] = []
   readonly #queuedBytes: number[] = []
-  #replies: Frame[] = []
+  #responses: Frame[] = []
   #reserved: Frame | undefined
   #responseReserved: Frame | undefined
   #isDown = new Set<number>()
@@ -169,7 +169,7 @@ export class ShardRig {
             },
             commitResponse: (thread) => {
               assert.equal(this.#responseReserved?.thread, thread)
-              this.#replies.push(this.#responseReserved!)
+              this.#responses.push(this.#responseReserved!)
               this.#responseReserved = undefined
             },
           },
@@ -263,7 +263,7 @@ export class ShardRig {
     Atomics.store(new Int32Array(this.memories[shard]!.control), ControlWord.state, state)
   }
 
-  /** Takes a shard down. Commands that were sent to it are never answered. */
+  /** Takes a shard down. Commands that were sent to it never get a response. */
   takeDown(shard: number): void {
     this.#isDown.add(shard)
     this.#setState(shard, ShardState.down)
@@ -319,8 +319,8 @@ export class ShardRig {
 
   /** Delivers responses to the coordinator, or drops them. */
   deliverResponses(drop = false): void {
-    const responses = this.#replies
-    this.#replies = []
+    const responses = this.#responses
+    this.#responses = []
     if (drop) return
     for (const response of responses) {
       if (response.thread === replicaThread) this.replica.receive(response.u8, response.i32, 0)
@@ -365,26 +365,26 @@ export class ShardRig {
     }
   }
 
-  // Requests that run iterations until they are answered.
+  // Requests that run iterations until they get responses.
 
-  put(key: Uint8Array, value: Uint8Array, options: WriteOptions = {}, bucket = bucketOf()): Result<WriteAnswer> {
+  put(key: Uint8Array, value: Uint8Array, options: WriteOptions = {}, bucket = bucketOf()): Result<WriteResponse> {
     return this.wait((done) => this.coordinator.put(bucket, key, value, options, done))
   }
 
-  delete(key: Uint8Array, options: WriteOptions = {}, bucket = bucketOf()): Result<WriteAnswer> {
+  delete(key: Uint8Array, options: WriteOptions = {}, bucket = bucketOf()): Result<WriteResponse> {
     return this.wait((done) => this.coordinator.delete(bucket, key, options, done))
   }
 
-  get(key: Uint8Array, bucket = bucketOf()): ReadAnswer {
-    const { error, answer } = this.wait<ReadAnswer>((done) => this.coordinator.get(bucket, key, {}, done))
+  get(key: Uint8Array, bucket = bucketOf()): ReadResponse {
+    const { error, response } = this.wait<ReadResponse>((done) => this.coordinator.get(bucket, key, {}, done))
     if (error !== undefined) throw error
-    return answer!
+    return response!
   }
 
-  /** Starts a request and runs iterations until it is answered. */
-  wait<Answer>(
-    start: (done: (error: SunwiseError | undefined, answer: Answer | undefined) => void) => void,
-  ): Result<Answer> {
+  /** Starts a request and runs iterations until it gets a response. */
+  wait<Response>(
+    start: (done: (error: SunwiseError | undefined, response: Response | undefined) => void) => void,
+  ): Result<Response> {
     const result = send(start)
     this.settle()
     assert.equal(result.calls, 1, 'The callback runs once')
@@ -392,17 +392,17 @@ export class ShardRig {
   }
 }
 
-/** Starts a request. The result is filled in when the answer arrives. */
-export function send<Answer>(
-  start: (done: (error: SunwiseError | undefined, answer: Answer | undefined) => void) => void,
-): Result<Answer> {
-  const result: Result<Answer> = { error: undefined, answer: undefined, calls: 0 }
-  start((error, answer) => {
+/** Starts a request. The result is filled in when the response arrives. */
+export function send<Response>(
+  start: (done: (error: SunwiseError | undefined, response: Response | undefined) => void) => void,
+): Result<Response> {
+  const result: Result<Response> = { error: undefined, response: undefined, calls: 0 }
+  start((error, response) => {
     result.calls++
     assert.equal(result.calls, 1, 'The callback runs once')
-    assert.ok((error === undefined) !== (answer === undefined), 'Either an error or an answer')
+    assert.ok((error === undefined) !== (response === undefined), 'Either an error or a response')
     result.error = error
-    result.answer = answer
+    result.response = response
   })
   return result
 }

@@ -1,16 +1,16 @@
 /** How a shard applies commands: grouping, order, visibility, preconditions, limits and responses. */
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import { errorNumberOf } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { Limits, versionSetBytesMax } from '../../src/config.ts'
-import type { ReadAnswer, WriteAnswer, WriteOptions } from '../../src/replication/requests.ts'
+import type { WriteOptions, ReadResponse, WriteResponse } from '../../src/replication/requests.ts'
 import { ShardReplies } from '../../src/shard/shard-replies.ts'
 import { MemoryBudget } from '../../src/storage/space/memory-budget.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
 import { bucketOf, type Result, ShardRig, type ShardRigOptions, send } from './shard-rig.ts'
+import { test } from 'node:test'
 
 const bucket = bucketOf()
 const key = bytesOf('key')
@@ -23,18 +23,18 @@ function openRig(options: Partial<ShardRigOptions> = {}): { rig: ShardRig; disk:
   return { rig, disk, clock }
 }
 
-const sendPut = (rig: ShardRig, text: string, options: WriteOptions = {}, of = key): Result<WriteAnswer> =>
+const sendPut = (rig: ShardRig, text: string, options: WriteOptions = {}, of = key): Result<WriteResponse> =>
   send((done) => rig.coordinator.put(bucket, of, bytesOf(text), options, done))
-const sendDelete = (rig: ShardRig, options: WriteOptions = {}): Result<WriteAnswer> =>
+const sendDelete = (rig: ShardRig, options: WriteOptions = {}): Result<WriteResponse> =>
   send((done) => rig.coordinator.delete(bucket, key, options, done))
-const textsOf = ({ values }: ReadAnswer): string[] => values.map(({ value }) => textOf(value)).sort()
+const textsOf = ({ values }: ReadResponse): string[] => values.map(({ value }) => textOf(value)).sort()
 /** Reads without running an iteration. */
-const readNow = (rig: ShardRig): ReadAnswer =>
-  send<ReadAnswer>((done) => rig.coordinator.get(bucket, key, {}, done)).answer!
+const readNow = (rig: ShardRig): ReadResponse =>
+  send<ReadResponse>((done) => rig.coordinator.get(bucket, key, {}, done)).response!
 const codeOf = ({ error }: Result<unknown>): string | undefined =>
   error === undefined ? undefined : `${error.code} ${error.outcome}`
 
-test('Shard: commands of one iteration share one write and one sync, and are answered afterwards', () => {
+test('Shard: commands of one iteration share one write and one sync, and get responses afterwards', () => {
   const { rig, disk } = openRig()
   rig.put(key, bytesOf('before'))
   const { write, sync } = disk.calls
@@ -71,12 +71,12 @@ test('Shard: readers see a synced write only after its sync, and responses keep 
     assert.ok(disk.step(random))
     rig.deliverResponses()
   }
-  assert.ok(results.every(({ calls, answer }) => calls === 1 && answer!.receipt.durable))
+  assert.ok(results.every(({ calls, response }) => calls === 1 && response!.receipt.durable))
   assert.deepEqual(textsOf(readNow(rig)), ['second'])
   assert.equal(late.calls, 0)
   disk.drain(random)
   rig.deliverResponses()
-  assert.equal(late.answer?.receipt.durable, true)
+  assert.equal(late.response?.receipt.durable, true)
   assert.deepEqual(textsOf(readNow(rig)), ['late'])
 })
 
@@ -86,11 +86,11 @@ test('Shard: writes below sync are synced until the catalog has noted that such 
     const { sync } = disk.calls
     const first = sendPut(rig, 'first', { durability: 'os' })
     rig.iterate()
-    assert.equal(first.answer?.receipt.durable, !unsyncedNoted)
+    assert.equal(first.response?.receipt.durable, !unsyncedNoted)
     assert.equal(disk.calls.sync - sync, unsyncedNoted ? 0 : 1)
     assert.equal(rig.shards[0]!.unsyncedNoted, true, 'The shard asked to record that it has unsynced writes')
-    assert.equal(rig.put(key, bytesOf('second'), { durability: 'os' }).answer?.receipt.durable, false)
-    assert.equal(rig.put(key, bytesOf('third'), { durability: 'sync' }).answer?.receipt.durable, true)
+    assert.equal(rig.put(key, bytesOf('second'), { durability: 'os' }).response?.receipt.durable, false)
+    assert.equal(rig.put(key, bytesOf('third'), { durability: 'sync' }).response?.receipt.durable, true)
   }
 })
 
@@ -123,8 +123,8 @@ test('Shard: preconditions see earlier commands of the same iteration', () => {
 
 test('Shard: If-Match accepts only the current etag of a value that exists', () => {
   const { rig, clock } = openRig()
-  const first = rig.put(key, bytesOf('one')).answer!.etag!
-  const second = rig.put(key, bytesOf('two'), { ifMatch: ['ffffffffffffffff', first] }).answer!.etag!
+  const first = rig.put(key, bytesOf('one')).response!.etag!
+  const second = rig.put(key, bytesOf('two'), { ifMatch: ['ffffffffffffffff', first] }).response!.etag!
   assert.notEqual(first, second)
   assert.equal(rig.get(key).etag, second)
   const failed = rig.put(key, bytesOf('three'), { ifMatch: [first] })
@@ -132,10 +132,10 @@ test('Shard: If-Match accepts only the current etag of a value that exists', () 
   assert.equal(failed.error!.extra?.['etag'], second, 'The error names the current ETag')
   assert.equal(codeOf(rig.put(key, bytesOf('three'), { ifMatch: [] })), 'PRECONDITION_FAILED none')
   assert.equal(codeOf(rig.put(key, bytesOf('three'), { ifMatch: ['nonsense'] })), 'PRECONDITION_FAILED none')
-  const gone = rig.delete(key, { ifMatch: [second] }).answer!.etag!
+  const gone = rig.delete(key, { ifMatch: [second] }).response!.etag!
   assert.equal(codeOf(rig.put(key, bytesOf('three'), { ifMatch: [gone] })), 'PRECONDITION_FAILED none')
   // An expired value does not match, either.
-  const expiring = rig.put(key, bytesOf('brief'), { ttlMs: 100 }).answer!.etag!
+  const expiring = rig.put(key, bytesOf('brief'), { ttlMs: 100 }).response!.etag!
   clock.advance(100)
   assert.equal(codeOf(rig.put(key, bytesOf('three'), { ifMatch: [expiring] })), 'PRECONDITION_FAILED none')
   assert.equal(codeOf(rig.put(key, bytesOf('three'), { ifNoneMatch: '*' })), undefined)
@@ -143,26 +143,26 @@ test('Shard: If-Match accepts only the current etag of a value that exists', () 
 
 test('Shard: a write with a context replaces the versions it covers and keeps the others', () => {
   const { rig } = openRig()
-  const context = rig.put(key, bytesOf('base')).answer!.context!
-  assert.equal(rig.put(key, bytesOf('a'), { context }).answer!.siblings, 1)
-  assert.equal(rig.put(key, bytesOf('b'), { context }).answer!.siblings, 2)
+  const context = rig.put(key, bytesOf('base')).response!.context!
+  assert.equal(rig.put(key, bytesOf('a'), { context }).response!.siblings, 1)
+  assert.equal(rig.put(key, bytesOf('b'), { context }).response!.siblings, 2)
   const both = rig.get(key)
   assert.deepEqual(textsOf(both), ['a', 'b'])
-  assert.equal(rig.delete(key, { context }).answer!.siblings, 2, 'A delete that saw neither')
+  assert.equal(rig.delete(key, { context }).response!.siblings, 2, 'A delete that saw neither')
   assert.deepEqual(textsOf(rig.get(key)), ['a', 'b'])
-  assert.equal(rig.put(key, bytesOf('merged'), { context: both.context }).answer!.siblings, 1)
+  assert.equal(rig.put(key, bytesOf('merged'), { context: both.context }).response!.siblings, 1)
   assert.deepEqual(textsOf(rig.get(key)), ['merged'])
   // A write without a context replaces all versions.
   rig.put(key, bytesOf('c'), { context })
-  assert.equal(rig.put(key, bytesOf('blind')).answer!.siblings, 1)
+  assert.equal(rig.put(key, bytesOf('blind')).response!.siblings, 1)
   assert.deepEqual(textsOf(rig.get(key)), ['blind'])
 })
 
 test('Shard: a context with an unknown actor is accepted and survives a restart', () => {
   const { rig: other } = openRig({ actor: { low: 77, high: 78 } })
-  const context = other.put(key, bytesOf('elsewhere')).answer!.context!
+  const context = other.put(key, bytesOf('elsewhere')).response!.context!
   const { rig, disk, clock } = openRig()
-  const written = rig.put(key, bytesOf('here'), { context }).answer!
+  const written = rig.put(key, bytesOf('here'), { context }).response!
   assert.equal(written.siblings, 1)
   const { context: seen } = rig.get(key)
   assert.deepEqual(seen, written.context)
@@ -186,20 +186,20 @@ test('Shard: a context with unknown writes of its own actor is refused, and requ
 test('Shard: deleting an absent key writes nothing', () => {
   const { rig, disk } = openRig()
   const { write } = disk.calls
-  const absent = rig.delete(key).answer!
+  const absent = rig.delete(key).response!
   assert.deepEqual([absent.etag, absent.context, absent.siblings], [undefined, undefined, 0])
   assert.equal(disk.calls.write, write)
   rig.put(key, bytesOf('value'))
-  const gone = rig.delete(key).answer!
+  const gone = rig.delete(key).response!
   assert.ok(gone.etag !== undefined && gone.context !== undefined)
-  const again = rig.delete(key).answer!
+  const again = rig.delete(key).response!
   assert.equal(again.etag, gone.etag)
   assert.equal(disk.calls.write, write + 2)
 })
 
 test('Shard: at the cap of siblings, a write that adds one is refused, a merging write succeeds', () => {
   const { rig } = openRig({ segmentBytes: 65536 })
-  const context = rig.put(key, bytesOf('base')).answer!.context!
+  const context = rig.put(key, bytesOf('base')).response!.context!
   for (let sibling = 0; sibling < Limits.siblingsMax; sibling++) {
     assert.equal(rig.put(key, bytesOf(`${sibling}`), { context }).error, undefined)
   }
@@ -207,14 +207,14 @@ test('Shard: at the cap of siblings, a write that adds one is refused, a merging
   assert.equal(codeOf(rig.put(key, bytesOf('one more'), { context })), 'TOO_MANY_SIBLINGS none')
   assert.equal(rig.get(key).values.length, Limits.siblingsMax)
   const { context: all } = rig.get(key)
-  assert.equal(rig.put(key, bytesOf('merged'), { context: all }).answer!.siblings, 1)
+  assert.equal(rig.put(key, bytesOf('merged'), { context: all }).response!.siblings, 1)
 })
 
 test('Shard: a write is refused when the siblings together would be too large', () => {
   const valueBytesMax = Limits.valueBytesDefault
   const { rig } = openRig({ segmentBytes: 16 * 1024 * 1024, segments: 12 })
   const value = new Uint8Array(valueBytesMax - 100)
-  const context = rig.put(key, bytesOf('base')).answer!.context!
+  const context = rig.put(key, bytesOf('base')).response!.context!
   let taken = 0
   for (;;) {
     const result = rig.put(key, value, { context })
@@ -231,7 +231,7 @@ test('Shard: a write is refused when the siblings together would be too large', 
 test('Shard: a value expires on time for readers, and becomes a tombstone after the grace period', () => {
   const { rig, clock } = openRig()
   const expiresAtMs = clock.epochMs() + 1000
-  assert.equal(rig.put(key, bytesOf('value'), { ttlMs: 1000 }).answer!.expiresAtMs, expiresAtMs)
+  assert.equal(rig.put(key, bytesOf('value'), { ttlMs: 1000 }).response!.expiresAtMs, expiresAtMs)
   assert.equal(rig.get(key).values[0]!.expiresAtMs, expiresAtMs)
   clock.advance(999)
   assert.deepEqual(textsOf(rig.get(key)), ['value'])

@@ -30,7 +30,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { residentBytesMax } from '../../src/config.ts'
-import { problemOf, type HttpResponse, ServerProcess } from '../process/server-process.ts'
+import { type HttpResponse, problemOf, ServerProcess } from '../process/server-process.ts'
 import { sourceUnderTest } from '../source-under-test.ts'
 import { forEachConcurrently, range } from '../support/concurrency.ts'
 import { Load } from '../support/load.ts'
@@ -201,7 +201,7 @@ class Soak {
     )
     await Promise.race([sleep(uptimeMs), server.exited])
     if (server.isGone) this.#note(`The server ended under load: ${server.stderr.slice(-2000)}`)
-    // A kill interrupts requests. A clean stop answers them and refuses new ones.
+    // A kill interrupts requests. A clean stop responds to them and refuses new ones.
     await this.#end(server, isKill)
     await load.stop()
     const writes = this.witness.acknowledgedWrites - before
@@ -259,7 +259,7 @@ class Soak {
     const { code, outcome, detail } = problemOf(response)
     this.refusals.set(code, (this.refusals.get(code) ?? 0) + 1)
     if (!/^(OVERLOADED|TIMEOUT|CLOSED|SHARD_STARTING)$/.test(code))
-      this.#note(`A healthy server answers ${code}: ${detail}`)
+      this.#note(`A healthy server returns ${code}: ${detail}`)
     return outcome !== 'none'
   }
 
@@ -328,7 +328,8 @@ class Soak {
     for (let cursor: string | undefined = ''; cursor !== undefined; ) {
       const path = `/v1/kv/default?limit=1000${cursor === '' ? '' : `&cursor=${encodeURIComponent(cursor)}`}`
       const response = await server.ask('GET', path)
-      if (response.status !== 200) return this.#note(`The list answers ${response.status}: ${response.body.toString('utf8')}`)
+      if (response.status !== 200)
+        return this.#note(`The list returns ${response.status}: ${response.body.toString('utf8')}`)
       const page = JSON.parse(response.body.toString('utf8')) as ListedPage
       for (const { key } of page.keys) {
         if (listed.has(key)) this.#note(`The list shows ${key} twice`)

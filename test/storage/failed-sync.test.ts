@@ -29,7 +29,7 @@ test('Store: a value read as durable after a failed sync and a restart survives 
     assert.ok(read.receipt.durable)
     const seen = read.values.map(({ value }) => textOf(value))
     for (let write = 0; write < 5; write++) {
-      assert.ok(next.put(bytesOf(`later ${write}`), bytesOf('value')).answer?.receipt.durable)
+      assert.ok(next.put(bytesOf(`later ${write}`), bytesOf('value')).response?.receipt.durable)
     }
     disk.crash(new SeededRandom(seed))
 

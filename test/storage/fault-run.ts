@@ -12,7 +12,7 @@ import assert from 'node:assert/strict'
 import type { ErrorCode } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { type Durability, Limits } from '../../src/config.ts'
-import type { ReadAnswer, WriteAnswer, WriteOptions } from '../../src/replication/requests.ts'
+import type { ReadResponse, WriteOptions, WriteResponse } from '../../src/replication/requests.ts'
 import { bucketOf, type Result, ShardRig, send } from '../shard/shard-rig.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { type DiskCallKind, SimCrash, SimDisk } from '../sim/sim-disk.ts'
@@ -44,7 +44,7 @@ class KeyModel {
 }
 
 type End = 'stop' | 'kill' | 'power'
-type Sent = { readonly key: string; readonly write: Write; readonly result: Result<WriteAnswer> }
+type Sent = { readonly key: string; readonly write: Write; readonly result: Result<WriteResponse> }
 
 export type FaultRunOptions = {
   readonly seed: number | string
@@ -131,7 +131,7 @@ export class FaultRun {
     const rig = this.rig
     for (const key of this.#keys.keys()) {
       const write = this.#next(key, 'x'.repeat(this.#random.below(100)))
-      const result = send<WriteAnswer>((done) =>
+      const result = send<WriteResponse>((done) =>
         rig.coordinator.put(bucketOf(), bytesOf(key), bytesOf(write.text!), { durability: 'sync' }, done),
       )
       this.#sent.push({ key, write, result })
@@ -246,10 +246,10 @@ export class FaultRun {
 
   /** Returns the allowed write that the key shows now. Fails if there is none. */
   #seen(key: string, allowed: readonly Write[], when = 'Now'): Write {
-    const result = send<ReadAnswer>((done) => this.rig.coordinator.get(bucketOf(), bytesOf(key), {}, done))
-    assert.equal(result.calls, 1, 'A read of memory is answered at once')
+    const result = send<ReadResponse>((done) => this.rig.coordinator.get(bucketOf(), bytesOf(key), {}, done))
+    assert.equal(result.calls, 1, 'A read of memory gets a response at once')
     if (result.error !== undefined) throw result.error
-    const { values, receipt } = result.answer!
+    const { values, receipt } = result.response!
     assert.ok(values.length <= 1, 'Blind writes make no siblings')
     const text = values[0] === undefined ? undefined : textOf(values[0].value)
     const seen = allowed.findLast((write) => write.text === text)
@@ -291,7 +291,7 @@ export class FaultRun {
     const write = this.#next(key, isDelete ? undefined : (random.chance(1, 4) ? '\0' : 'v').repeat(length))
     const options: WriteOptions = { durability: random.pick(this.options.durabilities), timeoutMs: Limits.timeoutMsMax }
     const { coordinator } = this.rig
-    const result = send<WriteAnswer>((done) =>
+    const result = send<WriteResponse>((done) =>
       isDelete
         ? coordinator.delete(bucketOf(), bytesOf(key), options, done)
         : coordinator.put(bucketOf(), bytesOf(key), bytesOf(write.text!), options, done),
@@ -329,7 +329,7 @@ export class FaultRun {
   }
 
   #collect(): void {
-    // A dead process sends no answers, even if its objects still do.
+    // A dead process sends no responses, even if its objects still do.
     if (this.disk.hasCrashed) throw new SimCrash('The power is cut')
     this.#sent = this.#sent.filter((sent) => {
       if (sent.result.calls === 0) return true
@@ -339,14 +339,14 @@ export class FaultRun {
   }
 
   #judge({ key, write, result }: Sent): void {
-    const { error, answer } = result
+    const { error, response } = result
     if (error === undefined) {
       write.status = 'acknowledged'
       this.tally.acknowledged++
       const model = this.#keys.get(key)!
-      if (answer!.receipt.durable) model.durable = Math.max(model.durable, write.number)
+      if (response!.receipt.durable) model.durable = Math.max(model.durable, write.number)
       if (this.options.durabilities.every((durability) => durability === 'sync')) {
-        assert.ok(answer!.receipt.durable, 'A write in sync mode is acknowledged when it is on stable storage')
+        assert.ok(response!.receipt.durable, 'A write in sync mode is acknowledged when it is on stable storage')
       }
       return
     }

@@ -3,11 +3,10 @@
  * that recovers. In it, each key has its last value acknowledged before the pin, or a later one.
  */
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { firstPartitionOfShard } from '../../src/cluster/slots.ts'
 import { Limits } from '../../src/config.ts'
-import type { WriteAnswer } from '../../src/replication/requests.ts'
+import type { WriteResponse } from '../../src/replication/requests.ts'
 import { type PinnedShard, pinnedRows } from '../../src/storage/file-pin.ts'
 import { segmentFileName } from '../../src/storage/log/commit-log.ts'
 import { tableFileName } from '../../src/storage/tables/table-catalog.ts'
@@ -20,13 +19,14 @@ import { bytesOf, textOf } from '../support/bytes.ts'
 import { fc } from '../support/property.ts'
 import { tableJobs } from '../support/sim-store.ts'
 import { scale } from '../tier.ts'
+import { test } from 'node:test'
 
 type Key = {
   readonly name: Uint8Array
   /** Values after each acknowledged write. '' is a delete. */
   readonly states: string[]
   context: Uint8Array | undefined
-  pending: { readonly result: Result<WriteAnswer>; readonly next: string } | undefined
+  pending: { readonly result: Result<WriteResponse>; readonly next: string } | undefined
 }
 
 type Tally = {
@@ -110,7 +110,7 @@ class PinRun {
     const next = isDelete ? '' : `${++this.writes}:${'x'.repeat(random.below(500))}`
     const durability = random.pick(['sync', 'os'] as const)
     const options = { durability, timeoutMs: Limits.timeoutMsMax, context: key.context }
-    const result = send<WriteAnswer>((done) =>
+    const result = send<WriteResponse>((done) =>
       isDelete
         ? this.rig.coordinator.delete(bucketOf(), key.name, options, done)
         : this.rig.coordinator.put(bucketOf(), key.name, bytesOf(next), options, done),
@@ -129,26 +129,26 @@ class PinRun {
         continue
       }
       key.states.push(next)
-      key.context = result.answer!.context
+      key.context = result.response!.context
     }
   }
 
   holdAll(): PinnedShard[] {
-    const answers = this.rig.shards.map(({ store }) => {
-      const answer: { pinned: PinnedShard | undefined } = { pinned: undefined }
+    const responses = this.rig.shards.map(({ store }) => {
+      const response: { pinned: PinnedShard | undefined } = { pinned: undefined }
       store.pin.begin((error, pinned) => {
         assert.equal(error, undefined)
-        answer.pinned = pinned
+        response.pinned = pinned
       })
-      return answer
+      return response
     })
-    for (let round = 0; answers.some(({ pinned }) => pinned === undefined); round++) {
+    for (let round = 0; responses.some(({ pinned }) => pinned === undefined); round++) {
       assert.ok(round < 3000, 'The pin is granted')
       this.live(1)
       this.clock.advance(20)
       this.rig.tick()
     }
-    return answers.map(({ pinned }) => pinned!)
+    return responses.map(({ pinned }) => pinned!)
   }
 
   /** Holds all shards, then once more, as a node does. */
@@ -273,15 +273,15 @@ for (const [shards, completions] of [
 test('Store.pin(): fails with NOT_READY before recovery, and releasing is harmless', () => {
   const rig = new ShardRig({ disk: new SimDisk(), clock: new SimClock() })
   const { store } = rig
-  let answered = 0
+  let responded = 0
   store.pin.begin((error, pinned) => {
-    answered++
+    responded++
     assert.equal(error?.code, 'NOT_READY')
     assert.equal(pinned, undefined)
   })
   store.pin.releaseLog()
   store.pin.end()
-  assert.equal(answered, 1)
+  assert.equal(responded, 1)
   rig.open()
   rig.close()
 })

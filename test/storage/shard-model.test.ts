@@ -4,15 +4,14 @@
  *
  * The model keeps the states of each key in order, and knows which are on stable storage. After a
  * power cut, a key may have any state since the last durable one. After a kill, it must have its
- * last state. A request without an answer may have been applied or not.
+ * last state. A request without a response may have been applied or not.
  */
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import type { SunwiseError } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { firstPartitionOfShard, partitionOfSlot, shardOfPartition } from '../../src/cluster/slots.ts'
 import { type Durability, Limits } from '../../src/config.ts'
-import type { ReadAnswer, WriteAnswer, WriteOptions } from '../../src/replication/requests.ts'
+import type { WriteOptions, ReadResponse, WriteResponse } from '../../src/replication/requests.ts'
 import { reshardLogs } from '../../src/storage/log/log-resharder.ts'
 import { ControlWord } from '../../src/storage/shard-memory.ts'
 import { reshardTables } from '../../src/storage/tables/table-catalog.ts'
@@ -25,6 +24,7 @@ import { bytesOf, textOf } from '../support/bytes.ts'
 import { fc } from '../support/property.ts'
 import { closeStore, seal, tableJobs } from '../support/sim-store.ts'
 import { scale } from '../tier.ts'
+import { test } from 'node:test'
 
 const segmentBytes = 16384
 
@@ -45,7 +45,7 @@ class ModelKey {
   context: { readonly token: Uint8Array; readonly write: number } | undefined
   etag: { readonly text: string; readonly write: number } | undefined
   /** The pending request. */
-  pending: { readonly result: Result<WriteAnswer>; readonly next: State; readonly durability: Durability } | undefined
+  pending: { readonly result: Result<WriteResponse>; readonly next: State; readonly durability: Durability } | undefined
 
   get present(): State {
     return this.states.at(-1)!
@@ -57,8 +57,8 @@ const live = (state: State, nowMs: number): readonly ModelVersion[] =>
 
 const textsOf = (versions: readonly ModelVersion[]): string[] => versions.map(({ text }) => text).sort()
 
-type ListAnswer = {
-  readonly keys: readonly { readonly key: Uint8Array; readonly answer: ReadAnswer | undefined }[]
+type ListResponse = {
+  readonly keys: readonly { readonly key: Uint8Array; readonly response: ReadResponse | undefined }[]
   readonly cursor: Uint8Array | undefined
 }
 
@@ -271,7 +271,7 @@ class ModelRun {
     }
   }
 
-  /** Processes the answers that have arrived. */
+  /** Processes the responses that have arrived. */
   collect(): void {
     for (const { name, model } of this.keys) {
       const { pending } = model
@@ -284,7 +284,7 @@ class ModelRun {
   judge(
     name: Uint8Array,
     model: ModelKey,
-    { error, answer }: Result<WriteAnswer>,
+    { error, response }: Result<WriteResponse>,
     next: State,
     durability: Durability,
   ): void {
@@ -303,12 +303,12 @@ class ModelRun {
     }
     this.tally.acknowledged++
     if (next !== model.present) model.states.push(next)
-    const isSynced = answer!.receipt.durable
+    const isSynced = response!.receipt.durable
     assert.ok(isSynced || durability !== 'sync', 'A write in sync mode is on stable storage when it is acknowledged')
     if (isSynced && next.write > 0) model.states.splice(0, model.states.length - 1)
     // Values may have expired since the shard counted them.
     if (next.versions.every(({ expiresAtMs }) => expiresAtMs === 0)) {
-      assert.equal(answer!.siblings, next.versions.length, textOf(name))
+      assert.equal(response!.siblings, next.versions.length, textOf(name))
     }
   }
 
@@ -350,7 +350,7 @@ class ModelRun {
       next = { write, versions: [...kept, ...added] }
     }
     if (live(next, nowMs).length > 1) this.tally.siblings++
-    const result = send<WriteAnswer>((done) =>
+    const result = send<WriteResponse>((done) =>
       isDelete
         ? this.rig.coordinator.delete(bucketOf(), name, options, done)
         : this.rig.coordinator.put(bucketOf(), name, bytesOf(text), options, done),
@@ -379,7 +379,7 @@ class ModelRun {
     // Expiry may have changed the digest.
     if (kind === 'etag' && state.versions.some(({ expiresAtMs }) => expiresAtMs > 0)) return
     const options: WriteOptions = kind === 'none' ? { ifNoneMatch: '*' } : { ifMatch: kind === 'any' ? '*' : etags }
-    const result = send<WriteAnswer>((done) =>
+    const result = send<WriteResponse>((done) =>
       this.rig.coordinator.put(bucketOf(), name, bytesOf(text), { ...options, durability: 'sync' }, done),
     )
     this.settle()
@@ -398,10 +398,10 @@ class ModelRun {
     const { name, model } = this.pickKey()
     const { pending, present } = model
     const startMs = this.clock.epochMs()
-    const answer = this.readNow(name)
+    const response = this.readNow(name)
     const endMs = this.clock.epochMs()
     this.collect()
-    const seen = answer.values.map(({ value }) => textOf(value)).sort()
+    const seen = response.values.map(({ value }) => textOf(value)).sort()
     // While the read waited for a block, a write may have completed, and time has passed.
     const candidates = [present, model.present, ...(pending === undefined ? [] : [pending.next])]
     const matching = candidates.find((state) =>
@@ -412,21 +412,21 @@ class ModelRun {
       `${textOf(name)} reads ${seen}, not ${candidates.map((c) => textsOf(live(c, endMs)))}`,
     )
     if (pending !== undefined) return
-    if (answer.context !== undefined) model.context = { token: answer.context, write: model.present.write }
-    if (answer.etag !== undefined) model.etag = { text: answer.etag, write: model.present.write }
+    if (response.context !== undefined) model.context = { token: response.context, write: model.present.write }
+    if (response.etag !== undefined) model.etag = { text: response.etag, write: model.present.write }
   }
 
-  readNow(name: Uint8Array): ReadAnswer {
+  readNow(name: Uint8Array): ReadResponse {
     this.tally.reads++
-    const result = send<ReadAnswer>((done) => this.rig.coordinator.get(bucketOf(), name, {}, done))
-    assert.ok(result.calls === 1 || this.options.exceedsMemory === true, 'A read of memory is answered at once')
+    const result = send<ReadResponse>((done) => this.rig.coordinator.get(bucketOf(), name, {}, done))
+    assert.ok(result.calls === 1 || this.options.exceedsMemory === true, 'A read of memory gets a response at once')
     for (let round = 0; result.calls === 0; round++) {
       assert.ok(round < 3000, 'Every read completes eventually')
       this.iterate(true)
       if (round % 8 === 7) this.tick(20)
     }
     if (result.error !== undefined) throw result.error
-    return result.answer!
+    return result.response!
   }
 
   /** Lists the whole bucket page by page, and compares it with all keys. */
@@ -437,17 +437,17 @@ class ModelRun {
     const found = new Map<string, string[]>()
     let cursor: Uint8Array | undefined
     do {
-      const result = send<ListAnswer>((done) =>
+      const result = send<ListResponse>((done) =>
         this.rig.coordinator.list(bucketOf(), { limit: this.random.between(1, 9), values: true, cursor }, done),
       )
       this.settle()
-      const { error, answer } = result
+      const { error, response } = result
       if (error !== undefined) throw error
-      for (const { key, answer: read } of answer!.keys) {
+      for (const { key, response: read } of response!.keys) {
         assert.equal(found.has(textOf(key)), false, 'A key is listed once')
         found.set(textOf(key), read!.values.map(({ value }) => textOf(value)).sort())
       }
-      cursor = answer!.cursor
+      cursor = response!.cursor
     } while (cursor !== undefined)
     // Values may expire while pages are read.
     const endMs = this.clock.epochMs()

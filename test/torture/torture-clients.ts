@@ -6,15 +6,16 @@
  * They rely on the outcome that an error reports: after `none`, the write must not have had any
  * effect.
  */
+
+import { Agent } from 'node:http'
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { QuorumLevel, Receipt } from '../../src/replication/requests.ts'
-import { askAt, problemOf, type HttpResponse } from '../process/server-process.ts'
+import { askAt, type HttpResponse, problemOf } from '../process/server-process.ts'
 import { acksAt, acksOf } from '../sim/cluster/acks.ts'
 import { type History, HistoryViolation, type Look, type Space, type WriteRecord } from '../sim/cluster/history.ts'
 import { Load } from '../support/load.ts'
 import type { TorturedCluster, TorturedNode } from './tortured-cluster.ts'
-import { Agent } from 'node:http'
-import { setTimeout as sleep } from 'node:timers/promises'
 
 /** Timeout of a request at the node. Clients wait a little longer, to receive the timeout error. */
 const timeoutMs = 1_500
@@ -274,15 +275,15 @@ async function replicaOf(node: TorturedNode, key: string): Promise<HttpResponse 
   const triesMax = 50
   for (let tries = 0; tries < triesMax; tries++) {
     const response = await node.server?.ask('GET', `${pathOf(key)}&r=one&siblings=all&receipt=1`).catch(() => undefined)
-    const isAnswered = response?.status === 200 || response?.status === 404
-    const [asked, ...others] = isAnswered ? (receiptOf(response).nodes ?? []) : []
+    const hasResponse = response?.status === 200 || response?.status === 404
+    const [asked, ...others] = hasResponse ? (receiptOf(response).nodes ?? []) : []
     if (asked?.node === node.nodeId && others.length === 0) return response
     // If the local replica is slow, the node also asks another one. That may happen sometimes, but
     // not repeatedly.
     if (asked !== undefined && tries >= 5) return undefined
     await sleep(20)
   }
-  throw new HistoryViolation(`replicas: ${node.name} does not answer for ${key} though nothing is wrong any more`)
+  throw new HistoryViolation(`replicas: ${node.name} does not respond for ${key} though nothing is wrong any more`)
 }
 
 const headersOf = (session: Session | undefined): Readonly<Record<string, string>> =>
@@ -292,7 +293,7 @@ const headersOf = (session: Session | undefined): Readonly<Record<string, string
 function goOn(session: Session | undefined, response: HttpResponse): void {
   if (session === undefined) return
   const token = headerOf(response, 'sunwise-session')
-  if (token === undefined) throw new HistoryViolation('session: an answer has no token')
+  if (token === undefined) throw new HistoryViolation('session: a response has no token')
   session.token = token
 }
 

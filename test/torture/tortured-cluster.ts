@@ -5,15 +5,16 @@
  *
  * It only ends processes that it started, by their ids. All files are in one directory.
  */
-import type { SeededRandom } from '../../src/base/seeded-random.ts'
-import { faultEnvironment } from '../process/faults.ts'
-import { isFounded } from '../process/found-cluster.ts'
-import { ServerProcess, type HttpResponse } from '../process/server-process.ts'
-import { until } from '../support/wait.ts'
-import { PeerLinks } from './peer-links.ts'
+
 import { appendFileSync, cpSync, existsSync, mkdirSync, mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import type { SeededRandom } from '../../src/base/seeded-random.ts'
+import { faultEnvironment } from '../process/faults.ts'
+import { isFounded } from '../process/found-cluster.ts'
+import { type HttpResponse, ServerProcess } from '../process/server-process.ts'
+import { until } from '../support/wait.ts'
+import { PeerLinks } from './peer-links.ts'
 
 /** Maximum time until a started node serves requests. */
 const startMsMax = 300_000

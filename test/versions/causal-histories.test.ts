@@ -149,12 +149,12 @@ const bugs: readonly Bug[] = [
     shows: ['false sibling'],
   },
   {
-    name: 'the answer to a write covers all that the replica has',
+    name: 'the response to a write covers all that the replica has',
     change: { shownToWriter: (set) => set },
     shows: ['lost write'],
   },
   {
-    name: 'the answer to a write covers its own version by the vector alone',
+    name: 'the response to a write covers its own version by the vector alone',
     change: {
       shownToWriter: (set, written) => {
         const shown = shownToWriter(set, written)

@@ -91,7 +91,7 @@ type Seen = { set: VersionSet; history: bigint }
 type Replica = { actor: number; counter: number; keys: Seen[]; dotSet: DotSet }
 /** What a client has seen. `own`: its write that the context covers by a dot. */
 type Context = { readonly vector: Vector; readonly history: bigint; readonly own?: number | undefined }
-type Client = { context: Context | undefined; answer: Context | undefined }
+type Client = { context: Context | undefined; response: Context | undefined }
 type Message = { readonly key: number; readonly set: VersionSet; readonly history: bigint }
 
 const replicaCount = 4
@@ -121,7 +121,7 @@ export class CausalHistories {
     this.#keyCount = hasDotSets ? 3 : 1
     for (let index = 0; index < replicaCount; index++) this.#replicas.push(this.#emptyReplica())
     this.#clients = Array.from({ length: this.#keyCount }, () =>
-      Array.from({ length: clientCount }, () => ({ context: undefined, answer: undefined })),
+      Array.from({ length: clientCount }, () => ({ context: undefined, response: undefined })),
     )
   }
 
@@ -142,20 +142,20 @@ export class CausalHistories {
         client.context = { vector: held.set.vector, history: held.history }
         return
       case 'goOn':
-        client.context = client.answer
+        client.context = client.response
         return
       case 'put':
       case 'delete':
         if (client.context !== undefined) {
-          client.answer = this.#write(replica, key, client.context, kind === 'delete')
+          client.response = this.#write(replica, key, client.context, kind === 'delete')
         }
         return
       case 'putBlind':
       case 'deleteBlind':
-        client.answer = this.#write(replica, key, undefined, kind === 'deleteBlind')
+        client.response = this.#write(replica, key, undefined, kind === 'deleteBlind')
         return
       case 'putAsNew':
-        client.answer = this.#write(replica, key, { vector: [], history: nothing }, false)
+        client.response = this.#write(replica, key, { vector: [], history: nothing }, false)
         return
       case 'send':
         this.#messages.push({ key, ...held })
@@ -289,14 +289,14 @@ export class CausalHistories {
     held.history |= this.#pasts[write]!
     replica.dotSet.add(version.actor, version.counter)
     this.#check(replica, key)
-    return this.#answerTo(write, held)
+    return this.#respondTo(write, held)
   }
 
   /**
    * Returns the context of the response to a write. It must cover the write, but no other value
    * that the replica shows.
    */
-  #answerTo(write: number, { set, history }: Seen): Context {
+  #respondTo(write: number, { set, history }: Seen): Context {
     const written = this.#dots[write]!
     const { vector, dot } = this.#components.shownToWriter(set, written)
     let covered = nothing
@@ -307,11 +307,11 @@ export class CausalHistories {
     const others = this.#maximal(history) & ~(1n << BigInt(write))
     for (const other of writesOf(others & covered)) {
       if (this.#isDelete[other]) continue
-      throw new Violation('lost write', `the answer to write ${write} covers write ${other}`)
+      throw new Violation('lost write', `the response to write ${write} covers write ${other}`)
     }
     const isCovered = (covered & (1n << BigInt(write))) !== nothing
     if (!isCovered && (dot?.actor !== written.actor || dot.counter !== written.counter)) {
-      throw new Violation('false sibling', `the answer to write ${write} does not cover it`)
+      throw new Violation('false sibling', `the response to write ${write} does not cover it`)
     }
     return { vector, history: covered, own: isCovered ? undefined : write }
   }

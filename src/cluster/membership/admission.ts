@@ -1,6 +1,6 @@
 /**
  * Lets a node without a cluster join one. The node asks the `--join` addresses until a member
- * answers. The answer holds the key that signs the cluster's contexts and cursors, so that every
+ * responds. The response holds the key that signs the cluster's contexts and cursors, so that every
  * node accepts the tokens of the others. Only nodes that the transport admits get the key. With
  * certificates, it admits only nodes of this cluster. Without them, any peer can already read and
  * write all data. The key is never sent over HTTP.
@@ -38,7 +38,7 @@ export type ClusterIdentity = Infer<typeof identityShape>
 const placementShape = v.pick(stagedMemberShape, ['weight', 'zone'])
 export type FounderPlacement = Infer<typeof placementShape>
 
-/** Random, and returned in the answer, so that only a node that was asked can admit this one. */
+/** Random, and returned in the response, so that only a node that was asked can admit this one. */
 const nonceShape = binary(nonceBytes, nonceBytes)
 
 const messageShape = v.pipe(
@@ -68,7 +68,7 @@ export const admissionCodec = new Codec(3, messageShape)
 const askIntervalMs = 500
 /** Used while a cluster is being founded. */
 const askSoonMs = 50
-/** How long the founder waits for votes. A node that is running answers within this time. */
+/** How long the founder waits for votes. A node that is running responses within this time. */
 const claimMs = 3_000
 /** How long a vote is binding. By then the founder has founded its cluster, or has failed. */
 const voteMs = 10_000
@@ -138,12 +138,12 @@ export class Admission {
     else this.tick(nowMs)
   }
 
-  /** Takes a message from another node. Returns the answer to send, if any. */
+  /** Takes a message from another node. Returns the response to send, if any. */
   receive(from: Sender, bytes: Uint8Array, nowMs: number): Uint8Array | undefined {
     const message = admissionCodec.decode(bytes)
     if (message === undefined || this.#isOver) return undefined
     const { nonce } = message
-    if (message.type === 'claim') return admissionCodec.encode(this.#answerClaim(from, message, nowMs))
+    if (message.type === 'claim') return admissionCodec.encode(this.#handleClaim(from, message, nowMs))
     BUG: if (plantedBug === 'accepts a welcome with any nonce') nonce.set(this.#nonce)
     if (!equalBytes(nonce, 0, this.#nonce, 0, nonceBytes)) return undefined
     if (message.type === 'vote') this.#takeVote(from, message, nowMs)
@@ -161,7 +161,7 @@ export class Admission {
     return this.#vote !== undefined && nowMs < this.#vote.untilMs
   }
 
-  #answerClaim({ nodeId }: Sender, { nonce, clusterId }: ClaimMessage, nowMs: number): AdmissionMessage {
+  #handleClaim({ nodeId }: Sender, { nonce, clusterId }: ClaimMessage, nowMs: number): AdmissionMessage {
     const isOther = this.#isBound(nowMs) && this.#vote?.nodeId !== nodeId
     if (this.#claim !== undefined || isOther) return { type: 'vote', nonce, isGranted: false, placement: undefined }
     this.#vote = { nodeId, clusterId, untilMs: nowMs + voteMs }
@@ -190,7 +190,7 @@ export class Admission {
     }
     if (granted < votes.size) return done(refused(otherFounds), [])
     const silent = seeds.filter((seed) => !votes.has(seed)).join(', ')
-    done(refused(`most of the nodes in --join must be running, and ${silent} did not answer`), [])
+    done(refused(`most of the nodes in --join must be running, and ${silent} did not respond`), [])
   }
 
   #onWelcome({ address }: Sender, { clusterId, clusterKey }: ClusterIdentity, nowMs: number): void {

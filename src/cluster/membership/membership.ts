@@ -1,10 +1,10 @@
 /**
- * Finds out which members the cluster has, and which of them answer. This is SWIM (Das, Gupta,
+ * Finds out which members the cluster has, and which of them respond. This is SWIM (Das, Gupta,
  * Motivala, 2002) with Lifeguard (Dadgar, Phillips, Currey, 2018), and with the parameters of
  * hashicorp/memberlist.
  *
  *   probe      each interval this node pings one member, in random order round by round. If the
- *              member does not answer in time, three others are asked to ping it. If none of them
+ *              member does not respond in time, three others are asked to ping it. If none of them
  *              reaches it by the end of the interval, it is suspected
  *   suspect    a suspicion is gossiped to all, and sent to the suspect with the next ping. The
  *              suspect refutes it with a higher incarnation, or is declared dead when the suspicion
@@ -12,7 +12,7 @@
  *   awareness  0 when all is well. Each failed probe of this node and each suspicion against it
  *              raises it, because the fault may be here. It stretches this node's probe interval
  *              and timeout
- *   gossip     updates travel with probes and answers. While there are any, they also go to a few
+ *   gossip     updates travel with probes and responses. While there are any, they also go to a few
  *              random members five times a second
  *   lost       one dead member is pinged every second. If it is alive after all, it learns that it
  *              was declared dead, and refutes that
@@ -45,7 +45,7 @@ export type MembershipParameters = {
   /** One member is probed per interval. After the timeout, others are asked to ping it. */
   readonly probeIntervalMs: number
   readonly probeTimeoutMs: number
-  /** How many members are asked to ping one that does not answer. */
+  /** How many members are asked to ping one that does not respond. */
   readonly indirectProbes: number
   readonly suspicionMultiplier: number
   readonly suspicionMaxMultiplier: number
@@ -178,7 +178,7 @@ export class Membership {
   readonly #relays = new Map<number, Relay>()
   #order: Known[] = []
   #probe: Probe | undefined
-  /** Starts at a random number, so that late answers to an earlier run match no probe. */
+  /** Starts at a random number, so that late responses to an earlier run match no probe. */
   #sequence: number
   #awareness = 0
   #nextProbeMs: number
@@ -229,7 +229,7 @@ export class Membership {
     return this.#members.get(nodeId)?.state === 'alive'
   }
 
-  /** Whether a member did not answer recently. It is soon found to be alive, or declared dead. */
+  /** Whether a member did not respond recently. It is soon found to be alive, or declared dead. */
   isSuspect(nodeId: string): boolean {
     return this.#members.get(nodeId)?.state === 'suspect'
   }
@@ -240,7 +240,7 @@ export class Membership {
     return known !== undefined && isReachable(known) ? known.address : undefined
   }
 
-  /** Asks these addresses for the list of members, and repeats that until one has answered. */
+  /** Asks these addresses for the list of members, and repeats that until one has responded. */
   join(seeds: readonly string[], nowMs: number): void {
     this.#seeds = seeds
     for (const seed of seeds) this.#pull(seed)
@@ -310,7 +310,7 @@ export class Membership {
     return this.#options.isWanted?.(nodeId) ?? true
   }
 
-  /** Takes a message and ignores malformed ones. `from` is the address to answer. */
+  /** Takes a message and ignores malformed ones. `from` is the address to respond. */
   receive(from: string, bytes: Uint8Array, nowMs: number, respond?: Respond): void {
     const message = decodeMessage(bytes)
     if (message === undefined || message.sender === this.#self.nodeId) return
@@ -333,7 +333,7 @@ export class Membership {
         if (message.digest !== this.#digest()) this.#sendState(from, true)
         return
       case 'state':
-        if (message.wantsAnswer) this.#sendState(from, false)
+        if (message.wantsResponse) this.#sendState(from, false)
         return
       default:
     }
@@ -495,7 +495,7 @@ export class Membership {
   }
 
   /**
-   * Handles the answer to a ping. If another member asked for the ping, the answer is forwarded.
+   * Handles the response to a ping. If another member asked for the ping, the response is forwarded.
    */
   #acknowledged(sequence: number): void {
     const relay = this.#relays.get(sequence)
@@ -544,7 +544,7 @@ export class Membership {
     }
   }
 
-  /** Answers that came during the pause may still be unread, so their absence proves nothing. */
+  /** Responses that came during the pause may still be unread, so their absence proves nothing. */
   #wasPaused(passedMs: number, nowMs: number): void {
     for (const { suspicion } of this.#suspects) suspicion!.shiftMs += passedMs
     this.#probe = undefined
@@ -591,9 +591,9 @@ export class Membership {
     this.#send(address, { type: 'pull', digest: this.#digest() }, 'bulk')
   }
 
-  #sendState(address: string, wantsAnswer: boolean): void {
+  #sendState(address: string, wantsResponse: boolean): void {
     const updates = [...this.#members.values()].map((member) => this.#updateOf(member))
-    const message = { type: 'state', wantsAnswer, sender: this.#self.nodeId, updates } as const
+    const message = { type: 'state', wantsResponse, sender: this.#self.nodeId, updates } as const
     this.#options.send(address, encodeMessage(message), 'bulk')
   }
 

@@ -10,7 +10,7 @@
  *     nack         u32 sequence
  *     gossip       -
  *     pull         u64 digest of what the sender knows
- *     state        u8 1: an answer is wanted; updates for all known members follow
+ *     state        u8 1: a response is wanted; updates for all known members follow
  *   u16 count   count x update
  *
  *   update   u8 state  u64 member  u32 incarnation  u64 reporting member  address
@@ -48,7 +48,7 @@ export type MembershipMessage = {
   | { readonly type: 'ack' | 'nack'; readonly sequence: number }
   | { readonly type: 'gossip' }
   | { readonly type: 'pull'; readonly digest: string }
-  | { readonly type: 'state'; readonly wantsAnswer: boolean }
+  | { readonly type: 'state'; readonly wantsResponse: boolean }
 )
 
 const types = ['ping', 'pingRequest', 'ack', 'nack', 'gossip', 'pull', 'state'] as const
@@ -86,7 +86,7 @@ export function encodeMessage(message: MembershipMessage): Uint8Array {
       writeId(writer, message.digest)
       break
     case 'state':
-      writer.u8(message.wantsAnswer ? 1 : 0)
+      writer.u8(message.wantsResponse ? 1 : 0)
       break
     default:
   }
@@ -151,7 +151,7 @@ function readHead(reader: ByteReader, type: (typeof types)[number]): Head | unde
       return { type, digest: readId(reader) }
     case 'state': {
       const flag = reader.u8()
-      return flag > 1 ? undefined : { type, wantsAnswer: flag === 1 }
+      return flag > 1 ? undefined : { type, wantsResponse: flag === 1 }
     }
     default:
       return undefined

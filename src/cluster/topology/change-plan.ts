@@ -9,7 +9,7 @@
  * would move, and what the risks are.
  */
 import { Limits } from '../../config.ts'
-import { answersOrJoins, blockedMovesOf } from './moves.ts'
+import { blockedMovesOf, isAliveOrJoining } from './moves.ts'
 import { readSet } from './replica-sets.ts'
 import {
   copiesOf,
@@ -106,7 +106,7 @@ export type RiskCode =
   | 'TOO_FEW_NODES'
   /** The replicas of a key would be in fewer zones than now. */
   | 'FEWER_ZONES'
-  /** A node that stays in the cluster does not answer. */
+  /** A node that stays in the cluster does not respond. */
   | 'NODE_DOWN'
   /** Planned moves wait for nodes that are down. */
   | 'MOVES_BLOCKED'
@@ -226,9 +226,9 @@ function risksOf(
     // A node that is not a member yet is not monitored, so its silence means nothing.
     const isMember = before.members.some((member) => member.nodeId === nodeId)
     if (!isMember || isAlive(nodeId) || !left.some((member) => member.nodeId === nodeId)) continue
-    risks.push({ risk: 'NODE_DOWN', why: `${nodeId} does not answer: its keys have one replica fewer` })
+    risks.push({ risk: 'NODE_DOWN', why: `${nodeId} does not respond: its keys have one replica fewer` })
   }
-  return [...risks, ...blockedRisks(after, answersOrJoins(before, isAlive))]
+  return [...risks, ...blockedRisks(after, isAliveOrJoining(before, isAlive))]
 }
 
 /** Returns a risk if nodes that are down block planned moves. */

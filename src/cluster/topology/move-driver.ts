@@ -1,30 +1,30 @@
 /**
  * Advances partition moves from stage to stage, as soon as the nodes are ready. One node drives
- * them: the first voter that answers. If two nodes consider themselves the driver, that does no
+ * them: the first voter that responds. If two nodes consider themselves the driver, that does no
  * harm, because each step names the stage that it starts from.
  *
  * Before a step the driver waits for:
  *
- *   barrier    every affected node that answers uses the epoch of the current stage, and so does a
+ *   barrier    every affected node that responds uses the epoch of the current stage, and so does a
  *              majority of each group of replicas. From then on no request can succeed two stages
  *              behind, because too few replicas would accept it
  *   streaming  also, every new replica has exchanged its data with a majority of the old ones since
  *              this stage began. At least one of these has each write that a quorum accepted
  *              earlier
  *   cleanUp    also, every node that has lost the partition has handed over its data to a majority
- *              of the new replicas. A node that does not answer does so when it comes back
+ *              of the new replicas. A node that does not respond does so when it comes back
  *
  * If a bucket's n is less than the length of the preference lists, these conditions must also hold
  * for the first n nodes of each list (moves.ts).
  *
- * A node answers the driver at once, and again when it has made progress. So a stage takes only as
+ * A node responds to the driver at once, and again when it has made progress. So a stage takes only as
  * long as its work. The driver repeats its questions only because messages may be lost.
  *
  * The size of a batch depends on how long the one before took (`BatchSize`).
  *
- * A partition that needs a node that does not answer stays where it is, while others move. If a
+ * A partition that needs a node that does not respond stays where it is, while others move. If a
  * node falls silent during a move, the batch is rolled back after a while. Once reads go to the new
- * replicas this is impossible. Then the batch waits until the node answers or is removed by force.
+ * replicas this is impossible. Then the batch waits until the node responds or is removed by force.
  *
  * The object has no thread, clock or socket of its own: `receive` and `tick` drive it.
  */
@@ -85,7 +85,7 @@ export class MoveDriver {
   /** The node that last asked for progress, the last report sent to it, and when reports stop. */
   #driver: { readonly nodeId: string; readonly told: MoveProgress; untilMs: number | undefined } | undefined
   #isChanging = false
-  /** Since when the moves in progress have been waiting for a node that does not answer. */
+  /** Since when the moves in progress have been waiting for a node that does not respond. */
   #silentSinceMs: number | undefined
   /**
    * A topology in which nothing can move while these nodes are silent. It is not examined again
@@ -166,15 +166,15 @@ export class MoveDriver {
     // Only some of the planned partitions are moving now.
     const concerned = moving.filter(({ stage }) => stage !== 'stable')
     this.#batchSize.look(topology, concerned.length, nowMs)
-    const answers = this.#answering(topology)
-    if (canRollBack(from) && concerned.some((partition) => missingOf(partition, counts, answers).length > 0)) {
+    const isResponsive = this.#responsiveNodes(topology)
+    if (canRollBack(from) && concerned.some((partition) => missingOf(partition, counts, isResponsive).length > 0)) {
       this.#silentSinceMs ??= nowMs
       if (nowMs - this.#silentSinceMs >= this.#parameters.abortAfterMs) this.#change((each) => abortMoves(each, batch))
       return
     }
     this.#silentSinceMs = undefined
     const isReady = (partition: PartitionState): boolean =>
-      this.#isPassed(partition, counts, answers) && this.#isDone(topology, partition, counts, answers)
+      this.#isPassed(partition, counts, isResponsive) && this.#isDone(topology, partition, counts, isResponsive)
     if (concerned.every(isReady)) this.#change((each) => advanceMoves(each, { batch, from }))
   }
 
@@ -186,13 +186,13 @@ export class MoveDriver {
     this.#silentSinceMs = undefined
     const size = this.#batchSize.next(nowMs)
     const counts = replicaCountsOf(topology)
-    const answers = this.#answering(topology)
-    const canMove = (partition: PartitionState): boolean => missingOf(partition, counts, answers).length === 0
-    const silent = topology.members.flatMap(({ nodeId }) => (answers(nodeId) ? [] : [nodeId])).join()
+    const isResponsive = this.#responsiveNodes(topology)
+    const canMove = (partition: PartitionState): boolean => missingOf(partition, counts, isResponsive).length === 0
+    const silent = topology.members.flatMap(({ nodeId }) => (isResponsive(nodeId) ? [] : [nodeId])).join()
     if (this.#stuck?.topology === topology && this.#stuck.silent === silent) return
     const able = planned.filter(canMove)
     this.#stuck = able.length === 0 ? { topology, silent } : undefined
-    if (able.length === 0 || !able.every((partition) => this.#isPassed(partition, counts, answers))) return
+    if (able.length === 0 || !able.every((partition) => this.#isPassed(partition, counts, isResponsive))) return
     this.#change((each) => beginMoves(each, size, canMove))
   }
 
@@ -202,18 +202,18 @@ export class MoveDriver {
     if (topology.members.some(({ state }) => state !== 'normal')) this.#change(finish)
   }
 
-  /** Returns a predicate for whether a node answers. Looks up each node once for all partitions. */
-  #answering({ members }: Topology): (nodeId: string) => boolean {
+  /** Returns a predicate for whether a node responds. Looks up each node once for all partitions. */
+  #responsiveNodes({ members }: Topology): (nodeId: string) => boolean {
     const { nodeId: self, isAlive } = this.#options
     const silent = new Set(members.flatMap(({ nodeId }) => (nodeId === self || isAlive(nodeId) ? [] : [nodeId])))
     return (nodeId) => !silent.has(nodeId)
   }
 
   /** Whether no request can succeed at a stage before the current one. */
-  #isPassed(partition: PartitionState, counts: readonly number[], answers: (nodeId: string) => boolean): boolean {
+  #isPassed(partition: PartitionState, counts: readonly number[], isResponsive: (nodeId: string) => boolean): boolean {
     const { since, old, new: added } = partition
     const goesBy = (nodeId: string): boolean => (this.#told.get(nodeId)?.epoch ?? 0) >= since
-    const isThere = (nodeId: string): boolean => goesBy(nodeId) || !answers(nodeId)
+    const isThere = (nodeId: string): boolean => goesBy(nodeId) || !isResponsive(nodeId)
     return old.every(isThere) && added.every(isThere) && isMajorityAt(partition, counts, goesBy)
   }
 
@@ -222,13 +222,13 @@ export class MoveDriver {
     topology: Topology,
     partition: PartitionState,
     counts: readonly number[],
-    answers: (nodeId: string) => boolean,
+    isResponsive: (nodeId: string) => boolean,
   ): boolean {
     return [...partition.old, ...partition.new].every((nodeId) => {
       if (workOf(partition, nodeId, counts) === undefined) return true
       const told = this.#told.get(nodeId)
       if (told !== undefined && told.epoch === topology.epoch && told.isDone) return true
-      return partition.stage === 'cleanUp' && !answers(nodeId)
+      return partition.stage === 'cleanUp' && !isResponsive(nodeId)
     })
   }
 

@@ -176,21 +176,21 @@ export function isMajorityAt(
 export function missingOf(
   partition: PartitionState,
   counts: readonly number[],
-  answers: (nodeId: string) => boolean,
+  isResponsive: (nodeId: string) => boolean,
 ): readonly string[] {
   const { stage, old, new: added } = partition
-  if (old.every(answers) && added.every(answers)) return []
+  if (old.every(isResponsive) && added.every(isResponsive)) return []
   const changed = counts.filter((n) => isChanged(partition, n))
   const isFilled = stage !== 'stable' && !canRollBack(stage)
   const isNeeded = (nodeId: string): boolean =>
     changed.some(
       (n) =>
-        (isAmong(added, n, nodeId) && !hasMajority(added, n, answers)) ||
-        (stage !== 'cleanUp' && isAmong(old, n, nodeId) && !hasMajority(old, n, answers)) ||
+        (isAmong(added, n, nodeId) && !hasMajority(added, n, isResponsive)) ||
+        (stage !== 'cleanUp' && isAmong(old, n, nodeId) && !hasMajority(old, n, isResponsive)) ||
         (!isFilled && catchesUp(partition, n, nodeId)),
     )
   const nodes = [...old, ...added.filter((nodeId) => !old.includes(nodeId))]
-  return nodes.filter((nodeId) => !answers(nodeId) && isNeeded(nodeId))
+  return nodes.filter((nodeId) => !isResponsive(nodeId) && isNeeded(nodeId))
 }
 
 /**
@@ -243,7 +243,7 @@ function hasMajority(list: readonly string[], n: number, isCounted: (nodeId: str
 export type MoveProgress = Infer<typeof moveProgressShape>
 
 /**
- * `silent`: the node does not answer, and some partition cannot move without it. `epoch`: it still
+ * `silent`: the node does not respond, and some partition cannot move without it. `epoch`: it still
  * uses an earlier epoch. `data`: it is copying the data that it will hold, or handing over what it
  * has lost.
  */
@@ -261,11 +261,14 @@ export type BlockedMoves = {
 export type MoveWait = { readonly nodeId: string; readonly reason: WaitReason }
 
 /** Returns what cannot move while some nodes are down, or undefined. */
-export function blockedMovesOf(topology: Topology, answers: (nodeId: string) => boolean): BlockedMoves | undefined {
+export function blockedMovesOf(
+  topology: Topology,
+  isResponsive: (nodeId: string) => boolean,
+): BlockedMoves | undefined {
   const counts = replicaCountsOf(topology)
   const missing = topology.partitions
     .filter((partition) => !isSettled(partition) || partition.stage !== 'stable')
-    .map((partition) => missingOf(partition, counts, answers))
+    .map((partition) => missingOf(partition, counts, isResponsive))
     .filter((nodes) => nodes.length > 0)
   if (missing.length === 0) return undefined
   const nodes = [...new Set(missing.flat())].sort()
@@ -276,7 +279,7 @@ export function blockedMovesOf(topology: Topology, answers: (nodeId: string) => 
 }
 
 /** Counts nodes that a change has just added as alive, because they are not monitored yet. */
-export function answersOrJoins(before: Topology, isAlive: (nodeId: string) => boolean): (nodeId: string) => boolean {
+export function isAliveOrJoining(before: Topology, isAlive: (nodeId: string) => boolean): (nodeId: string) => boolean {
   const known = new Set(before.members.map(({ nodeId }) => nodeId))
   return (nodeId) => !known.has(nodeId) || isAlive(nodeId)
 }
@@ -288,11 +291,11 @@ export function answersOrJoins(before: Topology, isAlive: (nodeId: string) => bo
 export function waitsOf(
   topology: Topology,
   told: ReadonlyMap<string, MoveProgress>,
-  answers: (nodeId: string) => boolean,
+  isResponsive: (nodeId: string) => boolean,
 ): readonly MoveWait[] {
   const counts = replicaCountsOf(topology)
   const reasonOf = (partition: PartitionState, nodeId: string): WaitReason | undefined => {
-    if (!answers(nodeId)) return missingOf(partition, counts, answers).includes(nodeId) ? 'silent' : undefined
+    if (!isResponsive(nodeId)) return missingOf(partition, counts, isResponsive).includes(nodeId) ? 'silent' : undefined
     const progress = told.get(nodeId)
     if (progress === undefined || progress.epoch < partition.since) return 'epoch'
     const isDone = progress.epoch === topology.epoch && progress.isDone

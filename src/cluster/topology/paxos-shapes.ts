@@ -19,7 +19,7 @@ export const paxosRequestShape = v.variant('type', [
   v.object({ type: v.literal('accept'), ballot: ballotShape, value: valueShape }),
 ])
 
-export const paxosReplyShape = v.variant('type', [
+export const paxosResponseShape = v.variant('type', [
   v.object({ type: v.literal('promised'), ballot: ballotShape, accepted: maybe(acceptedShape) }),
   v.object({ type: v.literal('accepted'), ballot: ballotShape }),
   // The voter has promised a higher ballot. The proposer can retry with one above that.

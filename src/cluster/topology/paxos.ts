@@ -16,13 +16,13 @@
  */
 import { assert } from '../../base/assert.ts'
 import type { Infer } from '../../base/shape.ts'
-import type { acceptedShape, ballotShape, paxosReplyShape, paxosRequestShape, voterStateShape } from './paxos-shapes.ts'
+import type { acceptedShape, ballotShape, paxosResponseShape, paxosRequestShape, voterStateShape } from './paxos-shapes.ts'
 
 export type Ballot = Infer<typeof ballotShape>
 export type Accepted<Value> = Infer<typeof acceptedShape, Value>
 export type VoterState<Value> = Infer<typeof voterStateShape, Value>
 export type PaxosRequest<Value> = Infer<typeof paxosRequestShape, Value>
-export type PaxosResponse<Value> = Infer<typeof paxosReplyShape, Value>
+export type PaxosResponse<Value> = Infer<typeof paxosResponseShape, Value>
 
 export function compareBallots(a: Ballot, b: Ballot): number {
   return a.counter - b.counter || (a.proposer < b.proposer ? -1 : a.proposer > b.proposer ? 1 : 0)
@@ -33,7 +33,7 @@ export function newVoter<Value>(): VoterState<Value> {
 }
 
 /**
- * Answers a request. The caller must make the new state durable before it sends the response. A
+ * Handles a request. The caller must make the new state durable before it sends the response. A
  * refusal or a repeated `prepare` returns the same state object.
  */
 export function vote<Value>(
@@ -43,7 +43,7 @@ export function vote<Value>(
   const { ballot } = request
   const { promised, accepted } = state
   const order = promised === undefined ? 1 : compareBallots(ballot, promised)
-  // A repeated ballot gets the same answer again.
+  // A repeated ballot gets the same response again.
   if (order < 0) return { state, response: { type: 'refused', ballot, promised: promised! } }
   if (request.type === 'prepare') {
     return {

@@ -4,7 +4,7 @@
  *
  *   ballot     stored before it is used, because after a restart it must not be reused for another
  *              value
- *   no answer  the request is repeated. After several times a new ballot starts
+ *   no response  the request is repeated. After several times a new ballot starts
  *   rejected   another proposer used a higher ballot. A new ballot starts after a random pause,
  *              which gets longer each time. So two proposers cannot livelock
  *   decided    if the new epoch names the change, the change is made. If it does not, the change is
@@ -18,16 +18,15 @@ import { SunwiseError } from '../../base/errors.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import { Limits } from '../../config.ts'
 import type { Random } from '../../env.ts'
-import type { ChainResponse } from './chain-messages.ts'
 import { Proposer } from './paxos.ts'
-import { decodeTopology, encodeTopology } from './topology-codec.ts'
-import type { TopologyLogReply, TopologyLogRequest } from './topology-log-messages.ts'
-import { counterCodec, type TopologyLogStore } from './topology-log-store.ts'
 import { isRefusal, type Refusal, signed, type Topology } from './topology.ts'
+import { decodeTopology, encodeTopology } from './topology-codec.ts'
+import type { TopologyLogRequest, TopologyLogResponse } from './topology-log-messages.ts'
+import { counterCodec, type TopologyLogStore } from './topology-log-store.ts'
 
 export type ProposalParameters = {
   /**
-   * A voter that has not answered is asked again after this time, with 50% jitter. After
+   * A voter that has not responded is asked again after this time, with 50% jitter. After
    * `resendsMax` repetitions a new ballot starts.
    */
   readonly resendMs: number

@@ -23,7 +23,7 @@ export type ReplicaUse = 'read' | 'write' | 'stability'
 
 /**
  * Returns the replicas that reads go to: the first `n` of a list, as a bucket uses it. A reader
- * merges the answers of R of them.
+ * merges the responses of R of them.
  */
 export function readSet({ stage, old, new: added }: PartitionState, n: number = Limits.replicasMax): readonly string[] {
   return (stage === 'writeBothReadNew' || stage === 'cleanUp' ? added : old).slice(0, n)
@@ -63,12 +63,12 @@ export function replicasOf(
 }
 
 /**
- * Returns the number of partitions without a majority of replicas that answer. Some of their keys
+ * Returns the number of partitions without a majority of replicas that respond. Some of their keys
  * cannot be read or written.
  */
-export function quorumsMissing({ partitions }: Topology, answers: (nodeId: string) => boolean): number {
+export function quorumsMissing({ partitions }: Topology, isResponsive: (nodeId: string) => boolean): number {
   const hasQuorum = (partition: PartitionState): boolean =>
-    ackGroups(partition).every((group) => group.filter(answers).length * 2 > group.length)
+    ackGroups(partition).every((group) => group.filter(isResponsive).length * 2 > group.length)
   return partitions.filter((partition) => !hasQuorum(partition)).length
 }
 

@@ -2,8 +2,8 @@
 import * as v from 'valibot'
 import { Codec } from '../../base/codec.ts'
 import { hex64, hexId, type Infer, u32 } from '../../base/shape.ts'
-import type { PaxosResponse, PaxosRequest } from './paxos.ts'
-import { paxosResponseShape, paxosRequestShape, valueShape } from './paxos-shapes.ts'
+import type { PaxosRequest, PaxosResponse } from './paxos.ts'
+import { paxosRequestShape, paxosResponseShape, valueShape } from './paxos-shapes.ts'
 
 /** The values of Paxos are encoded topologies. */
 export type TopologyLogRequest = PaxosRequest<Uint8Array>

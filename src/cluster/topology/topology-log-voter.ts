@@ -3,14 +3,13 @@
  * reports is durable.
  *
  * The node votes on one epoch at a time. Before it moves on, it has stored the epoch that was
- * decided. So it may forget its vote, and answers later requests about that epoch with the
+ * decided. So it may forget its vote, and responds to later requests about that epoch with the
  * decision.
  */
 
 import { plantedBug } from '../../base/planted-bug.ts'
-import type { ChainResponse } from './chain-messages.ts'
 import { newVoter, type VoterState, vote } from './paxos.ts'
-import type { TopologyLogReply, TopologyLogRequest } from './topology-log-messages.ts'
+import type { TopologyLogRequest, TopologyLogResponse } from './topology-log-messages.ts'
 import { type StoredVote, type TopologyLogStore, voteCodec } from './topology-log-store.ts'
 
 /**
@@ -47,11 +46,11 @@ export class TopologyLogVoter {
     this.#durable = undefined
   }
 
-  /** Answers a request about the current epoch. Does not answer if the vote cannot be stored. */
-  ask(request: TopologyLogRequest, answer: (response: TopologyLogResponse) => void): void {
+  /** Handles a request about the current epoch. Does not respond if the vote cannot be stored. */
+  ask(request: TopologyLogRequest, respond: (response: TopologyLogResponse) => void): void {
     const { state, response } = vote(this.#state, request)
-    BUG: if (plantedBug === 'answers a repeated vote too early' && state === this.#state) return answer(response)
-    if (response.type === 'refused' || state === this.#durable) return answer(response)
+    BUG: if (plantedBug === 'responds to a repeated vote too early' && state === this.#state) return respond(response)
+    if (response.type === 'refused' || state === this.#durable) return respond(response)
     if (this.#saves >= savesMax) return
     this.#state = state
     this.#saves++
@@ -59,7 +58,7 @@ export class TopologyLogVoter {
       this.#saves--
       if (error !== undefined) return
       if (state === this.#state) this.#durable = state
-      answer(response)
+      respond(response)
     })
   }
 }

@@ -10,7 +10,7 @@
  *                the function is applied again to that one, and may then be refused. The resulting
  *                epoch contains the random id of the change. So the change is applied exactly once,
  *                even if another node completes its proposal (proposals.ts)
- *   catching up  `have` says which epoch a node has. A node with a later epoch answers with the
+ *   catching up  `have` says which epoch a node has. A node with a later epoch responds with the
  *                difference, or with the whole topology. Each node regularly sends `have` to a
  *                random member, so that lost messages do no lasting harm. A node without a topology
  *                adopts the first one that it receives, if it has seed addresses (`follow`)
@@ -28,7 +28,7 @@
  *                be mistaken for its successor. Where the two logs meet, the forced one wins
  *
  * The object has no thread, clock, disk or socket of its own: `receive` and `tick` drive it, `send`
- * transmits its messages, `store` makes its state durable. Nothing is adopted, sent or answered
+ * transmits its messages, `store` makes its state durable. Nothing is adopted, sent or acknowledged
  * before it is durable here.
  */
 import { assert } from '../../base/assert.ts'
@@ -37,14 +37,33 @@ import { noId } from '../../base/hex-id.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import { Limits } from '../../config.ts'
 import type { Random } from '../../env.ts'
-import type { ChainResponse } from './chain-messages.ts'
 import { majorityOf } from './paxos.ts'
-import { type ChangeDone, failed, isSuccessor, newChange, type ProposalParameters, Proposals, type TopologyChange } from './proposals.ts'
-import { applyDelta, baseEpochOf, decodeTopology, digestOf, encodeDelta, encodeTopology } from './topology-codec.ts'
-import { type TopologyLogContent, type TopologyLogMessage, type TopologyLogReply, type TopologyLogRequest, topologyLogCodec } from './topology-log-messages.ts'
-import { acceptorCodec, counterCodec, type TopologyLogRows, type TopologyLogStore, voteCodec } from './topology-log-store.ts'
-import { TopologyLogVoter } from './topology-log-voter.ts'
+import {
+  type ChangeDone,
+  failed,
+  isSuccessor,
+  newChange,
+  type ProposalParameters,
+  Proposals,
+  type TopologyChange,
+} from './proposals.ts'
 import { isRefusal, nextOf, signed, type Topology, type TopologyMember, votersOf } from './topology.ts'
+import { applyDelta, baseEpochOf, decodeTopology, digestOf, encodeDelta, encodeTopology } from './topology-codec.ts'
+import {
+  type TopologyLogContent,
+  type TopologyLogMessage,
+  type TopologyLogRequest,
+  type TopologyLogResponse,
+  topologyLogCodec,
+} from './topology-log-messages.ts'
+import {
+  acceptorCodec,
+  counterCodec,
+  type TopologyLogRows,
+  type TopologyLogStore,
+  voteCodec,
+} from './topology-log-store.ts'
+import { TopologyLogVoter } from './topology-log-voter.ts'
 import { nameAcceptor, withAcceptor } from './transitions.ts'
 
 export type TopologyLogParameters = ProposalParameters & {
@@ -285,7 +304,7 @@ export class TopologyLog {
 
   /**
    * Takes a message, and ignores malformed ones and those of other clusters. `from` is the address
-   * to answer.
+   * to respond.
    */
   receive(from: string, bytes: Uint8Array, nowMs: number): void {
     this.#nowMs = nowMs
@@ -319,7 +338,7 @@ export class TopologyLog {
   #onFirstMessage(from: string, message: TopologyLogMessage): void {
     if (this.#seeds.length === 0) return
     if (message.type !== 'whole') {
-      // Do not answer a node that has no topology log either: the two would ask each other forever.
+      // Do not respond to a node that has no topology log either: the two would ask each other forever.
       if (message.type !== 'have' || message.epoch > 0) this.#sendHave(from)
       return
     }
@@ -428,12 +447,12 @@ export class TopologyLog {
     this.#vote(epoch, request, (response) => this.#send(from, { type: 'response', epoch, response }))
   }
 
-  #vote(epoch: number, request: TopologyLogRequest, answer: (response: TopologyLogResponse) => void): void {
+  #vote(epoch: number, request: TopologyLogRequest, respond: (response: TopologyLogResponse) => void): void {
     const { topology } = this.#epoch!
     if (this.#voter!.epoch !== epoch || this.#adopting !== 0) return
     if (this.#options.remembersVotes?.(topology.voters) === false) return
     if (request.type === 'accept' && !isSuccessor(topology, request.value)) return
-    this.#voter!.ask(request, answer)
+    this.#voter!.ask(request, respond)
   }
 
   /**

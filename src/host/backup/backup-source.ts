@@ -81,7 +81,7 @@ export async function openSource(path: string): Promise<OpenSource> {
 async function openRunning(dataDirectory: string, holder: string): Promise<OpenSource> {
   const client = await ControlClient.connect(dataDirectory)
   if (client === undefined) {
-    const message = `Cannot read "${dataDirectory}": process ${holder} uses it and does not answer; try again when it is ready`
+    const message = `Cannot read "${dataDirectory}": process ${holder} uses it and does not respond; try again when it is ready`
     throw new SunwiseError('NOT_READY', message)
   }
   try {

@@ -5,7 +5,7 @@
  *
  *   request   one line of JSON, at most 1 KiB:
  *               { "op": "pin" | "releaseLogs" | "check" | "damage" | "init" | "recover" }
- *   answer    one line of JSON:
+ *   response    one line of JSON:
  *               { "protocol": 2, "format": of the data directory, "result": ... }
  *               or with "error": { code, message } instead of "result"
  *
@@ -13,9 +13,6 @@
  * even if the client crashes.
  */
 
-import { renameSync, rmSync } from 'node:fs'
-import { createConnection, createServer, type Server, type Socket } from 'node:net'
-import { join } from 'node:path'
 import { SunwiseError } from '../../base/errors.ts'
 import { otherFormat } from '../../base/other-format.ts'
 import { Limits } from '../../config.ts'
@@ -25,17 +22,19 @@ import { checkPinned, type PinnedDirectory } from '../os/pinned-directory.ts'
 import type { ErrorMessage } from '../threads/messages.ts'
 import { errorOf } from '../threads/thread-errors.ts'
 import { newSocketName, shortPathOf } from './directory-lock.ts'
-import type { LogRow } from './node-record.ts'
-import { directoryFormatVersion } from './node-record.ts'
+import { type LogRow, directoryFormatVersion } from './node-record.ts'
+import { renameSync, rmSync } from 'node:fs'
+import { createConnection, createServer, type Server, type Socket } from 'node:net'
+import { join } from 'node:path'
 
 const protocolVersion = 2
 const socketName = 'control'
 const requestBytesMax = 1024
 /** Enough for the catalog rows of very many tables. */
-const answerBytesMax = 256 * 1024 * 1024
+const responseBytesMax = 256 * 1024 * 1024
 const newline = 10
 /** Long enough for a pin, which syncs every log. */
-const answerMsMax = 60_000
+const responseTimeoutMs = 60_000
 
 /** The parts of a node that a backup copies. */
 export type PinnedNode = {
@@ -144,13 +143,13 @@ class ControlConnection {
 
   #take(text: string): void {
     this.#request += text
-    // Disconnect clients that send too much, or send a request before the last one was answered.
+    // Disconnect clients that send too much, or send a request before the last one got a response.
     if (this.#isAsked || this.#request.length > requestBytesMax) return void this.#socket.destroy()
     if (!this.#request.endsWith('\n')) return
     const request = this.#request
     this.#request = ''
     this.#isAsked = true
-    this.#answer(request).then(
+    this.#handle(request).then(
       (result) => this.#say({ result }),
       (error: unknown) => {
         const { code, message } =
@@ -160,7 +159,7 @@ class ControlConnection {
     )
   }
 
-  async #answer(request: string): Promise<unknown> {
+  async #handle(request: string): Promise<unknown> {
     // A backup reads by path. It must not mix the files of two stores.
     const moved = checkPinned(this.#pinned)
     if (moved !== undefined) throw moved
@@ -200,11 +199,11 @@ class ControlConnection {
     return this.#pin
   }
 
-  #say(answer: { readonly result: unknown } | { readonly error: ErrorMessage }): void {
+  #say(response: { readonly result: unknown } | { readonly error: ErrorMessage }): void {
     this.#isAsked = false
     if (!this.#isEnded)
       this.#socket.write(
-        `${JSON.stringify({ protocol: protocolVersion, format: directoryFormatVersion, ...answer })}\n`,
+        `${JSON.stringify({ protocol: protocolVersion, format: directoryFormatVersion, ...response })}\n`,
       )
   }
 
@@ -265,8 +264,8 @@ function decodePinned(pinned: PinnedJson): PinnedNode {
 export class ControlClient {
   readonly #socket: Socket
   readonly #directory: string
-  #answer: Buffer[] = []
-  #answerBytes = 0
+  #response: Buffer[] = []
+  #responseBytes = 0
   #waiting: { readonly resolve: (line: string) => void; readonly reject: (error: SunwiseError) => void } | undefined
   #isClosed = false
 
@@ -329,7 +328,7 @@ export class ControlClient {
 
   async #ask(op: string): Promise<unknown> {
     if (this.#isClosed) throw this.#gone()
-    this.#socket.setTimeout(answerMsMax)
+    this.#socket.setTimeout(responseTimeoutMs)
     const line = await new Promise<string>((resolve, reject) => {
       this.#waiting = { resolve, reject }
       this.#socket.write(`${JSON.stringify({ op })}\n`)
@@ -355,13 +354,13 @@ export class ControlClient {
   }
 
   #take(bytes: Buffer): void {
-    this.#answer.push(bytes)
-    this.#answerBytes += bytes.length
-    if (this.#answerBytes > answerBytesMax) return void this.#socket.destroy()
+    this.#response.push(bytes)
+    this.#responseBytes += bytes.length
+    if (this.#responseBytes > responseBytesMax) return void this.#socket.destroy()
     if (bytes.at(-1) !== newline) return
-    const line = Buffer.concat(this.#answer).toString('utf8')
-    this.#answer = []
-    this.#answerBytes = 0
+    const line = Buffer.concat(this.#response).toString('utf8')
+    this.#response = []
+    this.#responseBytes = 0
     this.#waiting?.resolve(line)
   }
 

@@ -48,7 +48,7 @@ import { inheritOwner } from '../os/file-owner.ts'
 import { type PinnedDirectory, pinDirectory } from '../os/pinned-directory.ts'
 import { accessError } from './directory-access.ts'
 
-const answerMsMax = 2_000
+const responseTimeoutMs = 2_000
 const triesMax = 16
 /**
  * Socket addresses hold 103 (macOS) or 107 (Linux) bytes. This leaves space for the longest name.
@@ -74,7 +74,7 @@ export type DirectoryLock = {
  */
 export async function acquireDirectoryLock(directory: string): Promise<DirectoryLock> {
   const server = createServer()
-  const answered = answerWithProcessId(server)
+  const responded = respondWithProcessId(server)
   let path: ShortPath | undefined
   let number: number
   try {
@@ -89,7 +89,7 @@ export async function acquireDirectoryLock(directory: string): Promise<Directory
       rmSync(join(path.directory, newName), { force: true })
     }
   } catch (error) {
-    await closeServer(server, answered)
+    await closeServer(server, responded)
     if (error instanceof SunwiseError) throw error
     throw accessError(directory, directory, error)
   } finally {
@@ -100,7 +100,7 @@ export async function acquireDirectoryLock(directory: string): Promise<Directory
   return {
     directory: pinDirectory(resolvePath(directory), `lock.${number}`),
     release: () => {
-      released ??= closeServer(server, answered)
+      released ??= closeServer(server, responded)
       return released
     },
   }
@@ -212,17 +212,17 @@ async function removeOldNames(directory: string, path: string, own: number): Pro
 function askHolder(directory: string, path: string, name: string): Promise<string | undefined> {
   return new Promise((resolve, reject) => {
     const socket = createConnection(join(path, name))
-    let answer = ''
+    let response = ''
     const finish = (result: string | undefined): void => {
       socket.destroy()
       resolve(result)
     }
-    // A listener that is too busy to answer is still alive: the kernel has accepted the connection.
-    socket.setTimeout(answerMsMax, () => finish(unknownHolder))
+    // A listener that is too busy to respond is still alive: the kernel has accepted the connection.
+    socket.setTimeout(responseTimeoutMs, () => finish(unknownHolder))
     socket.on('data', (bytes) => {
-      answer = (answer + bytes.toString('latin1')).slice(0, 20)
+      response = (response + bytes.toString('latin1')).slice(0, 20)
     })
-    socket.on('end', () => finish(/^[0-9]+$/.test(answer) ? answer : unknownHolder))
+    socket.on('end', () => finish(/^[0-9]+$/.test(response) ? response : unknownHolder))
     socket.on('error', (error) => {
       const code = 'code' in error ? error.code : undefined
       if (code === 'EACCES' || code === 'EPERM') return reject(accessError(directory, join(directory, name), error))
@@ -233,15 +233,15 @@ function askHolder(directory: string, path: string, name: string): Promise<strin
   })
 }
 
-/** Answers every connection with the process id. Returns the set of open connections. */
-function answerWithProcessId(server: Server): Set<Socket> {
+/** Handles every connection with the process id. Returns the set of open connections. */
+function respondWithProcessId(server: Server): Set<Socket> {
   const open = new Set<Socket>()
   server.on('connection', (socket) => {
     open.add(socket)
     socket.unref()
     socket.on('error', () => socket.destroy())
     socket.on('close', () => open.delete(socket))
-    socket.setTimeout(answerMsMax, () => socket.destroy())
+    socket.setTimeout(responseTimeoutMs, () => socket.destroy())
     socket.end(String(process.pid))
   })
   return open

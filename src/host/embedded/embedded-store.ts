@@ -4,6 +4,8 @@
  * only while requests are pending. In a cluster member, the requests go to the node thread, which
  * knows the other nodes and has the ring buffers to the shards.
  */
+
+import { Worker } from 'node:worker_threads'
 import { BytePool } from '../../base/byte-pool.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import type { ClusterRequests } from '../../cluster/admin-requests.ts'
@@ -21,7 +23,6 @@ import { iterationMsMax, ThreadLoop } from '../threads/thread-loop.ts'
 import { ThreadRuntime } from '../threads/thread-runtime.ts'
 import { moduleUrl, workerOptions } from '../threads/worker-options.ts'
 import type { EmbeddedData, EmbeddedMember, FromNode, Started, ToNode } from './embedded-messages.ts'
-import { Worker } from 'node:worker_threads'
 
 const tickMs = 20
 /** Polling interval of a store that leaves its cluster. */
@@ -259,12 +260,12 @@ export class EmbeddedStore {
       if (this.#failure !== undefined) throw this.#failure
       if (this.runtime.cluster === undefined)
         throw new SunwiseError('CONFLICT', 'The store is not part of a cluster; open it with `peer` or `join`')
-      ask(this.runtime.cluster, (error, answer) => (error === undefined ? resolve(answer) : reject(error)))
+      ask(this.runtime.cluster, (error, response) => (error === undefined ? resolve(response) : reject(error)))
     })
   }
 
   /**
-   * Closes the store. Pending requests are answered first, or fail with CLOSED. A second call waits
+   * Closes the store. Pending requests get responses first, or fail with CLOSED. A second call waits
    * for the first.
    */
   close(): Promise<void> {
@@ -279,7 +280,7 @@ export class EmbeddedStore {
     try {
       if (wasFailed) return
       await this.#drain()
-      // The node thread has ended meanwhile and cannot answer.
+      // The node thread has ended meanwhile and cannot respond.
       if (this.#ended !== undefined) throw this.#ended
       await new Promise<void>((resolve, reject) => {
         this.#stopped = (error) => (error === undefined ? resolve() : reject(error))
@@ -294,7 +295,7 @@ export class EmbeddedStore {
     }
   }
 
-  /** Waits for the answers of all pending requests. Every request has a deadline, so this ends. */
+  /** Waits for the responses of all pending requests. Every request has a deadline, so this ends. */
   async #drain(): Promise<void> {
     this.#timer.ref()
     while (this.runtime.isWaiting) await new Promise((resolve) => setTimeout(resolve, 1))
@@ -308,7 +309,7 @@ export class EmbeddedStore {
     this.runtime.bell[Symbol.dispose]()
   }
 
-  /** Keeps the application's event loop alive until all requests are answered. */
+  /** Keeps the application's event loop alive until all requests get responses. */
   #refTimer(): void {
     if (this.#isTimerRefed) return
     this.#isTimerRefed = true

@@ -1,5 +1,5 @@
 /** Buckets and sessions of an embedded store. They convert calls to requests to the coordinator. */
-import { entryOf, KeyAnswer, ListedAnswer, textOfContext, WrittenAnswer } from '../../api/answers.ts'
+
 import {
   checkOperation,
   checkTimeout,
@@ -9,6 +9,7 @@ import {
   optionsOfList,
   optionsOfUpdate,
 } from '../../api/option-checks.ts'
+import { entryOf, KeyResult, ListedResult, textOfContext, WrittenResult } from '../../api/results.ts'
 import type { SessionCarrier } from '../../api/session-carrier.ts'
 import type {
   BatchOperation,
@@ -45,10 +46,10 @@ import type {
   BatchOperation as CoordinatorOperation,
   BatchResult as CoordinatorResult,
   ListPage,
-  ReadAnswer,
   ReadOptions,
-  WriteAnswer,
+  ReadResponse,
   WriteOptions,
+  WriteResponse,
 } from '../../replication/requests.ts'
 import { parseSession } from '../../server/http/request-fields.ts'
 import type { EmbeddedStore } from './embedded-store.ts'
@@ -59,10 +60,10 @@ const encoder = new TextEncoder()
 const keyScratch = new Uint8Array(3 * Limits.keyBytesMax)
 
 /** Starts a call to the coordinator. */
-type StartCall<Answer> = (
+type StartCall<Result> = (
   bucket: BucketRow,
   call: Pick<ReadOptions, 'timeoutMs' | 'session'>,
-  done: Callback<Answer>,
+  done: Callback<Result>,
 ) => void
 
 /** A bucket of a store in this process. It can also read on the calling thread. */
@@ -92,8 +93,8 @@ export class LocalBucket implements Bucket {
       if (options !== noOptions) optionsOfGet.check(options)
       const own = typeof key === 'string' ? key : ownBytesOfKey(key)
       const request = options === noOptions ? noOptions : { r: options.r, timeoutMs: options.timeoutMs }
-      this.#embedded.coordinator.get(this.#bucket(), bytesOfKey(own), request, (error, answer) => {
-        if (error === undefined) resolve(entryOf(own, answer!))
+      this.#embedded.coordinator.get(this.#bucket(), bytesOfKey(own), request, (error, response) => {
+        if (error === undefined) resolve(entryOf(own, response!))
         else reject(error)
       })
     })
@@ -153,23 +154,23 @@ export class LocalBucket implements Bucket {
       const { value } = operation
       return new PutOperation(key, keep(encodeValue(value)), valueOptionsOf(operation.key, value, operation))
     })
-    const results = await this.#call<readonly CoordinatorResult[]>(
+    const outcomes = await this.#call<readonly CoordinatorResult[]>(
       options,
       (bucket, call, done) => {
         checkQuorum('r', r, bucket)
         checkQuorum('w', w, bucket)
         this.#embedded.coordinator.batch(bucket, wanted, { r, w, sloppy, durability, ...call }, done)
       },
-      (answers) => {
-        const answered = answers.find((result) => 'answer' in result)
-        return answered !== undefined && 'answer' in answered ? answered.answer.session : undefined
+      (results) => {
+        const succeeded = results.find((result) => 'response' in result)
+        return succeeded !== undefined && 'response' in succeeded ? succeeded.response.session : undefined
       },
     )
-    return results.map((result, index) => {
+    return outcomes.map((result, index) => {
       if ('error' in result) return { error: result.error }
       return result.op === 'get'
-        ? { entry: entryOf(wanted[index]!.key, result.answer) }
-        : new WrittenResult(new WrittenAnswer(result.answer))
+        ? { entry: entryOf(wanted[index]!.key, result.response) }
+        : new WrittenOperation(new WrittenResult(result.response))
     })
   }
 
@@ -249,9 +250,9 @@ export class LocalBucket implements Bucket {
       const { keys, cursor: next } = await this.#ask<ListPage>(options.signal, (bucket, done) => {
         this.#embedded.coordinator.list(bucket, { ...page, timeoutMs: options.timeoutMs }, done)
       })
-      for (const { key, answer } of keys) {
+      for (const { key, response } of keys) {
         // Copies the key, so that an application that keeps it does not keep the whole page.
-        yield answer === undefined ? new KeyAnswer(copyOf(key)) : new ListedAnswer(key, answer)
+        yield response === undefined ? new KeyResult(copyOf(key)) : new ListedResult(key, response)
       }
       if (next === undefined) return
       left -= keys.length
@@ -290,37 +291,37 @@ export class LocalBucket implements Bucket {
   }
 
   /** Reads a key. Also returns the context of a deleted key. */
-  async #find(key: Key, options: GetOptions): Promise<ReadAnswer & { readonly key: Uint8Array }> {
+  async #find(key: Key, options: GetOptions): Promise<ReadResponse & { readonly key: Uint8Array }> {
     if (options !== noOptions) optionsOfGet.check(options)
     const own = ownBytesOfKey(key)
-    const answer = await this.#call<ReadAnswer>(
+    const response = await this.#call<ReadResponse>(
       options,
       (bucket, call, done) => this.#embedded.coordinator.get(bucket, own, { r: options.r, ...call }, done),
       ({ session }) => session,
     )
-    return { ...answer, key: own }
+    return { ...response, key: own }
   }
 
-  #putting(key: Key, value: Value, wanted: WriteOptions): StartCall<WriteAnswer> {
+  #putting(key: Key, value: Value, wanted: WriteOptions): StartCall<WriteResponse> {
     // A session may delay the call, so copy the caller's bytes.
     const [ownKey, ownValue] = [ownBytesOfKey(key), copyOf(encodeValue(value))]
     return (bucket, call, done) =>
       this.#embedded.coordinator.put(bucket, ownKey, ownValue, { ...wanted, ...call }, done)
   }
 
-  async #write(options: CallOptions, prepare: () => StartCall<WriteAnswer>): Promise<Written> {
-    return new WrittenAnswer(await this.#call(options, prepare(), ({ session }) => session))
+  async #write(options: CallOptions, prepare: () => StartCall<WriteResponse>): Promise<Written> {
+    return new WrittenResult(await this.#call(options, prepare(), ({ session }) => session))
   }
 
   /**
    * Makes one call. In a session, the call carries the session's tokens, and `tokenOf` extracts the
-   * next token from the answer.
+   * next token from the response.
    */
-  #call<Answer>(
+  #call<Result>(
     { timeoutMs, signal }: CallOptions,
-    start: StartCall<Answer>,
-    tokenOf: (answer: Answer) => Uint8Array | undefined,
-  ): Promise<Answer> {
+    start: StartCall<Result>,
+    tokenOf: (response: Result) => Uint8Array | undefined,
+  ): Promise<Result> {
     if (this.#session === undefined) {
       return this.#ask(signal, (bucket, done) => start(bucket, { timeoutMs }, done))
     }
@@ -330,27 +331,27 @@ export class LocalBucket implements Bucket {
         const call = { timeoutMs: timeoutMs === undefined ? undefined : leftMs, session: parseSession(text) }
         return this.#ask(signal, (bucket, done) => start(bucket, call, done))
       },
-      (answer) => textOfContext(tokenOf(answer)),
+      (response) => textOfContext(tokenOf(response)),
     )
   }
 
-  #ask<Answer>(
+  #ask<Result>(
     signal: AbortSignal | undefined,
-    start: (bucket: BucketRow, done: Callback<Answer>) => void,
-  ): Promise<Answer> {
+    start: (bucket: BucketRow, done: Callback<Result>) => void,
+  ): Promise<Result> {
     return new Promise((resolve, reject) => {
       const bucket = this.#bucket()
       if (signal === undefined) {
-        start(bucket, (error, answer) => (error === undefined ? resolve(answer!) : reject(error)))
+        start(bucket, (error, response) => (error === undefined ? resolve(response!) : reject(error)))
         return
       }
       checkSignal(signal)
       if (signal.aborted) throw aborted(signal, 'none')
       const onAbort = (): void => reject(aborted(signal, 'unknown'))
       signal.addEventListener('abort', onAbort, { once: true })
-      start(bucket, (error, answer) => {
+      start(bucket, (error, response) => {
         signal.removeEventListener('abort', onAbort)
-        if (error === undefined) resolve(answer!)
+        if (error === undefined) resolve(response!)
         else reject(error)
       })
     })
@@ -391,9 +392,9 @@ function aborted(signal: AbortSignal, outcome: Outcome): SunwiseError {
 }
 
 /** Returns a callback that settles the promise of a write. */
-function settling(resolve: (written: Written) => void, reject: (error: SunwiseError) => void): Callback<WriteAnswer> {
-  return (error, answer) => {
-    if (error === undefined) resolve(new WrittenAnswer(answer!))
+function settling(resolve: (written: Written) => void, reject: (error: SunwiseError) => void): Callback<WriteResponse> {
+  return (error, response) => {
+    if (error === undefined) resolve(new WrittenResult(response!))
     else reject(error)
   }
 }
@@ -413,7 +414,7 @@ class PutOperation {
   }
 }
 
-class WrittenResult {
+class WrittenOperation {
   readonly written: Written
 
   constructor(written: Written) {

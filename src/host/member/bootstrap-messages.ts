@@ -8,9 +8,9 @@ export function waitsForCluster(command: string, listed: readonly string[] = [])
   return `waiting for a cluster${nodes}. If there is none yet, run this once, at one node: ${command}`
 }
 
-/** Says that no other listed node answers. This node can then neither join nor found a cluster. */
-export function waitsForAnswer(listed: readonly string[]): string {
-  return `waiting for a cluster of ${listed.join(', ')}: no other node answers yet. Check that they run and can be reached`
+/** Says that no other listed node responds. This node can then neither join nor found a cluster. */
+export function waitsForResponse(listed: readonly string[]): string {
+  return `waiting for a cluster of ${listed.join(', ')}: no other node responds yet. Check that they run and can be reached`
 }
 
 /**

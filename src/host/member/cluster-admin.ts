@@ -1,12 +1,12 @@
 /**
- * Answers the questions of operators about a cluster, and proposes their changes. `Node` does the
+ * Handles the questions of operators about a cluster, and proposes their changes. `Node` does the
  * actual work, and pure functions build the documents.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import type { ClusterChange, ClusterQuestion } from '../../cluster/admin-requests.ts'
 import { barredError } from '../../cluster/topology/barred-voters.ts'
 import { commitStaged, stage, unstage } from '../../cluster/topology/change-plan.ts'
-import { answersOrJoins, type MoveMonitor } from '../../cluster/topology/moves.ts'
+import { isAliveOrJoining, type MoveMonitor } from '../../cluster/topology/moves.ts'
 import { majorityOf } from '../../cluster/topology/paxos.ts'
 import type { ChangeDone, TopologyChange } from '../../cluster/topology/proposals.ts'
 import { errorOfRefusal, isRefusal, type Refusal, type Topology } from '../../cluster/topology/topology.ts'
@@ -73,7 +73,7 @@ export class ClusterAdmin {
     }
   }
 
-  /** Collects the reports of all members that answer. */
+  /** Collects the reports of all members that respond. */
   #gather(node: Node, intent: ReportIntent, done: (work: ClusterWork) => void): void {
     const isAlive = (nodeId: string): boolean => node.isAlive(nodeId)
     const nodes = node.topology!.members.map(({ nodeId }) => nodeId).filter(isAlive)
@@ -84,7 +84,7 @@ export class ClusterAdmin {
     })
   }
 
-  /** Answers with the effects of the given changes. Default: those that are planned. */
+  /** Responds with the effects of the given changes. Default: those that are planned. */
   #plan(node: Node, changes: readonly MemberChange[] | undefined, done: Callback<unknown>): void {
     const { bytesPerSecond } = node.repairBudget
     this.#gather(node, 'know', (work) =>
@@ -101,7 +101,7 @@ export class ClusterAdmin {
       if (outcome.type === 'failed') return done(withSilentVoters(outcome.error, topology, isAlive), undefined)
       done(undefined, {
         epoch: outcome.topology.epoch,
-        ...blockedPart(outcome.topology, answersOrJoins(topology, isAlive)),
+        ...blockedPart(outcome.topology, isAliveOrJoining(topology, isAlive)),
       })
     }
     switch (change.type) {
@@ -165,7 +165,7 @@ export class ClusterAdmin {
 }
 
 /**
- * If a change was not decided because too few voters answer, names the silent ones in the error.
+ * If a change was not decided because too few voters respond, names the silent ones in the error.
  */
 function withSilentVoters(
   error: SunwiseError,
@@ -176,6 +176,6 @@ function withSilentVoters(
   if (error.code !== 'TIMEOUT' || silent.length * 2 < voters.length) return error
   const them = silent.length === 1 ? 'it' : 'one of them'
   const help = `start ${them}, or remove a node that will not come back: sunwise cluster remove NODE --force`
-  const message = `Cannot commit the change: no answer from ${silent.join(' and ')} (of ${voters.length} voters); ${help}`
+  const message = `Cannot commit the change: no response from ${silent.join(' and ')} (of ${voters.length} voters); ${help}`
   return new SunwiseError('TIMEOUT', message, { outcome: error.outcome, extra: { ...error.extra, silent } })
 }

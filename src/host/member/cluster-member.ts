@@ -1,6 +1,6 @@
 /**
  * Runs a cluster member on the node thread, as thread 0 of the ring buffers. It coordinates the
- * client requests that workers pass on (request-link.ts), answers other nodes, and keeps the node's
+ * client requests that workers pass on (request-link.ts), responds to other nodes, and keeps the node's
  * buckets in sync with the topology.
  *
  * At a start the node founds, joins or rejoins a cluster:
@@ -17,20 +17,27 @@
  * member-lifecycle.ts handles what happens to the membership after that.
  */
 
+import { setTimeout as delay } from 'node:timers/promises'
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Admission, type ClusterIdentity } from '../../cluster/membership/admission.ts'
 import type { BucketChange } from '../../cluster/topology/buckets.ts'
 import { unevennessWarning } from '../../cluster/topology/fair-shares.ts'
 import { MoveMonitor } from '../../cluster/topology/moves.ts'
-import { decodeTopology } from '../../cluster/topology/topology-codec.ts'
 import { copiesOf, type Refusal, type Topology } from '../../cluster/topology/topology.ts'
+import { decodeTopology } from '../../cluster/topology/topology-codec.ts'
 import { changeBuckets, create, foundedWith, type NewMember } from '../../cluster/topology/transitions.ts'
 import type { Config } from '../../config.ts'
 import type { Network } from '../../env.ts'
 import { Node, type NodeOptions } from '../../node.ts'
 import { type NodeProblem, nodeProblems } from '../../replication/repair/node-report.ts'
-import { admissionMessage, admissionOf, Channel, type Peer, type Respond } from '../../replication/replica/peer-network.ts'
+import {
+  admissionMessage,
+  admissionOf,
+  Channel,
+  type Peer,
+  type Respond,
+} from '../../replication/replica/peer-network.ts'
 import type { HttpServer } from '../../server/http/server.ts'
 import { ControlWord, WriteRefusal } from '../../storage/shard-memory.ts'
 import type { NodeHost } from '../node-host.ts'
@@ -49,7 +56,6 @@ import { problemTexts } from './cluster-work.ts'
 import { EpochGate } from './epoch-gate.ts'
 import { MemberLifecycle, type MemberSettings } from './member-lifecycle.ts'
 import { clockWarning, type MemberStatus, type PeerTraffic, SharedStatus } from './shared-status.ts'
-import { setTimeout as delay } from 'node:timers/promises'
 
 /** Exchanges messages with other nodes. */
 export type Peers = Network & {
@@ -62,8 +68,8 @@ export type Peers = Network & {
    */
   protocolWith(address: string): number | undefined
   /**
-   * Returns whether another process with this node's id answers at an address. False after some
-   * seconds without an answer.
+   * Returns whether another process with this node's id responds at an address. False after some
+   * seconds without a response.
    */
   hasDuplicateAt(address: string): Promise<boolean>
   /** Called when the node has joined a cluster. It then refuses nodes of other clusters. */
@@ -76,7 +82,7 @@ export type OpenPeers = (options: {
   /** Undefined if the node has not joined a cluster. */
   readonly clusterId: string | undefined
   /** `ageMs`: upper bound of the time that the message was in transit. */
-  readonly received: (from: Peer, bytes: Uint8Array, ageMs: number, answer: Respond | undefined) => void
+  readonly received: (from: Peer, bytes: Uint8Array, ageMs: number, respond: Respond | undefined) => void
   /**
    * Called with each accepted message that was not sent, because the other node was unreachable.
    */
@@ -84,7 +90,7 @@ export type OpenPeers = (options: {
   /** Called when a connection was lost (node.ts: lost). */
   readonly lost: (address: string, hasEnded: boolean) => void
   /**
-   * Called after each attempt to reach an address where a node of another cluster answers. The two
+   * Called after each attempt to reach an address where a node of another cluster responds. The two
    * nodes exchange no messages.
    */
   readonly foundOtherCluster: (address: string) => void
@@ -103,10 +109,10 @@ export type ClusterMemberOptions = MemberSettings & {
 
 const tickMs = 25
 /**
- * A stopping node waits at most `answerMs` for requests in progress. Before that, it gives other
+ * A stopping node waits at most `responseTimeoutMs` for requests in progress. Before that, it gives other
  * nodes `hearMs` to learn of the stop.
  */
-const answerMs = 2_000
+const responseTimeoutMs = 2_000
 const hearMs = 50
 /** Tick interval while partitions move. It is shorter, because moves advance only on ticks. */
 const movingTickMs = 5
@@ -131,7 +137,7 @@ export class ClusterMember {
   #peers: Peers | undefined
   #admission: Admission | undefined
   #node: Node | undefined
-  /** The `--join` addresses where nodes of another cluster answer. */
+  /** The `--join` addresses where nodes of another cluster respond. */
   readonly #seedsWithoutCluster = new Set<string>()
   /** Last logged warning about uneven load. */
   #unevenness: string | undefined
@@ -180,7 +186,7 @@ export class ClusterMember {
       member.#peers = await openPeers({
         nodeId: host.identity.nodeId,
         clusterId: stored === undefined && join.length > 0 ? undefined : host.identity.clusterId,
-        received: (from, bytes, ageMs, answer) => member.#receivePeer(from, bytes, ageMs, answer),
+        received: (from, bytes, ageMs, respond) => member.#receivePeer(from, bytes, ageMs, respond),
         returned: (address, bytes) => {
           member.#node?.returned(address, bytes)
           member.#loop.schedule()
@@ -215,7 +221,7 @@ export class ClusterMember {
     const { init } = host.attachFrontEnd({ post: (message) => this.#receiveHost(message) })
     this.#runtime = new ThreadRuntime(
       init,
-      (message) => this.#answerAdmin(message),
+      (message) => this.#handleAdmin(message),
       Buffer.allocUnsafe,
       endingOnBugs(this.#run),
     )
@@ -270,7 +276,7 @@ export class ClusterMember {
 
   /** What the node waits for until `joined` resolves, with advice. */
   get waitsFor(): string {
-    return this.#lifecycle.waitsFor ?? 'waiting for the other members to answer'
+    return this.#lifecycle.waitsFor ?? 'waiting for the other members to respond'
   }
 
   get topology(): Topology | undefined {
@@ -289,7 +295,7 @@ export class ClusterMember {
     return this.#peers!.address
   }
 
-  /** Whether a node in --join answers. Also true if --join has only this node. */
+  /** Whether a node in --join responds. Also true if --join has only this node. */
   get #reachesSeed(): boolean {
     const seeds = this.#seeds
     return seeds.length === 0 || seeds.some((seed) => this.#peers!.protocolWith(seed) !== undefined)
@@ -310,7 +316,7 @@ export class ClusterMember {
   /**
    * Serves HTTP on the node thread. With a single shard, a listening worker would pass most
    * requests to this thread anyway. Requests survive a crash of the shard, because other replicas
-   * answer them.
+   * respond to them.
    */
   async listen(host: string, port: number): Promise<void> {
     const { host: node } = this.#options
@@ -333,7 +339,7 @@ export class ClusterMember {
 
   /**
    * Tells the other nodes that this one stops, so that they send it no new requests. Requests
-   * already sent to it are still answered.
+   * already sent to it still get responses.
    */
   announceStop(): void {
     if (this.#isStopAnnounced) return
@@ -341,7 +347,7 @@ export class ClusterMember {
     this.#node?.membership.leave()
   }
 
-  /** Stops the member after answering open requests. Requests that take too long time out. */
+  /** Stops the member after responding to open requests. Requests that take too long time out. */
   async close(): Promise<void> {
     await this.#http?.drain(0)
     if (!this.#isStopAnnounced) {
@@ -349,7 +355,7 @@ export class ClusterMember {
       // Gives other nodes time to learn of the stop, and earlier messages time to arrive.
       if (this.#hasOthers) await delay(hearMs)
     }
-    const endMs = performance.now() + answerMs
+    const endMs = performance.now() + responseTimeoutMs
     const pending = (): number => (this.#node?.quorums.pendingCount ?? 0) + (this.#gate?.deferredCount ?? 0)
     while (pending() > 0 && performance.now() < endMs) await delay(1)
     this.#isClosed = true
@@ -644,15 +650,15 @@ export class ClusterMember {
 
   // Incoming messages.
 
-  #receivePeer(from: Peer, bytes: Uint8Array, ageMs: number, answer: Respond | undefined): void {
+  #receivePeer(from: Peer, bytes: Uint8Array, ageMs: number, respond: Respond | undefined): void {
     if (bytes[0] === Channel.epochs)
       return this.#gateOf()?.sync.receive(from.nodeId, bytes.subarray(1), this.#runtime.clock.monotonicMs())
     const admission = admissionOf(bytes)
     const response =
       admission === undefined ? undefined : this.#admission?.receive(from, admission, this.#runtime.clock.monotonicMs())
     // A node that is in a cluster does not vote for founders.
-    if (response !== undefined && this.#node === undefined) answer?.(admissionMessage(response))
-    this.#node?.receive(from, bytes, ageMs, answer)
+    if (response !== undefined && this.#node === undefined) respond?.(admissionMessage(response))
+    this.#node?.receive(from, bytes, ageMs, respond)
     this.#loop.schedule()
   }
 
@@ -667,7 +673,7 @@ export class ClusterMember {
    * Passes admin requests of this thread, such as bucket changes, to the host, which owns the
    * catalog.
    */
-  #answerAdmin(message: FromThread): void {
+  #handleAdmin(message: FromThread): void {
     if (message.type !== 'admin') return
     const { id, request } = message
     const respond = (error: ReturnType<typeof errorMessageOf> | undefined, result: unknown): void =>

@@ -1,6 +1,6 @@
 /**
  * Describes the work in progress in a cluster as plain data for documents. It combines the reports
- * of all members that answer (replication/repair/node-report.ts). `silent` lists the other members,
+ * of all members that respond (replication/repair/node-report.ts). `silent` lists the other members,
  * whose work is missing.
  */
 import { durationMsOf } from '../../cluster/topology/move-driver.ts'
@@ -47,7 +47,7 @@ type Task = {
 }
 
 const whys: Readonly<Record<WaitReason, string>> = {
-  silent: 'does not answer',
+  silent: 'does not respond',
   epoch: 'is finishing the previous step',
   data: 'is copying data',
 }
@@ -163,7 +163,7 @@ export function repairDocument(work: ClusterWork): Record<string, unknown> {
   }
 }
 
-/** Returns the members that were asked and did not answer. */
+/** Returns the members that were asked and did not respond. */
 export function silentOf({ topology, reports }: Pick<ClusterWork, 'topology' | 'reports'>): readonly string[] {
   return topology.members.map(({ nodeId }) => nodeId).filter((nodeId) => !reports.has(nodeId))
 }

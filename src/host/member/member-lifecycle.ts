@@ -8,7 +8,7 @@
  *
  * A copied data directory can lead to two processes with the same node id. The process at the
  * address in the topology continues, the other one stops. A node replaces that address with its own
- * only if no process with its id answers there.
+ * only if no process with its id responds there.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { isNodeId } from '../../cluster/names.ts'
@@ -19,7 +19,7 @@ import { memberNamed, nodesOfChange, type Topology, type TopologyMember } from '
 import { changeMembers, type MemberChange, type NewMember } from '../../cluster/topology/transitions.ts'
 import type { Clock } from '../../env.ts'
 import type { Node } from '../../node.ts'
-import { waitsForAnswer, waitsForCluster } from './bootstrap-messages.ts'
+import { waitsForCluster, waitsForResponse } from './bootstrap-messages.ts'
 import type { MemberStatus } from './shared-status.ts'
 
 /** The operator's settings for this node as a member. */
@@ -52,7 +52,7 @@ export type MemberLifecycleOptions = {
   readonly wasMember: boolean
   /** Records durably that the node was a member. */
   readonly noteMember: () => Promise<void>
-  /** Whether another process with this node's id answers at an address. */
+  /** Whether another process with this node's id responds at an address. */
   readonly hasDuplicateAt: (address: string) => Promise<boolean>
   /** The command that founds a cluster at this node. */
   readonly initCommand: string
@@ -141,7 +141,7 @@ export class MemberLifecycle {
     const { wanted, canFound, initCommand } = this.#options
     const { join } = wanted
     if (node === undefined) {
-      return this.#note(nowMs, canFound() ? waitsForCluster(initCommand, join) : waitsForAnswer(join))
+      return this.#note(nowMs, canFound() ? waitsForCluster(initCommand, join) : waitsForResponse(join))
     }
     const { topology } = node
     if (topology === undefined) return
@@ -164,7 +164,7 @@ export class MemberLifecycle {
   async refuseDuplicateNode(known: string | undefined): Promise<void> {
     const { nodeId, address } = this.#options.self()
     if (known === undefined || known === address || !(await this.#options.hasDuplicateAt(known))) return
-    const cause = `the node id ${nodeId} is in use by a member that answers at ${known}, so one of the two directories is a copy`
+    const cause = `the node id ${nodeId} is in use by a member that responds at ${known}, so one of the two directories is a copy`
     const advice = `To add a node, start with an empty directory and --join. Add --replaces ${nodeId} to replace that member. To use this directory, stop that member first`
     throw new SunwiseError('DIRECTORY_UNUSABLE', `Cannot start as a member: ${cause}. ${advice}`)
   }
@@ -251,7 +251,7 @@ export class MemberLifecycle {
   }
 
   /**
-   * Starts to serve once enough other nodes answer, and updates this node's address or name in the
+   * Starts to serve once enough other nodes respond, and updates this node's address or name in the
    * topology.
    */
   #enter(node: Node, own: TopologyMember, nowMs: number): void {
@@ -259,7 +259,7 @@ export class MemberLifecycle {
     const hasMoved = own.address !== this.#options.self().address
     this.#isSettled = !hasMoved && own.name === name
     // A changed address does not delay serving. The node announces it to the others, and the
-    // topology follows once they answer.
+    // topology follows once they respond.
     if (hasMoved) void this.#changeAddress(node, own, nowMs)
     else if (name !== undefined && !this.#isSettled) this.#takeName(node, name, nowMs)
     if (this.#status === 'member') return
@@ -267,7 +267,7 @@ export class MemberLifecycle {
     const canServe = this.#isCurrent(node) && quorumsMissing(node.topology!, (nodeId) => node.isAlive(nodeId)) === 0
     if (!canServe && nowMs < this.#admittedMs + reachMs) return
     const { log, noteMember } = this.#options
-    if (!canServe) log('too few of the other nodes answer: some keys cannot be read or written until they do')
+    if (!canServe) log('too few of the other nodes respond: some keys cannot be read or written until they do')
     this.#warnOfPlacement(own)
     // If this record is lost and an operator removes the node, it joins again by itself at its next
     // start with --join.
@@ -279,7 +279,7 @@ export class MemberLifecycle {
   }
 
   /**
-   * Replaces this node's address in the topology, unless another process with its id answers at the
+   * Replaces this node's address in the topology, unless another process with its id responds at the
    * old one.
    */
   async #changeAddress(node: Node, { nodeId, address: known }: TopologyMember, nowMs: number): Promise<void> {
@@ -321,7 +321,7 @@ export class MemberLifecycle {
     if (this.#othersEpoch !== undefined) return epoch >= this.#othersEpoch
     if (this.#isAskingEpoch) return false
     this.#isAskingEpoch = true
-    // It is not known yet which members answer, so ask all.
+    // It is not known yet which members respond, so ask all.
     const nodes = members.map(({ nodeId }) => nodeId)
     node.reports.gather(nodes, 'know', (reports) => {
       this.#isAskingEpoch = false

@@ -14,7 +14,7 @@
  *                      any number of entries: u32 length, then the bytes; if bit 31 of the length
  *                      is set, the message continues in the next entry
  *        ping, pong    u32 sequence number
- *        answer        a short message from the dialed node, in response to one on this connection
+ *        response        a short message from the dialed node, in response to one on this connection
  *        clock         u64 monotonic clock of the dialed node, sent after its welcome and after
  *                      each pong
  *
@@ -35,8 +35,8 @@ export const frameHeaderBytes = 16
  * support.
  */
 export const protocolVersions = { lowest: 6, highest: 6 } as const
-/** Maximum length of a reply on the connection of a message. The ack of a probe must fit. */
-export const answerBytesMax = 2048
+/** Maximum length of a response on the connection of a message. The ack of a probe must fit. */
+export const responseBytesMax = 2048
 
 export const FrameType = {
   hello: 1,
@@ -45,7 +45,7 @@ export const FrameType = {
   messages: 4,
   ping: 5,
   pong: 6,
-  answer: 7,
+  response: 7,
   clock: 8,
 } as const
 const typeMax = 8

@@ -1,6 +1,6 @@
 /**
  * Handshake of two nodes before they exchange messages, as payloads of frames of version 0
- * (frame.ts). The dialing node sends hello, and the other one answers with welcome or refused.
+ * (frame.ts). The dialing node sends hello, and the other one responds with welcome or refused.
  * Numbers are little-endian. These formats never change.
  *
  *   hello     0 u8 lowest version   1 u8 highest version   2 u8 lane: 0 bulk, 1 probe   3 u8 0

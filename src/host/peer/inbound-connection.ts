@@ -1,14 +1,15 @@
 /**
  * An incoming connection. The other node identifies itself and then sends messages. Its data is not
- * trusted: the first invalid byte closes the connection. If the peer does not read its answers,
+ * trusted: the first invalid byte closes the connection. If the peer does not read its responses,
  * this node stops reading from it.
  */
+
 import type { Socket } from 'node:net'
 import { plainBytes } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
 import type { Respond } from '../../replication/replica/peer-network.ts'
 import {
-  answerBytesMax,
+  responseBytesMax,
   encodeFrame,
   FrameDecoder,
   type FrameFault,
@@ -169,10 +170,10 @@ export class InboundConnection {
   }
 
   /** Created once per connection, because it is passed along with every message. */
-  readonly #answer: Respond = (message) => {
+  readonly #response: Respond = (message) => {
     const isRead = this.#socket.writableLength <= unreadBytesMax
-    if (this.#isEnded || !this.#socket.writable || !isRead || message.length > answerBytesMax) return false
-    this.#write(encodeFrame(this.#decoder.version, FrameType.answer, message))
+    if (this.#isEnded || !this.#socket.writable || !isRead || message.length > responseBytesMax) return false
+    this.#write(encodeFrame(this.#decoder.version, FrameType.response, message))
     return true
   }
 
@@ -186,7 +187,7 @@ export class InboundConnection {
     if (ageMs < -aheadMsMax) return 'clock'
     return this.#messages.read(frame, entries, end, (message) => {
       counters.messagesReceived++
-      receive(from, message, Math.max(0, ageMs), this.#answer)
+      receive(from, message, Math.max(0, ageMs), this.#response)
     })
   }
 

@@ -1,7 +1,7 @@
 /**
  * Sends messages to one address. The link connects when there is something to send, says hello, and
  * writes queued messages one frame at a time. In the other direction the connection carries only
- * the handshake, pongs, clock readings and short answers. For other messages the peer dials its own
+ * the handshake, pongs, clock readings and short responses. For other messages the peer dials its own
  * connection.
  *
  *   down -> dialing -> greeting -> up -> leaving -> down
@@ -11,7 +11,7 @@
  *
  * Messages arrive in order and at most once. A lost connection drops all queued and in-flight
  * messages. If no connection was established, queued messages are returned to the sender instead. A
- * connection is dead if a written ping gets no answer, or if writing makes no progress. A slow peer
+ * connection is dead if a written ping gets no response, or if writing makes no progress. A slow peer
  * that still reads is not dead.
  *
  * Either side may end a connection on purpose. Messages already written are still delivered, and
@@ -28,7 +28,7 @@ import type { Socket } from 'node:net'
 import { plainBytes } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
 import type { Lane } from '../../env.ts'
-import { answerBytesMax, encodeFrame, FrameDecoder, type FrameFault, FrameType, readTime } from './frame.ts'
+import { responseBytesMax, encodeFrame, FrameDecoder, type FrameFault, FrameType, readTime } from './frame.ts'
 import {
   commonVersion,
   decodeRefused,
@@ -84,7 +84,7 @@ export class OutboundConnection {
    * is up.
    */
   #isPeerInDoubt = false
-  /** The ping that has no answer yet. `isWritten`: the system has accepted it. */
+  /** The ping that has no response yet. `isWritten`: the system has accepted it. */
   #ping: { readonly sequence: number; readonly atMs: number; isWritten: boolean } | undefined
   #pings = 0
   #pingDueMs = 0
@@ -99,7 +99,7 @@ export class OutboundConnection {
   /** Id of the node at the other end, from its welcome. */
   peerNodeId: string | undefined
   peerClusterId: string | undefined
-  /** Milliseconds from the last ping to its answer. */
+  /** Milliseconds from the last ping to its response. */
   roundTripMs: number | undefined
 
   constructor(context: PeerContext, address: string, lane: Lane) {
@@ -181,7 +181,7 @@ export class OutboundConnection {
 
   /**
    * Called when the peer has sent a message, so it is reachable. Ends the backoff, because the peer
-   * may be waiting for an answer.
+   * may be waiting for a response.
    */
   heard(): void {
     this.#backoffUntilMs = 0
@@ -200,7 +200,7 @@ export class OutboundConnection {
   }
 
   /**
-   * Finds out whether another process with this node's id answers at the address. Also tries during
+   * Finds out whether another process with this node's id responds at the address. Also tries during
    * a backoff.
    */
   findDuplicateNode(done: (isDuplicate: boolean) => void): void {
@@ -279,7 +279,7 @@ export class OutboundConnection {
     if (this.#state === 'up' || this.#state === 'leaving') {
       if (type === FrameType.pong) return this.#takePong(payload)
       if (type === FrameType.clock) return this.#takeClock(payload)
-      return type === FrameType.answer ? this.#takeAnswer(payload) : 'type'
+      return type === FrameType.response ? this.#takeResponse(payload) : 'type'
     }
     if (this.#state !== 'greeting') return 'type'
     if (type === FrameType.refused) {
@@ -308,7 +308,7 @@ export class OutboundConnection {
     this.#isPeerInDoubt = false
     this.#version = version
     this.#decoder.version = version
-    this.#decoder.payloadBytesMax = answerBytesMax
+    this.#decoder.payloadBytesMax = responseBytesMax
     this.peerNodeId = welcome.nodeId
     this.peerClusterId = welcome.clusterId
     this.#upMs = nowMs
@@ -337,7 +337,7 @@ export class OutboundConnection {
     return undefined
   }
 
-  #takeAnswer(message: Uint8Array): undefined {
+  #takeResponse(message: Uint8Array): undefined {
     this.#context.counters.messagesReceived++
     this.#context.receive({ nodeId: this.peerNodeId!, address: this.address }, message, 0, undefined)
   }

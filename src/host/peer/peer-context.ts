@@ -1,12 +1,12 @@
 /** State and callbacks that the connections of a transport share. */
 
+import type { Socket } from 'node:net'
 import type { ByteBudget } from '../../base/byte-budget.ts'
 import type { Lane, Random } from '../../env.ts'
 import type { Peer, Respond } from '../../replication/replica/peer-network.ts'
 import type { Versions } from './handshake.ts'
 import type { PeerAddress } from './peer-address.ts'
 import type { PeerCounters, PeerProblem } from './peer-counters.ts'
-import type { Socket } from 'node:net'
 
 export type PeerContext = {
   readonly nodeId: string
@@ -32,10 +32,10 @@ export type PeerContext = {
   readonly isProven: (socket: Socket, nodeId: string) => boolean
   /**
    * `ageMs`: upper bound of the time that the message was in transit, including queues and sockets.
-   * `answer` responds on the message's connection. A message that is itself such a reply has the
-   * age 0 and no `answer`.
+   * `respond` sends on the message's connection. A message that is itself such a response has the
+   * age 0 and no `respond`.
    */
-  readonly receive: (from: Peer, message: Uint8Array, ageMs: number, answer: Respond | undefined) => void
+  readonly receive: (from: Peer, message: Uint8Array, ageMs: number, respond: Respond | undefined) => void
   /** Called with each accepted message that never left this process. */
   readonly returned: (address: string, message: Uint8Array) => void
   /**

@@ -3,7 +3,7 @@
  * handshake.ts).
  *
  * Each node dials the nodes that it sends to. A connection carries messages in one direction, and
- * short replies in the other. The bulk lane and the probe lane have separate connections and
+ * short responses in the other. The bulk lane and the probe lane have separate connections and
  * limits. All queues are bounded (config.ts). Data from a peer is checked before it is used, and
  * the first error closes the connection.
  *
@@ -53,7 +53,7 @@ export type PeerTransportOptions = {
    * Called with each message and the maximum milliseconds that it was in transit (peer-context.ts).
    * The bytes do not change, but may be part of a larger buffer. Copy them if you retain them.
    */
-  readonly receive: (from: Peer, message: Uint8Array, ageMs: number, answer: Respond | undefined) => void
+  readonly receive: (from: Peer, message: Uint8Array, ageMs: number, respond: Respond | undefined) => void
   /**
    * Called with each accepted message that never left this process, because the other node was
    * unreachable.
@@ -64,7 +64,7 @@ export type PeerTransportOptions = {
    * arrived.
    */
   readonly lost?: (address: string, hasEnded: boolean) => void
-  /** Called after each attempt to reach an address where a node of another cluster answers. */
+  /** Called after each attempt to reach an address where a node of another cluster responds. */
   readonly foundOtherCluster?: (address: string) => void
   /**
    * Called with the reason why this node does not talk to a peer. The same text is repeated at most
@@ -146,11 +146,11 @@ export class PeerTransport implements Network {
       dial: (address, lane, ready) =>
         this.#sockets.dial(address, lane === 'probe' ? names.lookupCached : names.lookup, ready),
       isProven: (socket, id) => this.#sockets.isProven(socket, id),
-      receive: (from, message, ageMs, answer) => {
+      receive: (from, message, ageMs, respond) => {
         if (this.#isClosing) return
         this.#links.bulk.get(from.address)?.heard()
         this.#links.probe.get(from.address)?.heard()
-        receive(from, message, ageMs, answer)
+        receive(from, message, ageMs, respond)
       },
       returned: (address, message) => {
         if (!this.#isClosing) options.returned?.(address, message)
@@ -234,7 +234,7 @@ export class PeerTransport implements Network {
   }
 
   /**
-   * Returns whether another process with this node's id answers at an address. One of the two then
+   * Returns whether another process with this node's id responds at an address. One of the two then
    * runs on a copy of the other's directory.
    */
   hasDuplicateAt(address: string): Promise<boolean> {
@@ -282,7 +282,7 @@ export class PeerTransport implements Network {
     const { host, port, advertised } = this.#options
     this.#port = await this.#sockets.listen(host, port)
     this.#address = advertised ?? formatPeerAddress({ host, port: this.#port })
-    // Run after pending input. After a pause of this process, answers may be waiting, and their
+    // Run after pending input. After a pause of this process, responses may be waiting, and their
     // peers are not dead.
     this.#timer = setInterval(() => setImmediate(() => this.tick()), tickMs)
   }

@@ -53,7 +53,7 @@ export class JobPool implements Jobs {
       },
       (cause: unknown) => {
         const code = this.#isClosed ? 'CLOSED' : isShortage(cause) ? 'OVERLOADED' : 'INTERNAL'
-        done(new SunwiseError(code, `Job "${kind}" got no answer: ${String(cause)}`, { cause }), undefined)
+        done(new SunwiseError(code, `Job "${kind}" got no response: ${String(cause)}`, { cause }), undefined)
       },
     )
     this.#running.add(running)

@@ -2,6 +2,7 @@
  * Messages between the node thread and the threads that it manages, over their worker ports. They
  * are rare administrative messages, sent as structured clones. Data never travels here.
  */
+
 import type { MessagePort } from 'node:worker_threads'
 import type { ErrorCode } from '../../base/errors.ts'
 import type { HashSeed } from '../../base/key-hash.ts'
@@ -129,7 +130,7 @@ export type ToThread =
   | { readonly type: 'listen'; readonly host: string; readonly port: number; readonly reusePort: boolean }
   | { readonly type: 'drain'; readonly graceMs: number }
   | { readonly type: 'close' }
-  /** Pin the files that a backup copies. Answered by `pinned`. */
+  /** Pin the files that a backup copies. The response is `pinned`. */
   | { readonly type: 'pin' }
   /** Release pinned files: only the log, once it is copied, or everything. */
   | { readonly type: 'release'; readonly what: 'log' | 'all' }

@@ -1,5 +1,5 @@
 /**
- * Encodes requests and answers between the threads of a process. It carries any plain data, so a
+ * Encodes requests and responses between the threads of a process. It carries any plain data, so a
  * new request or option needs no change here. For small messages it is much faster than
  * `v8.serialize`. Both ends run the same release, so there is no version.
  *
@@ -37,7 +37,8 @@ const Tag = {
 const Name = { end: 0, spelled: 1, first: 2 } as const
 
 /** Frequent property names. Others work too, but take longer. */
-const names = `op bucketId key value options r w timeoutMs context ttlMs contentType session ownsKey answer values etag
+const names =
+  `op bucketId key value options r w timeoutMs context ttlMs contentType session ownsKey response values etag
   expiresAtMs siblings receipt acks replicas sloppy durable epoch repaired nodes node isFallback isDurable`.split(/\s+/)
 const codeOfName = new Map(names.map((name, index) => [name, Name.first + index]))
 

@@ -1,12 +1,12 @@
 /**
- * Carries requests from other threads to the node thread of a cluster member, and answers back:
+ * Carries requests from other threads to the node thread of a cluster member, and responses back:
  *
- *    0 u8 kind (ask, answer)   4 u32 requestId   8 u32 messageBytes
+ *    0 u8 kind (ask, response)   4 u32 requestId   8 u32 messageBytes
  *   12 i32 low bits of the monotonic send time in ms, which all threads of a process share
- *   16 the request, its answer or its error (request-codec.ts)
+ *   16 the request, its response or its error (request-codec.ts)
  *
- * The node thread answers every request by its deadline. If the ring buffer has no space for an
- * answer, the request times out at its sender a little later.
+ * The node thread responds to every request by its deadline. If the ring buffer has no space for a
+ * response, the request times out at its sender a little later.
  */
 import { pad4 } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -74,19 +74,19 @@ export class RequestLink {
     this.#links.commitTo(nodeThread)
   }
 
-  /** Handles an answer of the node thread. */
+  /** Handles a response of the node thread. */
   receive(u8: Uint8Array, i32: Int32Array, start: number): void {
     const pending = this.#pending.take(i32[(start >> 2) + 1]! >>> 0)
     if (pending === undefined) return
-    const answer = messageAt(u8, i32, start)
-    if (answer instanceof SunwiseError) pending.done(answer, undefined)
-    else pending.done(undefined, answer)
+    const response = messageAt(u8, i32, start)
+    if (response instanceof SunwiseError) pending.done(response, undefined)
+    else pending.done(undefined, response)
   }
 
   /** Fails requests whose deadline has passed. */
   tick(): void {
     this.#pending.sweep(this.#clock.monotonicMs(), ({ outcome, done }) =>
-      done(new SunwiseError('TIMEOUT', 'The node did not answer before the deadline', { outcome }), undefined),
+      done(new SunwiseError('TIMEOUT', 'The node did not respond before the deadline', { outcome }), undefined),
     )
   }
 
@@ -106,11 +106,11 @@ export function requestServer(
 ): (caller: number, u8: Uint8Array, i32: Int32Array, start: number) => void {
   return (caller, u8, i32, start) => {
     const requestId = i32[(start >> 2) + 1]!
-    const respond: Callback<unknown> = (error, answer) => {
-      const message = encodeMessage(error ?? answer)
+    const respond: Callback<unknown> = (error, response) => {
+      const message = encodeMessage(error ?? response)
       const target = links.beginResponse(caller, pad4(headBytes + message.length))
       if (target === undefined) return
-      writeFrame(target, FrameKind.answer, requestId, message, 0)
+      writeFrame(target, FrameKind.response, requestId, message, 0)
       links.commitResponse(caller)
     }
     const request = messageAt(u8, i32, start) as NodeRequest
@@ -128,7 +128,7 @@ export function requestServer(
 /**
  * Wraps `run` so that a bug ends the process, even if a caller on the node thread catches the
  * exception. Any exception but a SunwiseError is a bug, and may leave the node inconsistent. The
- * caller can still answer its client first.
+ * caller can still respond to its client first.
  */
 export function endingOnBugs(run: AskNode): AskNode {
   return (request, done) => {

@@ -3,11 +3,13 @@
  * Restarts workers that crash or hang. Too many crashes within a short time stop the node.
  *
  * To restart a shard:
- * 1. Mark it down. Readers and coordinators answer 503 from then on.
+ * 1. Mark it down. Readers and coordinators return 503 from then on.
  * 2. Wait until its thread has ended.
  * 3. Create new memory and new ring buffers, and tell every thread.
  * 4. Start a thread that recovers the shard from its log.
  */
+
+import type { Worker } from 'node:worker_threads'
 import { SunwiseError } from '../../base/errors.ts'
 import { createRing } from '../../base/ring-buffer.ts'
 import { Limits } from '../../config.ts'
@@ -23,7 +25,6 @@ import { HangWatch } from './hang-watch.ts'
 import type { FromThread, ToThread } from './messages.ts'
 import { errorOf, workerFailure } from './thread-errors.ts'
 import { applicationThread, type Link, threadOfShard } from './thread-links.ts'
-import type { Worker } from 'node:worker_threads'
 
 export type BellPort = ReturnType<typeof createBellPorts>[number]
 
@@ -54,7 +55,7 @@ export type ShardWorkersOptions = {
    * Handles a message of a worker. Responses to a worker that has ended are dropped, because its
    * successor uses the same request ids again.
    */
-  readonly receive: (shard: ShardWorker, message: FromThread, answer: (message: ToThread) => void) => void
+  readonly receive: (shard: ShardWorker, message: FromThread, respond: (message: ToThread) => void) => void
   /** Called when a worker is no longer up. */
   readonly changed: () => void
   /** Called after a crashed thread has ended, before its successor starts. */
@@ -293,17 +294,17 @@ export class ShardWorkers {
   #startThread(shard: ShardWorker, links: readonly Link[]): void {
     const worker = this.#options.startThread(shard, links)
     shard.worker = worker
-    const answer = (message: ToThread): void => {
+    const respond = (message: ToThread): void => {
       if (shard.worker === worker) this.#post(shard, message)
     }
     worker.on('message', (message: FromThread) => {
-      if (shard.worker === worker) this.#receive(shard, message, answer)
+      if (shard.worker === worker) this.#receive(shard, message, respond)
     })
     worker.on('error', (error) => this.#crashed(shard, worker, workerFailure(error)))
     worker.on('exit', (code) => this.#crashed(shard, worker, new Error(`it exited with code ${code}`)))
   }
 
-  #receive(shard: ShardWorker, message: FromThread, answer: (message: ToThread) => void): void {
+  #receive(shard: ShardWorker, message: FromThread, respond: (message: ToThread) => void): void {
     switch (message.type) {
       case 'ready':
         this.#ready(shard, message)
@@ -322,7 +323,7 @@ export class ShardWorkers {
       case 'pinned':
         break
       default:
-        this.#options.receive(shard, message, answer)
+        this.#options.receive(shard, message, respond)
         return
     }
     this.#awaited.receive(shard.shard, message)

@@ -18,6 +18,8 @@
  * In each iteration the thread calls `drain`, flushes its shard and calls `publish`. It may sleep only
  * if `prepareSleep` returns true.
  */
+
+import type { MessagePort } from 'node:worker_threads'
 import type { ThreadId } from '../../base/ids.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import type { RingRegion } from '../../base/ring-buffer.ts'
@@ -28,7 +30,6 @@ import type { FrameTarget, Shards } from '../../env.ts'
 import { FrameKind } from '../../shard/command.ts'
 import type { Responses } from '../../shard/shard-responses.ts'
 import type { Doorbell } from './doorbell.ts'
-import type { MessagePort } from 'node:worker_threads'
 
 /**
  * Number of frames after which they are published before the end of the iteration. The other thread can

@@ -92,7 +92,7 @@ export class ThreadRuntime {
     }
   }
 
-  /** Whether a request of this thread waits for its answer. */
+  /** Whether a request of this thread waits for its response. */
   get isWaiting(): boolean {
     const others = (this.#quorums ?? this.#toNode)?.pendingCount ?? 0
     return this.localShards.pendingCount + others + this.buckets.waitingCount > 0
@@ -100,7 +100,7 @@ export class ThreadRuntime {
 
   /** Handles a response of a shard or of the node thread. */
   readonly receiveResponse = (u8: Uint8Array, i32: Int32Array, start: number): void => {
-    if (u8[start] === FrameKind.answer) this.#toNode?.receive(u8, i32, start)
+    if (u8[start] === FrameKind.response) this.#toNode?.receive(u8, i32, start)
     else this.localShards.receive(u8, i32, start)
   }
 

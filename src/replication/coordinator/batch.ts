@@ -4,7 +4,7 @@
  * share a frame.
  *
  * All operations share one deadline. An operation that has not started by then fails with
- * `TIMEOUT`, outcome `none`. Reads fail with `RESPONSE_LIMIT` once the values in the answer exceed
+ * `TIMEOUT`, outcome `none`. Reads fail with `RESPONSE_LIMIT` once the values in the response exceed
  * `Limits.responseBytesMax`.
  */
 import { copyOf } from '../../base/bytes.ts'
@@ -16,15 +16,15 @@ import type {
   BatchOptions,
   BatchResult,
   Callback,
-  ReadAnswer,
   ReadOptions,
-  WriteAnswer,
+  ReadResponse,
   WriteOptions,
+  WriteResponse,
 } from '../requests.ts'
 
 /** Runs single operations in the bucket of a batch. */
 export type BatchTarget = {
-  readonly get: (key: Uint8Array, options: ReadOptions, done: Callback<ReadAnswer>) => void
+  readonly get: (key: Uint8Array, options: ReadOptions, done: Callback<ReadResponse>) => void
   /**
    * Reads a key after all writes sent before it. Set only if the target applies writes in call
    * order. The batch then starts all operations at once.
@@ -35,7 +35,7 @@ export type BatchTarget = {
     key: Uint8Array,
     value: Uint8Array,
     options: WriteOptions,
-    done: Callback<WriteAnswer>,
+    done: Callback<WriteResponse>,
   ): void
 }
 
@@ -144,13 +144,13 @@ class Batch {
     this.#underWay++
     if (op === 'get') {
       if (this.#valueBytes > Limits.responseBytesMax) return this.#settle(index, { op, error: responseLimit() })
-      return get(key, { r: this.#options.r, timeoutMs }, (error, answer) =>
-        this.#settle(index, error === undefined ? this.#read(answer!) : { op, error }),
+      return get(key, { r: this.#options.r, timeoutMs }, (error, response) =>
+        this.#settle(index, error === undefined ? this.#read(response!) : { op, error }),
       )
     }
     const options = this.#writeOptions(operation.options ?? noOptions, timeoutMs)
-    this.#target.write(op, key, op === 'put' ? operation.value : noBytes, options, (error, answer) =>
-      this.#settle(index, error === undefined ? new WriteResult(op, answer!) : { op, error }),
+    this.#target.write(op, key, op === 'put' ? operation.value : noBytes, options, (error, response) =>
+      this.#settle(index, error === undefined ? new WriteResult(op, response!) : { op, error }),
     )
   }
 
@@ -168,13 +168,13 @@ class Batch {
     }
   }
 
-  #read(answer: ReadAnswer): BatchResult {
+  #read(response: ReadResponse): BatchResult {
     // The siblings of one key can exceed the limit, and must still be readable.
     const isFirst = this.#valueBytes === 0
-    for (const { value } of answer.values) this.#valueBytes += value.length
+    for (const { value } of response.values) this.#valueBytes += value.length
     return !isFirst && this.#valueBytes > Limits.responseBytesMax
       ? { op: 'get', error: responseLimit() }
-      : { op: 'get', answer }
+      : { op: 'get', response }
   }
 
   #settle(index: number, result: BatchResult): void {
@@ -190,11 +190,11 @@ class Batch {
 /** A class instead of an object literal. sole-write.ts explains why. */
 class WriteResult {
   readonly op: 'put' | 'delete'
-  readonly answer: WriteAnswer
+  readonly response: WriteResponse
 
-  constructor(op: 'put' | 'delete', answer: WriteAnswer) {
+  constructor(op: 'put' | 'delete', response: WriteResponse) {
     this.op = op
-    this.answer = answer
+    this.response = response
   }
 }
 

@@ -12,7 +12,7 @@
  *   caught up  no other replica of the partition keeps anything for this node
  *   uncertain  this node may have lost data that it had itself, for which no peer keeps a hint
  *
- * A peer that is down cannot answer. But the writes it acknowledged are also on other replicas. So
+ * A peer that is down cannot respond. But the writes it acknowledged are also on other replicas. So
  * the partition is complete again once this node has compared it with every live replica. Only
  * comparisons since this node was last cut off count. This also ends the uncertainty.
  *
@@ -47,7 +47,7 @@ export const catchUpCodec = new Codec(2, v.picklist(['ask', 'kept', 'nothing']))
 const checkMs = 100
 const askAgainMs = 1000
 /**
- * How long a peer's answer stays valid, by both clocks, because the monotonic clock may stop while
+ * How long a peer's response stays valid, by both clocks, because the monotonic clock may stop while
  * a machine sleeps. Peers are asked several times within this period.
  */
 const validMs = 3500
@@ -55,13 +55,13 @@ const validMs = 3500
 type Peer = {
   /** Whether the peer was alive when last checked. */
   wasAlive: boolean
-  /** Whether the peer's last answer was that it keeps nothing for this node. */
+  /** Whether the peer's last response was that it keeps nothing for this node. */
   isCaughtUp: boolean
   heardMs: number
   heardEpochMs: number
   /** If the peer is down and not caught up: the latest possible time of a write missed here. */
   awaySinceMs: number
-  /** The last answer sent to the peer. Undefined: the peer may not have received it. */
+  /** The last response sent to the peer. Undefined: the peer may not have received it. */
   told: boolean | undefined
   askAtMs: number
 }
@@ -97,7 +97,7 @@ export class CatchUp {
     const { isAlive, clock } = this.#options
     const peer = this.#peers.get(nodeId)
     if (peer?.isCaughtUp !== true) return false
-    // The answer of a peer that went down stays valid. If `isAlive` is true here, the peer has
+    // The response of a peer that went down stays valid. If `isAlive` is true here, the peer has
     // returned but `#updatePeers` has not run yet.
     return peer.wasAlive ? isFresh(peer, clock, nowMs) : !isAlive(nodeId)
   }
@@ -122,7 +122,7 @@ export class CatchUp {
     }
   }
 
-  /** Call this when a connection was lost: the peer may not have received the last answer. */
+  /** Call this when a connection was lost: the peer may not have received the last response. */
   lost(nodeId: string): void {
     const peer = this.#peers.get(nodeId)
     if (peer !== undefined) peer.told = undefined
@@ -181,7 +181,7 @@ export class CatchUp {
   }
 }
 
-/** Whether the peer's last answer is still valid. */
+/** Whether the peer's last response is still valid. */
 function isFresh({ heardMs, heardEpochMs }: Peer, clock: Clock, nowMs: number): boolean {
   BUG: if (plantedBug === 'trusts the last report of a silent peer forever') return true
   return nowMs - heardMs < validMs && Math.abs(clock.epochMs() - heardEpochMs) < validMs

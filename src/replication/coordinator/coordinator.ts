@@ -33,16 +33,16 @@ import type {
   DataRequests,
   ListOptions,
   ListPage,
-  ReadAnswer,
   ReadOptions,
+  ReadResponse,
   SessionTokens,
-  WriteAnswer,
   WriteOptions,
+  WriteResponse,
 } from '../requests.ts'
-import { Answers } from './answers.ts'
 import { type BatchTarget, runBatch } from './batch.ts'
 import { expiryOf, notBefore } from './quorum-write.ts'
 import type { Quorums } from './quorums.ts'
+import { ResponseBuilder } from './response-builder.ts'
 import { type OpenSession, readInSession, resultsInSession, writtenInSession } from './sessions.ts'
 import { SoleWrite } from './sole-write.ts'
 
@@ -54,7 +54,7 @@ export type CoordinatorOptions = {
   readonly sharedRouting: SharedRouting
   /** Durability for buckets that set none. */
   readonly durability: Durability
-  /** Allocates memory for values and contexts of answers. Default: a new array for each. */
+  /** Allocates memory for values and contexts of responses. Default: a new array for each. */
   readonly allocate?: Allocate | undefined
 } & (
   | { readonly quorums: Quorums; readonly nodeThread?: undefined }
@@ -74,28 +74,28 @@ const noBytes = new Uint8Array(0)
 
 export class Coordinator implements DataRequests {
   readonly #options: CoordinatorOptions
-  readonly #answers: Answers
+  readonly #responses: ResponseBuilder
 
   constructor(options: CoordinatorOptions) {
     this.#options = options
-    this.#answers = new Answers(options)
+    this.#responses = new ResponseBuilder(options)
   }
 
   // Writes.
 
-  put(bucket: Bucket, key: Uint8Array, value: Uint8Array, options: WriteOptions, done: Callback<WriteAnswer>): void {
+  put(bucket: Bucket, key: Uint8Array, value: Uint8Array, options: WriteOptions, done: Callback<WriteResponse>): void {
     const write: Write = { op: 'put', bucket, key, value, options }
     if (options.session === undefined) this.#write(write, undefined, done)
     else this.#writeInSession(write, done)
   }
 
-  delete(bucket: Bucket, key: Uint8Array, options: WriteOptions, done: Callback<WriteAnswer>): void {
+  delete(bucket: Bucket, key: Uint8Array, options: WriteOptions, done: Callback<WriteResponse>): void {
     const write: Write = { op: 'delete', bucket, key, value: noBytes, options }
     if (options.session === undefined) this.#write(write, undefined, done)
     else this.#writeInSession(write, done)
   }
 
-  #write(write: Write, session: OpenSession | undefined, done: Callback<WriteAnswer>): void {
+  #write(write: Write, session: OpenSession | undefined, done: Callback<WriteResponse>): void {
     const { op, bucket, key, value, options } = write
     const problem = checkWrite(bucket, key, value, options)
     if (problem !== undefined) return done(problem, undefined)
@@ -112,7 +112,7 @@ export class Coordinator implements DataRequests {
   }
 
   /** Writes to a quorum of the key's replicas. */
-  #replicate(write: Write, session: OpenSession | undefined, done: Callback<WriteAnswer>): void {
+  #replicate(write: Write, session: OpenSession | undefined, done: Callback<WriteResponse>): void {
     const { op, bucket, key, value, options } = write
     const { quorums, nodeThread } = this.#options
     if (quorums === undefined) return nodeThread({ op, bucketId: bucket.id, key, value, options }, done)
@@ -120,7 +120,7 @@ export class Coordinator implements DataRequests {
     quorums.write(op, bucket, ownKey, value, options, (error, written) => {
       if (written === undefined) return done(error, undefined)
       session?.hasWritten(bucket, ownKey, session.hashOf(bucket, ownKey), written)
-      done(undefined, this.#answers.ofWritten(bucket.id, ownKey, written, quorums.actors))
+      done(undefined, this.#responses.ofWritten(bucket.id, ownKey, written, quorums.actors))
     })
   }
 
@@ -128,13 +128,13 @@ export class Coordinator implements DataRequests {
    * Writes in a cluster of one. Another node may join before the shard gets the write. The shard
    * then refuses it, and it is replicated instead.
    */
-  #tryAlone(write: Write, slot: number, shown: number, done: Callback<WriteAnswer>): void {
+  #tryAlone(write: Write, slot: number, shown: number, done: Callback<WriteResponse>): void {
     const { options } = write
     const { clock } = this.#options
     const deadlineMs = clock.monotonicMs() + (options.timeoutMs ?? Limits.timeoutMsDefault)
     const context = options.context && pooledCopyOf(options.context)
-    this.#writeAlone(write, slot, shown, (error, answer) => {
-      if (!isTransient(error)) return done(error, answer)
+    this.#writeAlone(write, slot, shown, (error, response) => {
+      if (!isTransient(error)) return done(error, response)
       const timeoutMs = Math.floor(deadlineMs - clock.monotonicMs())
       if (timeoutMs > 0) this.#replicate({ ...write, options: { ...options, context, timeoutMs } }, undefined, done)
       else done(error, undefined)
@@ -142,11 +142,11 @@ export class Coordinator implements DataRequests {
   }
 
   /** Writes to a partition that no other node holds. `shown` is its word in the shared routing. */
-  #writeAlone(write: Write, slot: number, shown: number, done: Callback<WriteAnswer>): void {
+  #writeAlone(write: Write, slot: number, shown: number, done: Callback<WriteResponse>): void {
     const { op, bucket, key, value, options } = write
     const { localShards, member, clock, durability } = this.#options
     const context =
-      checkLevel(options.w ?? bucket.w, bucket.n, 1, 'w') ?? this.#answers.contextIn(bucket.id, key, options.context)
+      checkLevel(options.w ?? bucket.w, bucket.n, 1, 'w') ?? this.#responses.contextIn(bucket.id, key, options.context)
     if (context instanceof SunwiseError) return done(context, undefined)
     const command = {
       isDelete: op === 'delete',
@@ -163,14 +163,14 @@ export class Coordinator implements DataRequests {
       notBeforeMs: notBefore(options.context, bucket),
       durability: options.durability ?? bucket.durability ?? durability,
     }
-    const ownKey = options.ownsKey === true ? key : this.#answers.copyOf(key)
-    const pending = new SoleWrite(this.#answers, shown, bucket.id, ownKey, done)
+    const ownKey = options.ownsKey === true ? key : this.#responses.copyOf(key)
+    const pending = new SoleWrite(this.#responses, shown, bucket.id, ownKey, done)
     localShards.writeAlone(command, slot, member !== undefined, options.timeoutMs ?? Limits.timeoutMsDefault, pending)
   }
 
   // Reads.
 
-  get(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadAnswer>): void {
+  get(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadResponse>): void {
     if (options.session === undefined) this.#get(bucket, key, options, undefined, done)
     else this.#getInSession(bucket, key, options, done)
   }
@@ -180,25 +180,25 @@ export class Coordinator implements DataRequests {
     key: Uint8Array,
     options: ReadOptions,
     session: OpenSession | undefined,
-    done: Callback<ReadAnswer>,
+    done: Callback<ReadResponse>,
   ): void {
     const problem = checkRead(bucket, key, options)
     if (problem !== undefined) return done(problem, undefined)
-    const answer = session === undefined ? this.#readHere(bucket, key, options) : undefined
-    if (answer === undefined) this.#readReplicas(bucket, key, options, session, done)
-    else done(undefined, answer)
+    const response = session === undefined ? this.#readHere(bucket, key, options) : undefined
+    if (response === undefined) this.#readReplicas(bucket, key, options, session, done)
+    else done(undefined, response)
   }
 
   /** Reads shared memory. Returns undefined if the read needs another replica or another thread. */
-  #readHere(bucket: Bucket, key: Uint8Array, options: ReadOptions): ReadAnswer | undefined {
+  #readHere(bucket: Bucket, key: Uint8Array, options: ReadOptions): ReadResponse | undefined {
     const { sharedRouting, localShards } = this.#options
     const partition = partitionOfKey(key)
     const shown = sharedRouting.at(partition)
     if (!this.#mayReadHere(shown, bucket, options)) return undefined
-    const set = localShards.readNow(partition, bucket.id, key, this.#answers.allocate)
+    const set = localShards.readNow(partition, bucket.id, key, this.#responses.allocate)
     // The shared routing changes before a partition is dropped.
     if (set === undefined || sharedRouting.at(partition) !== shown) return undefined
-    return this.#answers.ofOwnReplica(bucket, key, partition, set, localShards.readerOf(partition), shown)
+    return this.#responses.ofOwnReplica(bucket, key, partition, set, localShards.readerOf(partition), shown)
   }
 
   #mayReadHere(shown: number, bucket: Bucket, { r, session }: ReadOptions): boolean {
@@ -215,13 +215,13 @@ export class Coordinator implements DataRequests {
     key: Uint8Array,
     options: ReadOptions,
     session: OpenSession | undefined,
-    done: Callback<ReadAnswer>,
+    done: Callback<ReadResponse>,
   ): void {
     const { quorums, nodeThread } = this.#options
     if (quorums === undefined) return nodeThread({ op: 'get', bucketId: bucket.id, key, options }, done)
     const ownKey = pooledCopyOf(key)
     quorums.read(bucket, ownKey, options, session, (error, found) =>
-      done(error, found && this.#answers.ofFound(bucket.id, ownKey, found, quorums.actors)),
+      done(error, found && this.#responses.ofFound(bucket.id, ownKey, found, quorums.actors)),
     )
   }
 
@@ -241,7 +241,7 @@ export class Coordinator implements DataRequests {
     if (nodeThread !== undefined && !operations.every(isHere)) {
       return nodeThread({ op: 'batch', bucketId: bucket.id, operations, options }, done)
     }
-    this.#inSession(options.session, resultsInSession, done, (session, answered) => {
+    this.#inSession(options.session, resultsInSession, done, (session, responded) => {
       const target: BatchTarget = {
         getAfterWrites:
           member === undefined ? (key, own, got) => this.#getAfterWrites(bucket, key, own, got) : undefined,
@@ -249,12 +249,12 @@ export class Coordinator implements DataRequests {
         write: (op, key, value, own, written) =>
           this.#write({ op, bucket, key, value, options: own }, session, written),
       }
-      runBatch(target, clock, operations, options, answered)
+      runBatch(target, clock, operations, options, responded)
     })
   }
 
   /** Reads a key through its shard, after all writes sent earlier. Used only outside a cluster. */
-  #getAfterWrites(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadAnswer>): void {
+  #getAfterWrites(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadResponse>): void {
     const problem = checkRead(bucket, key, options) ?? checkLevel(options.r ?? bucket.r, bucket.n, 1, 'r')
     if (problem !== undefined) return done(problem, undefined)
     const { localShards, sharedRouting, quorums } = this.#options
@@ -262,8 +262,8 @@ export class Coordinator implements DataRequests {
     localShards.readInShard(bucket.id, key, true, options.timeoutMs ?? Limits.timeoutMsDefault, (error, held) => {
       const set = error ?? decodedSet(held!.set, quorums!.actors)
       if (set instanceof SunwiseError) return done(set, undefined)
-      const receipt = this.#answers.ownReceipt(sharedRouting.at(partitionOfKey(ownKey)), 1, held!.isDurable, 0)
-      done(undefined, this.#answers.ofFound(bucket.id, ownKey, { set, receipt }, quorums!.actors))
+      const receipt = this.#responses.ownReceipt(sharedRouting.at(partitionOfKey(ownKey)), 1, held!.isDurable, 0)
+      done(undefined, this.#responses.ofFound(bucket.id, ownKey, { set, receipt }, quorums!.actors))
     })
   }
 
@@ -275,7 +275,7 @@ export class Coordinator implements DataRequests {
     // A single node lists even a bucket whose default level needs more replicas.
     const r = options.r ?? (this.#options.member === undefined ? 'one' : bucket.r)
     quorums.list(bucket, { ...options, r }, (error, page) =>
-      done(error, page && this.#answers.ofPage(bucket.id, page, quorums.actors)),
+      done(error, page && this.#responses.ofPage(bucket.id, page, quorums.actors)),
     )
   }
 
@@ -297,24 +297,24 @@ export class Coordinator implements DataRequests {
 
   // Sessions. These are separate methods, so that other requests allocate no closures.
 
-  #writeInSession(write: Write, done: Callback<WriteAnswer>): void {
-    this.#inSession(write.options.session, writtenInSession, done, (session, answered) =>
-      this.#write(write, session, answered),
+  #writeInSession(write: Write, done: Callback<WriteResponse>): void {
+    this.#inSession(write.options.session, writtenInSession, done, (session, responded) =>
+      this.#write(write, session, responded),
     )
   }
 
-  #getInSession(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadAnswer>): void {
-    this.#inSession(options.session, readInSession, done, (session, answered) =>
-      this.#get(bucket, key, options, session, answered),
+  #getInSession(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadResponse>): void {
+    this.#inSession(options.session, readInSession, done, (session, responded) =>
+      this.#get(bucket, key, options, session, responded),
     )
   }
 
-  /** Runs a request in the session of its tokens, and adds the new token to its answer. */
-  #inSession<Answer>(
+  /** Runs a request in the session of its tokens, and adds the new token to its response. */
+  #inSession<Response>(
     tokens: SessionTokens | undefined,
-    withToken: (answer: Answer, token: Uint8Array) => Answer,
-    done: Callback<Answer>,
-    run: (session: OpenSession | undefined, answered: Callback<Answer>) => void,
+    withToken: (response: Response, token: Uint8Array) => Response,
+    done: Callback<Response>,
+    run: (session: OpenSession | undefined, responded: Callback<Response>) => void,
   ): void {
     const { quorums, member } = this.#options
     // Without quorums here, the tokens go to the node thread with the request.
@@ -322,8 +322,8 @@ export class Coordinator implements DataRequests {
     const session = quorums.openSession(tokens)
     if (session instanceof SunwiseError) return done(session, undefined)
     // A single node has all writes of every session, so it only checks the tokens.
-    run(member === undefined ? undefined : session, (error, answer) =>
-      done(error, answer === undefined ? undefined : withToken(answer, session.token)),
+    run(member === undefined ? undefined : session, (error, response) =>
+      done(error, response === undefined ? undefined : withToken(response, session.token)),
     )
   }
 }

@@ -1,6 +1,6 @@
 /**
  * Creates versions of keys on a node that is not one of their replicas. This happens if no replica
- * answers and the request allows fallbacks (sloppy quorums: Dynamo, SOSP 2007, section 4.6). The
+ * responds and the request allows fallbacks (sloppy quorums: Dynamo, SOSP 2007, section 4.6). The
  * node has no data or counters of such a partition. So its dots belong to an actor that this run of
  * the node chose at random. No other run uses it, and nothing has to be stored.
  *

@@ -4,7 +4,7 @@
  *
  * After the outcome `unknown`, a client may write the key again, so the first write must not start
  * after that. The other node starts no write after its deadline, even if the message was delayed
- * (node.ts: receive). So a write without an answer fails at its deadline. It fails earlier only if
+ * (node.ts: receive). So a write without a response fails at its deadline. It fails earlier only if
  * the other node's process has ended, because a node that is paused or cut off may still start it.
  */
 

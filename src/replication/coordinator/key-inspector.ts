@@ -14,7 +14,7 @@ import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 import type { Bucket, Callback } from '../requests.ts'
 
-/** The answer of one replica. With an `error`, the other fields are unknown. */
+/** The response of one replica. With an `error`, the other fields are unknown. */
 export type InspectedReplica = {
   readonly nodeId: string
   /** The digest of all its versions. Undefined if it has none, not even a tombstone. */
@@ -44,7 +44,7 @@ export class KeyInspector {
   }
 
   /**
-   * Asks every node that serves reads or writes of the key. Nodes that do not answer by the
+   * Asks every node that serves reads or writes of the key. Nodes that do not respond by the
    * deadline are reported with `TIMEOUT`.
    */
   inspect(bucket: Bucket, key: Uint8Array, timeoutMs: number, done: Callback<readonly InspectedReplica[]>): void {
@@ -58,7 +58,7 @@ export class KeyInspector {
     ]
     const results: InspectedReplica[] = []
     this.#pending++
-    const answered = (result: InspectedReplica): void => {
+    const responded = (result: InspectedReplica): void => {
       results.push(result)
       if (results.length < nodes.length) return
       this.#pending--
@@ -70,12 +70,12 @@ export class KeyInspector {
     const request = { partition, bucketId: bucket.id, key: copyOf(key), wantsSet: true }
     const call = { purpose: 'client', timeoutMs } as const
     for (const node of nodes) {
-      if (!routing.isAlive(node)) answered({ nodeId: node, error: 'TIMEOUT' })
+      if (!routing.isAlive(node)) responded({ nodeId: node, error: 'TIMEOUT' })
       else {
         replicas
           .of(node)
           .read(request, call, (error, response) =>
-            answered(response === undefined ? { nodeId: node, error: error!.code } : this.#describe(node, response)),
+            responded(response === undefined ? { nodeId: node, error: error!.code } : this.#describe(node, response)),
           )
       }
     }

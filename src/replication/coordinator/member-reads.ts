@@ -1,6 +1,6 @@
 /**
  * Synchronous reads in an application that is a cluster member. They read this node's own replica,
- * as R=1 does, if the node thread has published that it may answer (shared-routing.ts) and the
+ * as R=1 does, if the node thread has published that it may respond (shared-routing.ts) and the
  * partition is complete. Other keys need the asynchronous read, which asks other nodes.
  */
 import { SunwiseError } from '../../base/errors.ts'
@@ -46,7 +46,7 @@ export class MemberReads {
   }
 
   /**
-   * Returns the routing word for a partition that this node may answer from. If the word differs
+   * Returns the routing word for a partition that this node may respond from. If the word differs
    * after the read, the data may have been dropped meanwhile, and the caller repeats the read.
    */
   #shownOf(bucketId: number, partition: number): number {

@@ -8,7 +8,7 @@
  * context with a dot   The write replaces the client's last write (version-set.ts: shownToWriter).
  *                      A quorum is read if this node lacks that write.
  *
- * If no quorum answers and R is one, one replica is enough for the last two as well.
+ * If no quorum responds and R is one, one replica is enough for the last two as well.
  *
  * The result is merged into this node's replica, and the write continues as usual. All other writes
  * need no read.

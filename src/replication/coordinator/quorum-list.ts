@@ -1,13 +1,13 @@
 /**
  * Lists the keys of a bucket from a quorum of its replicas. A page is built in rounds. Each round
  * reads some adjacent partitions. R replicas of each partition return their next keys, including
- * dead ones, and the answers are merged by key.
+ * dead ones, and the responses are merged by key.
  *
  * Each node gets one request for all its partitions in the round. It returns them in order until
  * its response is full. The round ends where the shortest response ends, and the next round
  * begins there.
  *
- * If nodes are slower than usual, one more replica of each unanswered partition is asked, as for
+ * If nodes are slower than usual, one more replica of each pending partition is asked, as for
  * reads (quorum-read.ts). Slow nodes are asked last for the rest of the list. An error concerns
  * only the first partition of a request. The others are read from other replicas, or in the next
  * round.
@@ -22,7 +22,7 @@
  * again, under the topology of that time. If a partition cannot be read, the page fails.
  *
  * Memory: requests that are sent together share `askBytesMax`, plus one key per node. Hedges and
- * retries get that much again. A page ends at `Limits.listResponseBytesMax`, and this node may answer
+ * retries get that much again. A page ends at `Limits.listResponseBytesMax`, and this node may respond
  * with a whole page if it is the only replica.
  *
  * Has no thread of its own: the caller starts lists with a callback, and drives them with `tick`.
@@ -110,15 +110,15 @@ type List = {
   /** Maximum number of partitions in a round. */
   window: number
   /**
-   * Adjacent partitions, in order. If a node's answer ends early, the last ones are left to the
+   * Adjacent partitions, in order. If a node's response ends early, the last ones are left to the
    * next round.
    */
   round: PartitionRead[]
   /** When to ask one more replica. */
   hedgeAtMs: number
-  /** When to repeat the round, because too few replicas could answer. Otherwise infinite. */
+  /** When to repeat the round, because too few replicas could respond. Otherwise infinite. */
   againAtMs: number
-  /** Unanswered requests of the round. */
+  /** Pending requests of the round. */
   readonly questions: Set<Question>
   /** Nodes that were slow. */
   readonly slow: Set<string>
@@ -137,9 +137,9 @@ type List = {
  * and one more round may read all others.
  */
 const firstWindow = 64
-/** Maximum keys in an answer that is merged with others. Merging them takes about a millisecond. */
+/** Maximum keys in a response that is merged with others. Merging them takes about a millisecond. */
 const keysPerAsk = 256
-/** Maximum size of the answers to requests that are sent together. */
+/** Maximum size of the responses to requests that are sent together. */
 const askBytesMax = 1024 * 1024
 /**
  * Maximum number of dead keys that a page skips. Then it ends, possibly without a key, and its
@@ -233,7 +233,7 @@ export class QuorumList {
 
   #beginRound(list: List): void {
     const { partition, endPartition, window } = list
-    if (partition >= endPartition) return this.#answer(list)
+    if (partition >= endPartition) return this.#respond(list)
     list.round = []
     list.againAtMs = Number.POSITIVE_INFINITY
     list.hedgeAtMs = this.#options.clock.monotonicMs() + this.#latency.hedgeMs
@@ -260,7 +260,7 @@ export class QuorumList {
     return { partition, needed, replicas: readers.length, epoch, others, waiting: new Set(), pages: new Map() }
   }
 
-  /** Asks one more replica for each answer that a partition still needs, and at least one. */
+  /** Asks one more replica for each response that a partition still needs, and at least one. */
   #ask(list: List, reads: readonly PartitionRead[]): void {
     const byNode = new Map<string, PartitionRead[]>()
     for (const read of reads) {
@@ -305,18 +305,18 @@ export class QuorumList {
       .page(request, { purpose: 'client', timeoutMs }, (error, page) => this.#take(question, page ?? error!))
   }
 
-  #take(question: Question, answer: StoredPage | SunwiseError): void {
+  #take(question: Question, response: StoredPage | SunwiseError): void {
     if (!question.list.questions.delete(question)) return
     const { list, node, reads, range, askedMs } = question
     for (const { waiting } of reads) waiting.delete(node)
-    const pages = answer instanceof SunwiseError ? answer : (readPages(range, answer) ?? unreadable(node))
+    const pages = response instanceof SunwiseError ? response : (readPages(range, response) ?? unreadable(node))
     if (pages instanceof SunwiseError) return this.#askOthers(list, reads, pages)
     if (node !== this.#options.self) this.#latency.record(this.#options.clock.monotonicMs() - askedMs)
     for (const [index, page] of pages.entries()) reads[index]!.pages.set(node, page)
     const last = reads[pages.length - 1]!
     const isCut = pages.at(-1)!.end !== undefined
     endBefore(list, isCut ? last.partition + 1 : reads[pages.length]?.partition)
-    this.#endRoundIfAnswered(list)
+    this.#endRoundIfComplete(list)
   }
 
   /** Asks other replicas, because a node failed. */
@@ -329,11 +329,11 @@ export class QuorumList {
       list,
       lacking.filter((read) => isInRound(list, read)),
     )
-    this.#endRoundIfAnswered(list)
+    this.#endRoundIfComplete(list)
   }
 
   /**
-   * Too few replicas of the first partition answer. Repeats the round later if the cause is
+   * Too few replicas of the first partition response. Repeats the round later if the cause is
    * temporary.
    */
   #failRound(list: List, read: PartitionRead, failure: SunwiseError): void {
@@ -357,8 +357,8 @@ export class QuorumList {
     )
   }
 
-  /** Once all partitions of the round are answered, moves their keys to the page. */
-  #endRoundIfAnswered(list: List): void {
+  /** Once all partitions of the round get responses, moves their keys to the page. */
+  #endRoundIfComplete(list: List): void {
     const { round } = list
     if (list.isEnded || !round.every((read) => isEnough(read))) return
     list.questions.clear()
@@ -369,7 +369,7 @@ export class QuorumList {
       if (!isPartitionDone || isPageFull(list)) break
     }
     const isLate = list.softDeadlineMs <= this.#options.clock.monotonicMs()
-    if (isPageFull(list) || isLate || list.dead >= deadKeysMax) return this.#answer(list)
+    if (isPageFull(list) || isLate || list.dead >= deadKeysMax) return this.#respond(list)
     list.window = nextWindow(list, list.keys.length - keysBefore)
     this.#beginRound(list)
   }
@@ -435,7 +435,7 @@ export class QuorumList {
 
   // Ending a page.
 
-  #answer(list: List): void {
+  #respond(list: List): void {
     const { keys, found, partition, after, scope, receipt } = list
     const isListDone = partition >= list.endPartition
     const cursor = isListDone ? undefined : this.#cursors.encode(scope, { partition, after })
@@ -447,10 +447,10 @@ export class QuorumList {
     const silent = list.round.filter((read) => !isEnough(read))
     const { partition, waiting, pages, needed } = silent[0]!
     const others = silent.length === 1 ? '' : ` (${silent.length - 1} more partitions are affected)`
-    const who = waiting.size === 0 ? '' : `: no answer from ${[...waiting].join(', ')}`
+    const who = waiting.size === 0 ? '' : `: no response from ${[...waiting].join(', ')}`
     const message =
       `Cannot list partition ${partition}: ` +
-      `${pages.size} of the ${needed} required replicas answered before the deadline${others}${who}`
+      `${pages.size} of the ${needed} required replicas responded before the deadline${others}${who}`
     this.#fail(list, new SunwiseError('TIMEOUT', message, { outcome: 'none', extra: { partition } }))
   }
 
@@ -484,7 +484,7 @@ function nextWindow({ round, window, keys, limit }: List, added: number): number
   return Math.max(firstWindow, Math.min(most, enough))
 }
 
-/** Returns whether enough replicas answered, counting `more` answers that are still expected. */
+/** Returns whether enough replicas responded, counting `more` responses that are still expected. */
 function isEnough({ pages, needed }: PartitionRead, more = 0): boolean {
   return pages.size + more >= needed
 }

@@ -1,9 +1,9 @@
 /**
  * Reads keys that have replicas on several nodes. One replica returns the version set, others
  * return its digest. If they differ, all sets are fetched and merged. Stale replicas get the merged
- * set before the client gets its answer, so no later read returns older data.
+ * set before the client gets its response, so no later read returns older data.
  *
- * If an answer takes longer than usual, one more replica is asked (Dean, Barroso, "The Tail at
+ * If a response takes longer than usual, one more replica is asked (Dean, Barroso, "The Tail at
  * Scale", CACM 2013). If replicas refuse because they are at another epoch or lost data, the read
  * is repeated until its deadline.
  *
@@ -13,10 +13,10 @@
  * is slow, a second read with the others runs in parallel.
  *
  * If too few others are left because replicas are full, the newer versions cannot reach a quorum.
- * If the full replicas are a quorum themselves, they answer alone, so all reads agree. Otherwise
+ * If the full replicas are a quorum themselves, they respond alone, so all reads agree. Otherwise
  * the read fails, because a later read could return older data.
  *
- * A read for a client session names the writes that its answer must include. Each replica reports
+ * A read for a client session names the writes that its response must include. Each replica reports
  * which of them it has seen (seen-dots.ts). If a write is missing on all replicas asked so far, the
  * others are asked. If they lack it too, the read fails with SESSION_NOT_MET.
  */
@@ -31,7 +31,14 @@ import type { Clock } from '../../env.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
 import type { ContextEntry } from '../../versions/context.ts'
 import { encodeSet } from '../../versions/set-codec.ts'
-import { type Digest, digest, emptyVersionSet, resolveLastWriteWins, sync, type VersionSet } from '../../versions/version-set.ts'
+import {
+  type Digest,
+  digest,
+  emptyVersionSet,
+  resolveLastWriteWins,
+  sync,
+  type VersionSet,
+} from '../../versions/version-set.ts'
 import { acksNeeded, decodedSet, isTransientForRead, lacksCapacity, quorumNotMet, retryDelayMs } from '../quorum.ts'
 import { clientCall, type ReplicaReadResponse } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
@@ -82,20 +89,20 @@ type Read = {
   readonly replicas: number
   readonly epoch: number
   readonly deadlineMs: number
-  /** Whether to retry replicas that are temporarily unable to answer. */
+  /** Whether to retry replicas that are temporarily unable to respond. */
   readonly isPatient: boolean
-  /** Writes that the answer must include, or have replaced. */
+  /** Writes that the response must include, or have replaced. */
   readonly dots: readonly ContextEntry[]
   heldBytes: number
   readonly responses: NodeMap<ReplicaResponse>
-  /** Replicas that have not answered yet, with the time of the request. */
+  /** Replicas that have not responded yet, with the time of the request. */
   readonly waiting: NodeMap<number>
   /** Replicas that can still be asked, preferred first. */
   readonly others: string[]
   failure: SunwiseError | undefined
   hedgeAtMs: number
   /**
-   * When to repeat the read, because too few replicas answer for a temporary reason. Otherwise
+   * When to repeat the read, because too few replicas respond for a temporary reason. Otherwise
    * infinite.
    */
   againAtMs: number
@@ -114,7 +121,7 @@ type Read = {
 
 /** Options of a read. */
 type ReadOptions = {
-  /** Whether to retry replicas that are temporarily unable to answer. */
+  /** Whether to retry replicas that are temporarily unable to respond. */
   readonly isPatient?: boolean
   readonly dots?: readonly ContextEntry[]
   readonly without?: readonly string[]
@@ -148,8 +155,8 @@ export class QuorumReads {
 
   /**
    * Reads a key. `done` receives the merged versions of `level` replicas, after stale ones were
-   * repaired. A replica cannot answer while it is resyncing or taking over the partition. The read
-   * waits for it until the deadline, unless `isPatient` is false. `dots` are writes that the answer
+   * repaired. A replica cannot respond while it is resyncing or taking over the partition. The read
+   * waits for it until the deadline, unless `isPatient` is false. `dots` are writes that the response
    * must include or have replaced. The read fails with SESSION_NOT_MET if one of them is missing on
    * all available replicas.
    */
@@ -203,13 +210,13 @@ export class QuorumReads {
       done,
     }
     this.#add(id, read)
-    // Ask one replica for the set, the others for digests. Some answer before this loop ends.
+    // Ask one replica for the set, the others for digests. Some respond before this loop ends.
     // `#judge` then counts the replicas in `others` as available.
     for (let count = 0; count < needed && read.others.length > 0; count++)
       this.#ask(id, read, read.others.shift()!, count === 0)
   }
 
-  /** Repeats a read with the current replicas of the key, after some refused to answer. */
+  /** Repeats a read with the current replicas of the key, after some refused to respond. */
   #readAgain(id: number, { bucket, key, level, deadlineMs, done, dots, without, isOfFull }: Read): void {
     const read = this.#reads.get(id)!
     this.#remove(id, read)
@@ -230,7 +237,7 @@ export class QuorumReads {
   }
 
   /**
-   * Starts a second read without the replicas whose repair is slow. The first result is the answer.
+   * Starts a second read without the replicas whose repair is slow. The first result is the response.
    */
   #readBeside(read: Read): void {
     read.hedgeAtMs = Number.POSITIVE_INFINITY
@@ -324,11 +331,11 @@ export class QuorumReads {
     if (!showsSeen(read)) return this.#askFurther(id, read)
     const told = responses.values()
     const whole = told.find(({ set }) => set !== undefined)
-    BUG: if (plantedBug === 'ignores differing responses' && whole) return this.#answer(id, read, whole.set!)
+    BUG: if (plantedBug === 'ignores differing responses' && whole) return this.#respond(id, read, whole.set!)
     if (whole !== undefined && told.every((response) => sameDigest(response.digest, whole.digest))) {
-      return this.#answer(id, read, whole.set!)
+      return this.#respond(id, read, whole.set!)
     }
-    if (responses.size > needed && this.#answerAgreed(id, read)) return
+    if (responses.size > needed && this.#respondIfAgreed(id, read)) return
     let isMissing = false
     for (const node of responses.nodes()) {
       // `#ask` may have ended the read, if it could not send a message.
@@ -343,10 +350,10 @@ export class QuorumReads {
   }
 
   /**
-   * Answers if at least `needed` responses agree. The other replicas differ, but have not sent their
+   * Responds if at least `needed` responses agree. The other replicas differ, but have not sent their
    * sets.
    */
-  #answerAgreed(id: number, read: Read): boolean {
+  #respondIfAgreed(id: number, read: Read): boolean {
     const { responses, needed } = read
     for (const { set, digest: agreed } of responses.values()) {
       if (set === undefined) continue
@@ -356,7 +363,7 @@ export class QuorumReads {
       for (const node of responses.nodes()) if (!others.includes(node)) left.set(node, responses.get(node)!)
       if (!showsSeen({ ...read, responses: left })) continue
       for (const node of others) responses.delete(node)
-      this.#answer(id, read, set)
+      this.#respond(id, read, set)
       return true
     }
     return false
@@ -382,13 +389,13 @@ export class QuorumReads {
       .routing()
       .readersOf(partition, bucket.n)
       .filter((node) => !responses.has(node))
-    const others = silent.length === 0 ? 'all replicas were asked' : `no answer from ${silent.join(', ')}`
+    const others = silent.length === 0 ? 'all replicas were asked' : `no response from ${silent.join(', ')}`
     const message = `None of ${responses.size} replicas has caught up with the session for this key; ${others}`
     return new SunwiseError('SESSION_NOT_MET', message, { extra: { acks: responses.size, replicas, silent } })
   }
 
   /**
-   * Merges responses that differ and sends the result to stale replicas. The read is answered once
+   * Merges responses that differ and sends the result to stale replicas. The read gets a response once
    * enough replicas have it.
    */
   #repair(id: number, read: Read): void {
@@ -433,8 +440,8 @@ export class QuorumReads {
     if (this.#reads.get(id) !== read) return
     const { responses, repairing, needed } = read
     BUG: if (plantedBug === 'does not wait for read repair' && responses.size >= needed)
-      return this.#answer(id, read, read.merged!)
-    if (responses.size - repairing.size >= needed) return this.#answer(id, read, read.merged!)
+      return this.#respond(id, read, read.merged!)
+    if (responses.size - repairing.size >= needed) return this.#respond(id, read, read.merged!)
     if (responses.size >= needed) return
     if (!read.isOfFull && this.#readWithout(id, read, read.failed)) return
     if (read.failure !== undefined && lacksCapacity(read.failure.code)) return this.#readFull(id, read)
@@ -452,7 +459,7 @@ export class QuorumReads {
     this.read(bucket, key, level, deadlineMs, done, { isPatient, dots, without, isOfFull: true })
   }
 
-  #answer(id: number, read: Read, set: VersionSet): void {
+  #respond(id: number, read: Read, set: VersionSet): void {
     this.#remove(id, read)
     const { responses, repairing, replicas, epoch, repaired } = read
     const nodes: ReceiptNode[] = []
@@ -474,7 +481,7 @@ export class QuorumReads {
     if (read.merged === undefined && read.responses.size >= read.needed && !showsSeen(read)) {
       return this.#end(id, read, this.#sessionNotMet(read))
     }
-    const message = `${read.responses.size} of the ${read.needed} required replicas answered before the deadline`
+    const message = `${read.responses.size} of the ${read.needed} required replicas responded before the deadline`
     this.#end(id, read, new SunwiseError('TIMEOUT', message, { outcome: 'none' }))
   }
 

@@ -1,15 +1,15 @@
 /**
  * Coordinates writes. This node applies a write to its own replica and sends the resulting version
- * set to all others. It answers when enough of them have the set. While a partition moves, the
+ * set to all others. It responds when enough of them have the set. While a partition moves, the
  * level must be reached among both the old and the new replicas. If the topology changes meanwhile,
- * the answer waits for the current replicas. Replicas that missed the write get a hint.
+ * the response waits for the current replicas. Replicas that missed the write get a hint.
  *
  * informed   Versions that the write depends on are read from other replicas, if this node may lack
  *            them (prior-reads.ts).
  * applied    This node's shard has applied the write. Before this step, a failure has no effect.
- *            After it, the outcome can be unknown. If no replica answers and fallbacks are allowed,
+ *            After it, the outcome can be unknown. If no replica responds and fallbacks are allowed,
  *            this node creates the version (fallback-versions.ts) and is a fallback itself.
- * answered   W replicas of each group have the write, or no further ack can come.
+ * responded  W replicas of each group have the write, or no further ack can come.
  * ended      No response is outstanding.
  *
  * Two nodes may create the same key at the same moment, since neither sees a value. So each replica
@@ -33,7 +33,17 @@ import type { Clock, Random } from '../../env.ts'
 import { type ContextEntry, contextTimeOf } from '../../versions/context.ts'
 import { encodeSet } from '../../versions/set-codec.ts'
 import type { VersionSet } from '../../versions/version-set.ts'
-import { acksNeeded, decodedSet, isTransient, lacksCapacity, nodesOf, quorumNotMet, type ReplicaRefusal, retryDelayMs, tooLate } from '../quorum.ts'
+import {
+  acksNeeded,
+  decodedSet,
+  isTransient,
+  lacksCapacity,
+  nodesOf,
+  quorumNotMet,
+  type ReplicaRefusal,
+  retryDelayMs,
+  tooLate,
+} from '../quorum.ts'
 import type { ForwardMessage } from '../replica/peer-message.ts'
 import { clientCall, type HintSink, type MergeResponse } from '../replica/replica.ts'
 import type { Routing } from '../replica/routing.ts'
@@ -113,7 +123,7 @@ type WriteOperation = Omit<AskedWrite, 'groups' | 'epoch' | 'key'> & {
   /** For a create: replicas that already had another value. */
   crossed: NodeMap<true> | undefined
   /**
-   * Nodes that have not answered yet. For a fallback, the value is the replica that it replaces.
+   * Nodes that have not responded yet. For a fallback, the value is the replica that it replaces.
    */
   readonly waiting: NodeMap<string | undefined>
   /** Replicas that missed the write and need a hint. */
@@ -136,7 +146,7 @@ type WriteOperation = Omit<AskedWrite, 'groups' | 'epoch' | 'key'> & {
    * create that conflicted with another one is deleted at this time.
    */
   hintAtMs: number
-  /** Undefined after the write was answered. */
+  /** Undefined after the write got a response. */
   done: Callback<WriteResult> | undefined
 }
 
@@ -459,7 +469,7 @@ export class QuorumWrites {
   }
 
   /**
-   * Answers a write when enough replicas have it, or when no further ack can come. Ends it when no
+   * Responds to a write when enough replicas have it, or when no further ack can come. Ends it when no
    * response is outstanding.
    */
   #judge(id: number, operation: WriteOperation): void {
@@ -472,7 +482,7 @@ export class QuorumWrites {
           operation.groups = routing.writersOf(operation.partition, operation.bucket.n)
           this.#spread(id, operation)
         }
-        if (this.#isMet(operation)) this.#answerWrite(operation)
+        if (this.#isMet(operation)) this.#respondToWrite(operation)
       }
       if (operation.done !== undefined && operation.waiting.size === 0) {
         if (operation.crossed === undefined) this.#failWrite(operation)
@@ -528,7 +538,7 @@ export class QuorumWrites {
     this.#apply(request, asked, seen, 0, () => done?.(createdTwice(), undefined))
   }
 
-  #answerWrite(operation: WriteOperation): void {
+  #respondToWrite(operation: WriteOperation): void {
     const { done, set, siblingIndex } = operation
     operation.done = undefined
     done?.(undefined, { set, receipt: this.#receiptOf(operation), siblingIndex })
@@ -576,7 +586,7 @@ export class QuorumWrites {
   }
 
   /**
-   * Stores hints for replicas that are still silent. The client has its answer, and this node may
+   * Stores hints for replicas that are still silent. The client has its response, and this node may
    * stop before they respond.
    */
   #hintSilent(operation: WriteOperation): void {
@@ -651,7 +661,7 @@ export function expiryOf(
 
 function deletesNothing(): SunwiseError {
   const message =
-    'Cannot delete the key without a context while none of its replicas answers. Send the context of a read, or try again'
+    'Cannot delete the key without a context while none of its replicas responds. Send the context of a read, or try again'
   return new SunwiseError('QUORUM_NOT_MET', message, { outcome: 'none' })
 }
 

@@ -53,12 +53,12 @@ import type {
   SessionTokens,
   WriteOptions,
 } from '../requests.ts'
-import { checkedContext } from './answers.ts'
 import { Forwards } from './forwards.ts'
 import { type InspectedReplica, KeyInspector } from './key-inspector.ts'
 import { type FoundPage, QuorumList } from './quorum-list.ts'
 import { type Found, QuorumReads } from './quorum-read.ts'
 import { QuorumWrites, type WriteRequest, type WriteResult } from './quorum-write.ts'
+import { checkedContext } from './response-builder.ts'
 import { OpenSession, sessionOf } from './sessions.ts'
 
 export type QuorumsOptions = {
@@ -152,7 +152,7 @@ export class Quorums {
     this.#lists = new QuorumList(common)
   }
 
-  /** Number of unfinished requests, including answered writes that still wait for replicas. */
+  /** Number of unfinished requests, including completed writes that still wait for replicas. */
   get pendingCount(): number {
     return this.#budget.requests + this.#lists.pendingCount
   }
@@ -179,7 +179,7 @@ export class Quorums {
   }
 
   /**
-   * Reads a key for a session. The answer includes all writes that the session saw, or what
+   * Reads a key for a session. The response includes all writes that the session saw, or what
    * replaced them. Otherwise it is SESSION_NOT_MET.
    */
   #readSeen(
@@ -281,7 +281,7 @@ export class Quorums {
       if (this.#coordinatorOf(bucket, request, others) instanceof SunwiseError) done(error, undefined)
       else this.#routeWrite(bucket, request, deadlineMs, others, done)
     }
-    const answered: Callback<WriteResult> = (error, written) => {
+    const responded: Callback<WriteResult> = (error, written) => {
       BUG: if (plantedBug === 'retries a write that may be applied' && error && replicaErrors.has(error.code))
         return tryNext(error)
       if (error === undefined || error.outcome !== 'none') return done(error, written)
@@ -294,9 +294,9 @@ export class Quorums {
       if (!isTransient(error) || !this.#postpone(request.key.length + request.value.length, deadlineMs, again))
         done(error, undefined)
     }
-    if (coordinator === this.#options.self) return this.#coordinate(bucket, request, deadlineMs, answered)
+    if (coordinator === this.#options.self) return this.#coordinate(bucket, request, deadlineMs, responded)
     const message = { ...request, bucketId: bucket.id }
-    if (this.#forwards.send(coordinator, message, deadlineMs, answered)) return
+    if (this.#forwards.send(coordinator, message, deadlineMs, responded)) return
     const unreached = `Cannot reach ${coordinator}, which holds the key`
     tryNext(new SunwiseError('QUORUM_NOT_MET', unreached, { outcome: 'none' }))
   }
@@ -330,7 +330,7 @@ export class Quorums {
   }
 
   /**
-   * Begins a request. If too few replicas answer and others are only suspected, first waits up to
+   * Begins a request. If too few replicas respond and others are only suspected, first waits up to
    * `suspectWaitMs` for them to respond.
    */
   #whenReachable(wanted: Reachable, begin: () => void, untilMs?: number): void {
@@ -388,7 +388,7 @@ export class Quorums {
    */
   coordinate(bucket: Bucket, message: ForwardMessage, ageMs: number, done: Callback<Coordinated>): void {
     const { key, timeoutMs } = message
-    const answer: Callback<WriteResult> = (error, written) =>
+    const respond: Callback<WriteResult> = (error, written) =>
       done(
         error,
         written && {
@@ -397,14 +397,14 @@ export class Quorums {
           siblingIndex: written.siblingIndex ?? 0,
         },
       )
-    if (ageMs >= timeoutMs) return answer(tooLate(), undefined)
+    if (ageMs >= timeoutMs) return respond(tooLate(), undefined)
     // This node may have a lower --value-max than the sender.
     const problem = checkValue(bucket, message.value)
-    if (problem !== undefined) return answer(problem, undefined)
+    if (problem !== undefined) return respond(problem, undefined)
     const deadlineMs = this.#options.clock.monotonicMs() + timeoutMs - ageMs
     const writers = nodesOf(this.#options.routing().writersOf(partitionOfKey(key), bucket.n))
-    if (!writers.includes(this.#options.self)) return answer(wrongEpoch(), undefined)
-    this.#coordinate(bucket, message, deadlineMs, answer)
+    if (!writers.includes(this.#options.self)) return respond(wrongEpoch(), undefined)
+    this.#coordinate(bucket, message, deadlineMs, respond)
   }
 
   // Shared by reads and writes.

@@ -22,7 +22,15 @@ import {
 import type { ActorTable, Digest, VersionSet } from '../../versions/version-set.ts'
 import { acksNeeded } from '../quorum.ts'
 import type { Routing } from '../replica/routing.ts'
-import type { BatchResult, Bucket, QuorumLevel, ReadAnswer, Receipt, SessionTokens, WriteAnswer } from '../requests.ts'
+import type {
+  BatchResult,
+  Bucket,
+  QuorumLevel,
+  ReadResponse,
+  Receipt,
+  SessionTokens,
+  WriteResponse,
+} from '../requests.ts'
 
 /** Joins several tokens of one session. Returns a new session if there is none, or BAD_SESSION. */
 export function sessionOf(siphash: SipHash, tokens: SessionTokens, epoch: number): Session | SunwiseError {
@@ -106,34 +114,34 @@ export class OpenSession {
   }
 
   /**
-   * Returns whether a majority of the replicas answered. While a partition moves, both the old and
+   * Returns whether a majority of the replicas responded. While a partition moves, both the old and
    * the new replicas need one.
    */
   #isOnMajority(bucket: Bucket, key: Uint8Array, { nodes = [] }: Receipt): boolean {
-    const answered = new Set(nodes.filter(({ isFallback }) => !isFallback).map(({ node }) => node))
+    const responded = new Set(nodes.filter(({ isFallback }) => !isFallback).map(({ node }) => node))
     return this.#options
       .routing()
       .writersOf(partitionOfKey(key), bucket.n)
-      .every((group) => group.filter((node) => answered.has(node)).length >= acksNeeded('quorum', group.length))
+      .every((group) => group.filter((node) => responded.has(node)).length >= acksNeeded('quorum', group.length))
   }
 }
 
-export function readInSession(answer: ReadAnswer, session: Uint8Array): ReadAnswer {
-  return { ...answer, session }
+export function readInSession(response: ReadResponse, session: Uint8Array): ReadResponse {
+  return { ...response, session }
 }
 
 /** Lists the fields, because a spread would drop `etag` and `context` where they are getters. */
-export function writtenInSession(answer: WriteAnswer, session: Uint8Array): WriteAnswer {
-  const { etag, context, siblings, expiresAtMs, receipt } = answer
+export function writtenInSession(response: WriteResponse, session: Uint8Array): WriteResponse {
+  const { etag, context, siblings, expiresAtMs, receipt } = response
   return { etag, context, siblings, expiresAtMs, receipt, session }
 }
 
-/** Adds the token of the whole batch to each answer, so that a client can use any of them. */
+/** Adds the token of the whole batch to each response, so that a client can use any of them. */
 export function resultsInSession(results: readonly BatchResult[], session: Uint8Array): readonly BatchResult[] {
   return results.map((result): BatchResult => {
     if ('error' in result) return result
     return result.op === 'get'
-      ? { op: result.op, answer: readInSession(result.answer, session) }
-      : { op: result.op, answer: writtenInSession(result.answer, session) }
+      ? { op: result.op, response: readInSession(result.response, session) }
+      : { op: result.op, response: writtenInSession(result.response, session) }
   })
 }

@@ -12,20 +12,26 @@ import { dotBit, joinHalves, writeResponseBytes } from '../../shard/command.ts'
 import { digestOfDot, digestText, type VectorEntry } from '../../versions/version-set.ts'
 import { messageOf } from '../checks.ts'
 import type { SummaryReader } from '../replica/local-shards.ts'
-import type { Callback, ETag, Receipt, WriteAnswer } from '../requests.ts'
-import type { Answers } from './answers.ts'
+import type { Callback, ETag, Receipt, WriteResponse } from '../requests.ts'
+import type { ResponseBuilder } from './response-builder.ts'
 
 export class SoleWrite implements SummaryReader {
   readonly kind = 'summary'
-  readonly answers: Answers
+  readonly responses: ResponseBuilder
   /** The partition's word in the shared routing. */
   readonly shown: number
   readonly bucketId: number
   readonly key: Uint8Array
-  readonly done: Callback<WriteAnswer>
+  readonly done: Callback<WriteResponse>
 
-  constructor(answers: Answers, shown: number, bucketId: number, key: Uint8Array, done: Callback<WriteAnswer>) {
-    this.answers = answers
+  constructor(
+    responses: ResponseBuilder,
+    shown: number,
+    bucketId: number,
+    key: Uint8Array,
+    done: Callback<WriteResponse>,
+  ) {
+    this.responses = responses
     this.shown = shown
     this.bucketId = bucketId
     this.key = key
@@ -33,12 +39,12 @@ export class SoleWrite implements SummaryReader {
   }
 
   receive(errorNumber: number, u8: Uint8Array, i32: Int32Array, start: number): void {
-    const answer = new SummaryAnswer(this, u8, i32, start)
-    if (errorNumber === 0) return this.done(undefined, answer)
+    const response = new SummaryResponse(this, u8, i32, start)
+    if (errorNumber === 0) return this.done(undefined, response)
     const code = errorCodeOf(errorNumber)
     const outcome = outcomeOf(u8[start + 1]!)
     // The current ETag, but no context: the client has not seen the values that it would cover.
-    const { etag } = answer
+    const { etag } = response
     const extra = etag === undefined ? {} : { extra: { etag } }
     const memoryMiB = i32[(start >>> 2) + 8]!
     const advice = memoryMiB > 0 ? `: delete data, or start with --memory ${memoryMiB}mb` : ''
@@ -46,8 +52,8 @@ export class SoleWrite implements SummaryReader {
   }
 }
 
-/** The answer to a write. Computes etag and context on demand, since many writers read neither. */
-class SummaryAnswer implements WriteAnswer {
+/** The response to a write. Computes etag and context on demand, since many writers read neither. */
+class SummaryResponse implements WriteResponse {
   readonly siblings: number
   readonly expiresAtMs: number | undefined
   readonly receipt: Receipt
@@ -69,7 +75,7 @@ class SummaryAnswer implements WriteAnswer {
     const first = word + writeResponseBytes / 4
     this.siblings = u8[start + 8]! | (u8[start + 9]! << 8)
     this.expiresAtMs = joinHalves(i32[word + 6]!, i32[word + 7]!) || undefined
-    this.receipt = write.answers.ownReceipt(write.shown, 1, u8[start + 10] === 1, this.siblings)
+    this.receipt = write.responses.ownReceipt(write.shown, 1, u8[start + 10] === 1, this.siblings)
     this.#write = write
     this.#isPresent = u8[start + 11] === 1
     this.#digestLow = i32[word + 4]!
@@ -81,8 +87,8 @@ class SummaryAnswer implements WriteAnswer {
     this.#entries = count === 1 ? undefined : i32.slice(first, first + 4 * count)
   }
 
-  /** Returns the answer as plain data, for another thread. */
-  toJSON(): WriteAnswer {
+  /** Returns the response as plain data, for another thread. */
+  toJSON(): WriteResponse {
     const { etag, context, siblings, expiresAtMs, receipt } = this
     return { etag, context, siblings, expiresAtMs, receipt }
   }
@@ -112,8 +118,8 @@ class SummaryAnswer implements WriteAnswer {
       lowOf: (index: number) => entries[index * 4]! >>> 0,
       highOf: (index: number) => entries[index * 4 + 1]! >>> 0,
     }
-    const { answers, bucketId, key } = this.#write
+    const { responses, bucketId, key } = this.#write
     const shown = dot === undefined ? { versions: [], vector } : { versions: [], vector, dot }
-    return answers.contextOf(bucketId, key, partitionOfKey(key), shown, actors)
+    return responses.contextOf(bucketId, key, partitionOfKey(key), shown, actors)
   }
 }

@@ -46,7 +46,7 @@ export function standalone(
     self,
     random,
     routing: () => routing,
-    // Lists never buffer answers for other replicas here, so the usual lower limit is not needed.
+    // Lists never buffer responses for other replicas here, so the usual lower limit is not needed.
     listsMax: Limits.pendingRequestsMax,
     replicas: { own, of: () => own, remote: noPeers },
     hints,

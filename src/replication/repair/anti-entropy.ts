@@ -44,7 +44,7 @@ import type { LocalShards } from '../replica/local-shards.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 import type { Bucket } from '../requests.ts'
-import { answerMs, type Direction, type ExchangeOptions, ReplicaExchange } from './exchange.ts'
+import { type Direction, type ExchangeOptions, ReplicaExchange, responseTimeoutMs } from './exchange.ts'
 import type { PartitionReplica, WantedPartition } from './partition-replica.ts'
 import type { RepairBudget } from './repair-budget.ts'
 import type { RepairTracker } from './repair-tracker.ts'
@@ -171,13 +171,13 @@ export class AntiEntropy {
     this.#nextAloneMs = nowMs + pauseMs
     if (alone.length === 0) return
     const partition = alone[this.#aloneAt++ % alone.length]!
-    localShards.compare(CompareVerb.joinStable, partition, nothing, answerMs, (_error, bytes) => {
+    localShards.compare(CompareVerb.joinStable, partition, nothing, responseTimeoutMs, (_error, bytes) => {
       const own = bytes === undefined ? 'length' : decodeAttested(bytes, this.#actors.indexOf)
       if (typeof own === 'string' || own.attested === undefined) return
       // Another node may have become a replica meanwhile and may not have all data yet.
       if (partitions.othersOf(partition).length > 0) return
       const stable = encodeStable(stableOf([own.attested], Limits.expiryGraceMs), this.#actors)
-      localShards.compare(CompareVerb.joinStable, partition, stable, answerMs, () => {})
+      localShards.compare(CompareVerb.joinStable, partition, stable, responseTimeoutMs, () => {})
     })
   }
 
@@ -325,7 +325,7 @@ export class AntiEntropy {
     const writer = new ByteWriter(4)
     writer.u32(generation)
     // If the shard does not receive this, the next exchange restarts the resync.
-    this.#options.localShards.compare(CompareVerb.resync, partition, writer.toBytes(), answerMs, () =>
+    this.#options.localShards.compare(CompareVerb.resync, partition, writer.toBytes(), responseTimeoutMs, () =>
       own.endResync(generation),
     )
     return true

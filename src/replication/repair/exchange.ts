@@ -2,8 +2,8 @@
  * One exchange: compares a partition of this node with a peer's replica and repairs the keys that
  * differ. anti-entropy.ts describes the protocol and schedules the pairs.
  *
- * An exchange ends exactly once: when it is complete, by `cut`, or when an answer is missing. A
- * late answer can still merge versions into a key, which is harmless.
+ * An exchange ends exactly once: when it is complete, by `cut`, or when a response is missing. A
+ * late response can still merge versions into a key, which is harmless.
  */
 import { ByteReader, ByteWriter, equalBytes } from '../../base/bytes.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
@@ -59,7 +59,7 @@ type KeyDifference = {
 type ListedKey = { readonly bucketId: number; readonly key: Uint8Array; readonly low: number; readonly high: number }
 
 /** Timeout for each request of an exchange. */
-export const answerMs = 3000
+export const responseTimeoutMs = 3000
 /**
  * Maximum number of keys that all exchanges repair at a time. Each exchange may always repair one,
  * so that none waits for the others.
@@ -115,7 +115,7 @@ export class ReplicaExchange {
     this.isUrgent = isUrgent
     this.#options = options
     const throttle = options.budget.throttle(isUrgent ? 'moves' : 'exchanges')
-    this.#call = { purpose: 'repair', timeoutMs: answerMs, throttle }
+    this.#call = { purpose: 'repair', timeoutMs: responseTimeoutMs, throttle }
   }
 
   /** Whether the move that waits for this exchange can continue. */
@@ -137,16 +137,22 @@ export class ReplicaExchange {
   }
 
   /**
-   * Starts the exchange. The shard answers in order, so any data loss is known before the
+   * Starts the exchange. The shard responds in order, so any data loss is known before the
    * comparison.
    */
   begin(): void {
-    this.#options.localShards.compare(CompareVerb.resync, this.partition, nothing, answerMs, (_error, bytes) => {
-      if (this.#isEnded) return
-      if (bytes === undefined) return this.cut()
-      this.generation = new ByteReader(bytes).u32()
-      if (this.generation > 0) this.#options.resyncing(this)
-    })
+    this.#options.localShards.compare(
+      CompareVerb.resync,
+      this.partition,
+      nothing,
+      responseTimeoutMs,
+      (_error, bytes) => {
+        if (this.#isEnded) return
+        if (bytes === undefined) return this.cut()
+        this.generation = new ByteReader(bytes).u32()
+        if (this.generation > 0) this.#options.resyncing(this)
+      },
+    )
     this.#noteStable()
   }
 
@@ -182,7 +188,7 @@ export class ReplicaExchange {
 
   #joinStable(stable: Uint8Array, done: (own: Attested | undefined) => void): void {
     const { localShards, actors } = this.#options
-    localShards.compare(CompareVerb.joinStable, this.partition, stable, answerMs, (_error, bytes) => {
+    localShards.compare(CompareVerb.joinStable, this.partition, stable, responseTimeoutMs, (_error, bytes) => {
       if (this.#isEnded) return
       const own = bytes === undefined ? 'length' : decodeAttested(bytes, actors.indexOf)
       if (typeof own === 'string') return this.cut()
@@ -260,26 +266,26 @@ export class ReplicaExchange {
     const look = (): void =>
       replicas.own.compare({ ...request, wantsDotSet: false }, this.#call, (_error, response) => {
         if (response === undefined) return this.cut()
-        own = response.answer
+        own = response.result
         settle()
       })
-    replicas.of(peer).compare(request, this.#call, (_error, answer) => {
+    replicas.of(peer).compare(request, this.#call, (_error, response) => {
       // A newer attestation of the peer may be known by now.
       if (this.#isEnded) return
-      if (answer === undefined) return this.cut()
-      theirs = answer.answer
-      if (!wantsDotSet) return answer.bootId === this.#bootId ? settle() : this.cut()
-      this.#dotSet = answer.dotSet
-      this.#bootId = answer.bootId
-      this.isPeerResyncing = answer.isResyncing
+      if (response === undefined) return this.cut()
+      theirs = response.result
+      if (!wantsDotSet) return response.bootId === this.#bootId ? settle() : this.cut()
+      this.#dotSet = response.dotSet
+      this.#bootId = response.bootId
+      this.isPeerResyncing = response.isResyncing
       this.#stable = nothing
-      const told = decodeAttested(answer.attested, actors.indexOf)
+      const told = decodeAttested(response.attested, actors.indexOf)
       if (typeof told === 'string') return this.cut()
       if (told.attested !== undefined) attested.set(`${partition} ${peer}`, told.attested)
       // The peer may have lost what it attested before.
       else attested.delete(`${partition} ${peer}`)
       // The peer's tree leaves out what the peer knows to be stable. This tree must do the same.
-      localShards.compare(CompareVerb.joinStable, partition, told.stable, answerMs, (error) => {
+      localShards.compare(CompareVerb.joinStable, partition, told.stable, responseTimeoutMs, (error) => {
         if (error !== undefined) this.cut()
       })
       look()
@@ -382,11 +388,17 @@ export class ReplicaExchange {
     const writer = new ByteWriter(4 + this.#dotSet.length)
     writer.u32(this.generation)
     writer.raw(this.#dotSet)
-    this.#options.localShards.compare(CompareVerb.joinDotSet, this.partition, writer.toBytes(), answerMs, (error) => {
-      if (error !== undefined && !lacksCapacity(error.code) && error.code !== 'OVERLOADED') return this.cut()
-      this.lacksHere = error !== undefined
-      this.#end()
-    })
+    this.#options.localShards.compare(
+      CompareVerb.joinDotSet,
+      this.partition,
+      writer.toBytes(),
+      responseTimeoutMs,
+      (error) => {
+        if (error !== undefined && !lacksCapacity(error.code) && error.code !== 'OVERLOADED') return this.cut()
+        this.lacksHere = error !== undefined
+        this.#end()
+      },
+    )
   }
 }
 
@@ -406,7 +418,7 @@ function sameBytes(a: Uint8Array, b: Uint8Array, at: number, bytes: number): boo
 
 type LeafList = { readonly told: number; readonly keys: ReadonlyMap<string, ListedKey & { readonly leaf: number }> }
 
-/** Decodes the keys of an answer to `leafKeys`. Undefined if it is malformed. */
+/** Decodes the keys of a response to `leafKeys`. Undefined if it is malformed. */
 function listOf(bytes: Uint8Array): LeafList | undefined {
   const reader = new ByteReader(bytes)
   const told = reader.u16()

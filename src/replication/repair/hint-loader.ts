@@ -20,7 +20,7 @@ export type HintLoaderOptions = {
 /** Slices read per tick, and the maximum size of each. */
 const slicesPerTick = 8
 const sliceBytesMax = 256 * 1024
-const answerMs = 5000
+const responseTimeoutMs = 5000
 const retryMs = 1000
 
 export class HintLoader {
@@ -64,7 +64,7 @@ export class HintLoader {
     this.#isAsking = true
     this.#slicesLeft--
     const isAlone = cursor.partition < this.#aloneUntil
-    this.#options.localHints.list(cursor, isAlone, sliceBytesMax, answerMs, (error, page) => {
+    this.#options.localHints.list(cursor, isAlone, sliceBytesMax, responseTimeoutMs, (error, page) => {
       this.#isAsking = false
       if (page === undefined) {
         // After other errors, such as a shard that is still starting, a later tick retries.

@@ -74,11 +74,11 @@ const hintHeadBytes = 512
 const inFlightMax = 64
 /** Hints in flight to a target that has not announced a limit yet. */
 const inFlightFirst = 1
-/** Lost answers do not reduce the limit below this, so that some hints get through. */
+/** Lost responses do not reduce the limit below this, so that some hints get through. */
 const inFlightMin = 4
-const answerMs = 5000
-const ownCall: Call = { purpose: 'handoff', timeoutMs: answerMs }
-/** A hint without an answer after this time counts as lost. */
+const responseTimeoutMs = 5000
+const ownCall: Call = { purpose: 'handoff', timeoutMs: responseTimeoutMs }
+/** A hint without a response after this time counts as lost. */
 const flightMs = 2500
 const retryMs = 1000
 /** Maximum number of hints in flight for a target that is no longer a replica. */
@@ -226,7 +226,7 @@ export class HintStore implements HintSink {
     }
     const { revision } = hint
     hint.isKeeping = true
-    this.#options.localHints.keep(hint, set, durability, answerMs, (error, held) => {
+    this.#options.localHints.keep(hint, set, durability, responseTimeoutMs, (error, held) => {
       hint.isKeeping = false
       if (held !== undefined) {
         hint.isKept = true
@@ -240,7 +240,7 @@ export class HintStore implements HintSink {
   }
 
   /** Handles a node's response to a hint. `revision` is the value of `hint.revision` when it was sent. */
-  #answered(hint: Hint, revision: number, from: string, credit: number, failure?: SunwiseError): void {
+  #responded(hint: Hint, revision: number, from: string, credit: number, failure?: SunwiseError): void {
     const nowMs = this.#options.clock.monotonicMs()
     BUG: if (plantedBug === 'drops a hint that changed in flight') revision = hint.revision
     if (hint.target === from) this.#noteCredit(from, credit, nowMs)
@@ -380,9 +380,9 @@ export class HintStore implements HintSink {
       if (state === undefined) return retry()
       const call: Call = { purpose: 'handoff', timeoutMs: flightMs, throttle: budget.throttle('hints') }
       replicas.of(to).merge(this.#mergeOf(hint, bucket, state.set), call, (error, response) => {
-        if (response !== undefined) this.#answered(hint, revision, to, response.credit ?? inFlightMax)
+        if (response !== undefined) this.#responded(hint, revision, to, response.credit ?? inFlightMax)
         else if (!(error instanceof CallError)) retry()
-        else if (error.reason === 'refused') this.#answered(hint, revision, to, error.credit, error)
+        else if (error.reason === 'refused') this.#responded(hint, revision, to, error.credit, error)
         else if (error.reason === 'timeout') this.#slowDown(hint)
         else retry()
       })
@@ -396,7 +396,7 @@ export class HintStore implements HintSink {
 
   /** Lowers the target's limit after a timeout, which suggests too many hints in flight. */
   #slowDown(hint: Hint): void {
-    BUG: if (plantedBug === 'drops an unanswered hint') return this.#drop(hint, () => {})
+    BUG: if (plantedBug === 'drops an unacknowledged hint') return this.#drop(hint, () => {})
     const queue = this.#queues.get(hint.target)!
     queue.credit = Math.min(queue.credit, Math.max(inFlightMin, queue.credit >>> 1))
     this.#wait(hint, this.#options.clock.monotonicMs())
@@ -412,7 +412,7 @@ export class HintStore implements HintSink {
   ): void {
     const { localHints, replicas } = this.#options
     const { bucketId, key } = hint
-    localHints.read(hint, answerMs, (_, read) => {
+    localHints.read(hint, responseTimeoutMs, (_, read) => {
       if (read === undefined) return done(undefined)
       replicas.own.read({ partition: partitionOfKey(key), bucketId, key, wantsSet: true }, ownCall, (_error, held) => {
         if (held === undefined) return done(undefined)
@@ -485,7 +485,7 @@ export class HintStore implements HintSink {
     const bucket = this.#options.bucketOf(hint.bucketId)
     const durability = bucket?.durability ?? this.#options.durability
     hint.isKeeping = true
-    this.#options.localHints.keep(hint, undefined, durability, answerMs, (_, held) => {
+    this.#options.localHints.keep(hint, undefined, durability, responseTimeoutMs, (_, held) => {
       hint.isKeeping = false
       hint.isKept = held !== undefined
     })
@@ -572,7 +572,7 @@ export class HintStore implements HintSink {
   /** Removes a hint's record, then the hint itself unless a new write arrived meanwhile. */
   #drop(hint: Hint, dropped: () => void): void {
     const { revision } = hint
-    this.#options.localHints.drop(hint, answerMs, (error) => {
+    this.#options.localHints.drop(hint, responseTimeoutMs, (error) => {
       const nowMs = this.#options.clock.monotonicMs()
       const isGone = error === undefined && hint.revision === revision
       // The record may be gone despite the error. A new write then stores it again.

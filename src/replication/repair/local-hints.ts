@@ -8,10 +8,23 @@ import type { SunwiseError } from '../../base/errors.ts'
 import { partitionOfSlot, slotOfKey } from '../../cluster/slots.ts'
 import { type Durability, DurabilityNumber, hintBucketId, Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
-import { encodeGetCommand, encodeHintCommand, encodeHintListCommand, mergeCommandSize } from '../../shard/command-codec.ts'
-import { FrameKind, ListEnd, listCommandBytes, writeCommandBytes, recordsResponseBytes } from '../../shard/command.ts'
+import { FrameKind, ListEnd, listCommandBytes, recordsResponseBytes, writeCommandBytes } from '../../shard/command.ts'
+import {
+  encodeGetCommand,
+  encodeHintCommand,
+  encodeHintListCommand,
+  mergeCommandSize,
+} from '../../shard/command-codec.ts'
 import { decodeHintKey, encodeHintKey, type HintKey } from '../../shard/hint-record.ts'
-import { decodeRecord, recordBytesAt, recordHeaderBytes, recordKeyBytes, simpleTimestamp, simpleValueStart, valuePadding } from '../../storage/record.ts'
+import {
+  decodeRecord,
+  recordBytesAt,
+  recordHeaderBytes,
+  recordKeyBytes,
+  simpleTimestamp,
+  simpleValueStart,
+  valuePadding,
+} from '../../storage/record.ts'
 import { type LocalShards, type Merged, mergedIn, type ShardCommand } from '../replica/local-shards.ts'
 
 /** A hint as stored in its record. Without a set it names only a key. */
@@ -30,7 +43,7 @@ export type HintPage = { readonly hints: readonly ListedHint[]; readonly next: H
 /** A position in a partition: after a record, or at the start. */
 export type HintCursor = { readonly partition: number; readonly after: Uint8Array | undefined }
 
-type Done<Answer> = (error: SunwiseError | undefined, answer: Answer | undefined) => void
+type Done<Response> = (error: SunwiseError | undefined, response: Response | undefined) => void
 
 const noSet = new Uint8Array(0)
 const hintsPerPage = 256
@@ -115,7 +128,7 @@ export class LocalHints {
 }
 
 function hintIn(u8: Uint8Array, i32: Int32Array, start: number): StoredHint | undefined {
-  assert(u8[start] === FrameKind.recordsResponse, 'Hints must be answered by a records response')
+  assert(u8[start] === FrameKind.recordsResponse, 'Hints must get a records response')
   if (i32[(start >>> 2) + 2] === 0) return undefined
   const version = decodeRecord(u8, i32, start + recordsResponseBytes).versions[0]
   if (version === undefined || version.tombstone) return undefined
@@ -123,7 +136,7 @@ function hintIn(u8: Uint8Array, i32: Int32Array, start: number): StoredHint | un
 }
 
 function pageIn(u8: Uint8Array, i32: Int32Array, start: number): HintPage {
-  assert(u8[start] === FrameKind.recordsResponse, 'Hints must be answered by a records response')
+  assert(u8[start] === FrameKind.recordsResponse, 'Hints must get a records response')
   const word = start >>> 2
   const end = start + recordsResponseBytes + i32[word + 2]!
   const hints: ListedHint[] = []

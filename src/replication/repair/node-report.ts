@@ -1,5 +1,5 @@
 /**
- * A node's report on its own work. Members exchange reports, so that any of them can answer for the
+ * A node's report on its own work. Members exchange reports, so that any of them can respond for the
  * whole cluster (reports.ts). Times are milliseconds since 1970.
  */
 import * as v from 'valibot'
@@ -55,7 +55,7 @@ const repairRunShape = v.object({
   pairs: uint,
   /** Pairs compared since the run began. */
   done: uint,
-  /** Pairs not compared yet whose other node does not answer. */
+  /** Pairs not compared yet whose other node does not respond. */
   blocked: uint,
 })
 export type RepairRun = Infer<typeof repairRunShape>
@@ -103,7 +103,7 @@ export type ReportIntent = Infer<typeof intentShape>
 
 const messageShape = v.variant('type', [
   v.object({ type: v.literal('ask'), question: u32, intent: intentShape }),
-  v.object({ type: v.literal('answer'), question: u32, report: reportShape }),
+  v.object({ type: v.literal('response'), question: u32, report: reportShape }),
 ])
 
 export const reportCodec = new Codec(4, messageShape)

@@ -16,7 +16,7 @@
  *   gone      no               no                 is being deleted
  *
  * A replica fills for one of two reasons. If it is new, the topology keeps readers away until the
- * move has filled it. If it lost data, readers still come, so it resyncs: it answers only repair
+ * move has filled it. If it lost data, readers still come, so it resyncs: it responds to only repair
  * requests, attests no writes, and does not count toward a move. The shard starts the resync,
  * because it must empty the dot set in the same step (storage/partitions/shard-partitions.ts).
  *

@@ -12,7 +12,7 @@
  * its share, and an unused share goes to the others. A request may take more tokens than there are.
  * The next ones wait until the debt is paid, so large values pass at the same average rate.
  *
- * The size of an answer is known only when it arrives, and is charged then.
+ * The size of a response is known only when it arrives, and is charged then.
  *
  * Has no thread of its own: `tick` fills the bucket and starts waiting requests. The queues are
  * bounded by what their users have in flight.

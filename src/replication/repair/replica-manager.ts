@@ -1,6 +1,6 @@
 /**
  * Drives the state machines of this node's replicas (partition-replica.ts). It passes topologies
- * and the shards' answers to them, and sends the commands that they need to the shards, in batches.
+ * and the shards' responses to them, and sends the commands that they need to the shards, in batches.
  *
  * The node has settled in an epoch once its shards keep all dot sets of that epoch, and all earlier
  * requests to them have ended. Only then does it report the epoch to the driver of the moves.
@@ -32,7 +32,7 @@ export type ReplicaManagerOptions = Pick<ReplicaInputs, 'self' | 'isAlive' | 'ex
   readonly forget: (partition: number) => void
 }
 
-const answerMs = 1000
+const responseTimeoutMs = 1000
 /** Maximum number of resyncs that begin per tick. */
 const resyncsPerTick = 2
 /** Ticks after which a node that knows of no other member counts as the only one. */
@@ -50,7 +50,7 @@ export class ReplicaManager implements ComparedPartitions {
   #leftOver: readonly PartitionReplica[] = []
   /** Requests to the shards from before the last `adopt` that have not ended. */
   #before: ReadonlySet<object> = new Set()
-  /** Commands that the shards have not answered yet. */
+  /** Commands that the shards have not responded yet. */
   #isTracking = false
   #isDropping = false
   #isLooking = false
@@ -142,7 +142,7 @@ export class ReplicaManager implements ComparedPartitions {
 
   /**
    * Partitions with data that only this node holds. Some have no dot set, because no other node
-   * ever held them. Their shards do not answer exchanges, and they forget deletes without
+   * ever held them. Their shards do not respond to exchanges, and they forget deletes without
    * agreement.
    */
   get alone(): readonly number[] {
@@ -184,7 +184,7 @@ export class ReplicaManager implements ComparedPartitions {
       const now = this.#options.localShards.underWay()
       this.#before = new Set([...this.#before].filter((request) => now.has(request)))
     }
-    // Until a shard has its dot sets, it answers as if no other node held its partitions.
+    // Until a shard has its dot sets, it responds as if no other node held its partitions.
     if (this.#untracked.length === 0) {
       if (this.#before.size === 0) this.epoch = this.#topology.epoch
       this.#look()
@@ -210,7 +210,7 @@ export class ReplicaManager implements ComparedPartitions {
     this.#options.localShards.track(
       numbersOf(group),
       initialDotSet !== 'all',
-      answerMs,
+      responseTimeoutMs,
       done,
       initialDotSet === 'resync',
     )
@@ -228,7 +228,7 @@ export class ReplicaManager implements ComparedPartitions {
     this.#isLooking = true
     const [from] = asked
     const count = asked.at(-1)! - from! + 1
-    localShards.compare(CompareVerb.trace, from!, Uint8Array.of(count), answerMs, (_error, traces) => {
+    localShards.compare(CompareVerb.trace, from!, Uint8Array.of(count), responseTimeoutMs, (_error, traces) => {
       this.#isLooking = false
       if (traces === undefined) {
         this.#nextLook = first
@@ -300,7 +300,7 @@ export class ReplicaManager implements ComparedPartitions {
     const { resyncList, localShards } = this.#options
     if (this.#asked.has(partition)) return
     this.#asked.add(partition)
-    localShards.compare(CompareVerb.isWhole, partition, Uint8Array.of(step), answerMs, (_error, isWhole) => {
+    localShards.compare(CompareVerb.isWhole, partition, Uint8Array.of(step), responseTimeoutMs, (_error, isWhole) => {
       this.#asked.delete(partition)
       if (mayForget && isWhole?.[0] === 1 && !this.isResyncPending(partition)) resyncList.delete(partition)
     })
@@ -319,7 +319,7 @@ export class ReplicaManager implements ComparedPartitions {
     }
     if (gone.length === 0) return
     this.#isDropping = true
-    localShards.drop(numbersOf(gone), answerMs, (error) => {
+    localShards.drop(numbersOf(gone), responseTimeoutMs, (error) => {
       this.#isDropping = false
       if (error !== undefined) return
       for (const each of gone) {

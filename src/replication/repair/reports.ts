@@ -1,9 +1,9 @@
 /**
- * Collects the work reports of the members (node-report.ts), so that any node can answer for the
+ * Collects the work reports of the members (node-report.ts), so that any node can respond for the
  * whole cluster.
  *
  * Concurrent callers with the same intent and the same nodes share one round of messages. Nodes
- * that do not answer in time are missing from the result.
+ * that do not respond in time are missing from the result.
  */
 import type { PeerCalls, SideCalls } from '../replica/peer-calls.ts'
 import { type NodeReport, type ReportIntent, reportCodec, shortened } from './node-report.ts'
@@ -18,10 +18,10 @@ export type ReportsOptions = {
   readonly send: (nodeId: string, bytes: Uint8Array) => void
 }
 
-/** Reports by node. Nodes that did not answer are missing. */
+/** Reports by node. Nodes that did not respond are missing. */
 export type GatheredReports = ReadonlyMap<string, NodeReport>
 
-const answerMs = 1000
+const responseTimeoutMs = 1000
 
 export class Reports {
   readonly #options: ReportsOptions
@@ -60,7 +60,7 @@ export class Reports {
     if (nodes.includes(self)) reports.set(self, report())
     for (const nodeId of others) {
       const ask = (question: number): void => send(nodeId, reportCodec.encode({ type: 'ask', question, intent }))
-      this.#calls.ask(nodeId, answerMs, ask, (_error, response) => {
+      this.#calls.ask(nodeId, responseTimeoutMs, ask, (_error, response) => {
         if (response !== undefined) reports.set(nodeId, response)
         settle()
       })
@@ -75,6 +75,6 @@ export class Reports {
     if (message.type !== 'ask') return this.#calls.receive(from, question, message.report)
     const { repair, report, send } = this.#options
     if (message.intent === 'repair') repair()
-    send(from, reportCodec.encode({ type: 'answer', question, report: shortened(report()) }))
+    send(from, reportCodec.encode({ type: 'response', question, report: shortened(report()) }))
   }
 }

@@ -75,13 +75,13 @@ export type RollbackCheckOptions = {
 }
 
 /** Time limit for the shards to return their counters. */
-const answerMs = 1000
+const shardTimeoutMs = 1000
 /** Time limit for a member's response. The question is repeated meanwhile. */
 const responseTimeoutMs = 10_000
 /** Interval between two questions, and the same for those that are not urgent. */
 const askMs = 100
 const askLateMs = 1000
-/** The node serves without the answers of members that are silent for this long. */
+/** The node serves without the responses of members that are silent for this long. */
 const patienceMs = 1000
 /** A longer gap between two ticks is a stall. */
 const tickMsMax = 200
@@ -133,7 +133,7 @@ export class RollbackCheck {
     return Math.max(0, localShards.syncedPosition + positionOffset)
   }
 
-  /** Sets the other members. Each is asked until it has answered. */
+  /** Sets the other members. Each is asked until it has responded. */
   adopt(others: readonly string[]): void {
     const added = others.filter((nodeId) => !this.#others.has(nodeId))
     this.#others = new Set(others)
@@ -276,7 +276,7 @@ export class RollbackCheck {
     const { localShards, hints, lacksData, send } = this.#options
     const isUnsure = (): boolean => hints.isLoading || hints.hinted.isFull || lacksData()
     if (isUnsure()) return
-    localShards.countersOf(actor, answerMs, (_error, held) => {
+    localShards.countersOf(actor, shardTimeoutMs, (_error, held) => {
       if (held === undefined || isUnsure()) return
       const hinted = hints.hinted.of(actor)
       const counters = held.flatMap((counter, partition): [number, number][] => {
@@ -304,7 +304,7 @@ export class RollbackCheck {
   #withOwn(use: (own: readonly number[]) => void): void {
     if (this.#own !== undefined) return use(this.#own)
     const { localShards, actor } = this.#options
-    localShards.countersOf(actor, answerMs, (_error, own) => {
+    localShards.countersOf(actor, shardTimeoutMs, (_error, own) => {
       if (own === undefined) return
       this.#own ??= own
       use(this.#own)

@@ -98,7 +98,7 @@ const transfersMax = 8
 /** A shard needs about a millisecond to return this number of keys. */
 const keysPerPage = 256
 const pageBytesMax = 256 * 1024
-const answerMs = 5000
+const responseTimeoutMs = 5000
 const pauseMs = 500
 /** After this number of consecutive failures, the exchange does the rest. */
 const failuresMax = 12
@@ -127,7 +127,7 @@ export class Transfers {
   /** @throws CATALOG_CORRUPT, DISK_FAILED */
   constructor(options: TransfersOptions) {
     this.#options = options
-    this.#call = { purpose: 'repair', timeoutMs: answerMs, throttle: options.budget.throttle('moves') }
+    this.#call = { purpose: 'repair', timeoutMs: responseTimeoutMs, throttle: options.budget.throttle('moves') }
     const row = options.catalog.get(rowKey)
     const stored = row === undefined ? undefined : transfersCodec.decode(row)
     this.#stored = new Map((stored ?? []).map((each) => [each.partition, each]))

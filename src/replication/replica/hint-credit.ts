@@ -1,5 +1,5 @@
 /**
- * Flow control for incoming hints. Each answer to a hint tells the sender how many hints it may
+ * Flow control for incoming hints. Each response to a hint tells the sender how many hints it may
  * have in flight.
  *
  * A node that was away has cold caches, yet receives both client requests and hints from all other

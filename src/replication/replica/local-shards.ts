@@ -14,8 +14,30 @@ import { plantedBug } from '../../base/planted-bug.ts'
 import { firstPartitionOfShard, partitionOfSlot, shardOfPartition, slotOfKey } from '../../cluster/slots.ts'
 import { type Durability, DurabilityNumber, Limits } from '../../config.ts'
 import type { Clock, FrameTarget, Shards } from '../../env.ts'
-import { compareCommandSize, encodeCompareCommand, encodeGetCommand, encodeMergeCommand, encodePartitionsCommand, encodeReplicaListCommand, encodeWriteCommand, mergeCommandSize, partitionsCommandSize, type ReplicaListRequest, replicaListSize, spelledBytes, writeCommandSize } from '../../shard/command-codec.ts'
-import { CommandFlag, CompareVerb, FrameKind, ListEnd, writeCommandBytes, recordsResponseBytes, setResponseBytes } from '../../shard/command.ts'
+import {
+  CommandFlag,
+  CompareVerb,
+  FrameKind,
+  ListEnd,
+  recordsResponseBytes,
+  setResponseBytes,
+  writeCommandBytes,
+} from '../../shard/command.ts'
+import {
+  compareCommandSize,
+  encodeCompareCommand,
+  encodeGetCommand,
+  encodeMergeCommand,
+  encodePartitionsCommand,
+  encodeReplicaListCommand,
+  encodeWriteCommand,
+  mergeCommandSize,
+  partitionsCommandSize,
+  type ReplicaListRequest,
+  replicaListSize,
+  spelledBytes,
+  writeCommandSize,
+} from '../../shard/command-codec.ts'
 import type { ActorId } from '../../storage/log/log-control.ts'
 import { ReadResult } from '../../storage/memory/memtable-reader.ts'
 import { type Allocate, contentTypeCodeOf, decodeRecord } from '../../storage/record.ts'
@@ -89,20 +111,20 @@ export type StoredPage = {
 /** `hasOthers`: this replica has live values of the key that the merged set did not name. */
 export type Merged = { readonly isDurable: boolean; readonly hasOthers?: boolean }
 
-type Done<Answer> = (error: SunwiseError | undefined, answer: Answer | undefined) => void
+type Done<Response> = (error: SunwiseError | undefined, response: Response | undefined) => void
 
 /** Decodes a response that reports no error. Its bytes may change after this returns. */
-type Decode<Answer> = (u8: Uint8Array, i32: Int32Array, start: number) => Answer
+type Decode<Response> = (u8: Uint8Array, i32: Int32Array, start: number) => Response
 
 /** A command for the shard of a partition. */
-export type ShardCommand<Answer> = {
+export type ShardCommand<Response> = {
   readonly partition: number
   /** Size of the frame. */
   readonly bytes: number
   /** Whether the command changes nothing. Otherwise its outcome is unknown if no response comes. */
   readonly isRead: boolean
   readonly encode: (target: FrameTarget, requestId: number) => void
-  readonly decode: Decode<Answer>
+  readonly decode: Decode<Response>
 }
 
 /** Decodes the shard's response to `writeAlone`. `done` gets the errors that come without a response. */
@@ -113,10 +135,10 @@ export type SummaryReader = {
 }
 
 /** A command that waits for its response. */
-type Waiting<Answer> = {
+type Waiting<Response> = {
   readonly kind: 'read' | 'write'
-  decode(u8: Uint8Array, i32: Int32Array, start: number): Answer
-  done(error: SunwiseError | undefined, answer: Answer | undefined): void
+  decode(u8: Uint8Array, i32: Int32Array, start: number): Response
+  done(error: SunwiseError | undefined, response: Response | undefined): void
 }
 
 type Pending = SummaryReader | Waiting<unknown>
@@ -167,10 +189,10 @@ export class LocalShards {
     return this.#pending.requests()
   }
 
-  /** Fails requests that the shards did not answer in time. */
+  /** Fails requests that the shards did not respond in time. */
   tick(): void {
     this.#pending.sweep(this.#options.clock.monotonicMs(), (request) => {
-      const message = 'The shard did not answer before the deadline'
+      const message = 'The shard did not respond before the deadline'
       request.done(new SunwiseError('TIMEOUT', message, { outcome: outcomeFor(request) }), undefined)
     })
   }
@@ -178,7 +200,7 @@ export class LocalShards {
   /** Fails requests to a shard that has stopped. */
   shardDown(shard: number): void {
     this.#pending.failShard(shard, (request) => {
-      const message = `Shard ${shard} stopped before it answered`
+      const message = `Shard ${shard} stopped before it responded`
       request.done(new SunwiseError('SHARD_UNAVAILABLE', message, { outcome: outcomeFor(request) }), undefined)
     })
   }
@@ -203,7 +225,7 @@ export class LocalShards {
   }
 
   /** Sends a command. Writes and merges do not use this, because it allocates more. */
-  send<Answer>(command: ShardCommand<Answer>, timeoutMs: number, done: Done<Answer>): void {
+  send<Response>(command: ShardCommand<Response>, timeoutMs: number, done: Done<Response>): void {
     const { shards } = this.#options
     const shard = shardOfPartition(command.partition, shards.count)
     const target = this.#begin(shard, command.bytes)
@@ -345,7 +367,7 @@ export class LocalShards {
   }
 
   /**
-   * Asks the shard to read a key. `isAfterWrites`: the answer waits for the writes sent before it.
+   * Asks the shard to read a key. `isAfterWrites`: the response waits for the writes sent before it.
    */
   readInShard(
     bucketId: number,
@@ -496,9 +518,9 @@ export class LocalShards {
       question.u32(low)
       question.u32(high)
       question.u16(firstPartitionOfShard(shard + 1, count) - first)
-      this.compare(CompareVerb.counters, first, question.toBytes(), timeoutMs, (error, answer) => {
+      this.compare(CompareVerb.counters, first, question.toBytes(), timeoutMs, (error, response) => {
         failure ??= error
-        const reader = new ByteReader(answer ?? noDotSet)
+        const reader = new ByteReader(response ?? noDotSet)
         for (let partition = first; reader.remaining > 0; partition++) counters[partition] = reader.u64()
         if (--left > 0) return
         if (failure === undefined) done(undefined, counters)
@@ -509,7 +531,7 @@ export class LocalShards {
 
   /**
    * Handles a response frame for this thread. The bytes may change after this returns. Returns false
-   * if the frame answers none of this object's requests.
+   * if the frame responds to none of this object's requests.
    */
   receive(u8: Uint8Array, i32: Int32Array, start: number): boolean {
     const word = start >>> 2
@@ -527,7 +549,7 @@ export class LocalShards {
   }
 
   #storedPage(shard: number, u8: Uint8Array, i32: Int32Array, start: number): StoredPage {
-    assert(u8[start] === FrameKind.recordsResponse, 'A list must be answered by a records response')
+    assert(u8[start] === FrameKind.recordsResponse, 'A list must get a records response')
     const at = start + recordsResponseBytes
     const bytes = i32[(start >>> 2) + 2]!
     const goesOn = (i32[(start >>> 2) + 3]! >>> 16) & 0xff
@@ -615,13 +637,13 @@ export class LocalShards {
 
 /** A write may take effect once it was sent. A read never does. */
 function outcomeFor(request: Pending): 'unknown' | 'none' {
-  BUG: if (plantedBug === 'reports an unanswered local write as not applied') return 'none'
+  BUG: if (plantedBug === 'reports an unacknowledged local write as not applied') return 'none'
   return request.kind === 'read' ? 'none' : 'unknown'
 }
 
 /** Returns a copy of the bytes in a set response. */
 function bytesIn(u8: Uint8Array, i32: Int32Array, start: number): Uint8Array {
-  assert(u8[start] === FrameKind.setResponse, 'The command must be answered by a set response')
+  assert(u8[start] === FrameKind.setResponse, 'The command must get a set response')
   const at = start + setResponseBytes
   return pooledCopyOf(u8, at, at + (i32[(start >>> 2) + 3]! >>> 0))
 }
@@ -632,12 +654,12 @@ function writtenIn(u8: Uint8Array, i32: Int32Array, start: number): WrittenSet {
 
 /** Decodes the response to a change that returns no set. */
 export function mergedIn(u8: Uint8Array, _: Int32Array, start: number): Merged {
-  assert(u8[start] === FrameKind.setResponse, 'The command must be answered by a set response')
+  assert(u8[start] === FrameKind.setResponse, 'The command must get a set response')
   return { isDurable: u8[start + 8] === 1, hasOthers: u8[start + 9] === 1 }
 }
 
 function setIn(u8: Uint8Array, i32: Int32Array, start: number): VersionSet | undefined {
-  assert(u8[start] === FrameKind.recordsResponse, 'A read must be answered by a records response')
+  assert(u8[start] === FrameKind.recordsResponse, 'A read must get a records response')
   return i32[(start >>> 2) + 2]! > 0 ? decodeRecord(u8, i32, start + recordsResponseBytes, pooledBytes) : undefined
 }
 

@@ -1,11 +1,21 @@
 /** Implements `Replica` with the shards of this node. */
 import { SunwiseError } from '../../base/errors.ts'
-import type { ReplicaListRequest } from '../../shard/command-codec.ts'
 import { CompareVerb } from '../../shard/command.ts'
+import type { ReplicaListRequest } from '../../shard/command-codec.ts'
 import { ActorRegistry } from '../../versions/actor-registry.ts'
 import type { Callback } from '../requests.ts'
 import type { LocalShards, LocalWrite, StoredPage, WrittenSet } from './local-shards.ts'
-import type { Call, CompareRequest, HintSink, MergeRequest, ReadRequest, Replica, CompareResponse, MergeResponse, ReplicaReadResponse } from './replica.ts'
+import type {
+  Call,
+  CompareRequest,
+  CompareResponse,
+  HintSink,
+  MergeRequest,
+  MergeResponse,
+  ReadRequest,
+  Replica,
+  ReplicaReadResponse,
+} from './replica.ts'
 import { readWithSeen } from './seen-dots.ts'
 
 export type OwnReplicaOptions = {
@@ -96,7 +106,7 @@ export class OwnReplica implements Replica {
         attested = bytes
       })
     }
-    ask(CompareVerb[request.of], request.numbers, (answer) => end(undefined, { answer, dotSet, attested, isResyncing }))
+    ask(CompareVerb[request.of], request.numbers, (result) => end(undefined, { result, dotSet, attested, isResyncing }))
   }
 }
 

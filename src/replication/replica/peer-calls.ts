@@ -1,8 +1,8 @@
 /**
- * Requests to other nodes that wait for one answer. Each ends with the answer, at its deadline, or
+ * Requests to other nodes that wait for one response. Each ends with the response, at its deadline, or
  * when the connection to the node is lost.
  *
- * Ids start at a random number, so that answers to an earlier process match no request of this one.
+ * Ids start at a random number, so that responses to an earlier process match no request of this one.
  * An id is used again after 2^30 requests, long after its first request has ended.
  *
  * Has no thread of its own: the caller drives it with `receive`, `lost` and `tick`.
@@ -21,8 +21,8 @@ import {
   type ListResponseMessage,
   type PeerFailure,
   type ReadResponseMessage,
-  type ResponseMessage,
   type RequestMessage,
+  type ResponseMessage,
   type Unnumbered,
   type WriteResponseMessage,
 } from './peer-message.ts'
@@ -101,7 +101,7 @@ export class PeerCalls {
     this.#lastId = options.random.u32() & idMask
   }
 
-  /** Number of requests that wait for an answer. */
+  /** Number of requests that wait for a response. */
   get pendingCount(): number {
     return this.#calls.size
   }
@@ -202,7 +202,9 @@ export class PeerCalls {
   #abort(requestId: number, { to, expects, done }: PendingCall, reason: 'timeout' | 'lost'): void {
     this.#calls.delete(requestId)
     const message =
-      reason === 'lost' ? `Lost the connection to ${to} before it answered` : `${to} did not answer before the deadline`
+      reason === 'lost'
+        ? `Lost the connection to ${to} before it responded`
+        : `${to} did not respond before the deadline`
     // The node may have applied a write.
     const outcome = expects === 'writeResponse' || expects === 'forwardResponse' ? 'unknown' : 'none'
     done(new CallError(reason, message, { code: 'TIMEOUT', outcome }), undefined)
@@ -211,7 +213,8 @@ export class PeerCalls {
 
 /** Returns the approximate size of a response in bytes. */
 function sizeOf(response: ResponseMessage): number {
-  if (response.type === 'compareResponse') return 64 + response.dotSet.length + response.attested.length + response.answer.length
+  if (response.type === 'compareResponse')
+    return 64 + response.dotSet.length + response.attested.length + response.result.length
   if (response.type === 'listResponse') return 64 + response.entries.length
   return 64 + (response.type === 'readResponse' ? (response.set?.length ?? 0) : 0)
 }

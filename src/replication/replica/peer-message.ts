@@ -5,7 +5,7 @@
  *
  *   0 u8 version   1 u8 type   2 u8 purpose: 0 client, 1 handoff, 2 repair   3 u8 0
  *   4 u32 requestId   8 u32 epoch   12 u32 minEpoch   16 u32 timeoutMs
- *   (purpose, minEpoch and timeoutMs are 0 in answers)
+ *   (purpose, minEpoch and timeoutMs are 0 in responses)
  *
  * 1 write     merge this version set, or keep it as a hint for another replica
  *   20 u32 bucketId   24 u8 flags: 1 last write wins, 2 hint   25 u8 durability   26 u16 0
@@ -37,7 +37,7 @@
  *   24 numbers of nodes or leaves, u16 each | what the sender knows to be stable
  * 8 compareResponse, in the shard's format (shard/command.ts)
  *   20 failure | u32 bootId | u8 1: the replica lost data and has not recovered it
- *      | dotSet | attested | answer
+ *      | dotSet | attested | response
  *
  * 9 list      return the next keys of these partitions
  *   20 u8 flags: 1 with values, 2 after a key of the first partition   21 u8 0
@@ -49,7 +49,7 @@
  *      The last covered partition is covered up to the end, all others completely. Sets have
  *      values only on request. A failure is that of the first partition.
  *
- * `bootId` is a random number for each start of a node. In answers to repairs, it also changes when
+ * `bootId` is a random number for each start of a node. In responses to repairs, it also changes when
  * the partition loses data or is dropped. After a change, data that the node reported earlier may
  * be gone.
  *
@@ -59,7 +59,7 @@
  * change between releases.
  *
  * Key, set, value, context, target, node, prefix, after, end, entries, content type, numbers,
- * dot set, stable, attested (versions/stability.ts) and answer are each a u32 length and the bytes.
+ * dot set, stable, attested (versions/stability.ts) and response are each a u32 length and the bytes.
  * Level: 0 the bucket's, 1 one, 2 quorum, 3 all, 4 + k: k replicas. The decoder accepts only this
  * form and never throws.
  */
@@ -83,13 +83,13 @@ export type Purpose = 'client' | 'handoff' | 'repair'
 type Head = {
   readonly requestId: number
   /**
-   * The sender's view of the partition (cluster/topology/replica-sets.ts). Answers have no
+   * The sender's view of the partition (cluster/topology/replica-sets.ts). Responses have no
    * minEpoch.
    */
   readonly epoch: number
   readonly minEpoch: number
   readonly timeoutMs: number
-  /** Undefined in answers, and in requests for clients. */
+  /** Undefined in responses, and in requests for clients. */
   readonly purpose?: Exclude<Purpose, 'client'> | undefined
 }
 
@@ -97,7 +97,7 @@ type Head = {
 export type PeerFailure = {
   readonly code: ErrorCode
   readonly outcome: Outcome
-  /** Set if too few replicas answered. */
+  /** Set if too few replicas responded. */
   readonly quorum?:
     | {
         readonly needed: number
@@ -123,7 +123,7 @@ export type ReadMessage = Head & {
   readonly bucketId: number
   readonly key: Uint8Array
   readonly wantsSet: boolean
-  /** Writes that a client session saw. The answer says which of them the replica has seen. */
+  /** Writes that a client session saw. The response says which of them the replica has seen. */
   readonly dots?: readonly ContextEntry[] | undefined
 }
 export type WriteResponseMessage = Head & {
@@ -208,7 +208,7 @@ export type CompareResponseMessage = Head & {
    * Otherwise empty.
    */
   readonly attested: Uint8Array
-  readonly answer: Uint8Array
+  readonly result: Uint8Array
 }
 export type ListMessage = Head & {
   readonly type: 'list'
@@ -226,7 +226,7 @@ export type ListResponseMessage = Head & {
   readonly type: 'listResponse'
   readonly failure: PeerFailure | undefined
   readonly isDurable: boolean
-  /** Number of partitions covered by the answer. */
+  /** Number of partitions covered by the response. */
   readonly covered: number
   /** The last covered partition may have more keys after this one. Undefined: it has none. */
   readonly end: Uint8Array | undefined
@@ -322,7 +322,7 @@ export function failedResponse({ type, requestId }: RequestMessage, epoch: numbe
         isResyncing: false,
         dotSet: nothing,
         attested: nothing,
-        answer: nothing,
+        result: nothing,
       }
     case 'list':
       return { ...head, type: 'listResponse', covered: 0, end: undefined, entries: nothing }
@@ -407,7 +407,7 @@ export function encodeNumbered(
       writer.u8(message.isResyncing ? 1 : 0)
       writer.bytes(message.dotSet)
       writer.bytes(message.attested)
-      writer.bytes(message.answer)
+      writer.bytes(message.result)
       break
     case 'list':
       writer.u8((message.withValues ? 1 : 0) | (message.after === undefined ? 0 : 2))
@@ -559,7 +559,7 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
       const flags = reader.u8()
       if (flags > 1) return undefined
       const response = { failure, bootId, isResyncing: flags === 1, dotSet: reader.view() }
-      return { ...head, type: 'compareResponse', ...response, attested: reader.view(), answer: reader.view() }
+      return { ...head, type: 'compareResponse', ...response, attested: reader.view(), result: reader.view() }
     }
     case PeerMessageType.list: {
       const flags = reader.u8()

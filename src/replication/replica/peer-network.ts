@@ -49,7 +49,7 @@ export const Channel = {
 } as const
 /** Offset of the body in a data message. */
 export const dataBodyStart = 13
-/** Maximum number of non-members whose addresses are remembered for answers. */
+/** Maximum number of non-members whose addresses are remembered for responses. */
 const nonMembersMax = 64
 
 export class PeerNetwork {

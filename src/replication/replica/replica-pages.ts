@@ -66,7 +66,7 @@ export type PageRange = {
 }
 
 /**
- * Splits an answer into one page for each partition that it covers. Returns undefined if it does
+ * Splits a response into one page for each partition that it covers. Returns undefined if it does
  * not match the request, because the bytes of peers are not trusted.
  */
 export function readPages(

@@ -12,7 +12,18 @@ import { bucketNotHere, decodedSet, isTransient, type ReplicaRefusal, wrongEpoch
 import type { Bucket, Callback, Receipt } from '../requests.ts'
 import type { HintCredit } from './hint-credit.ts'
 import { type LocalShards, upTo } from './local-shards.ts'
-import { type CompareMessage, encodePeerMessage, type ForwardMessage, type ListMessage, type PeerFailure, type ReadMessage, type RequestMessage, type WriteMessage, failedResponse, type ResponseMessage } from './peer-message.ts'
+import {
+  type CompareMessage,
+  encodePeerMessage,
+  type ForwardMessage,
+  failedResponse,
+  type ListMessage,
+  type PeerFailure,
+  type ReadMessage,
+  type RequestMessage,
+  type ResponseMessage,
+  type WriteMessage,
+} from './peer-message.ts'
 import type { Call, MergeResponse } from './replica.ts'
 import type { Replicas } from './replicas.ts'
 import type { Routing } from './routing.ts'
@@ -205,7 +216,7 @@ export class ReplicaServer {
    * Computes `bootId` from three inputs: the current run of this node and its shards, the data loss
    * that the partition is recovering from, and how often it was dropped. Each of these may have
    * removed data. Fails with NOT_READY if one changes during the query, because the shard's next
-   * answers may predate the change.
+   * responses may predate the change.
    */
   #bootIdOf(partition: number, timeoutMs: number, done: Callback<number>): void {
     const { localShards, dropsOf } = this.#options

@@ -1,5 +1,5 @@
 /**
- * The calls that every replica answers. Coordinators, hints, exchanges and transfers get a replica
+ * The calls that every replica responds. Coordinators, hints, exchanges and transfers get a replica
  * from `replicas.of(node)` and need not know where it is:
  *
  *   this node      own-replica.ts -> shards
@@ -95,7 +95,7 @@ export type CompareRequest = {
 
 export type CompareResponse = {
   /** The hashes or keys, in the shard's format (shard/command.ts). */
-  readonly answer: Uint8Array
+  readonly result: Uint8Array
   /** The partition's dot set from before the tree was read. Empty without `wantsDotSet`. */
   readonly dotSet: Uint8Array
   /** What the replica attests and knows to be stable. Empty without `wantsDotSet`. */
@@ -106,7 +106,7 @@ export type CompareResponse = {
   readonly bootId?: number
 }
 
-/** Keeps hints for an unreachable replica and delivers them when it answers again. */
+/** Keeps hints for an unreachable replica and delivers them when it responds again. */
 export type HintSink = {
   /**
    * For a key that this node also replicates: delivery sends the key's state at that time. Never

@@ -19,7 +19,7 @@ export type Routing = {
    * zone come first. Otherwise they are in ring order.
    */
   fallbacksOf(partition: number, n: number, missing: string): readonly string[]
-  /** Returns whether a node is believed to answer. */
+  /** Returns whether a node is believed to respond. */
   isAlive(node: string): boolean
   /**
    * Returns whether a node is only suspected of being down. A suspicion is soon confirmed or

@@ -11,7 +11,7 @@ import type { Topology } from '../../cluster/topology/topology.ts'
 import { Limits } from '../../config.ts'
 import type { Routing } from './routing.ts'
 
-/** Whether other nodes answer (membership.ts). */
+/** Whether other nodes respond (membership.ts). */
 type PeersAlive = Pick<Routing, 'isAlive' | 'isSuspect'>
 
 const cacheKeysOfPartition = Limits.replicasMax + 1

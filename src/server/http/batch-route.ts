@@ -1,17 +1,16 @@
 /**
  * `POST /v1/batch/{bucket}`: up to 1000 operations in one request. A batch is not atomic. The
- * answer has a status for each operation, in request order. The body is parsed while it arrives,
+ * response has a status for each operation, in request order. The body is parsed while it arrives,
  * but applied only when it is complete and well-formed. An incomplete body thus changes nothing. A
  * well-formed operation with a bad field fails alone.
  *
- * The values in one answer are limited to `Limits.responseBytesMax` bytes. Further reads get
+ * The values in one response are limited to `Limits.responseBytesMax` bytes. Further reads get
  * RESPONSE_LIMIT, and the client can repeat them. The first key is returned whatever its size.
  */
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { checkQuorum } from '../../replication/quorum.ts'
 import type { BatchOperation, BatchResult } from '../../replication/requests.ts'
-import { AnswerStream } from './answer-stream.ts'
 import { batchOperationOf } from './batch-operation.ts'
 import type { Front } from './front.ts'
 import { type HttpRequest, unreadDetail } from './http-request.ts'
@@ -21,6 +20,7 @@ import { problemOf, problemOfError } from './problem.ts'
 import { parseQuery } from './query.ts'
 import { checkBodyEncoding, readBody } from './request-body.ts'
 import { acceptsLines, mediaTypeOf, parseSession } from './request-fields.ts'
+import { ResponseStream } from './response-stream.ts'
 import { batchRoute } from './route-table.ts'
 import { pushSession, readMembers, receiptMembers, valueBytesOf, writeMembers } from './stored-value.ts'
 
@@ -46,19 +46,19 @@ class ResultWriter {
     if ('error' in result) {
       return `{"status":${result.error.status},"problem":${JSON.stringify(problemOfError(result.error))}}`
     }
-    const receipt = receiptMembers(result.answer.receipt, this.#withReceipts)
-    if (result.op !== 'get') return `{"status":204${receipt}${writeMembers(result.answer)}}`
-    const { answer } = result
-    if (answer.values.length === 0) {
-      return `{"status":404${receipt}${readMembers(answer)},"problem":${problemText('NOT_FOUND', 'There is no value under this key')}}`
+    const receipt = receiptMembers(result.response.receipt, this.#withReceipts)
+    if (result.op !== 'get') return `{"status":204${receipt}${writeMembers(result.response)}}`
+    const { response } = result
+    if (response.values.length === 0) {
+      return `{"status":404${receipt}${readMembers(response)},"problem":${problemText('NOT_FOUND', 'There is no value under this key')}}`
     }
-    const bytes = valueBytesOf(answer)
+    const bytes = valueBytesOf(response)
     if (this.#valueBytes > 0 && this.#valueBytes + bytes > Limits.responseBytesMax) {
       const detail = `The response reached its limit of ${Limits.responseBytesMax} bytes; request this key again`
       return `{"status":413,"problem":${problemText('RESPONSE_LIMIT', detail)}}`
     }
     this.#valueBytes += bytes
-    return `{"status":${answer.values.length > 1 ? 300 : 200}${receipt}${readMembers(answer)}}`
+    return `{"status":${response.values.length > 1 ? 300 : 200}${receipt}${readMembers(response)}}`
   }
 }
 
@@ -100,8 +100,8 @@ class BatchPlan {
   }
 }
 
-/** Answers one batch. @throws SunwiseError that the caller sends as the answer */
-export function answerBatch(front: Front, request: HttpRequest, bucketSegment: string): void {
+/** Handles one batch. @throws SunwiseError that the caller sends as the response */
+export function handleBatch(front: Front, request: HttpRequest, bucketSegment: string): void {
   const query = parseQuery(request.target, request.target.indexOf('?'), batchRoute.query)
   const bucket = findBucket(front, bucketSegment)
   checkQuorum('r', query.r, bucket)
@@ -179,12 +179,12 @@ function noteReads(front: Front, results: readonly BatchResult[]): void {
 }
 
 const bytesRead = (result: BatchResult): number =>
-  result.op === 'get' && 'answer' in result ? valueBytesOf(result.answer) : 0
+  result.op === 'get' && 'response' in result ? valueBytesOf(result.response) : 0
 
-/** If there is no capacity for the answer, refuses only the reads. Writes were applied already. */
+/** If there is no capacity for the response, refuses only the reads. Writes were applied already. */
 function withinBudget(request: HttpRequest, results: readonly BatchResult[]): readonly BatchResult[] {
   const bytes = results.reduce((sum, result) => sum + bytesRead(result), 0)
-  if (request.holdAnswer(Math.min(bytes, Limits.responseBytesMax))) return results
+  if (request.reserveResponse(Math.min(bytes, Limits.responseBytesMax))) return results
   const error = new SunwiseError('OVERLOADED', unreadDetail)
   return results.map((result) => (bytesRead(result) > 0 ? { op: 'get', error } : result))
 }
@@ -194,9 +194,9 @@ function writeResults(request: HttpRequest, lines: boolean, withReceipts: boolea
   const headers = ['Content-Type', lines ? lineType : 'application/json']
   // Every result has the session token of the whole batch. If all operations failed, the client
   // keeps its current token.
-  const answered = results.find((result) => 'answer' in result)
-  if (answered !== undefined && 'answer' in answered) pushSession(headers, answered.answer.session)
-  const stream = new AnswerStream(request, 200, headers)
+  const succeeded = results.find((result) => 'response' in result)
+  if (succeeded !== undefined && 'response' in succeeded) pushSession(headers, succeeded.response.session)
+  const stream = new ResponseStream(request, 200, headers)
   const writer = new ResultWriter(withReceipts)
   let index = 0
   if (!lines) stream.write('[')

@@ -110,20 +110,20 @@ export function bucketPropertiesOf(value: unknown): BucketProperties {
   return properties
 }
 
-/** Answers `GET /v1/buckets`. */
-export function answerBuckets(front: Front, request: HttpRequest): void {
+/** Handles `GET /v1/buckets`. */
+export function handleBuckets(front: Front, request: HttpRequest): void {
   parseQuery(request.target, request.target.indexOf('?'), [])
-  request.answerJson(200, [], JSON.stringify({ buckets: front.buckets.all().map(bucketJson) }))
+  request.respondJson(200, [], JSON.stringify({ buckets: front.buckets.all().map(bucketJson) }))
 }
 
-/** Answers `GET /v1/buckets/{bucket}`. */
-export function answerBucket(front: Front, request: HttpRequest, segment: string): void {
+/** Handles `GET /v1/buckets/{bucket}`. */
+export function handleBucket(front: Front, request: HttpRequest, segment: string): void {
   parseQuery(request.target, request.target.indexOf('?'), [])
-  request.answerJson(200, [], JSON.stringify(bucketJson(findBucket(front, segment))))
+  request.respondJson(200, [], JSON.stringify(bucketJson(findBucket(front, segment))))
 }
 
-/** Answers `PUT /v1/buckets/{bucket}`: 201 if the bucket was created, 200 if it was changed. */
-export function answerBucketPut(front: Front, request: HttpRequest, segment: string): void {
+/** Handles `PUT /v1/buckets/{bucket}`: 201 if the bucket was created, 200 if it was changed. */
+export function handleBucketPut(front: Front, request: HttpRequest, segment: string): void {
   parseQuery(request.target, request.target.indexOf('?'), [])
   const name = bucketNameOf(segment)
   checkBodyEncoding(request)
@@ -137,13 +137,13 @@ export function answerBucketPut(front: Front, request: HttpRequest, segment: str
       membersMax: propertiesMembersMax,
     }
     const properties = body.length === 0 ? {} : bucketPropertiesOf(parseJson(body, limits))
-    front.buckets.put(name, properties, (error, answer) => {
+    front.buckets.put(name, properties, (error, response) => {
       try {
-        if (answer === undefined) request.crash(error)
+        if (response === undefined) request.crash(error)
         else {
           // A relative reference stays valid if a proxy serves the API below a path.
-          const headers = answer.created ? ['Location', `./${name}`] : []
-          request.answerJson(answer.created ? 201 : 200, headers, JSON.stringify(bucketJson(answer.bucket)))
+          const headers = response.created ? ['Location', `./${name}`] : []
+          request.respondJson(response.created ? 201 : 200, headers, JSON.stringify(bucketJson(response.bucket)))
         }
       } catch (thrown) {
         request.crash(thrown)
@@ -152,13 +152,13 @@ export function answerBucketPut(front: Front, request: HttpRequest, segment: str
   })
 }
 
-/** Answers `DELETE /v1/buckets/{bucket}`. */
-export function answerBucketDelete(front: Front, request: HttpRequest, segment: string): void {
+/** Handles `DELETE /v1/buckets/{bucket}`. */
+export function handleBucketDelete(front: Front, request: HttpRequest, segment: string): void {
   parseQuery(request.target, request.target.indexOf('?'), [])
   const bucket = findBucket(front, segment)
   front.buckets.delete(bucket.name, (error) => {
     try {
-      if (error === undefined) request.answer(204, [], undefined)
+      if (error === undefined) request.respond(204, [], undefined)
       else request.crash(error)
     } catch (thrown) {
       request.crash(thrown)

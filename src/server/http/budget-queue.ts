@@ -3,8 +3,8 @@
  * at once could exhaust the node's memory. A request reserves memory before it reads anything. If
  * none is free, the request waits, and is refused after a time limit.
  *
- * Finished answers that a client has not received yet are counted elsewhere
- * (`HttpRequest.holdAnswer`), so a slow client blocks no request here.
+ * Finished responses that a client has not received yet are counted elsewhere
+ * (`HttpRequest.reserveResponse`), so a slow client blocks no request here.
  */
 import type { ByteBudget } from '../../base/byte-budget.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -26,7 +26,7 @@ export class BudgetQueue {
 
   /**
    * Reserves `bytes` and calls `begin`, at once or when memory becomes free. `end` releases the
-   * bytes. One answer is always allowed, whatever its size. If no memory is free within `waitMs`,
+   * bytes. One response is always allowed, whatever its size. If no memory is free within `waitMs`,
    * calls `refuse` with OVERLOADED instead.
    */
   take(bytes: number, waitMs: number, begin: () => void, refuse: (error: SunwiseError) => void): void {
@@ -34,7 +34,7 @@ export class BudgetQueue {
       this.#budget.reserve(bytes)
       return begin()
     }
-    if (this.#waiting.size >= Limits.answerBudgetWaitingMax) return refuse(overloaded())
+    if (this.#waiting.size >= Limits.responseBudgetWaitingMax) return refuse(overloaded())
     const timer = setTimeout(() => {
       this.#waiting.delete(waiting)
       refuse(overloaded())

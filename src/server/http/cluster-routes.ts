@@ -1,12 +1,12 @@
 /**
- * Routes about the cluster, answered in JSON:
+ * Routes about the cluster, completed in JSON:
  *
  * - `/v1/cluster`, `/v1/nodes`, `/v1/ring` and `/v1/explain/{bucket}/{key}` show what this node
  *   knows.
  * - `/v1/tasks`, `/v1/transfers` and `/v1/repair` show the pending work of all members.
  * - `POST` routes change the cluster for an operator.
  *
- * A node without a cluster answers 409.
+ * A node without a cluster returns 409.
  */
 import { copyOf } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -35,10 +35,10 @@ function clusterOf({ cluster }: Front): ClusterRequests {
   throw new SunwiseError('CONFLICT', 'This node is not part of a cluster; start it with --peer')
 }
 
-function answering(request: HttpRequest): Callback<unknown> {
-  return (error, answer) => {
+function responding(request: HttpRequest): Callback<unknown> {
+  return (error, response) => {
     try {
-      if (error === undefined) request.answerJson(200, [], JSON.stringify(answer))
+      if (error === undefined) request.respondJson(200, [], JSON.stringify(response))
       else request.crash(error)
     } catch (thrown) {
       request.crash(thrown)
@@ -49,14 +49,14 @@ function answering(request: HttpRequest): Callback<unknown> {
 /** The subjects of questions about the whole cluster. */
 export type ClusterSubject = Exclude<ClusterQuestion['about'], 'key'>
 
-/** Answers a GET about the cluster as a whole. */
-export function answerAbout(front: Front, request: HttpRequest, about: ClusterSubject): void {
+/** Handles a GET about the cluster as a whole. */
+export function handleClusterQuery(front: Front, request: HttpRequest, about: ClusterSubject): void {
   parseQuery(request.target, request.target.indexOf('?'), [])
-  clusterOf(front).question({ about }, answering(request))
+  clusterOf(front).question({ about }, responding(request))
 }
 
-/** Answers `GET /v1/explain/{bucket}/{key}`. */
-export function answerExplain(front: Front, request: HttpRequest): void {
+/** Handles `GET /v1/explain/{bucket}/{key}`. */
+export function handleExplain(front: Front, request: HttpRequest): void {
   const { target } = request
   const questionMark = target.indexOf('?')
   const query = parseQuery(target, questionMark, ['key64'])
@@ -65,14 +65,14 @@ export function answerExplain(front: Front, request: HttpRequest): void {
   const member = clusterOf(front)
   const bucket = findBucket(front, target.slice(explainPathStart.length, slash))
   const decoded = query.key64 ? decoder.decode64(target, slash + 1, end) : decoder.decode(target, slash + 1, end)
-  member.question({ about: 'key', bucketId: bucket.id, key: copyOf(decoded) }, answering(request))
+  member.question({ about: 'key', bucketId: bucket.id, key: copyOf(decoded) }, responding(request))
 }
 
 /**
- * Answers `POST /v1/cluster/...`. Sends 200 once the members have agreed on the change, before any
- * data moves. A preview is answered with the change's expected effects.
+ * Handles `POST /v1/cluster/...`. Sends 200 once the members have agreed on the change, before any
+ * data moves. A preview returns the change's expected effects.
  */
-export function answerClusterChange(front: Front, request: HttpRequest, name: ClusterChangeName): void {
+export function handleClusterChange(front: Front, request: HttpRequest, name: ClusterChangeName): void {
   parseQuery(request.target, request.target.indexOf('?'), [])
   const member = clusterOf(front)
   checkBodyEncoding(request)
@@ -85,12 +85,12 @@ export function answerClusterChange(front: Front, request: HttpRequest, name: Cl
       membersMax: changeMembersMax,
     }
     const content = body.length === 0 ? {} : parseJson(body, limits)
-    member.change(clusterChangeOf(name, content), answering(request))
+    member.change(clusterChangeOf(name, content), responding(request))
   })
 }
 
-/** Answers `POST /v1/repair`, which starts a comparison of all replicas. */
-export function answerRepair(front: Front, request: HttpRequest): void {
+/** Handles `POST /v1/repair`, which starts a comparison of all replicas. */
+export function handleRepair(front: Front, request: HttpRequest): void {
   parseQuery(request.target, request.target.indexOf('?'), [])
-  clusterOf(front).change({ type: 'repair' }, answering(request))
+  clusterOf(front).change({ type: 'repair' }, responding(request))
 }

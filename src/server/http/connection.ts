@@ -2,12 +2,12 @@
  * One client connection and the order of its pipelined requests. RFC 9112 section 9.3.2 allows a
  * server to process several at once only if all are safe, because a read sent after a write must
  * see the write. A GET or HEAD therefore starts at once if only reads are running. Any other
- * request waits until all before it are answered, and blocks all after it. Node sends the answers
+ * request waits until all before it get responses, and blocks all after it. Node sends the responses
  * in order.
  *
  * The number of waiting requests is limited over all connections. The server refuses further ones.
  *
- * If a client does not read its answers, its next requests are not started: 64 KiB of pipelined
+ * If a client does not read its responses, its next requests are not started: 64 KiB of pipelined
  * requests can ask for megabytes.
  */
 
@@ -17,15 +17,15 @@ import type { ByteBudget } from '../../base/byte-budget.ts'
 import type { HttpRequest, RequestConnection } from './http-request.ts'
 
 /**
- * If more answer bytes than this may be unsent, no further request of the connection is started.
+ * If more response bytes than this may be unsent, no further request of the connection is started.
  */
 const untakenBytesMax = 16 * 1024
 
-/** Approximate size of an answer without its body. */
-const answerHeadBytes = 512
+/** Approximate size of a response without its body. */
+const responseHeadBytes = 512
 
 /**
- * Maximum number of reads of one connection that run at once. The size of their answers is still
+ * Maximum number of reads of one connection that run at once. The size of their responses is still
  * unknown.
  */
 const readsTogetherMax = 32
@@ -34,8 +34,8 @@ const readsTogetherMax = 32
 export class Connection implements RequestConnection {
   readonly #start: (request: HttpRequest) => void
   readonly socket: Socket
-  unanswered = 0
-  /** The latest request, until it is answered. */
+  pendingCount = 0
+  /** The latest request, until it gets a response. */
   latest: HttpRequest | undefined = undefined
   lingering = false
   /** The client was told that the connection closes. Later requests are not started. */
@@ -43,21 +43,21 @@ export class Connection implements RequestConnection {
   #waiting: HttpRequest[] = []
   #running = 0
   #runningUnsafe = 0
-  /** Bytes reserved for unsent answers. All are released when the connection closes. */
-  #answerBytes = 0
+  /** Bytes reserved for unsent responses. All are released when the connection closes. */
+  #responseBytes = 0
   #responseBudget: ByteBudget | undefined
   #isClosed = false
   #advancing = false
   /**
-   * The responses to the request that arrived last and to the one started last. Answers are sent in
+   * The responses to the request that arrived last and to the one started last. Responses are sent in
    * order, so when one was sent, all before it were too.
    */
   #lastResponse: ServerResponse | undefined
   #lastBegun: ServerResponse | undefined
-  /** Bytes of answers produced since the connection was last known to be drained. */
+  /** Bytes of responses produced since the connection was last known to be drained. */
   #untakenBytes = 0
   #awaitsTaking = false
-  /** Callbacks that notify streamed answers when the connection closes. */
+  /** Callbacks that notify streamed responses when the connection closes. */
   readonly #streams = new Map<HttpRequest, () => void>()
 
   /** `start` is called for each request when it is next in order. */
@@ -72,7 +72,7 @@ export class Connection implements RequestConnection {
     return request.safe ? this.#runningUnsafe === 0 && this.#running < readsTogetherMax : this.#running === 0
   }
 
-  /** Returns whether all answers were sent. If not, waiting requests start once they are sent. */
+  /** Returns whether all responses were sent. If not, waiting requests start once they are sent. */
   #isTaken(): boolean {
     const last = this.#lastBegun!
     if (last.writableFinished) {
@@ -84,7 +84,7 @@ export class Connection implements RequestConnection {
       last.once('finish', () => {
         this.#awaitsTaking = false
         this.#untakenBytes = 0
-        // If that answer closed the connection, no further answer can be sent, so start nothing.
+        // If that response closed the connection, no further response can be sent, so start nothing.
         if (this.socket.writable) this.#advance()
       })
     }
@@ -96,7 +96,7 @@ export class Connection implements RequestConnection {
    * to wait and too many requests wait already.
    */
   arrive(request: HttpRequest): boolean {
-    this.unanswered++
+    this.pendingCount++
     this.latest = request
     this.#lastResponse = request.response
     if (this.#waiting.length === 0 && this.#mayStart(request)) {
@@ -118,8 +118,8 @@ export class Connection implements RequestConnection {
 
   /** Called when a request has ended. Starts the requests that waited for it. */
   settled(request: HttpRequest, bytesOut: number): void {
-    this.unanswered--
-    this.#untakenBytes += answerHeadBytes + bytesOut
+    this.pendingCount--
+    this.#untakenBytes += responseHeadBytes + bytesOut
     if (this.#streams.size > 0) this.#streams.delete(request)
     if (this.latest === request) this.latest = undefined
     if (!request.started) return
@@ -129,7 +129,7 @@ export class Connection implements RequestConnection {
   }
 
   #advance(): void {
-    // A request that is answered at once calls this function again. Looping here avoids a recursion
+    // A request that gets a response at once calls this function again. Looping here avoids a recursion
     // as deep as the pipeline.
     if (this.#advancing) return
     this.#advancing = true
@@ -143,27 +143,27 @@ export class Connection implements RequestConnection {
     this.#advancing = false
   }
 
-  reserveAnswer(budget: ByteBudget, bytes: number): boolean {
-    // The connection is closed, so the answer is dropped at once.
+  reserveResponse(budget: ByteBudget, bytes: number): boolean {
+    // The connection is closed, so the response is dropped at once.
     if (this.#isClosed) return true
     if (!budget.admits(bytes)) return false
     budget.reserve(bytes)
     this.#responseBudget = budget
-    this.#answerBytes += bytes
+    this.#responseBytes += bytes
     return true
   }
 
-  releaseAnswer(bytes: number): void {
+  releaseResponse(bytes: number): void {
     if (this.#isClosed) return
-    this.#answerBytes -= bytes
+    this.#responseBytes -= bytes
     this.#responseBudget?.release(bytes)
   }
 
   /**
-   * Calls `act` when an unsolicited answer can be sent: all finished answers were sent, and
-   * at most the latest request is still unanswered. Never calls it if the connection closes first.
+   * Calls `act` when an unsolicited response can be sent: all finished responses were sent, and
+   * at most the latest request is still pending. Never calls it if the connection closes first.
    */
-  afterAnswers(act: () => void): void {
+  afterResponses(act: () => void): void {
     const last = this.#lastResponse
     if (last === undefined || last.writableFinished) act()
     else if (last.writableEnded) last.once('finish', act)
@@ -184,7 +184,7 @@ export class Connection implements RequestConnection {
   close(): void {
     this.#isClosed = true
     for (const act of [...this.#streams.values()]) act()
-    this.#responseBudget?.release(this.#answerBytes)
+    this.#responseBudget?.release(this.#responseBytes)
     const waiting = this.#waiting
     this.#waiting = []
     for (const request of waiting) {

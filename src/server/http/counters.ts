@@ -11,10 +11,10 @@
  *     3                    requests that were not HTTP or did not arrive in time
  *     4                    bytes of request bodies
  *     5                    bytes of response bodies
- *     6                    requests whose client disconnected before the answer
+ *     6                    requests whose client disconnected before the response
  *     8  + method * 6      requests by method and status class (index 1 to 5 of the class)
  *     44 + method * 20     latency by method: 18 buckets (not cumulative), then the sum in ms
- *     164 + code number    problem answers by error code
+ *     164 + code number    problem responses by error code
  *
  * A reader may see a count that is slightly old. On 64-bit machines it never sees a half-written
  * one.
@@ -78,7 +78,7 @@ export class HttpCounters {
   }
 
   /**
-   * Counts an answered request. `durationMs` is the time from its headers until the whole answer
+   * Counts a completed request. `durationMs` is the time from its headers until the whole response
    * was handed to the socket.
    */
   request(methodNumber: number, status: number, durationMs: number, bytesIn: number, bytesOut: number): void {
@@ -96,7 +96,7 @@ export class HttpCounters {
     values[bytesOutAt] = values[bytesOutAt]! + bytesOut
   }
 
-  /** Counts a problem answer with this code. */
+  /** Counts a problem response with this code. */
   problem(code: ErrorCode): void {
     this.#add(problemsAt + (errorNumberOf.get(code) ?? 0), 1)
   }
@@ -119,7 +119,7 @@ export class HttpCounters {
     this.#add(clientErrorsAt, 1)
   }
 
-  /** Counts a request whose client disconnected before the answer. */
+  /** Counts a request whose client disconnected before the response. */
   requestAbandoned(): void {
     this.#add(abandonedAt, 1)
   }
@@ -162,7 +162,7 @@ export function renderHttpMetrics(counters: readonly HttpCounters[]): string {
   single('sunwise_http_request_bytes_total', 'counter', 'Bytes of request bodies', bytesInAt)
   single('sunwise_http_response_bytes_total', 'counter', 'Bytes of response bodies', bytesOutAt)
 
-  family('sunwise_http_requests_total', 'counter', 'Requests answered, by method and status class')
+  family('sunwise_http_requests_total', 'counter', 'Requests completed, by method and status class')
   countedMethods.forEach((method, number) => {
     for (let statusClass = 1; statusClass <= 5; statusClass++) {
       const count = total[requestsAt + number * 6 + statusClass]!
@@ -172,7 +172,7 @@ export function renderHttpMetrics(counters: readonly HttpCounters[]): string {
     }
   })
 
-  family('sunwise_http_request_duration_seconds', 'histogram', 'Time from request headers to the answer, by method')
+  family('sunwise_http_request_duration_seconds', 'histogram', 'Time from request headers to the response, by method')
   countedMethods.forEach((method, number) => {
     const start = latencyAt + number * latencyStride
     let cumulative = 0

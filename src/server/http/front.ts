@@ -19,9 +19,9 @@ export type HttpLogger = {
 
 /** Health of the node. Empty lists mean that it is healthy. */
 export type HealthSource = {
-  /** Reasons for `/healthz` to answer 503: the process should be restarted. */
+  /** Reasons for `/healthz` to return 503: the process should be restarted. */
   liveProblems(): readonly string[]
-  /** Reasons for `/readyz` to answer 503: requests should go to another node for now. */
+  /** Reasons for `/readyz` to return 503: requests should go to another node for now. */
   readyProblems(): readonly string[]
   /** Warnings that `/readyz` shows although the node is ready. */
   readonly readyWarnings?: () => readonly string[]
@@ -40,11 +40,11 @@ export type HttpLimits = {
    */
   readonly pendingBodyBytesMax: number
   /**
-   * Maximum bytes of answers that clients have not received yet, summed over all connections. Small
-   * answers do not count. A read that does not fit gets 503 OVERLOADED. One answer is always
+   * Maximum bytes of responses that clients have not received yet, summed over all connections. Small
+   * responses do not count. A read that does not fit gets 503 OVERLOADED. One response is always
    * allowed, whatever its size.
    */
-  readonly pendingAnswerBytesMax: number
+  readonly pendingResponseBytesMax: number
 }
 
 /** Returns the limits of the HTTP server of each shard worker. */
@@ -53,7 +53,7 @@ export function httpLimitsOf(config: Pick<Config, 'memoryBytes' | 'shards' | 'va
     valueBytesMax: config.valueBytesMax,
     connectionsMax: Limits.connectionsMax,
     pendingBodyBytesMax: httpBytesMax(Limits.requestBodiesShare, config),
-    pendingAnswerBytesMax: httpBytesMax(Limits.answersWaitingShare, config),
+    pendingResponseBytesMax: httpBytesMax(Limits.responsesWaitingShare, config),
   }
 }
 
@@ -106,7 +106,7 @@ export class Front {
   readonly budgetQueue: BudgetQueue
   /** Moving average of the bytes returned per read in a batch. */
   batchReadBytes = 0
-  /** Whether the server is stopping. Every answer then closes its connection. */
+  /** Whether the server is stopping. Every response then closes its connection. */
   draining = false
   readonly #requestIdPrefix: string
   #requests = 0
@@ -124,8 +124,8 @@ export class Front {
     this.counters = options.counters
     this.logger = options.logger
     this.bodyBudget = new ByteBudget(options.limits.pendingBodyBytesMax)
-    this.responseBudget = new ByteBudget(options.limits.pendingAnswerBytesMax)
-    this.budgetQueue = new BudgetQueue(new ByteBudget(options.limits.pendingAnswerBytesMax))
+    this.responseBudget = new ByteBudget(options.limits.pendingResponseBytesMax)
+    this.budgetQueue = new BudgetQueue(new ByteBudget(options.limits.pendingResponseBytesMax))
     this.#requestIdPrefix = options.requestIdPrefix
   }
 

@@ -1,15 +1,16 @@
 /**
- * One request and its answer. All answers of the server pass through this class. It ensures that
+ * One request and its response. All responses of the server pass through this class. It ensures that
  * each has a request id and a length and is counted once. While the server drains it closes the
- * connection after the answer, and it never writes to a closed connection.
+ * connection after the response, and it never writes to a closed connection.
  *
  * If the server closed a connection while a request's body is still arriving, the kernel would
- * reset the connection and the client would lose the answer. Such an answer is therefore sent
+ * reset the connection and the client would lose the response. Such a response is therefore sent
  * completely. The server then discards further input for a short time (`Limits.lingerMs`,
  * `Limits.lingerBytesMax`) before it closes the connection.
  *
- * Streamed answers are in answer-stream.ts and share `begin` and `settle`.
+ * Streamed responses are in response-stream.ts and share `begin` and `settle`.
  */
+
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import { assert } from '../../base/assert.ts'
@@ -35,30 +36,30 @@ const dumpBytesMax = 64 * 1024
  */
 const joinedBytesMax = 4096
 
-/** The error message of a read that is refused for lack of memory for its answer. */
+/** The error message of a read that is refused for lack of memory for its response. */
 export const unreadDetail = 'Too many responses are waiting for slow clients; try again'
 
 /** What a request needs from its connection. */
 export type RequestConnection = {
   readonly socket: Socket
-  /** Number of unanswered requests. */
-  readonly unanswered: number
-  /** Whether the last answer was sent. Further input is discarded until the connection closes. */
+  /** Number of pending requests. */
+  readonly pendingCount: number
+  /** Whether the last response was sent. Further input is discarded until the connection closes. */
   lingering: boolean
   /** Whether later requests are ignored. */
   isDismissed: boolean
   /**
-   * Reserves bytes for an answer until they are released or the connection closes. Returns false if
+   * Reserves bytes for a response until they are released or the connection closes. Returns false if
    * too many are reserved.
    */
-  reserveAnswer(budget: ByteBudget, bytes: number): boolean
-  releaseAnswer(bytes: number): void
+  reserveResponse(budget: ByteBudget, bytes: number): boolean
+  releaseResponse(bytes: number): void
   onceCut(request: HttpRequest, act: () => void): void
-  /** Called once when the request has ended, with the size of the answer's body. */
+  /** Called once when the request has ended, with the size of the response's body. */
   settled(request: HttpRequest, bytesOut: number): void
 }
 
-/** One request, its header fields and the methods to answer it. */
+/** One request, its header fields and the methods to respond to it. */
 export class HttpRequest {
   readonly front: Front
   readonly incoming: IncomingMessage
@@ -81,8 +82,8 @@ export class HttpRequest {
   readonly #startedAtMs: number
   readonly #connection: RequestConnection
   #reservedBytes = 0
-  /** Bytes reserved for the answer. -1 if none ever were. */
-  #heldAnswerBytes = -1
+  /** Bytes reserved for the response. -1 if none ever were. */
+  #reservedResponseBytes = -1
   #begun = false
   #settled = false
   #continueSent = false
@@ -103,7 +104,7 @@ export class HttpRequest {
     this.#connection = connection
   }
 
-  /** Whether an answer was started. */
+  /** Whether a response was started. */
   get begun(): boolean {
     return this.#begun
   }
@@ -114,7 +115,7 @@ export class HttpRequest {
     return this.response.destroyed || this.#connection.socket.destroyed
   }
 
-  /** Whether the request was answered or abandoned. Nothing more may be done for it. */
+  /** Whether the request was completed or abandoned. Nothing more may be done for it. */
   get over(): boolean {
     return this.#settled
   }
@@ -148,24 +149,24 @@ export class HttpRequest {
   }
 
   /**
-   * Reserves memory for an answer until the client has received it or `letAnswerGo` is called.
-   * Returns false if too many answers wait for slow clients. The caller then has to answer with
-   * OVERLOADED. Small answers need no reservation.
+   * Reserves memory for a response until the client has received it or `releaseResponse` is called.
+   * Returns false if too many responses wait for slow clients. The caller then has to respond with
+   * OVERLOADED. Small responses need no reservation.
    */
-  holdAnswer(bytes: number): boolean {
+  reserveResponse(bytes: number): boolean {
     if (bytes <= joinedBytesMax || this.method === 'HEAD') return true
-    if (!this.#connection.reserveAnswer(this.front.responseBudget, bytes)) return false
-    if (this.#heldAnswerBytes === -1) {
-      this.#heldAnswerBytes = 0
-      this.response.once('finish', () => this.letAnswerGo())
+    if (!this.#connection.reserveResponse(this.front.responseBudget, bytes)) return false
+    if (this.#reservedResponseBytes === -1) {
+      this.#reservedResponseBytes = 0
+      this.response.once('finish', () => this.releaseResponse())
     }
-    this.#heldAnswerBytes += bytes
+    this.#reservedResponseBytes += bytes
     return true
   }
 
   /**
    * Calls `act` when `bytes` of memory are free for the data it reads. `act` must call `ended` to
-   * release the memory. Answers with an error if `act` throws, or if no memory becomes free within
+   * release the memory. Responds with an error if `act` throws, or if no memory becomes free within
    * half of the request's timeout.
    */
   whenCapacity(bytes: number, timeoutMs: number | undefined, act: (ended: () => void) => void): void {
@@ -193,24 +194,24 @@ export class HttpRequest {
     budgetQueue.take(bytes, waitMs, begin, (error) => this.crash(error))
   }
 
-  /** Releases what `holdAnswer` reserved. */
-  letAnswerGo(): void {
-    if (this.#heldAnswerBytes <= 0) return
-    this.#connection.releaseAnswer(this.#heldAnswerBytes)
-    this.#heldAnswerBytes = 0
+  /** Releases what `reserveResponse` reserved. */
+  releaseResponse(): void {
+    if (this.#reservedResponseBytes <= 0) return
+    this.#connection.releaseResponse(this.#reservedResponseBytes)
+    this.#reservedResponseBytes = 0
   }
 
-  /** Refuses a read because there is no capacity for its answer. */
+  /** Refuses a read because there is no capacity for its response. */
   failUnread(): void {
     this.failWith('OVERLOADED', unreadDetail, 'none')
   }
 
   /**
-   * Sends the answer. `headers` is a flat list of names and values. This method may append to it,
+   * Sends the response. `headers` is a flat list of names and values. This method may append to it,
    * and takes ownership of `body`. It adds the length and the request id. For a HEAD request it
    * sends only the headers.
    */
-  answer(status: number, headers: string[], body: Uint8Array | undefined): void {
+  respond(status: number, headers: string[], body: Uint8Array | undefined): void {
     const bytes = body === undefined ? 0 : body.length
     if (!this.begin(headers)) return
     if (status !== 204 && status !== 304) headers.push('Content-Length', String(bytes))
@@ -229,19 +230,19 @@ export class HttpRequest {
     this.settle(status, this.method === 'HEAD' ? 0 : bytes)
   }
 
-  /** Answers with JSON. */
-  answerJson(status: number, headers: string[], text: string): void {
+  /** Responds with JSON. */
+  respondJson(status: number, headers: string[], text: string): void {
     headers.push('Content-Type', 'application/json')
-    this.answer(status, headers, Buffer.from(text))
+    this.respond(status, headers, Buffer.from(text))
   }
 
-  /** Answers with the problem document of an error. */
+  /** Responds with the problem document of an error. */
   fail(error: SunwiseError): void {
     this.failWith(error.code, error.message, error.outcome, error.extra)
   }
 
   /**
-   * Answers with a problem document. `headers` can add fields such as a context or an Allow list.
+   * Responds with a problem document. `headers` can add fields such as a context or an Allow list.
    */
   failWith(
     code: ErrorCode,
@@ -256,11 +257,11 @@ export class HttpRequest {
     headers.push('Content-Type', problemType)
     if (retryAfter > 0) headers.push('Retry-After', String(retryAfter))
     this.front.counters.problem(code)
-    this.answer(status, headers, Buffer.from(JSON.stringify(problem)))
+    this.respond(status, headers, Buffer.from(JSON.stringify(problem)))
   }
 
   /**
-   * Answers after an exception. Coded errors are sent unchanged. All others are logged and sent as
+   * Responds after an exception. Coded errors are sent unchanged. All others are logged and sent as
    * INTERNAL.
    */
   crash(thrown: unknown): void {
@@ -279,7 +280,7 @@ export class HttpRequest {
     }
   }
 
-  /** Ends the request without an answer, because the client has disconnected. */
+  /** Ends the request without a response, because the client has disconnected. */
   abandon(): void {
     if (this.#settled) return
     this.front.counters.requestAbandoned()
@@ -313,7 +314,7 @@ export class HttpRequest {
   }
 
   /**
-   * Starts the answer and adds the headers that all answers have. Returns false if the client has
+   * Starts the response and adds the headers that all responses have. Returns false if the client has
    * disconnected, and then the request has ended.
    */
   begin(headers: string[]): boolean {
@@ -321,18 +322,18 @@ export class HttpRequest {
       this.abandon()
       return false
     }
-    assert(!this.#begun || this.#settled, 'A request must be answered once')
+    assert(!this.#begun || this.#settled, 'A request must get one response')
     if (this.#settled) return false
     this.#begun = true
     // Without Cache-Control, a cache may keep a 200, 300 or 404 for a time of its own choice.
     headers.push('Sunwise-Request-Id', this.requestId, 'Cache-Control', 'no-cache')
-    // If other pipelined requests are unanswered, the last of them closes the connection. Otherwise
-    // their answers would be lost.
-    if (this.front.draining && this.#connection.unanswered === 1) headers.push('Connection', 'close')
+    // If other pipelined requests are pending, the last of them closes the connection. Otherwise
+    // their responses would be lost.
+    if (this.front.draining && this.#connection.pendingCount === 1) headers.push('Connection', 'close')
     return true
   }
 
-  /** Counts the answer and releases what the request reserved. */
+  /** Counts the response and releases what the request reserved. */
   settle(status: number, bytesOut: number): void {
     if (this.#settled) return
     const durationMs = this.front.clock.monotonicMs() - this.#startedAtMs

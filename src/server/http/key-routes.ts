@@ -7,7 +7,7 @@
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { checkQuorum } from '../../replication/quorum.ts'
-import type { Bucket, ReadAnswer, ReadOptions, WriteAnswer, WriteOptions } from '../../replication/requests.ts'
+import type { Bucket, ReadOptions, ReadResponse, WriteOptions, WriteResponse } from '../../replication/requests.ts'
 import type { Front } from './front.ts'
 import { freeBuffer } from './gathered-bytes.ts'
 import type { HttpRequest } from './http-request.ts'
@@ -86,7 +86,7 @@ function writeOptionsOf(
   }
 }
 
-/** Returns whether a Prefer field asks for the stored value in the answer (RFC 7240). */
+/** Returns whether a Prefer field asks for the stored value in the response (RFC 7240). */
 function prefersRepresentation(prefer: string | undefined): boolean {
   if (prefer === undefined) return false
   return prefer.split(',').some((preference) => /^\s*return\s*=\s*"?representation"?\s*(;|$)/i.test(preference))
@@ -102,9 +102,9 @@ export class KeyRoutes {
   }
 
   /**
-   * Answers a request for a key. `slash` is the index of the `/` after the bucket, `questionMark`
+   * Handles a request for a key. `slash` is the index of the `/` after the bucket, `questionMark`
    * that of the query, or -1.
-   * @throws SunwiseError that the caller sends as the answer. The coordinator was not called then
+   * @throws SunwiseError that the caller sends as the response. The coordinator was not called then
    */
   handle(request: HttpRequest, slash: number, questionMark: number): void {
     switch (request.method) {
@@ -145,9 +145,9 @@ export class KeyRoutes {
     const bucket = this.#bucket(request, slash)
     checkQuorum('r', query.r, bucket)
     const key = this.#key(request, slash, questionMark, query.key64)
-    this.#front.coordinator.get(bucket, key, readOptionsOf(query, request.fields.session), (error, answer) => {
+    this.#front.coordinator.get(bucket, key, readOptionsOf(query, request.fields.session), (error, response) => {
       try {
-        if (answer !== undefined) answerRead(request, query, answer)
+        if (response !== undefined) respondToRead(request, query, response)
         else request.crash(error)
       } catch (thrown) {
         request.crash(thrown)
@@ -174,20 +174,24 @@ export class KeyRoutes {
     const key = Buffer.from(this.#key(request, slash, questionMark, query.key64))
     const bytesMax = Math.min(this.#front.limits.valueBytesMax, bucket.valueBytesMax)
     collectBody(request, bytesMax, 'VALUE_TOO_LARGE', (value) => {
-      this.#front.coordinator.put(bucket, key, value, options, (error, answer) => {
+      this.#front.coordinator.put(bucket, key, value, options, (error, response) => {
         try {
-          if (answer === undefined) request.crash(error)
-          else if (answer.siblings === 1 && prefersRepresentation(fields.prefer) && request.holdAnswer(value.length)) {
-            const headers = writeHeaders(answer, query.receipt)
+          if (response === undefined) request.crash(error)
+          else if (
+            response.siblings === 1 &&
+            prefersRepresentation(fields.prefer) &&
+            request.reserveResponse(value.length)
+          ) {
+            const headers = writeHeaders(response, query.receipt)
             headers.push('Preference-Applied', 'return=representation')
             pushContentType(headers, contentType ?? octetStream)
-            request.answer(200, headers, value)
-          } else request.answer(204, writeHeaders(answer, query.receipt), undefined)
+            request.respond(200, headers, value)
+          } else request.respond(204, writeHeaders(response, query.receipt), undefined)
         } catch (thrown) {
           request.crash(thrown)
         }
       })
-      // The coordinator has copied the value, unless the write waits for a session. The answer may
+      // The coordinator has copied the value, unless the write waits for a session. The response may
       // still need it if the client sent a Prefer field.
       if (options.session === undefined && fields.prefer === undefined) freeBuffer(value)
     })
@@ -199,10 +203,10 @@ export class KeyRoutes {
     checkQuorum('w', query.w, bucket)
     const options = writeOptionsOf(request, query, undefined, false)
     const key = this.#key(request, slash, questionMark, query.key64)
-    this.#front.coordinator.delete(bucket, key, options, (error, answer) => {
+    this.#front.coordinator.delete(bucket, key, options, (error, response) => {
       try {
-        if (answer === undefined) request.crash(error)
-        else request.answer(204, writeHeaders(answer, query.receipt), undefined)
+        if (response === undefined) request.crash(error)
+        else request.respond(204, writeHeaders(response, query.receipt), undefined)
       } catch (thrown) {
         request.crash(thrown)
       }
@@ -210,69 +214,73 @@ export class KeyRoutes {
   }
 }
 
-function writeHeaders(answer: WriteAnswer, isWhole: boolean): string[] {
+function writeHeaders(response: WriteResponse, isWhole: boolean): string[] {
   const headers: string[] = []
-  pushVersion(headers, answer)
-  if (answer.siblings > 1) headers.push('Sunwise-Siblings', String(answer.siblings))
-  if (answer.expiresAtMs !== undefined) headers.push('Sunwise-Expires', String(answer.expiresAtMs))
-  pushReceipt(headers, answer.receipt, isWhole)
+  pushVersion(headers, response)
+  if (response.siblings > 1) headers.push('Sunwise-Siblings', String(response.siblings))
+  if (response.expiresAtMs !== undefined) headers.push('Sunwise-Expires', String(response.expiresAtMs))
+  pushReceipt(headers, response.receipt, isWhole)
   return headers
 }
 
 /** Evaluates `If-Match` and `If-None-Match` of a read (RFC 9110 section 13.2.2). */
-function conditionOf(request: HttpRequest, answer: ReadAnswer): 'answer' | 'unmodified' | 'failed' {
+function conditionOf(request: HttpRequest, response: ReadResponse): 'response' | 'unmodified' | 'failed' {
   const { ifMatch, ifNoneMatch } = request.fields
   if (ifMatch !== undefined) {
     const tags = parseEntityTags('If-Match', ifMatch)
-    if (tags !== '*' && (answer.etag === undefined || !tags.includes(answer.etag))) return 'failed'
+    if (tags !== '*' && (response.etag === undefined || !tags.includes(response.etag))) return 'failed'
   }
   if (ifNoneMatch !== undefined) {
     const tags = parseEntityTags('If-None-Match', ifNoneMatch)
-    if (tags === '*' || tags.some((tag) => tag === answer.etag)) return 'unmodified'
+    if (tags === '*' || tags.some((tag) => tag === response.etag)) return 'unmodified'
   }
-  return 'answer'
+  return 'response'
 }
 
-function answerRead(request: HttpRequest, { siblings, receipt: isWhole }: Readonly<Query>, answer: ReadAnswer): void {
+function respondToRead(
+  request: HttpRequest,
+  { siblings, receipt: isWhole }: Readonly<Query>,
+  response: ReadResponse,
+): void {
   const headers: string[] = []
-  const winner = answer.values[0]
+  const winner = response.values[0]
   if (winner === undefined) {
-    if (answer.context !== undefined) pushVersion(headers, { ...answer, etag: undefined })
-    else pushSession(headers, answer.session)
-    pushReceipt(headers, answer.receipt, isWhole)
+    if (response.context !== undefined) pushVersion(headers, { ...response, etag: undefined })
+    else pushSession(headers, response.session)
+    pushReceipt(headers, response.receipt, isWhole)
     request.failWith('NOT_FOUND', 'There is no value under this key', undefined, undefined, headers)
     return
   }
   const { fields } = request
   if (fields.ifMatch !== undefined || fields.ifNoneMatch !== undefined) {
-    const condition = conditionOf(request, answer)
+    const condition = conditionOf(request, response)
     if (condition === 'failed') {
-      const extra = { etag: answer.etag }
+      const extra = { etag: response.etag }
       const detail = 'The ETag of the key does not match If-Match'
-      pushSession(headers, answer.session)
+      pushSession(headers, response.session)
       request.failWith('PRECONDITION_FAILED', detail, 'none', extra, headers)
       return
     }
     if (condition === 'unmodified') {
-      pushVersion(headers, answer)
-      pushReceipt(headers, answer.receipt, isWhole)
-      request.answer(304, headers, undefined)
+      pushVersion(headers, response)
+      pushReceipt(headers, response.receipt, isWhole)
+      request.respond(304, headers, undefined)
       return
     }
   }
-  pushVersion(headers, answer)
-  const count = answer.values.length
+  pushVersion(headers, response)
+  const count = response.values.length
   if (count > 1) headers.push('Sunwise-Siblings', String(count))
   if (siblings === 'all' || (count > 1 && siblings !== 'winner')) {
-    pushReceipt(headers, answer.receipt, isWhole)
+    pushReceipt(headers, response.receipt, isWhole)
     // The values are sent as base64.
-    if (!request.holdAnswer(Math.ceil((valueBytesOf(answer) * 4) / 3))) return request.failUnread()
-    request.answerJson(siblings === 'all' ? 200 : 300, headers, siblingsJson(answer.values))
+    if (!request.reserveResponse(Math.ceil((valueBytesOf(response) * 4) / 3))) return request.failUnread()
+    request.respondJson(siblings === 'all' ? 200 : 300, headers, siblingsJson(response.values))
     return
   }
-  if (!request.holdAnswer(winner.value.length)) return request.failUnread()
+  if (!request.reserveResponse(winner.value.length)) return request.failUnread()
   if (winner.expiresAtMs !== undefined) headers.push('Sunwise-Expires', String(winner.expiresAtMs))
   pushContentType(headers, winner.contentType)
-  pushReceipt(headers, answer.receipt, isWhole)
-  request.answer(200, headers, winner.value)
+  pushReceipt(headers, response.receipt, isWhole)
+  request.respond(200, headers, winner.value)
 }

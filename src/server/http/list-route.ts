@@ -2,14 +2,13 @@
  * `GET /v1/kv/{bucket}`: one page of keys or, with `Accept: application/x-ndjson`, the whole bucket
  * with one key per line. A stream requests the next page only when the client has received the one
  * before, and stops when the client disconnects. A stream that fails ends with a line
- * `{"problem":...}` and closes the connection in the middle of the answer, so that it does not look
+ * `{"problem":...}` and closes the connection in the middle of the response, so that it does not look
  * complete.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { checkQuorum } from '../../replication/quorum.ts'
 import type { Bucket, Callback, ListedKey, ListOptions, ListPage } from '../../replication/requests.ts'
-import { AnswerStream } from './answer-stream.ts'
 import { encodeBase64Url } from './base64.ts'
 import type { Front } from './front.ts'
 import { type HttpRequest, unreadDetail } from './http-request.ts'
@@ -17,6 +16,7 @@ import { findBucket } from './key-routes.ts'
 import { errorOf, problemOfError } from './problem.ts'
 import { parseQuery, type Query } from './query.ts'
 import { acceptsLines } from './request-fields.ts'
+import { ResponseStream } from './response-stream.ts'
 import { listRoute } from './route-table.ts'
 import { keyMember, pushReceipt, readMembers, valueBytesOf } from './stored-value.ts'
 
@@ -34,13 +34,14 @@ const keyObjectBytes = 200
 const readObjectBytes = 1200
 
 function listedText(listed: ListedKey): string {
-  return `{${keyMember(listed.key)}${listed.answer === undefined ? '' : readMembers(listed.answer)}}`
+  return `{${keyMember(listed.key)}${listed.response === undefined ? '' : readMembers(listed.response)}}`
 }
 
 /** Returns the memory that a page uses while it is written. */
 function bytesOf(page: ListPage): number {
   return page.keys.reduce(
-    (sum, { key, answer }) => sum + key.length + (answer ? valueBytesOf(answer) + readObjectBytes : keyObjectBytes),
+    (sum, { key, response }) =>
+      sum + key.length + (response ? valueBytesOf(response) + readObjectBytes : keyObjectBytes),
     0,
   )
 }
@@ -68,22 +69,22 @@ function askPage(request: HttpRequest, bucket: Bucket, options: ListOptions, don
   )
 }
 
-/** Answers one list. @throws SunwiseError that the caller sends as the answer */
-export function answerList(front: Front, request: HttpRequest, bucketSegment: string): void {
+/** Handles one list. @throws SunwiseError that the caller sends as the response */
+export function handleList(front: Front, request: HttpRequest, bucketSegment: string): void {
   const query = parseQuery(request.target, request.target.indexOf('?'), listRoute.query)
   const bucket = findBucket(front, bucketSegment)
   checkQuorum('r', query.r, bucket)
   if (acceptsLines(request.fields.accept)) {
-    if (request.method === 'HEAD') request.answer(200, ['Content-Type', 'application/x-ndjson'], undefined)
+    if (request.method === 'HEAD') request.respond(200, ['Content-Type', 'application/x-ndjson'], undefined)
     else streamKeys(request, bucket, query)
-  } else answerPage(request, bucket, query)
+  } else respondWithPage(request, bucket, query)
 }
 
 function listOptionsOf(query: Readonly<Query>, limit: number, cursor: Uint8Array | undefined): ListOptions {
   return { prefix: query.prefix, cursor, limit, values: query.values, r: query.r, timeoutMs: query.timeoutMs }
 }
 
-function answerPage(request: HttpRequest, bucket: Bucket, query: Readonly<Query>): void {
+function respondWithPage(request: HttpRequest, bucket: Bucket, query: Readonly<Query>): void {
   const options = listOptionsOf(query, query.limit ?? Limits.listLimitDefault, query.cursor)
   askPage(request, bucket, options, (error, page) => {
     try {
@@ -91,10 +92,10 @@ function answerPage(request: HttpRequest, bucket: Bucket, query: Readonly<Query>
         request.crash(error)
         return
       }
-      if (!request.holdAnswer(bytesOf(page))) return request.failUnread()
+      if (!request.reserveResponse(bytesOf(page))) return request.failUnread()
       const headers = ['Content-Type', 'application/json']
       if (page.receipt !== undefined) pushReceipt(headers, page.receipt)
-      const stream = new AnswerStream(request, 200, headers)
+      const stream = new ResponseStream(request, 200, headers)
       let index = 0
       stream.write('{"keys":[')
       const go = (): void => {
@@ -119,7 +120,7 @@ function answerPage(request: HttpRequest, bucket: Bucket, query: Readonly<Query>
 }
 
 function streamKeys(request: HttpRequest, bucket: Bucket, query: Readonly<Query>): void {
-  const stream = new AnswerStream(request, 200, ['Content-Type', 'application/x-ndjson'])
+  const stream = new ResponseStream(request, 200, ['Content-Type', 'application/x-ndjson'])
   const pageKeys = query.values ? streamPageValues : streamPageKeys
   let left = query.limit ?? Number.POSITIVE_INFINITY
   const nextPage = (cursor: Uint8Array | undefined): void => {
@@ -128,8 +129,8 @@ function streamKeys(request: HttpRequest, bucket: Bucket, query: Readonly<Query>
     askPage(request, bucket, options, (error, page) => {
       try {
         // At most one part of the previous page is still unsent.
-        request.letAnswerGo()
-        if (page === undefined || !request.holdAnswer(bytesOf(page))) {
+        request.releaseResponse()
+        if (page === undefined || !request.reserveResponse(bytesOf(page))) {
           const coded = page === undefined ? errorOf(error) : new SunwiseError('OVERLOADED', unreadDetail)
           if (stream.started) stream.breakOff(`{"problem":${JSON.stringify(problemOfError(coded))}}\n`)
           else request.crash(coded)

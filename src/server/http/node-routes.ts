@@ -9,27 +9,27 @@ import { openApiDocument } from './openapi.ts'
 import { parseQuery } from './query.ts'
 
 /**
- * Answers with the reasons why the node is not healthy: 200 if there are none, otherwise 503.
+ * Responds with the reasons why the node is not healthy: 200 if there are none, otherwise 503.
  * Warnings do not change the status.
  */
-export function answerHealth(request: HttpRequest, reasons: readonly string[], warnings: readonly string[] = []): void {
+export function handleHealth(request: HttpRequest, reasons: readonly string[], warnings: readonly string[] = []): void {
   const ok = reasons.length === 0
-  request.answerJson(
+  request.respondJson(
     ok ? 200 : 503,
     ok ? [] : ['Retry-After', '1'],
     JSON.stringify({ ok, reasons, ...(warnings.length > 0 ? { warnings } : {}) }),
   )
 }
 
-/** Answers with all metrics as text. */
-export function answerMetrics(request: HttpRequest, metrics: string): void {
-  request.answer(200, ['Content-Type', 'text/plain; version=0.0.4; charset=utf-8'], Buffer.from(metrics))
+/** Responds with all metrics as text. */
+export function handleMetrics(request: HttpRequest, metrics: string): void {
+  request.respond(200, ['Content-Type', 'text/plain; version=0.0.4; charset=utf-8'], Buffer.from(metrics))
 }
 
-/** Answers with a JSON document that does not change while the node runs. */
-export function answerDocument(request: HttpRequest, document: string): void {
+/** Responds with a JSON document that does not change while the node runs. */
+export function handleDocument(request: HttpRequest, document: string): void {
   parseQuery(request.target, request.target.indexOf('?'), [])
-  request.answerJson(200, [], document)
+  request.respondJson(200, [], document)
 }
 
 /** Returns the document of `/version`. */

@@ -21,7 +21,7 @@ const ttl = { oneOf: [duration, { const: 'none' }] }
 const ref = (name: SchemaName | 'Problem'): Json => ({ $ref: `#/components/schemas/${name}` })
 
 const queryParameters: Readonly<Record<QueryName, { readonly schema: Json; readonly description: string }>> = {
-  r: { schema: quorum, description: 'Replicas that must answer a read, also the one that checks a precondition' },
+  r: { schema: quorum, description: 'Replicas that must respond to a read, also the one that checks a precondition' },
   w: { schema: quorum, description: 'Replicas that must acknowledge a write' },
   ttl: {
     schema: ttl,
@@ -48,7 +48,7 @@ const queryParameters: Readonly<Record<QueryName, { readonly schema: Json; reado
   },
   receipt: {
     schema: { const: '1' },
-    description: 'Reports which nodes answered, as JSON in the Sunwise-Receipt header or in each result of a batch',
+    description: 'Reports which nodes responded, as JSON in the Sunwise-Receipt header or in each result of a batch',
   },
   key64: {
     schema: { const: '1' },
@@ -90,7 +90,7 @@ const responseFields: Readonly<Record<ResponseFieldName | 'Sunwise-Request-Id', 
   'Sunwise-Session': 'Token for the next request of the session, opaque base64url. Present if the request had a token',
   'Sunwise-Siblings': 'Number of values of the key, if there is more than one',
   'Sunwise-Expires': 'When the value expires, in milliseconds since 1970',
-  'Sunwise-Acks': 'Replicas that answered in time, of those that hold the key',
+  'Sunwise-Acks': 'Replicas that responded in time, of those that hold the key',
   'Sunwise-Sloppy': '1 if a fallback node counted toward the quorum',
   'Sunwise-Receipt':
     'With receipt=1: JSON with acks, replicas, sloppy, durable, epoch and siblings. ' +
@@ -372,12 +372,12 @@ const commonErrors: readonly ErrorCode[] = [
 
 function responsesOf(route: Route): Json {
   const responses: Json = {}
-  for (const [status, answer] of Object.entries(route.answers)) {
-    const withBody = answer.content !== undefined && route.method !== 'HEAD'
+  for (const [status, response] of Object.entries(route.responses)) {
+    const withBody = response.content !== undefined && route.method !== 'HEAD'
     responses[status] = {
-      description: answer.description,
-      headers: fieldsOf(['Sunwise-Request-Id', ...(answer.fields ?? [])]),
-      ...(withBody ? { content: contentOf(answer.content) } : {}),
+      description: response.description,
+      headers: fieldsOf(['Sunwise-Request-Id', ...(response.fields ?? [])]),
+      ...(withBody ? { content: contentOf(response.content) } : {}),
     }
   }
   const byStatus = new Map<number, ErrorCode[]>()

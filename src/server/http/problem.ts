@@ -1,5 +1,5 @@
 /**
- * Problem documents (RFC 9457), the form of all error answers.
+ * Problem documents (RFC 9457), the form of all error responses.
  *
  *     {"type":"urn:sunwise:problem:bad-key","title":"The key is empty, ...","status":400,
  *      "code":"BAD_KEY","detail":"The key is empty","outcome":"none","retryable":false,
@@ -67,7 +67,7 @@ export function problemOf(fields: ProblemFields): Record<string, unknown> {
 }
 
 /**
- * Returns the problem document of an error that is one item of a larger answer. It has no request
+ * Returns the problem document of an error that is one item of a larger response. It has no request
  * id and no target.
  */
 export function problemOfError(error: SunwiseError): Record<string, unknown> {

@@ -117,7 +117,7 @@ export function readBody(request: HttpRequest, bytesMax: number, tooLarge: Error
   const onEnd = (): void => {
     arrived()
     // The parser may find an error after the body, at the end of the message. In that case the
-    // request is already answered and must not be applied.
+    // request is already completed and must not be applied.
     if (request.over) return
     front.pauses.look()
     if (front.pauses.isCatchingUp) request.unlessAbandoned(take)
@@ -132,7 +132,7 @@ export function readBody(request: HttpRequest, bytesMax: number, tooLarge: Error
     }
   }
   const onGone = (): void => {
-    // If the connection fails after the body was read, writing the answer detects that.
+    // If the connection fails after the body was read, writing the response detects that.
     if (isEnded) return
     detach()
     request.abandon()
@@ -148,7 +148,7 @@ export function readBody(request: HttpRequest, bytesMax: number, tooLarge: Error
 function ignore(): void {}
 
 /**
- * Reads a whole body and passes it to `take`, which owns its memory. Answers the request if the
+ * Reads a whole body and passes it to `take`, which owns its memory. Handles the request if the
  * body is refused.
  */
 export function collectBody(

@@ -17,7 +17,7 @@ export type RequestFieldName =
   | 'Prefer'
   | 'Accept'
 
-/** Response header fields that an answer may have in addition to Sunwise-Request-Id. */
+/** Response header fields that a response may have in addition to Sunwise-Request-Id. */
 export type ResponseFieldName =
   | 'ETag'
   | 'Sunwise-Context'
@@ -59,10 +59,10 @@ export type SchemaName =
   | 'Bytes'
   | 'OpenApi'
 
-export type RouteAnswer = {
+export type RouteResponse = {
   readonly description: string
   readonly fields?: readonly ResponseFieldName[]
-  /** Media types and their schemas. Missing for an answer without a body. */
+  /** Media types and their schemas. Missing for a response without a body. */
   readonly content?: Readonly<Record<string, SchemaName>>
 }
 
@@ -76,7 +76,7 @@ export type Route = {
   readonly query: readonly QueryName[]
   readonly fields: readonly RequestFieldName[]
   readonly body?: { readonly required: boolean; readonly content: Readonly<Record<string, SchemaName>> }
-  readonly answers: Readonly<Record<number, RouteAnswer>>
+  readonly responses: Readonly<Record<number, RouteResponse>>
   /** Error codes of this route in addition to those that all routes have. */
   readonly errors: readonly ErrorCode[]
 }
@@ -121,7 +121,7 @@ const versionFields = [
 ] as const
 const readFields = [...versionFields, 'Sunwise-Expires'] as const
 
-const readAnswers = {
+const readResponses = {
   200: { description: 'The value', fields: readFields, content: { '*/*': 'Bytes' } },
   300: {
     description: 'The key has siblings: all their values, the deterministic winner first',
@@ -129,7 +129,7 @@ const readAnswers = {
     content: { 'application/json': 'Siblings' },
   },
   304: { description: 'The ETag of the key matches If-None-Match', fields: versionFields },
-} as const satisfies Route['answers']
+} as const satisfies Route['responses']
 
 export const getKeyRoute = {
   operationId: 'getKey',
@@ -139,7 +139,7 @@ export const getKeyRoute = {
   summary: 'Reads a value',
   query: ['r', 'timeout', 'siblings', 'key64', 'receipt'],
   fields: ['If-Match', 'If-None-Match', 'Sunwise-Session'],
-  answers: readAnswers,
+  responses: readResponses,
   errors: [...readErrors, 'NOT_FOUND', 'PRECONDITION_FAILED', 'BAD_SESSION', 'SESSION_NOT_MET'],
 } as const satisfies Route
 
@@ -159,7 +159,7 @@ export const putKeyRoute = {
   query: ['w', 'r', 'sloppy', 'ttl', 'expiresAtMs', 'timeout', 'durability', 'key64', 'receipt'],
   fields: ['Sunwise-Context', 'Sunwise-Session', 'If-Match', 'If-None-Match', 'Content-Type', 'Prefer'],
   body: { required: false, content: { '*/*': 'Bytes' } },
-  answers: {
+  responses: {
     200: {
       description: 'Written; the body is the value, because of Prefer: return=representation',
       fields: [...readFields, 'Preference-Applied'],
@@ -178,7 +178,7 @@ export const deleteKeyRoute = {
   summary: 'Deletes a key. Deleting an absent key succeeds',
   query: ['w', 'r', 'sloppy', 'timeout', 'durability', 'key64', 'receipt'],
   fields: ['Sunwise-Context', 'Sunwise-Session', 'If-Match', 'If-None-Match'],
-  answers: { 204: { description: 'Deleted, or the key did not exist', fields: versionFields } },
+  responses: { 204: { description: 'Deleted, or the key did not exist', fields: versionFields } },
   errors: writeErrors,
 } as const satisfies Route
 
@@ -190,7 +190,7 @@ export const listRoute = {
   summary: 'Lists keys, as a page or as a stream of lines',
   query: ['prefix', 'prefix64', 'limit', 'cursor', 'values', 'r', 'timeout'],
   fields: ['Accept'],
-  answers: {
+  responses: {
     200: {
       description: 'A page of keys, or one line per key; a stream that fails ends with a line {"problem":...}',
       fields: ['Sunwise-Acks'],
@@ -212,7 +212,7 @@ export const batchRoute = {
     required: true,
     content: { 'application/json': 'BatchOperations', 'application/x-ndjson': 'BatchOperation' },
   },
-  answers: {
+  responses: {
     200: {
       description: 'One result per operation, each with its own status',
       fields: ['Sunwise-Session'],
@@ -233,11 +233,21 @@ export const batchRoute = {
 const health = {
   200: { description: 'Healthy', content: { 'application/json': 'Health' } },
   503: { description: 'Unhealthy, with the reasons', content: { 'application/json': 'Health' } },
-} as const satisfies Route['answers']
+} as const satisfies Route['responses']
 
-/** Returns a route without parameters that answers with one document about the node. */
-function plainRoute<Id extends string>(operationId: Id, path: string, summary: string, answers: Route['answers']) {
-  return { operationId, method: 'GET', path, tag: 'node', summary, query: [], fields: [], answers, errors: [] } as const
+/** Returns a route without parameters that responds with one document about the node. */
+function plainRoute<Id extends string>(operationId: Id, path: string, summary: string, responses: Route['responses']) {
+  return {
+    operationId,
+    method: 'GET',
+    path,
+    tag: 'node',
+    summary,
+    query: [],
+    fields: [],
+    responses,
+    errors: [],
+  } as const
 }
 
 const clusterErrors = ['CONFLICT', 'NOT_READY', 'OVERLOADED', 'TIMEOUT'] as const satisfies readonly ErrorCode[]
@@ -252,14 +262,24 @@ const changeErrors = [
 
 /** Returns a route without parameters that only cluster members serve. */
 function clusterRoute<Id extends string>(operationId: Id, path: string, summary: string, schema: SchemaName) {
-  const answers = { 200: { description: 'The current view of this node', content: { 'application/json': schema } } }
+  const responses = { 200: { description: 'The current view of this node', content: { 'application/json': schema } } }
   const errors: readonly ErrorCode[] = clusterErrors
-  return { operationId, method: 'GET', path, tag: 'cluster', summary, query: [], fields: [], answers, errors } as const
+  return {
+    operationId,
+    method: 'GET',
+    path,
+    tag: 'cluster',
+    summary,
+    query: [],
+    fields: [],
+    responses,
+    errors,
+  } as const
 }
 
 /** Returns a route that changes the cluster. */
 function changeRoute<Id extends string>(operationId: Id, name: ClusterChangeName, summary: string) {
-  const answers = {
+  const responses = {
     200: {
       description: 'The change is committed and data starts to move. With mode "preview": its expected effects',
       content: { 'application/json': 'ClusterChanged' },
@@ -274,7 +294,7 @@ function changeRoute<Id extends string>(operationId: Id, name: ClusterChangeName
     query: [],
     fields: ['Content-Type'],
     body: { required: changeFields[name].required.length > 0, content: { 'application/json': 'ClusterChange' } },
-    answers,
+    responses,
     errors: changeErrors as readonly ErrorCode[],
   } as const
 }
@@ -295,7 +315,7 @@ export const routes = [
     summary: 'Lists buckets and their properties',
     query: [],
     fields: [],
-    answers: { 200: { description: 'All buckets', content: { 'application/json': 'Buckets' } } },
+    responses: { 200: { description: 'All buckets', content: { 'application/json': 'Buckets' } } },
     errors: [],
   },
   {
@@ -306,7 +326,7 @@ export const routes = [
     summary: 'Returns the properties of a bucket',
     query: [],
     fields: [],
-    answers: { 200: { description: 'The bucket', content: { 'application/json': 'Bucket' } } },
+    responses: { 200: { description: 'The bucket', content: { 'application/json': 'Bucket' } } },
     errors: ['BAD_BUCKET', 'BUCKET_NOT_FOUND'],
   },
   {
@@ -318,7 +338,7 @@ export const routes = [
     query: [],
     fields: ['Content-Type'],
     body: { required: false, content: { 'application/json': 'BucketProperties' } },
-    answers: {
+    responses: {
       200: { description: 'Changed', content: { 'application/json': 'Bucket' } },
       201: { description: 'Created', fields: ['Location'], content: { 'application/json': 'Bucket' } },
     },
@@ -342,7 +362,7 @@ export const routes = [
     summary: 'Deletes a bucket with all its keys',
     query: [],
     fields: [],
-    answers: { 204: { description: 'Deleted' } },
+    responses: { 204: { description: 'Deleted' } },
     errors: ['BAD_BUCKET', 'BUCKET_NOT_FOUND', 'CONFLICT', 'ORIGIN_REFUSED'],
   },
   clusterRoute('getCluster', '/v1/cluster', 'Returns the members, and whether data moves', 'Cluster'),
@@ -356,7 +376,7 @@ export const routes = [
     summary: 'Returns where a key is stored, and what each replica has',
     query: ['key64'],
     fields: [],
-    answers: {
+    responses: {
       200: { description: 'The partition and replicas of the key', content: { 'application/json': 'Explanation' } },
     },
     errors: [...clusterErrors, 'BAD_KEY', 'BAD_BUCKET', 'BUCKET_NOT_FOUND', 'URI_TOO_LONG'],
@@ -397,7 +417,7 @@ export const routes = [
     summary: 'Compares all replicas now',
     query: [],
     fields: [],
-    answers: { 200: { description: 'The comparison has started', content: { 'application/json': 'Repair' } } },
+    responses: { 200: { description: 'The comparison has started', content: { 'application/json': 'Repair' } } },
     errors: [...clusterErrors, 'ORIGIN_REFUSED'],
   },
   plainRoute('getLiveness', '/healthz', 'Returns 200 if the process works', health),

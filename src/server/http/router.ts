@@ -6,7 +6,7 @@
  * loads this file with the first request that needs it, or a few seconds after the start.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http'
-import Fastify, { type FastifyError, type FastifyRequest, type FastifyResponse } from 'fastify'
+import Fastify, { type FastifyError, type FastifyReply, type FastifyRequest } from 'fastify'
 import { assert } from '../../base/assert.ts'
 import { type ErrorCode, ErrorTable } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
@@ -49,8 +49,8 @@ function compileNothing(): never {
   throw new Error('Route schemas are not supported')
 }
 
-/** Stops fastify from answering the request, and returns its `HttpRequest`. */
-function requestOf(routed: FastifyRequest, reply: FastifyResponse): HttpRequest {
+/** Stops fastify from responding to the request, and returns its `HttpRequest`. */
+function requestOf(routed: FastifyRequest, reply: FastifyReply): HttpRequest {
   reply.hijack()
   const known: KnownRequest = routed.raw
   const request = known[requestKey]
@@ -58,7 +58,7 @@ function requestOf(routed: FastifyRequest, reply: FastifyResponse): HttpRequest 
   return request
 }
 
-function failWith(error: FastifyError, routed: FastifyRequest, reply: FastifyResponse): void {
+function failWith(error: FastifyError, routed: FastifyRequest, reply: FastifyReply): void {
   const request = requestOf(routed, reply)
   if (request.begun) return
   const code = codeOfStatus(error.statusCode)
@@ -80,7 +80,7 @@ function failWithoutRoute(request: HttpRequest): void {
 }
 
 /**
- * Creates a router that passes each request to the handler of its operation, or answers 404 or
+ * Creates a router that passes each request to the handler of its operation, or returns 404 or
  * 405.
  */
 export async function createRouter(handlers: Handlers): Promise<Router> {

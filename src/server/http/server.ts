@@ -1,9 +1,9 @@
 /**
  * The HTTP server of one thread. Requests for single keys go directly to their handler, all others
- * through a router. All handlers share the code that parses requests and sends answers, so that
+ * through a router. All handlers share the code that parses requests and sends responses, so that
  * errors have the same form everywhere.
  *
- *     health check, metrics                      -> answered for any Host
+ *     health check, metrics                      -> responded for any Host
  *     request -> admit: checks target, Host, Origin and unknown headers
  *                  |-- /v1/kv/{bucket}/{key...}  -> KeyRoutes
  *                  `-- router                    -> batch, list, buckets, cluster, node, 404, 405
@@ -18,19 +18,19 @@ import { assert } from '../../base/assert.ts'
 import { type ErrorCode, ErrorTable, SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { badHost, bindErrorOf, checkBindAddress, HostList } from './address.ts'
-import { answerBatch } from './batch-route.ts'
-import { answerBucket, answerBucketDelete, answerBucketPut, answerBuckets } from './bucket-routes.ts'
-import { answerAbout, answerClusterChange, answerExplain, answerRepair } from './cluster-routes.ts'
+import { handleBatch } from './batch-route.ts'
+import { handleBucket, handleBucketDelete, handleBucketPut, handleBuckets } from './bucket-routes.ts'
+import { handleClusterChange, handleClusterQuery, handleExplain, handleRepair } from './cluster-routes.ts'
 import { attachConnection, Connection, connectionOf } from './connection.ts'
 import { checkUnknownFields } from './field-checks.ts'
 import { Front, type FrontOptions, type HealthSource } from './front.ts'
 import { HttpRequest } from './http-request.ts'
 import { KeyRoutes, keyPathStart } from './key-routes.ts'
-import { answerList } from './list-route.ts'
+import { handleList } from './list-route.ts'
 import {
-  answerDocument,
-  answerHealth,
-  answerMetrics,
+  handleDocument,
+  handleHealth,
+  handleMetrics,
   limitsDocument,
   openApiText,
   versionDocument,
@@ -198,7 +198,7 @@ export class HttpServer {
 
   /**
    * Stops the server without interrupting requests in progress:
-   * 1. `/readyz` answers 503 and every answer closes its connection, so that clients go to another
+   * 1. `/readyz` returns 503 and every response closes its connection, so that clients go to another
    *    node. For a moment new requests are still served.
    * 2. New connections are refused, and idle ones are closed.
    * 3. After `graceMs` the remaining connections are cut.
@@ -212,7 +212,7 @@ export class HttpServer {
       await new Promise<void>((resolve) => {
         const leftMs = Math.max(0, graceMs - (performance.now() - startedMs))
         const timer = setTimeout(() => server.closeAllConnections(), leftMs)
-        // `close` of an HTTP server would cut idle connections without an answer.
+        // `close` of an HTTP server would cut idle connections without a response.
         NetServer.prototype.close.call(server, () => {
           clearTimeout(timer)
           resolve()
@@ -227,12 +227,12 @@ export class HttpServer {
 
   /**
    * Closes idle connections with an unsolicited 503. A client that is sending a request at this
-   * moment reads it as the answer and knows that the request was not processed. After a silent
+   * moment reads it as the response and knows that the request was not processed. After a silent
    * close, the outcome of a write would be unknown.
    */
   #dismissIdle(): void {
     for (const connection of this.#connections) {
-      if (connection.unanswered > 0 || connection.lingering) continue
+      if (connection.pendingCount > 0 || connection.lingering) continue
       connection.isDismissed = true
       this.#refuseRaw(connection.socket, 'NOT_READY', 'The node is stopping')
     }
@@ -287,7 +287,7 @@ export class HttpServer {
       connectionsCheckingInterval: checkMs,
       maxHeaderSize: Limits.headerBytesMax,
       insecureHTTPParser: false,
-      // `#admit` checks the field and answers with a problem.
+      // `#admit` checks the field and responds with a problem.
       requireHostHeader: false,
       optimizeEmptyRequests: true,
     })
@@ -342,10 +342,10 @@ export class HttpServer {
 
   /** Closes a connection without traffic, unless the client waits for this node. */
   #onIdle(socket: Socket): void {
-    const { unanswered = 0, latest } = connectionOf(socket) ?? {}
+    const { pendingCount = 0, latest } = connectionOf(socket) ?? {}
     const bodyAwaited = latest?.hasBody === true && !latest.incoming.complete
     // The coordinator has its own timeout, at most `Limits.timeoutMsMax`.
-    if (unanswered > 0 && !bodyAwaited && socket.writableLength === 0) socket.setTimeout(this.#timeouts.idleMs)
+    if (pendingCount > 0 && !bodyAwaited && socket.writableLength === 0) socket.setTimeout(this.#timeouts.idleMs)
     else socket.destroy()
   }
 
@@ -353,7 +353,7 @@ export class HttpServer {
     this.#arrivals++
     const connection = connectionOf(incoming.socket)
     assert(connection !== undefined, 'The connection of a request must be attached')
-    // The connection has sent its last answer, which the client reads as the answer to this
+    // The connection has sent its last response, which the client reads as the response to this
     // request.
     if (connection.isDismissed) return
     const request = new HttpRequest(this.#front, connection, incoming, response)
@@ -457,57 +457,57 @@ export class HttpServer {
       headKey: key,
       putKey: key,
       deleteKey: key,
-      listKeys: (request) => answerList(front, request, segmentAfter(request.target, keyPathStart)),
-      batch: (request) => answerBatch(front, request, segmentAfter(request.target, '/v1/batch/')),
-      listBuckets: (request) => answerBuckets(front, request),
-      getBucket: (request) => answerBucket(front, request, segmentAfter(request.target, '/v1/buckets/')),
-      putBucket: (request) => answerBucketPut(front, request, segmentAfter(request.target, '/v1/buckets/')),
-      deleteBucket: (request) => answerBucketDelete(front, request, segmentAfter(request.target, '/v1/buckets/')),
-      getCluster: (request) => answerAbout(front, request, 'cluster'),
-      getNodes: (request) => answerAbout(front, request, 'nodes'),
-      getRing: (request) => answerAbout(front, request, 'ring'),
-      explainKey: (request) => answerExplain(front, request),
-      getClusterPlan: (request) => answerAbout(front, request, 'plan'),
-      foundCluster: (request) => answerClusterChange(front, request, 'init'),
-      joinCluster: (request) => answerClusterChange(front, request, 'join'),
-      leaveCluster: (request) => answerClusterChange(front, request, 'leave'),
-      stayInCluster: (request) => answerClusterChange(front, request, 'stay'),
-      replaceInCluster: (request) => answerClusterChange(front, request, 'replace'),
-      adjustInCluster: (request) => answerClusterChange(front, request, 'adjust'),
-      removeFromCluster: (request) => answerClusterChange(front, request, 'remove'),
-      recoverCluster: (request) => answerClusterChange(front, request, 'recover'),
-      commitClusterPlan: (request) => answerClusterChange(front, request, 'commit'),
-      clearClusterPlan: (request) => answerClusterChange(front, request, 'clear'),
-      getTasks: (request) => answerAbout(front, request, 'tasks'),
-      getTransfers: (request) => answerAbout(front, request, 'transfers'),
-      getRepair: (request) => answerAbout(front, request, 'repair'),
-      repair: (request) => answerRepair(front, request),
-      getLiveness: (request) => answerHealth(request, health.liveProblems()),
+      listKeys: (request) => handleList(front, request, segmentAfter(request.target, keyPathStart)),
+      batch: (request) => handleBatch(front, request, segmentAfter(request.target, '/v1/batch/')),
+      listBuckets: (request) => handleBuckets(front, request),
+      getBucket: (request) => handleBucket(front, request, segmentAfter(request.target, '/v1/buckets/')),
+      putBucket: (request) => handleBucketPut(front, request, segmentAfter(request.target, '/v1/buckets/')),
+      deleteBucket: (request) => handleBucketDelete(front, request, segmentAfter(request.target, '/v1/buckets/')),
+      getCluster: (request) => handleClusterQuery(front, request, 'cluster'),
+      getNodes: (request) => handleClusterQuery(front, request, 'nodes'),
+      getRing: (request) => handleClusterQuery(front, request, 'ring'),
+      explainKey: (request) => handleExplain(front, request),
+      getClusterPlan: (request) => handleClusterQuery(front, request, 'plan'),
+      foundCluster: (request) => handleClusterChange(front, request, 'init'),
+      joinCluster: (request) => handleClusterChange(front, request, 'join'),
+      leaveCluster: (request) => handleClusterChange(front, request, 'leave'),
+      stayInCluster: (request) => handleClusterChange(front, request, 'stay'),
+      replaceInCluster: (request) => handleClusterChange(front, request, 'replace'),
+      adjustInCluster: (request) => handleClusterChange(front, request, 'adjust'),
+      removeFromCluster: (request) => handleClusterChange(front, request, 'remove'),
+      recoverCluster: (request) => handleClusterChange(front, request, 'recover'),
+      commitClusterPlan: (request) => handleClusterChange(front, request, 'commit'),
+      clearClusterPlan: (request) => handleClusterChange(front, request, 'clear'),
+      getTasks: (request) => handleClusterQuery(front, request, 'tasks'),
+      getTransfers: (request) => handleClusterQuery(front, request, 'transfers'),
+      getRepair: (request) => handleClusterQuery(front, request, 'repair'),
+      repair: (request) => handleRepair(front, request),
+      getLiveness: (request) => handleHealth(request, health.liveProblems()),
       getReadiness: (request) =>
-        answerHealth(
+        handleHealth(
           request,
           front.draining ? ['The node is stopping', ...health.readyProblems()] : health.readyProblems(),
           health.readyWarnings?.(),
         ),
-      getMetrics: (request) => answerMetrics(request, metrics()),
-      getVersion: (request) => answerDocument(request, versionText),
-      getLimits: (request) => answerDocument(request, limitsText),
+      getMetrics: (request) => handleMetrics(request, metrics()),
+      getVersion: (request) => handleDocument(request, versionText),
+      getLimits: (request) => handleDocument(request, limitsText),
       getOpenApi: (request) => {
         openApi ??= openApiText(version)
-        answerDocument(request, openApi)
+        handleDocument(request, openApi)
       },
     }
   }
 
   /**
-   * Answers input that Node's parser refused, and closes the connection. After an error the start
+   * Handles input that Node's parser refused, and closes the connection. After an error the start
    * of the next message is unknown.
    */
   #onClientError(error: NodeJS.ErrnoException & { rawPacket?: Buffer }, socket: Socket): void {
     const connection = connectionOf(socket)
     if (connection?.lingering === true && error.code !== 'ECONNRESET') return
-    // Browsers and connection pools open connections in advance. They would mistake an answer sent
-    // now for the answer to their first request.
+    // Browsers and connection pools open connections in advance. They would mistake a response sent
+    // now for the response to their first request.
     const isUnused = error.code === 'ERR_HTTP_REQUEST_TIMEOUT' && socket.bytesRead === 0
     if (isUnused || error.code === 'ECONNRESET' || error.code === 'EPIPE' || !socket.writable) {
       socket.destroy()
@@ -515,24 +515,24 @@ export class HttpServer {
     }
     this.#front.counters.clientError()
     const { code, detail } = clientFaultOf(error)
-    const { unanswered = 0, latest } = connection ?? {}
-    if (unanswered === 0) {
+    const { pendingCount = 0, latest } = connection ?? {}
+    if (pendingCount === 0) {
       this.#refuseRaw(socket, code, detail)
       return
     }
-    // The error is in the body of the latest request, so this is the answer to that request. If
-    // earlier requests are unanswered, the client would match it to one of them. In that case,
-    // close without an answer.
+    // The error is in the body of the latest request, so this is the response to that request. If
+    // earlier requests are pending, the client would match it to one of them. In that case,
+    // close without a response.
     const arriving = latest?.hasBody === true && !latest.begun && !latest.bodyTaken
-    if (unanswered === 1 && arriving) {
+    if (pendingCount === 1 && arriving) {
       latest.abandon()
       this.#refuseRaw(socket, code, detail, latest.requestId)
     } else socket.destroy()
   }
 
   /**
-   * Sends a last answer that belongs to no request, and closes the connection. Earlier answers are
-   * sent first, because the client matches answers to requests by their order.
+   * Sends a last response that belongs to no request, and closes the connection. Earlier responses are
+   * sent first, because the client matches responses to requests by their order.
    */
   #refuseRaw(socket: Socket, code: ErrorCode, detail: string, requestId = this.#front.nextRequestId()): void {
     const { status } = ErrorTable[code]
@@ -547,18 +547,18 @@ export class HttpServer {
       'Connection: close',
     ]
     const send = (): void => {
-      // An earlier answer may have closed the connection.
+      // An earlier response may have closed the connection.
       if (!socket.writable) return
       socket.end(`${head.join('\r\n')}\r\n\r\n${body}`)
       // As with a refused body: if the server closed while the client still sends, the kernel would
-      // discard this answer.
+      // discard this response.
       socket.on('end', () => socket.destroy())
       setTimeout(() => socket.destroy(), Limits.lingerMs).unref()
     }
     const connection = connectionOf(socket)
     if (connection === undefined) return send()
     connection.lingering = true
-    connection.afterAnswers(send)
+    connection.afterResponses(send)
   }
 }
 

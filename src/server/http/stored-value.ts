@@ -1,11 +1,11 @@
 /**
- * How stored values appear in answers: a Content-Type that is safe to send, and the JSON form. In
+ * How stored values appear in responses: a Content-Type that is safe to send, and the JSON form. In
  * JSON, a value is text (`value`) only if it is valid UTF-8, so that no byte is changed, and has no
  * control characters that JSON would inflate. Otherwise it is base64 (`value64`).
  */
 import { isUtf8 } from 'node:buffer'
 import { isPlainText } from '../../base/json-text.ts'
-import type { ReadAnswer, Receipt, StoredValue, WriteAnswer } from '../../replication/requests.ts'
+import type { ReadResponse, Receipt, StoredValue, WriteResponse } from '../../replication/requests.ts'
 import { bufferOf, encodeBase64, encodeBase64Url } from './base64.ts'
 import { isHeaderText } from './request-fields.ts'
 
@@ -73,13 +73,13 @@ export function pushSession(headers: string[], session: Uint8Array | undefined):
   if (session !== undefined) headers.push('Sunwise-Session', encodeBase64Url(session))
 }
 
-/** Appends the ETag, the context and the session token of an answer. */
-export function pushVersion(headers: string[], answer: ReadAnswer | WriteAnswer): void {
-  // Read each of these only once: the answer to a write computes them on access.
-  const { etag, context } = answer
+/** Appends the ETag, the context and the session token of a response. */
+export function pushVersion(headers: string[], response: ReadResponse | WriteResponse): void {
+  // Read each of these only once: the response to a write computes them on access.
+  const { etag, context } = response
   if (etag !== undefined) headers.push('ETag', `"${etag}"`)
   if (context !== undefined) headers.push('Sunwise-Context', encodeBase64Url(context))
-  pushSession(headers, answer.session)
+  pushSession(headers, response.session)
 }
 
 /** Returns a value as JSON member: `"value":"text"` or `"value64":"..."`. */
@@ -117,33 +117,33 @@ export function siblingsJson(values: readonly StoredValue[]): string {
  * Returns the ETag and the context as JSON members, each with a leading comma. An ETag has only
  * hexadecimal digits and needs no escaping.
  */
-function versionMembers(answer: ReadAnswer | WriteAnswer): string {
-  const { etag, context } = answer
+function versionMembers(response: ReadResponse | WriteResponse): string {
+  const { etag, context } = response
   const text = etag === undefined ? '' : `,"etag":"${etag}"`
   return context === undefined ? text : `${text},"context":"${encodeBase64Url(context)}"`
 }
 
 /** Returns a read's result in a batch or list as JSON members, each with a leading comma. */
-export function readMembers(answer: ReadAnswer): string {
-  const text = versionMembers(answer)
-  const [first] = answer.values
+export function readMembers(response: ReadResponse): string {
+  const text = versionMembers(response)
+  const [first] = response.values
   if (first === undefined) return text
-  if (answer.values.length === 1) return `${text},${valueMember(first.value)},${metadataMembers(first)}`
-  const values = answer.values.map((stored) => `{${valueMember(stored.value)},${metadataMembers(stored)}}`)
+  if (response.values.length === 1) return `${text},${valueMember(first.value)},${metadataMembers(first)}`
+  const values = response.values.map((stored) => `{${valueMember(stored.value)},${metadataMembers(stored)}}`)
   return `${text},"siblings":${values.length},"values":[${values.join(',')}]`
 }
 
 /** Returns a write's result in a batch as JSON members, each with a leading comma. */
-export function writeMembers(answer: WriteAnswer): string {
-  let text = versionMembers(answer)
-  if (answer.siblings > 1) text += `,"siblings":${answer.siblings}`
-  if (answer.expiresAtMs !== undefined) text += `,"expiresAtMs":${answer.expiresAtMs}`
+export function writeMembers(response: WriteResponse): string {
+  let text = versionMembers(response)
+  if (response.siblings > 1) text += `,"siblings":${response.siblings}`
+  if (response.expiresAtMs !== undefined) text += `,"expiresAtMs":${response.expiresAtMs}`
   return text
 }
 
-/** Returns the total size of an answer's values in bytes. */
-export function valueBytesOf(answer: ReadAnswer): number {
+/** Returns the total size of a response's values in bytes. */
+export function valueBytesOf(response: ReadResponse): number {
   let bytes = 0
-  for (const stored of answer.values) bytes += stored.value.length
+  for (const stored of response.values) bytes += stored.value.length
   return bytes
 }

@@ -34,7 +34,7 @@ function sendRequests(host: string, port: number, { isOver, mayWrite }: Conditio
     else if (count++ % 2 === 0 || !mayWrite()) socket.write(`GET ${head}\r\n`)
     else socket.write(`PUT ${head}If-Match: *\r\nContent-Length: ${value.length}\r\n\r\n${value}`)
   }
-  // Answers are small enough to arrive whole.
+  // Responses are small enough to arrive whole.
   socket.on('connect', sendNext).on('data', sendNext)
   return new Promise((resolve) => socket.on('error', () => resolve()).on('close', () => resolve()))
 }

@@ -4,7 +4,7 @@
  *
  * The job finds live records through the index, one partition at a time, like any lock-free reader.
  * The shard thread keeps working meanwhile, but it does not recycle or retire these segments until
- * it has the job's answer. If an index entry changes during the job, the old record may be written
+ * it has the job's response. If an index entry changes during the job, the old record may be written
  * or left out. Both are correct, since readers look into memory first. But if it is left out, the
  * newer record must survive a crash, so the shard thread syncs its log before it commits the table.
  *

@@ -35,9 +35,9 @@ class Waiting {
       const address = `${name}:1`
       const send = (to: string, bytes: Uint8Array): void => {
         if (this.down.has(to)) return
-        const answer = this.nodes.get(to)?.receive({ nodeId: name, address }, bytes, this.nowMs)
-        if (answer !== undefined)
-          this.nodes.get(address)!.receive({ nodeId: to.slice(0, -2), address: to }, answer, this.nowMs)
+        const response = this.nodes.get(to)?.receive({ nodeId: name, address }, bytes, this.nowMs)
+        if (response !== undefined)
+          this.nodes.get(address)!.receive({ nodeId: to.slice(0, -2), address: to }, response, this.nowMs)
       }
       const seeds = names.filter((other) => other !== name).map((other) => `${other}:1`)
       const admitted = (_: ClusterIdentity, isNew: boolean): void => {
@@ -89,7 +89,7 @@ test('Admission lets one node found a cluster, and blocks other founders for a w
 test('Admission requires a majority of the listed nodes to found a cluster', () => {
   const waiting = new Waiting('a', 'b', 'c')
   waiting.down.add('b:1').add('c:1')
-  assert.match(waiting.claim('a'), /^late: .*most of the nodes in --join must be running, and b:1, c:1 did not answer/)
+  assert.match(waiting.claim('a'), /^late: .*most of the nodes in --join must be running, and b:1, c:1 did not respond/)
   waiting.down.delete('b:1')
   assert.equal(waiting.claim('a'), 'late: founded')
   assert.deepEqual(waiting.founders, ['a', 'b'], 'c joins later')

@@ -217,7 +217,7 @@ test('Membership: 100,000 forged nodes do not exceed the limit of known members'
       const nodeId = (0x10_0000 + first + index).toString(16).padStart(16, '0')
       return { nodeId, state: 'alive', incarnation: 1, from: sender, address: 'x:1' } as const
     })
-    membership.receive('c:1', encodeMessage({ type: 'state', wantsAnswer: false, sender, updates }), first)
+    membership.receive('c:1', encodeMessage({ type: 'state', wantsResponse: false, sender, updates }), first)
   }
   assert.equal(membership.members.length, Limits.membersKnownMax)
 })

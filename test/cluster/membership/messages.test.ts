@@ -41,7 +41,7 @@ const messageOf: fc.Arbitrary<MembershipMessage> = fc.oneof(
   fc.record({ type: fc.constantFrom('ack' as const, 'nack' as const), sequence: u32Of, ...common }, plain),
   fc.record({ type: fc.constant('gossip' as const), ...common }, plain),
   fc.record({ type: fc.constant('pull' as const), digest: idOf, ...common }, plain),
-  fc.record({ type: fc.constant('state' as const), wantsAnswer: fc.boolean(), ...common }, plain),
+  fc.record({ type: fc.constant('state' as const), wantsResponse: fc.boolean(), ...common }, plain),
 )
 
 test('Membership messages: encoding round-trips and stays within the calculated size', () => {

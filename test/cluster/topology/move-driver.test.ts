@@ -18,7 +18,7 @@ import { clusterOf, idOf, joinOf, stepped } from './topology-rig.ts'
 /** The drivers of all members. Messages arrive and changes are decided immediately. */
 class Drivers {
   topology: Topology
-  /** Nodes that do not answer. */
+  /** Nodes that do not respond. */
   readonly silent = new Set<string>()
   /** Whether a node has reached the state that the current epoch requires. Default: always. */
   isThere: (nodeId: string) => boolean = () => true

@@ -123,7 +123,7 @@ for (const [name, voting] of [
   })
 }
 
-test('Paxos: a voter answers each kind of request', () => {
+test('Paxos: a voter responds to each kind of request', () => {
   const first = { counter: 1, proposer: 'a' }
   const second = { counter: 1, proposer: 'b' }
   assert.ok(compareBallots(first, second) < 0)

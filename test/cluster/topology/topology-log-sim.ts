@@ -219,7 +219,7 @@ export class TopologyLogSim {
     node.topologyLog.change(
       (before) => putBucket(before, name, { n: 1 }),
       (outcome) => {
-        assert.equal(this.namedOutcomes.get(name), undefined, `${name} is answered twice`)
+        assert.equal(this.namedOutcomes.get(name), undefined, `${name} gets two responses`)
         assert.equal(node.boot, boot, 'A node responded after its crash')
         this.namedOutcomes.set(name, outcome)
       },
@@ -233,16 +233,16 @@ export class TopologyLogSim {
 
   /** Forces an epoch, which `node` decides alone. */
   force(node: SimNode, apply: Change | 'recover'): ChangeOutcome | undefined {
-    let answer: ChangeOutcome | undefined
+    let response: ChangeOutcome | undefined
     const done = (outcome: ChangeOutcome): void => {
-      answer = outcome
+      response = outcome
     }
     this.book.isForced = true
     if (apply === 'recover') node.topologyLog.recover(done)
     else node.topologyLog.force(apply, done)
     this.run(50)
     this.book.isForced = false
-    return answer
+    return response
   }
 
   /**
@@ -318,7 +318,7 @@ export class TopologyLogSim {
       vote?.epoch === epoch &&
       vote.state.promised !== undefined &&
       compareBallots(vote.state.promised, response.ballot) >= 0
-    assert.ok(isPromised, `${nodeId} answers about ${epoch} before its promise is stored`)
+    assert.ok(isPromised, `${nodeId} responses about ${epoch} before its promise is stored`)
     const told = response.type === 'accepted' ? response.ballot : response.accepted?.ballot
     if (told === undefined) return
     const stored = vote!.state.accepted?.ballot
@@ -447,7 +447,7 @@ export class EpochBook {
     for (const [name, outcome] of namedOutcomes) {
       const times = made.get(name) ?? 0
       assert.ok(times <= 1, `${name} is made ${times} times`)
-      if (outcome?.type === 'decided') assert.equal(times, 1, `${name} was answered, and is not in the topology log`)
+      if (outcome?.type === 'decided') assert.equal(times, 1, `${name} got a response, and is not in the topology log`)
       const isSurelyNot =
         outcome?.type === 'refused' || (outcome?.type === 'failed' && outcome.error.outcome === 'none')
       if (isSurelyNot) assert.equal(times, 0, `${name} was refused, and is in the topology log`)

@@ -228,8 +228,8 @@ test('TopologyLog: a change that times out reports correctly whether it may stil
     [alone, lonely, 'none'],
   ] as const) {
     each.run(3 * seconds)
-    const answer = each.namedOutcomes.get(proposal)
-    assert.ok(answer?.type === 'failed' && answer.error.code === 'TIMEOUT' && answer.error.outcome === outcome)
+    const response = each.namedOutcomes.get(proposal)
+    assert.ok(response?.type === 'failed' && response.error.code === 'TIMEOUT' && response.error.outcome === outcome)
     each.reaches = () => true
     heal(each)
     each.checkEnd()
@@ -252,8 +252,8 @@ test('TopologyLog: a node that cannot learn the fate of its change reports unkno
   assert.equal(forced?.type, 'decided')
   sim.reaches = () => true
   sim.run(5 * seconds)
-  const answer = sim.namedOutcomes.get(name)
-  assert.ok(answer?.type === 'failed' && answer.error.outcome === 'unknown')
+  const response = sim.namedOutcomes.get(name)
+  assert.ok(response?.type === 'failed' && response.error.outcome === 'unknown')
   heal(sim)
   assert.ok(
     !sim.book.latest.buckets.some((bucket) => bucket.name === name),
@@ -478,8 +478,8 @@ test('TopologyLog: barred voters decide nothing while a member that may know mor
   const { sim, witness, name } = restoredVoters()
   const refused = sim.proposeNamed(sim.nodes[0]!)
   sim.run(20 * seconds)
-  const answer = sim.namedOutcomes.get(refused)
-  assert.ok(answer?.type === 'failed' && answer.error.outcome === 'none')
+  const response = sim.namedOutcomes.get(refused)
+  assert.ok(response?.type === 'failed' && response.error.outcome === 'none')
   for (const { topologyLog } of sim.nodes.slice(0, 3)) assert.deepEqual(topologyLog.barred, [0, 1, 2].map(idOf))
   sim.restart(witness)
   assert.ok(sim.runUntil(() => areAllNamed(sim), 30 * seconds) !== undefined)
@@ -609,8 +609,8 @@ test('TopologyLog: a node without a cluster refuses changes and follows only the
   sim.start(2)
   const [, second] = sim.nodes as [SimNode, SimNode]
   const name = sim.proposeNamed(second)
-  const answer = sim.namedOutcomes.get(name)
-  assert.ok(answer?.type === 'failed' && answer.error.code === 'NOT_READY')
+  const response = sim.namedOutcomes.get(name)
+  assert.ok(response?.type === 'failed' && response.error.code === 'NOT_READY')
   second.topologyLog.follow([])
   sim.run(5 * seconds)
   assert.equal(second.topologyLog.topology, undefined)
@@ -624,8 +624,8 @@ test('TopologyLog: at most 64 changes can be pending', () => {
   sim.startAtRest(3)
   const [node] = sim.nodes as [SimNode]
   const names = Array.from({ length: Limits.topologyChangesPendingMax }, () => sim.proposeNamed(node))
-  const answer = sim.namedOutcomes.get(sim.proposeNamed(node))
-  assert.ok(answer?.type === 'failed' && answer.error.code === 'OVERLOADED')
+  const response = sim.namedOutcomes.get(sim.proposeNamed(node))
+  assert.ok(response?.type === 'failed' && response.error.code === 'OVERLOADED')
   const tookMs = sim.runUntil(
     () => names.every((name) => sim.namedOutcomes.get(name)?.type === 'decided'),
     60 * seconds,

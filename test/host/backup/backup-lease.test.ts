@@ -6,11 +6,11 @@ import type { LogRow } from '../../../src/host/directory/node-record.ts'
 
 function rig(): {
   lease: BackupLease
-  node: { problem: string | undefined; crashes: number; fails: boolean; answer: Promise<void>; logBytes: number }
+  node: { problem: string | undefined; crashes: number; fails: boolean; response: Promise<void>; logBytes: number }
   released: string[]
 } {
   const released: string[] = []
-  const up = { crashes: 0, fails: false, answer: Promise.resolve(), logBytes: 0 }
+  const up = { crashes: 0, fails: false, response: Promise.resolve(), logBytes: 0 }
   const node = { problem: undefined as string | undefined, ...up }
   const log: LogRow = { generation: 1, shards: 1, segmentBytes: 1, secret: { low: 1, high: 2 }, retired: [] }
   const lease = new BackupLease(
@@ -22,7 +22,7 @@ function rig(): {
         return node.crashes
       },
       pinShards: async () => {
-        await node.answer
+        await node.response
         if (node.fails) throw new Error('a shard is gone')
         const segments = [{ segment: 1, bytes: node.logBytes, head: undefined }]
         return [{ segments, rows: [], stats: [], flushedThrough: 0 }]
@@ -86,14 +86,14 @@ test('BackupLease: a pin that takes too long to start is released on all shards'
   mock.timers.enable({ apis: ['setTimeout'] })
   try {
     const { lease, node, released } = rig()
-    let answer = (): void => {}
-    node.answer = new Promise((resolve) => {
-      answer = resolve
+    let respond = (): void => {}
+    node.response = new Promise((resolve) => {
+      respond = resolve
     })
     const pin = lease.pin()
     mock.timers.tick(1000)
     assert.deepEqual(released, ['all'])
-    answer()
+    respond()
     await assert.rejects(pin, { code: 'OVERLOADED' })
     assert.deepEqual(released, ['all', 'all'])
     await lease.pin()

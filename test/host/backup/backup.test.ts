@@ -461,11 +461,11 @@ test('the control socket rejects invalid requests, and is replaced after a crash
     const { createConnection } = await import('node:net')
     const socket = createConnection(join(data, 'control'))
     for (const request of ['what?\n', '{"op":"damage"}\n{"op":"damage"}\n']) {
-      const answer = await new Promise<string>((resolve) => {
+      const response = await new Promise<string>((resolve) => {
         socket.once('data', (bytes) => resolve(bytes.toString()))
         socket.write(request)
       })
-      assert.equal(JSON.parse(answer).error?.code, 'BAD_REQUEST', request)
+      assert.equal(JSON.parse(response).error?.code, 'BAD_REQUEST', request)
     }
     const closed = new Promise((resolve) => socket.on('close', resolve))
     socket.on('error', nothing)

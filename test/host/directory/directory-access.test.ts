@@ -48,9 +48,9 @@ function runPeer(
     encoding: 'utf8',
     timeout: 60_000,
   })
-  const answers = stdout.trim().split('\n')
-  assert.equal(answers.length, directories.length, stderr)
-  return answers.map((line) => JSON.parse(line) as { code: string; message: string })
+  const responses = stdout.trim().split('\n')
+  assert.equal(responses.length, directories.length, stderr)
+  return responses.map((line) => JSON.parse(line) as { code: string; message: string })
 }
 
 test('makeDirectory() reports the first inaccessible path and how to fix it', { timeout: 90_000 }, (t) => {
@@ -65,25 +65,25 @@ test('makeDirectory() reports the first inaccessible path and how to fix it', { 
   const whole = dataDirectory(root, 'whole')
   const foreign = join(whole, 'lost+found')
   takeAway(foreign)
-  const answers = runPeer('makeDirectory', [...directories, join(closed, 'new'), whole])
+  const responses = runPeer('makeDirectory', [...directories, join(closed, 'new'), whole])
   // Without root privileges, the cleanup could not remove them.
   for (const path of [closed, foreign, ...refused]) chmodSync(path, 0o700)
   for (const [index, path] of [...refused, closed].entries()) {
-    const { code, message } = answers[index]!
+    const { code, message } = responses[index]!
     assert.equal(code, 'DIRECTORY_UNUSABLE', message)
     assert.ok(message.includes(`"${path.replace(/\/$/, '')}"`), message)
     assert.match(message, isRoot ? /belongs to root .*(chown -R|give .* access)/ : /chmod -R/)
   }
-  assert.equal(answers.at(-1)!.code, 'OK', answers.at(-1)!.message)
+  assert.equal(responses.at(-1)!.code, 'OK', responses.at(-1)!.message)
 })
 
 test('a lock of another user is reported as inaccessible, not as in use', { timeout: 90_000 }, (t) => {
   const directory = dataDirectory(rootFor(t), 'data')
   takeAway(join(directory, 'lock.1'))
   for (const opening of ['holderOf', 'openSource']) {
-    const [answer] = runPeer(opening, [directory])
-    assert.equal(answer!.code, 'DIRECTORY_UNUSABLE')
-    assert.ok(answer!.message.includes(join(directory, 'lock.1')), answer!.message)
+    const [response] = runPeer(opening, [directory])
+    assert.equal(response!.code, 'DIRECTORY_UNUSABLE')
+    assert.ok(response!.message.includes(join(directory, 'lock.1')), response!.message)
   }
 })
 

@@ -36,7 +36,7 @@ class Peer extends TestProcess {
 
   async ask(line: string): Promise<string> {
     this.child.stdin!.write(`${line}\n`)
-    return String(await within(`another process answers "${line}"`, this.nextLine(), this.waiting()))
+    return String(await within(`another process responds "${line}"`, this.nextLine(), this.waiting()))
   }
 }
 
@@ -123,10 +123,10 @@ test('acquireDirectoryLock(): exactly one of many processes takes over from a de
   await Promise.all(peers.map((peer) => peer.ask('ready')))
   let holder: Peer | undefined
   for (let round = 0; round < 6 * scale; round++) {
-    const answers = await Promise.all(peers.map((peer) => (peer === holder ? 'holder' : peer.ask('take'))))
-    const winners = peers.filter((_, index) => answers[index] === 'held')
-    assert.equal(winners.length, 1, `round ${round}: ${answers.join(', ')}`)
-    for (const answer of answers) assert.match(answer, /^(held|DIRECTORY_LOCKED .*)$/)
+    const responses = await Promise.all(peers.map((peer) => (peer === holder ? 'holder' : peer.ask('take'))))
+    const winners = peers.filter((_, index) => responses[index] === 'held')
+    assert.equal(winners.length, 1, `round ${round}: ${responses.join(', ')}`)
+    for (const response of responses) assert.match(response, /^(held|DIRECTORY_LOCKED .*)$/)
     // In every other round the winner dies while it holds the lock, and a new process replaces it.
     const winner = winners[0]!
     if (round % 2 === 0) {
@@ -236,10 +236,10 @@ test('acquireDirectoryLock() suggests a remedy for a read-only file system', asy
   })
 })
 
-test('acquireDirectoryLock() reports an unknown holder if the listener answers with garbage', async (t) => {
-  for (const answer of ['<script>', '']) {
+test('acquireDirectoryLock() reports an unknown holder if the listener responds with garbage', async (t) => {
+  for (const response of ['<script>', '']) {
     const directory = temporaryDirectory(t)
-    const server = createServer((socket) => socket.end(answer)).listen(join(directory, 'lock.1'))
+    const server = createServer((socket) => socket.end(response)).listen(join(directory, 'lock.1'))
     t.after(() => server.close())
     await once(server, 'listening')
     await assert.rejects(acquireDirectoryLock(directory), hasCode('DIRECTORY_LOCKED', /another process/))

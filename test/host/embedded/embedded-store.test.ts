@@ -51,7 +51,7 @@ test('When the node thread ends, pending calls settle, later calls fail, and clo
   const node = made.at(-1)!
   const ended = node.terminate()
   const underWay = [store.put('key', 'late'), store.putBucket('late'), store.deleteBucket('late')]
-  // The thread takes a moment to end, and may still answer any of these calls.
+  // The thread takes a moment to end, and may still respond to any of these calls.
   const settled = await Promise.allSettled(underWay)
   for (const outcome of settled) {
     if (outcome.status === 'rejected')
@@ -69,7 +69,7 @@ test('When the node thread ends, pending calls settle, later calls fail, and clo
   assert.match(stored, settled[0]!.status === 'fulfilled' ? /^late$/ : /^(value|late)$/)
 })
 
-test('close() answers pending requests first, including admin requests', {
+test('close() responds to pending requests first, including admin requests', {
   timeout: 120_000,
 }, async () => {
   const store = await open(options())

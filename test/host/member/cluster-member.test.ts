@@ -1,5 +1,12 @@
 /** Cluster members with their own threads and directories, on a test double of the network. */
 import assert from 'node:assert/strict'
+import { spawnSync } from 'node:child_process'
+import { subscribe, unsubscribe } from 'node:diagnostics_channel'
+import { cpSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import type { ServerResponse } from 'node:http'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { crc32 } from 'node:zlib'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { connect } from '../../../src/client/connect.ts'
 import { admissionCodec } from '../../../src/cluster/membership/admission.ts'
@@ -11,18 +18,11 @@ import { type RunningServer, startServer } from '../../../src/host/server.ts'
 import type { InspectedReplica } from '../../../src/replication/coordinator/key-inspector.ts'
 import { admissionOf } from '../../../src/replication/replica/peer-network.ts'
 import type { Receipt } from '../../../src/replication/requests.ts'
-import { askAt, pathOf, problemOf, type HttpResponse } from '../../process/server-process.ts'
+import { askAt, type HttpResponse, pathOf, problemOf } from '../../process/server-process.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { until } from '../../support/wait.ts'
 import { Authority, writeCertificates } from '../peer/certificates.ts'
 import { PeersDouble } from '../peers-double.ts'
-import { spawnSync } from 'node:child_process'
-import { subscribe, unsubscribe } from 'node:diagnostics_channel'
-import { cpSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
-import type { ServerResponse } from 'node:http'
-import { join } from 'node:path'
-import { test } from 'node:test'
-import { crc32 } from 'node:zlib'
 
 const MiB = 1024 * 1024
 const root = temporaryDirectory()
@@ -105,15 +105,15 @@ function withoutWelcome(peers: PeersDouble): Setup['peers'] {
     admissionCodec.decode(admissionOf(bytes) ?? new Uint8Array())?.type === 'welcome'
   return {
     at: (address) => (options) => {
-      const received: typeof options.received = (from, bytes, ageMs, answer) => {
-        if (!isWelcome(bytes)) options.received(from, bytes, ageMs, answer)
+      const received: typeof options.received = (from, bytes, ageMs, response) => {
+        if (!isWelcome(bytes)) options.received(from, bytes, ageMs, response)
       }
       return peers.at(address)({ ...options, received })
     },
   }
 }
 
-/** Status, acks, context and value of a GET. Undefined if no answer came in time. */
+/** Status, acks, context and value of a GET. Undefined if no response came in time. */
 type Got = readonly [number, string, string, string] | undefined
 
 /**
@@ -208,7 +208,7 @@ test('startServer() refuses to salvage a member and advises to replace it (slow)
   await begin({ started, peers }, 'lossy', []).then((server) => server.joined)
 })
 
-test('A member started from a copied directory answers nothing until it has resynced (slow)', async () => {
+test('A member started from a copied directory serves nothing until it has resynced (slow)', async () => {
   const peers = new PeersDouble()
   await using started = new Started()
   const first = await begin({ started, peers }, 'whole', [])
@@ -235,8 +235,8 @@ test('A member started from a copied directory answers nothing until it has resy
   assert.equal(alone.status, 503)
   assert.equal(problemOf(alone).code, 'RESYNCING')
   peers.cut.clear()
-  await until('the other one answers', async () => (await ask(copy, 'GET', `${pathOf('key')}?r=1`)).status === 200)
-  // The other member alone may have given that answer. Two replicas answer only after the
+  await until('the other one responds', async () => (await ask(copy, 'GET', `${pathOf('key')}?r=1`)).status === 200)
+  // The other member alone may have given that response. Two replicas respond only after the
   // comparison.
   let both: Awaited<ReturnType<typeof ask>> | undefined
   await until('it was compared', async () => {
@@ -246,7 +246,7 @@ test('A member started from a copied directory answers nothing until it has resy
   assert.equal(both?.body.toString(), 'value')
 })
 
-test('A founding node that crashes before it joins never answers 404 for acknowledged writes (slow)', async () => {
+test('A founding node that crashes before it joins never returns 404 for acknowledged writes (slow)', async () => {
   const peers = new PeersDouble()
   await using started = new Started()
   const names = ['alike-a', 'alike-b', 'alike-c']
@@ -292,7 +292,7 @@ test('A member cut off from the others stays ready and warns that some keys are 
   }
   await until('both are connected', async () => (await warnings()) === undefined)
   peers.cut.add('beyond:1')
-  await until('it is told', async () => /too few of the other nodes answer/.test((await warnings())?.[0] ?? ''))
+  await until('it is told', async () => /too few of the other nodes respond/.test((await warnings())?.[0] ?? ''))
   peers.cut.clear()
   await until('all is well again', async () => (await warnings()) === undefined)
 })
@@ -345,7 +345,7 @@ test('Each batch result reports its acks and whether fallbacks were used (slow)'
   const servers = [first!, others[0]!]
   for (const server of servers) {
     for (const op of ['put', 'get', 'delete']) {
-      await until(`both replicas answer each ${op}`, async () =>
+      await until(`both replicas respond to each ${op}`, async () =>
         (await batch(server, op, 'r=2&w=2')).every(({ acks, sloppy }) => acks === '2/2' && sloppy === undefined),
       )
     }
@@ -561,8 +561,8 @@ test('A node that is closed during its admission to a cluster starts no more wor
   const at = (address: string): OpenPeers => {
     const open = peers.at(address)
     return async (options) => {
-      const received: typeof options.received = (from, bytes, ageMs, answer) => {
-        options.received(from, bytes, ageMs, answer)
+      const received: typeof options.received = (from, bytes, ageMs, response) => {
+        options.received(from, bytes, ageMs, response)
         closed ??= server?.close()
       }
       return { ...(await open({ ...options, received })), setCluster: () => void clustersSet++ }
@@ -594,7 +594,7 @@ test('Nodes join by themselves, serve every key and share all buckets (slow)', a
   await first.joined
   const acknowledged = new Map<string, string>()
   const write = async (server: RunningServer, key: string, value: string): Promise<void> => {
-    // While partitions move, a node that is an epoch behind answers 503. Such writes are retried.
+    // While partitions move, a node that is an epoch behind returns 503. Such writes are retried.
     await until(`${key} is taken`, async () => {
       const response = await ask(server, 'PUT', pathOf(key), value)
       assert.ok(response.status === 204 || response.status === 503, response.body.toString())
@@ -709,7 +709,7 @@ test('A member that warms up is not ready, stores nothing, and stops for the fir
   const note = (message: unknown): void =>
     void statuses.add((message as { response: ServerResponse }).response.statusCode)
   subscribe('http.server.response.finish', note)
-  await until('Reads and writes are answered', () => statuses.has(404) && statuses.has(412))
+  await until('Reads and writes get responses', () => statuses.has(404) && statuses.has(412))
   unsubscribe('http.server.response.finish', note)
   assert.match((await ask(second, 'GET', '/readyz')).body.toString(), /warming up/)
   assert.doesNotMatch((await ask(second, 'GET', '/metrics')).body.toString(), /"PUT".* [1-9]\d*$/m)
@@ -726,7 +726,7 @@ test('A member that warms up stores no hints for a member that is down (slow)', 
   const [first, , third] = await found(setup, ['unhinted-1', 'unhinted-2', 'unhinted-3'])
   const metric = async (server: RunningServer, name: string): Promise<number> =>
     Number(new RegExp(`^${name} (\\d+)$`, 'm').exec((await ask(server, 'GET', '/metrics')).body.toString())![1])
-  await until('All three answer', async () => {
+  await until('All three respond', async () => {
     const { headers } = await ask(first!, 'GET', '/v1/kv/default/a?r=all')
     return headers['sunwise-acks'] === '3/3'
   })

@@ -27,7 +27,7 @@ test('Tasks refer to a node by name, or by id if it has no name', () => {
   const { tasks } = tasksDocument(work) as { tasks: readonly { about: string; waitsOn: readonly object[] }[] }
   assert.equal(tasks.length, 1)
   assert.equal(tasks[0]!.about, 'db2 is joining, 3333333333333333 is joining')
-  assert.deepEqual(tasks[0]!.waitsOn, [{ nodeId: '1111111111111111', name: 'db1', why: 'does not answer' }])
+  assert.deepEqual(tasks[0]!.waitsOn, [{ nodeId: '1111111111111111', name: 'db1', why: 'does not respond' }])
 })
 
 test('A cluster is at rest only if all members report the same epoch, no task and no problem', () => {

@@ -79,17 +79,17 @@ test('A node outside any cluster logs how to found one after 5 seconds and then 
   assert.equal(said.length, 2)
 })
 
-test('A node suggests founding a cluster only after a listed node answered and before it joins', () => {
+test('A node suggests founding a cluster only after a listed node responded and before it joins', () => {
   const said: string[] = []
-  let isAnswered = false
-  const lifecycle = epochsAt('10.0.0.3:7071', {}, said, { canFound: () => isAnswered })
+  let hasResponse = false
+  const lifecycle = epochsAt('10.0.0.3:7071', {}, said, { canFound: () => hasResponse })
   lifecycle.tick(undefined, 5_000)
-  isAnswered = true
+  hasResponse = true
   lifecycle.tick(undefined, 15_000)
   const node = { topology: founded, topologyLog: { acceptor: '07' }, change: () => {} }
   lifecycle.tick(node as unknown as Node, 25_000)
   assert.equal(said.length, 3, said.join('\n'))
-  assert.match(said[0]!, /^waiting for a cluster of 10\.0\.0\.1:7071: no other node answers yet/)
+  assert.match(said[0]!, /^waiting for a cluster of 10\.0\.0\.1:7071: no other node responds yet/)
   assert.match(said[1]!, /sunwise cluster init$/)
   assert.equal(said[2], 'waiting for 10.0.0.1:7071 to let this node join the cluster')
   assert.deepEqual(

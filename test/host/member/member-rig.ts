@@ -1,10 +1,10 @@
 /** Cluster members in this process, with their own threads and directories, on a test double of the network. */
 import assert from 'node:assert/strict'
+import { join } from 'node:path'
 import { type RunningServer, type ServerOptions, startServer } from '../../../src/host/server.ts'
 import { askAt, type HttpResponse } from '../../process/server-process.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { PeersDouble } from '../peers-double.ts'
-import { join } from 'node:path'
 
 const MiB = 1024 * 1024
 

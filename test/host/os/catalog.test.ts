@@ -403,10 +403,10 @@ test('HostCatalog: a full disk fails commits with DISK_FULL, and they resume onc
     const { bavail, bsize } = statfsSync(${JSON.stringify(directory)})
     writeFileSync(${JSON.stringify(join(directory, 'filler'))}, new Uint8Array(bavail * bsize - 100_000))
     let last = 0
-    let answer = 'done'
-    while (answer === 'done') if ((answer = await commit(catalog, last + 1)) === 'done') last++
+    let response = 'done'
+    while (response === 'done') if ((response = await commit(catalog, last + 1)) === 'done') last++
     const rows = Array.from({ length: last + 1 }, (_, round) => ' r' + round + ':' + round).join('')
-    console.log(answer, await commit(catalog, 9), rowsOf(catalog) === 'k:' + last + rows)
+    console.log(response, await commit(catalog, 9), rowsOf(catalog) === 'k:' + last + rows)
     const small = new Set()
     for (let round = 0; round < 300; round++) {
       const edits = [{ op: round % 3 === 2 ? 'delete' : 'put', key: 'small' + (round % 2), value: new Uint8Array(round) }]

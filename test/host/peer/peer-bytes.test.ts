@@ -47,7 +47,7 @@ test('Frames: wire format of each type (golden)', () => {
     [0, FrameType.welcome, '07', '53576e31 c0af2807 00 02 0000 01000000 07'],
     [1, FrameType.ping, '01020304', '53576e31 690c1582 01 05 0000 04000000 01020304'],
     [1, FrameType.pong, '01020304', '53576e31 686af71b 01 06 0000 04000000 01020304'],
-    [1, FrameType.answer, 'aabb', '53576e31 edf1ba2d 01 07 0000 02000000 aabb'],
+    [1, FrameType.response, 'aabb', '53576e31 edf1ba2d 01 07 0000 02000000 aabb'],
     [2, FrameType.clock, 'e803000001000000', '53576e31 6397ff7b 02 08 0000 08000000 e803000001000000'],
   ] as const
   for (const [version, type, payload, hex] of frames) {

@@ -168,7 +168,7 @@ test('PeerTransport reloads certificates without a restart and loses no messages
   const look = async (what: string): Promise<void> => {
     const { disconnects, renewals } = a.transport.counters
     await until(`${what}: both have read them`, () => {
-      // Advance the clock only when all messages have arrived, so that pings are answered in time
+      // Advance the clock only when all messages have arrived, so that pings get responses in time
       // on a slow machine. Then send more, so that some are always in transit.
       if (heard.length === sent.length) {
         clock.advance(500)

@@ -113,7 +113,7 @@ test('PeerTransport: a lost peer is reported even if a proxy still accepts conne
           encodeWelcome({ version: protocolVersions.highest, clusterId, nodeId: idOf(9) }),
         ),
       )
-      // The peer receives the question and closes without an answer.
+      // The peer receives the question and closes without a response.
       socket.once('data', () => {
         isThere = false
         socket.end()

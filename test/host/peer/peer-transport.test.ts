@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Limits } from '../../../src/config.ts'
-import { answerBytesMax, encodeFrame, FrameType, protocolVersions } from '../../../src/host/peer/frame.ts'
+import { responseBytesMax, encodeFrame, FrameType, protocolVersions } from '../../../src/host/peer/frame.ts'
 import { networkSuite } from '../../conformance/network-suite.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { until } from '../../support/wait.ts'
@@ -101,7 +101,7 @@ test('PeerTransport: dialing backs off while a peer is unreachable, and messages
   assert.equal(a.transport.peers()[0]!.queueBytes, 0)
 })
 
-test('PeerTransport: a peer that comes back gets its answer without waiting for the backoff', async (t) => {
+test('PeerTransport: a peer that comes back gets its response without waiting for the backoff', async (t) => {
   const clock = new SimClock()
   const [a, b] = await pair(t, [{ clock, random: { fill: () => {}, u32: () => 0xffff_ffff } }, {}])
   const { address, port } = b.transport
@@ -113,8 +113,8 @@ test('PeerTransport: a peer that comes back gets its answer without waiting for 
   t.after(() => again.transport.close(0))
   again.transport.send(a.transport.address, textOf('question'), 'bulk')
   await until('it is back, and asks', () => a.come.length === 1)
-  assert.ok(a.transport.send(address, textOf('answer'), 'bulk'))
-  await until('it has its answer', () => again.come.length === 1)
+  assert.ok(a.transport.send(address, textOf('response'), 'bulk'))
+  await until('it has its response', () => again.come.length === 1)
 })
 
 test('PeerTransport: pings measure the round trip, and an idle connection is closed', async (t) => {
@@ -124,7 +124,7 @@ test('PeerTransport: pings measure the round trip, and an idle connection is clo
   await until('it is connected', () => a.transport.peers()[0]!.isConnected)
   a.transport.tick()
   clock.advance(7)
-  await until('the answer has come', () => a.transport.peers()[0]!.roundTripMs !== undefined)
+  await until('the response has come', () => a.transport.peers()[0]!.roundTripMs !== undefined)
   assert.ok(a.transport.peers()[0]!.roundTripMs! <= 7)
   clock.advance(Limits.peerIdleMs + 1)
   a.transport.tick()
@@ -190,18 +190,18 @@ test('PeerTransport: nodes with overlapping version ranges agree on the highest,
   assert.deepEqual(b.come, [])
 })
 
-test('PeerTransport: an answer uses the connection of the request, not the advertised address', async (t) => {
+test('PeerTransport: a response uses the connection of the request, not the advertised address', async (t) => {
   const [a, b] = await pair(t, [{ advertised: '127.0.0.1:9' }, {}])
-  const isAnswered: boolean[] = []
+  const hasResponse: boolean[] = []
   const c = await openPeer({
     nodeId: idOf(3),
-    receive: (_, message, _ageMs, answer) =>
-      isAnswered.push(answer!(message), answer!(new Uint8Array(answerBytesMax + 1))),
+    receive: (_, message, _ageMs, response) =>
+      hasResponse.push(response!(message), response!(new Uint8Array(responseBytesMax + 1))),
   })
   t.after(() => c.transport.close(0))
   a.transport.send(c.transport.address, textOf('who?'), 'bulk')
-  await until('the answer has come', () => a.come.length === 1)
-  assert.deepEqual(isAnswered, [true, false])
+  await until('the response has come', () => a.come.length === 1)
+  assert.deepEqual(hasResponse, [true, false])
   const { bytes, ...from } = a.come[0]!
   assert.deepEqual(from, { from: c.transport.address, nodeId: idOf(3) })
   assert.equal(Buffer.from(bytes).toString(), 'who?')

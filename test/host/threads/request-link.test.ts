@@ -1,4 +1,4 @@
-/** Requests to the node thread and their answers, over plain memory instead of ring buffers. */
+/** Requests to the node thread and their responses, over plain memory instead of ring buffers. */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { test } from 'node:test'
@@ -18,7 +18,7 @@ class Rig {
   /** Time that a request waits in the ring buffer. */
   waitMs = 0
   readonly asked: { readonly request: NodeRequest; readonly done: Callback<unknown> }[] = []
-  readonly answers: unknown[] = []
+  readonly responses: unknown[] = []
   readonly link: RequestLink
   readonly #frames: FrameTarget[] = []
 
@@ -42,11 +42,11 @@ class Rig {
   }
 
   ask(request: NodeRequest): void {
-    this.link.ask(request, (error, answer) => this.answers.push(error ?? answer))
+    this.link.ask(request, (error, response) => this.responses.push(error ?? response))
   }
 
   takeErrors(): string[] {
-    return (this.answers.splice(0) as SunwiseError[]).map(({ code, outcome }) => `${code} ${outcome}`)
+    return (this.responses.splice(0) as SunwiseError[]).map(({ code, outcome }) => `${code} ${outcome}`)
   }
 
   #deliver(receive: (u8: Uint8Array, i32: Int32Array, start: number) => void): void {
@@ -73,13 +73,13 @@ const { data } = fc.letrec((tie) => ({
 test('RequestLink carries any plain data, and each side owns its copy', () => {
   const rig = new Rig()
   fc.assert(
-    fc.property(data, data, (option, answer) => {
+    fc.property(data, data, (option, response) => {
       const request = put({ ttlMs: option as number })
       rig.ask(request)
       const asked = rig.asked.pop()!
       assert.deepEqual(asked.request, request)
-      asked.done(undefined, answer)
-      assert.deepEqual(rig.answers.splice(0), [answer])
+      asked.done(undefined, response)
+      assert.deepEqual(rig.responses.splice(0), [response])
     }),
   )
 })
@@ -91,10 +91,10 @@ test('RequestLink carries errors, also within the results of a batch', () => {
   rig.asked.pop()!.done(error, undefined)
   rig.ask(put({}))
   rig.asked.pop()!.done(undefined, [{ op: 'get', error }, { toJSON: () => ({ etag: 'computed' }) }])
-  assert.deepEqual(rig.answers, [error, [{ op: 'get', error }, { etag: 'computed' }]])
+  assert.deepEqual(rig.responses, [error, [{ op: 'get', error }, { etag: 'computed' }]])
 })
 
-test('RequestLink settles each request exactly once, even when the answer is lost or late', () => {
+test('RequestLink settles each request exactly once, even when the response is lost or late', () => {
   const rig = new Rig()
   rig.isFull = true
   rig.ask(put({}))
@@ -104,7 +104,7 @@ test('RequestLink settles each request exactly once, even when the answer is los
   rig.ask({ op: 'get', bucketId: 7, key, options: { timeoutMs: 100 } })
   rig.nowMs += 100
   rig.link.tick()
-  assert.deepEqual(rig.takeErrors(), [], 'An answer may still be on its way')
+  assert.deepEqual(rig.takeErrors(), [], 'A response may still be on its way')
   rig.nowMs += 5000
   rig.link.tick()
   assert.deepEqual(rig.takeErrors(), ['TIMEOUT unknown', 'TIMEOUT none'])

@@ -45,7 +45,7 @@ export const defaultTraffic: Traffic = {
   jitterMax: 0,
 }
 
-export type Role = 'produce' | 'consume' | 'answer' | 'answer polled'
+export type Role = 'produce' | 'consume' | 'response' | 'response polled'
 export type Summary = {
   readonly messages: number
   readonly bytes: number
@@ -235,9 +235,9 @@ export async function consume(region: RingRegion, bell: Bell, traffic: Traffic):
 
 /**
  * Returns the first word of each message and sleeps at once. If polled, the other thread spins for
- * the answer and needs no bell.
+ * the response and needs no bell.
  */
-async function answer(assignment: Assignment, bell: Bell): Promise<Summary> {
+async function respond(assignment: Assignment, bell: Bell): Promise<Summary> {
   const consumer = new RingConsumer(assignment.region, { messageBytesMax })
   const producer = new RingProducer(assignment.back!, { outboxBytesMax: 0, messageBytesMax: 8 })
   let messages = 0
@@ -293,7 +293,7 @@ async function work(assignment: Assignment): Promise<void> {
       ? await produce(region, bell, traffic)
       : role === 'consume'
         ? await consume(region, bell, traffic)
-        : await answer(assignment, bell)
+        : await respond(assignment, bell)
   parentPort?.postMessage(summary)
   bell.doorbell[Symbol.dispose]()
 }

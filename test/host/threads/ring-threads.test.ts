@@ -87,16 +87,16 @@ async function alternate(role: Role, rounds: number, part: Partial<Traffic>): Pr
   const producer = new RingProducer(there, { outboxBytesMax: 0, messageBytesMax: 8 })
   const consumer = new RingConsumer(back, { messageBytesMax: 8 })
   const draw = new Draw(5)
-  let answered = 0
+  let responded = 0
   const take = (_u8: Uint8Array, i32: Int32Array, start: number): void => {
-    assert.equal(i32[start >> 2], answered++)
+    assert.equal(i32[start >> 2], responded++)
   }
   for (let round = 0; round < rounds; round++) {
     assert.ok(producer.reserve(8) >= 0)
     producer.i32[producer.start >> 2] = round
     producer.commit()
     if (producer.publish()) peer.bell.ring()
-    if (role === 'answer polled') {
+    if (role === 'response polled') {
       const startMs = performance.now()
       while (consumer.drain(take, 10) === 0) {
         if (performance.now() - startMs > 5_000)
@@ -111,20 +111,20 @@ async function alternate(role: Role, rounds: number, part: Partial<Traffic>): Pr
       }
     }
   }
-  assert.equal(answered, rounds)
+  assert.equal(responded, rounds)
   return (await peer.summary).heard
 }
 
 test('No wake-up is lost in 100,000 rounds of ping-pong where both sides sleep (slow)', deadline, async () => {
   const rounds = Math.ceil(100_000 * scale)
   const startMs = performance.now()
-  const wakes = await alternate('answer', rounds, {})
+  const wakes = await alternate('response', rounds, {})
   console.log(`both asleep: ${(((performance.now() - startMs) * 1000) / rounds).toFixed(1)} us a round, ${wakes} wakes`)
 })
 
 test('No wake-up is lost when messages arrive while the consumer falls asleep (slow)', deadline, async () => {
   const rounds = Math.ceil(100_000 * scale)
-  const wakes = await alternate('answer polled', rounds, { producerPauseMax: 4_000, consumerPauseMax: 6_000 })
+  const wakes = await alternate('response polled', rounds, { producerPauseMax: 4_000, consumerPauseMax: 6_000 })
   console.log(`falling asleep: ${wakes} wakes in ${rounds} rounds`)
   assert.ok(wakes > 0, 'the consumer did sleep')
 })
@@ -134,7 +134,7 @@ test(
   deadline,
   async () => {
     const rounds = Math.ceil(50_000 * scale)
-    const wakes = await alternate('answer polled', rounds, { producerPauseMax: 12_000, jitterMax: 3_000 })
+    const wakes = await alternate('response polled', rounds, { producerPauseMax: 12_000, jitterMax: 3_000 })
     console.log(`falling asleep slowly: ${wakes} wakes in ${rounds} rounds`)
     assert.ok(wakes > 0, 'the consumer did sleep')
   },

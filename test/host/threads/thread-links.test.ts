@@ -3,14 +3,14 @@
  * which makes no difference to the ring buffers.
  */
 import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { setImmediate as nextIteration } from 'node:timers/promises'
 import { createRing } from '../../../src/base/ring-buffer.ts'
 import { Limits } from '../../../src/config.ts'
 import { createBellPorts, Doorbell } from '../../../src/host/threads/doorbell.ts'
 import { type Link, ThreadLinks, threadOfShard } from '../../../src/host/threads/thread-links.ts'
 import { FrameKind } from '../../../src/shard/command.ts'
 import { until } from '../../support/wait.ts'
-import { test } from 'node:test'
-import { setImmediate as nextIteration } from 'node:timers/promises'
 
 type Received = { readonly from: number; readonly kind: number; readonly payload: number }
 

@@ -4,13 +4,13 @@ import type { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Limits } from '../../../src/config.ts'
 import { runBatch } from '../../../src/replication/coordinator/batch.ts'
-import type { BatchOperation, BatchResult, ReadAnswer, WriteAnswer } from '../../../src/replication/requests.ts'
+import type { BatchOperation, BatchResult, ReadResponse, WriteResponse } from '../../../src/replication/requests.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { scale } from '../../tier.ts'
 
 const receipt = { acks: 1, replicas: 1, sloppy: false, durable: true, epoch: 1 }
-const written: WriteAnswer = { etag: undefined, context: undefined, siblings: 1, expiresAtMs: undefined, receipt }
+const written: WriteResponse = { etag: undefined, context: undefined, siblings: 1, expiresAtMs: undefined, receipt }
 
 /** A store over a map. The test decides in which order operations complete. */
 class SlowMap {
@@ -19,7 +19,7 @@ class SlowMap {
   most = 0
   isAtOnce = false
 
-  readonly get = (key: Uint8Array, __: object, done: (error: undefined, answer: ReadAnswer) => void): void => {
+  readonly get = (key: Uint8Array, __: object, done: (error: undefined, response: ReadResponse) => void): void => {
     this.#later(() => {
       const value = this.values.get(Buffer.from(key).toString())
       const values =
@@ -33,7 +33,7 @@ class SlowMap {
     key: Uint8Array,
     value: Uint8Array,
     __: object,
-    done: (error: undefined, answer: WriteAnswer) => void,
+    done: (error: undefined, response: WriteResponse) => void,
   ): void {
     const [name, own] = [Buffer.from(key).toString(), value.slice()]
     this.#later(() => {
@@ -66,12 +66,12 @@ function start(map: SlowMap, operations: readonly BatchOperation[], clock = new 
 
 /** Returns the value that a get of a batch found, as text. */
 function shown(result: BatchResult): string | undefined {
-  assert.ok(result.op === 'get' && 'answer' in result)
-  const value = result.answer.values[0]?.value
+  assert.ok(result.op === 'get' && 'response' in result)
+  const value = result.response.values[0]?.value
   return value === undefined ? undefined : Buffer.from(value).toString()
 }
 
-test('runBatch() applies operations on one key in request order, whatever the order of answers', () => {
+test('runBatch() applies operations on one key in request order, whatever the order of responses', () => {
   for (let seed = 0; seed < 200 * scale; seed++) {
     const random = new SeededRandom(`batch ${seed}`)
     const map = new SlowMap()
@@ -128,7 +128,7 @@ test('runBatch(): operations not started by the deadline fail with TIMEOUT and o
   for (const action of map.waiting.splice(0)) action()
   assert.equal(said.times, 1)
   const [first, second] = said.results!
-  assert.ok('answer' in first!)
+  assert.ok('response' in first!)
   assert.ok('error' in second! && second.error.code === 'TIMEOUT' && second.error.outcome === 'none')
   assert.equal(Buffer.from(map.values.get('key')!).toString(), 'first')
 })
@@ -165,12 +165,12 @@ test('runBatch() copies the keys and values of waiting operations', () => {
 test('runBatch() applies the options of the batch unless an operation sets its own', () => {
   const seen: object[] = []
   const noting = (_: string, key: Uint8Array, ...rest: unknown[]): void => {
-    const [done, options] = [rest.pop() as (error: undefined, answer: WriteAnswer) => void, rest.pop() as object]
+    const [done, options] = [rest.pop() as (error: undefined, response: WriteResponse) => void, rest.pop() as object]
     seen.push({ key: Buffer.from(key).toString(), ...options })
     done(undefined, written)
   }
   const coordinator = {
-    get: (key: Uint8Array, options: object, done: (error: undefined, answer: ReadAnswer) => void) => {
+    get: (key: Uint8Array, options: object, done: (error: undefined, response: ReadResponse) => void) => {
       seen.push({ key: Buffer.from(key).toString(), ...options })
       done(undefined, { values: [], etag: undefined, context: undefined, receipt })
     },

@@ -64,36 +64,36 @@ function coordinatorOver(valueBytes: number): { coordinator: Coordinator; copies
 function getMany(coordinator: Coordinator, count: number): readonly BatchResult[] {
   let results: readonly BatchResult[] = []
   const operations = Array.from({ length: count }, () => ({ op: 'get', key }) as const)
-  coordinator.batch(bucket, operations, {}, (_error, answers) => {
-    results = answers!
+  coordinator.batch(bucket, operations, {}, (_error, responses) => {
+    results = responses!
   })
   return results
 }
 
-test('Coordinator.batch() answers values up to the limit and refuses the rest without reading it', () => {
+test('Coordinator.batch() serves values up to the limit and refuses the rest without reading it', () => {
   const { coordinator, copies } = coordinatorOver(1024 * 1024)
   const results = getMany(coordinator, Limits.batchOperationsMax)
   const fitting = Limits.responseBytesMax / (1024 * 1024)
   assert.equal(results.length, Limits.batchOperationsMax)
   for (const [index, result] of results.entries()) {
-    if (index < fitting) assert.ok('answer' in result, `operation ${index} has an answer`)
+    if (index < fitting) assert.ok('response' in result, `operation ${index} has a response`)
     else assert.equal('error' in result && result.error.code, 'RESPONSE_LIMIT', `operation ${index} is refused`)
   }
   // One more is read to learn that it does not fit.
   assert.equal(copies(), fitting + 1)
 })
 
-test('Coordinator.batch() answers every read of small values', () => {
+test('Coordinator.batch() responds to every read of small values', () => {
   const { coordinator, copies } = coordinatorOver(100)
   const results = getMany(coordinator, Limits.batchOperationsMax)
-  assert.ok(results.every((result) => 'answer' in result))
+  assert.ok(results.every((result) => 'response' in result))
   assert.equal(copies(), Limits.batchOperationsMax)
 })
 
-test('Coordinator.batch() answers the first read even if it alone exceeds the limit', () => {
+test('Coordinator.batch() responds to the first read even if it alone exceeds the limit', () => {
   const results = getMany(coordinatorOver(Limits.responseBytesMax + 1).coordinator, 2)
   assert.deepEqual(
-    results.map((result) => ('error' in result ? result.error.code : 'answer')),
-    ['answer', 'RESPONSE_LIMIT'],
+    results.map((result) => ('error' in result ? result.error.code : 'response')),
+    ['response', 'RESPONSE_LIMIT'],
   )
 })

@@ -1,4 +1,4 @@
-/** Runs a coordinator without shards. Tests answer the frames that it sends, or ignore them. */
+/** Runs a coordinator without shards. Tests respond to the frames that it sends, or ignore them. */
 import assert from 'node:assert/strict'
 import { type ErrorCode, errorNumberOf, type Outcome, OutcomeNumber } from '../../../src/base/errors.ts'
 import type { FrameTarget } from '../../../src/env.ts'
@@ -71,7 +71,7 @@ export class CoordinatorRig {
    * Responds to a write. By default, the key has one live version of actor (1, 2) with counter 9, on
    * stable storage.
    */
-  answerWrite(
+  respondToWrite(
     frame: SentFrame,
     {
       error = undefined as ErrorCode | undefined,
@@ -92,7 +92,7 @@ export class CoordinatorRig {
   }
 
   /** Responds to a read or list, without records. */
-  answerRead(frame: SentFrame, error?: ErrorCode, next = 0): void {
+  respondToRead(frame: SentFrame, error?: ErrorCode, next = 0): void {
     const i32 = new Int32Array(4)
     i32[0] = FrameKind.recordsResponse | ((error === undefined ? 0 : errorNumberOf.get(error)!) << 16)
     i32[1] = frame.i32[1]!

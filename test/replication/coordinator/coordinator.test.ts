@@ -11,9 +11,9 @@ import type {
   ETag,
   ListOptions,
   ListPage,
-  ReadAnswer,
-  WriteAnswer,
+  ReadResponse,
   WriteOptions,
+  WriteResponse,
 } from '../../../src/replication/requests.ts'
 import { FrameKind } from '../../../src/shard/command.ts'
 import { ReadResult } from '../../../src/storage/memory/memtable-reader.ts'
@@ -29,12 +29,12 @@ const key = bytesOf('key')
 const value = bytesOf('value')
 const bucket = bucketOf()
 
-const put = (rig: CoordinatorRig, options: WriteOptions = {}, of = key): Result<WriteAnswer> =>
+const put = (rig: CoordinatorRig, options: WriteOptions = {}, of = key): Result<WriteResponse> =>
   send((done) => rig.coordinator.put(bucket, of, value, options, done))
 const list = (rig: CoordinatorRig, options: Partial<ListOptions> = {}): Result<ListPage> =>
   send((done) => rig.coordinator.list(bucket, { limit: 10, values: false, ...options }, done))
 /** Starts a read that has to ask the shard. */
-const contendedGet = (rig: CoordinatorRig, timeoutMs?: number): Result<ReadAnswer> => {
+const contendedGet = (rig: CoordinatorRig, timeoutMs?: number): Result<ReadResponse> => {
   rig.readResult = ReadResult.contended
   return send((done) => rig.coordinator.get(bucket, key, { timeoutMs }, done))
 }
@@ -64,7 +64,7 @@ test('Coordinator.put() copies the value before it returns', () => {
   const disk = new SimDisk()
   const rig = new ShardRig({ disk, clock: new SimClock() }).open()
   const own = bytesOf('own value')
-  const result = send<WriteAnswer>((done) => rig.coordinator.put(bucket, key, own, {}, done))
+  const result = send<WriteResponse>((done) => rig.coordinator.put(bucket, key, own, {}, done))
   own.fill(0)
   for (let iterations = 0; result.calls === 0 && iterations < 100; iterations++) rig.iterate()
   assert.equal(result.error, undefined)
@@ -78,13 +78,13 @@ test('Coordinator: receive() ignores late, duplicate and unknown responses', () 
   assert.equal(failureOf(late), 'TIMEOUT unknown')
   // The next request takes the same slot of the table.
   const next = put(rig)
-  rig.answerWrite(rig.sent[0]!)
+  rig.respondToWrite(rig.sent[0]!)
   assert.equal(next.calls, 0, 'A late response does not complete another request')
-  rig.answerWrite(rig.sent[1]!)
+  rig.respondToWrite(rig.sent[1]!)
   assert.equal(failureOf(next), undefined)
-  rig.answerWrite(rig.sent[1]!)
+  rig.respondToWrite(rig.sent[1]!)
   const forged = { ...rig.sent[1]!, i32: Int32Array.of(0, -1) }
-  rig.answerWrite(forged)
+  rig.respondToWrite(forged)
   assert.equal(rig.front.pendingCount, 0)
 })
 
@@ -114,7 +114,7 @@ test('Coordinator: shardDown() fails only the requests that wait for that shard'
   assert.equal(failureOf(refused), 'SHARD_UNAVAILABLE none')
   assert.equal(failureOf(list(rig)), 'SHARD_UNAVAILABLE none')
   assert.equal(rig.sent.length, 3)
-  rig.answerWrite(rig.sent[1]!)
+  rig.respondToWrite(rig.sent[1]!)
   assert.equal(failureOf(second), undefined)
 })
 
@@ -139,7 +139,7 @@ test('Coordinator: refuses requests with OVERLOADED when its queue or request ta
   assert.equal(failureOf(list(rig)), 'OVERLOADED none')
   assert.equal(failureOf(contendedGet(rig)), 'OVERLOADED none')
   assert.equal(rig.sent.length, Limits.pendingRequestsMax)
-  rig.answerWrite(rig.sent[5]!)
+  rig.respondToWrite(rig.sent[5]!)
   assert.equal(taken[5]!.calls, 1)
   assert.equal(put(rig).calls, 0, 'There is capacity again')
 })
@@ -148,16 +148,16 @@ test('Coordinator.get() fails while the shard recovers, and asks the shard for c
   const rig = new CoordinatorRig()
   rig.readResult = ReadResult.unavailable
   rig.down.add(0).add(1)
-  const refused = send<ReadAnswer>((done) => rig.coordinator.get(bucket, key, {}, done))
+  const refused = send<ReadResponse>((done) => rig.coordinator.get(bucket, key, {}, done))
   assert.equal(failureOf(refused), 'SHARD_UNAVAILABLE none')
   rig.down.clear()
   const asked = contendedGet(rig)
   assert.equal(asked.calls, 0)
   assert.equal(rig.sent.at(-1)!.u8[0], FrameKind.get)
-  rig.answerRead(rig.sent.at(-1)!)
-  assert.deepEqual(asked.answer?.values, [])
+  rig.respondToRead(rig.sent.at(-1)!)
+  assert.deepEqual(asked.response?.values, [])
   const failed = contendedGet(rig)
-  rig.answerRead(rig.sent.at(-1)!, 'DISK_FAILED')
+  rig.respondToRead(rig.sent.at(-1)!, 'DISK_FAILED')
   assert.equal(failureOf(failed), 'DISK_FAILED none')
 })
 
@@ -172,12 +172,12 @@ test('Coordinator forwards the errors of a shard with their outcome', () => {
     ['TOO_MANY_SIBLINGS', 'none'],
   ] as const) {
     const result = put(rig)
-    rig.answerWrite(rig.sent.at(-1)!, { error, outcome, isPresent: false })
+    rig.respondToWrite(rig.sent.at(-1)!, { error, outcome, isPresent: false })
     assert.equal(failureOf(result), `${error} ${outcome}`)
     assert.equal(result.error!.extra, undefined)
   }
   const failed = put(rig, { ifMatch: '*' })
-  rig.answerWrite(rig.sent.at(-1)!, { error: 'PRECONDITION_FAILED' })
+  rig.respondToWrite(rig.sent.at(-1)!, { error: 'PRECONDITION_FAILED' })
   assert.equal(failureOf(failed), 'PRECONDITION_FAILED none')
   assert.match(String(failed.error!.extra?.['etag']), /^[0-9a-f]{16}$/)
   assert.equal(failed.error!.extra?.['context'], undefined, 'An error without values carries no context')
@@ -187,10 +187,10 @@ test('Coordinator: the receipt of a write says whether it is on stable storage',
   const rig = new CoordinatorRig()
   for (const isDurable of [true, false]) {
     const result = put(rig)
-    rig.answerWrite(rig.sent.at(-1)!, { isDurable })
-    const { siblings } = result.answer!
+    rig.respondToWrite(rig.sent.at(-1)!, { isDurable })
+    const { siblings } = result.response!
     const receipt = { acks: 1, replicas: 1, sloppy: false, durable: isDurable, epoch: 1, siblings }
-    assert.deepEqual(result.answer!.receipt, receipt)
+    assert.deepEqual(result.response!.receipt, receipt)
   }
 })
 
@@ -201,32 +201,32 @@ function etags(count: number): ETag[] {
 /** Requests that are refused before anything is sent: description, error code and call. */
 type Refused = readonly [string, ErrorCode, (coordinator: Coordinator) => Result<unknown>]
 const refusals: readonly Refused[] = [
-  ['an empty key', 'BAD_KEY', (c) => send<ReadAnswer>((done) => c.get(bucket, new Uint8Array(0), {}, done))],
+  ['an empty key', 'BAD_KEY', (c) => send<ReadResponse>((done) => c.get(bucket, new Uint8Array(0), {}, done))],
   [
     'a key that is too long',
     'BAD_KEY',
-    (c) => send<WriteAnswer>((done) => c.delete(bucket, new Uint8Array(Limits.keyBytesMax + 1), {}, done)),
+    (c) => send<WriteResponse>((done) => c.delete(bucket, new Uint8Array(Limits.keyBytesMax + 1), {}, done)),
   ],
   [
     'a value that is too large',
     'VALUE_TOO_LARGE',
-    (c) => send<WriteAnswer>((done) => c.put(bucket, key, new Uint8Array(bucket.valueBytesMax + 1), {}, done)),
+    (c) => send<WriteResponse>((done) => c.put(bucket, key, new Uint8Array(bucket.valueBytesMax + 1), {}, done)),
   ],
   ...[0, -1, 1.5, Number.NaN, Number.POSITIVE_INFINITY, Number.NEGATIVE_INFINITY, 2].flatMap((level): Refused[] => [
-    [`r=${level}`, 'BAD_QUORUM', (c) => send<ReadAnswer>((done) => c.get(bucket, key, { r: level }, done))],
-    [`w=${level}`, 'BAD_QUORUM', (c) => send<WriteAnswer>((d) => c.put(bucket, key, value, { w: level }, d))],
+    [`r=${level}`, 'BAD_QUORUM', (c) => send<ReadResponse>((done) => c.get(bucket, key, { r: level }, done))],
+    [`w=${level}`, 'BAD_QUORUM', (c) => send<WriteResponse>((d) => c.put(bucket, key, value, { w: level }, d))],
   ]),
   [
     'w=2 of 3 where there is one replica',
     'QUORUM_NOT_MET',
-    (c) => send<WriteAnswer>((done) => c.put(bucketOf({ n: 3 }), key, value, { w: 2 }, done)),
+    (c) => send<WriteResponse>((done) => c.put(bucketOf({ n: 3 }), key, value, { w: 2 }, done)),
   ],
   ...[0, -5, Number.NaN, Number.POSITIVE_INFINITY, Limits.timeoutMsMax + 1].flatMap((timeoutMs): Refused[] => [
-    [`get in ${timeoutMs} ms`, 'BAD_TIMEOUT', (c) => send<ReadAnswer>((d) => c.get(bucket, key, { timeoutMs }, d))],
+    [`get in ${timeoutMs} ms`, 'BAD_TIMEOUT', (c) => send<ReadResponse>((d) => c.get(bucket, key, { timeoutMs }, d))],
     [
       `put in ${timeoutMs} ms`,
       'BAD_TIMEOUT',
-      (c) => send<WriteAnswer>((d) => c.put(bucket, key, value, { timeoutMs }, d)),
+      (c) => send<WriteResponse>((d) => c.put(bucket, key, value, { timeoutMs }, d)),
     ],
     [
       `list in ${timeoutMs} ms`,
@@ -238,31 +238,31 @@ const refusals: readonly Refused[] = [
     (ttlMs): Refused => [
       `a time to live of ${ttlMs}`,
       'BAD_TTL',
-      (c) => send<WriteAnswer>((d) => c.put(bucket, key, value, { ttlMs }, d)),
+      (c) => send<WriteResponse>((d) => c.put(bucket, key, value, { ttlMs }, d)),
     ],
   ),
   ...['a\nb', 'é', 'x'.repeat(Limits.contentTypeBytesMax + 1), '\x7f'].map(
     (contentType): Refused => [
       `content type ${contentType.slice(0, 5)}`,
       'BAD_REQUEST',
-      (c) => send<WriteAnswer>((d) => c.put(bucket, key, value, { contentType }, d)),
+      (c) => send<WriteResponse>((d) => c.put(bucket, key, value, { contentType }, d)),
     ],
   ),
   [
     'one ETag too many',
     'BAD_REQUEST',
-    (c) => send<WriteAnswer>((d) => c.put(bucket, key, value, { ifMatch: etags(Limits.ifMatchETagsMax + 1) }, d)),
+    (c) => send<WriteResponse>((d) => c.put(bucket, key, value, { ifMatch: etags(Limits.ifMatchETagsMax + 1) }, d)),
   ],
   [
     'one ETag too many to delete',
     'BAD_REQUEST',
-    (c) => send<WriteAnswer>((d) => c.delete(bucket, key, { ifMatch: etags(Limits.ifMatchETagsMax + 1) }, d)),
+    (c) => send<WriteResponse>((d) => c.delete(bucket, key, { ifMatch: etags(Limits.ifMatchETagsMax + 1) }, d)),
   ],
   ...[new Uint8Array(0), new Uint8Array(5), new Uint8Array(Limits.contextBytesMax + 1)].map(
     (context): Refused => [
       `a context of ${context.length} bytes`,
       'BAD_CONTEXT',
-      (c) => send<WriteAnswer>((d) => c.put(bucket, key, value, { context }, d)),
+      (c) => send<WriteResponse>((d) => c.put(bucket, key, value, { context }, d)),
     ],
   ),
   ...[0, -1, 1.5, Number.NaN, Limits.listLimitMax + 1].map(
@@ -308,7 +308,7 @@ test('Coordinator accepts requests that are exactly at the limits', () => {
   const rig = new CoordinatorRig()
   const longest = new Uint8Array(Limits.keyBytesMax)
   const requests = [
-    send<WriteAnswer>((done) => rig.coordinator.put(bucket, longest, new Uint8Array(bucket.valueBytesMax), {}, done)),
+    send<WriteResponse>((done) => rig.coordinator.put(bucket, longest, new Uint8Array(bucket.valueBytesMax), {}, done)),
     put(rig, { ttlMs: Limits.ttlMsMax, timeoutMs: Limits.timeoutMsMax, w: 1 }),
     put(rig, { ttlMs: Number.POSITIVE_INFINITY, w: 'all', contentType: 'x'.repeat(Limits.contentTypeBytesMax) }),
     list(rig, { limit: Limits.listLimitMax, prefix: longest }),
@@ -323,12 +323,12 @@ test('Coordinator accepts requests that are exactly at the limits', () => {
 test('Coordinator: a context is valid only for its own key and bucket', () => {
   const rig = new CoordinatorRig()
   const first = put(rig)
-  rig.answerWrite(rig.sent[0]!)
-  const context = first.answer!.context!
+  rig.respondToWrite(rig.sent[0]!)
+  const context = first.response!.context!
   assert.equal(put(rig, { context }).calls, 0)
   const other = bytesOf('other')
   assert.equal(failureOf(put(rig, { context }, other)), 'BAD_CONTEXT none')
-  const inBucket = send<WriteAnswer>((done) =>
+  const inBucket = send<WriteResponse>((done) =>
     rig.coordinator.put(bucketOf({ id: 2 as never }), key, value, { context }, done),
   )
   assert.equal(failureOf(inBucket), 'BAD_CONTEXT none')
@@ -354,16 +354,16 @@ test('Coordinator.batch() returns one result per operation after all have ended'
     rig.coordinator.batch(bucket, operations, { timeoutMs: 200 }, done),
   )
   assert.equal(rig.sent.length, 3)
-  rig.answerWrite(rig.sent[1]!, { error: 'STORE_FULL', isPresent: false })
+  rig.respondToWrite(rig.sent[1]!, { error: 'STORE_FULL', isPresent: false })
   rig.pass(50)
   assert.equal(batch.calls, 0)
   rig.pass(150)
-  const outcomes = batch.answer!.map((result) =>
+  const outcomes = batch.response!.map((result) =>
     'error' in result ? `${result.error.code} ${result.error.outcome}` : 'ok',
   )
   assert.deepEqual(outcomes, ['TIMEOUT unknown', 'BAD_KEY none', 'STORE_FULL none', 'ok', 'TIMEOUT unknown'])
   assert.deepEqual(
-    batch.answer!.map(({ op }) => op),
+    batch.response!.map(({ op }) => op),
     ['put', 'put', 'delete', 'get', 'put'],
   )
 })
@@ -377,11 +377,11 @@ test('Coordinator.batch(): a full queue fails operations with OVERLOADED and out
   ]
   const batch = send<readonly BatchResult[]>((done) => rig.coordinator.batch(bucket, operations, {}, done))
   assert.deepEqual(
-    batch.answer!.map((result) => 'error' in result && `${result.error.code} ${result.error.outcome}`),
+    batch.response!.map((result) => 'error' in result && `${result.error.code} ${result.error.outcome}`),
     ['OVERLOADED none', 'OVERLOADED none'],
   )
   const empty = send<readonly BatchResult[]>((done) => rig.coordinator.batch(bucket, [], {}, done))
-  assert.deepEqual(empty.answer, [])
+  assert.deepEqual(empty.response, [])
 })
 
 test('Coordinator.batch(): a read after a write of its key is refused if its level needs more replicas', () => {
@@ -391,11 +391,11 @@ test('Coordinator.batch(): a read after a write of its key is refused if its lev
     { op: 'put', key, value: bytesOf('value') },
     { op: 'get', key },
   ] as const
-  const { answer } = rig.wait<readonly BatchResult[]>((done) =>
+  const { response } = rig.wait<readonly BatchResult[]>((done) =>
     rig.coordinator.batch({ ...bucketOf(), n: 3 }, operations, { r: 2 }, done),
   )
   assert.deepEqual(
-    answer!.map((result) => ('error' in result ? result.error.code : result.op)),
+    response!.map((result) => ('error' in result ? result.error.code : result.op)),
     ['put', 'QUORUM_NOT_MET'],
   )
 })
@@ -420,18 +420,18 @@ test('Coordinator.batch(): operations on the same key take effect in batch order
             if (op === 'put') return { op, key: of, value: bytesOf(`${++writes} ${'v'.repeat(size)}`) }
             return { op: op as 'get' | 'delete', key: of }
           })
-          const { answer } = rig.wait<readonly BatchResult[]>((done) =>
+          const { response } = rig.wait<readonly BatchResult[]>((done) =>
             rig.coordinator.batch(bucket, operations, {}, done),
           )
-          for (const [index, result] of answer!.entries()) {
+          for (const [index, result] of response!.entries()) {
             const current = operations[index]!
             const name = textOf(current.key)
             assert.equal(result.op, current.op)
-            assert.ok('answer' in result, 'error' in result ? result.error.message : '')
+            assert.ok('response' in result, 'error' in result ? result.error.message : '')
             if (current.op === 'put') model.set(name, textOf(current.value))
             else if (current.op === 'delete') model.delete(name)
             else {
-              const read = result.answer as ReadAnswer
+              const read = result.response as ReadResponse
               assert.deepEqual(
                 read.values.map((stored) => textOf(stored.value)),
                 model.has(name) ? [model.get(name)] : [],
@@ -467,9 +467,9 @@ const keyText = fc.oneof(
 )
 
 function pageOf(rig: ShardRig, options: ListOptions, of = bucket): ListPage {
-  const { error, answer } = rig.wait<ListPage>((done) => rig.coordinator.list(of, options, done))
+  const { error, response } = rig.wait<ListPage>((done) => rig.coordinator.list(of, options, done))
   if (error !== undefined) throw error
-  return answer!
+  return response!
 }
 
 test('Coordinator.list() lists keys in order for any page size, prefix and number of shards', () => {
@@ -505,8 +505,8 @@ test('Coordinator.list() lists keys in order for any page size, prefix and numbe
           for (const listed of page.keys) {
             const text = textOf(listed.key)
             found.push(text)
-            assert.equal(listed.answer !== undefined, values)
-            if (values) assert.equal(textOf(listed.answer!.values[0]!.value), `value of ${text}`)
+            assert.equal(listed.response !== undefined, values)
+            if (values) assert.equal(textOf(listed.response!.values[0]!.value), `value of ${text}`)
           }
           cursor = page.cursor
         }
@@ -590,7 +590,7 @@ test('Coordinator.list() applies one deadline to all requests for a page', () =>
   const page = list(rig, { timeoutMs: 100 })
   rig.pass(40)
   // The shard found nothing in its first partitions, so the coordinator continues after them.
-  rig.answerRead(rig.sent[0]!, undefined, 64)
+  rig.respondToRead(rig.sent[0]!, undefined, 64)
   assert.equal(rig.sent.length, 2)
   rig.pass(60)
   assert.equal(failureOf(page), 'TIMEOUT none')

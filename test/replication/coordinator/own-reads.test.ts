@@ -1,4 +1,4 @@
-/** Tests reads that a thread answers by itself, with a simulated topology and reader. */
+/** Tests reads that a thread responds by itself, with a simulated topology and reader. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
@@ -7,7 +7,13 @@ import { create } from '../../../src/cluster/topology/transitions.ts'
 import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
 import { LocalShards, type LocalShardsOptions } from '../../../src/replication/replica/local-shards.ts'
 import { epochInRoute, replicasInRoute, SharedRouting } from '../../../src/replication/replica/shared-routing.ts'
-import type { BatchOperation, Bucket, DataRequest, ReadAnswer, ReadOptions } from '../../../src/replication/requests.ts'
+import type {
+  BatchOperation,
+  Bucket,
+  DataRequest,
+  ReadOptions,
+  ReadResponse,
+} from '../../../src/replication/requests.ts'
 import { ReadResult } from '../../../src/storage/memory/memtable-reader.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { bucketOf } from '../../support/bucket.ts'
@@ -67,16 +73,16 @@ class Rig {
     return this.sharedRouting.publish(topologyOf(epoch, replicas), self, () => true)
   }
 
-  read(options: ReadOptions = { r: 1 }, bucket = bucketOf({ n: 3 })): ReadAnswer | undefined {
-    let found: ReadAnswer | undefined
-    this.coordinator.get(bucket, key, options, (_, answer) => {
-      found = answer
+  read(options: ReadOptions = { r: 1 }, bucket = bucketOf({ n: 3 })): ReadResponse | undefined {
+    let found: ReadResponse | undefined
+    this.coordinator.get(bucket, key, options, (_, response) => {
+      found = response
     })
     return found
   }
 }
 
-test('A worker answers r=one reads with a receipt of epoch, replicas and durability', () => {
+test('A worker responds r=one reads with a receipt of epoch, replicas and durability', () => {
   const rig = new Rig()
   const receipt = {
     acks: 1,
@@ -122,7 +128,7 @@ test('A worker leaves reads that need other replicas to the node thread', () => 
   }
 })
 
-test('A worker does not answer from partitions that are incomplete, moved away or being dropped', () => {
+test('A worker does not respond from partitions that are incomplete, moved away or being dropped', () => {
   const rig = new Rig()
   rig.isResyncing = true
   assert.equal(rig.read(), undefined)
@@ -143,17 +149,17 @@ test('A worker does not answer from partitions that are incomplete, moved away o
   assert.notEqual(rig.sharedRouting.at(partition ^ 1), 0)
 })
 
-test('A worker sends a batch whole to the node thread, unless this replica can answer all of it', () => {
+test('A worker sends a batch whole to the node thread, unless this replica can respond to all of it', () => {
   const rig = new Rig()
   const one = bucketOf({ n: 3, r: 'one' })
   const get = { op: 'get', key } as const
   const isHere = (bucket: Bucket, operations: readonly BatchOperation[], options: ReadOptions): boolean => {
-    let isAnswered = false
+    let hasResponse = false
     rig.coordinator.batch(bucket, operations, options, (_, results) => {
-      isAnswered = results!.every((result) => 'answer' in result)
+      hasResponse = results!.every((result) => 'response' in result)
     })
-    assert.deepEqual(rig.sent.splice(0), isAnswered ? [] : [{ op: 'batch', bucketId: bucket.id, operations, options }])
-    return isAnswered
+    assert.deepEqual(rig.sent.splice(0), hasResponse ? [] : [{ op: 'batch', bucketId: bucket.id, operations, options }])
+    return hasResponse
   }
   assert.equal(isHere(one, [get, get], { timeoutMs: 5 }), true)
   assert.equal(isHere(one, [get, { op: 'delete', key }], {}), false)

@@ -17,7 +17,7 @@ const keyOfPartition = new Map(
 )
 
 /**
- * Lists on the node 'self'. `holder` is the only replica, and answers with one key per partition and
+ * Lists on the node 'self'. `holder` is the only replica, and responds with one key per partition and
  * no sets. `rounds` has the number of partitions that each round asked for.
  */
 function listFrom(holder: string, limit: number, keyOf = keyOfPartition) {

@@ -1,5 +1,5 @@
 /**
- * Tests the limits of a coordinator with quorums. Its messages are only recorded, and tests answer
+ * Tests the limits of a coordinator with quorums. Its messages are only recorded, and tests respond to
  * the requests to its own replica.
  */
 import assert from 'node:assert/strict'
@@ -86,7 +86,7 @@ test('Quorums: limits the bytes of pending writes and releases them afterwards',
   const { quorums, writes, failures, put } = rig('a')
   put(20_000)
   assert.equal(writes.length, 1, 'A write of any size is admitted when none is pending')
-  writes.shift()!(new SunwiseError('TIMEOUT', 'No answer'), undefined)
+  writes.shift()!(new SunwiseError('TIMEOUT', 'No response'), undefined)
   assert.equal(failures.shift()?.code, 'TIMEOUT')
   assert.equal(quorums.pendingBytes, 0)
   put(6_000)
@@ -97,7 +97,7 @@ test('Quorums: limits the bytes of pending writes and releases them afterwards',
   put(3_000)
   assert.equal(writes.length, 2)
   assert.equal(quorums.pendingBytes, 9_000 + 2 * key.length)
-  for (const done of writes) done(new SunwiseError('TIMEOUT', 'No answer'), undefined)
+  for (const done of writes) done(new SunwiseError('TIMEOUT', 'No response'), undefined)
   assert.equal(quorums.pendingBytes, 0)
   assert.equal(quorums.pendingCount, 0)
 })
@@ -110,8 +110,8 @@ test('Quorums copies the key and value before put() returns', () => {
   const shared = Buffer.from('key value')
   const contexts: (Uint8Array | undefined)[] = []
   const options = { w: 'one' } as const
-  coordinator.put(bucket, shared.subarray(0, 3), shared.subarray(4), options, (_, answer) =>
-    contexts.push(answer?.context),
+  coordinator.put(bucket, shared.subarray(0, 3), shared.subarray(4), options, (_, response) =>
+    contexts.push(response?.context),
   )
   shared.fill(0xff)
   writes.shift()!(undefined, { set: encodeSet(set, actors), isDurable: true, siblingIndex: 0 })
@@ -148,7 +148,7 @@ test('Quorums: writes that wait for a hung replica retain only their own memory'
     for (const bytes of sent.splice(0)) {
       const { requestId } = decodePeerMessage(bytes)!
       const isSilent = index % waitingOfEach === 0 && targets[0] === 'c'
-      const answer = {
+      const response = {
         requestId,
         epoch: 1,
         minEpoch: 0,
@@ -156,9 +156,10 @@ test('Quorums: writes that wait for a hung replica retain only their own memory'
         failure: undefined,
         isDurable: true,
         credit: 0,
-        hasOthers: false,
+        hasOthers:,
+      false,
       }
-      if (!isSilent) calls.receive(targets[0]!, { ...answer, type: 'writeResponse' })
+      if (!isSilent) calls.receive(targets[0]!, { ...response, type: 'writeResponse' })
       targets.shift()
     }
     if (index % 100 === 0) quorums.tick()
@@ -169,7 +170,7 @@ test('Quorums: writes that wait for a hung replica retain only their own memory'
   assert.ok(held < 2 * 1024 * 1024, `${count / waitingOfEach} writes of ${valueBytes} bytes hold ${held} bytes`)
 })
 
-test('Quorums: forwarded requests count as pending until the answer or the deadline', () => {
+test('Quorums: forwarded requests count as pending until the response or the deadline', () => {
   const { clock, calls, coordinator, quorums, sent, failures, put } = rig('elsewhere')
   put(6_000)
   put(6_000)
@@ -232,11 +233,11 @@ test('Quorums: a late, stale replica counts for a read only after it was repaire
     const { clock, calls, coordinator, quorums, sent, targets } = rig('elsewhere')
     let failure: SunwiseError | undefined
     let receipt: Receipt | undefined
-    coordinator.get(bucket, key, {}, (error, answer) => {
+    coordinator.get(bucket, key, {}, (error, response) => {
       failure = error
-      receipt = answer?.receipt
+      receipt = response?.receipt
     })
-    /** Returns the header of an answer to the latest message to a node. */
+    /** Returns the header of a response to the latest message to a node. */
     const headOf = (node: string) => {
       const { requestId } = decodePeerMessage(sent[targets.lastIndexOf(node)]!)!
       return { requestId, epoch: 1, minEpoch: 0, timeoutMs: 0 }

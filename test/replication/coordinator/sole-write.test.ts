@@ -53,8 +53,8 @@ test('Sole writes: a thread that has not noticed a new member loses no write', (
   sim.pass(5000)
   const found: Buffer[] = []
   for (const key of acknowledged) {
-    other.node.coordinator.get(sim.bucket, key, {}, (_, answer) =>
-      found.push(...answer!.values.map(({ value }) => Buffer.from(value))),
+    other.node.coordinator.get(sim.bucket, key, {}, (_, response) =>
+      found.push(...response!.values.map(({ value }) => Buffer.from(value))),
     )
     sim.pass(20)
   }

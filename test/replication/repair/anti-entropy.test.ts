@@ -3,6 +3,7 @@
  * exchange fails or finds no difference.
  */
 import assert from 'node:assert/strict'
+import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { AntiEntropy, type ComparedPartition } from '../../../src/replication/repair/anti-entropy.ts'
 import type { PartitionReplica, WantedPartition } from '../../../src/replication/repair/partition-replica.ts'
@@ -18,7 +19,6 @@ import { encodeAttested, encodeStable, nothingStable } from '../../../src/versio
 import { SimClock } from '../../sim/sim-clock.ts'
 import { replicasOf } from '../replicas-double.ts'
 import { ReplicaRig } from './replica-rig.ts'
-import { test } from 'node:test'
 
 const actors = new ActorRegistry()
 const noDotSet = new DotSet().encode(actors)
@@ -26,7 +26,7 @@ const attested = encodeAttested(noDotSet, 0, encodeStable(nothingStable, actors)
 const lanes = new Uint8Array(treeArity * 8)
 const tickMs = 50
 
-function answerTo(verb: number): Uint8Array {
+function respondTo(verb: number): Uint8Array {
   if (verb === CompareVerb.joinStable) return attested
   return verb === CompareVerb.children ? lanes : noDotSet
 }
@@ -54,7 +54,7 @@ class Rig {
   epoch = 1
   /** Partition and peer of each exchange that began. */
   begun: string[] = []
-  /** Partitions of the exchanges that wait for an answer. */
+  /** Partitions of the exchanges that wait for a response. */
   underWay: number[] = []
   /** Maximum number of exchanges that waited at the same time. */
   mostUnderWay = 0
@@ -73,7 +73,7 @@ class Rig {
     ),
     localShards: {
       compare: (verb, partition, payload, _timeoutMs, done) => {
-        if (verb !== CompareVerb.resync) return done(undefined, answerTo(verb))
+        if (verb !== CompareVerb.resync) return done(undefined, respondTo(verb))
         const generation = Buffer.alloc(4)
         generation.writeUInt32LE(this.resyncs.get(partition) ?? 0)
         if (payload.length > 0 && generation.equals(payload)) this.resyncs.delete(partition)
@@ -102,7 +102,7 @@ class Rig {
     pauseMs: 500,
     muchDiffers: () => {},
   })
-  readonly #answers: (() => void)[] = []
+  readonly #responses: (() => void)[] = []
 
   isTouched(partition: number): boolean {
     return partition !== 2
@@ -127,18 +127,18 @@ class Rig {
     assert.ok(!this.underWay.includes(message.partition), 'Two exchanges of one partition run at once')
     this.underWay.push(message.partition)
     this.mostUnderWay = Math.max(this.mostUnderWay, this.underWay.length)
-    this.#answers.push(() => {
+    this.#responses.push(() => {
       this.underWay.splice(this.underWay.indexOf(message.partition), 1)
       const failure = this.failing.has(name) ? ({ code: 'OVERLOADED', outcome: 'none' } as const) : undefined
       const head = { requestId: message.requestId, epoch: 1, minEpoch: 0, timeoutMs: 0, bootId: 1, isResyncing: false }
-      this.calls.receive(to, { type: 'compareResponse', ...head, failure, dotSet: noDotSet, attested, answer: lanes })
+      this.calls.receive(to, { type: 'compareResponse', ...head, failure, dotSet: noDotSet, attested, result: lanes })
     })
     return true
   }
 
-  /** Answers all pending requests. */
-  answer(): void {
-    for (const answer of this.#answers.splice(0)) answer()
+  /** Handles all pending requests. */
+  respond(): void {
+    for (const respond of this.#responses.splice(0)) respond()
   }
 
   /** Lets time pass. Returns the exchanges that started meanwhile. */
@@ -148,7 +148,7 @@ class Rig {
       this.clock.advance(tickMs)
       this.calls.tick()
       this.exchanges.tick()
-      this.answer()
+      this.respond()
     }
     return this.begun
   }
@@ -237,7 +237,7 @@ test('AntiEntropy: runs several exchanges for moves at a time, but only one per 
   const cut = [...underWay]
   rig.exchanges.cut()
   assert.ok(cut.every((partition) => rig.exchanges.comparedWith(partition) === undefined))
-  rig.answer()
+  rig.respond()
   const epochsOf = (partition: number): number[] =>
     ['n1', 'n2'].map((peer) => rig.tracker.statusOf(partition, peer).epoch)
   assert.ok(cut.every((partition) => epochsOf(partition).every((epoch) => epoch === 0)))

@@ -1,6 +1,6 @@
 /**
  * Tests the requests of an exchange. The peer has keys in one leaf that this node lacks. The test
- * decides when the peer answers.
+ * decides when the peer responds.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -59,8 +59,8 @@ const shards: Pick<LocalShards, 'isResyncing' | 'compare' | 'read' | 'merge'> = 
 const gone = new SunwiseError('QUORUM_NOT_MET', 'Cannot reach n1')
 
 class Rig {
-  /** Unanswered reads, with their partitions. */
-  readonly reads: { readonly partition: number; readonly answer: () => void }[] = []
+  /** Pending reads, with their partitions. */
+  readonly reads: { readonly partition: number; readonly respond: () => void }[] = []
   readonly ended: ReplicaExchange[] = []
   mostReads = 0
   /**
@@ -94,12 +94,12 @@ class Rig {
   readonly #peer: Replica = {
     read: ({ partition }, _call, done) => {
       if (this.isGone) return done(gone, undefined)
-      this.reads.push({ partition, answer: () => done(undefined, { bootId: 1, isDurable: true, set: emptySet }) })
+      this.reads.push({ partition, respond: () => done(undefined, { bootId: 1, isDurable: true, set: emptySet }) })
       this.mostReads = Math.max(this.mostReads, this.reads.length)
     },
     compare: ({ of, numbers }, _call, done) => {
-      const answer = of === 'children' ? childrenOf(theirTree, numbers) : keysOf(this.keys)
-      done(undefined, { bootId: 1, isResyncing: false, dotSet, attested, answer })
+      const result = of === 'children' ? childrenOf(theirTree, numbers) : keysOf(this.keys)
+      done(undefined, { bootId: 1, isResyncing: false, dotSet, attested, result })
     },
     merge: () => assert.fail('This node has nothing to send'),
     page: () => assert.fail('An exchange reads no pages'),
@@ -110,14 +110,14 @@ test('Exchange: exchanges share a limit of concurrent key repairs, and none bloc
   const rig = new Rig()
   const exchanges = [1, 2, 3, 4].map((partition) => rig.begin(partition))
   assert.equal(rig.reads.length, 19, 'Sixteen reads for the first leaf, and one for each other')
-  // The first exchange gets no answers. The others continue.
+  // The first exchange gets no responses. The others continue.
   for (let rounds = 0; rounds < 3 * keysEach; rounds++) {
     const at = rig.reads.findIndex(({ partition }) => partition > 1)
     const [read] = rig.reads.splice(at, 1)
-    read!.answer()
+    read!.respond()
   }
   assert.deepEqual(rig.ended, exchanges.slice(1))
-  while (rig.reads.length > 0) rig.reads.shift()!.answer()
+  while (rig.reads.length > 0) rig.reads.shift()!.respond()
   assert.ok(rig.ended.length === 4 && rig.ended.every(({ repaired, isPartial }) => repaired === keysEach && !isPartial))
   assert.ok(rig.mostReads < 20, `${rig.mostReads} keys at a time`)
 })
@@ -127,7 +127,7 @@ test('Exchange: an exchange that is cut ends exactly once, as partial', () => {
   const exchange = rig.begin(1)
   exchange.cut()
   assert.deepEqual(rig.ended, [exchange])
-  while (rig.reads.length > 0) rig.reads.shift()!.answer()
+  while (rig.reads.length > 0) rig.reads.shift()!.respond()
   assert.ok(rig.ended.length === 1 && exchange.isPartial && exchange.repaired < keysEach)
 })
 

@@ -13,7 +13,7 @@ const hints = Array.from({ length: 60 }, (_, index): ListedHint => {
   return { target: 'n1', bucketId: 1, key: bytesOf(`k${index}`), storedAtMs: 0, set: new Uint8Array(0) }
 }).sort((a, b) => partitionOf(a) - partitionOf(b) || Buffer.compare(encodeHintKey(a), encodeHintKey(b)))
 
-/** Shards that answer at once, with at most 4 hints or 200 partitions per page. */
+/** Shards that respond at once, with at most 4 hints or 200 partitions per page. */
 class Shards {
   readonly damaged = new Set<number>()
   refuses = 0

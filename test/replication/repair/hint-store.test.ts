@@ -1,8 +1,9 @@
 /**
- * Tests the hints of one node, with a real shard on a simulated disk. The test answers for the
+ * Tests the hints of one node, with a real shard on a simulated disk. The test responds for the
  * other nodes.
  */
 import assert from 'node:assert/strict'
+import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
@@ -20,7 +21,6 @@ import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
 import { replicasOf } from '../replicas-double.ts'
-import { test } from 'node:test'
 
 const bucketId = 1
 const all = Array.from({ length: Limits.partitions }, (_, index) => index)
@@ -164,8 +164,8 @@ class HintRig {
     this.rig.settle()
   }
 
-  /** Answers a hint as its target. */
-  answer({ to, message }: Sent, code?: 'OVERLOADED' | 'WRONG_EPOCH'): void {
+  /** Handles a hint as its target. */
+  respond({ to, message }: Sent, code?: 'OVERLOADED' | 'WRONG_EPOCH'): void {
     const failure = code === undefined ? undefined : ({ code, outcome: 'none' } as const)
     const { requestId } = message
     const head = { requestId, epoch: 1, minEpoch: 0, timeoutMs: 0 }
@@ -187,7 +187,7 @@ class HintRig {
       this.pass()
       for (const each of this.sent.splice(0)) {
         taken.push(`${each.to} ${textOf(each.message.key)} ${valuesOf(each.message.set).join('+')}`.trimEnd())
-        this.answer(each)
+        this.respond(each)
       }
     }
     return taken.sort()
@@ -211,15 +211,15 @@ class HintRig {
 test('HintStore: a fallback acknowledges with the requested durability and survives a power cut', () => {
   const node = new HintRig('fallback')
   node.alive.delete('n1')
-  let isAnswered = false
+  let hasResponse = false
   node.hints.keep('n1', bucketId, bytesOf('a'), setOf('one', 1), 'os', (error, isDurable) => {
     assert.equal(error, undefined)
     assert.equal(isDurable, false)
-    isAnswered = true
+    hasResponse = true
   })
-  assert.equal(isAnswered, false, 'The hint is not acknowledged before it is written')
+  assert.equal(hasResponse, false, 'The hint is not acknowledged before it is written')
   node.rig.settle()
-  assert.ok(isAnswered)
+  assert.ok(hasResponse)
   assert.equal(node.keep('n1', 'a', setOf('two', 2)), true)
   assert.equal(node.keep('n1', 'b', setOf('three', 3)), true)
   node.restart()
@@ -270,7 +270,7 @@ test('HintStore: keeps a write that arrives while an earlier hint for its key is
   const [first] = node.sent.splice(0)
   node.hints.missed('n1', bucketId, bytesOf('a'))
   node.keep('n1', 'a', setOf('two', 2))
-  node.answer(first!)
+  node.respond(first!)
   assert.equal(node.hints.count, 1)
   assert.deepEqual(node.drain(), ['n1 a one+two'])
   // The same while its record is being removed.
@@ -297,16 +297,16 @@ test('HintStore: keeps a write that arrives while an earlier hint for its key is
   assert.equal(node.hints.count, 1)
 })
 
-test('HintStore: retries hints that were refused or not answered while others continue', () => {
+test('HintStore: retries hints that were refused or unacknowledged while others continue', () => {
   const node = new HintRig('again')
   for (let index = 0; index < 40; index++) node.keep('n1', `k${index}`, setOf('v', 1))
   node.pass()
   assert.equal(node.sent.length, 1, 'Only one hint is sent before the peer grants credit')
-  node.answer(node.sent.pop()!)
+  node.respond(node.sent.pop()!)
   assert.equal(node.sent.length, 16, 'The granted number of hints is in flight')
   const [refused, taken] = node.sent
-  node.answer(refused!, 'OVERLOADED')
-  node.answer(taken!)
+  node.respond(refused!, 'OVERLOADED')
+  node.respond(taken!)
   assert.equal(node.sent.length, 18)
   node.sent = []
   node.pass(1, 500)
@@ -317,12 +317,12 @@ test('HintStore: retries hints that were refused or not answered while others co
   assert.equal(node.hints.count, 0)
 })
 
-test('HintStore: a lost answer does not raise the limit of hints in flight', () => {
+test('HintStore: a lost response does not raise the limit of hints in flight', () => {
   const node = new HintRig('lost answer')
   node.credit = 1
   for (let index = 0; index < 10; index++) node.keep('n1', `k${index}`, setOf('v', 1))
   node.pass()
-  node.answer(node.sent.pop()!)
+  node.respond(node.sent.pop()!)
   assert.equal(node.sent.length, 1)
   node.sent = []
   node.pass(1, 5000)
@@ -403,7 +403,7 @@ test('HintStore: keeps an old hint that only a fallback has until one replica ac
   assert.equal(sent?.to, 'n2')
   assert.deepEqual(valuesOf(sent!.message.set), ['one'])
   assert.equal(node.hints.count, 1, 'The hint stays until the peer acknowledges it')
-  node.answer(sent!)
+  node.respond(sent!)
   assert.equal(node.hints.count, 0)
   assert.equal(node.hints.counters.droppedOld, 1)
   assert.equal(node.tracker.statusOf(partitionOfKey(bytesOf('a')), 'n1').state, 'dirty')
@@ -447,7 +447,7 @@ test('HintStore: delivery stays within the repair budget', () => {
     node.pass()
     for (const each of node.sent.splice(0)) {
       bytes += each.message.set.length
-      node.answer(each)
+      node.respond(each)
     }
   }
   assert.ok(bytes > 1500 && bytes < 5000, `${bytes} bytes in two seconds`)
@@ -498,7 +498,7 @@ test('HintStore: drops hints of deleted buckets, whether their target is up or n
   assert.deepEqual(node.drain(), [])
 })
 
-test('HintStore: ignores answers to requests from before a restart', () => {
+test('HintStore: ignores responses to requests from before a restart', () => {
   const node = new HintRig('stale')
   node.keep('n1', 'a', setOf('one', 1))
   node.pass()
@@ -506,6 +506,6 @@ test('HintStore: ignores answers to requests from before a restart', () => {
   node.restart()
   node.pass(20)
   assert.equal(node.sent.length, 1)
-  node.answer(stale!)
+  node.respond(stale!)
   assert.equal(node.hints.count, 1)
 })

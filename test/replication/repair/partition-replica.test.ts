@@ -79,7 +79,7 @@ test('PartitionReplica: a sole holder starts a dot set over all its data when a 
   assert.equal(rig.replica.initialDotSet, 'all')
 })
 
-test('PartitionReplica: a late answer of the shard does not end the resync of a newer loss', () => {
+test('PartitionReplica: a late response of the shard does not end the resync of a newer loss', () => {
   const rig = rigIn('empty')
   rig.isOnResyncList = true
   rig.assign(here)

@@ -83,7 +83,7 @@ test('RepairBudget: a request larger than the bucket passes, and delays those af
   assert.deepEqual(rig.order, ['moves', 'moves', 'hints'])
 })
 
-test('RepairBudget: received answers are charged to the budget', () => {
+test('RepairBudget: received responses are charged to the budget', () => {
   const rig = new Rig()
   rig.budget.charge('exchanges', 5 * bytesPerSecond)
   rig.ask('hints', 1)

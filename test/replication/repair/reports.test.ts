@@ -62,7 +62,7 @@ test('Reports: gathers the reports of all nodes, and starts repairs on all nodes
   assert.deepEqual(rig.repaired.toSorted(), nodes)
 })
 
-test('Reports: leaves out nodes that do not answer within 1 s, and shares one round of requests', () => {
+test('Reports: leaves out nodes that do not respond within 1 s, and shares one round of requests', () => {
   const rig = new Rig()
   rig.away.add(nodes[2])
   const asked = Array.from({ length: 100 }, () => rig.ask())
@@ -73,7 +73,7 @@ test('Reports: leaves out nodes that do not answer within 1 s, and shares one ro
   rig.clock.advance(1)
   rig.calls.tick()
   for (const { told } of asked) assert.deepEqual(told, [nodes.slice(0, 2)])
-  // Late answers are ignored.
+  // Late responses are ignored.
   rig.away.clear()
   assert.deepEqual(rig.ask().told, [nodes])
 })

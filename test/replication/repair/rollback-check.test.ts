@@ -95,7 +95,7 @@ class Members {
   }
 }
 
-test('RollbackCheck: a node keeps its actor once all members have answered and none knows a later write', () => {
+test('RollbackCheck: a node keeps its actor once all members have responded and none knows a later write', () => {
   const members = new Members(a, b, c)
   members.start(b, filesWith(5))
   members.start(a, filesWith(5))

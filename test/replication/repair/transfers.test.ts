@@ -1,5 +1,6 @@
 /** Tests how new partitions are filled page by page. All replicas are simulated. */
 import assert from 'node:assert/strict'
+import { test } from 'node:test'
 import { ByteWriter } from '../../../src/base/bytes.ts'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
@@ -14,7 +15,6 @@ import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { bucketOf } from '../../support/bucket.ts'
 import { replicasOf } from '../replicas-double.ts'
-import { test } from 'node:test'
 
 const self = 'n9'
 const replicaNodes = ['n0', 'n1', 'n2']
@@ -33,7 +33,7 @@ class Rig {
   readonly clock: SimClock
   readonly catalog: SimCatalog
   readonly alive = new Set(replicaNodes)
-  /** Nodes that do not answer, and nodes that answer with an error. */
+  /** Nodes that do not respond, and nodes that respond with an error. */
   readonly silent = new Set<string>()
   readonly failing = new Set<string>()
   /** Requested pages: the node, the bucket, and the key after which the page starts. */
@@ -42,7 +42,7 @@ class Rig {
   refusesMerges = false
   readonly calls: PeerCalls
   readonly transfers: Transfers
-  #answers: (() => void)[] = []
+  #responses: (() => void)[] = []
 
   constructor(before?: Rig) {
     this.clock = before?.clock ?? new SimClock()
@@ -89,11 +89,11 @@ class Rig {
   #send(to: string, message: ListMessage): boolean {
     const { after, bucketId } = message
     this.asked.push({ to, bucketId, after: after === undefined ? '' : `${Buffer.from(after)}` })
-    if (!this.silent.has(to)) this.#answers.push(() => this.#answer(to, message))
+    if (!this.silent.has(to)) this.#responses.push(() => this.#respond(to, message))
     return true
   }
 
-  #answer(to: string, { requestId, after, limit }: ListMessage): void {
+  #respond(to: string, { requestId, after, limit }: ListMessage): void {
     const head = { type: 'listResponse', requestId, epoch: 5, minEpoch: 0, timeoutMs: 0, isDurable: true } as const
     if (this.failing.has(to)) {
       const failure = { code: 'NOT_READY', outcome: 'none' } as const
@@ -113,20 +113,20 @@ class Rig {
     this.calls.receive(to, { ...head, failure: undefined, covered: 1, end, entries: entries.toBytes() })
   }
 
-  /** Stops the answers of a node, also to earlier requests. */
+  /** Stops the responses of a node, also to earlier requests. */
   silence(node: string): void {
     this.silent.add(node)
-    this.#answers = []
+    this.#responses = []
   }
 
-  /** Lets time pass, and delivers at most `answers` answers. */
-  pass(durationMs: number, answers = Number.POSITIVE_INFINITY): this {
-    let left = answers
+  /** Lets time pass, and delivers at most `responses` responses. */
+  pass(durationMs: number, responses = Number.POSITIVE_INFINITY): this {
+    let left = responses
     for (let ms = 0; ms < durationMs; ms += 50) {
       this.clock.advance(50)
       this.calls.tick()
       this.transfers.tick(true)
-      while (this.#answers.length > 0 && left-- > 0) this.#answers.shift()!()
+      while (this.#responses.length > 0 && left-- > 0) this.#responses.shift()!()
     }
     return this
   }

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
+import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { CallError, PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
 import { decodePeerMessage, type PeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { RecentIds, RepeatedRequests } from '../../../src/replication/replica/repeated-requests.ts'
 import type { Throttle } from '../../../src/replication/replica/replica.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
-import { test } from 'node:test'
 
 const epochs = { epoch: 1, minEpoch: 1 }
 const key = Uint8Array.of(1)
@@ -31,7 +31,7 @@ const forward = {
 class Rig {
   readonly clock = new SimClock()
   readonly sent: PeerMessage[] = []
-  readonly answers: string[] = []
+  readonly responses: string[] = []
   isReachable = true
   readonly calls = new PeerCalls({
     clock: this.clock,
@@ -44,12 +44,12 @@ class Rig {
 
   ask(request: typeof read | typeof forward, purpose: 'client' | 'repair' = 'client'): void {
     this.calls.ask('b', request, { purpose, timeoutMs: 100 }, (error, response) =>
-      this.answers.push(error instanceof CallError ? error.reason : response!.type),
+      this.responses.push(error instanceof CallError ? error.reason : response!.type),
     )
   }
 
-  /** Answers the latest request as the node `from`, as if it had been a read. */
-  answer(from: string): boolean {
+  /** Handles the latest request as the node `from`, as if it had been a read. */
+  respond(from: string): boolean {
     const { requestId } = this.sent.at(-1)!
     const head = { requestId, epoch: 1, minEpoch: 0, timeoutMs: 0 }
     const found = { failure: undefined, bootId: 1, isDurable: true, digest: { low: 0, high: 0 }, set: undefined }
@@ -57,35 +57,35 @@ class Rig {
   }
 }
 
-test('PeerCalls: a request ends once, with the answer of the node that was asked', () => {
+test('PeerCalls: a request ends once, with the response of the node that was asked', () => {
   const rig = new Rig()
   rig.ask(read)
-  assert.equal(rig.answer('c'), false)
-  assert.deepEqual(rig.answers, [])
-  assert.equal(rig.answer('b'), true)
-  assert.equal(rig.answer('b'), false)
+  assert.equal(rig.respond('c'), false)
+  assert.deepEqual(rig.responses, [])
+  assert.equal(rig.respond('b'), true)
+  assert.equal(rig.respond('b'), false)
   rig.clock.advance(1000)
   rig.calls.tick()
-  assert.deepEqual(rig.answers, ['readResponse'])
+  assert.deepEqual(rig.responses, ['readResponse'])
   assert.equal(rig.calls.pendingCount, 0)
 })
 
-test('PeerCalls: an answer to another kind of request is ignored', () => {
+test('PeerCalls: a response to another kind of request is ignored', () => {
   const rig = new Rig()
   rig.ask(forward)
-  assert.equal(rig.answer('b'), false)
+  assert.equal(rig.respond('b'), false)
   assert.equal(rig.calls.pendingCount, 1)
 })
 
-test('PeerCalls: a request without an answer ends at its deadline', () => {
+test('PeerCalls: a request without a response ends at its deadline', () => {
   const rig = new Rig()
   rig.ask(read)
   rig.clock.advance(99)
   rig.calls.tick()
-  assert.deepEqual(rig.answers, [])
+  assert.deepEqual(rig.responses, [])
   rig.clock.advance(1)
   rig.calls.tick()
-  assert.deepEqual(rig.answers, ['timeout'])
+  assert.deepEqual(rig.responses, ['timeout'])
 })
 
 test('PeerCalls: a lost connection ends reads, but forwarded writes only if the process has ended', () => {
@@ -93,21 +93,21 @@ test('PeerCalls: a lost connection ends reads, but forwarded writes only if the 
   rig.ask(read)
   rig.ask(forward)
   rig.calls.lost('c', true)
-  assert.deepEqual(rig.answers, [])
+  assert.deepEqual(rig.responses, [])
   rig.calls.lost('b', false)
-  assert.deepEqual(rig.answers, ['lost'])
+  assert.deepEqual(rig.responses, ['lost'])
   rig.calls.lost('b', true)
-  assert.deepEqual(rig.answers, ['lost', 'lost'])
+  assert.deepEqual(rig.responses, ['lost', 'lost'])
 })
 
 test('PeerCalls: a request that cannot be sent fails at once, and only once', () => {
   const rig = new Rig()
   rig.isReachable = false
   rig.ask(read)
-  assert.deepEqual(rig.answers, ['unreachable'])
+  assert.deepEqual(rig.responses, ['unreachable'])
   rig.clock.advance(1000)
   rig.calls.tick()
-  assert.deepEqual(rig.answers, ['unreachable'])
+  assert.deepEqual(rig.responses, ['unreachable'])
 })
 
 test('PeerCalls: the receiver learns the purpose', () => {
@@ -120,7 +120,7 @@ test('PeerCalls: the receiver learns the purpose', () => {
   )
 })
 
-test('PeerCalls: only the channel that started a side call can answer it', () => {
+test('PeerCalls: only the channel that started a side call can respond to it', () => {
   const { calls } = new Rig()
   const [side, other] = [calls.side<string>(), calls.side<string>()]
   const ids: number[] = []
@@ -151,7 +151,7 @@ test('PeerCalls: the timeout of a throttled request starts when it is sent', () 
   assert.deepEqual(rig.sent, [])
   waiting[0]!()
   rig.calls.tick()
-  assert.ok(rig.answer('b'))
+  assert.ok(rig.respond('b'))
   assert.equal(charged.length, 1)
 })
 

@@ -131,7 +131,7 @@ const arbitraryMessage = fc
       isResyncing: fc.boolean(),
       dotSet: bytes,
       attested: bytes,
-      answer: bytes,
+      result: bytes,
     }),
     fc.record({
       ...head,
@@ -351,7 +351,7 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
     }),
     expected('07', '0900 03 00 02000000 0000 01000000 dd'),
   )
-  const bytes = { dotSet: Uint8Array.of(0xaa), attested: Uint8Array.of(0xbb), answer: Uint8Array.of(0xcc) }
+  const bytes = { dotSet: Uint8Array.of(0xaa), attested: Uint8Array.of(0xbb), result: Uint8Array.of(0xcc) }
   assert.equal(
     hexOf({ ...common, type: 'compareResponse', failure: undefined, bootId: 3, isResyncing: true, ...bytes }),
     expected('08', '00 03000000 01 01000000 aa 01000000 bb 01000000 cc'),

@@ -160,7 +160,7 @@ test('readPages() never throws on damaged bytes', () => {
   )
 })
 
-test('entriesOf() copies a key that has a set, so that the key does not keep the answer in memory', () => {
+test('entriesOf() copies a key that has a set, so that the key does not keep the response in memory', () => {
   const entries = entryBytes(keyOf(1), new Uint8Array(1000))
   const { key } = entriesOf({ entries, end: undefined, isDurable: true })[0]!
   assert.equal(key.buffer.byteLength, keyOf(1).length)

@@ -1,6 +1,6 @@
 /**
- * Tests how a node answers comparisons while its partitions change. The test decides when the shard
- * answers.
+ * Tests how a node responds to comparisons while its partitions change. The test decides when the shard
+ * responds.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -13,7 +13,7 @@ import { replicasOf } from '../replicas-double.ts'
 class Rig {
   drops = 0
   bootId = 1
-  /** Unanswered requests to the shard. */
+  /** Pending requests to the shard. */
   readonly questions: (() => void)[] = []
   readonly said: CompareResponseMessage[] = []
   readonly #shards: Pick<LocalShards, 'isResyncing' | 'compare'> = {
@@ -39,18 +39,18 @@ class Rig {
     this.#replica.receive('n1', { type: 'compare', ...head, wantsDotSet: true, of: 'children', numbers, stable }, 0)
   }
 
-  answerAll(): void {
+  respondToAll(): void {
     while (this.questions.length > 0) this.questions.shift()!()
   }
 }
 
-test('ReplicaServer answers a comparison after a second check with the shard', () => {
+test('ReplicaServer responds to a comparison after a second check with the shard', () => {
   const rig = new Rig()
   rig.ask()
   assert.equal(rig.questions.length, 4, 'All requests go to the shard at once')
-  for (let answers = 0; answers < 4; answers++) rig.questions.shift()!()
+  for (let responses = 0; responses < 4; responses++) rig.questions.shift()!()
   assert.deepEqual([rig.questions.length, rig.said.length], [1, 0], 'The shard is queried again before the response')
-  rig.answerAll()
+  rig.respondToAll()
   assert.deepEqual(
     rig.said.map(({ failure }) => failure),
     [undefined],
@@ -60,16 +60,16 @@ test('ReplicaServer answers a comparison after a second check with the shard', (
 test('ReplicaServer fails a comparison if its partition is dropped or its shard restarts', () => {
   // Otherwise, the peer would treat missing keys as deleted.
   for (const change of ['drops', 'bootId'] as const) {
-    for (let answers = 0; answers < 5; answers++) {
+    for (let responses = 0; responses < 5; responses++) {
       const rig = new Rig()
       rig.ask()
-      for (let index = 0; index < answers; index++) rig.questions.shift()!()
+      for (let index = 0; index < responses; index++) rig.questions.shift()!()
       rig[change]++
-      rig.answerAll()
+      rig.respondToAll()
       assert.deepEqual(
         rig.said.map(({ failure }) => failure?.code),
         ['NOT_READY'],
-        `${change} after ${answers} answers`,
+        `${change} after ${responses} responses`,
       )
     }
   }

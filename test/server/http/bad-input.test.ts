@@ -1,5 +1,5 @@
 /**
- * Hostile input over raw sockets. It gets a 4xx or no answer, changes no state, and does not stop
+ * Hostile input over raw sockets. It gets a 4xx or no response, changes no state, and does not stop
  * the server.
  */
 import assert from 'node:assert/strict'
@@ -21,7 +21,7 @@ async function checkAlive(harness: Harness, what: string): Promise<void> {
   assert.deepEqual(harness.logged, [], what)
 }
 
-test('Malformed HTTP gets one problem answer and closes the connection', async () => {
+test('Malformed HTTP gets one problem response and closes the connection', async () => {
   await using harness = await Harness.start()
   const cases: [string, string, number, string][] = [
     [
@@ -173,7 +173,7 @@ test('Keys may contain overlong and surrogate UTF-8 sequences', async () => {
   assert.equal((await harness.call('GET', '/v1/kv/default/%2f')).status, 404)
 })
 
-test('1,000 pipelined requests are answered in order', async () => {
+test('1,000 pipelined requests get responses in order', async () => {
   await using harness = await Harness.start()
   const count = 1000
   const requests = Array.from({ length: count }, (_, index) =>
@@ -194,7 +194,7 @@ test('1,000 pipelined requests are answered in order', async () => {
   )
 })
 
-test('Garbage after pending pipelined requests closes the connection without an answer', async () => {
+test('Garbage after pending pipelined requests closes the connection without a response', async () => {
   await using harness = await Harness.start()
   harness.coordinator.holding = true
   const text = await harness.raw([`${get}\r\n${get}\r\nrubbish\r\n\r\n`])
@@ -204,7 +204,7 @@ test('Garbage after pending pipelined requests closes the connection without an 
   await checkAlive(harness, 'rubbish')
 })
 
-test('Garbage after answered pipelined requests gets a 400 behind their answers', async () => {
+test('Garbage after completed pipelined requests gets a 400 behind their responses', async () => {
   await using harness = await Harness.start()
   assert.deepEqual(statusesOf(await harness.raw([`${get}\r\n${get}\r\nrubbish\r\n\r\n`])), [404, 404, 400])
   const inBody = `${put}Transfer-Encoding: chunked\r\n\r\nrubbish\r\n`
@@ -314,8 +314,8 @@ test('Hostile JSON is refused before it is parsed', async () => {
   await using harness = await Harness.start()
   for (const [what, body, status] of cases) {
     const headers = { 'Content-Type': 'application/json' }
-    const answer = await harness.json('POST', '/v1/batch/default', { body, headers })
-    assert.equal(answer['httpStatus'], status, what)
+    const response = await harness.json('POST', '/v1/batch/default', { body, headers })
+    assert.equal(response['httpStatus'], status, what)
     await checkAlive(harness, what)
     const bucket = await harness.json('PUT', '/v1/buckets/default', { body: body || '"', headers })
     assert.ok(Number(bucket['httpStatus']) >= 400 && Number(bucket['httpStatus']) < 500, what)
@@ -333,7 +333,7 @@ test('A PUT without a body is refused unless it declares an empty value', async 
   assert.equal(harness.coordinator.writes, 2)
 })
 
-test('A connection without a request is closed without an answer', async () => {
+test('A connection without a request is closed without a response', async () => {
   await using harness = await Harness.start({ timeouts: { headersMs: 60, requestMs: 120, checkMs: 20 } })
   assert.equal(await harness.raw([]), '')
   await checkAlive(harness, 'an unused connection')
@@ -349,7 +349,7 @@ test('A request that does not arrive in time gets a 408', async () => {
   await checkAlive(harness, 'slow requests')
 })
 
-test('A client that never reads its answers is disconnected', async () => {
+test('A client that never reads its responses is disconnected', async () => {
   await using harness = await Harness.start({ timeouts: { idleMs: 100 } })
   const bucket = harness.buckets.find('default')!
   harness.coordinator.put(bucket, Buffer.from('big'), Buffer.alloc(1024 * 1024), {}, () => {})

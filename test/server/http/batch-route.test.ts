@@ -15,13 +15,13 @@ const lines = { 'Content-Type': 'application/x-ndjson' }
 type Result = Record<string, unknown> & { status: number; problem?: Record<string, unknown> }
 
 async function batch(harness: Harness, operations: readonly unknown[]): Promise<Result[]> {
-  const answer = await harness.call('POST', path, { body: JSON.stringify(operations), headers: json })
-  assert.equal(answer.status, 200, answer.body.toString())
-  assert.equal(answer.headers['content-type'], 'application/json')
-  return JSON.parse(answer.body.toString())
+  const response = await harness.call('POST', path, { body: JSON.stringify(operations), headers: json })
+  assert.equal(response.status, 200, response.body.toString())
+  assert.equal(response.headers['content-type'], 'application/json')
+  return JSON.parse(response.body.toString())
 }
 
-test('A batch answers each operation in request order with its own status', async () => {
+test('A batch responds to each operation in request order with its own status', async () => {
   await using harness = await Harness.start()
   const results = await batch(harness, [
     { op: 'put', key: 'a', value: 'text \u{1f600}', contentType: 'text/plain', ttl: '30s' },
@@ -48,12 +48,12 @@ test('A batch answers each operation in request order with its own status', asyn
   assert.equal(typeof results[6]!['context'], 'string')
 })
 
-test('An NDJSON batch gets an NDJSON answer', async () => {
+test('An NDJSON batch gets an NDJSON response', async () => {
   await using harness = await Harness.start()
   const body = '{"op":"put","key":"a","value":"1"}\r\n\n{"op":"get","key":"a"}'
-  const answer = await harness.call('POST', path, { body, headers: lines })
-  assert.equal(answer.headers['content-type'], 'application/x-ndjson')
-  const results = answer.body.toString().split('\n')
+  const response = await harness.call('POST', path, { body, headers: lines })
+  assert.equal(response.headers['content-type'], 'application/x-ndjson')
+  const results = response.body.toString().split('\n')
   assert.equal(results.length, 3)
   assert.equal(results[2], '')
   assert.equal(JSON.parse(results[1]!).value, '1')
@@ -76,10 +76,10 @@ test('Each batch result reports acks and sloppy, and with receipt=1 the full rec
   ]
   const nodes = [{ node: 'f0', isFallback: true, isDurable: true }]
   const receipt = { acks: 2, replicas: 3, sloppy: false, durable: true, epoch: 7, nodes }
-  const answered = (members: object): object[] => [members, members, members, members, {}]
+  const responded = (members: object): object[] => [members, members, members, members, {}]
   const partsOf = ({ acks, sloppy, receipt }: Result): object => JSON.parse(JSON.stringify({ acks, sloppy, receipt }))
   harness.coordinator.batchReceipt = receipt
-  assert.deepEqual((await batch(harness, operations)).map(partsOf), answered({ acks: '2/3' }))
+  assert.deepEqual((await batch(harness, operations)).map(partsOf), responded({ acks: '2/3' }))
   const sloppy = { ...receipt, sloppy: true }
   harness.coordinator.batchReceipt = sloppy
   const body = operations.map((operation) => JSON.stringify(operation)).join('\n')
@@ -87,11 +87,11 @@ test('Each batch result reports acks and sloppy, and with receipt=1 the full rec
     ['', { acks: '2/3', sloppy: true }],
     ['?receipt=1', { acks: '2/3', sloppy: true, receipt: sloppy }],
   ] as const) {
-    const answer = await harness.call('POST', path + query, { body, headers: lines })
-    const results = answer.body.toString().trimEnd().split('\n')
+    const response = await harness.call('POST', path + query, { body, headers: lines })
+    const results = response.body.toString().trimEnd().split('\n')
     assert.deepEqual(
       results.map((line) => partsOf(JSON.parse(line))),
-      answered(members),
+      responded(members),
     )
   }
 })
@@ -181,11 +181,11 @@ test('A malformed batch applies nothing and reports the index of the bad operati
     [`[${good},${good},"\\x"]`, json],
   ]
   for (const [body, headers] of bad) {
-    const answer = await harness.json('POST', path, { body, headers })
-    assert.equal(answer['httpStatus'], 400, body)
-    assert.equal(answer['code'], 'BAD_REQUEST')
-    assert.equal(answer['outcome'], 'none')
-    assert.equal(answer['index'], 2, body)
+    const response = await harness.json('POST', path, { body, headers })
+    assert.equal(response['httpStatus'], 400, body)
+    assert.equal(response['code'], 'BAD_REQUEST')
+    assert.equal(response['outcome'], 'none')
+    assert.equal(response['index'], 2, body)
   }
   const notUtf8 = Buffer.from('{"op":"put","key":"\xff","value":"v"}\n', 'latin1')
   assert.equal((await harness.json('POST', path, { body: notUtf8, headers: lines }))['code'], 'BAD_REQUEST')
@@ -225,7 +225,7 @@ test('A batch with another content type, too many operations or too many bytes i
   assert.equal(timed['code'], 'BAD_TIMEOUT')
 })
 
-test('Reads beyond the answer size limit of a batch fail as retryable', async () => {
+test('Reads beyond the response size limit of a batch fail as retryable', async () => {
   await using harness = await Harness.start()
   const value = Buffer.alloc(1024 * 1024, 'v')
   await harness.call('PUT', '/v1/kv/default/big', { body: value })
@@ -245,9 +245,9 @@ test('A batch that fails as a whole returns a single problem document', async ()
   harness.coordinator.nextError = new SunwiseError('TIMEOUT', 'The deadline passed', { outcome: 'partial' })
   const body = '[{"op":"put","key":"a","value":"v"}]'
   const query = 'timeout=2s&r=one&w=all&sloppy=1&durability=os'
-  const answer = await harness.json('POST', `${path}?${query}`, { body, headers: json })
-  assert.equal(answer['httpStatus'], 504)
-  assert.equal(answer['outcome'], 'partial')
+  const response = await harness.json('POST', `${path}?${query}`, { body, headers: json })
+  assert.equal(response['httpStatus'], 504)
+  assert.equal(response['outcome'], 'partial')
   const levels = { r: 'one', w: 'all', sloppy: true, durability: 'os' }
   assert.deepEqual(harness.coordinator.lastOptions, { timeoutMs: 2000, ...levels, session: undefined })
   assert.equal((await harness.json('POST', `${path}?w=4`, { body, headers: json }))['code'], 'BAD_QUORUM')
@@ -288,9 +288,9 @@ test('Batch parsing does not depend on how the body is split into chunks', async
         }
         const type = inLines ? 'application/x-ndjson' : 'application/json'
         const head = `POST ${path} HTTP/1.1\r\nHost: localhost\r\nContent-Type: ${type}\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n\r\n`
-        const answer = await harness.raw([head, ...pieces, '0\r\n\r\n'])
-        assert.deepEqual(statusesOf(answer), [200], answer)
-        const results = Buffer.from(answer.slice(answer.indexOf('\r\n\r\n') + 4), 'latin1').toString()
+        const response = await harness.raw([head, ...pieces, '0\r\n\r\n'])
+        assert.deepEqual(statusesOf(response), [200], response)
+        const results = Buffer.from(response.slice(response.indexOf('\r\n\r\n') + 4), 'latin1').toString()
         const count = inLines ? results.split('\n').length - 1 : JSON.parse(results).length
         assert.equal(count, operations.length)
       },
@@ -299,7 +299,7 @@ test('Batch parsing does not depend on how the body is split into chunks', async
   )
 })
 
-test('A client that disconnects before its answer releases the memory of its body', async () => {
+test('A client that disconnects before its response releases the memory of its body', async () => {
   const body = JSON.stringify(Array.from({ length: 1000 }, (_, key) => ({ op: 'get', key: `k${key}` })))
   await using harness = await Harness.start({ limits: { ...limitsFor(1000), pendingBodyBytesMax: body.length } })
   harness.coordinator.holding = true
@@ -313,5 +313,5 @@ test('A client that disconnects before its answer releases the memory of its bod
   harness.coordinator.held[0]!()
   const again = await harness.call('POST', path, { body, headers: json })
   assert.equal(again.status, 200)
-  assert.ok(again.body.length > 64 * 1024, 'The answer comes in parts')
+  assert.ok(again.body.length > 64 * 1024, 'The response comes in parts')
 })

@@ -51,9 +51,9 @@ test('Buckets are created, read, changed, listed and deleted', async () => {
 
 test('A bucket without properties has the defaults', async () => {
   await using harness = await Harness.start()
-  const answer = await harness.call('PUT', '/v1/buckets/plain')
-  assert.equal(answer.status, 201)
-  assert.equal(JSON.parse(answer.body.toString()).conflict, 'siblings')
+  const response = await harness.call('PUT', '/v1/buckets/plain')
+  assert.equal(response.status, 201)
+  assert.equal(JSON.parse(response.body.toString()).conflict, 'siblings')
 })
 
 test('Invalid bucket properties, names and content types are refused with their own codes', async () => {
@@ -74,9 +74,9 @@ test('Invalid bucket properties, names and content types are refused with their 
     ['text', undefined],
   ]
   for (const [properties, property] of bad) {
-    const answer = await harness.json('PUT', '/v1/buckets/b', { body: JSON.stringify(properties), headers: json })
-    assert.equal(answer['httpStatus'], 422, JSON.stringify(properties))
-    assert.equal(answer['property'], property)
+    const response = await harness.json('PUT', '/v1/buckets/b', { body: JSON.stringify(properties), headers: json })
+    assert.equal(response['httpStatus'], 422, JSON.stringify(properties))
+    assert.equal(response['property'], property)
   }
   const put = (body: string, headers: Record<string, string> = json) =>
     harness.json('PUT', '/v1/buckets/b', { body, headers })

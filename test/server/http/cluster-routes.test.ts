@@ -4,15 +4,15 @@ import { SunwiseError } from '../../../src/base/errors.ts'
 import type { ClusterRequests } from '../../../src/cluster/admin-requests.ts'
 import { Harness } from './http-harness.ts'
 
-/** Records each question and change, and answers with their number so far. */
+/** Records each question and change, and responds with their number so far. */
 class DoorDouble implements ClusterRequests {
   readonly asked: unknown[] = []
   error: SunwiseError | undefined
 
-  question: ClusterRequests['question'] = (question, done) => this.#answer(question, done)
-  change: ClusterRequests['change'] = (change, done) => this.#answer(change, done)
+  question: ClusterRequests['question'] = (question, done) => this.#respond(question, done)
+  change: ClusterRequests['change'] = (change, done) => this.#respond(change, done)
 
-  #answer(asked: unknown, done: Parameters<ClusterRequests['change']>[1]): void {
+  #respond(asked: unknown, done: Parameters<ClusterRequests['change']>[1]): void {
     this.asked.push(asked)
     if (this.error === undefined) done(undefined, { asked: this.asked.length })
     else done(this.error, undefined)
@@ -36,9 +36,9 @@ test('Cluster routes query the node, and return 409 on a standalone node', async
   assert.equal((await harness.call('GET', '/v1/explain/none/key')).status, 404)
   await using alone = await Harness.start()
   for (const path of ['/v1/cluster', '/v1/nodes', '/v1/ring', '/v1/tasks', '/v1/explain/default/key']) {
-    const answer = await alone.call('GET', path)
-    assert.equal(answer.status, 409)
-    assert.match(answer.body.toString(), /--peer/)
+    const response = await alone.call('GET', path)
+    assert.equal(response.status, 409)
+    assert.match(response.body.toString(), /--peer/)
   }
 })
 
@@ -68,9 +68,9 @@ test('Cluster changes are validated before the node is asked', async () => {
     ['adjust', { nodeId, zone: 'a b' }, /up to 64/],
     ['commit', { plan: 'all' }, /cluster\/plan/],
   ] as const) {
-    const answer = await harness.call('POST', `/v1/cluster/${path}`, post(body))
-    assert.equal(answer.status, 422, JSON.stringify(body))
-    assert.match(answer.body.toString(), reason)
+    const response = await harness.call('POST', `/v1/cluster/${path}`, post(body))
+    assert.equal(response.status, 422, JSON.stringify(body))
+    assert.match(response.body.toString(), reason)
   }
   assert.deepEqual(cluster.asked, [])
   const changes = [

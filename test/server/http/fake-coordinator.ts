@@ -2,7 +2,7 @@
  * An in-memory coordinator and its buckets, for tests of the front end. A write with a context
  * replaces the versions that the context covers and keeps the others as siblings. A write without a
  * context replaces all versions. The coordinator counts applied writes, can fail the next call, and
- * can hold answers back.
+ * can hold responses back.
  */
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { bucketIdOf } from '../../../src/base/ids.ts'
@@ -17,17 +17,17 @@ import type {
   DataRequests,
   ListOptions,
   ListPage,
-  ReadAnswer,
   ReadOptions,
+  ReadResponse,
   Receipt,
   StoredValue,
-  WriteAnswer,
   WriteOptions,
+  WriteResponse,
 } from '../../../src/replication/requests.ts'
 import { bucketOf } from '../../support/bucket.ts'
 
 type Version = { readonly number: number; readonly stored: StoredValue | undefined }
-type Entry = { readonly key: Uint8Array; versions: Version[]; seen: number; answer: ReadAnswer }
+type Entry = { readonly key: Uint8Array; versions: Version[]; seen: number; response: ReadResponse }
 
 const receipt: Receipt = { acks: 1, replicas: 1, sloppy: false, durable: true, epoch: 1 }
 
@@ -37,9 +37,9 @@ function contextOf(number: number): Uint8Array {
   return bytes
 }
 
-const absent: ReadAnswer = { values: [], etag: undefined, context: undefined, receipt }
+const absent: ReadResponse = { values: [], etag: undefined, context: undefined, receipt }
 
-function answerOf(entry: Entry): ReadAnswer {
+function responseOf(entry: Entry): ReadResponse {
   const values = entry.versions.flatMap((version) => (version.stored === undefined ? [] : [version.stored]))
   return { values, etag: entry.seen.toString(16).padStart(16, '0'), context: contextOf(entry.seen), receipt }
 }
@@ -51,7 +51,7 @@ export class FakeCoordinator implements DataRequests {
   writes = 0
   /** Number of calls of `list`. */
   lists = 0
-  /** Receipt of every answer within a batch. */
+  /** Receipt of every response within a batch. */
   batchReceipt = receipt
   /** Receipt of every list. */
   listReceipt: Receipt | undefined
@@ -59,7 +59,7 @@ export class FakeCoordinator implements DataRequests {
   lastOptions: ReadOptions | WriteOptions | ListOptions | undefined
   /** Error of the next call. */
   nextError: SunwiseError | undefined
-  /** While true, answers wait in `held`. */
+  /** While true, responses wait in `held`. */
   holding = false
   readonly held: (() => void)[] = []
   nowMs = 1_000_000
@@ -73,26 +73,26 @@ export class FakeCoordinator implements DataRequests {
     return this.#entries.size
   }
 
-  #settle<Answer>(done: Callback<Answer>, act: () => Answer): void {
+  #settle<Response>(done: Callback<Response>, act: () => Response): void {
     let error = this.nextError
     this.nextError = undefined
-    let answer: Answer | undefined
+    let response: Response | undefined
     try {
-      if (error === undefined) answer = act()
+      if (error === undefined) response = act()
     } catch (thrown) {
       if (!(thrown instanceof SunwiseError)) throw thrown
       error = thrown
     }
-    const finish = (): void => (error === undefined ? done(undefined, answer) : done(error, undefined))
+    const finish = (): void => (error === undefined ? done(undefined, response) : done(error, undefined))
     if (this.holding) this.held.push(finish)
     else finish()
   }
 
-  #read(entry: Entry | undefined): ReadAnswer {
-    return entry === undefined ? absent : entry.answer
+  #read(entry: Entry | undefined): ReadResponse {
+    return entry === undefined ? absent : entry.response
   }
 
-  #write(bucket: Bucket, key: Uint8Array, value: Uint8Array | undefined, options: WriteOptions): WriteAnswer {
+  #write(bucket: Bucket, key: Uint8Array, value: Uint8Array | undefined, options: WriteOptions): WriteResponse {
     const present = this.#entryOf(bucket, key)
     const before = this.#read(present)
     const failed =
@@ -113,32 +113,32 @@ export class FakeCoordinator implements DataRequests {
     }
     this.writes++
     this.#version++
-    const entry = present ?? { key: key.slice(), versions: [], seen: 0, answer: absent }
+    const entry = present ?? { key: key.slice(), versions: [], seen: 0, response: absent }
     const ttlMs = options.ttlMs ?? bucket.ttlMs
     const expiresAtMs = ttlMs === undefined || ttlMs === Number.POSITIVE_INFINITY ? undefined : this.nowMs + ttlMs
     const contentType = options.contentType ?? 'application/octet-stream'
     const stored = value === undefined ? undefined : { value: value.slice(), contentType, expiresAtMs }
     entry.versions = [{ number: this.#version, stored }, ...entry.versions.filter((version) => version.number > seen)]
     entry.seen = this.#version
-    entry.answer = answerOf(entry)
+    entry.response = responseOf(entry)
     this.#entries.set(`${bucket.id}/${Buffer.from(key).toString('latin1')}`, entry)
-    const answer = this.#read(entry)
-    return { ...answer, siblings: answer.values.length, expiresAtMs }
+    const response = this.#read(entry)
+    return { ...response, siblings: response.values.length, expiresAtMs }
   }
 
-  get(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadAnswer>): void {
+  get(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadResponse>): void {
     this.lastOptions = options
     this.#settle(done, () => this.#read(this.#entryOf(bucket, key)))
   }
 
-  put(bucket: Bucket, key: Uint8Array, value: Uint8Array, options: WriteOptions, done: Callback<WriteAnswer>): void {
+  put(bucket: Bucket, key: Uint8Array, value: Uint8Array, options: WriteOptions, done: Callback<WriteResponse>): void {
     this.lastOptions = options
     // The caller may reuse the memory of the value once this returns.
     const copy = Buffer.from(value)
     this.#settle(done, () => this.#write(bucket, key, copy, options))
   }
 
-  delete(bucket: Bucket, key: Uint8Array, options: WriteOptions, done: Callback<WriteAnswer>): void {
+  delete(bucket: Bucket, key: Uint8Array, options: WriteOptions, done: Callback<WriteResponse>): void {
     this.lastOptions = options
     this.#settle(done, () => this.#write(bucket, key, undefined, options))
   }
@@ -157,9 +157,9 @@ export class FakeCoordinator implements DataRequests {
     const { op, key } = operation
     try {
       const { batchReceipt } = this
-      if (op === 'get') return { op, answer: { ...this.#read(this.#entryOf(bucket, key)), receipt: batchReceipt } }
+      if (op === 'get') return { op, response: { ...this.#read(this.#entryOf(bucket, key)), receipt: batchReceipt } }
       const value = op === 'put' ? operation.value : undefined
-      return { op, answer: { ...this.#write(bucket, key, value, operation.options ?? {}), receipt: batchReceipt } }
+      return { op, response: { ...this.#write(bucket, key, value, operation.options ?? {}), receipt: batchReceipt } }
     } catch (thrown) {
       if (!(thrown instanceof SunwiseError)) throw thrown
       return { op, error: thrown }
@@ -180,7 +180,7 @@ export class FakeCoordinator implements DataRequests {
         .filter(({ key }) => after === undefined || Buffer.compare(key, after) > 0)
       const page = entries.slice(0, options.limit)
       return {
-        keys: page.map((entry) => ({ key: entry.key, answer: options.values ? this.#read(entry) : undefined })),
+        keys: page.map((entry) => ({ key: entry.key, response: options.values ? this.#read(entry) : undefined })),
         cursor: page.length < entries.length ? page.at(-1)?.key : undefined,
         receipt: this.listReceipt,
       }

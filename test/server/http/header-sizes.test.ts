@@ -18,18 +18,18 @@ test('The largest session, context and list of ETags each fit into a line of 8 K
 
 test('The headers of a response fit into 4 KiB when each has its largest size', async (context) => {
   await using harness = await Harness.start()
-  // While a partition moves, its old and its new replicas answer.
+  // While a partition moves, its old and its new replicas respond.
   const nodes = Array(2 * Limits.replicasMax).fill({ node: 'f'.repeat(16), isFallback: false, isDurable: false })
   const siblings = Limits.siblingsMax * Limits.replicasMax
   const contentType = 'x'.repeat(Limits.contentTypeBytesMax)
-  const answer = {
+  const response = {
     values: Array(siblings).fill({ value: new Uint8Array(1_000_000), contentType, expiresAtMs: 9e12 }),
     etag: 'f'.repeat(16),
     context: new Uint8Array(Limits.contextBytesMax),
     session: new Uint8Array(Limits.sessionBytesMax),
     receipt: { acks: 10, replicas: 10, sloppy: true, durable: false, epoch: 2 ** 32, nodes, siblings, repaired: 10 },
   }
-  const get: typeof harness.coordinator.get = (_bucket, _key, _options, done) => done(undefined, answer)
+  const get: typeof harness.coordinator.get = (_bucket, _key, _options, done) => done(undefined, response)
   context.mock.method(harness.coordinator, 'get', get)
   const request = 'HEAD /v1/kv/default/k?siblings=winner&receipt=1 HTTP/1.1\r\nHost: localhost\r\n\r\n'
   const head = await harness.raw([request], { enough: (text) => text.includes('\r\n\r\n') })

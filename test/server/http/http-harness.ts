@@ -11,7 +11,7 @@ import { createHttpServer, type HttpServer, type HttpServerOptions } from '../..
 import { within } from '../../support/wait.ts'
 import { FakeBuckets, FakeCoordinator } from './fake-coordinator.ts'
 
-export type Answer = {
+export type Response = {
   readonly status: number
   readonly headers: IncomingHttpHeaders
   readonly body: Buffer
@@ -71,8 +71,8 @@ export class Harness {
     await this.server.drain(0)
   }
 
-  call(method: string, path: string, options: CallOptions = {}): Promise<Answer> {
-    const answer = new Promise<Answer>((resolve, reject) => {
+  call(method: string, path: string, options: CallOptions = {}): Promise<Response> {
+    const response = new Promise<Response>((resolve, reject) => {
       const outgoing = request({ host: '127.0.0.1', port: this.port, method, path, headers: { ...options.headers } })
       outgoing.on('error', reject)
       outgoing.on('response', (incoming) => {
@@ -85,12 +85,12 @@ export class Harness {
       })
       outgoing.end(options.body)
     })
-    return within(`${method} ${path} is answered`, answer)
+    return within(`${method} ${path} gets a response`, response)
   }
 
   async json(method: string, path: string, options: CallOptions = {}): Promise<Record<string, unknown>> {
-    const answer = await this.call(method, path, options)
-    return { ...JSON.parse(answer.body.toString()), httpStatus: answer.status }
+    const response = await this.call(method, path, options)
+    return { ...JSON.parse(response.body.toString()), httpStatus: response.status }
   }
 
   /**
@@ -124,7 +124,7 @@ export class Harness {
   }
 }
 
-/** The status codes of the answers in a raw response text. */
+/** The status codes of the responses in a raw response text. */
 export function statusesOf(text: string): number[] {
   return [...text.matchAll(/HTTP\/1\.1 (\d{3}) /g)].map((match) => Number(match[1]))
 }

@@ -45,7 +45,7 @@ test('GET returns the bytes, content type and version of the PUT', async () => {
   assert.equal(read.headers['sunwise-expires'], undefined)
 })
 
-test('HEAD answers with the headers of GET and no body', async () => {
+test('HEAD responds with the headers of GET and no body', async () => {
   await using harness = await Harness.start()
   await harness.call('PUT', '/v1/kv/default/k', { body: 'x'.repeat(5000) })
   const get = await harness.call('GET', '/v1/kv/default/k')
@@ -103,9 +103,9 @@ test('Keys that are empty, too long or badly encoded are BAD_KEY', async () => {
   ]
   for (const key of bad) {
     for (const method of ['GET', 'PUT', 'DELETE']) {
-      const answer = await harness.json(method, `/v1/kv/default/${key}`)
-      assert.equal(answer['httpStatus'], 400, `${method} ${key.slice(0, 40)}`)
-      assert.equal(answer['code'], 'BAD_KEY', `${method} ${key.slice(0, 40)}`)
+      const response = await harness.json(method, `/v1/kv/default/${key}`)
+      assert.equal(response['httpStatus'], 400, `${method} ${key.slice(0, 40)}`)
+      assert.equal(response['code'], 'BAD_KEY', `${method} ${key.slice(0, 40)}`)
     }
   }
   const longest = `/v1/kv/default/${'%6b'.repeat(Limits.keyBytesMax)}`
@@ -116,9 +116,9 @@ test('Keys that are empty, too long or badly encoded are BAD_KEY', async () => {
 
 test('A target longer than the limit is URI_TOO_LONG', async () => {
   await using harness = await Harness.start()
-  const answer = await harness.json('GET', `/v1/kv/default/${'k'.repeat(13_000)}`)
-  assert.equal(answer['httpStatus'], 414)
-  assert.equal(answer['code'], 'URI_TOO_LONG')
+  const response = await harness.json('GET', `/v1/kv/default/${'k'.repeat(13_000)}`)
+  assert.equal(response['httpStatus'], 414)
+  assert.equal(response['code'], 'URI_TOO_LONG')
 })
 
 test('An unknown bucket is 404, an invalid bucket name 400', async () => {
@@ -191,21 +191,21 @@ test('Siblings are returned with 300, or with 200 if the query asks for the winn
   assert.equal((await harness.call('GET', '/v1/kv/default/k')).body.toString(), 'merged')
 })
 
-test('If-None-Match answers 304 for a version the client has', async () => {
+test('If-None-Match responses 304 for a version the client has', async () => {
   await using harness = await Harness.start()
   const { etag } = (await harness.call('PUT', '/v1/kv/default/k', { body: 'v' })).headers
   for (const tags of [`${etag}`, `W/${etag}`, `"other", ${etag}`, '*']) {
-    const answer = await harness.call('GET', '/v1/kv/default/k', { headers: { 'If-None-Match': tags } })
-    assert.equal(answer.status, 304, tags)
-    assert.equal(answer.headers.etag, etag)
-    assert.equal(typeof answer.headers['sunwise-context'], 'string')
-    assert.equal(answer.body.length, 0)
+    const response = await harness.call('GET', '/v1/kv/default/k', { headers: { 'If-None-Match': tags } })
+    assert.equal(response.status, 304, tags)
+    assert.equal(response.headers.etag, etag)
+    assert.equal(typeof response.headers['sunwise-context'], 'string')
+    assert.equal(response.body.length, 0)
   }
   const changed = await harness.call('GET', '/v1/kv/default/k', { headers: { 'If-None-Match': '"other"' } })
   assert.equal(changed.status, 200)
   for (const malformed of ['abc', '"open', '"a" "b"', '"a",', 'w/"a"']) {
-    const answer = await harness.json('GET', '/v1/kv/default/k', { headers: { 'If-None-Match': malformed } })
-    assert.equal(answer['code'], 'BAD_REQUEST', malformed)
+    const response = await harness.json('GET', '/v1/kv/default/k', { headers: { 'If-None-Match': malformed } })
+    assert.equal(response['code'], 'BAD_REQUEST', malformed)
   }
   const failed = await harness.json('GET', '/v1/kv/default/k', { headers: { 'If-Match': '"other"' } })
   assert.equal(failed['code'], 'PRECONDITION_FAILED')
@@ -298,9 +298,9 @@ test('Out-of-range parameters are refused with specific codes and write nothing'
     ['w=1&', 'BAD_REQUEST'],
   ]
   for (const [query, code] of cases) {
-    const answer = await harness.json('PUT', `/v1/kv/default/k?${query}`, { body: 'v' })
-    assert.equal(answer['httpStatus'], 400, query)
-    assert.equal(answer['code'], code, query)
+    const response = await harness.json('PUT', `/v1/kv/default/k?${query}`, { body: 'v' })
+    assert.equal(response['httpStatus'], 400, query)
+    assert.equal(response['code'], code, query)
   }
   assert.equal(harness.coordinator.writes, 0)
   for (const timeout of ['500', '3300.0000000000005ms', '0.5ms', '1.5s', '600000.4ms']) {
@@ -316,8 +316,8 @@ test('A context that is not base64url, or too long, is BAD_CONTEXT', async () =>
   await using harness = await Harness.start()
   for (const context of ['***', 'AA==', 'A', 'A'.repeat(8200)]) {
     const headers = { 'Sunwise-Context': context }
-    const answer = await harness.json('PUT', '/v1/kv/default/k', { body: 'v', headers })
-    assert.equal(answer['code'], 'BAD_CONTEXT', context.slice(0, 10))
+    const response = await harness.json('PUT', '/v1/kv/default/k', { body: 'v', headers })
+    assert.equal(response['code'], 'BAD_CONTEXT', context.slice(0, 10))
   }
   assert.equal(harness.coordinator.writes, 0)
 })
@@ -328,7 +328,7 @@ test('Values above the limit get 413 with or without Content-Length, values at t
       valueBytesMax: 200_000,
       connectionsMax: 100,
       pendingBodyBytesMax: 10_000_000,
-      pendingAnswerBytesMax: 10_000_000,
+      pendingResponseBytesMax: 10_000_000,
     },
   })
   const path = '/v1/kv/default/k'
@@ -347,10 +347,10 @@ test('Values above the limit get 413 with or without Content-Length, values at t
   }
 })
 
-test('A body far above the limit gets its answer, not a reset connection', async () => {
+test('A body far above the limit gets its response, not a reset connection', async () => {
   await using harness = await Harness.start()
-  const answer = await harness.json('PUT', '/v1/kv/default/k', { body: Buffer.alloc(8 * 1024 * 1024) })
-  assert.equal(answer['code'], 'VALUE_TOO_LARGE')
+  const response = await harness.json('PUT', '/v1/kv/default/k', { body: Buffer.alloc(8 * 1024 * 1024) })
+  assert.equal(response['code'], 'VALUE_TOO_LARGE')
 })
 
 test('A bucket may have a smaller limit than the server', async () => {
@@ -366,14 +366,14 @@ test('Bodies that exceed the memory for pending bodies get OVERLOADED with Retry
       valueBytesMax: 100_000,
       connectionsMax: 100,
       pendingBodyBytesMax: 50_000,
-      pendingAnswerBytesMax: 10_000_000,
+      pendingResponseBytesMax: 10_000_000,
     },
   })
   for (const headers of [{}, { 'Transfer-Encoding': 'chunked' }]) {
-    const answer = await harness.call('PUT', '/v1/kv/default/k', { body: Buffer.alloc(60_000), headers })
-    assert.equal(answer.status, 503)
-    assert.equal(answer.headers['retry-after'], '1')
-    assert.equal(JSON.parse(answer.body.toString()).code, 'OVERLOADED')
+    const response = await harness.call('PUT', '/v1/kv/default/k', { body: Buffer.alloc(60_000), headers })
+    assert.equal(response.status, 503)
+    assert.equal(response.headers['retry-after'], '1')
+    assert.equal(JSON.parse(response.body.toString()).code, 'OVERLOADED')
   }
   // Each request releases its memory, so a body of this size fits again and again.
   for (let round = 0; round < 5; round++) {
@@ -392,11 +392,11 @@ test('An empty value is a value', async () => {
 test('Prefer: return=representation returns the stored value', async () => {
   await using harness = await Harness.start()
   const headers = { Prefer: 'respond-async, return=representation', 'Content-Type': 'text/plain' }
-  const answer = await harness.call('PUT', '/v1/kv/default/k', { body: 'v', headers })
-  assert.equal(answer.status, 200)
-  assert.equal(answer.body.toString(), 'v')
-  assert.equal(answer.headers['preference-applied'], 'return=representation')
-  assert.equal(answer.headers['content-type'], 'text/plain')
+  const response = await harness.call('PUT', '/v1/kv/default/k', { body: 'v', headers })
+  assert.equal(response.status, 200)
+  assert.equal(response.body.toString(), 'v')
+  assert.equal(response.headers['preference-applied'], 'return=representation')
+  assert.equal(response.headers['content-type'], 'text/plain')
 })
 
 test('Encoded bodies, partial bodies and invalid content types are refused', async () => {
@@ -430,23 +430,23 @@ test('Stored HTML is served sandboxed, and an invalid content type never becomes
 test('Unsupported methods on a key get 405 with Allow', async () => {
   await using harness = await Harness.start()
   for (const method of ['POST', 'PATCH', 'OPTIONS', 'TRACE', 'PROPFIND']) {
-    const answer = await harness.call(method, '/v1/kv/default/k')
-    assert.equal(answer.status, 405, method)
-    assert.equal(answer.headers.allow, 'GET, HEAD, PUT, DELETE')
-    assert.equal(answer.headers['access-control-allow-origin'], undefined)
+    const response = await harness.call(method, '/v1/kv/default/k')
+    assert.equal(response.status, 405, method)
+    assert.equal(response.headers.allow, 'GET, HEAD, PUT, DELETE')
+    assert.equal(response.headers['access-control-allow-origin'], undefined)
   }
 })
 
 test('A coordinator error keeps its code, outcome and extra members', async () => {
   await using harness = await Harness.start()
-  harness.coordinator.nextError = new SunwiseError('QUORUM_NOT_MET', '1 of 2 answered', {
+  harness.coordinator.nextError = new SunwiseError('QUORUM_NOT_MET', '1 of 2 responded', {
     outcome: 'partial',
     extra: { acks: 1, needed: 2, retryAfterMs: 2500, status: 200 },
   })
-  const answer = await harness.call('PUT', '/v1/kv/default/k', { body: 'v' })
-  assert.equal(answer.status, 503)
-  assert.equal(answer.headers['retry-after'], '3')
-  const problem = JSON.parse(answer.body.toString())
+  const response = await harness.call('PUT', '/v1/kv/default/k', { body: 'v' })
+  assert.equal(response.status, 503)
+  assert.equal(response.headers['retry-after'], '3')
+  const problem = JSON.parse(response.body.toString())
   assert.equal(problem.code, 'QUORUM_NOT_MET')
   assert.equal(problem.outcome, 'partial')
   assert.equal(problem.retryable, true)
@@ -459,21 +459,21 @@ test('An unexpected exception becomes INTERNAL, is logged, and leaks no detail t
   harness.coordinator.get = () => {
     throw new TypeError('secret detail')
   }
-  const answer = await harness.call('GET', '/v1/kv/default/k')
-  assert.equal(answer.status, 500)
-  const text = answer.body.toString()
+  const response = await harness.call('GET', '/v1/kv/default/k')
+  assert.equal(response.status, 500)
+  const text = response.body.toString()
   assert.equal(JSON.parse(text).code, 'INTERNAL')
   assert.doesNotMatch(text, /secret|TypeError|\.ts/)
   assert.equal(harness.logged.length, 1)
 })
 
-test('An answer for a disconnected client is dropped silently', async () => {
+test('A response for a disconnected client is dropped silently', async () => {
   await using harness = await Harness.start()
   harness.coordinator.holding = true
   const request = 'GET /v1/kv/default/k HTTP/1.1\r\nHost: localhost\r\n\r\n'
   const gone = harness.raw([request], { end: false, enough: () => false })
   await until('the coordinator holds a request', () => harness.coordinator.held.length > 0)
-  // Closes all connections while the answer is still pending.
+  // Closes all connections while the response is still pending.
   const drained = harness.server.drain(0)
   await gone
   await drained

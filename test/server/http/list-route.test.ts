@@ -22,12 +22,12 @@ test('Pages chained by cursor return every key once', async () => {
   const keys: string[] = []
   let query = 'limit=10'
   for (let page = 0; page < 3; page++) {
-    const answer = await harness.json('GET', `/v1/kv/default?${query}`)
-    assert.equal(answer['httpStatus'], 200)
-    keys.push(...(answer['keys'] as { key: string }[]).map(({ key }) => key))
-    assert.equal(answer['complete'], page === 2)
-    assert.equal(answer['cursor'] === undefined, page === 2)
-    query = `limit=10&cursor=${answer['cursor']}`
+    const response = await harness.json('GET', `/v1/kv/default?${query}`)
+    assert.equal(response['httpStatus'], 200)
+    keys.push(...(response['keys'] as { key: string }[]).map(({ key }) => key))
+    assert.equal(response['complete'], page === 2)
+    assert.equal(response['cursor'] === undefined, page === 2)
+    query = `limit=10&cursor=${response['cursor']}`
   }
   assert.equal(new Set(keys).size, 25)
   assert.deepEqual(keys, keys.toSorted())
@@ -36,8 +36,8 @@ test('Pages chained by cursor return every key once', async () => {
 test('A list passes r to the coordinator and reports acks', async () => {
   await using harness = await Harness.start()
   harness.coordinator.listReceipt = { acks: 2, replicas: 3, sloppy: false, durable: true, epoch: 7 }
-  const answer = await harness.call('GET', '/v1/kv/default?r=all')
-  assert.equal(answer.headers['sunwise-acks'], '2/3')
+  const response = await harness.call('GET', '/v1/kv/default?r=all')
+  assert.equal(response.headers['sunwise-acks'], '2/3')
   assert.equal((harness.coordinator.lastOptions as ListOptions).r, 'all')
   await harness.call('GET', '/v1/kv/default?r=1', { headers: lines })
   assert.equal((harness.coordinator.lastOptions as ListOptions).r, 1)
@@ -54,11 +54,11 @@ test('A list prefix may be percent-encoded or base64url, and values=1 includes v
   await harness.call('PUT', '/v1/kv/default/%ffa', { body: 'one', headers: { 'Content-Type': 'text/plain' } })
   await harness.call('PUT', '/v1/kv/default/b', { body: Buffer.from([0xff]) })
   for (const query of ['prefix=%ff', `prefix64=${Buffer.from([0xff]).toString('base64url')}`]) {
-    const answer = await harness.json('GET', `/v1/kv/default?${query}`)
-    assert.deepEqual(answer['keys'], [{ key64: '_2E' }])
+    const response = await harness.json('GET', `/v1/kv/default?${query}`)
+    assert.deepEqual(response['keys'], [{ key64: '_2E' }])
   }
-  const answer = await harness.json('GET', '/v1/kv/default?values=1')
-  const [b, other] = answer['keys'] as Record<string, unknown>[]
+  const response = await harness.json('GET', '/v1/kv/default?values=1')
+  const [b, other] = response['keys'] as Record<string, unknown>[]
   assert.equal(b!['key'], 'b')
   assert.equal(b!['value64'], '/w==')
   assert.equal(typeof b!['etag'], 'string')
@@ -84,9 +84,9 @@ test('List parameters out of range are refused', async () => {
     ['r=9', 'BAD_QUORUM'],
   ]
   for (const [query, code] of cases) {
-    const answer = await harness.json('GET', `/v1/kv/default?${query}`)
-    assert.equal(answer['httpStatus'], 400, query)
-    assert.equal(answer['code'], code, query)
+    const response = await harness.json('GET', `/v1/kv/default?${query}`)
+    assert.equal(response['httpStatus'], 400, query)
+    assert.equal(response['code'], code, query)
   }
   assert.equal((await harness.json('GET', '/v1/kv/none'))['code'], 'BUCKET_NOT_FOUND')
   assert.equal((await harness.json('GET', '/v1/kv/'))['code'], 'BAD_BUCKET')
@@ -106,9 +106,9 @@ test('HEAD of a list has no body', async () => {
 test('An NDJSON list streams every key as one line across pages', async () => {
   await using harness = await Harness.start()
   fill(harness, 2500, 100)
-  const answer = await harness.call('GET', '/v1/kv/default?values=1', { headers: lines })
-  assert.equal(answer.headers['content-type'], 'application/x-ndjson')
-  const listed = answer.body
+  const response = await harness.call('GET', '/v1/kv/default?values=1', { headers: lines })
+  assert.equal(response.headers['content-type'], 'application/x-ndjson')
+  const listed = response.body
     .toString()
     .trimEnd()
     .split('\n')
@@ -156,7 +156,7 @@ test('An NDJSON list that fails midway does not look complete', async () => {
   ])
   assert.deepEqual(statusesOf(text), [200])
   assert.match(text, /\{"problem":\{.*"code":"QUORUM_NOT_MET"/)
-  assert.ok(!text.endsWith('0\r\n\r\n'), 'the last chunk says that the answer is complete')
+  assert.ok(!text.endsWith('0\r\n\r\n'), 'the last chunk says that the response is complete')
   harness.coordinator.nextError = new SunwiseError('OVERLOADED', 'no')
   assert.equal((await harness.json('GET', '/v1/kv/default', { headers: lines }))['httpStatus'], 503)
   harness.coordinator.nextError = new SunwiseError('BAD_CURSOR', 'no')

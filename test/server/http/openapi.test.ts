@@ -28,12 +28,12 @@ test('The server serves exactly the paths and methods of /openapi.json', async (
     if (documented.has('GET')) documented.add('HEAD')
     if (probes.has(path)) documented.add('OPTIONS')
     for (const method of allMethods) {
-      const answer = await harness.call(method, concrete(path))
-      assert.equal(answer.status !== 405, documented.has(method), `${method} ${path} is ${answer.status}`)
-      if (answer.status === 405) {
-        assert.deepEqual(new Set(String(answer.headers.allow).split(', ')), documented, `Allow of ${path}`)
+      const response = await harness.call(method, concrete(path))
+      assert.equal(response.status !== 405, documented.has(method), `${method} ${path} is ${response.status}`)
+      if (response.status === 405) {
+        assert.deepEqual(new Set(String(response.headers.allow).split(', ')), documented, `Allow of ${path}`)
       }
-      const routed = answer.status !== 404 || !answer.body.includes('ROUTE_NOT_FOUND')
+      const routed = response.status !== 404 || !response.body.includes('ROUTE_NOT_FOUND')
       assert.ok(routed, `${method} ${path} is not routed`)
     }
   }
@@ -71,9 +71,9 @@ test('Routes refuse unknown query parameters and list the documented ones', asyn
   await using harness = await Harness.start()
   for (const route of routes as readonly Route[]) {
     if (route.method === 'HEAD' || probes.has(route.path)) continue
-    const answer = await harness.json(route.method, `${concrete(route.path)}?unheardOf=1`)
-    assert.equal(answer['code'], 'BAD_REQUEST', `${route.method} ${route.path}`)
-    for (const name of route.query) assert.match(String(answer['detail']), new RegExp(`\\b${name}\\b`))
+    const response = await harness.json(route.method, `${concrete(route.path)}?unheardOf=1`)
+    assert.equal(response['code'], 'BAD_REQUEST', `${route.method} ${route.path}`)
+    for (const name of route.query) assert.match(String(response['detail']), new RegExp(`\\b${name}\\b`))
   }
 })
 

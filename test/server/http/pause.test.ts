@@ -45,7 +45,7 @@ class Client {
   async asks(request: string, status: number): Promise<void> {
     this.text = ''
     this.socket.write(request)
-    await until(`${status} is answered`, () => statusesOf(this.text).length > 0)
+    await until(`${status} gets a response`, () => statusesOf(this.text).length > 0)
     assert.deepEqual(statusesOf(this.text), [status])
     this.text = ''
   }
@@ -64,7 +64,7 @@ test('HttpServer: after a stall, only writes of clients that are still connected
   waits.socket.write(put('waits'))
   reads.socket.write(get('before'))
   pause(pauseMsMin)
-  await until('those who wait are answered', () => [waits, reads].every(({ text }) => statusesOf(text).length === 1))
+  await until('those who wait get responses', () => [waits, reads].every(({ text }) => statusesOf(text).length === 1))
   await until('the others are closed', () => gone.isClosed && reset.isClosed)
   assert.deepEqual([statusesOf(waits.text), statusesOf(reads.text)], [[204], [200]])
   assert.equal(harness.coordinator.writes, 1)
@@ -100,7 +100,7 @@ test('HttpServer: connections not yet accepted during a stall follow the same ru
   assert.equal(harness.coordinator.writes, 0)
   const late = Array.from({ length: 20 }, (_, index) => harness.raw([put(`late${index}`)]))
   pause(Limits.timeoutMsDefault)
-  for (const text of await within('all are answered', Promise.all(late))) assert.deepEqual(statusesOf(text), [504])
+  for (const text of await within('all get responses', Promise.all(late))) assert.deepEqual(statusesOf(text), [504])
   assert.equal(harness.coordinator.writes, 0)
 })
 

@@ -40,9 +40,9 @@ test('Health, readiness, version, limits and metrics are served', async () => {
 test('An unknown route is 404, a known route with another method 405', async () => {
   await using harness = await Harness.start()
   for (const path of ['/v1', '/v1/kv', '/nothing', '/v1/batch', '/healthz/', '/V1/limits']) {
-    const answer = await harness.json('GET', path)
-    assert.equal(answer['httpStatus'], 404, path)
-    assert.equal(answer['code'], 'ROUTE_NOT_FOUND', path)
+    const response = await harness.json('GET', path)
+    assert.equal(response['httpStatus'], 404, path)
+    assert.equal(response['code'], 'ROUTE_NOT_FOUND', path)
   }
   const post = await harness.call('POST', '/v1/buckets', { body: '{}' })
   assert.equal(post.status, 405)
@@ -77,9 +77,9 @@ test('The Host header must be an IP address or a known name, against DNS rebindi
     ':80',
     ' ',
   ]) {
-    const answer = await ask(host)
-    assert.equal(answer.status, 400, host)
-    assert.equal(JSON.parse(answer.body.toString()).code, 'BAD_HOST', host)
+    const response = await ask(host)
+    assert.equal(response.status, 400, host)
+    assert.equal(JSON.parse(response.body.toString()).code, 'BAD_HOST', host)
   }
 })
 
@@ -92,9 +92,9 @@ test('Writes from another web origin are refused, writes from the same origin ac
     ['POST', '/v1/batch/default'],
     ['PUT', '/v1/buckets/b'],
   ] as const) {
-    const answer = await harness.json(method, path, { headers, body: '' })
-    assert.equal(answer['httpStatus'], 403, method)
-    assert.equal(answer['code'], 'ORIGIN_REFUSED')
+    const response = await harness.json(method, path, { headers, body: '' })
+    assert.equal(response['httpStatus'], 403, method)
+    assert.equal(response['code'], 'ORIGIN_REFUSED')
   }
   assert.equal((await harness.call('PUT', '/v1/kv/default/k', { headers: { Origin: 'null' }, body: 'v' })).status, 403)
   assert.equal(harness.coordinator.writes, 0)
@@ -174,7 +174,7 @@ test('A write that arrives while the server closes the connection gets 503 with 
   })
   const closed = new Promise<void>((resolve) => socket.on('close', () => resolve()))
   socket.write('GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n')
-  await until('the first answer has come', () => text.includes('"api"'))
+  await until('the first response has come', () => text.includes('"api"'))
   const drained = harness.server.drain(10_000)
   await until('the server says that it is not ready', () => text.includes('NOT_READY'))
   socket.end('PUT /v1/kv/default/k HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n\r\nv')
@@ -185,7 +185,7 @@ test('A write that arrives while the server closes the connection gets 503 with 
   assert.equal(harness.coordinator.writes, 0)
 })
 
-test('A write behind a slowly read answer is answered although the server drains meanwhile', async () => {
+test('A write behind a slowly read response is served although the server drains meanwhile', async () => {
   // More than the socket buffers hold.
   const bytes = 16 * 1024 * 1024
   const harness = await Harness.start({ limits: limitsFor(bytes) })
@@ -209,7 +209,7 @@ test('A write behind a slowly read answer is answered although the server drains
   assert.equal(harness.coordinator.writes, 2)
 })
 
-test('While draining, /readyz is 503 and the last pipelined answer closes the connection', async () => {
+test('While draining, /readyz is 503 and the last pipelined response closes the connection', async () => {
   const harness = await Harness.start()
   harness.coordinator.holding = true
   const socket = connect(harness.port, '127.0.0.1')
@@ -294,7 +294,7 @@ test('Pipelined requests beyond the queue limit get OVERLOADED, in order', async
   const overloaded = /problems_total\{code="OVERLOADED"\} 9\n/
   await until('the refusals are counted', () => overloaded.test(renderHttpMetrics([harness.counters])))
   harness.coordinator.holding = false
-  // The first answer unblocks the connection, and all waiting requests run at once.
+  // The first response unblocks the connection, and all waiting requests run at once.
   harness.coordinator.held[0]!()
   const received = await text
   const statuses = statusesOf(received)
@@ -333,7 +333,7 @@ test('Health checks and scrapes work as balancers send them, and data still need
 test('Every response tells caches to ask the server again', async () => {
   await using harness = await Harness.start()
   const key = '/v1/kv/default/k'
-  const answers = [
+  const responses = [
     await harness.call('GET', key),
     await harness.call('PUT', key, { body: 'x'.repeat(100_000) }),
     await harness.call('GET', key),
@@ -344,7 +344,7 @@ test('Every response tells caches to ask the server again', async () => {
     await harness.call('GET', key, { headers: { Large: 'x'.repeat(Limits.headerBytesMax) } }),
   ]
   assert.deepEqual(
-    answers.map(({ status, headers }) => `${status} ${headers['cache-control']}`),
+    responses.map(({ status, headers }) => `${status} ${headers['cache-control']}`),
     [404, 204, 200, 304, 200, 200, 404, 431].map((status) => `${status} no-cache`),
   )
 })

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { ReadAnswer, Receipt } from '../../../src/replication/requests.ts'
+import type { ReadResponse, Receipt } from '../../../src/replication/requests.ts'
 import {
   pushContentType,
   pushReceipt,
@@ -31,13 +31,13 @@ test('A value is returned as JSON text only if it is UTF-8, and round-trips eith
         fc.string({ unit: 'binary' }).map((text) => new TextEncoder().encode(text)),
       ),
       (value) => {
-        const answer: ReadAnswer = {
+        const response: ReadResponse = {
           values: [{ value, contentType: 'a"b', expiresAtMs: 5 }],
           etag: '00',
           context: new Uint8Array([255]),
           receipt,
         }
-        const parsed = JSON.parse(`{"x":1${readMembers(answer)}}`)
+        const parsed = JSON.parse(`{"x":1${readMembers(response)}}`)
         const back = parsed.value === undefined ? Buffer.from(parsed.value64, 'base64') : Buffer.from(parsed.value)
         assert.deepEqual(new Uint8Array(back), value)
         assert.equal(parsed.contentType, 'a"b')

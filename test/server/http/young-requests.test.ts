@@ -1,5 +1,5 @@
 /**
- * A request must leave nothing in memory that outlives its answer. Otherwise a busy server spends
+ * A request must leave nothing in memory that outlives its response. Otherwise a busy server spends
  * its time moving dead objects.
  */
 import assert from 'node:assert/strict'
@@ -23,7 +23,7 @@ async function grownOld(act: () => Promise<void>): Promise<number> {
   return minor.reduce((sum, { beforeGC, afterGC }) => sum + oldBytes(afterGC) - oldBytes(beforeGC), 0)
 }
 
-/** Sends a request `times` times over several connections. Each waits for the previous answer. */
+/** Sends a request `times` times over several connections. Each waits for the previous response. */
 async function repeat(port: number, request: string, times: number): Promise<void> {
   const connections = 16
   await Promise.all(

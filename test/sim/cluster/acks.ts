@@ -9,7 +9,7 @@ export function acksAt(level: QuorumLevel, { copies }: Space): number {
 }
 
 /**
- * Returns the number of replicas that answered. While data moves, a receipt counts old and new
+ * Returns the number of replicas that responded. While data moves, a receipt counts old and new
  * replicas. Then each group has as many as the level asks for. Throws if they are fewer.
  */
 export function acksOf(
@@ -19,6 +19,6 @@ export function acksOf(
 ): number {
   const asked = sloppy ? 0 : acksAt(level, space)
   if (replicas !== space.copies) return asked
-  if (acks < asked) throw new HistoryViolation(`answer of ${acks} replicas, where "${level}" asks for ${asked}`)
+  if (acks < asked) throw new HistoryViolation(`response of ${acks} replicas, where "${level}" asks for ${asked}`)
   return acks
 }

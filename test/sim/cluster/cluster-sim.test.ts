@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict'
+import { test } from 'node:test'
 import { decodePeerMessage, encodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { dataBodyStart, dataMessage } from '../../../src/replication/replica/peer-network.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
@@ -8,7 +9,6 @@ import { ClusterSim, type ClusterSimOptions, faultKinds, losingKinds } from './c
 import { Channel, tap } from './message-tap.ts'
 import { clientsOf, profileOf } from './profile.ts'
 import type { SimNode } from './sim-node.ts'
-import { test } from 'node:test'
 
 const sweepOperations = 200
 
@@ -126,11 +126,11 @@ test('ClusterSim: writes acknowledged by fallbacks survive rolling crashes and a
     for (const key of keys) {
       const bytes = Buffer.from(key)
       writer.act(({ coordinator }) =>
-        coordinator.put(sim.bucket, bytes, bytes, {}, (error, answer) => {
+        coordinator.put(sim.bucket, bytes, bytes, {}, (error, response) => {
           assert.equal(error, undefined)
-          assert.ok(answer!.receipt.durable)
+          assert.ok(response!.receipt.durable)
           acked++
-          if (answer!.receipt.sloppy) stoodIn++
+          if (response!.receipt.sloppy) stoodIn++
         }),
       )
     }
@@ -148,9 +148,9 @@ test('ClusterSim: writes acknowledged by fallbacks survive rolling crashes and a
     let read = 0
     for (const key of keys) {
       writer.act(({ coordinator }) =>
-        coordinator.get(sim.bucket, Buffer.from(key), {}, (error, answer) => {
+        coordinator.get(sim.bucket, Buffer.from(key), {}, (error, response) => {
           assert.equal(error, undefined)
-          const shown = answer!.values.map(({ value }) => Buffer.from(value).toString())
+          const shown = response!.values.map(({ value }) => Buffer.from(value).toString())
           assert.deepEqual(shown, [key], `seed ${seed}`)
           read++
         }),
@@ -272,7 +272,7 @@ test('ClusterSim: an exchange that fails to repair a key does not merge dot sets
 
 test('ClusterSim: a restarted node ignores late responses to its previous process', () => {
   const keys = Array.from({ length: 20 }, (_, index) => `{tag}key${index}`)
-  const sim = new ClusterSim({ seed: 'late answer', nodes: 2, operations: 0, faults: [], keys })
+  const sim = new ClusterSim({ seed: 'late response', nodes: 2, operations: 0, faults: [], keys })
   // The first replica coordinates its own writes.
   const [first, second] = sim.replicasOf(keys[0]!)
   let acked = 0
@@ -286,24 +286,24 @@ test('ClusterSim: a restarted node ignores late responses to its previous proces
   }
   sim.start()
   sim.pass(500)
-  const lateAnswers = new Map<number, Uint8Array>()
+  const lateResponses = new Map<number, Uint8Array>()
   let lostWrites = 0
   tap(sim, ({ from, to, channel, body }) => {
     const message = channel === Channel.data ? decodePeerMessage(body) : undefined
     if (first!.starts === 1 && from === second!.name && message?.type === 'writeResponse') {
-      lateAnswers.set(message.requestId, body)
+      lateResponses.set(message.requestId, body)
       return false
     }
     if (first!.starts === 1 || from !== first!.name || message?.type !== 'write') return true
-    // Drop the write. If a late answer to the earlier process has the same id, deliver that.
+    // Drop the write. If a late response to the earlier process has the same id, deliver that.
     lostWrites++
-    const answer = lateAnswers.get(message.requestId)
-    if (answer !== undefined) sim.network.send(to, from, Uint8Array.of(Channel.data, ...answer))
+    const response = lateResponses.get(message.requestId)
+    if (response !== undefined) sim.network.send(to, from, Uint8Array.of(Channel.data, ...response))
     return false
   })
   for (const key of keys) put(key)
   sim.pass(100)
-  assert.equal(lateAnswers.size, keys.length)
+  assert.equal(lateResponses.size, keys.length)
   first!.kill()
   first!.start()
   sim.passUntilNoticed()

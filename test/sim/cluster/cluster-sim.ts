@@ -22,7 +22,7 @@ import {
 import { encodeTopology } from '../../../src/cluster/topology/topology-codec.ts'
 import { changeMembers, type MemberChange, type NewMember } from '../../../src/cluster/topology/transitions.ts'
 import { type Durability, Limits } from '../../../src/config.ts'
-import type { Bucket, ReadAnswer } from '../../../src/replication/requests.ts'
+import type { Bucket, ReadResponse } from '../../../src/replication/requests.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { decodeSet } from '../../../src/versions/set-codec.ts'
 import type { Version } from '../../../src/versions/version-set.ts'
@@ -122,7 +122,7 @@ export type ClusterSimOptions = {
   readonly clients?: number
   /** Size of each value in bytes. Default: 1000. */
   readonly valueBytes?: number
-  /** Maximum milliseconds between an answer and the client's next operation. Default: a few. */
+  /** Maximum milliseconds between a response and the client's next operation. Default: a few. */
   readonly thinkMsMax?: number
   /** What clients do beside reads, writes and deletes. Default: nothing. */
   readonly features?: readonly Feature[]
@@ -143,7 +143,7 @@ export type ClusterSimOptions = {
   readonly sessionBytesMax?: number
   /** Milliseconds until writes below `sync` are on stable storage. Default: 100. */
   readonly syncIntervalMs?: number
-  /** Makes every iteration take equally long, so the order of answers does not depend on the seed. */
+  /** Makes every iteration take equally long, so the order of responses does not depend on the seed. */
   readonly isSteady?: boolean
 }
 
@@ -518,9 +518,9 @@ export class ClusterSim {
     assert.ok(this.network.bytesUnderWay <= bytesQueuedMax, "More bytes are in flight than the network's limit")
   }
 
-  /** Returns the ids of the writes in an answer. */
-  valuesOf(answer: ReadAnswer): readonly number[] {
-    return answer.values.map(({ value }) => numberOf(value))
+  /** Returns the ids of the writes in a response. */
+  valuesOf(response: ReadResponse): readonly number[] {
+    return response.values.map(({ value }) => numberOf(value))
   }
 
   // Faults.
@@ -893,7 +893,7 @@ export class ClusterSim {
         ({ node: { quorums, hints, repairs } }) =>
           quorums.pendingCount === 0 && hints.count === 0 && !hints.isLoading && repairs.dirtyCount === 0,
       )
-    // By then each waiting request has an answer or has failed, and all messages have arrived.
+    // By then each waiting request has a response or has failed, and all messages have arrived.
     do this.pass(quietStepMs)
     while (!isQuiet() && this.events.nowMs < endMs)
   }
@@ -921,9 +921,9 @@ export class ClusterSim {
           node.bucket(bucket.id)!,
           bytesOf(key),
           { r: 'quorum', timeoutMs: 5000 },
-          (error, answer) => {
+          (error, response) => {
             if (error !== undefined) throw new Error(`A read of a quorum failed when all was healed: ${error.message}`)
-            const shown = this.valuesOf(answer!)
+            const shown = this.valuesOf(response!)
             const endedMs = this.events.nowMs
             const acks = acksAt('quorum', space)
             looks.push({ space, key: space.prefix + key, shown, beganMs, endedMs, acks, isAfterHints, isRead: true })
@@ -993,15 +993,20 @@ export class ClusterSim {
       pending++
       const at = this.random.pick(this.nodes)
       at.act((node) =>
-        node.coordinator.get(node.bucket(bucket.id)!, bytesOf(key), { r: 'all', timeoutMs: 5000 }, (error, answer) => {
-          pending--
-          if (error !== undefined)
-            throw new Error(`A read of all replicas failed when all was healed: ${error.message}`)
-          // Replicas may drop tombstones and expired values at different times.
-          this.#noteClocks()
-          if (answer!.values.every(({ expiresAtMs }) => !this.#isLasting(expiresAtMs))) return
-          assert.equal(answer!.receipt.repaired ?? 0, 0, `A read found ${key} to repair after the exchanges ended`)
-        }),
+        node.coordinator.get(
+          node.bucket(bucket.id)!,
+          bytesOf(key),
+          { r: 'all', timeoutMs: 5000 },
+          (error, response) => {
+            pending--
+            if (error !== undefined)
+              throw new Error(`A read of all replicas failed when all was healed: ${error.message}`)
+            // Replicas may drop tombstones and expired values at different times.
+            this.#noteClocks()
+            if (response!.values.every(({ expiresAtMs }) => !this.#isLasting(expiresAtMs))) return
+            assert.equal(response!.receipt.repaired ?? 0, 0, `A read found ${key} to repair after the exchanges ended`)
+          },
+        ),
       )
     }
     this.#runUntil(() => pending === 0, 20_000)
@@ -1095,7 +1100,7 @@ export class ClusterSim {
   }
 
   /**
-   * Returns the encoded versions of a key on one node. With `isForRepair`, the node answers like
+   * Returns the encoded versions of a key on one node. With `isForRepair`, the node responds like
    * for a repair, even if it has lost data.
    */
   held(at: SimNode, key: string, ofBucket: number = bucketId, isForRepair = false): Uint8Array {

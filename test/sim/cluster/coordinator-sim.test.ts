@@ -78,18 +78,18 @@ test('Coordinator: a batch applies operations on one key in order, at any node',
     }
     let results: readonly BatchResult[] | undefined
     sim.nodes[at]!.act(({ coordinator }) =>
-      coordinator.batch(sim.bucket, operations, {}, (error, answers) => {
+      coordinator.batch(sim.bucket, operations, {}, (error, responses) => {
         assert.equal(error, undefined)
-        results = answers
+        results = responses
       }),
     )
     assert.ok(sim.passUntil(() => results !== undefined, 10_000))
     for (const [index, result] of results!.entries()) {
-      assert.ok('answer' in result, `operation ${index}`)
+      assert.ok('response' in result, `operation ${index}`)
       if (result.op !== 'get') continue
-      const values = result.answer.values.map(({ value }) => Buffer.from(value).toString())
+      const values = result.response.values.map(({ value }) => Buffer.from(value).toString())
       assert.deepEqual(values, [`${Math.floor(index / 20)}`], `operation ${index}`)
-      assert.ok(result.answer.receipt.acks >= 2)
+      assert.ok(result.response.receipt.acks >= 2)
     }
   }
 })
@@ -109,9 +109,9 @@ test('Coordinator: if the first replica is slow, a read requests the value from 
   }
   let values: readonly string[] | undefined
   at.act(({ coordinator }) =>
-    coordinator.get(sim.bucket, Buffer.from('key'), { timeoutMs: 2000 }, (error, answer) => {
+    coordinator.get(sim.bucket, Buffer.from('key'), { timeoutMs: 2000 }, (error, response) => {
       assert.equal(error, undefined)
-      values = answer!.values.map(({ value }) => Buffer.from(value).toString())
+      values = response!.values.map(({ value }) => Buffer.from(value).toString())
     }),
   )
   // The first replica is paused before the request arrives.
@@ -137,8 +137,8 @@ test('Coordinator: a write is retried at a replica that refuses it temporarily',
     const { deliver } = sim.network
     sim.network.deliver = (from, to, bytes) => {
       const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
-      const isAnswer = from === second!.name && to === first!.name && message?.type === 'writeResponse'
-      if (!isAnswer || refused >= 3) return deliver(from, to, bytes)
+      const isResponse = from === second!.name && to === first!.name && message?.type === 'writeResponse'
+      if (!isResponse || refused >= 3) return deliver(from, to, bytes)
       refused++
       deliver(from, to, dataMessage(0, 0, encodePeerMessage({ ...message, failure: { code, outcome: 'none' } })))
     }
@@ -156,8 +156,8 @@ test('Coordinator: a write that one replica keeps refusing fails at its deadline
   const { deliver } = sim.network
   sim.network.deliver = (from, to, bytes) => {
     const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
-    const isAnswer = from === second!.name && to === first!.name && message?.type === 'writeResponse'
-    if (!isAnswer) return deliver(from, to, bytes)
+    const isResponse = from === second!.name && to === first!.name && message?.type === 'writeResponse'
+    if (!isResponse) return deliver(from, to, bytes)
     const failure = { code: 'WRONG_EPOCH', outcome: 'none' } as const
     deliver(from, to, dataMessage(0, 0, encodePeerMessage({ ...message, failure })))
   }

@@ -34,7 +34,7 @@ class Story {
     return this.put(fromMs, toMs, { kind: 'delete', ...more })
   }
 
-  /** Adds a put with the context of the answer to another put. `nodeId` coordinates it. */
+  /** Adds a put with the context of the response to another put. `nodeId` coordinates it. */
   continue(previousId: number, fromMs: number, toMs: number, nodeId: string): number {
     const previous = this.#history.writes[previousId - 1]!
     const id = this.put(fromMs, toMs, { previous, seen: new Set(previous.seen).add(previousId) })
@@ -42,7 +42,7 @@ class Story {
     return id
   }
 
-  /** Adds a read that two of three replicas answered. */
+  /** Adds a read that two of three replicas responded. */
   read(fromMs: number, toMs: number, shown: Look['shown'], more: Partial<Look> = {}): this {
     this.#history.looks.push(this.#look(fromMs, toMs, shown, more))
     return this

@@ -49,7 +49,7 @@ export type WriteRecord = {
   readonly kind: 'put' | 'delete'
   /** Writes that its context surely covers. Undefined: it had no context. */
   seen: ReadonlySet<number> | undefined
-  /** The client's previous write, if the context came with the answer to it. */
+  /** The client's previous write, if the context came with the response to it. */
   readonly previous?: WriteRecord | undefined
   /** Time to live in milliseconds. Undefined: for ever. */
   readonly ttlMs: number | undefined
@@ -82,7 +82,7 @@ export type Look = {
   readonly shown: readonly number[] | 'present'
   readonly beganMs: number
   readonly endedMs: number
-  /** Number of replicas that answered and had no other values. */
+  /** Number of replicas that responded and had no other values. */
   readonly acks: number
   /** All hints had been delivered when it began. */
   readonly isAfterHints?: boolean

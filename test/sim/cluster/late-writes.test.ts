@@ -35,7 +35,7 @@ function writeAgain(sim: ClusterSim, at: SimNode, key: string, value: string | u
     })
     assert.ok(
       sim.passUntil(() => said !== undefined, 2 * timeoutMs),
-      `${key} has an answer by its deadline`,
+      `${key} has a response by its deadline`,
     )
     if (said!.error === undefined) return
   }

@@ -99,8 +99,8 @@ function page(client: SimClient, at: SimNode, options: Partial<ListOptions>): Li
   const { sim } = client
   let said: ListPage | SunwiseError | undefined
   at.act(({ coordinator }) =>
-    coordinator.list(sim.bucket, { limit: 100, values: false, ...options }, (error, answer) => {
-      said = answer ?? error
+    coordinator.list(sim.bucket, { limit: 100, values: false, ...options }, (error, response) => {
+      said = response ?? error
     }),
   )
   assert.ok(sim.passUntil(() => said !== undefined, 20_000))
@@ -111,9 +111,9 @@ function page(client: SimClient, at: SimNode, options: Partial<ListOptions>): Li
 function listed(client: SimClient, at: SimNode, options: Partial<ListOptions>): string[] {
   const found: string[] = []
   for (let cursor: Uint8Array | undefined; ; ) {
-    const answer = page(client, at, { ...options, cursor })
-    if ('code' in answer) throw answer
-    for (const { key, answer: read } of answer.keys) {
+    const response = page(client, at, { ...options, cursor })
+    if ('code' in response) throw response
+    for (const { key, response: read } of response.keys) {
       const text = Buffer.from(key).toString()
       if (options.values)
         assert.deepEqual(
@@ -122,9 +122,9 @@ function listed(client: SimClient, at: SimNode, options: Partial<ListOptions>): 
         )
       found.push(text)
     }
-    assert.ok(answer.keys.length <= (options.limit ?? 100))
-    if (answer.cursor === undefined) return found
-    cursor = answer.cursor
+    assert.ok(response.keys.length <= (options.limit ?? 100))
+    if (response.cursor === undefined) return found
+    cursor = response.cursor
   }
 }
 
@@ -161,9 +161,9 @@ test('Lists: listing 100 keys takes few messages, and is fast when two nodes are
     const isWithin = (durationMs: number, messages: number): void => {
       const { sent } = sim.network
       const beganMs = sim.events.nowMs
-      const answer = page(client, first, {})
+      const response = page(client, first, {})
       const tookMs = sim.events.nowMs - beganMs
-      assert.equal('keys' in answer && answer.keys.length, few.length)
+      assert.equal('keys' in response && response.keys.length, few.length)
       assert.ok(tookMs < durationMs, `${tookMs} ms`)
       assert.ok(sim.network.sent - sent < messages, `${sim.network.sent - sent} messages`)
     }
@@ -220,18 +220,18 @@ test('Lists: requests beyond the limit of concurrent lists are refused', () => {
   sim.dispose()
 })
 
-test('Lists: an epoch mismatch is retried, and malformed answers of replicas are rejected', () => {
+test('Lists: an epoch mismatch is retried, and malformed responses of replicas are rejected', () => {
   const client = new SimClient(new ClusterSim({ seed: 'epochs', nodes: 3, operations: 0, faults: [], keys })).start()
   const { sim } = client
   const [first, second] = sim.nodes
   client.put(first!, 'key7', 'key7!', { w: 'all' })
   const { deliver } = sim.network
-  const answers: PeerMessage[] = []
+  const responses: PeerMessage[] = []
   let change: (message: ListResponseMessage) => ListResponseMessage = (message) => message
   sim.network.deliver = (from, to, bytes) => {
     const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
     if (message?.type !== 'listResponse') return deliver(from, to, bytes)
-    answers.push(message)
+    responses.push(message)
     deliver(from, to, dataMessage(0, 0, encodePeerMessage(change(message))))
   }
   const question = {
@@ -250,12 +250,12 @@ test('Lists: an epoch mismatch is retried, and malformed answers of replicas are
   } as const
   const peer = { nodeId: first!.nodeId, address: first!.name }
   const ask = (message: PeerMessage): ListResponseMessage => {
-    answers.length = 0
+    responses.length = 0
     second!.receive(peer, dataMessage(0, 0, encodePeerMessage(message)))
-    assert.ok(sim.passUntil(() => answers.length > 0, 5000))
-    const [answer] = answers
-    assert.ok(answer?.type === 'listResponse')
-    return answer
+    assert.ok(sim.passUntil(() => responses.length > 0, 5000))
+    const [response] = responses
+    assert.ok(response?.type === 'listResponse')
+    return response
   }
   assert.equal(ask(question).failure?.code, 'WRONG_EPOCH')
   const told = ask({ ...question, epoch: 1, minEpoch: 1 })
@@ -275,9 +275,9 @@ test('Lists: an epoch mismatch is retried, and malformed answers of replicas are
     { end: Uint8Array.of(1), entries: told.entries },
   ]) {
     change = (message) => ({ ...message, ...lie })
-    const answer = page(client, first!, {})
-    assert.ok('code' in answer, 'Keys of another partition, or cut off')
-    assert.equal(answer.code, 'INTERNAL')
+    const response = page(client, first!, {})
+    assert.ok('code' in response, 'Keys of another partition, or cut off')
+    assert.equal(response.code, 'INTERNAL')
   }
   sim.dispose()
 })

@@ -85,33 +85,33 @@ export class Listers {
     const shown: Shown = new Map()
     let triesLeft = triesMax
     const page = (cursor: Uint8Array | undefined): void => {
-      let isAnswered = false
-      const answered = (error: SunwiseError | undefined, answer: ListPage | undefined): void => {
-        if (isAnswered) return
-        isAnswered = true
-        this.#sim.note('l', prefix, error?.code ?? '', answer?.keys.length ?? 0)
-        if (answer === undefined) {
+      let hasResponse = false
+      const responded = (error: SunwiseError | undefined, response: ListPage | undefined): void => {
+        if (hasResponse) return
+        hasResponse = true
+        this.#sim.note('l', prefix, error?.code ?? '', response?.keys.length ?? 0)
+        if (response === undefined) {
           if (error !== undefined) assert.equal(error.outcome, 'none')
           if (triesLeft-- === 0) return done(undefined)
           events.after(random.fraction() * 500, () => page(cursor))
           return
         }
-        for (const { key, answer: read } of answer.keys) {
+        for (const { key, response: read } of response.keys) {
           const text = decoder.decode(key)
           if (shown.has(text)) throw new HistoryViolation(`list: ${text} twice`)
           if (!text.startsWith(prefix)) throw new HistoryViolation(`list: ${text} with prefix ${prefix}`)
           shown.set(text, read === undefined ? 'present' : this.#sim.valuesOf(read))
         }
-        if (answer.cursor === undefined) done(shown)
-        else page(answer.cursor)
+        if (response.cursor === undefined) done(shown)
+        else page(response.cursor)
       }
-      events.after(patienceMs, () => answered(undefined, undefined))
+      events.after(patienceMs, () => responded(undefined, undefined))
       const least = Math.ceil(this.#sim.keys.length / pagesMax)
       const limit = random.between(least, Math.max(least, limitMax))
       const options = { prefix: encoder.encode(prefix), limit, values, cursor, timeoutMs: 1000 }
       this.#sim.anyServing()?.act((node) => {
         const present = node.bucket(bucket.id)
-        if (present !== undefined) node.coordinator.list(present, options, answered)
+        if (present !== undefined) node.coordinator.list(present, options, responded)
       })
     }
     page(undefined)

@@ -1,5 +1,5 @@
 /**
- * Reads that other threads than the node thread answer from the local replica, while partitions
+ * Reads that other threads than the node thread respond from the local replica, while partitions
  * move and data is lost. They must never use a replica that may be incomplete.
  */
 import assert from 'node:assert/strict'
@@ -21,29 +21,29 @@ function simCluster(seed: string, options: Partial<ClusterSimOptions> = {}): Sim
 /** Reads locally. Returns the values, or undefined if the node thread must be asked. */
 function own({ sim }: SimClient, { ownReads }: SimNode, key: string): string | undefined {
   let values: string | undefined
-  ownReads.get(sim.bucket, Buffer.from(key), { r: 1 }, (_, answer) => {
-    values = answer?.values.map(({ value }) => Buffer.from(value).toString()).join(' ')
+  ownReads.get(sim.bucket, Buffer.from(key), { r: 1 }, (_, response) => {
+    values = response?.values.map(({ value }) => Buffer.from(value).toString()).join(' ')
   })
   return values
 }
 
-/** Reads all keys locally at all nodes. Returns the number of answers. */
+/** Reads all keys locally at all nodes. Returns the number of responses. */
 function look(client: SimClient): number {
-  let answers = 0
+  let responses = 0
   for (const node of client.sim.nodes.filter(({ isUp }) => isUp)) {
     for (const key of keys) {
       const found = own(client, node, key)
       if (found === undefined) continue
-      answers++
+      responses++
       assert.equal(found, 'value', `${key} on ${node.name}`)
       const { partitions } = node.node.topology!
       assert.ok(readSet(partitions[partitionOfKey(Buffer.from(key))]!).includes(node.nodeId), `${key} on ${node.name}`)
     }
   }
-  return answers
+  return responses
 }
 
-test('Own reads: during moves, nodes answer locally only for partitions that they fully hold (slow)', () => {
+test('Own reads: during moves, nodes respond locally only for partitions that they fully hold (slow)', () => {
   const client = simCluster('own reads of moves', { nodes: 4, members: 3 })
   const { sim } = client
   for (const key of keys) client.put(sim.nodes[0]!, key, 'value', { w: 'all' })
@@ -68,7 +68,7 @@ test('Own reads: during moves, nodes answer locally only for partitions that the
   }
 })
 
-test('Own reads: a node that lost data answers nothing locally until it is repaired', () => {
+test('Own reads: a node that lost data serves nothing locally until it is repaired', () => {
   for (const isEmpty of [false, true]) {
     const client = simCluster(`own reads of losses ${isEmpty}`)
     const { sim } = client

@@ -72,7 +72,7 @@ export function profileOf(seed: string, operations: number): ClusterSimOptions {
   )
   const hasOldImages = isLosing && !isNoticed && random.chance(1, 2)
   const areSessions = !(isLosing && !isNoticed) && random.chance(1, sessionsOneIn)
-  const clients = clientsOf(seed, [...featureKinds, 'ownAnswers'])
+  const clients = clientsOf(seed, [...featureKinds, 'ownResponses'])
   const disks = new SeededRandom(`disks ${seed}`)
   const mayReplaceDisks = durability === 'sync' && !hasChanges && !hasMoves && !isLeftToHints
   const hasRollbacks = mayReplaceDisks && disks.chance(1, 3)

@@ -1,4 +1,4 @@
-/** Reads when one replica is full, slow or silent: the other replicas answer, and quickly. */
+/** Reads when one replica is full, slow or silent: the other replicas respond, and quickly. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
@@ -108,7 +108,7 @@ test('Coordinator: a read does not wait for a replica that sends digests but acc
   }
 })
 
-test('Coordinator: a read waits for a slow repair if the third replica does not answer', () => {
+test('Coordinator: a read waits for a slow repair if the third replica does not respond', () => {
   const { sim, client } = simCluster('slow')
   client.put(sim.nodes[0]!, 'key', 'before', { w: 'all' })
   const [first, slow, mute] = sim.replicasOf('key') as [SimNode, SimNode, SimNode]

@@ -47,14 +47,14 @@ function damage({ disk }: SimNode, every: number, from = 100, share = 1): void {
 
 /** Reads a key from a node's own replica. Returns the encoded versions or the error code. */
 function said({ sim }: SimClient, at: SimNode, key: string): string {
-  let answer: string | undefined
+  let response: string | undefined
   at.act(({ localShards }) =>
     localShards.read(1, Buffer.from(key), 1000, (error, held) => {
-      answer = error?.code ?? Buffer.from(held!.set).toString('latin1')
+      response = error?.code ?? Buffer.from(held!.set).toString('latin1')
     }),
   )
-  assert.ok(sim.passUntil(() => answer !== undefined, 5000))
-  return answer!
+  assert.ok(sim.passUntil(() => response !== undefined, 5000))
+  return response!
 }
 
 /** Whether a node refuses the key, because data of its partition was lost. */
@@ -93,19 +93,19 @@ function attestedBytes({ sim }: SimClient, at: SimNode, key: string): number {
   const partition = partitionOf(key)
   let dotSetBytes: number | undefined
   at.act(({ localShards }) =>
-    localShards.compare(CompareVerb.joinStable, partition, new Uint8Array(0), 1000, (_error, answer) => {
-      dotSetBytes = Buffer.from(answer!).readUInt32LE(8)
+    localShards.compare(CompareVerb.joinStable, partition, new Uint8Array(0), 1000, (_error, response) => {
+      dotSetBytes = Buffer.from(response!).readUInt32LE(8)
     }),
   )
   assert.ok(sim.passUntil(() => dotSetBytes !== undefined, 5000))
   return dotSetBytes!
 }
 
-/** Waits until a node answers reads of all keys again. */
+/** Waits until a node serves reads of all keys again. */
 function passUntilWhole(client: SimClient, node: SimNode): void {
   const isWhole = (): boolean => keys.every((key) => !refuses(client, node, key))
   for (let tries = 0; tries < 30 && !isWhole(); tries++) client.sim.pass(5000)
-  assert.ok(isWhole(), `${node.name} answers for all keys again`)
+  assert.ok(isWhole(), `${node.name} responses for all keys again`)
 }
 
 test('Regression: damaged tables are repaired from other replicas, and no data is deleted', () => {
@@ -187,7 +187,7 @@ function damageWhileAlone(share: number): void {
   passUntilWhole(client, bad)
 }
 
-test('Regression: damaged partitions answer no reads until both other replicas are reachable (slow)', () => {
+test('Regression: damaged partitions serve no reads until both other replicas are reachable (slow)', () => {
   damageWhileAlone(0.6)
 })
 
@@ -358,11 +358,11 @@ test('Regression: damaged tables are replaced by clean ones, and the node works 
   client.settle()
   const holds = (): void => {
     for (const key of keys) {
-      const answer = said(client, bad, key)
+      const response = said(client, bad, key)
       assert.ok(!refuses(client, bad, key), key)
-      const isThere = answer.includes(contentOf(key)) || answer.includes(contentOf(key, 1))
+      const isThere = response.includes(contentOf(key)) || response.includes(contentOf(key, 1))
       assert.equal(isThere, !deleted.has(key), key)
-      if (rewritten.includes(key) && !deleted.has(key)) assert.ok(answer.includes(contentOf(key, 1)), key)
+      if (rewritten.includes(key) && !deleted.has(key)) assert.ok(response.includes(contentOf(key, 1)), key)
     }
     const listed = listedBy(client, bad)
     assert.equal(listed, '')

@@ -1,6 +1,6 @@
 /**
  * A replica that returns with less data than it had, from an empty disk or an old image. Other
- * nodes must not rely on its answers.
+ * nodes must not rely on its responses.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -24,14 +24,14 @@ function simCluster(seed: string, options: Partial<ClusterSimOptions> = {}): Sim
 
 /** Reads the key. Returns its values or the error code. */
 function seen({ sim }: SimClient, at: SimNode, timeoutMs = 500): string {
-  let answer: string | undefined
+  let response: string | undefined
   at.act(({ coordinator }) =>
     coordinator.get(sim.bucket, Buffer.from(key), { timeoutMs }, (error, found) => {
-      answer = error?.code ?? found!.values.map(({ value }) => Buffer.from(value).toString()).join(' ')
+      response = error?.code ?? found!.values.map(({ value }) => Buffer.from(value).toString()).join(' ')
     }),
   )
-  assert.ok(sim.passUntil(() => answer !== undefined, 5000))
-  return answer!
+  assert.ok(sim.passUntil(() => response !== undefined, 5000))
+  return response!
 }
 
 /**

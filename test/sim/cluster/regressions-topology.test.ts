@@ -69,10 +69,10 @@ type Begun = { readonly key: string; readonly value: string; outcome: string | u
 function look(client: SimClient, at: SimNode, key: string, r: number | 'one' | 'quorum' = 'quorum'): string {
   let said: string | undefined
   at.act(({ coordinator }) =>
-    coordinator.get(client.sim.bucket, Buffer.from(key), { r, timeoutMs: 1000 }, (error, answer) => {
+    coordinator.get(client.sim.bucket, Buffer.from(key), { r, timeoutMs: 1000 }, (error, response) => {
       said =
         error?.code ??
-        answer!.values
+        response!.values
           .map(({ value }) => Buffer.from(value).toString())
           .sort()
           .join(' ')
@@ -247,8 +247,8 @@ test('Regression: cached ownership. A coordinator with an old epoch is refused u
   }
   let said: readonly string[] | undefined
   unaware.act(({ coordinator }) =>
-    coordinator.get(sim.bucket, Buffer.from(key), { timeoutMs: 5000 }, (error, answer) => {
-      said = error === undefined ? answer!.values.map(({ value }) => Buffer.from(value).toString()) : [error.code]
+    coordinator.get(sim.bucket, Buffer.from(key), { timeoutMs: 5000 }, (error, response) => {
+      said = error === undefined ? response!.values.map(({ value }) => Buffer.from(value).toString()) : [error.code]
     }),
   )
   sim.pass(500)
@@ -545,7 +545,7 @@ function fetchRing(seed: string): { readonly wholes: number; readonly topologies
   }
   load()
   sim.pass(3000)
-  // With high latency, nodes send many messages before the first answer arrives.
+  // With high latency, nodes send many messages before the first response arrives.
   sim.network.faults.delayMsMax = 1000
   isHeld = false
   const healedMs = sim.events.nowMs
@@ -618,7 +618,7 @@ test('Regression: split brain without a fault. Only one of many concurrent chang
  * Starts five voters. The first proposes a change that only `hearers` are asked to accept, and is
  * then killed. Until then, no node tells others of a new epoch.
  */
-function halfDecided(seed: string, hearers: readonly string[], hearsAnswers: boolean) {
+function halfDecided(seed: string, hearers: readonly string[], hearsResponses: boolean) {
   const client = simCluster(seed, { nodes: 5 })
   const { sim } = client
   const [first, ...others] = sim.nodes
@@ -627,7 +627,7 @@ function halfDecided(seed: string, hearers: readonly string[], hearsAnswers: boo
     if (channel !== Channel.topologyLog) return true
     const message = topologyLogCodec.decode(body)!
     if (message.type === 'request' && message.request.type === 'accept') return hearers.includes(to)
-    if (message.type === 'response' && message.response.type === 'accepted') return hearsAnswers
+    if (message.type === 'response' && message.response.type === 'accepted') return hearsResponses
     return message.type !== 'whole' && message.type !== 'delta' && !(message.type === 'have' && from === first!.name)
   })
   askForChange(first!, bucketChange('early'))

@@ -12,7 +12,7 @@ import type { SimNode } from './sim-node.ts'
 
 const neverMs = 1e9
 
-/** Runs a cluster whose clients use sessions. Returns the number of reads that were answered. */
+/** Runs a cluster whose clients use sessions. Returns the number of reads that got responses. */
 function run(options: Partial<ClusterSimOptions> & { readonly seed: string }): number {
   const clients = clientsOf(options.seed)
   const features = [...clients.features, 'sessions'] as const
@@ -23,18 +23,18 @@ function run(options: Partial<ClusterSimOptions> & { readonly seed: string }): n
 }
 
 test('Sessions: under all faults, single-replica reads show all that the client wrote and saw', () => {
-  let answered = 0
+  let responded = 0
   for (let seed = firstSeed; seed < firstSeed + 4 * scale; seed++)
-    answered += run({ seed: `session ${seed}`, nodes: 3 + (seed % 4) })
-  assert.ok(answered > 4 * 50 * scale, `${answered} reads were answered`)
+    responded += run({ seed: `session ${seed}`, nodes: 3 + (seed % 4) })
+  assert.ok(responded > 4 * 50 * scale, `${responded} reads got responses`)
 })
 
 test('Sessions: guarantees hold when the token has space for only a few keys (slow)', () => {
-  let answered = 0
+  let responded = 0
   for (let seed = 0; seed < 20 * scale; seed++) {
-    answered += run({ seed: `short ${seed}`, nodes: 3 + (seed % 4), sessionBytesMax: 100 })
+    responded += run({ seed: `short ${seed}`, nodes: 3 + (seed % 4), sessionBytesMax: 100 })
   }
-  assert.ok(answered > 20 * 30 * scale, `${answered} reads were answered`)
+  assert.ok(responded > 20 * 30 * scale, `${responded} reads got responses`)
 })
 
 test('Sessions: guarantees hold when replicas lose disks, restore old copies or drop tombstones (slow)', () => {
@@ -66,8 +66,8 @@ function refusalOf(client: SimClient, at: SimNode, session: readonly Uint8Array[
       client.bucketAt(at),
       Buffer.from('key'),
       { r: 'one', session, timeoutMs: 1000 },
-      (error, answer) => {
-        assert.equal(answer, undefined)
+      (error, response) => {
+        assert.equal(response, undefined)
         refusal = error
       },
     ),

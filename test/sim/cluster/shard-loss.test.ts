@@ -1,12 +1,12 @@
 /** Tests a shard that restarts while its node keeps running, with or without unsynced data. */
 import assert from 'node:assert/strict'
+import { test } from 'node:test'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { ClusterSim } from './cluster-sim.ts'
 import { SimClient } from './sim-client.ts'
-import { test } from 'node:test'
 
 const key = '{tag}key'
 const keys = Array.from({ length: 20 }, (_, index) => `{tag}key${index}`)

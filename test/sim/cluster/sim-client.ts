@@ -1,4 +1,4 @@
-/** A client for step-by-step tests. Each call advances time until it is answered. */
+/** A client for step-by-step tests. Each call advances time until it gets a response. */
 import assert from 'node:assert/strict'
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import type { ChangeOutcome, TopologyChange } from '../../../src/cluster/topology/proposals.ts'
@@ -6,17 +6,17 @@ import type { Topology } from '../../../src/cluster/topology/topology.ts'
 import type {
   Bucket,
   QuorumLevel,
-  ReadAnswer,
   ReadOptions,
-  WriteAnswer,
+  ReadResponse,
   WriteOptions,
+  WriteResponse,
 } from '../../../src/replication/requests.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { decodeSet } from '../../../src/versions/set-codec.ts'
 import type { ClusterSim } from './cluster-sim.ts'
 import type { SimNode } from './sim-node.ts'
 
-const answerMs = 20_000
+const responseTimeoutMs = 20_000
 
 export class SimClient {
   readonly sim: ClusterSim
@@ -41,7 +41,7 @@ export class SimClient {
   }
 
   /** Writes a value. The test fails if the write fails. */
-  put(at: SimNode, key: string, value: string, options: WriteOptions = {}): WriteAnswer {
+  put(at: SimNode, key: string, value: string, options: WriteOptions = {}): WriteResponse {
     return this.#write(at, (done) =>
       at.act(({ coordinator }) =>
         coordinator.put(this.bucketAt(at), Buffer.from(key), Buffer.from(value), { timeoutMs: 5000, ...options }, done),
@@ -49,7 +49,7 @@ export class SimClient {
     )
   }
 
-  delete(at: SimNode, key: string, options: WriteOptions = {}): WriteAnswer {
+  delete(at: SimNode, key: string, options: WriteOptions = {}): WriteResponse {
     return this.#write(at, (done) =>
       at.act(({ coordinator }) =>
         coordinator.delete(this.bucketAt(at), Buffer.from(key), { timeoutMs: 5000, ...options }, done),
@@ -59,26 +59,26 @@ export class SimClient {
 
   #write(
     at: SimNode,
-    begin: (done: (error: SunwiseError | undefined, answer: WriteAnswer | undefined) => void) => void,
-  ): WriteAnswer {
-    let written: WriteAnswer | undefined
-    begin((error, answer) => {
+    begin: (done: (error: SunwiseError | undefined, response: WriteResponse | undefined) => void) => void,
+  ): WriteResponse {
+    let written: WriteResponse | undefined
+    begin((error, response) => {
       assert.equal(error, undefined, `A write at ${at.name} failed: ${error?.message}`)
-      written = answer
+      written = response
     })
-    assert.ok(this.sim.passUntil(() => written !== undefined, answerMs))
+    assert.ok(this.sim.passUntil(() => written !== undefined, responseTimeoutMs))
     return written!
   }
 
-  get(at: SimNode, key: string, options: ReadOptions = {}): ReadAnswer {
-    let found: ReadAnswer | undefined
+  get(at: SimNode, key: string, options: ReadOptions = {}): ReadResponse {
+    let found: ReadResponse | undefined
     at.act(({ coordinator }) =>
-      coordinator.get(this.bucketAt(at), Buffer.from(key), { timeoutMs: 5000, ...options }, (error, answer) => {
+      coordinator.get(this.bucketAt(at), Buffer.from(key), { timeoutMs: 5000, ...options }, (error, response) => {
         assert.equal(error, undefined, `A read of ${key} at ${at.name} failed: ${error?.message}`)
-        found = answer
+        found = response
       }),
     )
-    assert.ok(this.sim.passUntil(() => found !== undefined, answerMs))
+    assert.ok(this.sim.passUntil(() => found !== undefined, responseTimeoutMs))
     return found!
   }
 

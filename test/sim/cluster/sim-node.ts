@@ -728,7 +728,7 @@ export class SimNode {
   }
 
   /**
-   * Runs all threads until no frames can move: commands are applied, made durable, and answered.
+   * Runs all threads until no frames can move: commands are applied, made durable, and acknowledged.
    */
   #iterate(run: Run): void {
     this.clock.advanceTo(this.#options.events.nowMs)

@@ -102,10 +102,10 @@ test('ClusterSim: a cluster grows from 1 to 3 members and shrinks to 1 while nod
     let read = 0
     for (const [key, value] of written) {
       sim.nodes[2]!.act(({ coordinator }) =>
-        coordinator.get(sim.bucket, Buffer.from(key), {}, (error, answer) => {
+        coordinator.get(sim.bucket, Buffer.from(key), {}, (error, response) => {
           assert.equal(error, undefined)
           assert.deepEqual(
-            answer!.values.map((version) => Buffer.from(version.value).toString()),
+            response!.values.map((version) => Buffer.from(version.value).toString()),
             [value],
           )
           read++

@@ -12,7 +12,7 @@
  *   zones           nodes are in different zones
  *   sessions        clients use a session across nodes, and read one replica. Not drawn with the
  *                   others, since these reads are weak
- *   ownAnswers      clients continue from the answers of their own writes, without a read in
+ *   ownResponses      clients continue from the responses of their own writes, without a read in
  *                   between
  */
 
@@ -25,8 +25,8 @@ import type {
   Callback,
   QuorumLevel,
   Receipt,
-  WriteAnswer,
   WriteOptions,
+  WriteResponse,
 } from '../../../src/replication/requests.ts'
 import { deleteBucket, putBucket } from '../../cluster/topology/bucket-changes.ts'
 import { bytesOf } from '../../support/bytes.ts'
@@ -37,10 +37,10 @@ import type { SimNode } from './sim-node.ts'
 
 export const featureKinds = ['buckets', 'ttl', 'preconditions', 'batches', 'levels', 'zones'] as const
 /** Features with their own rules in a profile, or that only `--features` enables. */
-export const otherFeatureKinds = ['sessions', 'ownAnswers'] as const
+export const otherFeatureKinds = ['sessions', 'ownResponses'] as const
 export type Feature = (typeof featureKinds)[number] | (typeof otherFeatureKinds)[number]
 
-/** The last answer that a client received for a key. */
+/** The last response that a client received for a key. */
 type Seen = {
   readonly context: Uint8Array | undefined
   readonly etag: string | undefined
@@ -50,7 +50,7 @@ type Seen = {
    * Writes that the context may replace: those that the client saw or made, and their predecessors.
    */
   readonly covered: ReadonlySet<number>
-  /** The client's own write, if this was its answer. */
+  /** The client's own write, if this was its response. */
   readonly own?: WriteRecord
 }
 
@@ -65,7 +65,7 @@ type Client = {
   readonly seen: Map<string, Seen>
   /** The last key that the client used. */
   key: string
-  /** The session token of the last answer. */
+  /** The session token of the last response. */
   session: readonly Uint8Array[] | undefined
 }
 
@@ -185,9 +185,9 @@ export class Workload {
     at.request(timeoutMs, (node, leftMs) => {
       // Like a real client, look up the bucket by name at this node.
       const present = node.bucket(bucket.id)
-      const answered = (results: readonly BatchResult[]): void => {
+      const responded = (results: readonly BatchResult[]): void => {
         const acked = new Map<string, Set<number>>()
-        const token = results.flatMap((result) => ('answer' in result ? (result.answer.session ?? []) : [])).at(-1)
+        const token = results.flatMap((result) => ('response' in result ? (result.response.session ?? []) : [])).at(-1)
         if (isWaiting && token !== undefined) client.session = [token]
         for (const [index, { take, write, key }] of drawn.entries()) {
           take(results[index]!, isWaiting, count === 1 ? undefined : (acked.get(key) ?? new Set()))
@@ -197,14 +197,14 @@ export class Workload {
       }
       if (present === undefined) {
         const error = new SunwiseError('BUCKET_NOT_FOUND', `There is no bucket ${bucket.name} any more`)
-        answered(drawn.map(({ operation: { op } }) => ({ op, error })))
+        responded(drawn.map(({ operation: { op } }) => ({ op, error })))
       } else if (count === 1)
-        this.#send(client, node.coordinator, present, drawn[0]!, leftMs, (result) => answered([result]))
+        this.#send(client, node.coordinator, present, drawn[0]!, leftMs, (result) => responded([result]))
       else {
         const operations = drawn.map(({ operation }) => operation)
         const { session } = client
         node.coordinator.batch(present, operations, { timeoutMs: leftMs, session }, (error, results) =>
-          answered(results ?? operations.map(({ op }) => ({ op, error: error! }))),
+          responded(results ?? operations.map(({ op }) => ({ op, error: error! }))),
         )
       }
     })
@@ -220,15 +220,15 @@ export class Workload {
   ): void {
     const { op, key } = operation
     if (op === 'get') {
-      return coordinator.get(bucket, key, { r, timeoutMs, session }, (error, answer) =>
-        done(error === undefined ? { op, answer: answer! } : { op, error }),
+      return coordinator.get(bucket, key, { r, timeoutMs, session }, (error, response) =>
+        done(error === undefined ? { op, response: response! } : { op, error }),
       )
     }
-    const answered: Callback<WriteAnswer> = (error, answer) =>
-      done(error === undefined ? { op, answer: answer! } : { op, error })
+    const responded: Callback<WriteResponse> = (error, response) =>
+      done(error === undefined ? { op, response: response! } : { op, error })
     const options = { ...operation.options, timeoutMs, session }
-    if (op === 'delete') coordinator.delete(bucket, key, options, answered)
-    else coordinator.put(bucket, key, operation.value, options, answered)
+    if (op === 'delete') coordinator.delete(bucket, key, options, responded)
+    else coordinator.put(bucket, key, operation.value, options, responded)
   }
 
   /** Returns a random bucket that the node knows, usually the default one. */
@@ -263,8 +263,8 @@ export class Workload {
       if (!isInTime) return
       if ('error' in result) return this.#sim.note('r', name, result.error.code, 0)
       if (result.op !== 'get') return
-      const { receipt, context, etag } = result.answer
-      const values = this.#sim.valuesOf(result.answer)
+      const { receipt, context, etag } = result.response
+      const values = this.#sim.valuesOf(result.response)
       this.#sim.note('r', name, '', values.length)
       const acks = acksOf(receipt, (batch === undefined ? r : undefined) ?? bucket.r, space)
       const session = client.session === undefined ? undefined : client.index
@@ -324,7 +324,7 @@ export class Workload {
       if (error?.outcome === 'none') write.outcome = 'none'
       else if (error !== undefined) history.abandon(write, events.nowMs)
       write.isWithdrawn = error?.code === 'PRECONDITION_FAILED' && error.outcome === 'partial'
-      if ('answer' in result && result.op !== 'get') this.#acknowledged(write, result.answer, w ?? bucket.w)
+      if ('response' in result && result.op !== 'get') this.#acknowledged(write, result.response, w ?? bucket.w)
       if (guard !== undefined) this.#noteGuard(write, guard, known, bucket, error?.code)
       if (!isInTime) return
       this.#sim.note('w', name, error?.code ?? '', write.id)
@@ -334,8 +334,8 @@ export class Workload {
       // A write with fewer acks may stay as a sibling of the next one, whose coordinator may not
       // find it.
       const isFound = write.acks >= acksAt('quorum', space)
-      if (this.#features.has('ownAnswers') && isFound && 'answer' in result && result.op !== 'get')
-        client.seen.set(name, this.#seenByWriter(write, result.answer))
+      if (this.#features.has('ownResponses') && isFound && 'response' in result && result.op !== 'get')
+        client.seen.set(name, this.#seenByWriter(write, result.response))
     }
     const target = { key: bytesOf(key), options }
     const operation: BatchOperation =
@@ -361,12 +361,12 @@ export class Workload {
    * Returns what a client knows after its own write: that write, and all that its context covered,
    * but no siblings.
    */
-  #seenByWriter(own: WriteRecord, { context, etag }: WriteAnswer): Seen {
+  #seenByWriter(own: WriteRecord, { context, etag }: WriteResponse): Seen {
     const { id, kind, seen } = own
     return { context, etag, values: kind === 'put' ? [id] : [], covered: new Set(seen).add(id), own }
   }
 
-  #acknowledged(write: WriteRecord, { receipt, etag }: WriteAnswer, level: QuorumLevel): void {
+  #acknowledged(write: WriteRecord, { receipt, etag }: WriteResponse, level: QuorumLevel): void {
     const { events } = this.#sim
     if (this.#isOfVictimAlone(receipt)) return
     const acks = acksOf(receipt, level, write.space)

@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { type ErrorCode, SunwiseError } from '../../../src/base/errors.ts'
 import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
-import type { WriteAnswer, WriteOptions } from '../../../src/replication/requests.ts'
+import type { WriteOptions, WriteResponse } from '../../../src/replication/requests.ts'
 import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
 import { Channel, tap } from './message-tap.ts'
 import { SimClient } from './sim-client.ts'
@@ -15,7 +15,7 @@ import type { SimNode } from './sim-node.ts'
 /** Disables exchanges. */
 const neverMs = 1e9
 
-type Said = { error: SunwiseError | undefined; answer: WriteAnswer | undefined; isDone: boolean }
+type Said = { error: SunwiseError | undefined; response: WriteResponse | undefined; isDone: boolean }
 
 function simCluster(
   seed: string,
@@ -29,14 +29,14 @@ function simCluster(
 }
 
 function put(sim: ClusterSim, at: SimNode, value: string, options: WriteOptions = {}, key = 'key'): Said {
-  const said: Said = { error: undefined, answer: undefined, isDone: false }
+  const said: Said = { error: undefined, response: undefined, isDone: false }
   at.act(({ coordinator }) =>
     coordinator.put(
       sim.bucket,
       Buffer.from(key),
       Buffer.from(value),
       { timeoutMs: 3000, ...options },
-      (error, answer) => Object.assign(said, { error, answer, isDone: true }),
+      (error, response) => Object.assign(said, { error, response, isDone: true }),
     ),
   )
   assert.ok(sim.passUntil(() => said.isDone, 10_000))
@@ -44,10 +44,10 @@ function put(sim: ClusterSim, at: SimNode, value: string, options: WriteOptions 
 }
 
 function remove(sim: ClusterSim, at: SimNode, options: WriteOptions = {}): Said {
-  const said: Said = { error: undefined, answer: undefined, isDone: false }
+  const said: Said = { error: undefined, response: undefined, isDone: false }
   at.act(({ coordinator }) =>
-    coordinator.delete(sim.bucket, Buffer.from('key'), { timeoutMs: 3000, ...options }, (error, answer) =>
-      Object.assign(said, { error, answer, isDone: true }),
+    coordinator.delete(sim.bucket, Buffer.from('key'), { timeoutMs: 3000, ...options }, (error, response) =>
+      Object.assign(said, { error, response, isDone: true }),
     ),
   )
   assert.ok(sim.passUntil(() => said.isDone, 10_000))
@@ -72,9 +72,9 @@ test('Coordinator: the next replica takes a write that the first one refuses', (
     const other = sim.nodes.find((node) => !sim.replicasOf('key').includes(node))!
     refuse(first!, code, 'none')
     for (const [round, at] of [first!, second!, third!, other].entries()) {
-      const { error, answer } = put(sim, at, `${round}`)
+      const { error, response } = put(sim, at, `${round}`)
       assert.equal(error, undefined, `${code} at ${at.name}`)
-      assert.equal(answer!.siblings, 1, 'Sequential writes create no siblings after a failover')
+      assert.equal(response!.siblings, 1, 'Sequential writes create no siblings after a failover')
       assert.deepEqual(client.values(other, 'key'), [`${round}`])
     }
     refuse(second!, code, 'none')
@@ -128,7 +128,7 @@ test('Coordinator: exactly one of two concurrent creates succeeds, even if a ful
     sim.events.after(delayMs, () => create(1))
     assert.ok(
       sim.passUntil(() => done === 2, 10_000),
-      'Both creates are answered',
+      'Both creates get responses',
     )
     const winner = ended.indexOf(undefined)
     const loser = ended[1 - winner]
@@ -158,7 +158,7 @@ test('Coordinator: a write retries until the nodes agree on the replicas of its 
   }
 })
 
-test('Coordinator: an unanswered write fails at its deadline, not when its coordinator seems down', () => {
+test('Coordinator: an unacknowledged write fails at its deadline, not when its coordinator seems down', () => {
   const { sim } = simCluster('seems down', 5)
   const [first] = sim.replicasOf('key')
   const other = sim.nodes.find((node) => !sim.replicasOf('key').includes(node))!
@@ -180,7 +180,12 @@ test('Coordinator: an unanswered write fails at its deadline, not when its coord
 /**
  * Replaces 'before' by 'after' while the first replica is down. It restarts without the new value.
  */
-function awayForAWrite(seed: string): { sim: ClusterSim; client: SimClient; before: WriteAnswer; after: WriteAnswer } {
+function awayForAWrite(seed: string): {
+  sim: ClusterSim
+  client: SimClient
+  before: WriteResponse
+  after: WriteResponse
+} {
   const { sim, client } = simCluster(seed, 3)
   const [first, second, third] = sim.replicasOf('key')
   const before = client.put(second!, 'key', 'before')
@@ -237,7 +242,7 @@ test('Coordinator: a sequential blind writer creates no siblings while nodes cra
           sim.pass(50)
           said = put(sim, up[(index + round) % up.length]!, value, {}, key)
         }
-        assert.equal(said.answer?.siblings, 1, `${key} when it is ${value}`)
+        assert.equal(said.response?.siblings, 1, `${key} when it is ${value}`)
         assert.deepEqual(client.values(up[index % up.length]!, key), [value])
       }
     }
@@ -340,7 +345,7 @@ test('Coordinator: fallbacks keep a sloppy write while all replicas are down, th
   const { sim, client } = simCluster('all replicas down', 6)
   const replicas = sim.replicasOf('key')
   const [asked, another] = sim.nodes.filter((node) => !replicas.includes(node))
-  const { answer: before } = put(sim, asked!, 'before', { w: 'all' })
+  const { response: before } = put(sim, asked!, 'before', { w: 'all' })
   for (const node of replicas) node.kill()
   sim.passUntilNoticed()
   const strict = put(sim, asked!, 'strict')
@@ -353,11 +358,11 @@ test('Coordinator: fallbacks keep a sloppy write while all replicas are down, th
     ['QUORUM_NOT_MET', 'none'],
     'A delete that cannot read the key is refused',
   )
-  const { error, answer } = put(sim, asked!, 'kept', { sloppy: true, context: before!.context })
+  const { error, response } = put(sim, asked!, 'kept', { sloppy: true, context: before!.context })
   assert.equal(error, undefined)
-  assert.ok(answer!.receipt.sloppy)
-  assert.equal(answer!.receipt.acks, 0)
-  assert.ok(answer!.receipt.nodes!.length >= 2)
+  assert.ok(response!.receipt.sloppy)
+  assert.equal(response!.receipt.acks, 0)
+  assert.ok(response!.receipt.nodes!.length >= 2)
   // One of the fallbacks may be lost.
   another!.kill()
   for (const node of replicas) node.start()
@@ -365,14 +370,14 @@ test('Coordinator: fallbacks keep a sloppy write while all replicas are down, th
   client.settle()
   for (const node of replicas) assert.equal(client.held(node, 'key'), 'kept', node.name)
   const later = put(sim, asked!, 'later')
-  assert.equal(later.answer?.siblings, 1)
+  assert.equal(later.response?.siblings, 1)
 })
 
 test('Coordinator: a sloppy write that failed does not reappear with the next write', () => {
   const { sim, client } = simCluster('nobody could keep it', 4)
   const replicas = sim.replicasOf('key')
   const asked = sim.nodes.find((node) => !replicas.includes(node))!
-  const { answer: before } = put(sim, asked, 'before', { w: 'all' })
+  const { response: before } = put(sim, asked, 'before', { w: 'all' })
   for (const node of replicas) node.kill()
   sim.passUntilNoticed()
   const options = { sloppy: true, w: 1, context: before!.context } as const
@@ -383,7 +388,7 @@ test('Coordinator: a sloppy write that failed does not reappear with the next wr
   const refused = put(sim, asked, 'refused', options)
   assert.deepEqual([refused.error?.code, refused.error?.outcome], ['QUORUM_NOT_MET', 'none'])
   hints.keep = keep
-  assert.equal(put(sim, asked, 'kept', options).answer?.siblings, 1)
+  assert.equal(put(sim, asked, 'kept', options).response?.siblings, 1)
   for (const node of replicas) node.start()
   sim.passUntilNoticed()
   client.settle()
@@ -422,11 +427,11 @@ test('Coordinator: a request does not wait for its deadline after its connection
       for (const each of sim.nodes) if (each.isUp) each.act((member) => member.lost(node.name, true))
     })
   }
-  const timed = <Answer>(limitMs: number, work: () => Answer): Answer => {
+  const timed = <Response>(limitMs: number, work: () => Response): Response => {
     const beganMs = sim.events.nowMs
-    const answer = work()
+    const response = work()
     assert.ok(sim.events.nowMs - beganMs < limitMs, `${sim.events.nowMs - beganMs} ms`)
-    return answer
+    return response
   }
   broken(third!)
   assert.equal(timed(200, () => put(sim, first!, 'two of three', { w: 2 })).error, undefined)

@@ -8,7 +8,7 @@ import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfSlot, shardOfPartition } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
-import type { ReadAnswer } from '../../../src/replication/requests.ts'
+import type { ReadResponse } from '../../../src/replication/requests.ts'
 import { type ActorId, counterEntriesMax } from '../../../src/storage/log/log-control.ts'
 import type { LogDamage } from '../../../src/storage/log/log-recovery.ts'
 import { reshardLogs } from '../../../src/storage/log/log-resharder.ts'
@@ -42,7 +42,7 @@ function write(rig: ShardRig, random: SeededRandom, writes: number): void {
     // An actor of another node makes the actor tables of the shards differ.
     if (left % 16 === 0) {
       const other = openRig(new SimDisk(), { shards: 1, segmentBytes: 8192 }, random.between(50, 60))
-      const { context } = other.put(key, bytesOf('elsewhere')).answer!
+      const { context } = other.put(key, bytesOf('elsewhere')).response!
       assert.equal(rig.put(key, bytesOf('here'), { context }).error, undefined)
       continue
     }
@@ -73,7 +73,7 @@ function stateOf(rig: ShardRig): Map<string, unknown> {
   const state = new Map<string, unknown>()
   for (const bucket of [bucketOf(), bucketOf({ id: 7 as never })]) {
     for (const key of keys) {
-      const { values, etag, context }: ReadAnswer = rig.get(bytesOf(key), bucket)
+      const { values, etag, context }: ReadResponse = rig.get(bytesOf(key), bucket)
       const seen = values.map(({ value, contentType, expiresAtMs }) => [textOf(value), contentType, expiresAtMs])
       state.set(`${bucket.id} ${key}`, { seen, etag, context: context?.toHex() })
     }

@@ -93,7 +93,7 @@ if (parentPort !== null) {
       return found < 0 ? 'a torn record' : undefined
     }
 
-    /** Reads one key. Returns what is wrong with the answer, if anything. */
+    /** Reads one key. Returns what is wrong with the response, if anything. */
     const readOne = (key: number): string | undefined => {
       const name = names[key]!
       const draw = random.below(16)

@@ -285,7 +285,7 @@ export async function hunt({ seed, durationMs, faults }: HuntOptions): Promise<H
       const shape = shapeOf(round % 2 === 0 ? 'growing' : 'narrow', random)
       const hunted = new HuntedStore(shape, round, random)
       const { memory, shared } = hunted
-      const answers = workers.map((worker) => next<HuntReport>(worker))
+      const responses = workers.map((worker) => next<HuntReport>(worker))
       for (const worker of workers) {
         const told: HuntRound = {
           round,
@@ -302,7 +302,7 @@ export async function hunt({ seed, durationMs, faults }: HuntOptions): Promise<H
       const endMs = Math.min(startMs + durationMs, roundMs + (shape.growth > 100 ? 1000 : 300))
       while (hunted.wrong === 0 && workedMs() < endMs && !(shape.growth > 100 && hunted.isGrown)) hunted.work()
       hunted.stop()
-      for (const report of await Promise.all(answers)) {
+      for (const report of await Promise.all(responses)) {
         if (report.wrong !== undefined) wrong.push(report.wrong)
         for (const name of Object.keys(seen) as (keyof typeof seen)[]) seen[name] += report[name]
       }

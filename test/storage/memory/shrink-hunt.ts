@@ -61,8 +61,8 @@ export async function huntShrinks(durationMs: number, faults: ReaderFaults): Pro
   const words = new Int32Array(flags)
   const workers = Array.from({ length: readers }, () => new Worker(new URL(import.meta.url), { workerData: shared }))
   try {
-    await Promise.all(workers.map((worker) => answerOf(worker)))
-    const reports = workers.map((worker) => answerOf<ShrinkReport>(worker))
+    await Promise.all(workers.map((worker) => responseOf(worker)))
+    const reports = workers.map((worker) => responseOf<ShrinkReport>(worker))
     for (const worker of workers) worker.postMessage('go')
     const endMs = workedMs() + durationMs
     while (workedMs() < endMs && Atomics.load(words, Flag.wrong) === 0) writer.round()
@@ -79,12 +79,12 @@ export async function huntShrinks(durationMs: number, faults: ReaderFaults): Pro
   }
 }
 
-function answerOf<Answer>(worker: Worker): Promise<Answer> {
+function responseOf<Response>(worker: Worker): Promise<Response> {
   return new Promise((resolve, reject) => {
     worker.once('error', reject)
-    worker.once('message', (answer: Answer) => {
+    worker.once('message', (response: Response) => {
       worker.off('error', reject)
-      resolve(answer)
+      resolve(response)
     })
   })
 }

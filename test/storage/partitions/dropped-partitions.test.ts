@@ -8,7 +8,7 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { hintBucketId } from '../../../src/config.ts'
 import type { StoredHint } from '../../../src/replication/repair/local-hints.ts'
-import type { WriteAnswer } from '../../../src/replication/requests.ts'
+import type { WriteResponse } from '../../../src/replication/requests.ts'
 import { recordBucket } from '../../../src/storage/record.ts'
 import type { Store } from '../../../src/storage/store.ts'
 import { bucketOf, ShardRig, send } from '../../shard/shard-rig.ts'
@@ -105,7 +105,7 @@ class DropRun {
   }
 
   put(name: string, value: string, values: Map<string, string>): void {
-    const result = send<WriteAnswer>((done) =>
+    const result = send<WriteResponse>((done) =>
       this.rig.coordinator.put(bucketOf(), bytesOf(name), bytesOf(value), {}, done),
     )
     // If memory is full, the write waits for a flush.
@@ -133,10 +133,10 @@ class DropRun {
   }
 
   hasHint(index: number): boolean {
-    const { answer } = this.rig.wait<{ readonly hint: StoredHint | undefined }>((done) =>
+    const { response } = this.rig.wait<{ readonly hint: StoredHint | undefined }>((done) =>
       this.rig.hints.read(hintOf(index), 1000, done),
     )
-    return answer!.hint !== undefined
+    return response!.hint !== undefined
   }
 
   valueOf(name: string): string | undefined {

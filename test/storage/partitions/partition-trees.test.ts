@@ -206,11 +206,11 @@ class Run {
    * Requests a tree, as a replica does to compare data. The tree is cached, or built during writes.
    */
   ask(): void {
-    const answered = (error: SunwiseError | undefined): void => {
+    const responded = (error: SunwiseError | undefined): void => {
       assert.equal(error, undefined)
       this.tally.asked++
     }
-    this.rig.replica.compare(CompareVerb.children, this.partition, Uint8Array.of(0, 0), 600_000, answered)
+    this.rig.replica.compare(CompareVerb.children, this.partition, Uint8Array.of(0, 0), 600_000, responded)
   }
 
   /** Waits until all pending work is done. */

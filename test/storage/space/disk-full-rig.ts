@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict'
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import type { WriteAnswer, WriteOptions } from '../../../src/replication/requests.ts'
+import type { WriteOptions, WriteResponse } from '../../../src/replication/requests.ts'
 import { ControlWord } from '../../../src/storage/shard-memory.ts'
 import { DiskReserve, writeDiskState } from '../../../src/storage/space/disk-reserve.ts'
 import { bucketOf, ShardRig, send } from '../../shard/shard-rig.ts'
@@ -30,7 +30,7 @@ export type DiskFullOptions = {
   readonly budgetBytes?: number
 }
 
-type WriteDone = (error: SunwiseError | undefined, answer: WriteAnswer | undefined) => void
+type WriteDone = (error: SunwiseError | undefined, response: WriteResponse | undefined) => void
 
 class KeptJobs extends SimJobs {
   onFull: () => void = () => {}
@@ -181,7 +181,7 @@ export class DiskFullRig {
         this.rig.iterate()
         if (rounds % 4 === 3) this.pass(tickMs)
       }
-      // Answers from before the crash count.
+      // Responses from before the crash count.
       if (result.error !== undefined && this.disk.hasCrashed) throw new SimCrash('The disk has crashed meanwhile')
       if (result.error === undefined) this.#note(key, value)
       return result.error

@@ -20,7 +20,7 @@ const segmentBytes = 16_384
 const budgetBytes = Math.ceil((12.2 * segmentBytes * 8) / 5)
 const hashSeed = { low: 11, high: 22 }
 
-/** A store with tables. The test controls when its disk and catalog answer. */
+/** A store with tables. The test controls when its disk and catalog respond. */
 class SlowStore {
   readonly #random = new SeededRandom(1)
   readonly #disk = new SimDisk({ random: this.#random.fork('disk'), completions: 'queued' })

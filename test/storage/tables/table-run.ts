@@ -9,7 +9,7 @@ import assert from 'node:assert/strict'
 import type { ErrorCode } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import type { CatalogEdit, Done } from '../../../src/env.ts'
-import type { ReadAnswer, WriteAnswer } from '../../../src/replication/requests.ts'
+import type { ReadResponse, WriteResponse } from '../../../src/replication/requests.ts'
 import { bucketOf, type Result, ShardRig, send } from '../../shard/shard-rig.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
@@ -26,8 +26,8 @@ const segmentBytes = 16_384
 export const budgetBytes = 8 * segmentBytes
 
 export type Phase = 'start' | 'serve' | 'flush' | 'compact' | 'check' | 'stop'
-type ListAnswer = {
-  readonly keys: readonly { readonly key: Uint8Array; readonly answer: ReadAnswer | undefined }[]
+type ListResponse = {
+  readonly keys: readonly { readonly key: Uint8Array; readonly response: ReadResponse | undefined }[]
   readonly cursor: Uint8Array | undefined
 }
 
@@ -74,7 +74,7 @@ export class TableRun {
   #phase: Phase = 'start'
   #jobs: SimJobs | undefined
   #rig: ShardRig | undefined
-  #sent: { readonly key: string; readonly text: string | undefined; readonly result: Result<WriteAnswer> }[] = []
+  #sent: { readonly key: string; readonly text: string | undefined; readonly result: Result<WriteResponse> }[] = []
   #writes = 0
 
   constructor(codes: readonly ErrorCode[] = []) {
@@ -164,13 +164,13 @@ export class TableRun {
     const present = new Map<string, string>()
     for (let index = 0; index < keyCount; index++) {
       const key = nameOf(index)
-      const result = send<ReadAnswer>((done) => this.rig.coordinator.get(bucketOf(), bytesOf(key), {}, done))
+      const result = send<ReadResponse>((done) => this.rig.coordinator.get(bucketOf(), bytesOf(key), {}, done))
       this.#settle()
       if (result.error !== undefined) {
         this.#allow(result.error)
         continue
       }
-      const { values } = result.answer!
+      const { values } = result.response!
       assert.ok(values.length <= 1, 'Blind writes make no siblings')
       const text = values[0] === undefined ? undefined : textOf(values[0].value)
       assert.equal(this.witness.judge(key, text), undefined)
@@ -258,7 +258,7 @@ export class TableRun {
     const key = nameOf(random.below(keyCount))
     const number = ++this.#writes
     const text = random.chance(1, 4) ? undefined : `${number} ${'v'.repeat(random.between(150, 900))}`
-    const result = send<WriteAnswer>((done) =>
+    const result = send<WriteResponse>((done) =>
       text === undefined
         ? this.rig.coordinator.delete(bucketOf(), bytesOf(key), {}, done)
         : this.rig.coordinator.put(bucketOf(), bytesOf(key), bytesOf(text), {}, done),
@@ -276,7 +276,7 @@ export class TableRun {
     this.#sent = []
   }
 
-  #judge(key: string, text: string | undefined, { calls, error }: Result<WriteAnswer>): void {
+  #judge(key: string, text: string | undefined, { calls, error }: Result<WriteResponse>): void {
     if (calls === 0) return this.witness.unknown(key, text)
     if (error === undefined) {
       this.bytesAcknowledged += text?.length ?? 0
@@ -292,7 +292,7 @@ export class TableRun {
     if (this.rig.runningCompactions > 1) this.tally.compactionsAtOnce++
     this.#jobs!.runNext(this.random)
     for (const error of this.rig.reports.splice(0)) this.#allow(error)
-    // A dead process sends no answers.
+    // A dead process sends no responses.
     if (this.disk.hasCrashed) throw new SimCrash('The process has ended')
   }
 
@@ -313,7 +313,7 @@ export class TableRun {
     const listed = new Map<string, string>()
     let cursor: Uint8Array | undefined
     do {
-      const result = send<ListAnswer>((done) =>
+      const result = send<ListResponse>((done) =>
         this.rig.coordinator.list(bucketOf(), { limit: 100, values: true, cursor }, done),
       )
       this.#settle()
@@ -321,8 +321,8 @@ export class TableRun {
         this.#allow(result.error)
         return undefined
       }
-      for (const { key, answer } of result.answer!.keys) listed.set(textOf(key), textOf(answer!.values[0]!.value))
-      cursor = result.answer!.cursor
+      for (const { key, response } of result.response!.keys) listed.set(textOf(key), textOf(response!.values[0]!.value))
+      cursor = result.response!.cursor
     } while (cursor !== undefined)
     return listed
   }

@@ -1,4 +1,4 @@
-/** Tests clients that continue from the answers of their own writes, without a read in between. */
+/** Tests clients that continue from the responses of their own writes, without a read in between. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ClusterSim } from './cluster-sim.ts'
@@ -14,7 +14,7 @@ function simCluster(seed: string, nodes: number) {
   return { sim, client, replicas, context }
 }
 
-test('Answers: a writer that continues from its own answer keeps siblings that it has not seen', () => {
+test('ResponseBuilder: a writer that continues from its own response keeps siblings that it has not seen', () => {
   const { sim, client } = simCluster('answers', 5)
   // Replicas coordinate writes themselves. Other nodes forward them.
   for (const at of sim.nodes) {
@@ -31,7 +31,7 @@ test('Answers: a writer that continues from its own answer keeps siblings that i
   }
 })
 
-test('Answers: a replica that missed the last write of a client fetches it before the next write', () => {
+test('ResponseBuilder: a replica that missed the last write of a client fetches it before the next write', () => {
   const { sim, client, replicas, context } = simCluster('answers elsewhere', 3)
   const [first, , third] = replicas
   sim.network.cut(first!.name, third!.name)
@@ -43,7 +43,7 @@ test('Answers: a replica that missed the last write of a client fetches it befor
   assert.deepEqual(client.values(third!, 'key'), ['Ada', 'Bob 2'])
 })
 
-test('Answers: a replica that cannot fetch the last write of a client keeps it as a sibling', () => {
+test('ResponseBuilder: a replica that cannot fetch the last write of a client keeps it as a sibling', () => {
   const { sim, client, replicas, context } = simCluster('answers alone', 3)
   const [first, second, third] = replicas
   for (const other of [first!, second!]) sim.network.cut(other.name, third!.name)

@@ -1,18 +1,18 @@
 /**
- * A text answer of unknown length. Text is collected into parts of 64 KiB. Each part waits until
- * the one before was sent (backpressure), and the event loop runs between parts, so that no answer
- * occupies the thread. An answer that fits into one part is sent with its length, like any other.
+ * A text response of unknown length. Text is collected into parts of 64 KiB. Each part waits until
+ * the one before was sent (backpressure), and the event loop runs between parts, so that no response
+ * occupies the thread. A response that fits into one part is sent with its length, like any other.
  *
  * After the first part a failure can no longer change the status. `breakOff` then closes the
- * connection in the middle of the answer, so that the client does not mistake it for a complete
+ * connection in the middle of the response, so that the client does not mistake it for a complete
  * one.
  */
 import type { HttpRequest } from './http-request.ts'
 
 const partCharacters = 64 * 1024
 
-/** One streamed answer. It writes nothing while the client does not read. */
-export class AnswerStream {
+/** One streamed response. It writes nothing while the client does not read. */
+export class ResponseStream {
   readonly #request: HttpRequest
   readonly #status: number
   readonly #headers: string[]
@@ -30,12 +30,12 @@ export class AnswerStream {
     request.onceCut(() => this.#finish())
   }
 
-  /** Whether the client disconnected or the answer has ended. Nothing more may be written. */
+  /** Whether the client disconnected or the response has ended. Nothing more may be written. */
   get over(): boolean {
     return this.#over || this.#request.gone
   }
 
-  /** Whether the client may have received a part of the answer. */
+  /** Whether the client may have received a part of the response. */
   get started(): boolean {
     return this.#started
   }
@@ -77,12 +77,12 @@ export class AnswerStream {
     else setImmediate(guarded)
   }
 
-  /** Ends a complete answer. */
+  /** Ends a complete response. */
   end(): void {
     if (this.#over) return
     if (!this.#started) {
       this.#over = true
-      this.#request.answer(this.#status, this.#headers, Buffer.from(this.#pending))
+      this.#request.respond(this.#status, this.#headers, Buffer.from(this.#pending))
       return
     }
     this.flush()
@@ -91,7 +91,7 @@ export class AnswerStream {
   }
 
   /**
-   * Sends `lastText` and closes the connection in the middle of the answer. Only allowed after
+   * Sends `lastText` and closes the connection in the middle of the response. Only allowed after
    * `started`.
    */
   breakOff(lastText: string): void {

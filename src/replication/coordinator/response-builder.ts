@@ -1,4 +1,4 @@
-/** Builds the answers for clients from version sets: live values, ETag, context and receipt. */
+/** Builds the responses for clients from version sets: live values, ETag, context and receipt. */
 import { assert } from '../../base/assert.ts'
 import { copyBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -23,29 +23,29 @@ import {
   winnerFirst,
 } from '../../versions/version-set.ts'
 import { epochInRoute, replicasInRoute, type SharedRouting } from '../replica/shared-routing.ts'
-import type { Bucket, ListedKey, ListPage, ReadAnswer, Receipt, StoredValue, WriteAnswer } from '../requests.ts'
+import type { Bucket, ListedKey, ListPage, ReadResponse, Receipt, StoredValue, WriteResponse } from '../requests.ts'
 import type { FoundPage } from './quorum-list.ts'
 import type { Found } from './quorum-read.ts'
 import type { WriteResult } from './quorum-write.ts'
 
 /** See `CoordinatorOptions`. */
-type AnswersOptions = {
+type ResponseBuilderOptions = {
   readonly member: string | undefined
   readonly clock: Clock
   readonly sharedRouting: Pick<SharedRouting, 'clusterKey'>
   readonly allocate?: Allocate | undefined
 }
 
-export class Answers {
+export class ResponseBuilder {
   readonly allocate: Allocate
-  readonly #options: AnswersOptions
+  readonly #options: ResponseBuilderOptions
   readonly #contextScratch = new Uint8Array(Limits.contextBytesMax + 64)
   #knownMac: SipHash | undefined
-  /** Cached receipts of this node's own replica in one epoch. Most answers can reuse one. */
+  /** Cached receipts of this node's own replica in one epoch. Most responses can reuse one. */
   #receipts: Receipt[] = []
   #receiptsEpoch = 0
 
-  constructor(options: AnswersOptions) {
+  constructor(options: ResponseBuilderOptions) {
     this.#options = options
     this.allocate = options.allocate ?? ((bytes) => new Uint8Array(bytes))
   }
@@ -57,7 +57,7 @@ export class Answers {
   }
 
   /**
-   * Returns the answer to a read of shared memory. `shown` is the partition's word in the shared
+   * Returns the response to a read of shared memory. `shown` is the partition's word in the shared
    * routing.
    */
   ofOwnReplica(
@@ -67,20 +67,20 @@ export class Answers {
     set: VersionSet,
     reader: KeyReader,
     shown: number,
-  ): ReadAnswer {
+  ): ReadResponse {
     const values = this.#valuesOf(set, reader.actors)
     const receipt = this.ownReceipt(shown, bucket.n, !reader.mayHoldUnsynced, values.length)
-    return this.#readAnswer(bucket.id, key, partition, set, reader.actors, values, receipt)
+    return this.#readResponse(bucket.id, key, partition, set, reader.actors, values, receipt)
   }
 
-  ofFound(bucketId: number, key: Uint8Array, { set, receipt }: Found, actors: ActorTable): ReadAnswer {
+  ofFound(bucketId: number, key: Uint8Array, { set, receipt }: Found, actors: ActorTable): ReadResponse {
     const values = this.#valuesOf(set, actors)
     const siblings = values.length
     const shown =
       this.#options.member === undefined
         ? this.#receipt(receipt.epoch, 1, receipt.durable, siblings)
         : { ...receipt, siblings }
-    return this.#readAnswer(bucketId, key, partitionOfKey(key), set, actors, values, shown)
+    return this.#readResponse(bucketId, key, partitionOfKey(key), set, actors, values, shown)
   }
 
   ofWritten(
@@ -88,7 +88,7 @@ export class Answers {
     key: Uint8Array,
     { set, receipt, siblingIndex = 0 }: WriteResult,
     actors: ActorTable,
-  ): WriteAnswer {
+  ): WriteResponse {
     const live = this.#liveVersions(set)
     const expiresAtMs = live.length === 1 ? live[0]!.expiresAtMs : 0
     const shown = shownToWriter(set, dotOfSibling(set, siblingIndex, actors))
@@ -105,14 +105,14 @@ export class Answers {
     const listed: ListedKey[] = []
     for (let index = 0; index < keys.length; index++) {
       const key = keys[index]!
-      const answer = found.length === 0 ? undefined : this.ofFound(bucketId, key, found[index]!, actors)
+      const response = found.length === 0 ? undefined : this.ofFound(bucketId, key, found[index]!, actors)
       // A value may have expired while the page was collected.
-      if (answer?.values.length !== 0) listed.push({ key, answer })
+      if (response?.values.length !== 0) listed.push({ key, response })
     }
     return this.#options.member === undefined ? { keys: listed, cursor } : { keys: listed, cursor, receipt }
   }
 
-  #readAnswer(
+  #readResponse(
     bucketId: number,
     key: Uint8Array,
     partition: number,
@@ -120,7 +120,7 @@ export class Answers {
     actors: ActorTable,
     values: readonly StoredValue[],
     receipt: Receipt,
-  ): ReadAnswer {
+  ): ReadResponse {
     if (set.vector.length === 0) return { values, etag: undefined, context: undefined, receipt }
     const context = this.contextOf(bucketId, key, partition, set, actors)
     return { values, etag: digestText(digest(set, actors)), context, receipt }
@@ -141,7 +141,7 @@ export class Answers {
     return liveVersions(set, canExpire ? this.#options.clock.epochMs() : 0)
   }
 
-  /** Returns the receipt for an answer of this node alone, in a bucket with `n` replicas. */
+  /** Returns the receipt for a response of this node alone, in a bucket with `n` replicas. */
   ownReceipt(shown: number, n: number, durable: boolean, siblings: number): Receipt {
     return this.#receipt(epochInRoute(shown), replicasInRoute(shown, n), durable, siblings)
   }
@@ -171,7 +171,7 @@ export class Answers {
     return this.copyOf(into, bytes)
   }
 
-  /** Decodes the context of an earlier answer. */
+  /** Decodes the context of an earlier response. */
   contextIn(bucketId: number, key: Uint8Array, token: Uint8Array | undefined): ReturnType<typeof checkedContext> {
     return token && checkedContext(this.#mac, bucketId, key, token)
   }

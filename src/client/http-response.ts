@@ -1,6 +1,6 @@
 /**
- * Parses the server's answers: entries, receipts, and errors with the code and outcome of their
- * problem document. Checks every field, because the answer may come from another program.
+ * Parses the server's responses: entries, receipts, and errors with the code and outcome of their
+ * problem document. Checks every field, because the response may come from another program.
  */
 
 import type { IncomingHttpHeaders } from 'node:http'
@@ -89,7 +89,7 @@ export function valuesIn(list: unknown): ClientValue[] | undefined {
 }
 
 /**
- * Parses an entry of a batch answer or a list page. `siblingsDefault` is for writes, whose answers
+ * Parses an entry of a batch response or a list page. `siblingsDefault` is for writes, whose responses
  * have no values.
  */
 export function entryIn(json: Json, siblingsDefault?: number): ClientEntry {
@@ -126,7 +126,7 @@ export function errorOfProblem(problem: Json, status: number, isRead: boolean): 
   return new SunwiseError(code as ErrorCode, `${text}`, { extra, ...(told === undefined ? {} : { outcome: told }) })
 }
 
-/** Returns the error for an answer without a problem document, for example from a proxy. */
+/** Returns the error for a response without a problem document, for example from a proxy. */
 export function errorOfStatus(status: number, detail: string, isRead: boolean): SunwiseError {
   const code: ErrorCode =
     status === 404
@@ -146,7 +146,7 @@ export function errorOfStatus(status: number, detail: string, isRead: boolean): 
   return new SunwiseError(code, detail, { outcome })
 }
 
-/** Returns the error that an answer describes. */
+/** Returns the error that a response describes. */
 export function errorOfResponse(response: HttpResponse, isRead: boolean): SunwiseError {
   const type = response.headers['content-type'] ?? ''
   if (/^application\/(problem\+)?json\b/.test(type)) {
@@ -172,7 +172,7 @@ export function numberIn(text: string | undefined): number | undefined {
   return text === undefined || text === '' || !Number.isFinite(value) ? undefined : value
 }
 
-/** The receipt for answers without one, for example from another program. It claims nothing. */
+/** The receipt for responses without one, for example from another program. It claims nothing. */
 const unknownReceipt: Receipt = { acks: 0, replicas: 0, sloppy: false, durable: false, epoch: 0 }
 
 /** Returns `receipt` if it is valid. */
@@ -195,7 +195,7 @@ function receiptInField(text: string | undefined): Receipt | undefined {
   }
 }
 
-/** Returns the metadata in the headers of an answer about one key. */
+/** Returns the metadata in the headers of a response about one key. */
 export function receiptOf(response: HttpResponse, siblingsDefault: number): ClientReceipt {
   return {
     receipt: receiptInField(headerOf(response, 'sunwise-receipt')) ?? unknownReceipt,

@@ -1,4 +1,4 @@
-/** Large answers that clients do not read: their memory is bounded, and released in the end. */
+/** Large responses that clients do not read: their memory is bounded, and released in the end. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
@@ -8,7 +8,7 @@ import { until, untilSteady, within } from '../../support/wait.ts'
 import { Harness, limitsFor } from './http-harness.ts'
 
 const valueBytes = 100_000
-const limits = { ...limitsFor(1024 * 1024), pendingAnswerBytesMax: 10 * valueBytes }
+const limits = { ...limitsFor(1024 * 1024), pendingResponseBytesMax: 10 * valueBytes }
 const asks = 40
 
 async function startWithValue(): Promise<Harness> {
@@ -19,7 +19,7 @@ async function startWithValue(): Promise<Harness> {
 }
 
 /**
- * Sends all requests in one write, so that all are in progress before the first answer has left.
+ * Sends all requests in one write, so that all are in progress before the first response has left.
  */
 async function pipeline(harness: Harness, requests: readonly string[]): Promise<Socket> {
   const socket = connect(harness.port, '127.0.0.1')
@@ -29,9 +29,9 @@ async function pipeline(harness: Harness, requests: readonly string[]): Promise<
   return socket
 }
 
-/** Reads until `count` answers have begun, and returns their statuses. */
+/** Reads until `count` responses have begun, and returns their statuses. */
 function statusesOf(socket: Socket, count: number): Promise<readonly number[]> {
-  return within(`${count} answers`, readStatuses(socket, count))
+  return within(`${count} responses`, readStatuses(socket, count))
 }
 
 async function readStatuses(socket: Socket, count: number): Promise<readonly number[]> {
@@ -45,30 +45,30 @@ async function readStatuses(socket: Socket, count: number): Promise<readonly num
   return assert.fail('The connection ended early')
 }
 
-test('Pipelined reads wait for the client to read earlier answers instead of being refused', async () => {
+test('Pipelined reads wait for the client to read earlier responses instead of being refused', async () => {
   await using harness = await startWithValue()
   // More than the socket buffers hold.
   const requests = Array<string>(200).fill('GET /v1/kv/default/large')
   const socket = await pipeline(harness, requests)
-  const answered = (): number =>
+  const responded = (): number =>
     ['2xx', '5xx'].reduce((sum, status) => {
       const line = new RegExp(`requests_total\\{method="GET",status="${status}"\\} (\\d+)`)
       return sum + Number(line.exec(renderHttpMetrics([harness.counters]))?.[1] ?? 0)
     }, 0)
-  await until('the first answer has begun', () => answered() > 0)
-  await untilSteady('answers wait for the reader', answered)
-  assert.ok(answered() < requests.length, 'Some responses wait until the client reads')
+  await until('the first response has begun', () => responded() > 0)
+  await untilSteady('responses wait for the reader', responded)
+  assert.ok(responded() < requests.length, 'Some responses wait until the client reads')
   const statuses = await statusesOf(socket, requests.length)
   socket.destroy()
   assert.deepEqual(statuses, Array<number>(requests.length).fill(200))
 })
 
-test('Closing a connection releases the answer memory that it reserved', async () => {
+test('Closing a connection releases the response memory that it reserved', async () => {
   await using harness = await startWithValue()
   for (let round = 0; round < 5; round++) {
     const socket = await pipeline(harness, Array<string>(asks).fill('GET /v1/kv/default/large'))
     socket.resume()
-    await within('the first bytes of an answer', once(socket, 'data'))
+    await within('the first bytes of a response', once(socket, 'data'))
     socket.destroy()
   }
   await until('the cut connections are closed', async () => (await harness.server.connections) <= 1)
@@ -91,9 +91,9 @@ test('Small reads pipelined behind large ones succeed', async () => {
   assert.deepEqual(statuses.slice(30), Array<number>(10).fill(200))
 })
 
-test('While answer memory is full, small answers and writes succeed and large reads get 503', async () => {
+test('While response memory is full, small responses and writes succeed and large reads get 503', async () => {
   const large = 24 * 1024 * 1024
-  const smallLimits = { ...limits, valueBytesMax: large, pendingAnswerBytesMax: large + valueBytes / 2 }
+  const smallLimits = { ...limits, valueBytesMax: large, pendingResponseBytesMax: large + valueBytes / 2 }
   await using harness = await Harness.start({ limits: smallLimits })
   harness.buckets.put('large', { valueBytesMax: large }, () => {})
   assert.equal((await harness.call('PUT', '/v1/kv/large/large', { body: Buffer.alloc(large) })).status, 204)
@@ -128,7 +128,7 @@ test('While answer memory is full, small answers and writes succeed and large re
 })
 
 test('Large lists run one at a time, and lists that wait too long get 503', async () => {
-  const least = { ...limits, pendingAnswerBytesMax: 1024 * 1024 }
+  const least = { ...limits, pendingResponseBytesMax: 1024 * 1024 }
   await using harness = await Harness.start({ limits: least })
   for (let key = 0; key < 10; key++) await harness.call('PUT', `/v1/kv/default/${key}`, { body: 'value' })
   const { coordinator } = harness
@@ -142,10 +142,10 @@ test('Large lists run one at a time, and lists that wait too long get 503', asyn
   assert.equal(coordinator.lists, 1, 'The others are not read yet')
   coordinator.holding = false
   coordinator.held.shift()!()
-  assert.deepEqual(await within('the answers', Promise.all(served)), [200, 200, 200])
+  assert.deepEqual(await within('the responses', Promise.all(served)), [200, 200, 200])
 })
 
-test('A batch reserves answer memory according to the size of recent reads', async () => {
+test('A batch reserves response memory according to the size of recent reads', async () => {
   await using harness = await Harness.start({ limits })
   const { coordinator } = harness
   await harness.call('PUT', '/v1/kv/default/key', { body: Buffer.alloc(valueBytes, 'x') })
@@ -162,5 +162,5 @@ test('A batch reserves answer memory according to the size of recent reads', asy
   coordinator.holding = false
   const second = read()
   coordinator.held.shift()!()
-  assert.deepEqual(await within('the answers', Promise.all([first, second])), [200, 200])
+  assert.deepEqual(await within('the responses', Promise.all([first, second])), [200, 200])
 })

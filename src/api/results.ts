@@ -1,5 +1,5 @@
 /**
- * The answers of a store, as objects that compute keys, contexts and texts only when they are read.
+ * The results of a store, as objects that compute keys, contexts and texts only when they are read.
  */
 import { SunwiseError } from '../base/errors.ts'
 import { bytesOfKey } from '../base/to-bytes.ts'
@@ -29,7 +29,7 @@ export function textOfContext(context: Context): string | undefined {
   return Buffer.from(context.buffer, context.byteOffset, context.length).toString('base64url')
 }
 
-export class ValueAnswer implements StoredValue {
+export class ValueResult implements StoredValue {
   readonly value: Uint8Array
   readonly contentType: string
   readonly expiresAtMs: number | undefined
@@ -58,7 +58,7 @@ function textOfKey(key: Key): string {
 /** Returns a key as text, or its bytes if it has no text. */
 const shownKey = (keyBytes: Uint8Array): string | Uint8Array => textOfBytes(keyBytes) ?? keyBytes
 
-export class KeyAnswer implements ListedKey {
+export class KeyResult implements ListedKey {
   readonly keyBytes: Uint8Array
 
   constructor(keyBytes: Uint8Array) {
@@ -74,7 +74,7 @@ export class KeyAnswer implements ListedKey {
   }
 }
 
-export class ListedAnswer extends ValueAnswer implements ListedEntry {
+export class ListedResult extends ValueResult implements ListedEntry {
   readonly #key: Key
   readonly #found: Omit<Found, 'receipt'>
 
@@ -94,7 +94,7 @@ export class ListedAnswer extends ValueAnswer implements ListedEntry {
   }
 
   get values(): readonly StoredValue[] {
-    return this.#found.values.map((value) => new ValueAnswer(value))
+    return this.#found.values.map((value) => new ValueResult(value))
   }
 
   get etag(): string {
@@ -111,7 +111,7 @@ export class ListedAnswer extends ValueAnswer implements ListedEntry {
   }
 }
 
-export class EntryAnswer extends ListedAnswer implements Entry {
+export class EntryResult extends ListedResult implements Entry {
   readonly receipt: Receipt
 
   constructor(key: Key, found: Found) {
@@ -122,34 +122,34 @@ export class EntryAnswer extends ListedAnswer implements Entry {
 
 /** Returns the result of `get`. */
 export function entryOf(key: Key, found: Found): Entry | undefined {
-  return found.values.length === 0 ? undefined : new EntryAnswer(key, found)
+  return found.values.length === 0 ? undefined : new EntryResult(key, found)
 }
 
-export class WrittenAnswer implements Written {
-  readonly #answer: Omit<Written, 'context'> & { readonly context: Context }
+export class WrittenResult implements Written {
+  readonly #response: Omit<Written, 'context'> & { readonly context: Context }
 
-  constructor(answer: Omit<Written, 'context'> & { readonly context: Context }) {
-    this.#answer = answer
+  constructor(result: Omit<Written, 'context'> & { readonly context: Context }) {
+    this.#response = result
   }
 
   get etag(): string | undefined {
-    return this.#answer.etag
+    return this.#response.etag
   }
 
   get context(): string | undefined {
-    return textOfContext(this.#answer.context)
+    return textOfContext(this.#response.context)
   }
 
   get expiresAtMs(): number | undefined {
-    return this.#answer.expiresAtMs
+    return this.#response.expiresAtMs
   }
 
   get siblings(): number {
-    return this.#answer.siblings
+    return this.#response.siblings
   }
 
   get receipt(): Receipt {
-    return this.#answer.receipt
+    return this.#response.receipt
   }
 
   [inspect](): object {

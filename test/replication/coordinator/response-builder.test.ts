@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Limits } from '../../../src/config.ts'
-import { Answers } from '../../../src/replication/coordinator/answers.ts'
+import { ResponseBuilder } from '../../../src/replication/coordinator/response-builder.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 
 test('A read of a key that 500 actors wrote returns a bounded context that covers its value', () => {
-  const answers = new Answers({
+  const responses = new ResponseBuilder({
     member: undefined,
     clock: new SimClock(),
     sharedRouting: { clusterKey: new Uint8Array(16) },
@@ -15,8 +15,8 @@ test('A read of a key that 500 actors wrote returns a bounded context that cover
   const version = { actor: 3, counter: 9, tombstone: false, expiresAtMs: 0, timestamp: 0, contentType: '', value: key }
   const receipt = { acks: 1, replicas: 1, sloppy: false, durable: true, epoch: 1 }
   const actors = { lowOf: (index: number) => index, highOf: () => 0 }
-  const { context } = answers.ofFound(1, key, { set: { versions: [version], vector }, receipt }, actors)
+  const { context } = responses.ofFound(1, key, { set: { versions: [version], vector }, receipt }, actors)
   assert.ok(context !== undefined && context.length <= Limits.contextBytesMax)
-  const entries = answers.contextIn(1, key, context)
+  const entries = responses.contextIn(1, key, context)
   assert.ok(Array.isArray(entries) && entries.some(({ low, counter }) => low === 3 && counter === 9))
 })
