@@ -126,7 +126,7 @@ export class ClockSkewMonitor {
     this.#heard.set(from, { offsetMs, atMs })
     this.#heardMs = atMs
     if (this.#heard.size > peersMax) this.#heard.delete(this.#heard.keys().next().value!)
-    this.#judge()
+    this.#evaluate()
   }
 
   /** Called every 20 to 100 ms. */
@@ -139,7 +139,7 @@ export class ClockSkewMonitor {
     for (const [peer, { atMs }] of this.#heard) {
       if (endMs - atMs <= rememberMs) break
       this.#heard.delete(peer)
-      this.#judge()
+      this.#evaluate()
     }
     const peers = this.#options.peers()
     if (peers.length === 0) return
@@ -149,7 +149,7 @@ export class ClockSkewMonitor {
     this.#options.send(peer, clockCodec.encode({ type: 'ask', askedMs: epochMs }))
   }
 
-  #judge(): void {
+  #evaluate(): void {
     this.#offsetMs = medianOffset([...this.#heard.values()].map(({ offsetMs }) => offsetMs))
     if (this.#heard.size === 0) return
     if (!this.isSkewed) this.#correctionMs = 0

@@ -289,8 +289,8 @@ export class Shard {
     const isBlind = (flags & ~(CommandFlag.lastWriteWins | CommandFlag.replicated | CommandFlag.ifAlone)) === 0
     // A replicated delete leaves a tombstone even if there was no value. Other replicas may also
     // know a counter that this node has lost.
-    const isJudged = isReplicated && (isDelete || this.#isAhead(old, partition))
-    if (!isBlind || isJudged || !this.#isPlain(old)) {
+    const needsVersionSet = isReplicated && (isDelete || this.#isAhead(old, partition))
+    if (!isBlind || needsVersionSet || !this.#isPlain(old)) {
       this.#writeGeneral(thread, requestId, u8, i32, start, isDelete, partition, old)
       return
     }

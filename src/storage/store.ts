@@ -378,7 +378,7 @@ export class Store {
   }
 
   /**
-   * Whether a table may have the key, judged by the filters alone. There are no false negatives.
+   * Whether a table may have the key, according to the filters alone. There are no false negatives.
    */
   mayBeInTables(partition: number, bucketId: number, key: Uint8Array, keyStart: number, keyBytes: number): boolean {
     const { finder } = this.tables

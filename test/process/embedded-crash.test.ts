@@ -58,7 +58,7 @@ test('An embedded store survives two shard crashes and fails with WORKERS_FAILED
   const again = await open({ dir: data, shards: 2, memoryBytes: 160 * 1024 * 1024 })
   for (const key of witness.keys) {
     const value = again.getSync(key)
-    assert.equal(witness.judge(key, value === undefined ? undefined : Buffer.from(value).toString()), undefined)
+    assert.equal(witness.verify(key, value === undefined ? undefined : Buffer.from(value).toString()), undefined)
   }
   assert.ok(witness.acknowledgedWrites > 300)
   await again.close()

@@ -75,7 +75,7 @@ export async function readBack(server: ServerProcess, witness: Witness): Promise
       wrong.push(`${key} returns ${response.status}: ${response.body.toString('utf8').slice(0, 500)}`)
       return
     }
-    const problem = witness.judge(key, response.status === 200 ? response.body.toString('utf8') : undefined)
+    const problem = witness.verify(key, response.status === 200 ? response.body.toString('utf8') : undefined)
     if (problem !== undefined) wrong.push(problem)
   })
   return wrong

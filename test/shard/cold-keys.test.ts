@@ -74,7 +74,7 @@ class Run {
   jobsEvery = 4
   mayCompact = true
   writes = 0
-  judged = 0
+  verified = 0
   refused = 0
 
   constructor(seed: number) {
@@ -113,11 +113,11 @@ class Run {
       if (result.calls === 0) continue
       this.busy.delete(key)
       assert.equal(result.error, undefined)
-      this.judge(key, operations, result.response!)
+      this.verify(key, operations, result.response!)
     }
   }
 
-  judge(key: string, operations: readonly CoordinatorOperation[], results: readonly CoordinatorResult[]): void {
+  verify(key: string, operations: readonly CoordinatorOperation[], results: readonly CoordinatorResult[]): void {
     for (const [index, operation] of operations.entries()) {
       const result = results[index]!
       const before = this.model.get(key)
@@ -134,7 +134,7 @@ class Run {
         assert.equal(result.op, 'get')
         const seen = result.op === 'get' ? result.response.values.map(({ value }) => textOf(value)) : []
         assert.deepEqual(seen, before === undefined ? [] : [before], where)
-        this.judged++
+        this.verified++
       } else if (operation.op === 'put') this.model.set(key, textOf(operation.value))
       else this.model.delete(key)
     }
@@ -160,7 +160,7 @@ class Run {
 }
 
 test('Shard: commands on a cold key stay in their order, while those on other keys overtake them (slow)', () => {
-  const tally = { judged: 0, refused: 0, loads: 0, flushes: 0 }
+  const tally = { verified: 0, refused: 0, loads: 0, flushes: 0 }
   for (let seed = 1; seed <= 6 * scale; seed++) {
     const run = new Run(seed)
     try {
@@ -188,14 +188,14 @@ test('Shard: commands on a cold key stay in their order, while those on other ke
     } catch (error) {
       throw new Error(`Seed ${seed}: ${String(error)}`, { cause: error })
     }
-    tally.judged += run.judged
+    tally.verified += run.verified
     tally.refused += run.refused
     for (const { store } of run.rig.shards) {
       tally.loads += store.tables.reads.loads
       tally.flushes += store.tables.flushes
     }
   }
-  assert.ok(tally.judged > 10_000 && tally.loads > 1000 && tally.flushes > 10, JSON.stringify(tally))
+  assert.ok(tally.verified > 10_000 && tally.loads > 1000 && tally.flushes > 10, JSON.stringify(tally))
 })
 
 test('Shard: keeps a table block while a command needs it, then reuses its buffer', () => {

@@ -141,7 +141,7 @@ class LargeStore {
       await this.#timed('reads', 1_000_000, () => this.#read(store, 1_000_000, true))
       await this.#timed('absent', 1_000_000, () => this.#read(store, 1_000_000, false))
       await this.#measureLatency(store)
-      this.#judgeMemory()
+      this.#checkMemory()
       this.stats['servingBytesMost'] = this.stats['storeBytesMost']!
       await this.#backUp(store, backups)
       this.stats['memoryBytesMost'] = memoryBytesMost()
@@ -197,7 +197,7 @@ class LargeStore {
       const index = this.#random.below(this.#plan.records)
       const read = store.readInto(keyOf(index), this.#seen)
       const length = typeof read === 'number' ? read : await read
-      this.#judge(index, length, index < this.#acknowledged ? 1 : 0, index < this.#begun ? 1 : 0)
+      this.#verify(index, length, index < this.#acknowledged ? 1 : 0, index < this.#begun ? 1 : 0)
     }
     this.say(
       `killed behind ${late.length} acknowledged writes, open again after ${this.stats['crashRestartMs']} ms; ${this.wrong.length} wrong`,
@@ -241,7 +241,7 @@ class LargeStore {
    * Checks the memory limit of a node: its budget plus 10%, plus the overhead of threads and
    * engine.
    */
-  #judgeMemory(): void {
+  #checkMemory(): void {
     const bound = residentBytesMax(this.#plan.memoryBytes)
     const most = this.stats['storeBytesMost']!
     if (most <= bound) return
@@ -312,7 +312,7 @@ class LargeStore {
       // The read returns a promise only if it needs the disk.
       const read = store.readInto(isThere ? keyOf(index) : `${keyOf(index)}?`, this.#seen)
       const length = typeof read === 'number' ? read : await read
-      if (isThere) this.#judge(index, length, 0, 0)
+      if (isThere) this.#verify(index, length, 0, 0)
       else if (length !== -1) this.#note(`Key ${index} followed by ? is not there, and has ${length} bytes`)
     }
   }
@@ -372,11 +372,11 @@ class LargeStore {
     for (let index = 0; index < this.#plan.records; index++) {
       const read = store.readInto(keyOf(index), this.#seen)
       const length = typeof read === 'number' ? read : await read
-      this.#judge(index, length, index < sure ? 1 : 0, index < maybe ? 1 : 0)
+      this.#verify(index, length, index < sure ? 1 : 0, index < maybe ? 1 : 0)
     }
   }
 
-  #judge(index: number, length: number, least: number, most: number): void {
+  #verify(index: number, length: number, least: number, most: number): void {
     if (length !== valueBytes) return this.#note(`Key ${index} has ${length} bytes`)
     const write = new DataView(this.#seen.buffer).getUint32(4)
     fillValue(this.#wanted, index, write)

@@ -276,7 +276,7 @@ class Soak {
       return false
     }
     const write = response.status === 404 ? undefined : this.#values.writeOf(response.body)
-    const problem = this.witness.judge(key, write, { fromMs, toMs })
+    const problem = this.witness.verify(key, write, { fromMs, toMs })
     if (problem !== undefined) this.#note(`${nameOf(key)}: key ${problem}`)
     return true
   }
@@ -301,7 +301,7 @@ class Soak {
       const row = shown.get(nameOf(key))
       shown.delete(nameOf(key))
       const write = row === undefined ? undefined : this.#values.writeOf(bytesOf(row))
-      const problem = this.witness.judge(key, write, { fromMs, toMs })
+      const problem = this.witness.verify(key, write, { fromMs, toMs })
       if (problem !== undefined) this.#note(`In a list, ${nameOf(key)}: key ${problem}`)
     }
     for (const name of shown.keys()) this.#note(`A list shows ${name}, which was never written`)

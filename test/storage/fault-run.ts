@@ -333,12 +333,12 @@ export class FaultRun {
     if (this.disk.hasCrashed) throw new SimCrash('The power is cut')
     this.#sent = this.#sent.filter((sent) => {
       if (sent.result.calls === 0) return true
-      this.#judge(sent)
+      this.#verify(sent)
       return false
     })
   }
 
-  #judge({ key, write, result }: Sent): void {
+  #verify({ key, write, result }: Sent): void {
     const { error, response } = result
     if (error === undefined) {
       write.status = 'acknowledged'

@@ -46,7 +46,7 @@ export class Witness<Key = string, Value = string> {
   }
 
   /** Checks the result of a read. Returns the problem, or undefined if the value is right. */
-  judge(key: Key, found: Value | undefined, read: Interval = { fromMs: 0, toMs: 0 }): string | undefined {
+  verify(key: Key, found: Value | undefined, read: Interval = { fromMs: 0, toMs: 0 }): string | undefined {
     const before = this.#of(key)
     const after = before.filter(({ value, expiry }) =>
       found === undefined

@@ -177,11 +177,11 @@ export class TortureClients {
     const body = kind === 'put' ? textOf(write.id, `client ${client} through ${at.name}`) : undefined
     stats.writes++
     const response = await this.#ask(at, kind === 'put' ? 'PUT' : 'DELETE', path, body, headers)
-    this.#judge(write, response, level, session)
+    this.#verify(write, response, level, session)
     stats[write.outcome === 'maybe' ? 'unknown' : write.outcome]++
   }
 
-  #judge(
+  #verify(
     write: WriteRecord,
     response: HttpResponse | 'unsent' | undefined,
     level: QuorumLevel,

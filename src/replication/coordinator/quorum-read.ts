@@ -211,7 +211,7 @@ export class QuorumReads {
     }
     this.#add(id, read)
     // Ask one replica for the set, the others for digests. Some respond before this loop ends.
-    // `#judge` then counts the replicas in `others` as available.
+    // `#evaluate` then counts the replicas in `others` as available.
     for (let count = 0; count < needed && read.others.length > 0; count++)
       this.#ask(id, read, read.others.shift()!, count === 0)
   }
@@ -267,7 +267,7 @@ export class QuorumReads {
       const { responses, needed } = read
       const silent = responses.nodes().filter((other) => responses.get(other)!.set === undefined)
       if (responses.size - silent.length >= needed) for (const other of silent) responses.delete(other)
-      return this.#judge(id, read)
+      return this.#evaluate(id, read)
     }
     const hasSet = read.responses.values().some(({ set }) => set !== undefined)
     this.#ask(id, read, node, !hasSet)
@@ -312,10 +312,10 @@ export class QuorumReads {
     // A response is kept even if it exceeds the memory limit, which only refuses new requests.
     read.heldBytes += response.bytes
     this.#options.budget.reserve(response.bytes)
-    this.#judge(id, read)
+    this.#evaluate(id, read)
   }
 
-  #judge(id: number, read: Read): void {
+  #evaluate(id: number, read: Read): void {
     const { responses, waiting, needed } = read
     if (!isAsking(read)) return
     if (responses.size < needed) {
@@ -343,7 +343,7 @@ export class QuorumReads {
       const response = responses.get(node)
       if (response === undefined || response.set !== undefined) continue
       isMissing = true
-      // `#judge` runs again when the set arrives.
+      // `#evaluate` runs again when the set arrives.
       if (!waiting.has(node)) this.#ask(id, read, node, true)
     }
     if (!isMissing) this.#repair(id, read)
@@ -420,7 +420,7 @@ export class QuorumReads {
         if (this.#reads.get(id) === read) this.#repairEnded(id, read, node, held ?? error!)
       })
     }
-    this.#judgeRepair(id, read)
+    this.#evaluateRepair(id, read)
   }
 
   #repairEnded(id: number, read: Read, node: string, result: { readonly isDurable: boolean } | SunwiseError): void {
@@ -433,10 +433,10 @@ export class QuorumReads {
       read.failed.push(node)
       read.responses.delete(node)
     }
-    this.#judgeRepair(id, read)
+    this.#evaluateRepair(id, read)
   }
 
-  #judgeRepair(id: number, read: Read): void {
+  #evaluateRepair(id: number, read: Read): void {
     if (this.#reads.get(id) !== read) return
     const { responses, repairing, needed } = read
     BUG: if (plantedBug === 'does not wait for read repair' && responses.size >= needed)

@@ -359,7 +359,7 @@ export class QuorumWrites {
     this.#writes.set(id, operation)
     this.#options.budget.enter(operation.heldBytes)
     this.#spread(id, operation)
-    this.#judge(id, operation)
+    this.#evaluate(id, operation)
   }
 
   /**
@@ -451,7 +451,7 @@ export class QuorumWrites {
         operation.crossed.set(from, true)
       }
     }
-    this.#judge(id, operation)
+    this.#evaluate(id, operation)
   }
 
   /** Retries replicas that failed transiently. Skips nodes that no longer own the key. */
@@ -465,14 +465,14 @@ export class QuorumWrites {
       operation.waiting.delete(node)
       this.#miss(id, operation, node)
     }
-    this.#judge(id, operation)
+    this.#evaluate(id, operation)
   }
 
   /**
    * Responds to a write when enough replicas have it, or when no further ack can come. Ends it when no
    * response is outstanding.
    */
-  #judge(id: number, operation: WriteOperation): void {
+  #evaluate(id: number, operation: WriteOperation): void {
     if (operation.done !== undefined) {
       if (this.#isMet(operation)) {
         const routing = this.#options.routing()

@@ -141,7 +141,7 @@ export class RollbackCheck {
     for (const known of [this.#checked, this.#sentCounters])
       for (const nodeId of known.keys()) if (!this.#others.has(nodeId)) known.delete(nodeId)
     for (const nodeId of added) this.#announce(nodeId)
-    this.#judge()
+    this.#evaluate()
   }
 
   /**
@@ -194,7 +194,7 @@ export class RollbackCheck {
     this.#tickMs = nowMs
     this.peers.tick(nowMs)
     this.#completeHistory()
-    this.#judge()
+    this.#evaluate()
     if (nowMs < this.#askAtMs) return
     this.#askAtMs = nowMs + askMs
     const asksAll = this.#verdict === undefined || nowMs >= this.#askLateAtMs
@@ -227,7 +227,7 @@ export class RollbackCheck {
     this.#isAdvancing = true
     this.advance(() => {
       this.#isAdvancing = false
-      this.#judge()
+      this.#evaluate()
     })
   }
 
@@ -259,7 +259,7 @@ export class RollbackCheck {
     this.#checked.set(from, isOfThisRun ? seen.generation : 0)
     this.#advanceIfBehind()
     if (isFirst && !isOfThisRun) this.#announce(from)
-    this.#judge()
+    this.#evaluate()
   }
 
   // Counters.
@@ -293,7 +293,7 @@ export class RollbackCheck {
       // After `current`, this run has written under the actor itself.
       const isEvidence = !this.#options.isActorNew && this.#verdict !== 'current'
       if (isEvidence && told.some(([partition, counter]) => counter > own[partition]!)) this.#reportRollback()
-      this.#judge()
+      this.#evaluate()
     })
   }
 
@@ -313,7 +313,7 @@ export class RollbackCheck {
 
   // The verdict.
 
-  #judge(): void {
+  #evaluate(): void {
     if (this.#verdict === 'old' || this.#verdict === 'current') return
     const hasResponded = (other: string): boolean => this.#sentCounters.has(other) && this.#checked.has(other)
     // Members record what this run acknowledges only after its first generation is stored.

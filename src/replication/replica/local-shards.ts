@@ -240,8 +240,8 @@ export class LocalShards {
     const slot = slotOfKey(write.key, 0, write.key.length)
     const partition = partitionOfSlot(slot)
     // A precondition depends on earlier data, which may be missing here.
-    const isJudged = write.ifMatch !== undefined || write.ifNoneMatch
-    if (isJudged && this.isResyncing(partition)) return done(this.#refusal(partition), undefined)
+    const isConditional = write.ifMatch !== undefined || write.ifNoneMatch
+    if (isConditional && this.isResyncing(partition)) return done(this.#refusal(partition), undefined)
     this.touch(partition)
     this.#sendWrite(write, slot, CommandFlag.replicated, timeoutMs, { kind: 'write', decode: writtenIn, done })
   }

@@ -136,7 +136,7 @@ export class PartitionTrees {
     }
     if (!pass.isDone) return
     this.#nextCheckMs = nowMs + checkPauseMs
-    this.#judge(check)
+    this.#evaluate(check)
   }
 
   #beginCheck(): void {
@@ -150,7 +150,7 @@ export class PartitionTrees {
     }
   }
 
-  #judge(check: PartitionTree): void {
+  #evaluate(check: PartitionTree): void {
     const { partition } = check.pass
     const present = this.#trees.get(partition)
     this.checks++

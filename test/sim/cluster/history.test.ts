@@ -204,7 +204,7 @@ test('History: with lww, only the latest write may remain', () => {
   assert.equal(story.ends([5]), undefined)
 })
 
-test('History: a precondition is judged like a read that ignores its own write', () => {
+test('History: a precondition is checked like a read that ignores its own write', () => {
   const held = new Story()
   held.put(0, 10)
   held.put(20, 30, { seen: new Set() })

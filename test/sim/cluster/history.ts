@@ -183,23 +183,23 @@ export class History {
    */
   check(final: readonly Look[], isStrict: boolean, clocks: Clocks, early: readonly Look[] = []): void {
     const writes = Map.groupBy(this.writes, ({ key }) => key)
-    const judgeOf = (key: string): KeyJudge => new KeyJudge(this.writes, writes.get(key) ?? [], clocks)
-    for (const look of early) judgeOf(look.key).judge(look, true, 'before replicas were compared')
-    for (const look of final) judgeOf(look.key).judge(look, true, 'in the end')
+    const checkerOf = (key: string): KeyChecker => new KeyChecker(this.writes, writes.get(key) ?? [], clocks)
+    for (const look of early) checkerOf(look.key).verify(look, true, 'before replicas were compared')
+    for (const look of final) checkerOf(look.key).verify(look, true, 'in the end')
     for (const [key, looks] of Map.groupBy(this.looks, (look) => look.key)) {
-      const judge = judgeOf(key)
-      for (const look of looks) judge.judge(look, isStrict, `at ${look.beganMs.toFixed(1)} ms`)
+      const checker = checkerOf(key)
+      for (const look of looks) checker.verify(look, isStrict, `at ${look.beganMs.toFixed(1)} ms`)
       if (!isStrict) continue
-      judge.judgeOrder(looks)
+      checker.checkOrder(looks)
       for (const [session, ofSession] of Map.groupBy(looks, (look) => look.session)) {
-        if (session !== undefined) judge.judgeSession(session, ofSession, (values) => this.coveredBy(values))
+        if (session !== undefined) checker.checkSession(session, ofSession, (values) => this.coveredBy(values))
       }
     }
   }
 }
 
 /** Checks the looks at one key against the writes to it. */
-class KeyJudge {
+class KeyChecker {
   readonly #all: readonly WriteRecord[]
   readonly #writes: readonly WriteRecord[]
   readonly #earliestMs: number
@@ -213,10 +213,10 @@ class KeyJudge {
     this.#apartMs = latestMs - earliestMs + roundingMs
   }
 
-  judge(look: Look, isStrict: boolean, when: string): void {
+  verify(look: Look, isStrict: boolean, when: string): void {
     const { key, shown, space } = look
-    if (shown === 'present') return this.#judgePresence(look, isStrict, when)
-    for (const id of shown) this.#judgeOrigin(look, id, when)
+    if (shown === 'present') return this.#checkPresence(look, isStrict, when)
+    for (const id of shown) this.#checkOrigin(look, id, when)
     if (space.lastWriteWins && shown.length > 1)
       throw new HistoryViolation(`siblings: ${key} showed ${shown.join(', ')} ${when}, where the last write wins`)
     if (!isStrict || look.endedMs >= space.deletionMs) return
@@ -242,7 +242,7 @@ class KeyJudge {
    * Checks that later looks show what a read showed, unless something replaced it. After a read,
    * all replicas that it asked have its values.
    */
-  judgeOrder(looks: readonly Look[]): void {
+  checkOrder(looks: readonly Look[]): void {
     for (const look of looks) {
       const { key, shown, space } = look
       if (shown === 'present' || look.endedMs >= space.deletionMs) continue
@@ -264,7 +264,7 @@ class KeyJudge {
    * Checks what a session was shown, whatever replicas it asked. It must see what it has written
    * and seen, unless that was replaced. It must not see what it has replaced or seen replaced.
    */
-  judgeSession(
+  checkSession(
     session: number,
     looks: readonly Look[],
     coveredBy: (values: readonly number[]) => ReadonlySet<number>,
@@ -297,7 +297,7 @@ class KeyJudge {
     }
   }
 
-  #judgeOrigin(look: Look, id: number, when: string): void {
+  #checkOrigin(look: Look, id: number, when: string): void {
     const { key } = look
     const write = this.#all[id - 1]
     if (write === undefined || write.key !== key || write.kind !== 'put' || write.beganMs > look.endedMs)
@@ -311,7 +311,7 @@ class KeyJudge {
       )
   }
 
-  #judgePresence(look: Look, isStrict: boolean, when: string): void {
+  #checkPresence(look: Look, isStrict: boolean, when: string): void {
     const mayBeThere = this.#writes.some(({ id, kind, outcome, beganMs }, index) => {
       if (kind !== 'put' || outcome === 'none' || id === look.by || beganMs > look.endedMs) return false
       if (this.#isSurelyOver(this.#writes[index]!, look)) return false

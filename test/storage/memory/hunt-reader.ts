@@ -78,7 +78,7 @@ if (parentPort !== null) {
 
     /** The version that was read last. -1: a tombstone. */
     let found = 0
-    const judgeRecord = (key: number, bytes: number): string | undefined => {
+    const checkRecord = (key: number, bytes: number): string | undefined => {
       const name = names[key]!
       if (i32[0] !== bytes || recordBucket(i32, 0) !== bucketId || recordKeyBytes(u8, 0) !== name.length) {
         return 'a record that is not of this key'
@@ -102,7 +102,7 @@ if (parentPort !== null) {
       let problem: string | undefined
       if (draw < 4) {
         bytes = reader.readRecord(partitions[key]!, hashes[key]!, bucketId, name, 0, name.length, i32)
-        if (bytes > 0) problem = judgeRecord(key, bytes)
+        if (bytes > 0) problem = checkRecord(key, bytes)
       } else {
         // Copy to an aligned offset, to an unaligned one, and into too small a buffer.
         const at = draw < 10 ? 8 : draw < 15 ? 9 : buffer.byteLength - 24

@@ -159,7 +159,7 @@ if (!isMainThread && parentPort !== null && (workerData as Shared | null)?.flags
   const absent = Array.from({ length: residents }, (_, index) => nameOf('never', index))
 
   /** Returns what is wrong with a read, if anything. */
-  const judge = (key: Uint8Array, isThere: boolean, result: number): string | undefined => {
+  const verify = (key: Uint8Array, isThere: boolean, result: number): string | undefined => {
     const name = new TextDecoder().decode(key)
     if (result === ReadResult.contended) return undefined
     if (!isThere) return result === ReadResult.absent ? undefined : `${name} was found: ${result}`
@@ -182,7 +182,7 @@ if (!isMainThread && parentPort !== null && (workerData as Shared | null)?.flags
           const result = reader.readRecord(shrinking, hash.low, bucketId, key, 0, key.length, copy)
           reads++
           if (result === ReadResult.contended) contended++
-          wrong ??= judge(key, isThere, result)
+          wrong ??= verify(key, isThere, result)
         }
       }
     }

@@ -233,7 +233,7 @@ class Run {
     const kept = random.chance(1, 40) ? store.partitions.trees.treeOf(this.partition) : undefined
     if (kept !== undefined) {
       this.tally.kept++
-      this.judge(kept, 'that was asked for')
+      this.verify(kept, 'that was asked for')
     }
     if (this.sides.length < 3 && random.chance(1, 20)) {
       const tree = new RecordTree(store.recordHasher, store.partitions.trees.stableOf(this.partition))
@@ -245,18 +245,18 @@ class Run {
         store.passes.stepInBackground(pass, random.between(1, 60))
         if (pass.isDone) {
           this.tally.passes++
-          this.judge(tree.hashes, 'whose pass is through')
+          this.verify(tree.hashes, 'whose pass is through')
         }
       } else if (random.chance(1, 60)) {
         this.tally.followed++
-        this.judge(tree.hashes, 'that was followed')
+        this.verify(tree.hashes, 'that was followed')
         store.passes.leave(pass)
         this.sides.splice(this.sides.indexOf(side), 1)
       }
     }
   }
 
-  judge(tree: RecordTree['hashes'], which: string): void {
+  verify(tree: RecordTree['hashes'], which: string): void {
     assert.ok(tree.equals(treeFromScratch(this.store, hashSeed, this.partition)), `The tree ${which} matches the data`)
     assert.ok(tree.isWhole())
   }
@@ -301,8 +301,8 @@ test('PartitionTrees: the check finds, reports and replaces a tree that does not
   assert.equal(trees.differences, 1)
   assert.equal(run.rig.reports.length, 1)
   assert.match(run.rig.reports[0]!.message, /hash tree of partition/)
-  run.judge(trees.treeOf(partition)!, 'that took its place')
+  run.verify(trees.treeOf(partition)!, 'that took its place')
   for (let step = 0; step < 300; step++) run.write()
   run.settle()
-  run.judge(trees.treeOf(partition)!, 'that took its place, and was written to since,')
+  run.verify(trees.treeOf(partition)!, 'that took its place, and was written to since,')
 })

@@ -115,7 +115,7 @@ export class TableRun {
     // The outcome of pending requests is unknown: a dead process reports no disk errors.
     for (const { key, text, result } of this.#sent) {
       if (result.error !== undefined && isDead) this.witness.unknown(key, text)
-      else this.#judge(key, text, result)
+      else this.#verify(key, text, result)
     }
     this.#sent = []
     this.start()
@@ -173,13 +173,13 @@ export class TableRun {
       const { values } = result.response!
       assert.ok(values.length <= 1, 'Blind writes make no siblings')
       const text = values[0] === undefined ? undefined : textOf(values[0].value)
-      assert.equal(this.witness.judge(key, text), undefined)
+      assert.equal(this.witness.verify(key, text), undefined)
       if (text !== undefined) present.set(key, text)
     }
     const listed = this.#list()
     if (listed !== undefined) {
       for (const [key, text] of present) assert.equal(listed.get(key), text, `The list has ${key}`)
-      for (const [key, text] of listed) assert.equal(this.witness.judge(key, text), undefined)
+      for (const [key, text] of listed) assert.equal(this.witness.verify(key, text), undefined)
     }
   }
 
@@ -272,11 +272,11 @@ export class TableRun {
       this.#carry()
       if (round % 8 === 7) this.#tick(20)
     }
-    for (const { key, text, result } of this.#sent) this.#judge(key, text, result)
+    for (const { key, text, result } of this.#sent) this.#verify(key, text, result)
     this.#sent = []
   }
 
-  #judge(key: string, text: string | undefined, { calls, error }: Result<WriteResponse>): void {
+  #verify(key: string, text: string | undefined, { calls, error }: Result<WriteResponse>): void {
     if (calls === 0) return this.witness.unknown(key, text)
     if (error === undefined) {
       this.bytesAcknowledged += text?.length ?? 0
