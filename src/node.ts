@@ -392,7 +392,7 @@ export class Node {
       this.#begin()
     })
     if (this.#routing === undefined) return
-    this.#doubt()
+    this.#invalidate()
     this.#retrack()
   }
 
@@ -492,15 +492,15 @@ export class Node {
    * than it reported. So all exchanges restart.
    */
   shardDown(shard: number): void {
-    this.#doubt()
+    this.#invalidate()
     this.localShards.shardDown(shard)
   }
 
   /** Withdraws what this node reported about its data, because some may be lost. */
-  #doubt(): void {
+  #invalidate(): void {
     this.#bootId = this.#options.random.u32()
     this.exchanges.cut()
-    this.repairs.doubt()
+    this.repairs.invalidate()
     this.#catchUp.markUncertain()
   }
 

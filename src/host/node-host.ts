@@ -158,8 +158,8 @@ export class NodeHost {
     this.#record = record
     this.identity = identity
     // Files without a topology may be a snapshot from before a cluster, which has later writes.
-    const isInDoubt = options.isMember === true && isActorKept
-    this.#actor = new RunActor(record, actor, isInDoubt, (message) => this.#workers.broadcast(message))
+    const mayBeStale = options.isMember === true && isActorKept
+    this.#actor = new RunActor(record, actor, mayBeStale, (message) => this.#workers.broadcast(message))
     this.#logRow = logRow
     this.#httpCounters = httpCounters
     this.#threads = threads
@@ -344,8 +344,8 @@ export class NodeHost {
    * for it.
    */
   trustActor(): void {
-    this.#actor.isInDoubt = false
-    for (const { control } of this.memories) Atomics.store(new Int32Array(control), ControlWord.actorInDoubt, 0)
+    this.#actor.mayBeStale = false
+    for (const { control } of this.memories) Atomics.store(new Int32Array(control), ControlWord.needsNewActor, 0)
   }
 
   /**
@@ -479,7 +479,7 @@ export class NodeHost {
     const onDisk = segmentsOnDisk(this.#disk, logDirectoryOf(generation, shard), segmentBytes)
     const memory = createShardMemory(planShard(this.#budget(), segmentBytes, onDisk))
     this.#diskMonitor.show(memory)
-    if (this.#actor.isInDoubt) new Int32Array(memory.control)[ControlWord.actorInDoubt] = 1
+    if (this.#actor.mayBeStale) new Int32Array(memory.control)[ControlWord.needsNewActor] = 1
     return memory
   }
 

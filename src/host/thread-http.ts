@@ -104,7 +104,7 @@ export async function startThreadHttp(
       hasWarmUpTime = false
     }, http.warmUpMs).unref()
     // A restarted node checks whether it can keep its actor. A write meanwhile forces a new one.
-    const isActorSure = (control: Int32Array): boolean => Atomics.load(control, ControlWord.actorInDoubt) === 0
+    const isActorSure = (control: Int32Array): boolean => Atomics.load(control, ControlWord.needsNewActor) === 0
     // Even a write that fails its precondition stores a hint for each replica that is down.
     const mayWrite = (): boolean => controls().every(isActorSure) && (sharedStatus?.areAllAlive ?? true)
     if (isWarmingUp()) await warmUp(options, { isOver: () => !isWarmingUp(), mayWrite })

@@ -266,7 +266,7 @@ export class Shard {
     if ((flags & CommandFlag.ifAlone) !== 0 && this.store.partitions.isCompared(partition)) {
       return this.#refuse(thread, requestId, new SunwiseError('WRONG_EPOCH', 'The partition has other replicas now'))
     }
-    if (this.#control[ControlWord.actorInDoubt] === 1) return this.#refuseStale(thread, requestId)
+    if (this.#control[ControlWord.needsNewActor] === 1) return this.#refuseStale(thread, requestId)
     if (((i32[word + 12]! - this.#clock.monotonicMs()) | 0) < 0) {
       // The write waited in a ring buffer or for space. Its client may have written the key again
       // since.

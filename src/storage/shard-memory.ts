@@ -41,7 +41,7 @@ export const ControlWord = {
    * a new actor. The node thread sets it. The node thread clears it, or the shard thread does when
    * it changes the actor.
    */
-  actorInDoubt: 8,
+  needsNewActor: 8,
   /** Incremented by the shard thread in each iteration of its loop. The supervisor reads it. */
   heartbeat: 32,
   /** Records recovered so far, to show progress. */

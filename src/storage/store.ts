@@ -363,7 +363,7 @@ export class Store {
     this.actor = this.actors.adopt(actor)
     this.partitions.dotSets.changeActor(this.actor)
     this.partitions.wantsActor = false
-    Atomics.store(this.#control, ControlWord.actorInDoubt, 0)
+    Atomics.store(this.#control, ControlWord.needsNewActor, 0)
   }
 
   // Find the record of a key.

@@ -274,9 +274,9 @@ test('Shard: after a log failure writes fail with its code, reads succeed, and i
   const { rig, disk } = openRig()
   rig.put(key, bytesOf('kept'))
   disk.fail({ kind: 'sync', error: 'EIO' })
-  const doubtful = [sendPut(rig, 'doubtful'), sendDelete(rig), sendPut(rig, 'another', {}, bytesOf('other'))]
+  const uncertain = [sendPut(rig, 'doubtful'), sendDelete(rig), sendPut(rig, 'another', {}, bytesOf('other'))]
   rig.settle()
-  assert.deepEqual(doubtful.map(codeOf), new Array(3).fill('DISK_FAILED unknown'))
+  assert.deepEqual(uncertain.map(codeOf), new Array(3).fill('DISK_FAILED unknown'))
   for (let attempt = 0; attempt < 3; attempt++) {
     assert.equal(codeOf(rig.put(key, bytesOf('later'))), 'DISK_FAILED none')
     assert.equal(codeOf(rig.delete(bytesOf('absent'))), 'DISK_FAILED none')

@@ -18,12 +18,12 @@ export class RunActor {
    * Whether the files may have been rolled back, so that other nodes have later writes by this
    * actor.
    */
-  isInDoubt: boolean
+  mayBeStale: boolean
   /** The change in progress. */
   #change: Promise<void> | undefined
 
-  constructor(record: NodeRecord, row: ActorRow, isInDoubt: boolean, broadcast: (message: ToThread) => void) {
-    this.isInDoubt = isInDoubt
+  constructor(record: NodeRecord, row: ActorRow, mayBeStale: boolean, broadcast: (message: ToThread) => void) {
+    this.mayBeStale = mayBeStale
     this.#record = record
     this.#broadcast = broadcast
     this.row = row
@@ -65,7 +65,7 @@ export class RunActor {
     const row = { ...this.row, ...randomWords() }
     await this.#record.putActor(row)
     Object.assign(this.row, row)
-    this.isInDoubt = false
+    this.mayBeStale = false
     this.#broadcast({ type: 'actor', low: row.low, high: row.high })
   }
 }

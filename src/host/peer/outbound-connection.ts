@@ -83,7 +83,7 @@ export class OutboundConnection {
    * The peer ended the last connection. Whether it still runs is unknown until the next connection
    * is up.
    */
-  #isPeerInDoubt = false
+  #isPeerStateUnknown = false
   /** The ping that has no response yet. `isWritten`: the system has accepted it. */
   #ping: { readonly sequence: number; readonly atMs: number; isWritten: boolean } | undefined
   #pings = 0
@@ -305,7 +305,7 @@ export class OutboundConnection {
     }
     const nowMs = this.#context.nowMs()
     this.#state = 'up'
-    this.#isPeerInDoubt = false
+    this.#isPeerStateUnknown = false
     this.#version = version
     this.#decoder.version = version
     this.#decoder.payloadBytesMax = responseBytesMax
@@ -432,13 +432,13 @@ export class OutboundConnection {
   #peerLeaves(socket: Socket): void {
     if (this.#socket !== socket || this.#state === 'leaving') return
     if (this.#state !== 'up') return void socket.destroy()
-    this.#isPeerInDoubt = true
+    this.#isPeerStateUnknown = true
     this.renew()
   }
 
   #closed(): void {
     // If the peer was connected a moment ago, it has probably stopped, which needs no warning.
-    if (this.#state === 'greeting' && !this.#isPeerInDoubt) return this.#fail('silent')
+    if (this.#state === 'greeting' && !this.#isPeerStateUnknown) return this.#fail('silent')
     if (this.#state !== 'leaving') return this.#lost()
     this.#failures = this.#wasGood() ? 0 : this.#failures + 1
     if (this.#failures > shortStaysMax) return this.#lost()
@@ -446,7 +446,7 @@ export class OutboundConnection {
     this.#context.counters.disconnects++
     // The connection ended between two messages, so the queued ones are complete. If the peer ended
     // a bulk connection, reconnect: a killed process looks just like a peer that wants a new one.
-    if (!this.#queue.isEmpty || (this.#isPeerInDoubt && this.#lane === 'bulk')) this.#begin()
+    if (!this.#queue.isEmpty || (this.#isPeerStateUnknown && this.#lane === 'bulk')) this.#begin()
   }
 
   /** Handles a lost connection. Messages in flight are lost with it. */
@@ -464,8 +464,8 @@ export class OutboundConnection {
     this.#notifyDrained()
     this.#notifyWaiters(false)
     for (const message of back) returned(this.address, message)
-    const isGone = wasUp || this.#isPeerInDoubt
-    this.#isPeerInDoubt = false
+    const isGone = wasUp || this.#isPeerStateUnknown
+    this.#isPeerStateUnknown = false
     // Requests use only the bulk lane, so only its loss matters to their senders.
     if (isGone && this.#lane === 'bulk') lost(this.address, !this.#isSilent)
   }

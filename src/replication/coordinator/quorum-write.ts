@@ -135,7 +135,7 @@ type WriteOperation = Omit<AskedWrite, 'groups' | 'epoch' | 'key'> & {
   /** Replicas that have no capacity for the write. */
   refusals: ReplicaRefusal[] | undefined
   /** A node failed and may have applied the write. */
-  isInDoubt: boolean
+  isOutcomeUnknown: boolean
   /**
    * When to resend the write, by node. These nodes refused it, because they did not yet agree on
    * who holds the key.
@@ -349,7 +349,7 @@ export class QuorumWrites {
       covered: new NodeMap(),
       refusedFallbacks: new NodeMap(),
       refusals: undefined,
-      isInDoubt: false,
+      isOutcomeUnknown: false,
       resendAtMs: new NodeMap(),
       hintAtMs: this.#options.clock.monotonicMs() + silentMs,
       done,
@@ -434,7 +434,7 @@ export class QuorumWrites {
     operation.waiting.delete(from)
     BUG: if (plantedBug === 'counts a failure as an ack') error = undefined
     if (error !== undefined) {
-      if (error.outcome !== 'none') operation.isInDoubt = true
+      if (error.outcome !== 'none') operation.isOutcomeUnknown = true
       if (hintFor !== undefined) operation.refusedFallbacks.set(from, true)
       else if (lacksCapacity(error.code))
         operation.refusals = [...(operation.refusals ?? []), { node: from, code: error.code }]
@@ -573,11 +573,11 @@ export class QuorumWrites {
   }
 
   #failWrite(operation: WriteOperation): void {
-    const { done, acks, level, groups, waiting, isInDoubt, fallbackWrite, bucket, key } = operation
+    const { done, acks, level, groups, waiting, isOutcomeUnknown, fallbackWrite, bucket, key } = operation
     operation.done = undefined
     const needed = Math.max(...groups.map((group) => acksNeeded(level, group.length)))
     // A coordinator that is a replica has an ack of its own. A fallback may end without any ack.
-    const isUntaken = acks.size === 0 && waiting.size === 0 && !isInDoubt
+    const isUntaken = acks.size === 0 && waiting.size === 0 && !isOutcomeUnknown
     // A later write of the key may include this version. Then it can still appear.
     const isNowhere =
       isUntaken && (fallbackWrite === undefined || this.#fallbackVersions.takeBack(bucket.id, key, fallbackWrite))

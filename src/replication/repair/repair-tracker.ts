@@ -129,7 +129,7 @@ export class RepairTracker {
   }
 
   /** Discards all proofs, because this node may have lost data of any partition. */
-  doubt(): void {
+  invalidate(): void {
     for (const entry of this.#entries.values()) {
       entry.equalAsOfMs = undefined
       entry.receivedMs = -1

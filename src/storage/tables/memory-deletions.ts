@@ -36,7 +36,7 @@ export class MemoryDeletions {
   #position = 0
   #found = 0
   /** Expected false positives that are not subtracted yet. */
-  #doubted = 0
+  #falsePositives = 0
   #left = 0
   /** Number of tombstones when the last count started. The next count waits until it changes. */
   #tombstonesSeen = 0
@@ -76,7 +76,7 @@ export class MemoryDeletions {
       this.#partition = 0
       this.#position = 0
       this.#found = 0
-      this.#doubted = 0
+      this.#falsePositives = 0
     }
     const { index } = this.#source
     for (this.#left = sliceEntries; this.#left > 0; ) {
@@ -85,8 +85,8 @@ export class MemoryDeletions {
         this.#left -= chunkCost
         continue
       }
-      const falseHits = Math.min(this.#found, Math.floor(this.#doubted))
-      this.#doubted -= falseHits
+      const falseHits = Math.min(this.#found, Math.floor(this.#falsePositives))
+      this.#falsePositives -= falseHits
       this.#counts[this.#partition++] = this.#found - falseHits
       this.#position = 0
       this.#found = 0
@@ -105,7 +105,7 @@ export class MemoryDeletions {
     const u8 = arena.u8[slab]!
     const at = (address & slabWordMask) << 2
     if ((u8[at + 12]! & RecordFlag.tombstone) === 0) return
-    this.#doubted += falseShare
+    this.#falsePositives += falseShare
     const bucketId = recordBucket(arena.i32[slab]!, at)
     const keyBytes = recordKeyBytes(u8, at)
     if (this.#source.mayBeInTables(this.#partition, bucketId, u8, at + recordHeaderBytes, keyBytes)) this.#found++

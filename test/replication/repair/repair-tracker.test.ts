@@ -98,6 +98,6 @@ test('RepairTracker: hasReceivedSince() uses the monotonic clock', () => {
   assert.ok(isSince(sinceMs))
   clock.advance(1)
   assert.equal(isSince(clock.monotonicMs()), false)
-  tracker.doubt()
+  tracker.invalidate()
   assert.equal(isSince(0), false)
 })

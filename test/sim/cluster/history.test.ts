@@ -92,10 +92,10 @@ test('History: a missing acknowledged value is a lost write, unless another writ
   both.put(5, 15)
   for (const shown of [[1], [2]]) assert.equal(both.ends(shown), undefined)
   assert.equal(both.ends([]), 'lost write', 'One of two concurrent writes must survive')
-  const doubtful = new Story()
-  doubtful.put(0, 10, { outcome: 'maybe', endedMs: Infinity })
-  doubtful.put(20, 30)
-  assert.equal(doubtful.ends([1]), undefined, 'A write with an unknown outcome may appear at any time')
+  const uncertain = new Story()
+  uncertain.put(0, 10, { outcome: 'maybe', endedMs: Infinity })
+  uncertain.put(20, 30)
+  assert.equal(uncertain.ends([1]), undefined, 'A write with an unknown outcome may appear at any time')
 })
 
 test('History: an abandoned write applied late may become a sibling, but replaces nothing', () => {

@@ -131,7 +131,7 @@ export class SimNode {
   /** Whether the catalog says that writes below `sync` may be missing after a stop. */
   #mayMissWrites = false
   /** Whether other nodes may know later writes of this node's actor. */
-  #isActorInDoubt = false
+  #needsNewActor = false
   /** Whether the node has started with its present disk before. */
   #hasStarted = false
   #run: Run | undefined
@@ -220,7 +220,7 @@ export class SimNode {
     assert.ok(this.#run === undefined, `${this.name} is down`)
     this.starts++
     const mayLackWrites = this.#mayMissWrites
-    this.#isActorInDoubt = this.#hasStarted && !mayLackWrites
+    this.#needsNewActor = this.#hasStarted && !mayLackWrites
     this.#hasStarted = true
     if (mayLackWrites && plantedBug !== 'reuses dots after a power cut') this.#actor = this.#newActor()
     this.#mayMissWrites = false
@@ -256,8 +256,8 @@ export class SimNode {
       directoryId: this.#directoryId,
       actor: this.#actor,
       trustActor: () => {
-        this.#isActorInDoubt = false
-        Atomics.store(new Int32Array(thread.memory.control), ControlWord.actorInDoubt, 0)
+        this.#needsNewActor = false
+        Atomics.store(new Int32Array(thread.memory.control), ControlWord.needsNewActor, 0)
       },
       rolledBack: () => this.rollbacksNoticed++,
       mayLackWrites,
@@ -314,7 +314,7 @@ export class SimNode {
     this.shardStarts++
     const { links, thread } = run
     const { memory } = thread
-    new Int32Array(memory.control)[ControlWord.actorInDoubt] = this.#isActorInDoubt ? 1 : 0
+    new Int32Array(memory.control)[ControlWord.needsNewActor] = this.#needsNewActor ? 1 : 0
     const shard = new Shard(
       {
         disk: this.disk,
@@ -343,7 +343,7 @@ export class SimNode {
         },
         actorIsStale: () => {
           this.#actor = this.#newActor()
-          this.#isActorInDoubt = false
+          this.#needsNewActor = false
           shard.store.changeActor(this.#actor)
         },
         resumed: () => this.#planIteration(),
