@@ -279,7 +279,7 @@ export class Node {
       localShards: this.localShards,
       pauseMs: options.exchangePauseMs,
       partitions: this.replicaManager,
-      muchDiffers: (partition) => {
+      onLargeDiff: (partition) => {
         const { since } = this.#routing!.topology.partitions[partition]!
         if (this.#resyncList.has(partition)) this.transfers.fill(partition, since)
       },

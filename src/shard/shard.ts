@@ -126,7 +126,7 @@ export class Shard {
     return (
       !this.#waiting.hasParked &&
       !this.#responses.isNearlyFull &&
-      !this.#isFullOfCold &&
+      !this.#tooManyDiskReads &&
       !this.#isDelayed &&
       this.store.canAccept
     )
@@ -138,10 +138,10 @@ export class Shard {
   get waitsForOthers(): boolean {
     const { log, budget, waitsForJob } = this.store
     const waitsForLogFile = log.isPreparing && !budget.mayContinue
-    return this.#isDelayed || this.#isFullOfCold || waitsForJob || waitsForLogFile
+    return this.#isDelayed || this.#tooManyDiskReads || waitsForJob || waitsForLogFile
   }
 
-  get #isFullOfCold(): boolean {
+  get #tooManyDiskReads(): boolean {
     return this.#waiting.isFullWith(this.#lists.pendingCount)
   }
 

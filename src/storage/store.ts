@@ -547,8 +547,8 @@ export class Store {
    */
   stage(address: number, hash: number, sync: boolean, isCopy = false): number {
     const ordinal = this.staged.add(address, hash, isCopy, this.#foundOld, this.index)
-    const isFirstBehindTimes = this.times.takeOrder()
-    if (sync || isFirstBehindTimes) this.#syncThrough = this.staged.end
+    const needsTimestampSync = this.times.takeOrder()
+    if (sync || needsTimestampSync) this.#syncThrough = this.staged.end
     return ordinal
   }
 

@@ -69,9 +69,9 @@ export class PriorReads {
     const partition = partitionOfKey(request.key)
     const replicas = nodesOf(routing().writersOf(partition, bucket.n))
     const isOverwrite = request.context === undefined && replicas.includes(self)
-    const isForgetful = isOverwrite && (isBehind(partition, replicas) || replica.isResyncing(partition))
+    const mayMissWrites = isOverwrite && (isBehind(partition, replicas) || replica.isResyncing(partition))
     const hasDot = request.context !== undefined && contextHasDot(request.context) && replicas.includes(self)
-    return replicas.length > 1 && (isConditional(request) || isForgetful || hasDot)
+    return replicas.length > 1 && (isConditional(request) || mayMissWrites || hasDot)
   }
 
   /**

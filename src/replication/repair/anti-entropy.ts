@@ -65,7 +65,7 @@ export type AntiEntropyOptions = {
   /** Pause between two routine exchanges, in milliseconds. */
   readonly pauseMs: number
   /** Called when more of a partition differs than one exchange can repair. */
-  readonly muchDiffers: (partition: number) => void
+  readonly onLargeDiff: (partition: number) => void
 }
 
 /** A partition that this node holds, and the other nodes that hold it. */
@@ -361,7 +361,7 @@ export class AntiEntropy {
     // Continue after a cut. The repaired keys no longer differ.
     const goesOn = isCut && repaired > 0
     if (goesOn || (isPartial && generation > 0)) tracker.markDirty(partition, peer)
-    if (goesOn) this.#options.muchDiffers(partition)
+    if (goesOn) this.#options.onLargeDiff(partition)
     else this.#nextUrgentMs = nowMs + (isPartial ? failedPauseMs : urgentPauseMs)
   }
 }

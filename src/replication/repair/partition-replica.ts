@@ -307,7 +307,7 @@ export class PartitionReplica {
   }
 
   /** Goes from `leaving` to `gone` if the data was handed over. Returns whether it did. */
-  tryToGo(): boolean {
+  finishHandoff(): boolean {
     if (this.#state !== 'leaving' || !this.hasExchanged) return false
     this.#on('handedOver')
     // If this node gets the partition back before the drop ends, it starts from nothing.

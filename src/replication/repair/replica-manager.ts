@@ -313,7 +313,7 @@ export class ReplicaManager implements ComparedPartitions {
     const gone = this.#leftOver.filter(({ state }) => state === 'gone')
     for (const each of gone.length === 0 ? this.#leftOver : []) {
       // A running exchange would treat the missing data as deleted.
-      if (isCompared(each.partition) || !each.tryToGo()) continue
+      if (isCompared(each.partition) || !each.finishHandoff()) continue
       forget(each.partition)
       gone.push(each)
     }

@@ -100,7 +100,7 @@ class Rig {
     isRetiredBucket: () => false,
     durability: 'sync',
     pauseMs: 500,
-    muchDiffers: () => {},
+    onLargeDiff: () => {},
   })
   readonly #responses: (() => void)[] = []
 

@@ -17,7 +17,7 @@ const steps = {
   'a move away': (rig) => rig.assign(elsewhere),
   'a hand-over': (rig) => {
     rig.sent.set('n1', 1).set('n2', 1)
-    rig.replica.tryToGo()
+    rig.replica.finishHandoff()
   },
   'a drop': (rig) => rig.replica.noteDropped(),
   'data of an earlier run': (rig) => rig.replica.noteDotSet(),
@@ -66,9 +66,9 @@ test('PartitionReplica: goes only after a majority got its data since it was una
   rig.epoch = 5
   rig.assign(elsewhere)
   rig.sent.set('n1', 5).set('n2', 4)
-  assert.ok(!rig.replica.tryToGo())
+  assert.ok(!rig.replica.finishHandoff())
   rig.sent.set('n3', 5)
-  assert.ok(rig.replica.tryToGo())
+  assert.ok(rig.replica.finishHandoff())
 })
 
 test('PartitionReplica: a sole holder starts a dot set over all its data when a node joins', () => {
