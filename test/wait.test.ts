@@ -11,9 +11,9 @@ test('within() returns the result, and names the awaited event when the limit ha
 })
 
 test('until() returns when the condition holds, and names it when the limit has passed', async () => {
-  let looks = 0
-  await until('three looks', () => ++looks === 3)
-  assert.equal(looks, 3)
+  let polls = 0
+  await until('three looks', () => ++polls === 3)
+  assert.equal(polls, 3)
   await assert.rejects(
     until('a miracle', () => false, { limitMs: 40 }),
     /in vain: a miracle$/,

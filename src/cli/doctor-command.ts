@@ -258,9 +258,9 @@ function checkShards(shards: number): Verdict {
   }
 }
 
-async function verdictOf(check: string, look: () => Verdict | Promise<Verdict>): Promise<Verdict> {
+async function verdictOf(check: string, run: () => Verdict | Promise<Verdict>): Promise<Verdict> {
   try {
-    return await look()
+    return await run()
   } catch (error) {
     return { check, state: 'bad', detail: error instanceof Error ? error.message : String(error) }
   }

@@ -141,7 +141,7 @@ export class HttpSender {
     let isUnsure = false
     for (let attempt = 1; ; attempt++) {
       const startedAt = performance.now()
-      this.#lookAside(startedAt)
+      this.#startBackgroundWork(startedAt)
       const order = this.#inOrder(call.key)
       this.#rotation++
       const untried = order.filter((endpoint) => !tried.has(endpoint))
@@ -272,7 +272,7 @@ export class HttpSender {
    * Starts background work that no request waits for: probes of failed servers, and refreshing the
    * ring.
    */
-  #lookAside(nowMs: number): void {
+  #startBackgroundWork(nowMs: number): void {
     if (this.#endpoints.length === 1) return
     for (const endpoint of this.#endpoints) if (endpoint.circuit.claimProbe(nowMs)) void this.#probe(endpoint)
     if (this.#isAskingRing || nowMs < this.#ringDueAtMs) return

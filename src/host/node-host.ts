@@ -621,7 +621,7 @@ export class NodeHost {
     const nowMs = performance.now()
     this.#throttleJobs()
     this.#diskMonitor.tick()
-    this.#workers.look(nowMs)
+    this.#workers.checkHangs(nowMs)
   }
 
   /** Sets the rate of background jobs according to how much they delay requests. */

@@ -641,16 +641,16 @@ export class Store {
   whenSynced(done: (error: SunwiseError | undefined) => void): void {
     const log = this.log
     const end = log.writtenEnd
-    const look = (): void => {
+    const poll = (): void => {
       if (log.failure !== undefined) return done(log.failure)
       const { syncedEnd } = log
       const isBehind =
         syncedEnd.sequence < end.sequence || (syncedEnd.sequence === end.sequence && syncedEnd.bytes < end.bytes)
       if (!isBehind || !log.hasUnsynced) return done(undefined)
       if (!log.syncing) this.sync()
-      this.#onStep.push(look)
+      this.#onStep.push(poll)
     }
-    look()
+    poll()
   }
 
   /**
@@ -832,7 +832,7 @@ export class Store {
   /** Removes the records of deleted buckets from the index, a few chunks per step. */
   reclaimRetired(): void {
     this.partitions.trees.clear()
-    this.sweep.lookForRetired()
+    this.sweep.scanForRetired()
   }
 
   /**

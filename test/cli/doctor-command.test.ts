@@ -94,17 +94,17 @@ test('doctor reports an unsupported format and a damaged catalog', async () => {
 test('doctor names the process that holds the directory', async () => {
   const dataDir = await makeDirectory('held')
   const lock = await acquireDirectoryLock(dataDir)
-  let looked = 0
+  let polled = 0
   const deepCheck = async () => {
-    looked++
+    polled++
     return []
   }
   const held = verdictOf(await examine({ ...settings, dataDir }, deepCheck), 'lock')
   assert.deepEqual([held.state, held.detail], ['warning', `held by process ${process.pid}`])
-  assert.equal(looked, 0, 'doctor does not read a directory that is in use')
+  assert.equal(polled, 0, 'doctor does not read a directory that is in use')
   await lock.release()
   assert.equal(verdictOf(await examine({ ...settings, dataDir }, deepCheck), 'lock').detail, 'free')
-  assert.equal(looked, 1)
+  assert.equal(polled, 1)
 })
 
 test('doctor reports the findings of the deep check, and its failure', async () => {

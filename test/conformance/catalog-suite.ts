@@ -113,28 +113,28 @@ export function catalogSuite(name: string, makeCatalog: CatalogMaker): void {
         resolve()
       })
     })
-    const looks: string[] = []
-    const look = (): void => {
+    const polls: string[] = []
+    const poll = (): void => {
       if (isDone) return
-      looks.push(
+      polls.push(
         under.catalog
           .scan('')
           .map(([, value]) => textOf(value))
           .join(''),
       )
-      setImmediate(look)
+      setImmediate(poll)
     }
-    look()
+    poll()
     under.settle?.()
     await done
-    looks.push(
+    polls.push(
       under.catalog
         .scan('')
         .map(([, value]) => textOf(value))
         .join(''),
     )
-    for (const seen of looks) assert.ok(seen === '00' || seen === '11', seen)
-    assert.equal(looks.at(-1), '11')
+    for (const seen of polls) assert.ok(seen === '00' || seen === '11', seen)
+    assert.equal(polls.at(-1), '11')
   })
 
   on('an empty commit and a deletion of nothing succeed', async (under) => {

@@ -38,7 +38,7 @@ fuzz('a file of any bytes is refused with CATALOG_CORRUPT, or adds up', () => {
     // The meta pages and the roots are also a separate input, so that they are changed more often.
     inputs: [whole, whole.subarray(0, 5 * 4096)],
     bytesMax: whole.length,
-    look: (input) => {
+    check: (input) => {
       writeFileSync(path, input)
       try {
         checkCatalogFile(directory)
@@ -64,7 +64,7 @@ fuzz('a row of the node of any bytes is CATALOG_CORRUPT, or JSON', () => {
     inputs: rows.map((row) => Buffer.from(JSON.stringify(row))),
     words: ['{', '}', '"', ':', 'null', '\xff', '\\u'],
     bytesMax: 300,
-    look: (input) => {
+    check: (input) => {
       const keys = ['identity', 'log', 'actor', 'buckets/default']
       catalog.commit(
         keys.map((key) => ({ op: 'put', key, value: input })),

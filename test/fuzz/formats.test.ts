@@ -60,7 +60,7 @@ fuzz('a context is accepted only as it was given out', () => {
   const inputs = vectors.flatMap((vector) => [tokenOf(vector), tokenOf(vector, { actor: 2, counter: 2 ** 40 })])
   return {
     inputs,
-    look: (input) => {
+    check: (input) => {
       const decoded = decodeContext(siphash, input, 0, input.length, 12, 3, key, 0, key.length)
       if (typeof decoded === 'string') {
         assert.ok(!isAmong(input, inputs), `A genuine context is refused: ${decoded}`)
@@ -89,7 +89,7 @@ fuzz('a session token is accepted only as it was given out', () => {
   )
   return {
     inputs,
-    look: (input) => {
+    check: (input) => {
       const session = decodeSession(siphash, input)
       const isGenuine = isAmong(input, inputs)
       assert.equal(typeof session !== 'string', isGenuine)
@@ -111,7 +111,7 @@ fuzz('a cursor is accepted only as it was given out', () => {
   const ofOtherBucket = codec.encode(scopeOf(4), { partition: 1, after: undefined })
   return {
     inputs: [...inputs, ofOtherBucket],
-    look: (input) => {
+    check: (input) => {
       const isGenuine = isAmong(input, inputs)
       assert.equal(codec.decode(scopeOf(3), input) !== undefined, isGenuine)
       return isGenuine
@@ -133,7 +133,7 @@ fuzz('a dot set of a partition has one form in bytes, and others are refused', (
   }
   return {
     inputs: dotSets.map((dotSet) => dotSet.encode(actors)),
-    look: (input) => {
+    check: (input) => {
       table.length = 0
       const dotSet = DotSet.decode(input, 0, input.length, indexOf)
       if (typeof dotSet === 'string') {
@@ -159,7 +159,7 @@ fuzz('a log group is whole as it was sealed, or none', () => {
   const i32 = new Int32Array(copy.buffer)
   return {
     inputs,
-    look: (input) => {
+    check: (input) => {
       copy.set(input)
       if (!isGroup(copy, i32, 0, input.length, seal)) {
         assert.ok(!isAmong(input, inputs))
@@ -182,7 +182,7 @@ fuzz('a retirement marker stands as it was written, or not at all', () => {
   const i32 = new Int32Array(copy.buffer)
   return {
     inputs,
-    look: (input) => {
+    check: (input) => {
       copy.fill(0, 0, retirementMarkerBytes)
       copy.set(input)
       const sequence = retiredSequence(copy, i32, 0, seal)
@@ -212,7 +212,7 @@ fuzz('control records of any bytes are decoded within their bounds, or not', () 
   const i32 = new Int32Array(copy.buffer)
   return {
     inputs: [encodeSegmentHead(head), encodeActors(0, ids), encodeCounters(counters), encodeTimestamps(1.7e12)],
-    look: (input) => {
+    check: (input) => {
       if (input.length < recordHeaderBytes) return false
       copy.set(input)
       // Recovery has checked that the record lies within its group.
@@ -258,7 +258,7 @@ fuzz('a log of any bytes gives records that were written, in their order, or LOG
   return {
     inputs: [whole.slice(0, (end + 3) & ~3), whole.slice(0, 600)],
     bytesMax: 8192,
-    look: (input, random) => {
+    check: (input, random) => {
       disk.wipe()
       disk.makeDirectoryNow(logDirectory)
       const file = disk.createNow(`${logDirectory}/${name}`)
@@ -313,7 +313,7 @@ fuzz('a ring buffer of any bytes is corrupt or gives messages within their bound
   return {
     inputs,
     bytesMax: 8 + capacityBytes,
-    look: (input) => {
+    check: (input) => {
       if (input.length < 8) return false
       const { region, consumer } = usedRing(input[0]! & 7)
       new Uint8Array(region.buffer, ringHeaderBytes).set(input.subarray(8))

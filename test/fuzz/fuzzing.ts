@@ -32,10 +32,10 @@ export type FuzzOptions = {
    * Parses one input, without changing it. Its buffer is reused for the next input. Returns true if
    * the parser accepted it. Throws if anything is wrong.
    */
-  readonly look: (input: Uint8Array, random: SeededRandom) => boolean
+  readonly check: (input: Uint8Array, random: SeededRandom) => boolean
 }
 
-/** Defines a test that runs `look` on as many inputs as time allows, a million by default. */
+/** Defines a test that runs `check` on as many inputs as time allows, a million by default. */
 export function fuzz(name: string, makeOptions: (t: TestContext) => FuzzOptions): void {
   test(`Fuzzing: ${name}`, (t) => {
     const options = makeOptions(t)
@@ -51,7 +51,7 @@ export function fuzz(name: string, makeOptions: (t: TestContext) => FuzzOptions)
     try {
       while (executions < executionsWanted) {
         input = changer.next()
-        if (options.look(input, random)) accepted++
+        if (options.check(input, random)) accepted++
         executions++
         if ((executions & 255) !== 0) continue
         const durationMs = performance.now() - startMs

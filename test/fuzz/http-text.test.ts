@@ -50,7 +50,7 @@ fuzz('percent-decoding gives what the book says, within its bounds', () => {
     inputs: inputsOf(['user:42', 'a%20b%2Fc', '%00%ff%FF', 'caf%C3%A9', 'a+b&c=d?e', '%25'.repeat(20)]),
     words: ['%', '%4', '%41', '%%', '#', ' ', '\xe9', '%zz'],
     bytesMax: 64,
-    look: (input) => {
+    check: (input) => {
       const text = textOf(input)
       // The decoder must ignore the text before and after its range.
       const bytes = decodePercent(`%4${text}41`, 2, 2 + text.length, into)
@@ -71,7 +71,7 @@ fuzz('keys and bucket names in a path are decoded or refused with their code', (
   return {
     inputs: inputsOf(['user:42', 'a%2Fb', 'default', 'my-bucket.v1_2', 'dXNlcjo0Mg', '_w', 'A'.repeat(300), 'b%2Eb']),
     words: ['%', '%61', '-', '_', '==', '/', 'x'.repeat(130), '..', '%2e', 'A'.repeat(2000)],
-    look: (input) => {
+    check: (input) => {
       const text = textOf(input)
       const key = parsed(['BAD_KEY'], () => decoder.decode(text, 0, text.length))
       const wanted = decodedByTheBook(text)
@@ -134,7 +134,7 @@ fuzz('a query has only values within their limits, or is refused with a code', (
     '__proto__',
   ],
   bytesMax: 300,
-  look: (input) => {
+  check: (input) => {
     const target = `/v1/kv/b?${textOf(input)}`
     const query = parsed(queryCodes, () => parseQuery(target, 8, queryNames))
     if (query === undefined) return false
@@ -161,7 +161,7 @@ fuzz('entity tags, contexts and content types are read as they stand, or refused
   ]),
   words: ['"', ',', 'W/', '*', ' ', '\t', ';', 'q=0', '\\', '\x7f', 'application/x-ndjson'],
   bytesMax: 200,
-  look: (input) => {
+  check: (input) => {
     const text = textOf(input)
     const tags = parsed(['BAD_REQUEST'], () => parseEntityTags('If-Match', text))
     if (tags !== undefined && tags !== '*') {
@@ -183,7 +183,7 @@ fuzz('of header fields none is lost, and none that must be single is given twice
   return {
     inputs: [Uint8Array.of(0, 1, 2), Uint8Array.of(0, 5, 5, 6), Uint8Array.of(7, 4, 3, 2), Uint8Array.of(1)],
     bytesMax: 12,
-    look: (input) => {
+    check: (input) => {
       const raw: string[] = []
       const counts = new Array<number>(names.length).fill(0)
       for (const byte of input) {
@@ -224,7 +224,7 @@ fuzz('a Host field is allowed only if it is an address or a name of the node, wi
     ]),
     words: [':', '[', ']', '.', '%', '@', ' ', '%25eth0', '.evil', ':99999', 'evil.example'],
     bytesMax: 60,
-    look: (input) => {
+    check: (input) => {
       const text = textOf(input)
       if (!hosts.allows(text)) return false
       // Brackets contain an address, optionally followed by a zone.
@@ -241,7 +241,7 @@ fuzz('base64 of either kind is the only spelling of its bytes', () => ({
   inputs: inputsOf(['', 'YQ==', 'YWI=', 'YWJj', 'YQ', 'YWI', '-_-_', '+/+/', 'AAAAAAAAAAAAAAAA']),
   words: ['=', '==', '-', '_', '+', '/', ' ', '\n', '\xff'],
   bytesMax: 40,
-  look: (input) => {
+  check: (input) => {
     const text = textOf(input)
     const url = decodeBase64Url(text)
     if (url !== undefined) {
@@ -272,7 +272,7 @@ fuzz('durations, sizes and addresses are what they say, or refused', () => ({
   ]),
   words: ['0', '9', '.', 'e', '-', ' ', 'ms', 'constructor', '__proto__', ':', '[', '65536', 'KB', '٣'],
   bytesMax: 30,
-  look: (input) => {
+  check: (input) => {
     const text = textOf(input)
     const durationMs = parseDurationMs(text)
     if (durationMs !== undefined) {

@@ -90,7 +90,7 @@ fuzz('an array in any pieces has the elements that JSON.parse finds, or is refus
   inputs: [...inputsOf([batch, [], [1, 'a,]', [2, [3]], null], [{ a: { b: [1, 2, { c: '"\\' }] } }]])],
   words,
   bytesMax: 500,
-  look: (input, random) => {
+  check: (input, random) => {
     const { elements, error } = elementsOf('array', input, random)
     const whole = parsedValueOf(input)
     if (error === undefined) {
@@ -113,7 +113,7 @@ fuzz('lines in any pieces have the elements that JSON.parse finds, or are refuse
   ),
   words,
   bytesMax: 500,
-  look: (input, random) => {
+  check: (input, random) => {
     const { elements, error } = elementsOf('lines', input, random)
     const lines = Buffer.from(input)
       .toString('latin1')
@@ -142,7 +142,7 @@ fuzz('operations of a batch are whole, or refused with a code', () => ({
   inputs: inputsOf([...batch, { op: 'put', key: 'd', value: 'x'.repeat(64) }]),
   words: [...words, '"op":"put"', '"key":', '"value64":', '"ttl":-1', '"ifMatch":[1]', '"context":"AA"', 'constructor'],
   bytesMax: 400,
-  look: (input) => {
+  check: (input) => {
     let operation: ReturnType<typeof batchOperationOf>
     try {
       operation = batchOperationOf(parseJson(Buffer.from(input), limits), 64)
@@ -176,7 +176,7 @@ fuzz('records of an import come whole from any pieces, and are read or named a p
     ],
     words,
     bytesMax: 500,
-    look: (input, random) => {
+    check: (input, random) => {
       const reader = new ImportReader(300)
       let isAny = false
       let tooLong = 0
@@ -219,7 +219,7 @@ fuzz('responses of any server are read, or become a coded error', () => ({
   ]),
   words,
   bytesMax: 300,
-  look: (input, random) => {
+  check: (input, random) => {
     const status = 100 + (random.u32() % 500)
     const headers = { 'content-type': 'application/problem+json', etag: Buffer.from(input).toString('latin1') }
     const response = { status, headers, body: Buffer.from(input) }

@@ -94,7 +94,7 @@ fuzz('frames of any bytes are read alike in whatever pieces they come, or end th
     ]),
   ],
   bytesMax: 16_384,
-  look: (input, random) => {
+  check: (input, random) => {
     const bytes = input.slice()
     if (random.chance(7, 8)) mend(bytes)
     const whole = readAll([bytes])
@@ -110,7 +110,7 @@ fuzz('what peers say before all else has one form in bytes, and others are refus
     encodeWelcome({ version: 1, clusterId, nodeId }),
     encodeRefused({ reason: 'full', versions: { lowest: 1, highest: 2 } }),
   ],
-  look: (input) => {
+  check: (input) => {
     const said = decodeHello(input)
     if (said !== undefined) assert.ok(equal(encodeHello(said), input))
     const welcome = decodeWelcome(input)
@@ -130,7 +130,7 @@ fuzz('news of members of any bytes are read as they would be written, or not at 
   ]
   return {
     inputs: messages.map(encodeMessage),
-    look: (input) => {
+    check: (input) => {
       const message = decodeMessage(input)
       if (message !== undefined) assert.deepEqual(decodeMessage(encodeMessage(message)), message)
       return message !== undefined
@@ -163,7 +163,7 @@ fuzz('messages about keys of any bytes are read as they would be written, or not
   ]
   return {
     inputs: messages.map(encodePeerMessage),
-    look: (input) => {
+    check: (input) => {
       const message = decodePeerMessage(input)
       if (message !== undefined) assert.deepEqual(decodePeerMessage(encodePeerMessage(message)), message)
       return message !== undefined

@@ -30,11 +30,11 @@ const writesPerRunMin = 60
 
 /** Waits for a condition that the load causes. Fails if the server ends. */
 function underLoad(server: ServerProcess, what: string, holds: () => boolean): Promise<void> {
-  const look = (): boolean => {
+  const poll = (): boolean => {
     assert.ok(!server.isGone, `The server ended under load: ${server.stderr}`)
     return holds()
   }
-  return until(what, look, server.waiting())
+  return until(what, poll, server.waiting())
 }
 
 const tablesIn = (directory: string): string[] => readdirSync(join(directory, 'tables'))

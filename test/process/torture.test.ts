@@ -9,7 +9,7 @@ import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { connect } from '../../src/client/connect.ts'
 import { History, type WriteRecord } from '../sim/cluster/history.ts'
 import { until } from '../support/wait.ts'
-import { agreedLook, defaultSpace } from '../torture/torture-clients.ts'
+import { agreedObservation, defaultSpace } from '../torture/torture-clients.ts'
 import { TortureRun } from '../torture/torture-run.ts'
 import type { TorturedNode } from '../torture/tortured-cluster.ts'
 import { ClientLoad } from './client-load.ts'
@@ -28,7 +28,7 @@ function historyOf(writes: readonly Partial<WriteRecord>[]): History {
 /** Returns the verdict of the checker if the replicas have these values at the end. */
 function verdictOf(history: History, ...replicas: readonly (readonly number[])[]): string {
   try {
-    history.check([agreedLook('key', replicas, 1000, 1001)], true, { earliestMs: 0, latestMs: 0 })
+    history.check([agreedObservation('key', replicas, 1000, 1001)], true, { earliestMs: 0, latestMs: 0 })
     return 'right'
   } catch (error) {
     return (error as Error).message.split(':')[0]!

@@ -108,7 +108,7 @@ class Soak {
         this.#random.between(1, this.#plan.shardsMax),
         this.#random.pick(durabilities),
       )
-      await this.#look(server, 400)
+      await this.#poll(server, 400)
       const uptimeMs = Math.min(byMs - performance.now(), this.#random.between(3000, 20_000))
       await this.#load(server, Math.max(1000, uptimeMs), this.#random.chance(2, 3))
     }
@@ -308,7 +308,7 @@ class Soak {
   }
 
   /** Reads some keys of a server that has just started. */
-  async #look(server: ServerProcess, count: number): Promise<void> {
+  async #poll(server: ServerProcess, count: number): Promise<void> {
     const keys = Array.from({ length: count }, () => this.#random.below(this.keys))
     await forEachConcurrently(keys, clients, async (key) => void (await this.#get(server, key)))
   }

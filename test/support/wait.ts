@@ -44,13 +44,13 @@ export async function until(
   options: WaitOptions = {},
 ): Promise<void> {
   let isOver = false
-  const look = async (): Promise<void> => {
+  const poll = async (): Promise<void> => {
     // Pauses grow with the time waited so far: short waits stay short, long ones cost little.
     for (let pauseMs = 0; !isOver && !(await holds()); pauseMs = Math.min(1.1 * pauseMs + 1, pauseMsMax))
       await new Promise((resolve) => setTimeout(resolve, pauseMs))
   }
   try {
-    await within(what, look(), options)
+    await within(what, poll(), options)
   } finally {
     isOver = true
   }

@@ -13,7 +13,7 @@ import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { QuorumLevel, Receipt } from '../../src/replication/requests.ts'
 import { askAt, type HttpResponse, problemOf } from '../process/server-process.ts'
 import { acksAt, acksOf } from '../sim/cluster/acks.ts'
-import { type History, HistoryViolation, type Look, type Space, type WriteRecord } from '../sim/cluster/history.ts'
+import { type History, HistoryViolation, type Observation, type Space, type WriteRecord } from '../sim/cluster/history.ts'
 import { Load } from '../support/load.ts'
 import type { TorturedCluster, TorturedNode } from './tortured-cluster.ts'
 
@@ -32,7 +32,7 @@ const expectedCodes =
 export const defaultSpace: Space = { prefix: '', copies: 3, lastWriteWins: false, deletionMs: Infinity }
 
 /** The state that all replicas of a key agree on. */
-export type FinalLook = Look & { readonly shown: readonly number[] }
+export type FinalObservation = Observation & { readonly shown: readonly number[] }
 
 /** One in this many clients uses a session and reads from a single replica. */
 const sessionsOneIn = 3
@@ -153,7 +153,7 @@ export class TortureClients {
     // A read from less than a quorum does not repair replicas, so later reads may miss its values.
     const isRead = acks >= acksAt('quorum', defaultSpace)
     const of = { space: defaultSpace, key, session: session?.id }
-    history.looks.push({ ...of, shown: values, beganMs, endedMs, acks, isRead })
+    history.observations.push({ ...of, shown: values, beganMs, endedMs, acks, isRead })
     return { context: contextOf(response), values }
   }
 
@@ -237,29 +237,29 @@ export class TortureClients {
  * Reads each key from each replica, for the final check of the history. Throws if replicas differ
  * or if a key has too few of them.
  */
-export async function finalLooks(
+export async function finalObservations(
   cluster: TorturedCluster,
   history: History,
   keys: readonly string[],
   nowMs: () => number,
-): Promise<readonly FinalLook[]> {
-  const looks: FinalLook[] = []
+): Promise<readonly FinalObservation[]> {
+  const observations: FinalObservation[] = []
   for (const key of keys) {
     const beganMs = nowMs()
     const replicas = await Promise.all(cluster.up.map((node) => replicaOf(node, key)))
     const shown = replicas.flatMap((response) => (response === undefined ? [] : [shownIn(response, history, key)]))
-    looks.push(agreedLook(key, shown, beganMs, nowMs()))
+    observations.push(agreedObservation(key, shown, beganMs, nowMs()))
   }
-  return looks
+  return observations
 }
 
 /** Returns the common state of all replicas. Throws if they differ. */
-export function agreedLook(
+export function agreedObservation(
   key: string,
   shown: readonly (readonly number[])[],
   beganMs: number,
   endedMs: number,
-): FinalLook {
+): FinalObservation {
   const texts = new Set(shown.map((values) => [...values].sort((a, b) => a - b).join(', ')))
   if (shown.length < defaultSpace.copies)
     throw new HistoryViolation(`replicas: ${key} has ${shown.length} instead of ${defaultSpace.copies}`)

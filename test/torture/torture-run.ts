@@ -15,7 +15,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import { History, HistoryViolation } from '../sim/cluster/history.ts'
 import { cutsOf, partitionShapes } from '../sim/cluster/partition-shapes.ts'
-import { type ClientStats, type FinalLook, finalLooks, shortTtlMsMax, TortureClients } from './torture-clients.ts'
+import { type ClientStats, type FinalObservation, finalObservations, shortTtlMsMax, TortureClients } from './torture-clients.ts'
 import { TorturedCluster, type TorturedNode } from './tortured-cluster.ts'
 
 /**
@@ -80,7 +80,7 @@ export class TortureRun implements AsyncDisposable {
   readonly #random: SeededRandom
   readonly #beganMs = performance.now()
   /** The final state of each round, with the history to check it against. */
-  readonly #settled: { readonly history: History; readonly looks: readonly FinalLook[] }[] = []
+  readonly #settled: { readonly history: History; readonly observations: readonly FinalObservation[] }[] = []
   #guests = 0
   #guest: TorturedNode | undefined
 
@@ -122,7 +122,7 @@ export class TortureRun implements AsyncDisposable {
     } catch (error) {
       this.#violated(error)
     }
-    if (this.violations.length === 0) await this.lookBack()
+    if (this.violations.length === 0) await this.checkHistory()
   }
 
   /**
@@ -150,10 +150,10 @@ export class TortureRun implements AsyncDisposable {
       await this.#recover()
       // Waits until short-lived values have expired on all clocks. Until then, replicas may differ.
       await sleep(Math.max(0, expiredMs - this.nowMs))
-      const looks = await finalLooks(cluster, history, keys, nowMs)
-      history.check(looks, true, this.#clocks)
-      this.#settled.push({ history, looks })
-      this.say(`round ${round} is right: ${history.writes.length} writes, ${history.looks.length} reads`)
+      const observations = await finalObservations(cluster, history, keys, nowMs)
+      history.check(observations, true, this.#clocks)
+      this.#settled.push({ history, observations })
+      this.say(`round ${round} is right: ${history.writes.length} writes, ${history.observations.length} reads`)
     } catch (error) {
       this.#violated(error)
       const plain = (_: string, value: unknown): unknown => (value instanceof Set ? [...value] : value)
@@ -167,13 +167,13 @@ export class TortureRun implements AsyncDisposable {
   }
 
   /** Checks that the keys of all rounds still have the state from the end of their round. */
-  async lookBack(): Promise<void> {
+  async checkHistory(): Promise<void> {
     try {
-      for (const { history, looks } of this.#settled) {
-        const keys = looks.map(({ key }) => key)
-        const again = await finalLooks(this.cluster, history, keys, () => this.nowMs)
+      for (const { history, observations } of this.#settled) {
+        const keys = observations.map(({ key }) => key)
+        const again = await finalObservations(this.cluster, history, keys, () => this.nowMs)
         history.check(again, true, this.#clocks)
-        for (const [index, { key, shown }] of again.entries()) compareLooks(key, looks[index]!.shown, shown, history)
+        for (const [index, { key, shown }] of again.entries()) compareObservations(key, observations[index]!.shown, shown, history)
       }
       this.say(`all ${this.#settled.length} rounds are as they were`)
     } catch (error) {
@@ -352,7 +352,7 @@ export class TortureRun implements AsyncDisposable {
 }
 
 /** Throws if the state of a key has changed, except for values that may have expired. */
-function compareLooks(key: string, before: readonly number[], after: readonly number[], history: History): void {
+function compareObservations(key: string, before: readonly number[], after: readonly number[], history: History): void {
   const isLasting = (id: number): boolean => history.writes[id - 1]!.ttlMs === undefined
   const texts = [before, after].map((shown) =>
     shown

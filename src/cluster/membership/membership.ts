@@ -162,7 +162,7 @@ type Relay = { readonly requester: Requester; readonly sequence: number; nackAtM
 const probesPerUnknownPull = 5
 const relaysMax = 1024
 /** Maximum number of members that a random choice examines. */
-const looksMax = 32
+const candidatesMax = 32
 
 export class Membership {
   readonly #options: MembershipOptions
@@ -687,9 +687,9 @@ export class Membership {
    */
   #pickRandom(count: number, isWanted: (member: Known) => boolean): Known[] {
     const others = this.#others
-    if (others.length <= looksMax) return this.#shuffled(others.filter(isWanted)).slice(0, count)
+    if (others.length <= candidatesMax) return this.#shuffled(others.filter(isWanted)).slice(0, count)
     const picked: Known[] = []
-    for (let looks = 0; looks < looksMax && picked.length < count; looks++) {
+    for (let candidates = 0; candidates < candidatesMax && picked.length < count; candidates++) {
       const member = others[this.#below(others.length)]!
       if (isWanted(member) && !picked.includes(member)) picked.push(member)
     }

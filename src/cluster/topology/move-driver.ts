@@ -165,7 +165,7 @@ export class MoveDriver {
     const counts = replicaCountsOf(topology)
     // Only some of the planned partitions are moving now.
     const concerned = moving.filter(({ stage }) => stage !== 'stable')
-    this.#batchSize.look(topology, concerned.length, nowMs)
+    this.#batchSize.trackMoves(topology, concerned.length, nowMs)
     const isResponsive = this.#responsiveNodes(topology)
     if (canRollBack(from) && concerned.some((partition) => missingOf(partition, counts, isResponsive).length > 0)) {
       this.#silentSinceMs ??= nowMs
@@ -301,7 +301,7 @@ class BatchSize {
   #underWay: Batch | undefined
 
   /** Notes the moves in progress. */
-  look(topology: Topology, partitions: number, nowMs: number): void {
+  trackMoves(topology: Topology, partitions: number, nowMs: number): void {
     const { batch } = topology
     const stage = stageOfMoves(topology)
     if (this.#underWay?.batch === batch) this.#underWay.stage = stage

@@ -36,7 +36,7 @@ export async function salvageTables(
     const { rows: before, stats } = loadTables(catalog, shard, partitionsOf(shard, shards))
     const remove: RowPart[] = []
     for (const row of before.rows) {
-      const check = checks.get(row.tableId) ?? look(disk, row.tableId)
+      const check = checks.get(row.tableId) ?? checkFile(disk, row.tableId)
       checks.set(row.tableId, check)
       for (const finding of check.findings) {
         const firstPartition = Math.max(row.firstPartition, finding.firstPartition)
@@ -73,7 +73,7 @@ export async function salvageTables(
   }
 }
 
-function look(disk: HostDisk, tableId: string): TableCheck {
+function checkFile(disk: HostDisk, tableId: string): TableCheck {
   try {
     const file = disk.openNow(pathOf(tableId))
     try {

@@ -17,7 +17,7 @@ const post = (message: FromNode): void => port.postMessage(message)
 const log = (line: string): void => post({ type: 'log', line })
 const onFatal = (error: unknown): void => post({ type: 'fatal', error: errorMessageOf(error) })
 
-const lookEveryMs = 100
+const pollIntervalMs = 100
 const firstNoteMs = 5_000
 const noteEveryMs = 30_000
 
@@ -77,7 +77,7 @@ function whenJoined(member: ClusterMember, limitMs: number): Promise<void> {
       noteMs = waitedMs + noteEveryMs
       post({ type: 'waiting', line: member.waitsFor })
     }
-  }, lookEveryMs)
+  }, pollIntervalMs)
   return Promise.race([member.joined, late]).finally(() => clearInterval(timer))
 }
 

@@ -57,9 +57,9 @@ export class ClusterAdmin {
         if (bucket === undefined)
           return done(new SunwiseError('BUCKET_NOT_FOUND', 'The bucket no longer exists'), undefined)
         const { key } = question
-        return node.quorums.inspect(bucket, key, (error, looks) => {
-          if (looks === undefined) done(error, undefined)
-          else done(undefined, keyDocument(topology, bucket, key, isAlive, looks))
+        return node.quorums.inspect(bucket, key, (error, inspected) => {
+          if (inspected === undefined) done(error, undefined)
+          else done(undefined, keyDocument(topology, bucket, key, isAlive, inspected))
         })
       }
       case 'plan':

@@ -83,7 +83,7 @@ export function keyDocument(
   bucket: Bucket,
   key: Uint8Array,
   isAlive: IsAlive,
-  looks: readonly InspectedReplica[],
+  inspected: readonly InspectedReplica[],
 ): Record<string, unknown> {
   const slot = slotOfKey(key, 0, key.length)
   const partition = partitionOfSlot(slot)
@@ -103,7 +103,7 @@ export function keyDocument(
       needed: acksNeeded(bucket.w, group.length),
       replicas: group.map(told),
     })),
-    versions: looks,
+    versions: inspected,
   }
 }
 

@@ -363,7 +363,7 @@ export class MemberLifecycle {
    */
   #handOver(node: Node, nowMs: number): void {
     const { replicaManager, hints } = node
-    const left = replicaManager.hasLooked ? replicaManager.leftOver.length : Number.POSITIVE_INFINITY
+    const left = replicaManager.hasScanned ? replicaManager.leftOver.length : Number.POSITIVE_INFINITY
     if (left > 0 || hints.count > 0 || hints.isLoading) {
       const has = `${Number.isFinite(left) ? left : 'some'} partitions and ${hints.count} writes`
       this.#note(nowMs, `this node still has ${has} to hand over to members of its cluster`)

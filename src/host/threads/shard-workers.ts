@@ -82,7 +82,7 @@ export class ShardWorkers {
   #application: Mailbox | undefined
   #listen: { host: string; port: number; reusePort: boolean } | undefined
   readonly #crashTimesMs: number[] = []
-  #lastLookMs = 0
+  #lastCheckMs = 0
   #isStopping = false
   #stopFailure: SunwiseError | undefined
   /** Worker crashes since the start. */
@@ -142,7 +142,7 @@ export class ShardWorkers {
     const ready = this.#shards.map((shard) => this.#awaited.next(shard.shard, 'ready'))
     for (const shard of this.#shards) this.#startThread(shard, links[shard.shard]!)
     await Promise.all(ready)
-    this.#lastLookMs = performance.now()
+    this.#lastCheckMs = performance.now()
   }
 
   /** Connects thread 0 to every shard. `mailbox` gets all later messages. */
@@ -209,10 +209,10 @@ export class ShardWorkers {
   }
 
   /** Finds and restarts workers that hang. Called regularly. */
-  look(nowMs: number): void {
+  checkHangs(nowMs: number): void {
     // If the node thread itself was paused, old heartbeats prove nothing.
-    const wasPaused = nowMs - this.#lastLookMs > ownPauseMs
-    this.#lastLookMs = nowMs
+    const wasPaused = nowMs - this.#lastCheckMs > ownPauseMs
+    this.#lastCheckMs = nowMs
     for (const shard of this.#shards) {
       const control = new Int32Array(shard.memory.control)
       const runDelayFile = Atomics.load(control, ControlWord.runDelayFile)
@@ -249,7 +249,7 @@ export class ShardWorkers {
   /**
    * Makes all workers write what is left and close their shards. Resolves with the end of each
    * shard's log, or undefined unless all closed cleanly. A worker that crashes or hangs does not
-   * block this, as long as `look` is called.
+   * block this, as long as `checkHangs` is called.
    */
   async close(): Promise<readonly LogPosition[] | undefined> {
     this.beginStop()

@@ -66,7 +66,7 @@ export class ThreadLoop {
     this.#iterate()
   }
 
-  readonly #lookAgain = (): void => {
+  readonly #retry = (): void => {
     this.#isBlocked = false
     this.#iterate()
   }
@@ -94,7 +94,7 @@ export class ThreadLoop {
   #waitAMoment(): void {
     if (this.#isBlocked) return
     this.#isBlocked = true
-    if (this.#timer === undefined) this.#timer = setTimeout(this.#lookAgain, blockedRetryMs)
+    if (this.#timer === undefined) this.#timer = setTimeout(this.#retry, blockedRetryMs)
     else this.#timer.refresh()
   }
 }

@@ -263,7 +263,7 @@ export class ReplicaExchange {
     }
     const wantsDotSet = this.#dotSet.length === 0
     const request = { partition, of, numbers, wantsDotSet, stable: this.#stable }
-    const look = (): void =>
+    const compareOwn = (): void =>
       replicas.own.compare({ ...request, wantsDotSet: false }, this.#call, (_error, response) => {
         if (response === undefined) return this.cut()
         own = response.result
@@ -288,9 +288,9 @@ export class ReplicaExchange {
       localShards.compare(CompareVerb.joinStable, partition, told.stable, responseTimeoutMs, (error) => {
         if (error !== undefined) this.cut()
       })
-      look()
+      compareOwn()
     })
-    if (!wantsDotSet) look()
+    if (!wantsDotSet) compareOwn()
   }
 
   #repairKeys(): void {

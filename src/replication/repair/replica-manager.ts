@@ -38,7 +38,7 @@ const resyncsPerTick = 2
 /** Ticks after which a node that knows of no other member counts as the only one. */
 const ticksAlone = 400
 /** Partitions checked per tick, for lost data and for data of earlier runs. */
-const looksPerTick = 64
+const checksPerTick = 64
 
 export class ReplicaManager implements ComparedPartitions {
   readonly #options: ReplicaManagerOptions
@@ -53,10 +53,10 @@ export class ReplicaManager implements ComparedPartitions {
   /** Commands that the shards have not responded yet. */
   #isTracking = false
   #isDropping = false
-  #isLooking = false
+  #isScanning = false
   readonly #asked = new Set<number>()
   /** The next partition to check for data after a start. */
-  #nextLook = 0
+  #nextToScan = 0
   /** Position in `held` of the next replica to check for a resync. */
   #nextResync = 0
   #ticks = 0
@@ -166,8 +166,8 @@ export class ReplicaManager implements ComparedPartitions {
   }
 
   /** Whether all partitions were checked for data since the start. */
-  get hasLooked(): boolean {
-    return !this.#isLooking && this.#nextLook >= Limits.partitions
+  get hasScanned(): boolean {
+    return !this.#isScanning && this.#nextToScan >= Limits.partitions
   }
 
   get progress(): MoveProgress {
@@ -187,7 +187,7 @@ export class ReplicaManager implements ComparedPartitions {
     // Until a shard has its dot sets, it responds as if no other node held its partitions.
     if (this.#untracked.length === 0) {
       if (this.#before.size === 0) this.epoch = this.#topology.epoch
-      this.#look()
+      this.#scan()
       this.#checkNext()
       this.#pruneResyncList()
     }
@@ -217,21 +217,21 @@ export class ReplicaManager implements ComparedPartitions {
   }
 
   /** After a start, finds the partitions that have data here, including those no longer held. */
-  #look(): void {
+  #scan(): void {
     const { localShards } = this.#options
-    if (this.#isLooking || this.hasLooked) return
-    const first = this.#nextLook
-    const neighbours = localShards.neighboursOf(first, looksPerTick)
+    if (this.#isScanning || this.hasScanned) return
+    const first = this.#nextToScan
+    const neighbours = localShards.neighboursOf(first, checksPerTick)
     const asked = neighbours.filter((partition) => !localShards.isTouched(partition))
-    this.#nextLook = first + neighbours.length
+    this.#nextToScan = first + neighbours.length
     if (asked.length === 0) return
-    this.#isLooking = true
+    this.#isScanning = true
     const [from] = asked
     const count = asked.at(-1)! - from! + 1
     localShards.compare(CompareVerb.trace, from!, Uint8Array.of(count), responseTimeoutMs, (_error, traces) => {
-      this.#isLooking = false
+      this.#isScanning = false
       if (traces === undefined) {
-        this.#nextLook = first
+        this.#nextToScan = first
         return
       }
       for (const partition of asked) this.#noteTrace(this.replicaOf(partition), traces[partition - from!]!)
@@ -255,8 +255,8 @@ export class ReplicaManager implements ComparedPartitions {
    */
   #resyncNext(): void {
     let begun = 0
-    const looks = Math.min(looksPerTick, this.held.length)
-    for (let passed = 0; passed < looks && begun < resyncsPerTick; passed++) {
+    const checks = Math.min(checksPerTick, this.held.length)
+    for (let passed = 0; passed < checks && begun < resyncsPerTick; passed++) {
       const each = this.held[this.#nextResync++ % this.held.length]!
       if (!each.isResyncing) continue
       this.#options.repairFirst(each.partition)
@@ -270,8 +270,8 @@ export class ReplicaManager implements ComparedPartitions {
     // A node started from old files may not know of other members. After `ticksAlone` ticks, it
     // would have learned of them.
     const isSure = this.#ticks > ticksAlone
-    const first = (this.#ticks * looksPerTick) % Limits.partitions
-    for (let partition = first; partition < first + looksPerTick; partition++) {
+    const first = (this.#ticks * checksPerTick) % Limits.partitions
+    for (let partition = first; partition < first + checksPerTick; partition++) {
       const each = this.replicaOf(partition)
       if (localShards.isDamaged(partition) && each.maySalvage) {
         // The salvage erases all signs of the damage, so a restart must find the loss in the list.
@@ -280,7 +280,7 @@ export class ReplicaManager implements ComparedPartitions {
       } else if (each.isAlone) {
         if (each.isResyncingWithoutSource || (isSure && resyncList.has(partition)))
           this.#ask(partition, ResyncStep.end, isSure)
-      } else if (each.isResyncingWithoutSource && this.hasLooked) this.#ask(partition, ResyncStep.end, false)
+      } else if (each.isResyncingWithoutSource && this.hasScanned) this.#ask(partition, ResyncStep.end, false)
     }
   }
 
@@ -288,7 +288,7 @@ export class ReplicaManager implements ComparedPartitions {
   #pruneResyncList(): void {
     const { resyncList, localShards } = this.#options
     for (const partition of resyncList.all) {
-      if (this.#asked.size >= looksPerTick) return
+      if (this.#asked.size >= checksPerTick) return
       const each = this.replicaOf(partition)
       if (each.isTracked && !each.isResyncing && !localShards.isDamaged(partition))
         this.#ask(partition, ResyncStep.none, true)

@@ -71,7 +71,7 @@ export class WorkReporter {
     const { replicaManager, tracker, exchanges } = this.#options
     const statuses: PartitionRepairStatus[] = []
     for (const { partition, others } of replicaManager.held) {
-      if (replicaManager.hasLooked && !replicaManager.isTouched(partition)) continue
+      if (replicaManager.hasScanned && !replicaManager.isTouched(partition)) continue
       const comparedWith = exchanges.comparedWith(partition)
       for (const peer of others) {
         const isUnderWay = peer === comparedWith

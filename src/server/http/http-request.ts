@@ -100,7 +100,7 @@ export class HttpRequest {
     const length = this.fields.contentLength
     this.hasBody = (length !== undefined && length !== '0') || this.fields.transferEncoding !== undefined
     this.#startedAtMs = front.clock.monotonicMs()
-    front.pauses.look()
+    front.pauses.poll()
     this.#connection = connection
   }
 

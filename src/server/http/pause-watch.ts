@@ -13,7 +13,7 @@
 /** The shortest stall that counts, in milliseconds. */
 export const pauseMsMin = 1000
 /** Interval at which an idle thread updates the watch, in milliseconds. */
-const lookMs = 200
+const pollIntervalMs = 200
 const quietIterations = 2
 /**
  * New connections could keep the watch waiting forever. At most this many can have queued up during
@@ -23,7 +23,7 @@ const acceptedMax = 512
 
 export class PauseWatch {
   readonly #nowMs: () => number
-  #lookedMs = 0
+  #polledMs = 0
   #timer: NodeJS.Timeout | undefined
   #stalledMs = 0
   #accepted = 0
@@ -40,8 +40,8 @@ export class PauseWatch {
   }
 
   start(): void {
-    this.#lookedMs = this.#nowMs()
-    this.#timer = setInterval(() => this.look(), lookMs).unref()
+    this.#polledMs = this.#nowMs()
+    this.#timer = setInterval(() => this.poll(), pollIntervalMs).unref()
   }
 
   stop(): void {
@@ -50,10 +50,10 @@ export class PauseWatch {
   }
 
   /** Updates `isCatchingUp`. Call this before handling input. */
-  look(): void {
+  poll(): void {
     const nowMs = this.#nowMs()
-    const stalledMs = nowMs - this.#lookedMs
-    this.#lookedMs = nowMs
+    const stalledMs = nowMs - this.#polledMs
+    this.#polledMs = nowMs
     if (stalledMs < pauseMsMin || this.#timer === undefined) return
     this.#stalledMs = this.isCatchingUp ? this.#stalledMs + stalledMs : stalledMs
     this.#accepted = 0
@@ -64,7 +64,7 @@ export class PauseWatch {
 
   /** Call this for each new connection. */
   accepted(): void {
-    this.look()
+    this.poll()
     this.#accepted++
     this.#isQuiet = false
   }

@@ -119,7 +119,7 @@ export function readBody(request: HttpRequest, bytesMax: number, tooLarge: Error
     // The parser may find an error after the body, at the end of the message. In that case the
     // request is already completed and must not be applied.
     if (request.over) return
-    front.pauses.look()
+    front.pauses.poll()
     if (front.pauses.isCatchingUp) request.unlessAbandoned(take)
     else take()
   }

@@ -54,7 +54,7 @@ export class ExpirySweep {
   }
 
   /** Starts a scan of the whole index, after a bucket was deleted. */
-  lookForRetired(): void {
+  scanForRetired(): void {
     this.#retiredLeft = Limits.partitions + 1
   }
 

@@ -128,7 +128,7 @@ export class PartitionPass {
     const iterator = this.#openIterator()
     while (iterator.next()) {
       const { u8, i32, at } = iterator
-      if (this.#isLookedAt(u8, i32, at)) continue
+      if (this.#isVisited(u8, i32, at)) continue
       const keyStart = at + recordHeaderBytes
       const keyBytes = recordKeyBytes(u8, at)
       const bucketId = recordBucket(i32, at)
@@ -166,7 +166,7 @@ export class PartitionPass {
     if (isCopy && (gone !== 0 || this.#isDone)) return
     const isBehind = hash >>> 0 < this.#hashEnd
     if (gone !== 0 && isBehind) this.#remove(gone)
-    if (hidden !== 0 && this.#isLookedAtInTables(hidden)) this.#remove(hidden)
+    if (hidden !== 0 && this.#isVisitedInTables(hidden)) this.#remove(hidden)
     if (isBehind) this.#add(address)
   }
 
@@ -174,17 +174,17 @@ export class PartitionPass {
   flushed(hash: number, address: number): void {
     if (this.#isDone) return
     if (hash >>> 0 < this.#hashEnd) this.#remove(address)
-    if (this.#isLookedAtInTables(address)) this.#add(address)
+    if (this.#isVisitedInTables(address)) this.#add(address)
   }
 
-  #isLookedAtInTables(address: number): boolean {
+  #isVisitedInTables(address: number): boolean {
     if (this.#isDone) return true
     const { arena } = this.#source
     const slab = address >>> wordsPerSlabBits
-    return this.#isLookedAt(arena.u8[slab]!, arena.i32[slab]!, (address & slabWordMask) << 2)
+    return this.#isVisited(arena.u8[slab]!, arena.i32[slab]!, (address & slabWordMask) << 2)
   }
 
-  #isLookedAt(u8: Uint8Array, i32: Int32Array, at: number): boolean {
+  #isVisited(u8: Uint8Array, i32: Int32Array, at: number): boolean {
     if (this.#key === undefined) return false
     return compareRecordKey(u8, i32, at, this.#bucketId, this.#key, 0, this.#key.length) <= 0
   }

@@ -30,7 +30,7 @@ export class RecordHasher {
   readonly #actors: ActorTable
   readonly #isRetiredBucket: (bucketId: number) => boolean
   readonly #hash = new KeyHash(publicSeed)
-  /** Result of the last `look`. */
+  /** Result of the last `compute`. */
   leaf = 0
   low = 0
   high = 0
@@ -41,7 +41,7 @@ export class RecordHasher {
   }
 
   /** Computes leaf and hash of a record. Returns false if the record adds nothing. */
-  look(u8: Uint8Array, i32: Int32Array, at: number): boolean {
+  compute(u8: Uint8Array, i32: Int32Array, at: number): boolean {
     const { low, high } = this.digestOf(u8, i32, at)
     if (low === 0 && high === 0) return false
     this.leaf = this.leafOf(u8, i32, at)

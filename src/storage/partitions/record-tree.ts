@@ -46,7 +46,7 @@ export class RecordTree implements RecordCollector {
 
   #count(u8: Uint8Array, i32: Int32Array, at: number, sign: 1 | -1): void {
     const recordHasher = this.#recordHasher
-    if (isLeftOut(u8, i32, at, this.#stable) || !recordHasher.look(u8, i32, at)) return
+    if (isLeftOut(u8, i32, at, this.#stable) || !recordHasher.compute(u8, i32, at)) return
     const low = Math.imul(sign, recordHasher.low)
     const high = Math.imul(sign, recordHasher.high)
     this.hashes.add(recordHasher.leaf, low, high)

@@ -114,7 +114,7 @@ export class DiskReserve {
     // While the reserve is created or removed, the free bytes mean nothing.
     if (!this.#isBusy) {
       this.#freeBytes = this.#freeBytesNow()
-      const action = this.#space.look(this.#freeBytes, nowMs, this.#options.dataBytes())
+      const action = this.#space.update(this.#freeBytes, nowMs, this.#options.dataBytes())
       if (action === 'release') this.#release()
       if (action === 'allocate') this.#allocate()
       const risenBytes = this.#freeBytes - this.#versionFreeBytes

@@ -102,7 +102,7 @@ export class DiskSpace {
    * The owner reports the result with `noteReleased`, `noteAllocated`, `noteAllocationFailed` or
    * `disableReserve`.
    */
-  look(freeBytes: number, nowMs: number, dataBytes = Number.POSITIVE_INFINITY): ReserveAction {
+  update(freeBytes: number, nowMs: number, dataBytes = Number.POSITIVE_INFINITY): ReserveAction {
     const missingBytes = this.#isWithoutReserve ? 0 : this.reserveBytes - this.#allocatedBytes
     const availableBytes = freeBytes - missingBytes
     if (availableBytes < this.lowBytes) this.#isFull = true

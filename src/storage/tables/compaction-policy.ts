@@ -18,7 +18,7 @@
  *              runs as the schedule allows.
  *   crowded    more than `runsWanted` runs: the compaction of the binomial schedule.
  *   dead       a large share of the stack is dead by estimate: overwritten, tombstones, expired, of
- *              deleted buckets, or deleted in memory if compactions look there. Compacts the whole
+ *              deleted buckets, or deleted in memory if compactions read memory. Compacts the whole
  *              stack.
  *
  * Only while the shard is idle:
@@ -47,17 +47,7 @@
 import { assert } from '../../base/assert.ts'
 import { Limits } from '../../config.ts'
 import { isRetired, type KnownBuckets } from '../known-buckets.ts'
-import {
-  clip,
-  levelMax,
-  type PartitionRange,
-  partitionBytes,
-  rangeBytes,
-  type StatsById,
-  type TableManifest,
-  type TableRow,
-  type TableStats,
-} from './table-manifest.ts'
+import { clip, levelMax, type PartitionRange, partitionBytes, rangeBytes, type StatsById, type TableManifest, type TableRow, type TableStats } from './table-manifest.ts'
 
 const MiB = 1024 * 1024
 const GiB = 1024 * MiB
@@ -161,7 +151,7 @@ export type CompactionState = {
   readonly buckets?: KnownBuckets | undefined
   /**
    * Returns the number of records in a partition's tables that are deleted in memory, if
-   * compactions look there. It must not count records that a compaction has already left out, or
+   * compactions read memory. It must not count records that a compaction has already left out, or
    * compaction never stops.
    */
   readonly hiddenRecords?: ((partition: number) => number) | undefined

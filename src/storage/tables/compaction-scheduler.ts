@@ -110,7 +110,7 @@ export class CompactionScheduler {
   /** Whether there may be something new to compact. */
   #mayHaveWork = true
   #isDiskFull = false
-  #looksIntoMemory = false
+  #readsMemory = false
   #isLowOnSpace = false
   #failedForSpace = false
   /**
@@ -155,8 +155,8 @@ export class CompactionScheduler {
    * Whether compactions also drop records that are deleted in memory. They do on a full disk, and
    * while the shard is idle and no flush writes the tombstones to tables.
    */
-  get looksIntoMemory(): boolean {
-    return this.#looksIntoMemory
+  get readsMemory(): boolean {
+    return this.#readsMemory
   }
 
   /**
@@ -197,10 +197,10 @@ export class CompactionScheduler {
   }
 
   /** Notes the state of the disk. Returns whether another compaction may start now. */
-  look(monotonicMs: number, { isLowOnSpace, isFull }: DiskState): boolean {
-    const looksIntoMemory = isFull || this.#hasNoRecentFlush(monotonicMs)
-    if (looksIntoMemory) this.#handleDeletions(monotonicMs, isFull)
-    this.#looksIntoMemory = looksIntoMemory
+  update(monotonicMs: number, { isLowOnSpace, isFull }: DiskState): boolean {
+    const readsMemory = isFull || this.#hasNoRecentFlush(monotonicMs)
+    if (readsMemory) this.#handleDeletions(monotonicMs, isFull)
+    this.#readsMemory = readsMemory
     if (this.#isLowOnSpace && !isLowOnSpace) this.retrySpace()
     this.#isDiskFull = isFull
     this.#isLowOnSpace = isLowOnSpace
@@ -222,7 +222,7 @@ export class CompactionScheduler {
    */
   #handleDeletions(monotonicMs: number, isFull: boolean): void {
     const { deletions } = this.#options
-    if (!this.#looksIntoMemory || (isFull && !this.#isDiskFull)) {
+    if (!this.#readsMemory || (isFull && !this.#isDiskFull)) {
       deletions.restart()
       this.#mayHaveWork = true
     }
@@ -311,7 +311,7 @@ export class CompactionScheduler {
   #state(monotonicMs: number, removalMs: number): Omit<CompactionState, 'busy'> {
     const { deletions, buckets } = this.#options
     const isIdle = this.#isDiskFull || this.#hasNoRecentFlush(monotonicMs)
-    const hiddenRecords = this.#looksIntoMemory ? (partition: number): number => deletions.of(partition) : undefined
+    const hiddenRecords = this.#readsMemory ? (partition: number): number => deletions.of(partition) : undefined
     for (const [tableId, endMs] of this.#coolingDown) if (monotonicMs >= endMs) this.#coolingDown.delete(tableId)
     return {
       isIdle,

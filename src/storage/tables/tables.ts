@@ -397,7 +397,7 @@ export class Tables {
   step(monotonicMs: number, epochMs: number, removalMs: number, diskState: DiskState): void {
     this.#view.reclaim((table) => this.#closed(table))
     this.scrubber.step(monotonicMs)
-    const mayCompact = this.#schedule.look(monotonicMs, diskState)
+    const mayCompact = this.#schedule.update(monotonicMs, diskState)
     if (this.#health.hasSuspects || !mayCompact) return
     const whole = this.#rewrites.next(monotonicMs, diskState.isLowOnSpace ? diskState.freeBytes : undefined)
     if (whole !== undefined) {
@@ -439,7 +439,7 @@ export class Tables {
     const outputs = Array.from({ length: outputsMax }, newTable)
     const isDrop = compaction.reason === 'drop'
     const isSalvage = compaction.reason === 'salvage'
-    const looksIntoMemory = this.#schedule.looksIntoMemory && !isDrop && !isSalvage
+    const readsMemory = this.#schedule.readsMemory && !isDrop && !isSalvage
     const losing =
       isDrop || isSalvage ? partitionsOf(compaction).filter((each) => isDrop || partitions.salvageable.has(each)) : []
     if (isSalvage) this.salvaging = losing
@@ -477,7 +477,7 @@ export class Tables {
       compresses: this.#options.compresses,
       buckets: buckets(),
       replicated: partitions.replicated(),
-      deletions: looksIntoMemory ? { memory: options.memory, hashSeed: options.hashSeed } : undefined,
+      deletions: readsMemory ? { memory: options.memory, hashSeed: options.hashSeed } : undefined,
     }
     const commit = ({ tables }: CompactionOutput): void =>
       this.#exclusively((release) => {
@@ -501,7 +501,7 @@ export class Tables {
           if (isDrop) for (const partition of partitionsOf(compaction)) partitions.dropped.cut(partition)
           this.compactions++
           for (const bytes of sizes) this.bytesCompacted += bytes
-          if (looksIntoMemory && compaction.isLast) this.#deletions.forget(compaction)
+          if (readsMemory && compaction.isLast) this.#deletions.forget(compaction)
           const written = add.map(({ stats }) => stats)
           this.#schedule.ended(compaction, written, monotonicMs, epochMs)
         })

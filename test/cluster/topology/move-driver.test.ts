@@ -179,22 +179,22 @@ test('MoveDriver aborts a batch blocked by a dead node, or finishes it after a f
 })
 
 test('MoveDriver reads each bucket a bounded number of times, however many partitions move', () => {
-  let looks = 0
+  let polls = 0
   const planned = joining()
   const buckets = Array.from({ length: Limits.bucketsMax }, (_, index) => ({
     ...planned.buckets[0]!,
     id: index + 1,
     name: index === 0 ? defaultBucketName : `bucket-${index}`,
     get n() {
-      looks++
+      polls++
       return 3 - (index % 3)
     },
   }))
   const drivers = new Drivers({ ...planned, buckets, nextBucketId: buckets.length + 1 })
   for (const stage of ['writeBothReadOld', 'streaming', 'writeBothReadNew', 'cleanUp']) {
-    looks = 0
+    polls = 0
     while (stageOfMoves(drivers.topology) !== stage) drivers.tick()
     // This includes the reads by the checks of this test.
-    assert.ok(looks < 20 * buckets.length, `${looks} looks`)
+    assert.ok(polls < 20 * buckets.length, `${polls} looks`)
   }
 })

@@ -185,7 +185,7 @@ function samples(): Topology[] {
 
 fuzz('a topology has one form in bytes, and others are refused', () => ({
   inputs: samples().map(encodeTopology),
-  look: (input) => {
+  check: (input) => {
     const topology = decodeTopology(input)
     if (topology === undefined) return false
     assert.deepEqual(invariantsOf(topology), [])
@@ -207,7 +207,7 @@ fuzz('a delta makes the topology that it names, or is refused', () => {
   const digests = new Set(afters.map(digestOf))
   return {
     inputs: afters.map((after) => deltaOf(before, after)),
-    look: (input) => {
+    check: (input) => {
       const after = applyDelta(before, digest, input)
       if (after === undefined) return false
       assert.ok(digests.has(digestOf(after)), 'A forged delta was accepted')

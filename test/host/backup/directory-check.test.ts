@@ -100,8 +100,8 @@ test('doctor reports table damage that the node has found, also after the node s
     assert.match((await verdict())!.detail, /no damage is known/)
     const listed = Array.fromAsync(store.list())
     await assert.rejects(listed, (error: SunwiseError) => error.code === 'TABLE_CORRUPT')
-    for (let looks = 0; (await verdict())?.state !== 'bad'; looks++) {
-      assert.ok(looks < 600, 'The node records the damage')
+    for (let polls = 0; (await verdict())?.state !== 'bad'; polls++) {
+      assert.ok(polls < 600, 'The node records the damage')
       await sleep(50)
     }
   }

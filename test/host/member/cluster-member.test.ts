@@ -645,16 +645,16 @@ test('Nodes join by themselves, serve every key and share all buckets (slow)', a
   const everywhere = await versionsOf('everywhere')
   const { etag } = (await ask(second, 'GET', '/v1/kv/shared/everywhere')).headers
   assert.deepEqual(
-    everywhere.map((look) => [`"${look.etag}"`, look.values]),
+    everywhere.map((poll) => [`"${poll.etag}"`, poll.values]),
     [
       [etag, 1],
       [etag, 1],
       [etag, 1],
     ],
   )
-  assert.deepEqual(everywhere.map((look) => look.nodeId).sort(), servers.map((server) => server.nodeId).sort())
-  assert.ok((await versionsOf('gone')).every((look) => look.etag !== undefined && look.values === 0))
-  assert.ok((await versionsOf('never')).every((look) => look.etag === undefined && look.values === 0))
+  assert.deepEqual(everywhere.map((poll) => poll.nodeId).sort(), servers.map((server) => server.nodeId).sort())
+  assert.ok((await versionsOf('gone')).every((poll) => poll.etag !== undefined && poll.values === 0))
+  assert.ok((await versionsOf('never')).every((poll) => poll.etag === undefined && poll.values === 0))
   const receipt = await ask(second, 'GET', '/v1/kv/shared/key?receipt=1')
   assert.ok(JSON.parse(receipt.headers['sunwise-receipt'] as string).nodes.length >= 2)
   // Cut node c off. The others continue, and c has every write when it is back.

@@ -165,7 +165,7 @@ test('PeerTransport reloads certificates without a restart and loses no messages
       assert.ok(a.transport.send(address, new Uint8Array(sent.at(-1)!), 'bulk'))
     }
   }
-  const look = async (what: string): Promise<void> => {
+  const poll = async (what: string): Promise<void> => {
     const { disconnects, renewals } = a.transport.counters
     await until(`${what}: both have read them`, () => {
       // Advance the clock only when all messages have arrived, so that pings get responses in time
@@ -184,11 +184,11 @@ test('PeerTransport reloads certificates without a restart and loses no messages
   // The usual order of a rollover: trust both authorities, issue certificates of the new one, then
   // stop trusting the old one.
   for (const node of [1, 2]) write(node, first, [first, second])
-  await look('two authorities')
+  await poll('two authorities')
   for (const node of [1, 2]) write(node, second, [first, second])
-  await look('new certificates')
+  await poll('new certificates')
   for (const node of [1, 2]) write(node, second, [second])
-  await look('one authority')
+  await poll('one authority')
   assert.deepEqual(heard, sent)
   await until('their connection has ended', () => !leaver.transport.peers()[0]!.isConnected)
   await until('who has an old one is turned away', () => {

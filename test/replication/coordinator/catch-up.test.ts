@@ -48,9 +48,9 @@ class Peers {
     this.nodes.set(self, node)
   }
 
-  /** Lets all nodes tick `looks` times. */
-  pass(looks = 2): void {
-    for (let look = 0; look < looks; look++) {
+  /** Lets all nodes tick `polls` times. */
+  pass(polls = 2): void {
+    for (let poll = 0; poll < polls; poll++) {
       this.clock.advance(100)
       for (const node of this.nodes.values()) node.tick(this.nowMs)
     }

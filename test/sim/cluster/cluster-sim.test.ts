@@ -51,7 +51,7 @@ test('ClusterSim: without faults every write succeeds, and a lone blind writer c
   const failed = sim.history.writes.filter(({ outcome }) => outcome !== 'acked')
   assert.deepEqual(failed, [])
   const alone = run({ seed: 'alone', ...calm, clients: 1 })
-  const shown = alone.history.looks.map((look) => look.shown.length)
+  const shown = alone.history.observations.map((observation) => observation.shown.length)
   assert.ok(shown.length > 50)
   assert.ok(Math.max(...shown) <= 1, 'Sequential writes create no siblings')
 })

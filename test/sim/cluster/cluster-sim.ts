@@ -31,7 +31,7 @@ import { bytesOf } from '../../support/bytes.ts'
 import { acksAt } from './acks.ts'
 import { DotLedger } from './dot-ledger.ts'
 import { EventQueue } from './event-queue.ts'
-import { History, HistoryViolation, type Look } from './history.ts'
+import { History, HistoryViolation, type Observation } from './history.ts'
 import { Listers } from './listers.ts'
 import { cutsOf, partitionShapes } from './partition-shapes.ts'
 import { bytesQueuedMax, noFaults, SimNetwork } from './sim-network.ts'
@@ -160,7 +160,7 @@ export type ClusterSimResult = {
 }
 
 /** The versions of a key on one replica. Replicas that agree have the same `text`. */
-type OwnLook = Look & { readonly shown: readonly number[]; readonly node: string; readonly text: string }
+type OwnObservation = Observation & { readonly shown: readonly number[]; readonly node: string; readonly text: string }
 
 const bucketId = 1 as BucketId
 const phaseTwoMs = 120_000
@@ -293,8 +293,8 @@ export class ClusterSim {
       this.#runUntil(() => this.workload.finished >= this.options.operations, 3_600_000)
       this.#heal()
       const isLossNoticed = !unnoticedKinds.some((kind) => this.options.faults.includes(kind))
-      const hinted = this.#isLeftToHints ? this.#ownLooks() : []
-      const early = isLossNoticed ? this.#earlyLooks() : []
+      const hinted = this.#isLeftToHints ? this.#ownObservations() : []
+      const early = isLossNoticed ? this.#earlyObservations() : []
       this.#compareOften()
       this.#settle()
       this.#noteClocks()
@@ -302,7 +302,7 @@ export class ClusterSim {
       const acked = this.history.writes.filter(({ outcome }) => outcome === 'acked')
       const isSeen = acked.length === 0 || acked.some(({ appliedMs }) => appliedMs !== undefined)
       assert.ok(isSeen, 'Writes are seen on their way to a shard')
-      const final = this.#finalLooks()
+      const final = this.#finalObservations()
       if ((this.options.listers ?? 0) > 0) this.listers.checkFinal(final)
       this.history.check(final, !mayMiss, { earliestMs: this.#earliestMs, latestMs: this.#latestMs }, [
         ...hinted,
@@ -477,7 +477,7 @@ export class ClusterSim {
   // Observations during the run.
 
   /** Reads a key on some node, including writes that no client may ever see. */
-  lookAt(ofBucket: number, key: string): void {
+  observe(ofBucket: number, key: string): void {
     this.random.pick(this.nodes).act((node) =>
       node.localShards.read(ofBucket, bytesOf(key), 1000, (_, found) => {
         if (found !== undefined) this.#noteDots(ofBucket, key, found.set)
@@ -909,8 +909,8 @@ export class ClusterSim {
   }
 
   /** Reads each key from a quorum, before replicas with infrequent exchanges compare data. */
-  #earlyLooks(): readonly Look[] {
-    const looks: Look[] = []
+  #earlyObservations(): readonly Observation[] {
+    const observations: Observation[] = []
     const isAfterHints = this.nodes.every(({ node }) => node.hints.count === 0)
     const locations = this.#locations()
     for (const { bucket, key } of locations) {
@@ -926,13 +926,13 @@ export class ClusterSim {
             const shown = this.valuesOf(response!)
             const endedMs = this.events.nowMs
             const acks = acksAt('quorum', space)
-            looks.push({ space, key: space.prefix + key, shown, beganMs, endedMs, acks, isAfterHints, isRead: true })
+            observations.push({ space, key: space.prefix + key, shown, beganMs, endedMs, acks, isAfterHints, isRead: true })
           },
         ),
       )
     }
-    this.#runUntil(() => looks.length === locations.length, 20_000)
-    return looks
+    this.#runUntil(() => observations.length === locations.length, 20_000)
+    return observations
   }
 
   /** Restarts nodes with infrequent exchanges. From then on they exchange data all the time. */
@@ -1064,22 +1064,22 @@ export class ClusterSim {
   }
 
   /** Returns the live values of each key. Fails if its replicas differ. */
-  #finalLooks(): readonly Look[] {
-    const looks = new Map<string, OwnLook>()
-    for (const own of this.#ownLooks()) {
-      const first = looks.get(own.key)
+  #finalObservations(): readonly Observation[] {
+    const observations = new Map<string, OwnObservation>()
+    for (const own of this.#ownObservations()) {
+      const first = observations.get(own.key)
       if (first !== undefined)
         assert.equal(own.text, first.text, `Replicas differ on ${own.key}, ${own.node} among them`)
       else {
         this.note('e', own.key, own.text, 0)
-        looks.set(own.key, own)
+        observations.set(own.key, own)
       }
     }
-    return [...looks.values()]
+    return [...observations.values()]
   }
 
   /** Returns the live values of each key on each replica. */
-  #ownLooks(): readonly OwnLook[] {
+  #ownObservations(): readonly OwnObservation[] {
     const { nowMs } = this.events
     const actors = new ActorRegistry()
     return this.#locations().flatMap(({ bucket, key }) =>

@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { History, type Look, type Space, type WriteRecord } from './history.ts'
+import { History, type Observation, type Space, type WriteRecord } from './history.ts'
 
 const siblings: Space = { prefix: '', copies: 3, lastWriteWins: false, deletionMs: Infinity }
 const lastWins: Space = { ...siblings, prefix: '2/', lastWriteWins: true }
@@ -43,24 +43,24 @@ class Story {
   }
 
   /** Adds a read that two of three replicas responded. */
-  read(fromMs: number, toMs: number, shown: Look['shown'], more: Partial<Look> = {}): this {
-    this.#history.looks.push(this.#look(fromMs, toMs, shown, more))
+  read(fromMs: number, toMs: number, shown: Observation['shown'], more: Partial<Observation> = {}): this {
+    this.#history.observations.push(this.#observe(fromMs, toMs, shown, more))
     return this
   }
 
-  #look(beganMs: number, endedMs: number, shown: Look['shown'], more: Partial<Look> = {}): Look {
+  #observe(beganMs: number, endedMs: number, shown: Observation['shown'], more: Partial<Observation> = {}): Observation {
     return { space: this.#space, key: this.#key, shown, beganMs, endedMs, acks: 2, isRead: true, ...more }
   }
 
   /** Checks the history with these final values. Returns the kind of violation, if any. */
   ends(shown: readonly number[], { isStrict = true, clocksApartMs = 0 } = {}): string | undefined {
-    const final = [this.#look(1_000_000, 1_000_000, shown, { acks: Infinity, isRead: false })]
+    const final = [this.#observe(1_000_000, 1_000_000, shown, { acks: Infinity, isRead: false })]
     return this.#problemOf(() => this.#history.check(final, isStrict, { earliestMs: 0, latestMs: clocksApartMs }))
   }
 
   /** The same for values that a quorum read before the replicas were compared. */
   showsEarly(shown: readonly number[], isAfterHints: boolean): string | undefined {
-    const early = [this.#look(1_000_000, 1_000_000, shown, { isAfterHints })]
+    const early = [this.#observe(1_000_000, 1_000_000, shown, { isAfterHints })]
     return this.#problemOf(() => this.#history.check([], true, { earliestMs: 0, latestMs: 0 }, early))
   }
 

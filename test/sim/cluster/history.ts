@@ -13,7 +13,7 @@
  *   resurrection   a value is there although an acknowledged write covered it, or came later where
  *                  the last write wins
  *   invented       a value that was never written to this key of this bucket, or whose write was
- *                  reported to have done nothing, or began only after the look
+ *                  reported to have done nothing, or began only after the observation
  *   stale read     a read misses what was acknowledged before it began, or shown by an earlier
  *                  read, although the two had a replica in common
  *   expired        a value is there although it has expired on all clocks
@@ -76,7 +76,7 @@ export type WriteRecord = {
 }
 
 /** One observation of a key: its values, or only that it has some. */
-export type Look = {
+export type Observation = {
   readonly space: Space
   readonly key: string
   readonly shown: readonly number[] | 'present'
@@ -87,11 +87,11 @@ export type Look = {
   /** All hints had been delivered when it began. */
   readonly isAfterHints?: boolean
   /**
-   * Whether it repaired the replicas, as reads do and lists do not. Later looks must then show its
+   * Whether it repaired the replicas, as reads do and lists do not. Later observations must then show its
    * values, too.
    */
   readonly isRead: boolean
-  /** Earlier writes of the same batch. They precede this look, although their times overlap. */
+  /** Earlier writes of the same batch. They precede this observation, although their times overlap. */
   readonly after?: ReadonlySet<number>
   /** The write whose precondition saw this. */
   readonly by?: number
@@ -120,7 +120,7 @@ export const lateMsMax = 500
 export class History {
   /** Ordered by id, from 1. */
   readonly writes: WriteRecord[] = []
-  readonly looks: Look[] = []
+  readonly observations: Observation[] = []
 
   /** Adds a write. Its id is its value. Its client waits for at most `timeoutMs`. */
   begin(
@@ -178,20 +178,20 @@ export class History {
 
   /**
    * Checks what all replicas hold at the end, what quorums read before the replicas were compared
-   * (`early`), and all looks during the run. Without `isStrict`, looks during the run may miss
+   * (`early`), and all observations during the run. Without `isStrict`, observations during the run may miss
    * acknowledged writes, because a node lost them and has not recovered them yet.
    */
-  check(final: readonly Look[], isStrict: boolean, clocks: Clocks, early: readonly Look[] = []): void {
+  check(final: readonly Observation[], isStrict: boolean, clocks: Clocks, early: readonly Observation[] = []): void {
     const writes = Map.groupBy(this.writes, ({ key }) => key)
     const checkerOf = (key: string): KeyChecker => new KeyChecker(this.writes, writes.get(key) ?? [], clocks)
-    for (const look of early) checkerOf(look.key).verify(look, true, 'before replicas were compared')
-    for (const look of final) checkerOf(look.key).verify(look, true, 'in the end')
-    for (const [key, looks] of Map.groupBy(this.looks, (look) => look.key)) {
+    for (const observation of early) checkerOf(observation.key).verify(observation, true, 'before replicas were compared')
+    for (const observation of final) checkerOf(observation.key).verify(observation, true, 'in the end')
+    for (const [key, observations] of Map.groupBy(this.observations, (observation) => observation.key)) {
       const checker = checkerOf(key)
-      for (const look of looks) checker.verify(look, isStrict, `at ${look.beganMs.toFixed(1)} ms`)
+      for (const observation of observations) checker.verify(observation, isStrict, `at ${observation.beganMs.toFixed(1)} ms`)
       if (!isStrict) continue
-      checker.checkOrder(looks)
-      for (const [session, ofSession] of Map.groupBy(looks, (look) => look.session)) {
+      checker.checkOrder(observations)
+      for (const [session, ofSession] of Map.groupBy(observations, (observation) => observation.session)) {
         if (session !== undefined) checker.checkSession(session, ofSession, (values) => this.coveredBy(values))
       }
     }
@@ -213,24 +213,24 @@ class KeyChecker {
     this.#apartMs = latestMs - earliestMs + roundingMs
   }
 
-  verify(look: Look, isStrict: boolean, when: string): void {
-    const { key, shown, space } = look
-    if (shown === 'present') return this.#checkPresence(look, isStrict, when)
-    for (const id of shown) this.#checkOrigin(look, id, when)
+  verify(observation: Observation, isStrict: boolean, when: string): void {
+    const { key, shown, space } = observation
+    if (shown === 'present') return this.#checkPresence(observation, isStrict, when)
+    for (const id of shown) this.#checkOrigin(observation, id, when)
     if (space.lastWriteWins && shown.length > 1)
       throw new HistoryViolation(`siblings: ${key} showed ${shown.join(', ')} ${when}, where the last write wins`)
-    if (!isStrict || look.endedMs >= space.deletionMs) return
+    if (!isStrict || observation.endedMs >= space.deletionMs) return
     for (const id of shown) {
-      const by = this.#writes.find((write) => this.#isKnownTo(write, look) && this.#hasReplaced(write, id))
+      const by = this.#writes.find((write) => this.#isKnownTo(write, observation) && this.#hasReplaced(write, id))
       if (by !== undefined) {
         throw new HistoryViolation(
           `resurrection: ${key} showed ${id} ${when}, which ${by.kind} ${by.id} had replaced at ${by.endedMs.toFixed(1)} ms`,
         )
       }
     }
-    const settled = this.#settledIn(look, shown)
+    const settled = this.#settledIn(observation, shown)
     for (const write of this.#writes) {
-      if (settled.has(write) || !this.#isKnownTo(write, look)) continue
+      if (settled.has(write) || !this.#isKnownTo(write, observation)) continue
       const what = when === 'in the end' ? 'lost write' : 'stale read'
       throw new HistoryViolation(
         `${what}: ${key} ${when} without ${write.id}, acknowledged at ${write.endedMs.toFixed(1)} ms`,
@@ -239,21 +239,21 @@ class KeyChecker {
   }
 
   /**
-   * Checks that later looks show what a read showed, unless something replaced it. After a read,
+   * Checks that later observations show what a read showed, unless something replaced it. After a read,
    * all replicas that it asked have its values.
    */
-  checkOrder(looks: readonly Look[]): void {
-    for (const look of looks) {
-      const { key, shown, space } = look
-      if (shown === 'present' || look.endedMs >= space.deletionMs) continue
-      const settled = this.#settledIn(look, shown)
-      for (const earlier of looks) {
-        if (!earlier.isRead || earlier.shown === 'present' || earlier.endedMs >= look.beganMs) continue
-        if (earlier.acks + look.acks <= space.copies) continue
+  checkOrder(observations: readonly Observation[]): void {
+    for (const observation of observations) {
+      const { key, shown, space } = observation
+      if (shown === 'present' || observation.endedMs >= space.deletionMs) continue
+      const settled = this.#settledIn(observation, shown)
+      for (const earlier of observations) {
+        if (!earlier.isRead || earlier.shown === 'present' || earlier.endedMs >= observation.beganMs) continue
+        if (earlier.acks + observation.acks <= space.copies) continue
         for (const id of earlier.shown) {
           if (settled.has(this.#all[id - 1]!)) continue
           throw new HistoryViolation(
-            `stale read: ${key} at ${look.beganMs.toFixed(1)} ms without ${id}, which a read had shown at ${earlier.endedMs.toFixed(1)} ms`,
+            `stale read: ${key} at ${observation.beganMs.toFixed(1)} ms without ${id}, which a read had shown at ${earlier.endedMs.toFixed(1)} ms`,
           )
         }
       }
@@ -266,12 +266,12 @@ class KeyChecker {
    */
   checkSession(
     session: number,
-    looks: readonly Look[],
+    observations: readonly Observation[],
     coveredBy: (values: readonly number[]) => ReadonlySet<number>,
   ): void {
     const own = this.#writes.filter((write) => write.session === session)
-    for (const look of looks) {
-      const { key, shown, space, beganMs, endedMs, after } = look
+    for (const observation of observations) {
+      const { key, shown, space, beganMs, endedMs, after } = observation
       if (shown === 'present' || endedMs >= space.deletionMs) continue
       const due = new Set<number>()
       const gone = new Set<number>()
@@ -280,7 +280,7 @@ class KeyChecker {
         if (write.kind === 'put') due.add(write.id)
         for (const id of write.seen ?? []) gone.add(id)
       }
-      for (const earlier of looks) {
+      for (const earlier of observations) {
         if (earlier.shown === 'present' || earlier.endedMs >= beganMs) continue
         for (const id of coveredBy(earlier.shown)) (earlier.shown.includes(id) ? due : gone).add(id)
       }
@@ -289,7 +289,7 @@ class KeyChecker {
       if (back !== undefined) {
         throw new HistoryViolation(`session: ${key} showed ${back} ${when}, which it knew to be replaced`)
       }
-      const settled = this.#settledIn(look, shown)
+      const settled = this.#settledIn(observation, shown)
       const missing = [...due].find((id) => !settled.has(this.#all[id - 1]!))
       if (missing !== undefined) {
         throw new HistoryViolation(`session: ${key} showed ${shown} ${when} without ${missing}, which it had seen`)
@@ -297,35 +297,35 @@ class KeyChecker {
     }
   }
 
-  #checkOrigin(look: Look, id: number, when: string): void {
-    const { key } = look
+  #checkOrigin(observation: Observation, id: number, when: string): void {
+    const { key } = observation
     const write = this.#all[id - 1]
-    if (write === undefined || write.key !== key || write.kind !== 'put' || write.beganMs > look.endedMs)
+    if (write === undefined || write.key !== key || write.kind !== 'put' || write.beganMs > observation.endedMs)
       throw new HistoryViolation(`invented: ${key} showed ${id} ${when}`)
     if (write.outcome === 'none')
       throw new HistoryViolation(`invented: ${key} showed ${id} ${when}, whose write had failed with outcome none`)
     // A precondition names earlier values, and holds as long as one of them lives.
-    if (look.by === undefined && this.#isSurelyOver(write, look))
+    if (observation.by === undefined && this.#isSurelyOver(write, observation))
       throw new HistoryViolation(
         `expired: ${key} showed ${id} ${when}, written for ${write.ttlMs} ms at ${write.endedMs}`,
       )
   }
 
-  #checkPresence(look: Look, isStrict: boolean, when: string): void {
+  #checkPresence(observation: Observation, isStrict: boolean, when: string): void {
     const mayBeThere = this.#writes.some(({ id, kind, outcome, beganMs }, index) => {
-      if (kind !== 'put' || outcome === 'none' || id === look.by || beganMs > look.endedMs) return false
-      if (this.#isSurelyOver(this.#writes[index]!, look)) return false
-      return !isStrict || !this.#writes.some((by) => this.#isKnownTo(by, look) && this.#hasReplaced(by, id))
+      if (kind !== 'put' || outcome === 'none' || id === observation.by || beganMs > observation.endedMs) return false
+      if (this.#isSurelyOver(this.#writes[index]!, observation)) return false
+      return !isStrict || !this.#writes.some((by) => this.#isKnownTo(by, observation) && this.#hasReplaced(by, id))
     })
-    if (!mayBeThere && look.endedMs < look.space.deletionMs)
-      throw new HistoryViolation(`invented: ${look.key} was there ${when}, and has no value`)
+    if (!mayBeThere && observation.endedMs < observation.space.deletionMs)
+      throw new HistoryViolation(`invented: ${observation.key} was there ${when}, and has no value`)
   }
 
-  /** Whether a write was acknowledged before a look, and by a replica that the look asked. */
-  #isKnownTo({ id, outcome, endedMs, acks, acksAfterHints, space }: WriteRecord, look: Look): boolean {
-    const holders = look.isAfterHints === true ? acksAfterHints : acks
-    const isBefore = endedMs < look.beganMs || look.after?.has(id) === true
-    return outcome === 'acked' && isBefore && id !== look.by && holders + look.acks > space.copies
+  /** Whether a write was acknowledged before an observation, and by a replica that the observation asked. */
+  #isKnownTo({ id, outcome, endedMs, acks, acksAfterHints, space }: WriteRecord, observation: Observation): boolean {
+    const holders = observation.isAfterHints === true ? acksAfterHints : acks
+    const isBefore = endedMs < observation.beganMs || observation.after?.has(id) === true
+    return outcome === 'acked' && isBefore && id !== observation.by && holders + observation.acks > space.copies
   }
 
   /** Whether an acknowledged write has replaced a value for good. */
@@ -338,16 +338,16 @@ class KeyChecker {
   }
 
   /**
-   * Returns the writes that a look accounts for: those that it shows, deletes, values that may have
+   * Returns the writes that an observation accounts for: those that it shows, deletes, values that may have
    * expired, and all that these may have covered, directly or indirectly. Withdrawn creates are
    * accounted for, too, but cover nothing.
    */
-  #settledIn(look: Look, shown: readonly number[]): ReadonlySet<WriteRecord> {
+  #settledIn(observation: Observation, shown: readonly number[]): ReadonlySet<WriteRecord> {
     const possible = this.#writes.filter(
-      ({ outcome, beganMs, id }) => outcome !== 'none' && beganMs <= look.endedMs && id !== look.by,
+      ({ outcome, beganMs, id }) => outcome !== 'none' && beganMs <= observation.endedMs && id !== observation.by,
     )
     const queue = possible.filter(
-      (write) => write.kind === 'delete' || shown.includes(write.id) || this.#mayBeOver(write, look),
+      (write) => write.kind === 'delete' || shown.includes(write.id) || this.#mayBeOver(write, observation),
     )
     const settled = new Set(queue)
     for (let by = queue.pop(); by !== undefined; by = queue.pop()) {
@@ -367,12 +367,12 @@ class KeyChecker {
     return by.seen === undefined && Math.min(by.endedMs, by.abandonedMs) >= write.beganMs
   }
 
-  #mayBeOver({ ttlMs, beganMs }: WriteRecord, look: Look): boolean {
-    return ttlMs !== undefined && look.endedMs + this.#apartMs >= beganMs + ttlMs
+  #mayBeOver({ ttlMs, beganMs }: WriteRecord, observation: Observation): boolean {
+    return ttlMs !== undefined && observation.endedMs + this.#apartMs >= beganMs + ttlMs
   }
 
-  #isSurelyOver({ ttlMs, endedMs }: WriteRecord, look: Look): boolean {
-    return ttlMs !== undefined && look.beganMs > endedMs + ttlMs + this.#apartMs
+  #isSurelyOver({ ttlMs, endedMs }: WriteRecord, observation: Observation): boolean {
+    return ttlMs !== undefined && observation.beganMs > endedMs + ttlMs + this.#apartMs
   }
 
   /** Whether one write surely has a lower timestamp than another. */

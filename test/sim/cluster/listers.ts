@@ -9,10 +9,10 @@ import type { TopologyBucket } from '../../../src/cluster/topology/topology.ts'
 import type { ListPage } from '../../../src/replication/requests.ts'
 import { acksAt } from './acks.ts'
 import type { ClusterSim } from './cluster-sim.ts'
-import { HistoryViolation, type Look } from './history.ts'
+import { HistoryViolation, type Observation } from './history.ts'
 import { patienceMs } from './workload.ts'
 
-type Shown = Map<string, Look['shown']>
+type Shown = Map<string, Observation['shown']>
 type ListRequest = {
   readonly bucket: Pick<TopologyBucket, 'id'>
   readonly prefix: string
@@ -61,10 +61,10 @@ export class Listers {
       if (shown !== undefined) {
         this.ended++
         const space = workload.spaceOf(bucket)
-        const look = { space, beganMs, endedMs: events.nowMs, acks: acksAt(bucket.r, space), isRead: false }
+        const observation = { space, beganMs, endedMs: events.nowMs, acks: acksAt(bucket.r, space), isRead: false }
         for (const key of this.#sim.keysOf(bucket)) {
           if (key.startsWith(prefix))
-            history.looks.push({ ...look, key: space.prefix + key, shown: shown.get(key) ?? [] })
+            history.observations.push({ ...observation, key: space.prefix + key, shown: shown.get(key) ?? [] })
         }
       }
       const pauseMs = this.#sim.isHealed ? quietPauseMsMax : pauseMsMax
@@ -118,7 +118,7 @@ export class Listers {
   }
 
   /** Checks that a list shows what all replicas have, once all faults are healed. */
-  checkFinal(final: readonly Look[]): void {
+  checkFinal(final: readonly Observation[]): void {
     const { random, bucket } = this.#sim
     let listed: Shown | undefined
     this.#listAll(random.fork('final list'), { bucket, prefix: '', values: true, limitMax: 7 }, (shown) => {
@@ -139,7 +139,7 @@ export class Listers {
   }
 
   /** Returns the values without a time to live. Others expire on one clock before another. */
-  #lasting(shown: Look['shown'] = []): readonly number[] {
+  #lasting(shown: Observation['shown'] = []): readonly number[] {
     const { writes } = this.#sim.history
     return shown === 'present' ? [] : shown.filter((id) => writes[id - 1]?.ttlMs === undefined).sort((a, b) => a - b)
   }

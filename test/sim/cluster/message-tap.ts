@@ -15,14 +15,14 @@ export type Passing = {
 }
 
 /**
- * Calls `look` for each message that arrives, and drops the message if it returns false. Returns a
+ * Calls `problem` for each message that arrives, and drops the message if it returns false. Returns a
  * function that removes the tap.
  */
-export function tap(sim: ClusterSim, look: (passing: Passing) => boolean): () => void {
+export function tap(sim: ClusterSim, observe: (passing: Passing) => boolean): () => void {
   const { deliver } = sim.network
   sim.network.deliver = (from, to, bytes) => {
     const body = bytes.subarray(bytes[0] === Channel.data ? dataBodyStart : 1)
-    if (look({ from, to, channel: bytes[0]!, body })) deliver(from, to, bytes)
+    if (observe({ from, to, channel: bytes[0]!, body })) deliver(from, to, bytes)
   }
   return () => {
     sim.network.deliver = deliver
@@ -39,7 +39,7 @@ export class EpochWatch {
   }
 
   /** Checks all nodes now. Returns the first disagreement, or undefined. */
-  look(): string | undefined {
+  problem(): string | undefined {
     for (const each of this.#sim.nodes) {
       const topologyLog = each.isUp ? each.node.topologyLog : undefined
       const epoch = topologyLog?.topology?.epoch

@@ -28,7 +28,7 @@ function own({ sim }: SimClient, { ownReads }: SimNode, key: string): string | u
 }
 
 /** Reads all keys locally at all nodes. Returns the number of responses. */
-function look(client: SimClient): number {
+function observe(client: SimClient): number {
   let responses = 0
   for (const node of client.sim.nodes.filter(({ isUp }) => isUp)) {
     for (const key of keys) {
@@ -47,7 +47,7 @@ test('Own reads: during moves, nodes respond locally only for partitions that th
   const client = simCluster('own reads of moves', { nodes: 4, members: 3 })
   const { sim } = client
   for (const key of keys) client.put(sim.nodes[0]!, key, 'value', { w: 'all' })
-  assert.equal(look(client), 3 * keys.length)
+  assert.equal(observe(client), 3 * keys.length)
   const changes: MemberChange[] = [
     { type: 'join', nodeId: idOf('n3'), address: 'n3' },
     { type: 'leave', nodeId: idOf('n1') },
@@ -57,12 +57,12 @@ test('Own reads: during moves, nodes respond locally only for partitions that th
     assert.ok(sim.passUntil(() => asked.outcome !== undefined, 30_000))
     for (let waitedMs = 0; !sim.isAtRest; waitedMs += 50) {
       assert.ok(waitedMs < movesMs, 'All moves end')
-      assert.ok(look(client) > keys.length, 'Most replicas still serve local reads')
+      assert.ok(observe(client) > keys.length, 'Most replicas still serve local reads')
       sim.pass(50)
     }
     // Old replicas delete the moved data meanwhile.
     for (let waitedMs = 0; waitedMs < 30_000; waitedMs += 500) {
-      assert.equal(look(client), 3 * keys.length)
+      assert.equal(observe(client), 3 * keys.length)
       sim.pass(500)
     }
   }
@@ -82,9 +82,9 @@ test('Own reads: a node that lost data serves nothing locally until it is repair
     third!.start()
     assert.ok(sim.passUntil(() => third!.node.topology !== undefined, 10_000))
     sim.pass(100)
-    assert.equal(look(client), 2 * keys.length)
+    assert.equal(observe(client), 2 * keys.length)
     third!.refusalOneIn = 0
-    for (let waitedMs = 0; look(client) < 3 * keys.length; waitedMs += 5) {
+    for (let waitedMs = 0; observe(client) < 3 * keys.length; waitedMs += 5) {
       assert.ok(waitedMs < movesMs, 'The replica serves local reads again')
       sim.pass(5)
     }

@@ -66,7 +66,7 @@ function begin(client: SimClient, at: SimNode, key: string, value: string, optio
 type Begun = { readonly key: string; readonly value: string; outcome: string | undefined; code: string | undefined }
 
 /** Reads a key. Returns the values or the error code. */
-function look(client: SimClient, at: SimNode, key: string, r: number | 'one' | 'quorum' = 'quorum'): string {
+function observe(client: SimClient, at: SimNode, key: string, r: number | 'one' | 'quorum' = 'quorum'): string {
   let said: string | undefined
   at.act(({ coordinator }) =>
     coordinator.get(client.sim.bucket, Buffer.from(key), { r, timeoutMs: 1000 }, (error, response) => {
@@ -137,7 +137,7 @@ test('Regression: range movement. Three nodes join past a stale replica without 
   const joiners = ['n3', 'n4', 'n5'].map((name): MemberChange => ({ type: 'join', nodeId: idOf(name), address: name }))
   askForChange(first!, changeOf(joiners))
   const acked = new Map<string, string>()
-  let looked = 0
+  let observed = 0
   let caughtUp = 0
   // Checks all batches of moves, because each could lose data.
   const { epoch } = sim.topology
@@ -145,14 +145,14 @@ test('Regression: range movement. Three nodes join past a stale replica without 
     assert.ok(round < 3000, sim.explain())
     const at = sim.random.pick(sim.nodes.filter(({ name }) => sim.memberNames.includes(name)))
     const key = busy[(7 * round) % busy.length]!
-    if (round % 3 > 0) assert.equal(look(client, at, key), acked.get(key) ?? 'late', `${key} at ${at.name}`)
+    if (round % 3 > 0) assert.equal(observe(client, at, key), acked.get(key) ?? 'late', `${key} at ${at.name}`)
     else {
       client.put(at, key, `${round}`, { context: client.get(at, key).context })
       acked.set(key, `${round}`)
     }
     sim.pass(100)
-    if (stageOfMoves(sim.topology) !== 'writeBothReadNew' || sim.topology.epoch === looked) continue
-    looked = sim.topology.epoch
+    if (stageOfMoves(sim.topology) !== 'writeBothReadNew' || sim.topology.epoch === observed) continue
+    observed = sim.topology.epoch
     for (const moving of quiet) {
       const { stage, old, new: added } = sim.assignmentOf(moving)
       if (stage !== 'writeBothReadNew') continue
@@ -239,7 +239,7 @@ test('Regression: cached ownership. A coordinator with an old epoch is refused u
   client.put(sim.nodes[0]!, key, 'late', { context: client.get(sim.nodes[0]!, key).context, w: 'all' })
   assert.equal(unaware.node.topology!.epoch, 1)
   for (let round = 0; round < 12; round++) {
-    assert.equal(look(client, unaware, key), 'WRONG_EPOCH', 'A node with an old epoch returns no stale value')
+    assert.equal(observe(client, unaware, key), 'WRONG_EPOCH', 'A node with an old epoch returns no stale value')
     const begun = begin(client, unaware, key, `lost ${round}`)
     assert.ok(sim.passUntil(() => begun.outcome !== undefined, 5000))
     assert.deepEqual([begun.code, begun.outcome], ['WRONG_EPOCH', 'none'])
@@ -283,14 +283,14 @@ test('Regression: reconfiguration in a partition. In every shape, nodes agree an
         begun.push(begin(client, sim.random.pick(sim.nodes), `{${shape}${step % 8}}write${step}`, `${step}`))
       if (step === 100) sim.network.mend()
       sim.pass(400)
-      assert.equal(watch.look(), undefined, shape)
+      assert.equal(watch.observe(), undefined, shape)
     }
     // No epoch is ever forced automatically.
     assert.ok(
       sim.passUntil(() => sim.isAtRest && asked.every(({ outcome }) => outcome !== undefined), movesMs),
       sim.explain(),
     )
-    assert.equal(watch.look(), undefined, shape)
+    assert.equal(watch.observe(), undefined, shape)
     assert.ok(sim.topology.epoch < forcedEpochStep)
     for (const [index, { outcome }] of asked.entries()) {
       const weight = sim.topology.members.find(({ nodeId }) => nodeId === sim.nodes[index]!.nodeId)!.weight
@@ -583,7 +583,7 @@ test('Regression: split brain without a fault. Only one of many concurrent chang
     const asked = sim.nodes.flatMap((node) => [0, 1].map(() => askForChange(node, bucketChange(`lock${round}`))))
     while (asked.some(({ outcome }) => outcome === undefined)) {
       sim.pass(20)
-      assert.equal(watch.look(), undefined)
+      assert.equal(watch.observe(), undefined)
     }
     const types = asked.map(({ outcome }) => outcome!.type)
     assert.equal(types.filter((type) => type === 'decided').length, 1, `${types}`)
@@ -605,7 +605,7 @@ test('Regression: split brain without a fault. Only one of many concurrent chang
     const other = askForChange(sim.nodes[(round + 1) % 5]!, bucketChange(`other${round}`))
     sim.pass(20_000)
     assert.equal(other.outcome?.type, 'decided')
-    assert.equal(watch.look(), undefined)
+    assert.equal(watch.observe(), undefined)
     const isThere = sim.topology.buckets.some(({ name }) => name === `late${round}`)
     const { outcome } = asked
     if (outcome!.type === 'decided') assert.ok(isThere, `late${round} was reported as created`)
@@ -657,14 +657,14 @@ test('Regression: reads of what is being decided. A change is visible only once 
     const asked = askForChange(proposer!, bucketChange('late'))
     assert.ok(sim.passUntil(() => asked.outcome !== undefined, 30_000))
     assert.equal(asked.outcome?.type, 'decided')
-    assert.equal(watch.look(), undefined)
+    assert.equal(watch.observe(), undefined)
     assert.equal(hasBucket(proposer!, 'early'), isHeard)
     assert.equal(proposer!.node.topology!.epoch, isHeard ? 3 : 2)
     first.start()
     lonely.start()
     for (let step = 0; step < 50; step++) {
       sim.pass(200)
-      assert.equal(watch.look(), undefined)
+      assert.equal(watch.observe(), undefined)
     }
     for (const node of sim.nodes) {
       assert.ok(hasBucket(node, 'late'))
@@ -680,7 +680,7 @@ test('Regression: reads of what is being decided. A change is visible only once 
   first.start()
   sim.pass(10_000)
   for (const node of sim.nodes) assert.ok(hasBucket(node, 'early') && hasBucket(node, 'late'), node.name)
-  assert.equal(watch.look(), undefined)
+  assert.equal(watch.observe(), undefined)
   assert.equal(sim.topology.epoch, 3)
 })
 

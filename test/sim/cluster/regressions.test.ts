@@ -398,9 +398,9 @@ test('Regression: a repair run includes a node that has only just started', () =
     sim.passUntil(() => reports === nodes.length, 2000),
     'Every node sends a report',
   )
-  assert.equal(late!.node.replicaManager.hasLooked, false, 'The node has not checked its partitions yet')
+  assert.equal(late!.node.replicaManager.hasScanned, false, 'The node has not checked its partitions yet')
   const isThrough = ({ repairs, replicaManager }: SimNode['node']): boolean =>
-    replicaManager.hasLooked && repairs.dirtyCount === 0
+    replicaManager.hasScanned && repairs.dirtyCount === 0
   assert.ok(sim.passUntil(() => sim.nodes.every(({ node }) => isThrough(node)), 60_000))
   for (const { name, node } of sim.nodes) {
     const statuses = node.repairStatus()

@@ -19,7 +19,7 @@ function run(options: Partial<ClusterSimOptions> & { readonly seed: string }): n
   const sim = new ClusterSim({ nodes: 3, operations: 400, faults: faultKinds, ...clients, features, ...options })
   assert.deepEqual(sim.run().violations, [], `seed ${options.seed}`)
   sim.dispose()
-  return sim.history.looks.filter(({ session }) => session !== undefined).length
+  return sim.history.observations.filter(({ session }) => session !== undefined).length
 }
 
 test('Sessions: under all faults, single-replica reads show all that the client wrote and saw', () => {

@@ -284,7 +284,7 @@ test('Topology cases: concurrent changes at different nodes apply once each, wit
   assert.equal(types.filter((type) => type === 'decided').length, 2, `${types}`)
   assert.equal(types[1], 'decided')
   load.until(() => {
-    assert.equal(watch.look(), undefined)
+    assert.equal(watch.problem(), undefined)
     return sim.isAtRest
   }, 100)
   assert.deepEqual(sim.memberNames, ['n0', 'n1', 'n2', 'n3', 'n4'])

@@ -90,7 +90,7 @@ const thinkMsDefault = 200
 export const patienceMs = 1200
 const usualKeys = 32
 const keyShares = 4
-const operationsPerLook = 4
+const operationsPerObservation = 4
 const operationsPerBatch = 6
 /**
  * Large enough to fill the memory of nodes in short runs, and small enough for a dozen siblings in
@@ -178,7 +178,7 @@ export class Workload {
       if (!isWaiting) return
       isWaiting = false
       this.finished++
-      if (this.finished % operationsPerLook === 0) this.#sim.lookAt(bucket.id, drawn[0]!.key)
+      if (this.finished % operationsPerObservation === 0) this.#sim.observe(bucket.id, drawn[0]!.key)
       this.#next(client)
     }
     events.after(patienceMs, end)
@@ -268,9 +268,9 @@ export class Workload {
       this.#sim.note('r', name, '', values.length)
       const acks = acksOf(receipt, (batch === undefined ? r : undefined) ?? bucket.r, space)
       const session = client.session === undefined ? undefined : client.index
-      const look = { space, key: name, shown: values, beganMs, endedMs: events.nowMs, acks, session }
+      const observation = { space, key: name, shown: values, beganMs, endedMs: events.nowMs, acks, session }
       const isRead = this.#staysWith(acks, space) && !this.#isOfVictimAlone(receipt)
-      history.looks.push({ ...look, isRead, ...(batch === undefined ? {} : { after: batch }) })
+      history.observations.push({ ...observation, isRead, ...(batch === undefined ? {} : { after: batch }) })
       client.seen.set(name, { context, etag, values, covered: history.coveredBy(values) })
     }
     return { operation: { op: 'get', key: bytesOf(key) }, key, r, take, write: undefined }
@@ -402,7 +402,7 @@ export class Workload {
     const shown = guard === 'isAsSeen' ? known!.values : hasHeld === (guard === 'isPresent') ? 'present' : []
     const acks = acksAt(bucket.r, space)
     const { history, events } = this.#sim
-    history.looks.push({ space, key, shown, beganMs, endedMs: events.nowMs, acks, isRead: false, by: id })
+    history.observations.push({ space, key, shown, beganMs, endedMs: events.nowMs, acks, isRead: false, by: id })
   }
 
   /**

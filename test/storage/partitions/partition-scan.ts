@@ -56,7 +56,7 @@ export function treeFromScratch(
   const { recordHasher } = store
   const { trees } = store.partitions
   visitPartition(store, hashSeed, partition, (u8, i32, at) => {
-    if (isLeftOut(u8, i32, at, trees.stableOf(partition)) || !recordHasher.look(u8, i32, at)) return
+    if (isLeftOut(u8, i32, at, trees.stableOf(partition)) || !recordHasher.compute(u8, i32, at)) return
     tree.add(recordHasher.leaf, recordHasher.low, recordHasher.high)
   })
   return tree

@@ -28,7 +28,7 @@ test('RecordHasher: hashes are invertible, so different dots of a key never coll
     const u8 = new Uint8Array((recordBytesOf(set, key.length) + 7) & ~7)
     const i32 = new Int32Array(u8.buffer)
     encodeRecord(u8, i32, 0, 0, 1, key, 0, key.length, set)
-    assert.ok(recordHasher.look(u8, i32, 0))
+    assert.ok(recordHasher.compute(u8, i32, 0))
     hash.update(1, key, 0, key.length)
     const { low, high } = recordHasher
     const mixed = (low - Math.imul(high ^ (high >>> 13), 0x27d4_eb2f)) | 0

@@ -20,7 +20,7 @@ import { tableJobs } from '../../support/sim-store.ts'
 const KiB = 1024
 const segmentBytes = 16 * KiB
 const tickMs = 20
-const lookEveryMs = 500
+const pollIntervalMs = 500
 
 export type DiskFullOptions = {
   readonly seed: number
@@ -55,7 +55,7 @@ export class DiskFullRig {
   rig!: ShardRig
   reserve!: DiskReserve
   #jobs!: KeptJobs
-  #lookAtMs = 0
+  #pollAtMs = 0
   #met: number[] = []
   /** Writes that were refused with DISK_FULL. */
   refused = 0
@@ -111,7 +111,7 @@ export class DiskFullRig {
     jobs.onDone = () => {
       reserve.tick(this.clock.monotonicMs())
     }
-    this.#lookAtMs = this.clock.monotonicMs()
+    this.#pollAtMs = this.clock.monotonicMs()
     rig.open()
   }
 
@@ -130,13 +130,13 @@ export class DiskFullRig {
       this.clock.advance(tickMs)
       this.rig.tick()
       for (let jobs = 0; jobs < this.jobsPerTick && this.#jobs.runNext(this.random); jobs++) this.rig.tick()
-      if (this.clock.monotonicMs() < this.#lookAtMs) continue
-      this.#lookAtMs = this.clock.monotonicMs() + lookEveryMs
-      this.#look()
+      if (this.clock.monotonicMs() < this.#pollAtMs) continue
+      this.#pollAtMs = this.clock.monotonicMs() + pollIntervalMs
+      this.#poll()
     }
   }
 
-  #look(): void {
+  #poll(): void {
     let hasMet = false
     for (const [index, { control }] of this.rig.memories.entries()) {
       const met = new Int32Array(control)[ControlWord.diskFullErrors]!

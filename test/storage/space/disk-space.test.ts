@@ -7,17 +7,17 @@ const reserve = 100
 
 test('DiskSpace: accepts growth while the reserve is being created', () => {
   const space = new DiskSpace(reserve, 0, 0)
-  assert.equal(space.look(1000, 0), 'allocate')
+  assert.equal(space.update(1000, 0), 'allocate')
   assert.deepEqual([space.isFull, space.allocatedBytes], [false, 0])
   space.noteAllocated()
-  assert.equal(space.look(900, 500), undefined)
+  assert.equal(space.update(900, 500), undefined)
   assert.deepEqual([space.isFull, space.allocatedBytes], [false, reserve])
 })
 
 test('DiskSpace: refuses growth below the low water mark until free space reaches the high one', () => {
   const space = new DiskSpace(reserve, 0, reserve)
   const states = [100, 99, 100, 149, 150, 100, 99].map((free, index) => {
-    assert.equal(space.look(free, index * 500), undefined, 'The reserve stays: nothing has failed')
+    assert.equal(space.update(free, index * 500), undefined, 'The reserve stays: nothing has failed')
     return space.isFull
   })
   assert.deepEqual(states, [false, true, true, true, false, false, true])
@@ -26,7 +26,7 @@ test('DiskSpace: refuses growth below the low water mark until free space reache
 test('DiskSpace: adds the slack of a large disk to the reserve', () => {
   const space = new DiskSpace(reserve, 300, reserve)
   const states = [400, 399, 599, 600].map((free, index) => {
-    space.look(free, index)
+    space.update(free, index)
     return space.isFull
   })
   assert.deepEqual(states, [false, true, true, false])
@@ -34,17 +34,17 @@ test('DiskSpace: adds the slack of a large disk to the reserve', () => {
 
 test('DiskSpace: DISK_FULL releases the reserve and blocks growth until it is restored', () => {
   const space = new DiskSpace(reserve, 0, reserve)
-  space.look(500, 0)
+  space.update(500, 0)
   space.noteDiskFull(10)
   assert.equal(space.isFull, true)
-  assert.equal(space.look(20, 10), 'release')
+  assert.equal(space.update(20, 10), 'release')
   space.noteReleased()
-  assert.equal(space.look(120, 2_000), undefined)
-  assert.equal(space.look(249, 2_500), undefined, 'Space for the reserve alone is not enough')
-  assert.equal(space.look(250, 3_000), 'allocate')
+  assert.equal(space.update(120, 2_000), undefined)
+  assert.equal(space.update(249, 2_500), undefined, 'Space for the reserve alone is not enough')
+  assert.equal(space.update(250, 3_000), 'allocate')
   assert.equal(space.isFull, true)
   space.noteAllocated()
-  assert.equal(space.look(150, 3_500), undefined)
+  assert.equal(space.update(150, 3_500), undefined)
   assert.deepEqual([space.isFull, space.allocatedBytes], [false, reserve])
 })
 
@@ -56,7 +56,7 @@ test('DiskSpace: retries ever less often if a disk reports free space but refuse
     space.noteDiskFull(nowMs)
     const fullSinceMs = nowMs
     while (space.isFull) {
-      const action = space.look(1e9, nowMs)
+      const action = space.update(1e9, nowMs)
       if (action === 'release') space.noteReleased()
       if (action === 'allocate') space.noteAllocated()
       nowMs += 500
@@ -68,25 +68,25 @@ test('DiskSpace: retries ever less often if a disk reports free space but refuse
   // After a calm period, the first retry is soon again.
   nowMs += 60_000
   space.noteDiskFull(nowMs)
-  assert.equal(space.look(1e9, nowMs), 'release')
+  assert.equal(space.update(1e9, nowMs), 'release')
   space.noteReleased()
-  assert.equal(space.look(1e9, nowMs + 1_000), 'allocate')
+  assert.equal(space.update(1e9, nowMs + 1_000), 'allocate')
 })
 
 test('DiskSpace: growth stays refused while the reserve cannot be created', () => {
   const space = new DiskSpace(reserve, 0, 0)
-  assert.equal(space.look(1000, 0), 'allocate')
+  assert.equal(space.update(1000, 0), 'allocate')
   space.noteAllocationFailed(0)
   assert.equal(space.isFull, true)
-  assert.equal(space.look(1000, 1_999), undefined)
-  assert.equal(space.look(1000, 2_000), 'allocate')
+  assert.equal(space.update(1000, 1_999), undefined)
+  assert.equal(space.update(1000, 2_000), 'allocate')
 })
 
 test('DiskSpace: decides by free bytes alone if no reserve is possible', () => {
   const space = new DiskSpace(reserve, 0, 0)
   space.disableReserve()
   assert.deepEqual(
-    [100, 99, 149, 150].map((free, index) => [space.look(free, index), space.isFull]),
+    [100, 99, 149, 150].map((free, index) => [space.update(free, index), space.isFull]),
     [
       [undefined, false],
       [undefined, true],
@@ -106,8 +106,8 @@ test('DiskSpace: always refuses growth when space is low, and accepts it once sp
     fc.property(fc.array(step, { maxLength: 60 }), fc.boolean(), (steps, holds) => {
       const space = new DiskSpace(reserve, 0, holds ? reserve : 0)
       let nowMs = 0
-      const look = (free: number, fails: boolean): void => {
-        const action = space.look(free, nowMs)
+      const poll = (free: number, fails: boolean): void => {
+        const action = space.update(free, nowMs)
         if (free < reserve) assert.equal(space.isFull, true)
         if (action === 'allocate') {
           assert.ok(free >= 2.5 * reserve && space.allocatedBytes === 0)
@@ -122,12 +122,12 @@ test('DiskSpace: always refuses growth when space is low, and accepts it once sp
       for (const { kind, free } of steps) {
         nowMs += 500
         if (kind === 'met') space.noteDiskFull(nowMs)
-        else look(free, kind === 'fails')
+        else poll(free, kind === 'fails')
         if (kind === 'met') assert.equal(space.isFull, true)
       }
-      for (let looks = 0; looks < 70; looks++) {
+      for (let polls = 0; polls < 70; polls++) {
         nowMs += 500
-        look(1000, false)
+        poll(1000, false)
       }
       assert.deepEqual([space.isFull, space.allocatedBytes], [false, reserve])
     }),

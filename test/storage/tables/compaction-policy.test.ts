@@ -150,10 +150,10 @@ class SimulatedShard {
     this.rows = this.rows.apply({ remove: [], add: [{ row, stats: table.stats }] })
     this.#add(table)
     this.measures.flushBytes += table.stats.fileBytes
-    this.#look()
+    this.#poll()
   }
 
-  #look(): void {
+  #poll(): void {
     let runs = 0
     let covered = 0
     for (let partition = 0; partition < this.#options.partitions; partition++) {
@@ -236,7 +236,7 @@ class SimulatedShard {
       this.stats.delete(tableId)
       this.contents.delete(tableId)
     }
-    this.#look()
+    this.#poll()
   }
 
   #add(table: Content): void {

@@ -56,7 +56,7 @@ class Scene {
   /** Returns the compaction that is picked some time later. */
   pick(): ReturnType<CompactionScheduler['pick']> {
     this.nowMs += pickMs
-    assert.ok(this.schedule.look(this.nowMs, diskState))
+    assert.ok(this.schedule.update(this.nowMs, diskState))
     const scene = { rows: this.rows, stats: this.stats, damagedRanges: [], debt: 0 }
     return this.schedule.pick(scene, this.nowMs, this.nowMs, diskState)
   }
