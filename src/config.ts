@@ -99,7 +99,7 @@ export const Limits = {
   contextBytesMax: 928,
   /**
    * A longer session token is 400 BAD_SESSION. This size fits about 60 keys. Reads of other keys
-   * that the session used ask more replicas (versions/session-token.ts). `sessionTokensMax` tokens
+   * that the session used query more replicas (versions/session-token.ts). `sessionTokensMax` tokens
    * fit in the 8 KiB that proxies allow for a line of a request.
    */
   sessionBytesMax: KiB,

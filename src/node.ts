@@ -471,7 +471,7 @@ export class Node {
   #welcome(bytes: Uint8Array, respond: Respond | undefined): void {
     const { topology } = this
     const message = admissionCodec.decode(bytes)
-    if (topology === undefined || message?.type !== 'ask') return
+    if (topology === undefined || message?.type !== 'request') return
     const { clusterKey } = this.#options
     const { clusterId } = topology
     respond?.(admissionMessage(admissionCodec.encode({ type: 'welcome', nonce: message.nonce, clusterId, clusterKey })))

@@ -111,29 +111,29 @@ format(
   'move messages',
   moveCodec,
   [
-    { type: 'ask', epoch: 7 },
-    { type: 'tell', progress: { epoch: 0xffff_fffe, isDone: true } },
-    { type: 'tell', progress: { epoch: 0, isDone: false } },
+    { type: 'request', epoch: 7 },
+    { type: 'response', progress: { epoch: 0xffff_fffe, isDone: true } },
+    { type: 'response', progress: { epoch: 0, isDone: false } },
   ],
-  [{ type: 'ask', epoch: 2 ** 32 }],
+  [{ type: 'request', epoch: 2 ** 32 }],
 )
 
 format('epoch sync messages', epochSyncCodec, [
-  { type: 'ask', round: 1, epoch: 3, applied: 2 },
-  { type: 'tell', round: 1, epoch: 4, applied: 4 },
+  { type: 'request', round: 1, epoch: 3, applied: 2 },
+  { type: 'response', round: 1, epoch: 4, applied: 4 },
 ])
 
 format(
   'clock messages',
   clockCodec,
   [
-    { type: 'ask', askedMs: 1_700_000_000_000 },
-    { type: 'tell', askedMs: 5, epochMs: 6 },
+    { type: 'request', sentMs: 1_700_000_000_000 },
+    { type: 'response', sentMs: 5, epochMs: 6 },
   ],
-  [{ type: 'ask', askedMs: 2 ** 64 }],
+  [{ type: 'request', sentMs: 2 ** 64 }],
 )
 
-format('catch-up messages', catchUpCodec, ['ask', 'kept', 'nothing'])
+format('catch-up messages', catchUpCodec, ['request', 'kept', 'nothing'])
 
 const nonce = new Uint8Array(16).fill(9)
 
@@ -141,7 +141,7 @@ format(
   'admission messages',
   admissionCodec,
   [
-    { type: 'ask', nonce },
+    { type: 'request', nonce },
     { type: 'welcome', nonce, clusterId, clusterKey: new Uint8Array(16).fill(5) },
     { type: 'claim', nonce, clusterId },
     { type: 'vote', nonce, isGranted: true, placement: undefined },
@@ -149,7 +149,7 @@ format(
     { type: 'vote', nonce, isGranted: true, placement: { weight: 1.5, zone: 'east' } },
   ],
   [
-    { type: 'ask', nonce: nonce.subarray(1) },
+    { type: 'request', nonce: nonce.subarray(1) },
     { type: 'welcome', nonce, clusterId, clusterKey: new Uint8Array(17) },
     { type: 'claim', nonce, clusterId: noId },
     { type: 'vote', nonce, isGranted: false, placement: { weight: 1, zone: '' } },
@@ -163,12 +163,12 @@ format(
   'rollback messages',
   rollbackCodec,
   [
-    { type: 'ask', question: 1, actor: { low: 7, high: 0xffff_ffff } },
-    { type: 'tell', question: 2, counters: [[3, 4]] },
+    { type: 'request', requestId: 1, actor: { low: 7, high: 0xffff_ffff } },
+    { type: 'response', requestId: 2, counters: [[3, 4]] },
     { type: 'announce', run: 5, generation: 6, isChecked: true },
     { type: 'seen', run: 5, progress },
   ],
-  [{ type: 'tell', question: 2, counters: [[Limits.partitions, 4]] }],
+  [{ type: 'response', requestId: 2, counters: [[Limits.partitions, 4]] }],
 )
 
 format('stored runs', runsCodec, [[progress, { run: 9, generation: 8, position: 0 }]])
@@ -202,15 +202,15 @@ const report: NodeReport = {
 }
 
 format('report messages', reportCodec, [
-  { type: 'ask', question: 5, intent: 'know' },
-  { type: 'ask', question: 0xffff_ffff, intent: 'repair' },
-  { type: 'response', question: 7, report },
+  { type: 'request', requestId: 5, intent: 'know' },
+  { type: 'request', requestId: 0xffff_ffff, intent: 'repair' },
+  { type: 'response', requestId: 7, report },
 ])
 
 test('A report contains at most reportEntriesMax entries of each kind', () => {
   const many = <Entry>([entry]: readonly Entry[]): Entry[] => Array(100).fill(entry)
   const long = { ...report, waits: many(report.waits), transfers: many(report.transfers), hints: many(report.hints) }
-  const message = reportCodec.decode(reportCodec.encode({ type: 'response', question: 1, report: shortened(long) }))
+  const message = reportCodec.decode(reportCodec.encode({ type: 'response', requestId: 1, report: shortened(long) }))
   assert.ok(message?.type === 'response')
   const { waits, transfers, hints } = message.report
   for (const entries of [waits, transfers, hints]) assert.equal(entries.length, reportEntriesMax)

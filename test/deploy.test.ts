@@ -193,9 +193,9 @@ test('Deploy: the Dockerfile copies existing files, uses the tested Node, and ru
   )
   assert.ok(last.includes(`EXPOSE ${httpPort} ${peerPort}`))
   const probe = last.find((step) => step.startsWith('HEALTHCHECK '))!
-  const asked = /http:\/\/127\.0\.0\.1:(\d+)(\/\w+)/.exec(probe)!
-  assert.deepEqual([asked[1], asked[2]], [httpPort, '/readyz'])
-  assert.ok(routePaths.includes(asked[2]!))
+  const requested = /http:\/\/127\.0\.0\.1:(\d+)(\/\w+)/.exec(probe)!
+  assert.deepEqual([requested[1], requested[2]], [httpPort, '/readyz'])
+  assert.ok(routePaths.includes(requested[2]!))
 })
 
 test('Deploy: the health check of the image exits with 0 only if the node is ready', async (context) => {

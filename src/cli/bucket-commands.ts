@@ -13,7 +13,7 @@ import {
 } from './command-context.ts'
 import { type Row, rowsOf, show } from './document.ts'
 import { parseBytes } from './quantity.ts'
-import { ask, note } from './terminal.ts'
+import { readLine, note } from './terminal.ts'
 import { textTable } from './text-table.ts'
 
 const text = (value: unknown): string => (value === null || value === undefined ? '-' : String(value))
@@ -53,7 +53,7 @@ export async function bucketCreateCommand(context: CommandContext, name: string)
 export async function bucketDeleteCommand(context: CommandContext, name: string): Promise<void> {
   const what = `This permanently deletes all keys of bucket "${name}"`
   const isConfirmed =
-    context.options['yes'] === true || (await ask(context.terminal, `${what}. Type yes to continue: `)) === 'yes'
+    context.options['yes'] === true || (await readLine(context.terminal, `${what}. Type yes to continue: `)) === 'yes'
   if (!isConfirmed) throw new SunwiseError('BAD_REQUEST', `${what}; pass --yes to confirm`)
   await using client = clientOf(context)
   await client.deleteBucket(name)

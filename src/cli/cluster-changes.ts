@@ -11,7 +11,7 @@ import type { LocalChange } from '../host/directory/control-socket.ts'
 import { type CommandContext, clientOf, textOption } from './command-context.ts'
 import { blockedText, type Row, rowsOf, show } from './document.ts'
 import { formatBytes, formatCount, formatDuration } from './quantity.ts'
-import { ask, note, styled } from './terminal.ts'
+import { readLine, note, styled } from './terminal.ts'
 import { textTable } from './text-table.ts'
 
 /**
@@ -53,7 +53,7 @@ async function confirm(context: CommandContext, plan: Row): Promise<void> {
     for (const { why } of risks) note(terminal, `${label} ${why}`)
   }
   if (options['yes'] === true) return
-  if ((await ask(terminal, 'Type yes to continue: ')) === 'yes') return
+  if ((await readLine(terminal, 'Type yes to continue: ')) === 'yes') return
   throw new SunwiseError('BAD_CONFIG', 'Nothing was changed: pass --yes to accept these risks', { extra: { risks } })
 }
 

@@ -120,7 +120,7 @@ function checkContent(directory: string): Verdict {
   return { check, state: 'ok', detail }
 }
 
-/** Asks the running server for known damage. Its reads, compactions and scrubs record what they find. */
+/** Queries the running server for known damage. Its reads, compactions and scrubs record what they find. */
 async function checkRunning(directory: string): Promise<Verdict> {
   const check = 'tables'
   const { ControlClient } = await import('../host/directory/control-socket.ts')

@@ -83,9 +83,9 @@ export function note(terminal: Terminal, line: string): void {
  * Asks the user a question and returns the typed line. Returns undefined if the process is not on a
  * terminal.
  */
-export async function ask({ stdin, stderr }: Terminal, question: string): Promise<string | undefined> {
+export async function readLine({ stdin, stderr }: Terminal, prompt: string): Promise<string | undefined> {
   if (stdin.isTTY !== true || stderr.isTTY !== true) return undefined
-  stderr.write(question)
+  stderr.write(prompt)
   let text = ''
   for await (const part of stdin) {
     text += String(part)

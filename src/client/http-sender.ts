@@ -77,7 +77,7 @@ export class HttpSender {
   #hedgesLeft: number = HEDGES.max
   #ring: Ring | undefined
   #ringDueAtMs = 0
-  #isAskingRing = false
+  #isFetchingRing = false
   #isClosed = false
 
   /**
@@ -275,16 +275,16 @@ export class HttpSender {
   #startBackgroundWork(nowMs: number): void {
     if (this.#endpoints.length === 1) return
     for (const endpoint of this.#endpoints) if (endpoint.circuit.claimProbe(nowMs)) void this.#probe(endpoint)
-    if (this.#isAskingRing || nowMs < this.#ringDueAtMs) return
-    this.#isAskingRing = true
+    if (this.#isFetchingRing || nowMs < this.#ringDueAtMs) return
+    this.#isFetchingRing = true
     this.#ringDueAtMs = nowMs + RING_AGE_MS.usual
-    void this.#askRing().finally(() => {
-      this.#isAskingRing = false
+    void this.#fetchRing().finally(() => {
+      this.#isFetchingRing = false
     })
   }
 
   async #probe(endpoint: Endpoint): Promise<void> {
-    const response = await this.#ask(endpoint, '/readyz')
+    const response = await this.#get(endpoint, '/readyz')
     // A proxy may not have this route, so any response below 500 counts as healthy.
     if (response !== undefined && response.status < 500) {
       endpoint.keepsConnections = headerOf(response, 'connection') !== 'close'
@@ -292,11 +292,11 @@ export class HttpSender {
     } else endpoint.circuit.probeFailed(performance.now())
   }
 
-  async #askRing(): Promise<void> {
-    const asked = this.#endpoints.filter(({ circuit }) => !circuit.isOpen)
+  async #fetchRing(): Promise<void> {
+    const queried = this.#endpoints.filter(({ circuit }) => !circuit.isOpen)
     const epochs = await Promise.all(
-      asked.map(async (endpoint) => {
-        const response = await this.#ask(endpoint, '/v1/cluster')
+      queried.map(async (endpoint) => {
+        const response = await this.#get(endpoint, '/v1/cluster')
         const identity = response?.status === 200 ? identityIn(jsonOf(response)) : undefined
         if (identity !== undefined) endpoint.nodeId = identity.nodeId
         return identity?.epoch ?? -1
@@ -304,13 +304,13 @@ export class HttpSender {
     )
     const newest = Math.max(-1, ...epochs)
     if (newest < 0 || newest === this.#ring?.epoch) return
-    const response = await this.#ask(asked[epochs.indexOf(newest)]!, '/v1/ring')
+    const response = await this.#get(queried[epochs.indexOf(newest)]!, '/v1/ring')
     const ring = response?.status === 200 ? ringIn(jsonOf(response)) : undefined
     if (ring !== undefined) this.#ring = ring
   }
 
   /** Sends one request. Returns undefined if it fails. */
-  async #ask(endpoint: Endpoint, path: string): Promise<HttpResponse | undefined> {
+  async #get(endpoint: Endpoint, path: string): Promise<HttpResponse | undefined> {
     const call: Call = { method: 'GET', path, isRead: true, accepted: [], options: {} }
     try {
       return await endpoint.attempt(call, { responseTimeoutMs: ASIDE_MS, connectMs: CONNECT_MS_MAX }).response

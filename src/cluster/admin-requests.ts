@@ -44,20 +44,20 @@ export type ClusterChange =
   /** Starts to compare all replicas now. */
   | { readonly type: 'repair' }
 
-/** A question about the cluster. */
-export type ClusterQuestion =
+/** A query about the cluster. */
+export type ClusterQuery =
   | { readonly about: 'cluster' | 'ring' | 'nodes' | 'plan' | 'tasks' | 'transfers' | 'repair' }
   | { readonly about: 'key'; readonly bucketId: number; readonly key: Uint8Array }
 
 export type ClusterRequest =
-  | { readonly op: 'question'; readonly question: ClusterQuestion }
+  | { readonly op: 'query'; readonly query: ClusterQuery }
   | { readonly op: 'change'; readonly change: ClusterChange }
 
 /** The response is a JSON document. */
 type Done = (error: SunwiseError | undefined, response: unknown) => void
 
 export type ClusterRequests = {
-  question(question: ClusterQuestion, done: Done): void
+  query(query: ClusterQuery, done: Done): void
   /** Calls back when the change is agreed on, before any data has moved. */
   change(change: ClusterChange, done: Done): void
 }

@@ -5,11 +5,11 @@
  * expiring writes until its clock agrees again.
  *
  *   this node              peer
- *   ask   own time t0  ->
+ *   query   own time t0  ->
  *                      <-  tell   t0, the peer's time p
  *   at t1: offset = p - (t0 + t1) / 2, uncertain by (t1 - t0) / 2     (Cristian, 1989)
  *
- * The node asks one peer at a time, in turn, so that its load does not grow with the cluster. The
+ * The node queries one peer at a time, in turn, so that its load does not grow with the cluster. The
  * result is the median of the recent offsets and of this node's own 0. Each offset is first reduced
  * by its uncertainty. With three or more nodes only the node that is off notices. With two nodes
  * both distrust their clocks.
@@ -26,7 +26,7 @@ import { Limits } from '../config.ts'
 import type { Clock, Random } from '../env.ts'
 
 export const clockOffsetMsMax = Limits.clockOffsetMsMax
-const askIntervalMs = 1000
+const requestIntervalMs = 1000
 /**
  * How long an offset counts while other peers respond. In this time clocks drift apart by a tenth of
  * a second at worst.
@@ -37,10 +37,10 @@ const peersMax = 64
 /** A slower response is ignored: its offset is too uncertain. */
 const roundTripMsMax = 2000
 
-/** `askedMs` is the time of the asking node, which the peer copies. `epochMs` is the peer's time. */
+/** `sentMs` is the time of the querying node, which the peer copies. `epochMs` is the peer's time. */
 const messageShape = v.variant('type', [
-  v.object({ type: v.literal('ask'), askedMs: uint }),
-  v.object({ type: v.literal('tell'), askedMs: uint, epochMs: uint }),
+  v.object({ type: v.literal('request'), sentMs: uint }),
+  v.object({ type: v.literal('tell'), sentMs: uint, epochMs: uint }),
 ])
 
 export const clockCodec = new Codec(2, messageShape)
@@ -64,7 +64,7 @@ export type ClockSkewMonitorOptions = {
   readonly send: (nodeId: string, bytes: Uint8Array) => void
 }
 
-type Asked = { readonly peer: string; readonly epochMs: number; readonly monotonicMs: number }
+type PendingRequest = { readonly peer: string; readonly epochMs: number; readonly monotonicMs: number }
 
 export class ClockSkewMonitor {
   readonly #options: ClockSkewMonitorOptions
@@ -72,8 +72,8 @@ export class ClockSkewMonitor {
   readonly #heard = new Map<string, { readonly offsetMs: number; readonly atMs: number }>()
   /** Time of the latest response. */
   #heardMs = 0
-  #asked: Asked | undefined
-  #nextAskMs = 0
+  #requested: PendingRequest | undefined
+  #nextRequestMs = 0
   #next: number
   #offsetMs = 0
   #correctionMs = Number.NaN
@@ -107,18 +107,18 @@ export class ClockSkewMonitor {
     const message = clockCodec.decode(bytes)
     if (message === undefined) return
     const { clock } = this.#options
-    if (message.type === 'ask') {
+    if (message.type === 'request') {
       const epochMs = Math.max(0, Math.floor(clock.epochMs()))
-      this.#options.send(from, clockCodec.encode({ type: 'tell', askedMs: message.askedMs, epochMs }))
+      this.#options.send(from, clockCodec.encode({ type: 'tell', sentMs: message.sentMs, epochMs }))
       return
     }
-    const asked = this.#asked
-    if (asked === undefined || asked.peer !== from || asked.epochMs !== message.askedMs) return
-    this.#asked = undefined
+    const requested = this.#requested
+    if (requested === undefined || requested.peer !== from || requested.epochMs !== message.sentMs) return
+    this.#requested = undefined
     const atMs = clock.monotonicMs()
-    const roundTripMs = atMs - asked.monotonicMs
+    const roundTripMs = atMs - requested.monotonicMs
     if (roundTripMs > roundTripMsMax) return
-    // This clock may have been set since the question. So the offset uses its current time, and the
+    // This clock may have been set since the query. So the offset uses its current time, and the
     // round trip is measured with the monotonic clock.
     const ahead = message.epochMs - (clock.epochMs() - roundTripMs / 2)
     const offsetMs = Math.sign(ahead) * Math.max(0, Math.abs(ahead) - roundTripMs / 2)
@@ -131,8 +131,8 @@ export class ClockSkewMonitor {
 
   /** Called every 20 to 100 ms. */
   tick(nowMs: number): void {
-    if (nowMs < this.#nextAskMs) return
-    this.#nextAskMs = nowMs + askIntervalMs
+    if (nowMs < this.#nextRequestMs) return
+    this.#nextRequestMs = nowMs + requestIntervalMs
     // If all peers are silent, keep an offset that was measured against several of them. Discard
     // one measured against a single peer, whose own clock may have been wrong.
     const endMs = this.#heard.size > 1 ? this.#heardMs : nowMs
@@ -145,8 +145,8 @@ export class ClockSkewMonitor {
     if (peers.length === 0) return
     const peer = peers[this.#next++ % peers.length]!
     const epochMs = Math.max(0, Math.floor(this.#options.clock.epochMs()))
-    this.#asked = { peer, epochMs, monotonicMs: nowMs }
-    this.#options.send(peer, clockCodec.encode({ type: 'ask', askedMs: epochMs }))
+    this.#requested = { peer, epochMs, monotonicMs: nowMs }
+    this.#options.send(peer, clockCodec.encode({ type: 'request', sentMs: epochMs }))
   }
 
   #evaluate(): void {

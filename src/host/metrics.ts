@@ -78,7 +78,7 @@ const perShard: readonly Gauge[] = [
   },
   {
     name: 'sunwise_shard_thread_reads_total',
-    help: 'Reads that had to ask the shard thread',
+    help: 'Reads that had to query the shard thread',
     type: 'counter',
     word: ControlWord.shardThreadReads,
   },

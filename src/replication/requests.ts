@@ -168,7 +168,7 @@ export type BatchResult =
   | { readonly op: 'get' | 'put' | 'delete'; readonly error: SunwiseError }
 
 export type ListOptions = {
-  /** How many replicas of each partition are asked. Undefined: the bucket's `r`. */
+  /** How many replicas of each partition are queried. Undefined: the bucket's `r`. */
   readonly r?: QuorumLevel | undefined
   readonly prefix?: Uint8Array | undefined
   /** From an earlier page. BAD_CURSOR unless `prefix`, `values` and `r` are the same. */
@@ -177,7 +177,7 @@ export type ListOptions = {
   /**
    * Returns a partition with at most `Limits.listWholeKeysMax` keys in one page, which may then
    * exceed `limit`. So the page shows the partition as it was at one moment. Has no effect if
-   * several replicas are asked, because they share no such moment.
+   * several replicas are queried, because they share no such moment.
    */
   readonly wholePartitions?: boolean | undefined
   readonly values: boolean
@@ -248,7 +248,7 @@ export type DataResponses = {
   readonly list: ListPage
 }
 
-/** Asks the node thread of a cluster member to coordinate a request. */
+/** Queries the node thread of a cluster member to coordinate a request. */
 export type Coordinate = <Request extends DataRequest>(
   request: Request,
   done: Callback<DataResponses[Request['op']]>,

@@ -348,7 +348,7 @@ export function compareCommandSize(payloadBytes: number): number {
   return compareCommandBytes + pad4(payloadBytes)
 }
 
-/** Encodes a question about a partition. `verb` is a CompareVerb. */
+/** Encodes a query about a partition. `verb` is a CompareVerb. */
 export function encodeCompareCommand(
   { u8, i32, start }: FrameTarget,
   verb: number,

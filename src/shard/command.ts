@@ -106,7 +106,7 @@
  *        The sets have values only with ListFlag.withValues. Without that flag and with a `now`,
  *        the set of a key with a single version is left out.
  *
- * The kinds ask and response never reach a shard. A serving thread and the node thread of a cluster
+ * The kinds query and response never reach a shard. A serving thread and the node thread of a cluster
  * member exchange them (host/threads/request-link.ts).
  */
 
@@ -121,7 +121,7 @@ export const FrameKind = {
   compare: 7,
   keepHint: 8,
   dropHint: 9,
-  ask: 10,
+  request: 10,
   drop: 11,
   writeResponse: 129,
   recordsResponse: 130,

@@ -3,7 +3,7 @@
  * over the partition. It is the response to the `leafKeys` command (command.ts).
  *
  * The response is bounded. If there are too many keys, the last leaves of the request are left out,
- * and the other replica must ask for them again.
+ * and the other replica must request them again.
  */
 import { ByteWriter } from '../base/bytes.ts'
 import type { RecordCollector } from '../storage/partitions/partition-pass.ts'
@@ -21,7 +21,7 @@ type LeafKey = { readonly bucketId: number; readonly key: Uint8Array; readonly l
 export class LeafKeys implements RecordCollector {
   readonly #recordHasher: RecordHasher
   readonly #leaves: readonly number[]
-  /** Keys by leaf, in the order of the question. */
+  /** Keys by leaf, in the order of the query. */
   #keys = new Map<number, LeafKey[]>()
   #bytes = 0
 

@@ -177,7 +177,7 @@ export class Lists {
       const isFirst = index === 0
       const staysWhole = wanted.wholePartitions && after === undefined
       const capacity = staysWhole ? Math.max(limit - chosen.length, Limits.listWholeKeysMax) : limit - chosen.length
-      // Ask for one extra key, to find out whether the partition has more.
+      // Request one extra key, to find out whether the partition has more.
       const range: KeyRange = {
         bucketId,
         prefix,

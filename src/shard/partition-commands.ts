@@ -64,7 +64,7 @@ export class PartitionCommands {
     const partition = u8[start + 2]! | (u8[start + 3]! << 8)
     const payloadStart = start + compareCommandBytes
     const payload = u8.slice(payloadStart, payloadStart + (i32[word + 2]! >>> 0))
-    this.#compare.ask(u8[start + 1]!, partition, payload, (error, result) => {
+    this.#compare.query(u8[start + 1]!, partition, payload, (error, result) => {
       if (error === undefined) this.#responses.bytes(thread, requestId, result, false)
       else this.#refuse(thread, requestId, error)
     })

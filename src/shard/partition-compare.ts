@@ -14,7 +14,7 @@ import { type HashTree, treeLeaves, treeNodes } from '../versions/hash-tree.ts'
 import { decodeStable, encodeAttested, encodeStable } from '../versions/stability.ts'
 import type { ActorTable } from '../versions/version-set.ts'
 import { CompareVerb, ResyncStep, Trace } from './command.ts'
-import { LeafQuestions } from './leaf-questions.ts'
+import { LeafQueries } from './leaf-queries.ts'
 
 const nothing = new Uint8Array(0)
 
@@ -24,22 +24,22 @@ export class PartitionCompare {
   readonly #store: Store
   readonly #actors: ActorTable
   readonly #epochMs: () => number
-  readonly #leafQuestions: LeafQuestions
-  /** Questions that wait for a pass. */
+  readonly #leafQueries: LeafQueries
+  /** Queries that wait for a pass. */
   #waiting = 0
 
   constructor(store: Store, actors: ActorTable, epochMs: () => number) {
     this.#store = store
     this.#actors = actors
     this.#epochMs = epochMs
-    this.#leafQuestions = new LeafQuestions(store.passes, store.recordHasher)
+    this.#leafQueries = new LeafQueries(store.passes, store.recordHasher)
   }
 
   /**
-   * Handles a question, now or in a later iteration. Errors are TABLE_CORRUPT, DISK_FAILED,
+   * Handles a query, now or in a later iteration. Errors are TABLE_CORRUPT, DISK_FAILED,
    * OVERLOADED, UNPROCESSABLE, and NOT_READY if the partition has no other replicas.
    */
-  ask(verb: number, partition: number, payload: Uint8Array, done: Done): void {
+  query(verb: number, partition: number, payload: Uint8Array, done: Done): void {
     let result: Uint8Array | undefined
     try {
       result = this.#respond(verb, partition, payload, done)
@@ -85,19 +85,19 @@ export class PartitionCompare {
     const present = trees.treeOf(partition)
     if (present !== undefined) return childrenOf(present, nodes)
     const later = this.#later(done)
-    trees.ask(partition, (error, tree) => later(error, error === undefined ? childrenOf(tree, nodes) : nothing))
+    trees.query(partition, (error, tree) => later(error, error === undefined ? childrenOf(tree, nodes) : nothing))
     return undefined
   }
 
   #leafKeys(partition: number, payload: Uint8Array, done: Done): undefined {
     const leaves = numbersOf(payload, treeLeaves)
     const later = this.#later(done)
-    this.#leafQuestions.ask(partition, leaves, (error, keys) =>
+    this.#leafQueries.query(partition, leaves, (error, keys) =>
       later(error, error === undefined ? keys.encode() : nothing),
     )
   }
 
-  /** Counts a waiting question until `done` is called. @throws OVERLOADED */
+  /** Counts a waiting query until `done` is called. @throws OVERLOADED */
   #later(done: Done): Done {
     if (this.#waiting >= Limits.shardComparesPendingMax) {
       throw new SunwiseError(

@@ -36,7 +36,7 @@ import { type WaitingCommand, WaitingCommands } from './waiting-commands.ts'
 
 export type ShardEvents = {
   /**
-   * A write asked for less than `sync`, but the catalog does not yet record that unsynced writes
+   * A write requested less than `sync`, but the catalog does not yet record that unsynced writes
    * may exist. The shard synced the write anyway.
    */
   readonly unsyncedWanted: () => void
@@ -753,7 +753,7 @@ export class Shard {
   }
 
   /**
-   * Whether a command that changes nothing can skip writing a record. It must write if it asks for
+   * Whether a command that changes nothing can skip writing a record. It must write if it requests
    * `sync` and the existing record is not on stable storage yet. It must also write after a log
    * failure, because the log may have writes that are not visible yet.
    */
@@ -763,7 +763,7 @@ export class Shard {
   }
 
   /**
-   * Whether a write must be synced: it asks for that, or the catalog does not record yet that
+   * Whether a write must be synced: it requests that, or the catalog does not record yet that
    * unsynced writes may exist.
    */
   #mustSync(durability: number): boolean {

@@ -119,7 +119,7 @@ export class WaitingCommands {
     return true
   }
 
-  /** Keeps a command until the table block that its search has just asked for is read. */
+  /** Keeps a command until the table block that its search has just requested is read. */
   waitForBlock(thread: number, u8: Uint8Array, i32: Int32Array, start: number): void {
     if (this.#resuming !== undefined) {
       this.#mustLoadMore = true

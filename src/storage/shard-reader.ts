@@ -4,7 +4,7 @@
  * readers can find it in a table. So a key that is found in neither was absent when memory was
  * read.
  *
- * A read that would block on a slow disk returns `notResident`. The caller then asks the shard
+ * A read that would block on a slow disk returns `notResident`. The caller then queries the shard
  * thread, which reads without blocking.
  *
  * There is one reader per thread and shard. It is replaced when the shard's memory is.

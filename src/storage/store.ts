@@ -663,7 +663,7 @@ export class Store {
     log.begin()
     if (log.hasUnsynced && !log.syncing) this.sync()
     // False even if the sync has already finished: its callback may have continued the caller's
-    // work. The caller asks again.
+    // work. The caller queries again.
     return false
   }
 

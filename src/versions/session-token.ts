@@ -31,7 +31,7 @@
  * does not name is read from a majority of its replicas. It is read from all of them if a dropped
  * key may have been on fewer. So the guarantee holds at a higher cost, and never ends silently.
  *
- * Only this cluster can make tokens. A forged one could make reads fail, or make each of them ask
+ * Only this cluster can make tokens. A forged one could make reads fail, or make each of them query
  * all replicas. The token is not encrypted: it holds only hashes of keys, and counters. It does not
  * expire, and names no node or replica. So any member can read it, even after moves and restarts.
  */

@@ -130,11 +130,11 @@ export const bugs: readonly Bug[] = [
     hasSwitch: true,
     test: {
       file: 'test/cluster/membership/admission.test.ts',
-      name: 'Admission asks all seeds repeatedly, and accepts the first welcome with its nonce',
+      name: 'Admission queries all seeds repeatedly, and accepts the first welcome with its nonce',
     },
   },
   {
-    name: 'asks voters at their old addresses',
+    name: 'queries voters at their old addresses',
     plant: () => withOptions(TopologyLog, () => ({ addressOf: () => undefined })),
     test: topologyLogTest('messages go to the current addresses of members that have moved'),
   },
@@ -203,9 +203,9 @@ export const bugs: readonly Bug[] = [
     test: topologyRegression('reconfiguration in a partition. Where a majority is gone, changes must be forced'),
   },
   {
-    name: 'asks for the ring after every message of a later epoch',
+    name: 'requests the ring after every message of a later epoch',
     plant: () =>
-      withOptions(TopologyLog, ({ parameters }) => ({ parameters: { ...parameters, questionIntervalMs: 0 } })),
+      withOptions(TopologyLog, ({ parameters }) => ({ parameters: { ...parameters, queryIntervalMs: 0 } })),
     test: topologyRegression('all fetch the ring at once. Nodes catch up within 10 s with few messages'),
   },
   {

@@ -308,7 +308,7 @@ export const bugs: readonly Bug[] = [
                 .filter((node) => routing().isAlive(node)),
           }),
       })),
-    test: listsTest('a page fails with the partition that lacks replicas, unless r asks for fewer'),
+    test: listsTest('a page fails with the partition that lacks replicas, unless r requests fewer'),
   },
   {
     name: 'lists a partition that has moved away',

@@ -104,8 +104,8 @@ export const bugs: readonly Bug[] = [
   {
     name: 'attests unsynced writes',
     plant() {
-      const asking = during(PartitionCompare, 'ask')
-      wrapGetter(Store, 'isDurable', (isDurable) => isDurable || asking() !== undefined)
+      const querying = during(PartitionCompare, 'query')
+      wrapGetter(Store, 'isDurable', (isDurable) => isDurable || querying() !== undefined)
     },
     test: mergeCommand('a replica attests only writes that are on stable storage'),
   },
@@ -127,8 +127,8 @@ export const bugs: readonly Bug[] = [
   {
     name: 'attests a damaged partition',
     plant() {
-      const asking = during(PartitionCompare, 'ask')
-      stubIf(() => asking()?.[0] === CompareVerb.joinStable, ShardPartitions, 'resyncGeneration', 0)
+      const querying = during(PartitionCompare, 'query')
+      stubIf(() => querying()?.[0] === CompareVerb.joinStable, ShardPartitions, 'resyncGeneration', 0)
     },
     test: damageAlone,
   },
@@ -174,10 +174,10 @@ export const bugs: readonly Bug[] = [
   {
     name: 'joins a dot set despite damage since the comparison',
     plant() {
-      const asking = during(PartitionCompare, 'ask')
+      const querying = during(PartitionCompare, 'query')
       wrap(ShardPartitions, 'resyncGeneration', (original, partition) => {
-        const asked = asking()
-        return asked?.[0] === CompareVerb.joinDotSet ? new ByteReader(asked[2]).u32() : original(partition)
+        const requested = querying()
+        return requested?.[0] === CompareVerb.joinDotSet ? new ByteReader(requested[2]).u32() : original(partition)
       })
     },
     test: damageBeforeJoin,

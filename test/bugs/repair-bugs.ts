@@ -162,7 +162,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'exceeds the repair budget',
     plant: () =>
-      wrap(RepairBudget, 'ask', function (_, kind, bytes, go) {
+      wrap(RepairBudget, 'request', function (_, kind, bytes, go) {
         this.charge(kind, bytes)
         go()
       }),

@@ -169,7 +169,7 @@ test('Client retries a request that surely had no effect on another server', asy
     rig.failNext(2, code)
     await client.put('k', code)
     assert.equal(rig.requests, 3, code)
-    for (const { requests } of rig.servers) assert.equal(requests.length, 1, `${code}: each server was asked once`)
+    for (const { requests } of rig.servers) assert.equal(requests.length, 1, `${code}: each server was queried once`)
   }
   rig.failNext(1, 'QUORUM_NOT_MET', { outcome: 'none' })
   await client.put('k', 'v')
@@ -248,7 +248,7 @@ test('Client avoids a server that is not ready, and returns to it later', async 
   assert.equal(gone.requests.length, 3, 'a server gets no requests after three failures')
   gone.isReady = true
   gone.intercept = undefined
-  await until('the server is asked again', async () => {
+  await until('the server is queried again', async () => {
     await client.get('k1')
     return gone.requests.length > 3
   })
@@ -268,7 +268,7 @@ test('Client leaves a server that closes connections, and returns when it is rea
   for (let index = 0; index < 20; index++) await rig.client.get(`b ${index}`)
   assert.equal(first!.requests.length, 1, 'One response was enough')
   first!.isReady = true
-  await until('the server is asked again', async () => {
+  await until('the server is queried again', async () => {
     await rig.client.get('c')
     return first!.requests.length >= 3
   })
@@ -333,8 +333,8 @@ test('A server that stops responding delays few reads, and each only briefly', a
   }
   assert.ok(longestMs < 3_000, `${longestMs} ms`)
   // The server still responds to probes. After each probe, the client sends it a few reads again.
-  const askedMax = 15 + (3 * (performance.now() - beganAt)) / 1000
-  assert.ok(servers[0]!.requests.length < askedMax, `It was asked ${servers[0]!.requests.length} times`)
+  const requestedMax = 15 + (3 * (performance.now() - beganAt)) / 1000
+  assert.ok(servers[0]!.requests.length < requestedMax, `It was queried ${servers[0]!.requests.length} times`)
 })
 
 test('Client limits the number of hedged reads', async () => {
@@ -363,8 +363,8 @@ test('Without hedges, a read still has time for a second server if the first is 
   for (let index = 0; index < 2; index++) assert.equal(textOf((await rig.client.get('k'))?.value), 'v')
   // The first server is chosen at random. The silent one received the first read, the second or
   // both.
-  const asked = rig.servers[0]!.requests.length
-  assert.ok(asked === 1 || asked === 2, `The silent server got ${asked} requests`)
+  const requested = rig.servers[0]!.requests.length
+  assert.ok(requested === 1 || requested === 2, `The silent server got ${requested} requests`)
 })
 
 test('Client batches the operations of one iteration, with separate batches for reads and writes', async () => {
@@ -453,7 +453,7 @@ test('Client sends a key to its replica, and reloads the ring when the epoch cha
       return client.ringEpoch === epoch
     })
   /** Reads each key. Returns how many reads reached the node that `offset` assigns. */
-  const asked = async (offset: number): Promise<number> => {
+  const requested = async (offset: number): Promise<number> => {
     rig.intercept(rig.servers[0]!.intercept)
     for (const key of keys) await client.get(key)
     return keys.filter((key) => {
@@ -463,16 +463,16 @@ test('Client sends a key to its replica, and reloads the ring when the epoch cha
   }
   publish(7, 0)
   await whenAt(7)
-  assert.equal(await asked(0), keys.length)
+  assert.equal(await requested(0), keys.length)
   publish(8, 1)
-  assert.equal(await asked(0), keys.length, 'the client does not know the new topology yet')
+  assert.equal(await requested(0), keys.length, 'the client does not know the new topology yet')
   const receipt = { acks: 1, replicas: 1, sloppy: false, durable: true, epoch: 8 }
   rig.intercept((_, response) => {
     response.setHeader('sunwise-receipt', JSON.stringify(receipt))
     return false
   })
   await whenAt(8)
-  assert.equal(await asked(1), keys.length)
+  assert.equal(await requested(1), keys.length)
 })
 
 test('Client.update() merges siblings and writes with their context and etag', async () => {

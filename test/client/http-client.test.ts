@@ -134,7 +134,7 @@ test('HttpClient.list() reads all pages and respects prefix and limit', async ()
   assert.deepEqual(await read({ prefix: 'nothing' }), [])
 })
 
-test('HttpClient.list() asks for smaller pages when a response was too large', async () => {
+test('HttpClient.list() requests smaller pages when a response was too large', async () => {
   await using server = await FakeServer.start()
   await using client = new HttpClient({ endpoint: server.origin })
   for (let index = 0; index < 20; index++) {

@@ -8,7 +8,7 @@ import type { ExitCode } from '../../src/cli/failure.ts'
 import { runCommandLine } from '../../src/cli/program.ts'
 import { type ClusterOptions, type RunningServer, startServer } from '../../src/host/server.ts'
 import { FakeTerminal } from '../cli/fake-terminal.ts'
-import { askAt, pathOf } from '../process/server-process.ts'
+import { requestAt, pathOf } from '../process/server-process.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { until } from '../support/wait.ts'
 import { PeersDouble } from './peers-double.ts'
@@ -63,7 +63,7 @@ class Operated implements AsyncDisposable {
 }
 
 const get = async (server: RunningServer, path: string): Promise<Document> => {
-  const response = await askAt(server.address.port, false, 'GET', path)
+  const response = await requestAt(server.address.port, false, 'GET', path)
   assert.equal(response.status, 200, `${path}: ${response.body}`)
   return JSON.parse(response.body.toString())
 }
@@ -86,7 +86,7 @@ async function sunwise(server: RunningServer, line: string, expected: ExitCode =
 }
 
 const isReady = async (server: RunningServer): Promise<boolean> =>
-  (await askAt(server.address.port, false, 'GET', '/readyz')).status === 200
+  (await requestAt(server.address.port, false, 'GET', '/readyz')).status === 200
 const atRest = (server: RunningServer, members: number): Promise<void> =>
   until(`${members} members are at rest`, async () => {
     const cluster = await get(server, '/v1/cluster')
@@ -101,7 +101,7 @@ test('A node joins by plan and commit, is removed by force, and rejoins only on 
   const a = await cluster.start('a', [])
   await a.joined
   for (let index = 0; index < 40; index++) {
-    const response = await askAt(a.address.port, false, 'PUT', pathOf(`key ${index}`), `value ${index}`)
+    const response = await requestAt(a.address.port, false, 'PUT', pathOf(`key ${index}`), `value ${index}`)
     assert.equal(response.status, 204)
   }
   assert.equal(await sunwise(a, 'cluster plan'), 'nothing is planned\n')
@@ -142,21 +142,21 @@ test('A node joins by plan and commit, is removed by force, and rejoins only on 
   assert.ok(cluster.log.some((line) => line.startsWith('b: this node is no longer a member of its cluster')))
   assert.equal(await isReady(again), false)
   // The node holds no replicas and forwards requests.
-  assert.equal((await askAt(again.address.port, false, 'GET', pathOf('key 7'))).body.toString(), 'value 7')
+  assert.equal((await requestAt(again.address.port, false, 'GET', pathOf('key 7'))).body.toString(), 'value 7')
   await seesAll(again)
   await sunwise(again, 'cluster add')
   await until('b is a member again', () => again.memberStatus === 'member')
   await sunwise(a, 'cluster leave b:1')
   await until('b knows that it has left', () => again.memberStatus === 'removed')
   await atRest(a, 1)
-  assert.equal((await askAt(a.address.port, false, 'GET', pathOf('key 9'))).body.toString(), 'value 9')
+  assert.equal((await requestAt(a.address.port, false, 'GET', pathOf('key 9'))).body.toString(), 'value 9')
 })
 
 test('Three nodes report tasks, repair on demand, change weights and zones, and expose metrics (slow)', async () => {
   await using cluster = new Operated()
   const a = await cluster.start('ra', [], { zone: 'one' })
   await a.joined
-  for (let index = 0; index < 30; index++) await askAt(a.address.port, false, 'PUT', pathOf(`w ${index}`), 'x')
+  for (let index = 0; index < 30; index++) await requestAt(a.address.port, false, 'PUT', pathOf(`w ${index}`), 'x')
   const b = await cluster.start('rb', ['ra:1'], { zone: 'two' })
   const c = await cluster.start('rc', ['ra:1'], { zone: 'two' })
   await Promise.all([b.joined, c.joined])
@@ -205,7 +205,7 @@ test('Three nodes report tasks, repair on demand, change weights and zones, and 
   cluster.peers.cut.add('rc:1')
   let missed = 0
   await until('it is missed', async () => {
-    await askAt(a.address.port, false, 'PUT', pathOf(`missed ${missed++}`), 'x')
+    await requestAt(a.address.port, false, 'PUT', pathOf(`missed ${missed++}`), 'x')
     const hints = (await tasksOf(later)).find(({ task }) => task === 'hints')
     return (hints?.['waitsOn'] as readonly Document[] | undefined)?.[0]?.['nodeId'] === c.nodeId
   })
@@ -214,7 +214,7 @@ test('Three nodes report tasks, repair on demand, change weights and zones, and 
     new RegExp(`writes for ${c.nodeId}\n(.*\n)*these nodes did not respond: .*${c.nodeId}`),
   )
   assert.match(await sunwise(a, 'repair', 5), /pairs of replicas were not compared: not all nodes respond/)
-  const metrics = async (): Promise<string> => (await askAt(a.address.port, false, 'GET', '/metrics')).body.toString()
+  const metrics = async (): Promise<string> => (await requestAt(a.address.port, false, 'GET', '/metrics')).body.toString()
   await until('metrics show it', async () =>
     /^sunwise_cluster_members\{state="(dead|suspect)"\} [12]$/m.test(await metrics()),
   )

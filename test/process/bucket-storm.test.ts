@@ -23,22 +23,22 @@ test('Node: a recreated bucket shows no old values and loses no new writes (slow
       key: `noise ${client} ${index}`,
       value: 'x'.repeat(2000),
     }))
-    while (!isOver) await server.ask('POST', '/v1/batch/default', JSON.stringify(operations), json)
+    while (!isOver) await server.request('POST', '/v1/batch/default', JSON.stringify(operations), json)
   })
   try {
     for (let round = 0; round < roundsWanted; round++) {
       const value = `round ${round}`
-      const made = await server.ask('PUT', '/v1/buckets/storm', '{}', json)
+      const made = await server.request('PUT', '/v1/buckets/storm', '{}', json)
       assert.equal(made.status, 201)
-      const writes = await Promise.all(keys.map((key) => server.ask('PUT', key, value)))
+      const writes = await Promise.all(keys.map((key) => server.request('PUT', key, value)))
       assert.ok(writes.every(({ status }) => status === 204))
       // Twice as many connections as keys, so that both workers get requests for each key.
-      for (const { status, body } of await Promise.all([...keys, ...keys].map((key) => server.ask('GET', key)))) {
+      for (const { status, body } of await Promise.all([...keys, ...keys].map((key) => server.request('GET', key)))) {
         assert.equal(status, 200)
         assert.equal(body.toString(), value)
       }
-      assert.equal((await server.ask('DELETE', '/v1/buckets/storm')).status, 204)
-      for (const { status } of await Promise.all([...keys, ...keys].map((key) => server.ask('GET', key)))) {
+      assert.equal((await server.request('DELETE', '/v1/buckets/storm')).status, 204)
+      for (const { status } of await Promise.all([...keys, ...keys].map((key) => server.request('GET', key)))) {
         assert.equal(status, 404)
       }
     }

@@ -10,7 +10,7 @@ import type { ServerProcess } from './server-process.ts'
 async function keysAt(server: ServerProcess): Promise<string[]> {
   const keys: string[] = []
   for (let where = ''; ; ) {
-    const { body } = await server.ask('GET', `/v1/kv/default${where}`)
+    const { body } = await server.request('GET', `/v1/kv/default${where}`)
     const page = JSON.parse(body.toString()) as { keys: { key: string }[]; cursor?: string; complete: boolean }
     keys.push(...page.keys.map(({ key }) => key))
     if (page.complete) return keys
@@ -30,21 +30,21 @@ test('A member whose clock is 3 hours ahead keeps unexpired values and warns abo
   ])
   const [first, , third] = all
   const path = '/v1/kv/default/session'
-  const isWritten = async (): Promise<boolean> => (await first.ask('PUT', `${path}?ttl=1h&w=all`, 'Ada')).status === 204
+  const isWritten = async (): Promise<boolean> => (await first.request('PUT', `${path}?ttl=1h&w=all`, 'Ada')).status === 204
   await until('three replicas take a value', isWritten)
-  const warnings = async (): Promise<string> => (await third.ask('GET', '/readyz')).body.toString()
+  const warnings = async (): Promise<string> => (await third.request('GET', '/readyz')).body.toString()
   await until('the third one knows of its clock', async () => /10800 s ahead/.test(await warnings()))
   // The log has only the first measurement. A slow round trip makes it up to 2 s too small.
   await until('it says so in its log', () => /clock is (1079[89]|10800) s ahead/.test(third.stderr))
   for (const at of all) {
-    const { status, body } = await at.ask('GET', `${path}?r=one`)
+    const { status, body } = await at.request('GET', `${path}?r=one`)
     assert.deepEqual([status, body.toString()], [200, 'Ada'], `Read at ${all.indexOf(at)}`)
     assert.deepEqual(await keysAt(at), ['session'])
   }
   assert.match(await warnings(), /other replicas stamp its writes that expire/)
   for (let index = 0; index < 12; index++) {
-    assert.equal((await third.ask('PUT', `${path}${index}?ttl=1h`, 'Ada')).status, 204)
-    const expires = (await first.ask('GET', `${path}${index}`)).headers['sunwise-expires']
+    assert.equal((await third.request('PUT', `${path}${index}?ttl=1h`, 'Ada')).status, 204)
+    const expires = (await first.request('GET', `${path}${index}`)).headers['sunwise-expires']
     const leftMs = Number(expires) - Date.now()
     assert.ok(leftMs > 3_000_000 && leftMs < 3_700_000, `It expires at ${expires}`)
   }

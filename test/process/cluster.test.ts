@@ -11,7 +11,7 @@ import { connect } from '../../src/client/connect.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { until } from '../support/wait.ts'
 import { ClientLoad } from './client-load.ts'
-import { askAt, type HttpResponse, pathOf, problemOf, ServerProcess } from './server-process.ts'
+import { requestAt, type HttpResponse, pathOf, problemOf, ServerProcess } from './server-process.ts'
 
 const root = temporaryDirectory()
 
@@ -44,7 +44,7 @@ class Writer {
     await until(
       `${key} is taken`,
       async () => {
-        const response = await server.ask('PUT', pathOf(key), value)
+        const response = await server.request('PUT', pathOf(key), value)
         if (response.status !== 204) this.refused++
         assert.ok(response.status === 204 || response.status >= 503, response.body.toString())
         return response.status === 204
@@ -60,7 +60,7 @@ class Writer {
       await until(
         `${key} can be read`,
         async () => {
-          const response = await server.ask('GET', pathOf(key))
+          const response = await server.request('GET', pathOf(key))
           text = response.body.toString()
           assert.ok(response.status === 200 || response.status >= 503, `${key}: ${text}`)
           return response.status === 200
@@ -85,7 +85,7 @@ class Writer {
         'a page can be read',
         async () => {
           const server = servers[pages++ % servers.length]!
-          const response = await server.ask('GET', path)
+          const response = await server.request('GET', path)
           text = response.body.toString()
           assert.ok(response.status === 200 || response.status >= 503, `${path}: ${text}`)
           return response.status === 200
@@ -120,7 +120,7 @@ test('A cluster of processes keeps all acknowledged writes through a kill, a res
   await until(
     'three replicas take a write',
     async () => {
-      const response = await b.ask('PUT', `${pathOf('all')}?w=3`, 'x')
+      const response = await b.request('PUT', `${pathOf('all')}?w=3`, 'x')
       return response.status === 204 && response.headers['sunwise-acks'] === '3/3'
     },
     a.waiting(),
@@ -156,7 +156,7 @@ test('A cluster of processes keeps all acknowledged writes through a kill, a res
   await using again = await ready(start('c', peer!, []))
   await until(
     'three replicas take a write again',
-    async () => (await again.ask('PUT', `${pathOf('back')}?w=3`, 'x')).status === 204,
+    async () => (await again.request('PUT', `${pathOf('back')}?w=3`, 'x')).status === 204,
     again.waiting(),
   )
   await writer.check(again)
@@ -180,22 +180,22 @@ test('Nodes with the same --join list wait for "cluster init", which works only 
   }
   await using first = waiting('first', firstPeer, firstHttp)
   await using second = waiting('second', secondPeer, secondHttp)
-  const ask = (port: number, method: string, path: string): Promise<HttpResponse> => askAt(port, false, method, path)
+  const request = (port: number, method: string, path: string): Promise<HttpResponse> => requestAt(port, false, method, path)
   const command = `sunwise cluster init --endpoint http://127.0.0.1:${firstHttp}`
   for (const port of [firstHttp, secondHttp])
-    await until('it listens', async () => (await ask(port, 'GET', '/healthz').catch(() => undefined))?.status === 200)
-  assert.ok((await ask(firstHttp, 'GET', '/readyz')).body.includes(command))
-  const refused = problemOf(await ask(firstHttp, 'GET', pathOf('key')))
+    await until('it listens', async () => (await request(port, 'GET', '/healthz').catch(() => undefined))?.status === 200)
+  assert.ok((await request(firstHttp, 'GET', '/readyz')).body.includes(command))
+  const refused = problemOf(await request(firstHttp, 'GET', pathOf('key')))
   assert.ok(refused.code === 'NOT_READY' && refused.detail.includes(command), refused.detail)
-  const founded = await ask(firstHttp, 'POST', '/v1/cluster/init')
+  const founded = await request(firstHttp, 'POST', '/v1/cluster/init')
   assert.equal(founded.status, 200, founded.body.toString())
   await Promise.all([ready(first), ready(second)])
-  const { isAtRest, members } = JSON.parse((await second.ask('GET', '/v1/cluster')).body.toString())
+  const { isAtRest, members } = JSON.parse((await second.request('GET', '/v1/cluster')).body.toString())
   assert.deepEqual([isAtRest, members.length], [true, 2], 'No data moves: both found the cluster')
   for (const port of [firstHttp, secondHttp])
-    assert.match(problemOf(await ask(port, 'POST', '/v1/cluster/init')).detail, /is in cluster [0-9a-f]{16} already/)
+    assert.match(problemOf(await request(port, 'POST', '/v1/cluster/init')).detail, /is in cluster [0-9a-f]{16} already/)
   const names = async (): Promise<readonly string[]> => {
-    const { members } = JSON.parse((await second.ask('GET', '/v1/cluster')).body.toString())
+    const { members } = JSON.parse((await second.request('GET', '/v1/cluster')).body.toString())
     return members.map(({ name }: { name?: string }) => name).sort()
   }
   await until('both have their names', async () => isDeepStrictEqual(await names(), ['first', 'second']))

@@ -55,18 +55,18 @@ type Cluster = {
 }
 
 async function clusterAt(server: ServerProcess): Promise<Cluster> {
-  return JSON.parse((await server.ask('GET', '/v1/cluster')).body.toString()) as Cluster
+  return JSON.parse((await server.request('GET', '/v1/cluster')).body.toString()) as Cluster
 }
 
-async function addressOf(nodeId: string, asked: ServerProcess): Promise<string | undefined> {
-  return (await clusterAt(asked)).members.find((member) => member.nodeId === nodeId)?.address
+async function addressOf(nodeId: string, requested: ServerProcess): Promise<string | undefined> {
+  return (await clusterAt(requested)).members.find((member) => member.nodeId === nodeId)?.address
 }
 
 /** Checks a write and a read that both need a second replica. */
 async function serves(server: ServerProcess, key: string): Promise<void> {
-  const put = await server.ask('PUT', `${pathOf(key)}?w=2`, key)
+  const put = await server.request('PUT', `${pathOf(key)}?w=2`, key)
   assert.equal(put.status, 204, put.body.toString())
-  const got = await server.ask('GET', `${pathOf(key)}?r=2`)
+  const got = await server.request('GET', `${pathOf(key)}?r=2`)
   assert.deepEqual([got.status, got.body.toString()], [200, key])
 }
 
@@ -76,7 +76,7 @@ test('A copy of a live member exits with an error, but a copy of a stopped membe
   await using second = await ready(spawn('second', seeds))
   await using third = await ready(spawn('third', seeds))
   const { nodeId, peer: address } = second.ready
-  await until('all hold it', async () => (await third.ask('PUT', `${pathOf('all')}?w=3`, 'kept')).status === 204)
+  await until('all hold it', async () => (await third.request('PUT', `${pathOf('all')}?w=3`, 'kept')).status === 204)
   // The copy must be complete.
   await until('nothing moves', async () => (await clusterAt(second)).isAtRest)
 
@@ -97,19 +97,19 @@ test('A copy of a live member exits with an error, but a copy of a stopped membe
   await second.stop()
   await using moved = await ready(spawn('copy', seeds))
   await until('its address is agreed on', async () => (await addressOf(nodeId, third)) === moved.ready.peer)
-  await until('it serves', async () => (await moved.ask('GET', `${pathOf('all')}?r=3`)).status === 200)
+  await until('it serves', async () => (await moved.request('GET', `${pathOf('all')}?r=3`)).status === 200)
   await using late = spawn('second', seeds, address)
   const lateEnding = await late.end()
   assert.match(lateEnding.stderr, new RegExp(`member that responds at ${moved.ready.peer}`))
   await until(
-    'the one that responds is asked',
-    async () => (await moved.ask('GET', `${pathOf('all')}?r=3`)).status === 200,
+    'the one that responds is queried',
+    async () => (await moved.request('GET', `${pathOf('all')}?r=3`)).status === 200,
   )
 
   await moved.stop()
   await using back = await ready(spawn('second', seeds, address))
   await until('its address is agreed on again', async () => (await addressOf(nodeId, third)) === address)
-  await until('it serves again', async () => (await back.ask('GET', `${pathOf('all')}?r=3`)).status === 200)
+  await until('it serves again', async () => (await back.request('GET', `${pathOf('all')}?r=3`)).status === 200)
 })
 
 /** Restores a directory from its copy. Existing files are overwritten in place. */
@@ -139,7 +139,7 @@ async function command(server: ServerProcess, ...words: string[]): Promise<{ cod
 test('A founder notices a snapshot from the time when it ran alone (slow)', async () => {
   const flags = ['--shards', '1', '--memory', '128mb']
   await using alone = await ready(new ServerProcess(join(root, 'founder'), { flags }))
-  assert.equal((await alone.ask('PUT', pathOf('{one}key'), 'old')).status, 204)
+  assert.equal((await alone.request('PUT', pathOf('{one}key'), 'old')).status, 204)
   await alone.stop()
   copy('founder', 'alone')
 
@@ -148,8 +148,8 @@ test('A founder notices a snapshot from the time when it ran alone (slow)', asyn
   await using joiner = await ready(spawn('joiner', [peer!], undefined, 'sync'))
   await until('nothing moves', async () => (await clusterAt(joiner)).isAtRest)
   // A write with a context is coordinated by the node that receives it.
-  const context = String((await founder.ask('GET', pathOf('{one}key'))).headers['sunwise-context'])
-  const put = await founder.ask('PUT', `${pathOf('{one}key')}?w=all`, 'new', { 'sunwise-context': context })
+  const context = String((await founder.request('GET', pathOf('{one}key'))).headers['sunwise-context'])
+  const put = await founder.request('PUT', `${pathOf('{one}key')}?w=all`, 'new', { 'sunwise-context': context })
   assert.equal(put.status, 204)
   await founder.kill()
   await joiner.stop()
@@ -157,13 +157,13 @@ test('A founder notices a snapshot from the time when it ran alone (slow)', asyn
 
   // Under its old actor, this write would get the dot of the lost one.
   await using restored = await ready(spawn('founder', [], peer, 'sync'))
-  assert.equal((await restored.ask('PUT', pathOf('{one}later'), 'later')).status, 204)
+  assert.equal((await restored.request('PUT', pathOf('{one}later'), 'later')).status, 204)
   await using witness = await ready(spawn('joiner', [peer!], joiner.ready.peer, 'sync'))
   await until('it notices', () => rolledBack.test(restored.stderr))
   for (const [key, value] of Object.entries({ '{one}key': 'new', '{one}later': 'later' })) {
     let body = ''
     await until(`"${key}" can be read`, async () => {
-      const response = await witness.ask('GET', `${pathOf(key)}?r=all`)
+      const response = await witness.request('GET', `${pathOf(key)}?r=all`)
       body = response.body.toString()
       return response.status < 500
     })
@@ -183,7 +183,7 @@ describe('Three members with restored or moved disks (slow)', () => {
   const put = async (name: Name, key: string, value: string, headers = {}): Promise<string> => {
     let context = ''
     await until(`all replicas have "${key}"`, async () => {
-      const response = await nodes[name].ask('PUT', `${pathOf(key)}?w=3`, value, headers)
+      const response = await nodes[name].request('PUT', `${pathOf(key)}?w=3`, value, headers)
       context = String(response.headers['sunwise-context'])
       return response.status === 204
     })
@@ -193,7 +193,7 @@ describe('Three members with restored or moved disks (slow)', () => {
   const get = async (name: Name, key: string, r: number): Promise<string> => {
     let value = ''
     await until(`"${key}" can be read`, async () => {
-      const { status, body } = await nodes[name].ask('GET', `${pathOf(key)}?r=${r}`)
+      const { status, body } = await nodes[name].request('GET', `${pathOf(key)}?r=${r}`)
       value = body.toString()
       return status < 500
     })
@@ -254,7 +254,7 @@ describe('Three members with restored or moved disks (slow)', () => {
     const [a, b, c] = names.map((name) => nodes[name].ready.nodeId)
     const advice = `copied or restored: ${a}, ${b}. Start ${c}, or run "sunwise cluster recover"`
     const warnings = async (): Promise<string> =>
-      String(JSON.parse((await nodes.b.ask('GET', '/readyz')).body.toString()).warnings)
+      String(JSON.parse((await nodes.b.request('GET', '/readyz')).body.toString()).warnings)
     await until('/readyz names the barred voters', async () => (await warnings()).includes(advice))
     for (const words of [
       ['cluster', 'status'],

@@ -28,7 +28,7 @@ test('a server short of descriptors refuses new connections until others close, 
 }, async (t) => {
   const flags = ['--shards', '1', '--memory', '128mb', '--durability', 'os']
   await using server = await ServerProcess.start(temporaryDirectory(t), { flags, descriptorsMax: 256 })
-  assert.equal((await server.ask('PUT', pathOf('first'), 'value')).status, 204)
+  assert.equal((await server.request('PUT', pathOf('first'), 'value')).status, 204)
   const idle = Array.from({ length: 400 }, () => idleConnection(server.ready.port))
   const open = (): number => idle.filter(({ isOpen }) => isOpen()).length
   await until('the server has refused what is too much', () => open() < 192, server.waiting())
@@ -37,7 +37,7 @@ test('a server short of descriptors refuses new connections until others close, 
   // These writes create log segments and tables.
   const value = Buffer.alloc(250_000, 1)
   for (let index = 0; index < 500; index++) {
-    const { status, body } = await server.ask('PUT', pathOf(`key ${index}`), value)
+    const { status, body } = await server.request('PUT', pathOf(`key ${index}`), value)
     assert.equal(status, 204, `Write ${index}: ${body}; ${server.stderr}`)
   }
   assert.doesNotMatch(server.stderr, /crash|EMFILE/)
@@ -60,7 +60,7 @@ test('a shard that crashes without free descriptors restarts once one is availab
   const paths = { data: join(directory, 'data'), orders: join(directory, 'orders') }
   const flags = ['--shards', '1', '--memory', '128mb']
   await using server = await ServerProcess.start(paths.data, { flags, env: faultEnvironment(paths) })
-  assert.equal((await server.ask('PUT', pathOf('first'), 'value')).status, 204)
+  assert.equal((await server.request('PUT', pathOf('first'), 'value')).status, 204)
   const limit = (descriptors: number): void => {
     execFileSync('prlimit', ['--pid', String(server.pid), `--nofile=${descriptors}:`])
   }
@@ -74,7 +74,7 @@ test('a shard that crashes without free descriptors restarts once one is availab
   limit(1024)
   await within('the hook takes its order', ordered, server.waiting())
   await server.untilServing()
-  assert.equal((await server.ask('GET', pathOf('first'))).body.toString(), 'value')
+  assert.equal((await server.request('GET', pathOf('first'))).body.toString(), 'value')
   assert.equal((await server.stop()).code, 0)
 })
 

@@ -12,7 +12,7 @@ import { decodePeerPorts } from '../../src/cli/dev-ports.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { program, TestProcess } from '../support/test-process.ts'
 import { until, within } from '../support/wait.ts'
-import { askAt, type HttpResponse, pathOf } from './server-process.ts'
+import { requestAt, type HttpResponse, pathOf } from './server-process.ts'
 
 const directory = temporaryDirectory()
 
@@ -60,13 +60,13 @@ class Dev extends TestProcess {
   }
 
   /** Sends a request, and retries while the status is 503 or higher. */
-  async ask(index: number, method: string, key: string, value?: string): Promise<HttpResponse> {
+  async request(index: number, method: string, key: string, value?: string): Promise<HttpResponse> {
     const port = Number(new URL(this.nodes[index]!.http).port)
     let response: HttpResponse | undefined
     await until(
       `${method} ${key}`,
       async () => {
-        response = await askAt(port, false, method, pathOf(key), value)
+        response = await requestAt(port, false, method, pathOf(key), value)
         return response.status < 503
       },
       { explain: () => `${response?.body} ${this.stderr}` },
@@ -75,13 +75,13 @@ class Dev extends TestProcess {
   }
 
   async write(index: number, key: string, value: string): Promise<void> {
-    const response = await this.ask(index, 'PUT', key, value)
+    const response = await this.request(index, 'PUT', key, value)
     assert.equal(response.status, 204, response.body.toString())
   }
 
   async check(key: string, value: string): Promise<void> {
     for (const [index] of this.nodes.entries()) {
-      const response = await this.ask(index, 'GET', key)
+      const response = await this.request(index, 'GET', key)
       assert.equal(response.status, 200, `${key} at ${this.nodes[index]!.name}: ${response.body}`)
       assert.equal(response.body.toString(), value)
     }
@@ -147,7 +147,7 @@ test('dev --nodes: a taken port is replaced, a third node joins, and a killed no
     'n2 serves again',
     async () => {
       const port = Number(new URL(dev.nodes[1]!.http).port)
-      const response = await askAt(port, false, 'GET', pathOf('without n2')).catch(() => undefined)
+      const response = await requestAt(port, false, 'GET', pathOf('without n2')).catch(() => undefined)
       return response?.status === 200
     },
     dev.waiting(),

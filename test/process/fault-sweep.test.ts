@@ -39,7 +39,7 @@ async function work(server: ServerProcess, witness: Witness): Promise<void> {
   const write = async (key: string, value: string | undefined, query = ''): Promise<void> => {
     if (server.isGone) return
     try {
-      const response = await server.ask(value === undefined ? 'DELETE' : 'PUT', pathOf(key) + query, value)
+      const response = await server.request(value === undefined ? 'DELETE' : 'PUT', pathOf(key) + query, value)
       noteResponse(witness, key, value, response, refusals)
     } catch {
       witness.unknown(key, value)
@@ -102,7 +102,7 @@ async function runWithFault(scenario: Scenario, nth: number, code: string): Prom
     assert.fail(`${what}: ${String(error)}; it had said: ${ending.stderr}`),
   )
   assert.deepEqual(await readBack(again, witness), [], `${what}: ${ending.stderr}`)
-  assert.equal((await again.ask('PUT', pathOf('afterwards'), 'value')).status, 204, what)
+  assert.equal((await again.request('PUT', pathOf('afterwards'), 'value')).status, 204, what)
   return /fault hook: (\w+ of \S+ fails)/.exec(ending.stderr)?.[1] ?? 'not reached'
 }
 

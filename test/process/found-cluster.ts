@@ -4,13 +4,13 @@
  */
 import { freePort } from '../../src/cli/dev-ports.ts'
 import { until } from '../support/wait.ts'
-import { askAt, ServerProcess, type StartOptions } from './server-process.ts'
+import { requestAt, ServerProcess, type StartOptions } from './server-process.ts'
 
 export type Founder = StartOptions & { readonly directory: string }
 
 /** Sends `cluster init` to a node. Returns false while it or another founder does not respond. */
 export async function isFounded(httpPort: number): Promise<boolean> {
-  return (await askAt(httpPort, false, 'POST', '/v1/cluster/init').catch(() => undefined))?.status === 200
+  return (await requestAt(httpPort, false, 'POST', '/v1/cluster/init').catch(() => undefined))?.status === 200
 }
 
 /** Returns the nodes when all of them serve requests. `held` ends them. */

@@ -15,7 +15,7 @@ const flagsOf = (durability: string): string[] => ['--shards', '1', '--durabilit
 /** Writes a new key, and returns the last actor in the context of the response. */
 async function actorOf(server: ServerProcess, query = ''): Promise<string> {
   const key = `new key ${Math.random()}`
-  const response = await server.ask('PUT', pathOf(key) + query, 'value')
+  const response = await server.request('PUT', pathOf(key) + query, 'value')
   assert.equal(response.status, 204)
   return Buffer.from(String(response.headers['sunwise-context']), 'base64url').subarray(5, 13).toString('hex')
 }
@@ -59,7 +59,7 @@ test('Node: a server on a copied directory uses a new actor, and the original ke
   {
     await using server = await ServerProcess.start(directory, { flags: flagsOf('sync') })
     before = await actorOf(server)
-    assert.equal((await server.ask('PUT', pathOf('key'), 'of the first')).status, 204)
+    assert.equal((await server.request('PUT', pathOf('key'), 'of the first')).status, 204)
     await server.stop()
   }
   cpSync(directory, copy, { recursive: true })
@@ -67,9 +67,9 @@ test('Node: a server on a copied directory uses a new actor, and the original ke
   await using clone = await ServerProcess.start(copy, { flags: flagsOf('sync') })
   assert.equal(await actorOf(original), before)
   assert.notEqual(await actorOf(clone), before)
-  assert.equal((await clone.ask('GET', pathOf('key'))).body.toString(), 'of the first')
-  assert.equal((await clone.ask('PUT', pathOf('key'), 'of the second')).status, 204)
-  assert.equal((await clone.ask('GET', pathOf('key'))).body.toString(), 'of the second')
+  assert.equal((await clone.request('GET', pathOf('key'))).body.toString(), 'of the first')
+  assert.equal((await clone.request('PUT', pathOf('key'), 'of the second')).status, 204)
+  assert.equal((await clone.request('GET', pathOf('key'))).body.toString(), 'of the second')
 })
 
 test('Node: a directory restored in place from an older copy uses a new actor (slow)', {

@@ -42,7 +42,7 @@ export function startLoad(
       : `${++uniqueValues} ${'x'.repeat(randomInt(sizesMax[randomInt(sizesMax.length)]!))}`
     let response: HttpResponse
     try {
-      response = await server.ask(isDelete ? 'DELETE' : 'PUT', pathOf(key), value)
+      response = await server.request(isDelete ? 'DELETE' : 'PUT', pathOf(key), value)
     } catch {
       witness.unknown(key, value)
       return server.isGone && 'done'
@@ -70,7 +70,7 @@ export function noteResponse(
 export async function readBack(server: ServerProcess, witness: Witness): Promise<string[]> {
   const wrong: string[] = []
   await forEachConcurrently([...witness.keys], 8, async (key) => {
-    const response = await server.ask('GET', pathOf(key))
+    const response = await server.request('GET', pathOf(key))
     if (response.status !== 200 && response.status !== 404) {
       wrong.push(`${key} returns ${response.status}: ${response.body.toString('utf8').slice(0, 500)}`)
       return

@@ -43,7 +43,7 @@ test('Writes that clients abandoned on a paused node do not override later write
   await until(
     'all three hold keys',
     async () => {
-      const { status, body } = await third.ask('PUT', `${pathOf('all')}?w=3`, 'x')
+      const { status, body } = await third.request('PUT', `${pathOf('all')}?w=3`, 'x')
       said = body.toString()
       return status === 204
     },
@@ -57,7 +57,7 @@ test('Writes that clients abandoned on a paused node do not override later write
   ] as const) {
     const keys = Array.from({ length: 24 }, (_, index) => `${paused.pid} ${index}`)
     for (const key of keys) {
-      await until(`${key} is there`, async () => (await third.ask('PUT', pathOf(key), 'before')).status === 204)
+      await until(`${key} is there`, async () => (await third.request('PUT', pathOf(key), 'before')).status === 204)
     }
     paused.signal('SIGSTOP')
     const startedMs = performance.now()
@@ -72,7 +72,7 @@ test('Writes that clients abandoned on a paused node do not override later write
       abandoned.map((key, index) =>
         until(`${key} is written again`, async () => {
           const [method, value] = index % 4 < 2 ? (['PUT', 'later'] as const) : (['DELETE', undefined] as const)
-          return (await third.ask(method, `${pathOf(key)}?timeout=${clientMs}ms`, value)).status === 204
+          return (await third.request(method, `${pathOf(key)}?timeout=${clientMs}ms`, value)).status === 204
         }),
       ),
     )
@@ -81,11 +81,11 @@ test('Writes that clients abandoned on a paused node do not override later write
     await writeAgain
     await until(
       'it takes writes again',
-      async () => (await paused.ask('PUT', `${pathOf('all')}?w=3`, 'x')).status === 204,
+      async () => (await paused.request('PUT', `${pathOf('all')}?w=3`, 'x')).status === 204,
     )
     for (const server of [first, second, third]) {
       for (const [index, key] of abandoned.entries()) {
-        const read = () => server.ask('GET', `${pathOf(key)}?r=3`)
+        const read = () => server.request('GET', `${pathOf(key)}?r=3`)
         let response = await read()
         // On a busy machine, nodes may consider each other down for a while.
         const hasResponse = async (): Promise<boolean> => {

@@ -3,7 +3,7 @@ import { delimiter, join } from 'node:path'
 import { freePort } from '../../src/cli/dev-ports.ts'
 import { TestProcess } from '../support/test-process.ts'
 import { until } from '../support/wait.ts'
-import { askAt } from './server-process.ts'
+import { requestAt } from './server-process.ts'
 
 export type ProxyProcess = AsyncDisposable & { readonly port: number; readonly origin: string }
 
@@ -35,7 +35,7 @@ export async function startProxy(
   const proxy = new TestProcess([programPath(name)!, ...words])
   const listens = async (): Promise<boolean> => {
     if (proxy.isGone) throw new Error(`${name} has ended: ${proxy.stderr}`)
-    return (await askAt(port, false, 'GET', '/healthz').catch(() => undefined)) !== undefined
+    return (await requestAt(port, false, 'GET', '/healthz').catch(() => undefined)) !== undefined
   }
   try {
     await until(`${name} listens`, listens, proxy.waiting())

@@ -15,7 +15,7 @@ import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { until } from '../support/wait.ts'
 import { foundCluster } from './found-cluster.ts'
 import { programPath, startProxy } from './proxy-process.ts'
-import { askAt, problemOf, type ServerProcess } from './server-process.ts'
+import { requestAt, problemOf, type ServerProcess } from './server-process.ts'
 
 const page = readFileSync(join(import.meta.dirname, '..', '..', 'docs', 'operations', 'proxy.md'), 'utf8')
 const MiB = 1024 * 1024
@@ -66,7 +66,7 @@ describe('A cluster behind a proxy (slow)', skipWithout('nginx', 'haproxy'), () 
   async function createBucket(name: string): Promise<void> {
     await direct.putBucket(name)
     for (const server of servers) {
-      await until(`a node has ${name}`, async () => (await server.ask('GET', `/v1/buckets/${name}`)).status === 200)
+      await until(`a node has ${name}`, async () => (await server.request('GET', `/v1/buckets/${name}`)).status === 200)
     }
   }
 
@@ -134,11 +134,11 @@ describe('A cluster behind a proxy (slow)', skipWithout('nginx', 'haproxy'), () 
       // The paths of other HTTP clients arrive unchanged, too.
       for (const prefix of name === 'nginx' ? ['', '/kv'] : ['']) {
         const path = `${prefix}/v1/kv/default/a//b/../c%2Fd%25?w=all`
-        const put = await askAt(proxy.port, false, 'PUT', path, name + prefix, { Host: 'kv.example.org:8080' })
+        const put = await requestAt(proxy.port, false, 'PUT', path, name + prefix, { Host: 'kv.example.org:8080' })
         assert.equal(put.status, 204, put.body.toString())
         assert.equal((await direct.get('a//b/../c/d%'))?.text(), name + prefix)
       }
-      const foreign = await askAt(proxy.port, false, 'GET', '/v1/buckets', undefined, { Host: 'evil.example' })
+      const foreign = await requestAt(proxy.port, false, 'GET', '/v1/buckets', undefined, { Host: 'evil.example' })
       assert.equal(problemOf(foreign).code, 'BAD_HOST')
     })
   }
@@ -160,26 +160,26 @@ describe('A cluster behind a proxy (slow)', skipWithout('nginx', 'haproxy'), () 
     await checkKeys(`${proxy.origin}/kv/`, 'careless')
     await checkSession(`${proxy.origin}/kv`)
 
-    const ask = (method: string, body?: string, headers = {}) =>
-      askAt(proxy.port, false, method, '/kv/v1/kv/default/cached', body, headers)
+    const request = (method: string, body?: string, headers = {}) =>
+      requestAt(proxy.port, false, method, '/kv/v1/kv/default/cached', body, headers)
     const json = JSON.stringify('x'.repeat(100))
-    assert.equal((await ask('GET')).status, 404)
-    await ask('PUT', json, { 'Content-Type': 'application/json' })
-    const { etag, 'sunwise-context': context } = (await ask('GET', undefined, { 'Accept-Encoding': 'gzip' })).headers
+    assert.equal((await request('GET')).status, 404)
+    await request('PUT', json, { 'Content-Type': 'application/json' })
+    const { etag, 'sunwise-context': context } = (await request('GET', undefined, { 'Accept-Encoding': 'gzip' })).headers
     assert.match(String(etag), /^W\//)
-    assert.equal((await ask('PUT', 'second', { 'If-Match': etag })).status, 204)
-    assert.equal((await ask('PUT', 'third', { 'If-Match': etag })).status, 412)
-    assert.equal((await ask('GET')).body.toString(), 'second')
-    await ask('PUT', 'sibling', { 'Sunwise-Context': context })
-    assert.equal((await ask('GET')).status, 300)
-    await ask('PUT', 'merged')
-    assert.equal((await ask('GET')).body.toString(), 'merged')
+    assert.equal((await request('PUT', 'second', { 'If-Match': etag })).status, 204)
+    assert.equal((await request('PUT', 'third', { 'If-Match': etag })).status, 412)
+    assert.equal((await request('GET')).body.toString(), 'second')
+    await request('PUT', 'sibling', { 'Sunwise-Context': context })
+    assert.equal((await request('GET')).status, 300)
+    await request('PUT', 'merged')
+    assert.equal((await request('GET')).body.toString(), 'merged')
 
     const bucket = '/kv/v1/buckets/located'
-    const { location } = (await askAt(proxy.port, false, 'PUT', bucket, '')).headers
+    const { location } = (await requestAt(proxy.port, false, 'PUT', bucket, '')).headers
     assert.equal(new URL(String(location), proxy.origin + bucket).pathname, bucket)
-    assert.equal((await askAt(proxy.port, false, 'GET', '/readyz')).status, 200)
-    assert.match(problemOf(await askAt(proxy.port, false, 'GET', '/v1/buckets')).detail, /'kv'.*--allowed-hosts/)
+    assert.equal((await requestAt(proxy.port, false, 'GET', '/readyz')).status, 200)
+    assert.match(problemOf(await requestAt(proxy.port, false, 'GET', '/v1/buckets')).detail, /'kv'.*--allowed-hosts/)
   })
 
   test('haproxy finds the nodes healthy with each usual form of its check', async () => {
@@ -191,7 +191,7 @@ describe('A cluster behind a proxy (slow)', skipWithout('nginx', 'haproxy'), () 
     await using proxy = await startProxy('haproxy', root, [head, stats, ...backends].join('\n'))
     let table = ''
     const allPassed = async (): Promise<boolean> => {
-      table = (await askAt(proxy.port, false, 'GET', '/stats;csv')).body.toString()
+      table = (await requestAt(proxy.port, false, 'GET', '/stats;csv')).body.toString()
       return table.match(/L7OK,200/g)?.length === checks.length
     }
     await until('all checks have passed', allPassed, { explain: () => table })
@@ -219,7 +219,7 @@ describe('A cluster behind a proxy (slow)', skipWithout('nginx', 'haproxy'), () 
   })
 
   test('promtool finds no fault in the metrics', skipWithout('promtool'), async () => {
-    const input = (await servers[0]!.ask('GET', '/metrics')).body
+    const input = (await servers[0]!.request('GET', '/metrics')).body
     const { status, stdout, stderr } = spawnSync(programPath('promtool')!, ['check', 'metrics'], { input })
     assert.equal(status, 0, `${stdout}${stderr}`)
   })

@@ -86,7 +86,7 @@ export class ServerProcess extends TestProcess {
   /** Waits until /readyz says that all shards serve, or the process has ended. */
   untilServing(): Promise<void> {
     const isServing = async (): Promise<boolean> =>
-      this.isGone || (await this.ask('GET', '/readyz').catch(() => undefined))?.status === 200
+      this.isGone || (await this.request('GET', '/readyz').catch(() => undefined))?.status === 200
     return until('all shards serve', isServing, this.waiting())
   }
 
@@ -94,14 +94,14 @@ export class ServerProcess extends TestProcess {
    * Sends one request over a kept connection. Rejects if no complete response arrives. The error
    * then includes the server's output, which usually has the reason.
    */
-  async ask(
+  async request(
     method: string,
     path: string,
     body?: Uint8Array | string,
     headers?: OutgoingHttpHeaders,
   ): Promise<HttpResponse> {
     try {
-      return await askAt(this.ready.port, this.#agent, method, path, body, headers)
+      return await requestAt(this.ready.port, this.#agent, method, path, body, headers)
     } catch (error) {
       if (error instanceof Error)
         error.message += ` (${method} ${path}). Output of the server: ${this.stderr.slice(-2000)}`
@@ -114,7 +114,7 @@ export class ServerProcess extends TestProcess {
  * Sends one request to a local port. Rejects if no complete response arrives, or after `patienceMs`
  * without data.
  */
-export function askAt(
+export function requestAt(
   port: number,
   agent: Agent | false,
   method: string,

@@ -7,7 +7,7 @@ import { test } from 'node:test'
 import { temporaryPath } from '../support/temporary-directory.ts'
 import type { ProcessExit } from '../support/test-process.ts'
 import { until } from '../support/wait.ts'
-import { askAt, pathOf, problemOf, ServerProcess } from './server-process.ts'
+import { requestAt, pathOf, problemOf, ServerProcess } from './server-process.ts'
 
 /** Returns the failure that a process reported in the last line of stderr. */
 function failureOf(ending: ProcessExit): { readonly error: string; readonly code: string } {
@@ -42,14 +42,14 @@ test('SIGTERM: the server responds to all pending requests, then exits with 0', 
     return { sent, status }
   })
   // The server has received them once both workers have responded to later requests.
-  for (let index = 0; index < 40; index++) await askAt(port, false, 'PUT', pathOf(`before ${index}`), 'value')
+  for (let index = 0; index < 40; index++) await requestAt(port, false, 'PUT', pathOf(`before ${index}`), 'value')
   const agent = new Agent({ keepAlive: true, maxSockets: 32 })
   const acknowledged: string[] = []
   const refusals: string[] = []
   const clients = Array.from({ length: 16 }, async (_, client) => {
     for (let index = 0; ; index++) {
       const key = `client ${client} ${index}`
-      const response = await askAt(port, agent, 'PUT', pathOf(key), key).catch(() => undefined)
+      const response = await requestAt(port, agent, 'PUT', pathOf(key), key).catch(() => undefined)
       if (response?.status === 204) acknowledged.push(key)
       else if (response !== undefined) refusals.push(problemOf(response).code)
       if (response === undefined || response.status !== 204) return
@@ -73,16 +73,16 @@ test('SIGTERM: the server responds to all pending requests, then exits with 0', 
   assert.equal(ending.code, 0, ending.stderr)
   assert.match(ending.stderr, /stopped cleanly/)
   await using again = await ServerProcess.start(directory, { flags: ['--shards', '2'] })
-  for (const key of acknowledged) assert.equal((await again.ask('GET', pathOf(key))).body.toString(), key)
+  for (const key of acknowledged) assert.equal((await again.request('GET', pathOf(key))).body.toString(), key)
   for (let index = 0; index < 8; index++) {
-    assert.equal((await again.ask('GET', pathOf(`slow ${index}`))).body.toString(), 'abcdef')
+    assert.equal((await again.request('GET', pathOf(`slow ${index}`))).body.toString(), 'abcdef')
   }
   assert.equal((await again.stop()).code, 0)
 })
 
 test('SIGTERM stops an idle server with keep-alive connections at once (slow)', { timeout: 120_000 }, async () => {
   await using server = await ServerProcess.start(temporaryPath(), { flags: ['--drain-timeout', '100s'] })
-  assert.equal((await server.ask('GET', '/healthz')).status, 200)
+  assert.equal((await server.request('GET', '/healthz')).status, 200)
   const started = performance.now()
   assert.equal((await server.stop()).code, 0)
   assert.ok(performance.now() - started < 30_000, 'An idle connection must not delay a stop')
@@ -97,7 +97,7 @@ test('A second server on the same port fails with ADDRESS_IN_USE, and the first 
   assert.equal(ending.code, 1)
   assert.equal(failureOf(ending).code, 'ADDRESS_IN_USE')
   assert.match(failureOf(ending).error, new RegExp(`:${first.ready.port}\\b`))
-  assert.equal((await first.ask('PUT', pathOf('key'), 'value')).status, 204)
+  assert.equal((await first.request('PUT', pathOf('key'), 'value')).status, 204)
 })
 
 test('A second server on the same directory fails with DIRECTORY_LOCKED and the pid of the first (slow)', {
@@ -110,11 +110,11 @@ test('A second server on the same directory fails with DIRECTORY_LOCKED and the 
   assert.equal(ending.code, 1)
   assert.equal(failureOf(ending).code, 'DIRECTORY_LOCKED')
   assert.match(failureOf(ending).error, new RegExp(`\\b${first.pid}\\b`))
-  assert.equal((await first.ask('PUT', pathOf('key'), 'value')).status, 204)
+  assert.equal((await first.request('PUT', pathOf('key'), 'value')).status, 204)
   await first.kill()
   // A killed process releases its lock.
   await using third = await ServerProcess.start(directory)
-  assert.equal((await third.ask('GET', pathOf('key'))).body.toString(), 'value')
+  assert.equal((await third.request('GET', pathOf('key'))).body.toString(), 'value')
 })
 
 test('A PUT with the context of an earlier PUT keeps concurrent values of other clients', {
@@ -123,17 +123,17 @@ test('A PUT with the context of an earlier PUT keeps concurrent values of other 
   await using server = await ServerProcess.start(temporaryPath(), { flags: ['--shards', '1'] })
   const put = async (value: string, context?: string): Promise<{ etag: string; context: string }> => {
     const headers = context === undefined ? {} : { 'sunwise-context': context }
-    const response = await server.ask('PUT', pathOf('cart'), value, headers)
+    const response = await server.request('PUT', pathOf('cart'), value, headers)
     assert.equal(response.status, 204)
     return { etag: String(response.headers['etag']), context: String(response.headers['sunwise-context']) }
   }
   const { context } = await put('empty')
   await put('apples, by Ada', context)
   const bob = await put('plums, by Bob', context)
-  const replaced = await server.ask('PUT', pathOf('cart'), 'pears', { 'if-match': bob.etag })
+  const replaced = await server.request('PUT', pathOf('cart'), 'pears', { 'if-match': bob.etag })
   assert.equal(problemOf(replaced).code, 'PRECONDITION_FAILED')
   await put('plums and pears, by Bob', bob.context)
-  const found = await server.ask('GET', pathOf('cart'))
+  const found = await server.request('GET', pathOf('cart'))
   const values = JSON.parse(found.body.toString()) as { value64: string }[]
   assert.deepEqual(values.map(({ value64 }) => Buffer.from(value64, 'base64').toString()).sort(), [
     'apples, by Ada',
@@ -148,7 +148,7 @@ test('A non-loopback address is refused without --insecure (slow)', { timeout: 1
   assert.equal(ending.code, 2)
   assert.equal(failureOf(ending).code, 'ADDRESS_REFUSED')
   await using insecure = await ServerProcess.start(directory, { flags: ['--http', '0.0.0.0:0', '--insecure'] })
-  assert.equal((await insecure.ask('PUT', pathOf('key'), 'value')).status, 204)
+  assert.equal((await insecure.request('PUT', pathOf('key'), 'value')).status, 204)
 })
 
 test('Changing --shards keeps every key, delete, content type and expiry (slow)', { timeout: 240_000 }, async () => {
@@ -160,20 +160,20 @@ test('Changing --shards keeps every key, delete, content type and expiry (slow)'
     await using server = await ServerProcess.start(directory, { flags: ['--shards', String(shards)] })
     assert.equal(server.ready.shards, shards)
     for (let index = 0; index < 60 * round; index++) {
-      const response = await server.ask('GET', pathOf(`key ${index}`))
+      const response = await server.request('GET', pathOf(`key ${index}`))
       assert.equal(response.status, index % 4 === 0 ? 404 : 200)
       assert.equal(response.headers['sunwise-context'], contexts.get(`key ${index}`))
       if (index % 4 === 0) continue
       assert.equal(response.body.toString(), `value ${index}`)
       assert.equal(response.headers['content-type'], 'text/x-test')
     }
-    if (round > 0) assert.equal((await server.ask('GET', pathOf('expiring'))).headers['sunwise-expires'], expires)
-    else expires = String((await server.ask('PUT', `${pathOf('expiring')}?ttl=10m`, 'v')).headers['sunwise-expires'])
+    if (round > 0) assert.equal((await server.request('GET', pathOf('expiring'))).headers['sunwise-expires'], expires)
+    else expires = String((await server.request('PUT', `${pathOf('expiring')}?ttl=10m`, 'v')).headers['sunwise-expires'])
     for (let index = 60 * round; index < 60 * (round + 1); index++) {
       const key = `key ${index}`
-      const put = await server.ask('PUT', pathOf(key), `value ${index}`, { 'content-type': 'text/x-test' })
+      const put = await server.request('PUT', pathOf(key), `value ${index}`, { 'content-type': 'text/x-test' })
       assert.equal(put.status, 204)
-      const last = index % 4 === 0 ? await server.ask('DELETE', pathOf(key)) : put
+      const last = index % 4 === 0 ? await server.request('DELETE', pathOf(key)) : put
       assert.equal(last.status, 204)
       contexts.set(key, String(last.headers['sunwise-context']))
     }
@@ -191,16 +191,16 @@ test('Data beyond the memory budget is served from tables, after a kill, too (sl
   const contentOf = (index: number): Buffer => Buffer.alloc(512 * 1024, index)
   for (let index = 0; index < values; ) {
     // Writes wait for the disk, which may be slow.
-    const response = await server.ask('PUT', `${pathOf(`fill ${index}`)}?timeout=20s`, contentOf(index))
+    const response = await server.request('PUT', `${pathOf(`fill ${index}`)}?timeout=20s`, contentOf(index))
     if (response.status === 204) index++
     else assert.deepEqual([problemOf(response).code, problemOf(response).outcome], ['OVERLOADED', 'none'])
   }
   for (let index = 0; index < values; index += 2) {
-    assert.equal((await server.ask('DELETE', `${pathOf(`fill ${index}`)}?timeout=20s`)).status, 204)
+    assert.equal((await server.request('DELETE', `${pathOf(`fill ${index}`)}?timeout=20s`)).status, 204)
   }
   const check = async (from: ServerProcess): Promise<void> => {
     for (let index = 0; index < values; index++) {
-      const response = await from.ask('GET', pathOf(`fill ${index}`))
+      const response = await from.request('GET', pathOf(`fill ${index}`))
       assert.equal(response.status, index % 2 === 0 ? 404 : 200, `fill ${index}`)
       if (index % 2 === 1) assert.ok(response.body.equals(contentOf(index)), `fill ${index}`)
     }
@@ -219,7 +219,7 @@ test('A start fails with the file and offset of log damage, unless --salvage is 
   {
     await using server = await ServerProcess.start(directory, { flags: ['--shards', '1'] })
     for (let index = 0; index < count; index++) {
-      assert.equal((await server.ask('PUT', pathOf(`key ${index}`), `value number ${index}.`)).status, 204)
+      assert.equal((await server.request('PUT', pathOf(`key ${index}`), `value number ${index}.`)).status, 204)
     }
     await server.kill()
   }
@@ -249,12 +249,12 @@ test('A start fails with the file and offset of log damage, unless --salvage is 
   assert.match(salvaged.stderr, new RegExp(`Salvage skipped damage in .*${name}`))
   let missing = 0
   for (let index = 0; index < count; index++) {
-    const response = await salvaged.ask('GET', pathOf(`key ${index}`))
+    const response = await salvaged.request('GET', pathOf(`key ${index}`))
     if (response.status === 404) missing++
     else assert.equal(response.body.toString(), `value number ${index}.`)
   }
   assert.equal(missing, 1)
-  assert.equal((await salvaged.ask('PUT', pathOf('key 20'), 'written anew')).status, 204)
+  assert.equal((await salvaged.request('PUT', pathOf('key 20'), 'written anew')).status, 204)
   await salvaged.kill()
   // The salvaged records are in a new log now, so later starts do not need the flag. The damaged
   // log is kept.
@@ -263,7 +263,7 @@ test('A start fails with the file and offset of log damage, unless --salvage is 
   // Simulates a kill before the damaged log was moved away.
   renameSync(join(directory, 'quarantine-1'), join(directory, 'log', '1'))
   await using again = await ServerProcess.start(directory, { flags: ['--shards', '1'] })
-  assert.equal((await again.ask('GET', pathOf('key 20'))).body.toString(), 'written anew')
-  assert.equal((await again.ask('GET', pathOf('key 21'))).body.toString(), 'value number 21.')
+  assert.equal((await again.request('GET', pathOf('key 20'))).body.toString(), 'written anew')
+  assert.equal((await again.request('GET', pathOf('key 21'))).body.toString(), 'value number 21.')
   assert.deepEqual(quarantines(), ['quarantine-1'])
 })

@@ -17,7 +17,7 @@ import { Witness } from '../support/witness.ts'
 import { faultEnvironment, giveOrder } from './faults.ts'
 import { foundCluster } from './found-cluster.ts'
 import { noteResponse, readBack } from './load.ts'
-import { askAt, type HttpResponse, pathOf, problemOf, ServerProcess } from './server-process.ts'
+import { requestAt, type HttpResponse, pathOf, problemOf, ServerProcess } from './server-process.ts'
 
 const root = temporaryDirectory()
 let directories = 0
@@ -50,21 +50,21 @@ function keysOf(shard: number, count: number): string[] {
  * kernel gave the connection to the dying worker. Callers then retry, as any client would for a
  * read.
  */
-async function askAnew(
+async function requestOnNewConnection(
   server: ServerProcess,
   method: string,
   path: string,
   body?: string,
 ): Promise<HttpResponse | undefined> {
   try {
-    return await askAt(server.ready.port, false, method, path, body)
+    return await requestAt(server.ready.port, false, method, path, body)
   } catch {
     return undefined
   }
 }
 
 const isReady = (server: ServerProcess) => async (): Promise<boolean> =>
-  (await askAnew(server, 'GET', '/readyz'))?.status === 200
+  (await requestOnNewConnection(server, 'GET', '/readyz'))?.status === 200
 
 /**
  * Returns the actor in the context of a response. It identifies the writes of one incarnation of
@@ -92,7 +92,7 @@ for (const [fault, message] of [
     await using load = new Load(12, async (client, count) => {
       const key = keys[(client + 12 * count) % keys.length]!
       const value = `${fault} ${++values}`
-      const response = await askAt(server.ready.port, agent, 'PUT', pathOf(key), value).catch(() => undefined)
+      const response = await requestAt(server.ready.port, agent, 'PUT', pathOf(key), value).catch(() => undefined)
       if (response === undefined) witness.unknown(key, value)
       else noteResponse(witness, key, value, response, refusals)
     })
@@ -119,7 +119,7 @@ test('A disk error as a backup starts fails the backup, and the shard restarts w
   const paths = newPaths()
   await using server = await start(paths, '--durability', 'os', '--sync-interval', '60s')
   const [key] = keysOf(0, 1)
-  assert.equal((await server.ask('PUT', pathOf(key!), 'before')).status, 204)
+  assert.equal((await server.request('PUT', pathOf(key!), 'before')).status, 204)
   await giveOrder(paths.orders, 0, 'fail fdatasync EIO')
   const backup = createBackup({
     dataDirectory: paths.data,
@@ -130,8 +130,8 @@ test('A disk error as a backup starts fails the backup, and the shard restarts w
   await assert.rejects(backup, { code: 'DISK_FAILED' })
   await until('the shard is rebuilt', () => /Shard 0 crashed: .*EIO/.test(server.stderr))
   await until('the shard is back', isReady(server))
-  assert.equal((await askAnew(server, 'GET', pathOf(key!)))?.body.toString(), 'before')
-  assert.equal((await askAnew(server, 'PUT', pathOf(key!), 'after'))?.status, 204)
+  assert.equal((await requestOnNewConnection(server, 'GET', pathOf(key!)))?.body.toString(), 'before')
+  assert.equal((await requestOnNewConnection(server, 'PUT', pathOf(key!), 'after'))?.status, 204)
 })
 
 test('A worker with data in tables restarts after a crash without losing acknowledged writes (slow)', {
@@ -142,14 +142,14 @@ test('A worker with data in tables restarts after a crash without losing acknowl
   await using server = await start(paths, ...flags)
   const witness = new Witness()
   const tables = async (): Promise<number> => {
-    const { body } = await server.ask('GET', '/metrics')
+    const { body } = await server.request('GET', '/metrics')
     return Number(/^sunwise_shard_flushes_total\{shard="0"\} (\d+)$/m.exec(body.toString())?.[1] ?? 0)
   }
   let values = 0
   const write = async (key: string, fresh: boolean): Promise<boolean> => {
     const value = `${++values} ${'x'.repeat(200_000)}`
-    const ask = fresh ? askAnew(server, 'PUT', pathOf(key), value) : server.ask('PUT', pathOf(key), value)
-    const response = await ask
+    const request = fresh ? requestOnNewConnection(server, 'PUT', pathOf(key), value) : server.request('PUT', pathOf(key), value)
+    const response = await request
     if (response === undefined) witness.unknown(key, value)
     else noteResponse(witness, key, value, response, new Map())
     return response?.status === 204
@@ -178,7 +178,7 @@ test('Two workers that crash at the same time both restart and reach each other 
   const witness = new Witness()
   const keys = [...keysOf(0, 20), ...keysOf(1, 20)]
   for (const key of keys) {
-    noteResponse(witness, key, 'before', await server.ask('PUT', pathOf(key), 'before'), new Map())
+    noteResponse(witness, key, 'before', await server.request('PUT', pathOf(key), 'before'), new Map())
   }
   await Promise.all([giveOrder(paths.orders, 0, 'exit'), giveOrder(paths.orders, 1, 'exit')])
   await until('both crashes are told', () => (server.stderr.match(/Shard \d crashed/g) ?? []).length === 2)
@@ -186,7 +186,7 @@ test('Two workers that crash at the same time both restart and reach each other 
   // Many connections, so that each worker must reach the other one.
   for (const key of keys) {
     for (let connection = 0; connection < 4; connection++) {
-      const response = await askAnew(server, 'PUT', pathOf(key), 'after')
+      const response = await requestOnNewConnection(server, 'PUT', pathOf(key), 'after')
       assert.equal(response?.status, 204, `${key}: ${response?.body}`)
       witness.acknowledged(key, 'after')
     }
@@ -203,25 +203,25 @@ test('A worker in an endless loop is detected and restarted while the other shar
   const [hung] = keysOf(1, 1)
   const [served] = keysOf(0, 1)
   // Some of these connections belong to the worker of shard 0, which responds while shard 1 hangs.
-  assert.equal((await server.ask('PUT', pathOf(hung!), 'before')).status, 204)
+  assert.equal((await server.request('PUT', pathOf(hung!), 'before')).status, 204)
   const agents = Array.from({ length: 24 }, () => new Agent({ keepAlive: true, maxSockets: 1 }))
-  await Promise.all(agents.map((agent) => askAt(server.ready.port, agent, 'GET', '/healthz')))
+  await Promise.all(agents.map((agent) => requestAt(server.ready.port, agent, 'GET', '/healthz')))
   await giveOrder(paths.orders, 1, 'hang')
   const hungAt = performance.now()
   const responses = agents.map(async (agent, index) => {
-    const response = await askAt(server.ready.port, agent, 'PUT', `${pathOf(served!)}?timeout=4s`, `while ${index}`)
+    const response = await requestAt(server.ready.port, agent, 'PUT', `${pathOf(served!)}?timeout=4s`, `while ${index}`)
     return { response, agent, ms: performance.now() - hungAt }
   })
   const firstOne = await Promise.any(responses)
   assert.equal(firstOne.response.status, 204)
   assert.ok(firstOne.ms < 4_500, 'The healthy shard responds before the hung one is detected')
   // A write to the hung shard ends at its deadline, with outcome unknown.
-  const late = await askAt(server.ready.port, firstOne.agent, 'PUT', `${pathOf(hung!)}?timeout=300ms`, 'during')
+  const late = await requestAt(server.ready.port, firstOne.agent, 'PUT', `${pathOf(hung!)}?timeout=300ms`, 'during')
   assert.equal(late.status, 504)
   assert.equal(problemOf(late).code, 'TIMEOUT')
   assert.equal(problemOf(late).outcome, 'unknown')
   // Data in memory can still be read, because reads do not need the thread of the shard.
-  const read = await askAt(server.ready.port, firstOne.agent, 'GET', pathOf(hung!))
+  const read = await requestAt(server.ready.port, firstOne.agent, 'GET', pathOf(hung!))
   assert.equal(read.body.toString(), 'before')
   const found = /Shard 1 crashed: .*was unresponsive for (\d+) s/
   await until('the hang is told', () => found.test(server.stderr))
@@ -230,9 +230,9 @@ test('A worker in an endless loop is detected and restarted while the other shar
   await Promise.allSettled(responses)
   for (const agent of agents) agent.destroy()
   await until('the shard is back', isReady(server))
-  const now = await server.ask('GET', pathOf(hung!))
+  const now = await server.request('GET', pathOf(hung!))
   assert.ok(['before', 'during'].includes(now.body.toString()))
-  assert.equal((await server.ask('PUT', pathOf(hung!), 'after')).status, 204)
+  assert.equal((await server.request('PUT', pathOf(hung!), 'after')).status, 204)
   assert.equal((await server.stop()).code, 0)
 })
 
@@ -243,7 +243,7 @@ test('SIGTERM ends a server with a worker in an endless loop, and nothing acknow
   await using server = await start(paths, '--drain-timeout', '100ms')
   const witness = new Witness()
   for (const key of [...keysOf(0, 10), ...keysOf(1, 10)]) {
-    noteResponse(witness, key, 'value', await server.ask('PUT', pathOf(key), 'value'), new Map())
+    noteResponse(witness, key, 'value', await server.request('PUT', pathOf(key), 'value'), new Map())
   }
   await giveOrder(paths.orders, 1, 'hang')
   assert.equal((await server.stop()).signal, null, 'A hung worker does not block a stop')
@@ -257,7 +257,7 @@ test('A worker that stalls for a second is not treated as hung (slow)', { timeou
   await giveOrder(paths.orders, 1, 'stall')
   const [key] = keysOf(1, 1)
   await until('the shard responds again', async () => {
-    return (await askAnew(server, 'PUT', pathOf(key!), 'value'))?.status === 204
+    return (await requestOnNewConnection(server, 'PUT', pathOf(key!), 'value'))?.status === 204
   })
   assert.doesNotMatch(server.stderr, /crashed/)
 })
@@ -269,7 +269,7 @@ test('A stop during a slow sync waits for the sync and exits cleanly (slow)', {
   await using server = await start(paths, '--durability', 'interval')
   await giveOrder(paths.orders, 1, 'delay fdatasync 700')
   // Large enough for a sync outside of the event loop.
-  assert.equal((await server.ask('PUT', pathOf(keysOf(1, 1)[0]!), Buffer.alloc(1_000_000))).status, 204)
+  assert.equal((await server.request('PUT', pathOf(keysOf(1, 1)[0]!), Buffer.alloc(1_000_000))).status, 204)
   await until('the sync waits', () => server.stderr.includes('fdatasync waits'))
   assert.equal((await server.stop()).code, 0, server.stderr)
 })
@@ -282,22 +282,22 @@ test('Requests for a shard that is down get 503 SHARD_UNAVAILABLE with outcome n
   // Enough data that the recovery of the log takes a while.
   const [key, ...others] = keysOf(1, 40)
   const value = Buffer.alloc(1024 * 1024, 1)
-  await Promise.all(others.map((other) => server.ask('PUT', `${pathOf(other)}?durability=os`, value)))
-  assert.equal((await server.ask('PUT', pathOf(key!), 'acknowledged')).status, 204)
+  await Promise.all(others.map((other) => server.request('PUT', `${pathOf(other)}?durability=os`, value)))
+  assert.equal((await server.request('PUT', pathOf(key!), 'acknowledged')).status, 204)
   const agents = Array.from({ length: 16 }, () => new Agent({ keepAlive: true, maxSockets: 1 }))
-  await Promise.all(agents.map((agent) => askAt(server.ready.port, agent, 'GET', '/healthz')))
+  await Promise.all(agents.map((agent) => requestAt(server.ready.port, agent, 'GET', '/healthz')))
   await giveOrder(paths.orders, 1, 'exit')
   const refusals: HttpResponse[] = []
   let buckets = 0
   await until('a request was refused, and one was served again', async () => {
     // All threads receive bucket changes, even the one that recovers its log.
-    await askAnew(server, 'PUT', `/v1/buckets/during-${buckets++}`)
+    await requestOnNewConnection(server, 'PUT', `/v1/buckets/during-${buckets++}`)
     for (const agent of agents) {
-      const response = await askAt(server.ready.port, agent, 'GET', pathOf(key!)).catch(() => undefined)
+      const response = await requestAt(server.ready.port, agent, 'GET', pathOf(key!)).catch(() => undefined)
       if (response?.status === 503) refusals.push(response)
       else if (response?.status === 200) assert.equal(response.body.toString(), 'acknowledged')
       else if (response !== undefined) assert.fail(`A read got ${response.status}: ${response.body}`)
-      const put = await askAt(server.ready.port, agent, 'PUT', pathOf('elsewhere'), 'x').catch(() => undefined)
+      const put = await requestAt(server.ready.port, agent, 'PUT', pathOf('elsewhere'), 'x').catch(() => undefined)
       if (put?.status === 503) refusals.push(put)
     }
     return refusals.length > 0 && (await isReady(server)())
@@ -317,7 +317,7 @@ test('The third crash within a minute ends the process with code 1 and says why 
 }, async () => {
   const paths = newPaths()
   await using server = await start(paths)
-  assert.equal((await server.ask('PUT', pathOf('key'), 'acknowledged')).status, 204)
+  assert.equal((await server.request('PUT', pathOf('key'), 'acknowledged')).status, 204)
   for (let crash = 1; crash <= 2; crash++) {
     await giveOrder(paths.orders, crash % 2, 'throw')
     await until('the crash is told', () => (server.stderr.match(/Shard \d crashed/g) ?? []).length === crash)
@@ -330,7 +330,7 @@ test('The third crash within a minute ends the process with code 1 and says why 
   assert.match(ending.stderr, /WORKERS_FAILED/)
   assert.match(ending.stderr, /crashed 3 times within 60 s/)
   await using again = await start(paths)
-  assert.equal((await again.ask('GET', pathOf('key'))).body.toString(), 'acknowledged')
+  assert.equal((await again.request('GET', pathOf('key'))).body.toString(), 'acknowledged')
 })
 
 test('A write whose fdatasync fails is not acknowledged, and the shard restarts with a new actor (slow)', {
@@ -343,7 +343,7 @@ test('A write whose fdatasync fails is not acknowledged, and the shard restarts 
   const [fresh, ...keys] = keysOf(1, 21)
   let actor = ''
   for (const key of keys) {
-    const response = await server.ask('PUT', pathOf(key), 'before')
+    const response = await server.request('PUT', pathOf(key), 'before')
     noteResponse(witness, key, 'before', response, refusals)
     actor = actorOf(response)
   }
@@ -353,7 +353,7 @@ test('A write whose fdatasync fails is not acknowledged, and the shard restarts 
   const key = keys[0]!
   let response: HttpResponse | undefined
   try {
-    response = await server.ask('PUT', pathOf(key), 'during')
+    response = await server.request('PUT', pathOf(key), 'during')
     noteResponse(witness, key, 'during', response, refusals)
   } catch {
     witness.unknown(key, 'during')
@@ -366,12 +366,12 @@ test('A write whose fdatasync fails is not acknowledged, and the shard restarts 
   await until('the shard is back', isReady(server))
   assert.deepEqual(await readBack(server, witness), [])
   // The context of a new key names only the current actor.
-  const after = await server.ask('PUT', pathOf(fresh!), 'after')
+  const after = await server.request('PUT', pathOf(fresh!), 'after')
   assert.equal(after.status, 204)
   witness.acknowledged(fresh!, 'after')
   assert.notEqual(actorOf(after), actor, 'Writes continue under a new actor')
   const [ofOther] = keysOf(0, 1)
-  assert.equal(actorOf(await server.ask('PUT', pathOf(ofOther!), 'after')), actorOf(after))
+  assert.equal(actorOf(await server.request('PUT', pathOf(ofOther!), 'after')), actorOf(after))
   await server.kill()
   await using again = await start(paths)
   assert.deepEqual(await readBack(again, witness), [])
@@ -384,13 +384,13 @@ test('A failed sync during a stop is reported, and the server exits with 1 (slow
   await using server = await start(paths, '--durability', 'os', '--sync-interval', '1m')
   const key = keysOf(1, 1)[0]!
   // The first write uses less than `sync`, which the catalog must record first.
-  for (let write = 0; write < 20; write++) assert.equal((await server.ask('PUT', pathOf(key), `${write}`)).status, 204)
+  for (let write = 0; write < 20; write++) assert.equal((await server.request('PUT', pathOf(key), `${write}`)).status, 204)
   await giveOrder(paths.orders, 1, 'fail fdatasync EIO')
   const ending = await server.stop()
   assert.equal(ending.code, 1, ending.stderr)
   assert.match(ending.stderr, /EIO/)
   await using again = await start(paths)
-  assert.equal((await again.ask('GET', pathOf(key))).body.toString(), '19')
+  assert.equal((await again.request('GET', pathOf(key))).body.toString(), '19')
 })
 
 test('A cluster member whose only shard crashes keeps its connections and serves r=one reads (slow)', {
@@ -406,20 +406,20 @@ test('A cluster member whose only shard crashes keeps its connections and serves
   const agent = new Agent({ keepAlive: true, maxSockets: 1 })
   const connections = new Set<Socket>()
   agent.on('free', (socket: Socket) => connections.add(socket))
-  const ask = (method: string, path: string, body?: string): Promise<HttpResponse> =>
-    askAt(server.ready.port, agent, method, path, body)
-  assert.equal((await ask('PUT', `${pathOf('key')}?w=all`, 'acknowledged')).status, 204)
+  const request = (method: string, path: string, body?: string): Promise<HttpResponse> =>
+    requestAt(server.ready.port, agent, method, path, body)
+  assert.equal((await request('PUT', `${pathOf('key')}?w=all`, 'acknowledged')).status, 204)
   await giveOrder(paths.orders, 0, 'throw')
   let reads = 0
   await until('the shard is back', async () => {
-    const response = await ask('GET', `${pathOf('key')}?r=one`)
+    const response = await request('GET', `${pathOf('key')}?r=one`)
     assert.deepEqual([response.status, response.body.toString()], [200, 'acknowledged'])
     reads++
-    return /Shard 0 crashed/.test(server.stderr) && (await ask('GET', '/readyz')).status === 200
+    return /Shard 0 crashed/.test(server.stderr) && (await request('GET', '/readyz')).status === 200
   })
   assert.ok(reads > 1)
   assert.equal(connections.size, 1)
-  assert.equal((await ask('PUT', `${pathOf('key')}?w=all`, 'again')).status, 204)
+  assert.equal((await request('PUT', `${pathOf('key')}?w=all`, 'again')).status, 204)
   agent.destroy()
   for (const node of [other, server]) assert.equal((await node.stop()).code, 0)
 })

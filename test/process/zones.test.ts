@@ -19,7 +19,7 @@ test('Zones 50 ms apart: r=one reads stay local, and a lost zone costs no acknow
   await cluster.begin(zones.length, zones)
   const [one, two, , lost] = cluster.nodes as [TorturedNode, TorturedNode, TorturedNode, TorturedNode]
   const put = async (node: TorturedNode, key: string, value: string, w: string): Promise<HttpResponse> =>
-    node.server!.ask('PUT', pathOf(key, `w=${w}&timeout=20s`), value)
+    node.server!.request('PUT', pathOf(key, `w=${w}&timeout=20s`), value)
   const mustPut = async (node: TorturedNode, key: string, value: string, w: string): Promise<void> => {
     const response = await put(node, key, value, w)
     assert.equal(response.status, 204, response.body.toString())
@@ -35,7 +35,7 @@ test('Zones 50 ms apart: r=one reads stay local, and a lost zone costs no acknow
     let near = 0
     for (const key of keys) {
       const beganMs = performance.now()
-      const response = await node.server!.ask('GET', pathOf(key, `r=${r}&timeout=20s`))
+      const response = await node.server!.request('GET', pathOf(key, `r=${r}&timeout=20s`))
       if (performance.now() - beganMs < 2 * delayMs) near++
       assert.deepEqual([response.status, response.body.toString()], [200, `${key}, ${value}`])
     }
@@ -50,9 +50,9 @@ test('Zones 50 ms apart: r=one reads stay local, and a lost zone costs no acknow
   await cluster.kill(lost)
   // Until its loss is noticed, the lost node still gets requests. Their outcome is unknown, so they
   // are retried.
-  const asked = await put(two, keys[0]!, `${keys[0]}, second`, 'quorum')
-  if (asked.status !== 204)
-    assert.match(asked.body.toString(), /Lost the connection to .* before it responded.*"outcome":"unknown"/)
+  const requested = await put(two, keys[0]!, `${keys[0]}, second`, 'quorum')
+  if (requested.status !== 204)
+    assert.match(requested.body.toString(), /Lost the connection to .* before it responded.*"outcome":"unknown"/)
   for (const key of keys) await mustPut(two, key, `${key}, second`, 'quorum')
   // Without a session, a read of one replica may miss a recent write, so these reads need a quorum.
   for (const node of [one, two]) await readAll(node, 'quorum', 'second')

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { acksNeeded, checkLevel, waitsForSuspects } from '../../src/replication/quorum.ts'
 import type { Routing } from '../../src/replication/replica/routing.ts'
 
-test('acksNeeded() is one, a majority, all, or the number asked for', () => {
+test('acksNeeded() is one, a majority, all, or the number requested', () => {
   for (let replicas = 1; replicas <= 5; replicas++) {
     assert.equal(acksNeeded('one', replicas), 1)
     assert.equal(acksNeeded('all', replicas), replicas)

@@ -5,7 +5,7 @@ import { Replicas, type ReplicasOptions } from '../../src/replication/replica/re
 export function replicasOf(
   self: string,
   shards: Partial<ReplicasOptions['localShards']>,
-  calls: ReplicasOptions['calls'] = { ask: () => assert.fail('No peer is called') },
+  calls: ReplicasOptions['calls'] = { request: () => assert.fail('No peer is called') },
   epoch = (): number => 1,
 ): Replicas {
   return new Replicas({

@@ -279,11 +279,11 @@ class Scenario {
   }
 
   #change(apply: TopologyChange): string[] {
-    const asked = this.#cluster.nodes.find((each) => {
+    const requested = this.#cluster.nodes.find((each) => {
       return each.isUp && !each.isPaused && this.#cluster.memberNames.includes(each.name)
     })!
     let said: ChangeOutcome | undefined
-    asked.act((node) =>
+    requested.act((node) =>
       node.change(apply, (outcome) => {
         said = outcome
       }),

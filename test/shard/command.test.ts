@@ -56,7 +56,7 @@ test('Command: frame kinds, flags and header sizes have fixed values', () => {
     compare: 7,
     keepHint: 8,
     dropHint: 9,
-    ask: 10,
+    request: 10,
     drop: 11,
   }
   assert.deepEqual(FrameKind, {
@@ -308,7 +308,7 @@ test('Command: a list response contains version sets and the cursor to continue'
       // A sole replica leaves out the sets if only keys are listed.
       `${head(3, 22, more)} ${bare(names[0]!)} ${bare(names[1]!)} a5a5 ${end(names[1]!)}`,
       head(4, 52, more) + entry(names[0]!, 1, 'val') + end(names[0]!),
-      // The first round asks for 64 partitions.
+      // The first round requests 64 partitions.
       head(5, 0, 64),
       // All keys of a hash tag are in one partition.
       head(6, 0, 1),

@@ -44,7 +44,7 @@ function rigWithKeys(): ShardRig {
 const numbers = (first: number, count: number): Uint8Array =>
   new Uint8Array(Uint16Array.from({ length: count }, (_, index) => first + index).buffer)
 
-const ask = (rig: ShardRig, verb: number, payload: Uint8Array): Result<Uint8Array> =>
+const query = (rig: ShardRig, verb: number, payload: Uint8Array): Result<Uint8Array> =>
   send((done) => rig.replica.compare(verb, partition, payload, 60_000, done))
 
 /** Decodes the keys of a response. */
@@ -76,40 +76,40 @@ function keysInLeaves(rig: ShardRig, first: number, count: number): string[] {
 
 test('PartitionCompare: writes are served while a hash tree is built in slices', () => {
   const rig = rigWithKeys()
-  const asked = ask(rig, CompareVerb.children, numbers(0, 1))
+  const requested = query(rig, CompareVerb.children, numbers(0, 1))
   let iterations = 0
-  while (asked.calls === 0) {
+  while (requested.calls === 0) {
     write(rig, `new${iterations++}`)
     rig.iterate()
-    assert.equal(rig.replica.pendingCount, asked.calls === 0 ? 1 : 0, 'The write got a response without delay')
+    assert.equal(rig.replica.pendingCount, requested.calls === 0 ? 1 : 0, 'The write got a response without delay')
   }
-  assert.equal(asked.error, undefined)
+  assert.equal(requested.error, undefined)
   assert.ok(iterations >= keyCount / sliceRecordsMax, `${iterations} iterations`)
 })
 
 test('PartitionCompare: the keys of leaves are a consistent snapshot despite concurrent writes', () => {
   const rig = rigWithKeys()
-  const asked = ask(rig, CompareVerb.leafKeys, numbers(100, 400))
-  for (let iteration = 0; asked.calls === 0; iteration++) {
+  const requested = query(rig, CompareVerb.leafKeys, numbers(100, 400))
+  for (let iteration = 0; requested.calls === 0; iteration++) {
     for (let index = 0; index < 200; index++) {
       write(rig, `new${iteration * 200 + index}`)
       write(rig, `key${(iteration * 997 + index * 13) % keyCount}`, true)
     }
     rig.iterate()
   }
-  const told = keysOf(asked.response!)
+  const told = keysOf(requested.response!)
   assert.ok(told.length > 300)
   assert.deepEqual(told, keysInLeaves(rig, 100, 400))
 })
 
 test('PartitionCompare: a repeated request gets a response at once and includes newer writes', () => {
   const rig = rigWithKeys()
-  const late = ask(rig, CompareVerb.leafKeys, numbers(0, 300))
+  const late = query(rig, CompareVerb.leafKeys, numbers(0, 300))
   rig.settle()
   assert.equal(late.calls, 1)
   for (let index = 0; index < 400; index++) write(rig, `later${index}`)
   rig.settle()
-  const again = ask(rig, CompareVerb.leafKeys, numbers(0, 300))
+  const again = query(rig, CompareVerb.leafKeys, numbers(0, 300))
   rig.iterate()
   assert.equal(again.calls, 1, 'The second comparison needs no scan')
   assert.notDeepEqual(keysOf(again.response!), keysOf(late.response!))
@@ -118,13 +118,13 @@ test('PartitionCompare: a repeated request gets a response at once and includes 
 
 test('PartitionCompare: a request beyond the queue limit is refused and can be retried', () => {
   const rig = rigWithKeys()
-  const asked = Array.from({ length: Limits.shardComparesPendingMax + 1 }, (_, index) =>
-    ask(rig, CompareVerb.leafKeys, numbers(index, 1)),
+  const requested = Array.from({ length: Limits.shardComparesPendingMax + 1 }, (_, index) =>
+    query(rig, CompareVerb.leafKeys, numbers(index, 1)),
   )
   rig.settle()
-  const codes = asked.map(({ error }: { readonly error: SunwiseError | undefined }) => error?.code)
-  assert.deepEqual([codes.filter((code) => code === undefined).length, codes.at(-1)], [asked.length - 1, 'OVERLOADED'])
-  const again = ask(rig, CompareVerb.leafKeys, numbers(4000, 1))
+  const codes = requested.map(({ error }: { readonly error: SunwiseError | undefined }) => error?.code)
+  assert.deepEqual([codes.filter((code) => code === undefined).length, codes.at(-1)], [requested.length - 1, 'OVERLOADED'])
+  const again = query(rig, CompareVerb.leafKeys, numbers(4000, 1))
   rig.settle()
   assert.equal(again.error, undefined)
 })

@@ -229,7 +229,7 @@ class Soak {
     const value = this.#values.of(write)
     const fromMs = Date.now() - clockSlackMs
     const path = ttlMs === 0 ? pathOf(key) : `${pathOf(key)}?ttl=${ttlMs}ms`
-    const response = await server.ask('PUT', path, value).catch(() => undefined)
+    const response = await server.request('PUT', path, value).catch(() => undefined)
     this.stats.puts++
     if (ttlMs > 0) this.stats.expiring++
     const expiry = ttlMs === 0 ? undefined : { fromMs: fromMs + ttlMs, toMs: Date.now() + clockSlackMs + ttlMs }
@@ -239,7 +239,7 @@ class Soak {
   }
 
   async #delete(server: ServerProcess, key: number): Promise<void> {
-    const response = await server.ask('DELETE', pathOf(key)).catch(() => undefined)
+    const response = await server.request('DELETE', pathOf(key)).catch(() => undefined)
     this.stats.deletes++
     this.#noted(key, response)
   }
@@ -265,7 +265,7 @@ class Soak {
 
   async #get(server: ServerProcess, key: number): Promise<boolean> {
     const fromMs = Date.now() - clockSlackMs
-    const response = await server.ask('GET', pathOf(key)).catch(() => undefined)
+    const response = await server.request('GET', pathOf(key)).catch(() => undefined)
     if (response === undefined) return false
     this.stats.gets++
     const toMs = Date.now() + clockSlackMs
@@ -285,7 +285,7 @@ class Soak {
   async #list(server: ServerProcess, group: number): Promise<void> {
     const fromMs = Date.now() - clockSlackMs
     const path = `/v1/kv/default?prefix=${encodeURIComponent(`{${group}}`)}&limit=${2 * groupKeys}&values=1`
-    const response = await server.ask('GET', path).catch(() => undefined)
+    const response = await server.request('GET', path).catch(() => undefined)
     if (response === undefined) return
     this.stats.lists++
     const toMs = Date.now() + clockSlackMs
@@ -327,7 +327,7 @@ class Soak {
     const fromMs = Date.now() - clockSlackMs
     for (let cursor: string | undefined = ''; cursor !== undefined; ) {
       const path = `/v1/kv/default?limit=1000${cursor === '' ? '' : `&cursor=${encodeURIComponent(cursor)}`}`
-      const response = await server.ask('GET', path)
+      const response = await server.request('GET', path)
       if (response.status !== 200)
         return this.#note(`The list returns ${response.status}: ${response.body.toString('utf8')}`)
       const page = JSON.parse(response.body.toString('utf8')) as ListedPage

@@ -11,7 +11,7 @@ import { Agent } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { QuorumLevel, Receipt } from '../../src/replication/requests.ts'
-import { askAt, type HttpResponse, problemOf } from '../process/server-process.ts'
+import { requestAt, type HttpResponse, problemOf } from '../process/server-process.ts'
 import { acksAt, acksOf } from '../sim/cluster/acks.ts'
 import { type History, HistoryViolation, type Observation, type Space, type WriteRecord } from '../sim/cluster/history.ts'
 import { Load } from '../support/load.ts'
@@ -139,7 +139,7 @@ export class TortureClients {
   ): Promise<Seen | undefined> {
     const { history, nowMs, stats } = this.#options
     const beganMs = nowMs()
-    const response = await this.#ask(at, 'GET', `${pathOf(key)}&r=${level}&siblings=all`, undefined, headersOf(session))
+    const response = await this.#sendRequest(at, 'GET', `${pathOf(key)}&r=${level}&siblings=all`, undefined, headersOf(session))
     const endedMs = nowMs()
     if (response === undefined || typeof response === 'string') return undefined
     if (response.status !== 200 && response.status !== 404) {
@@ -176,7 +176,7 @@ export class TortureClients {
     const headers = { ...headersOf(session), ...(context === undefined ? {} : { 'sunwise-context': context }) }
     const body = kind === 'put' ? textOf(write.id, `client ${client} through ${at.name}`) : undefined
     stats.writes++
-    const response = await this.#ask(at, kind === 'put' ? 'PUT' : 'DELETE', path, body, headers)
+    const response = await this.#sendRequest(at, kind === 'put' ? 'PUT' : 'DELETE', path, body, headers)
     this.#verify(write, response, level, session)
     stats[write.outcome === 'maybe' ? 'unknown' : write.outcome]++
   }
@@ -217,7 +217,7 @@ export class TortureClients {
   }
 
   /** Returns `unsent` if the connection was refused, undefined without a response. */
-  async #ask(
+  async #sendRequest(
     { server }: TorturedNode,
     method: string,
     path: string,
@@ -226,7 +226,7 @@ export class TortureClients {
   ): Promise<HttpResponse | 'unsent' | undefined> {
     if (server === undefined) return 'unsent'
     try {
-      return await askAt(server.ready.port, this.#agent, method, path, body, headers, patienceMs)
+      return await requestAt(server.ready.port, this.#agent, method, path, body, headers, patienceMs)
     } catch (error) {
       return (error as NodeJS.ErrnoException).code === 'ECONNREFUSED' ? 'unsent' : undefined
     }
@@ -274,13 +274,13 @@ export function agreedObservation(
 async function replicaOf(node: TorturedNode, key: string): Promise<HttpResponse | undefined> {
   const triesMax = 50
   for (let tries = 0; tries < triesMax; tries++) {
-    const response = await node.server?.ask('GET', `${pathOf(key)}&r=one&siblings=all&receipt=1`).catch(() => undefined)
+    const response = await node.server?.request('GET', `${pathOf(key)}&r=one&siblings=all&receipt=1`).catch(() => undefined)
     const hasResponse = response?.status === 200 || response?.status === 404
-    const [asked, ...others] = hasResponse ? (receiptOf(response).nodes ?? []) : []
-    if (asked?.node === node.nodeId && others.length === 0) return response
-    // If the local replica is slow, the node also asks another one. That may happen sometimes, but
+    const [requested, ...others] = hasResponse ? (receiptOf(response).nodes ?? []) : []
+    if (requested?.node === node.nodeId && others.length === 0) return response
+    // If the local replica is slow, the node also queries another one. That may happen sometimes, but
     // not repeatedly.
-    if (asked !== undefined && tries >= 5) return undefined
+    if (requested !== undefined && tries >= 5) return undefined
     await sleep(20)
   }
   throw new HistoryViolation(`replicas: ${node.name} does not respond for ${key} though nothing is wrong any more`)

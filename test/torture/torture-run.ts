@@ -248,7 +248,7 @@ export class TortureRun implements AsyncDisposable {
         const weight = random.pick([1, 1, 0.5, 2])
         if (!isFree) return
         count(`${node.name} weighs ${weight}`)
-        return void cluster.ask(node, 'POST', '/v1/cluster/adjust', { nodeId: node.nodeId, weight })
+        return void cluster.request(node, 'POST', '/v1/cluster/adjust', { nodeId: node.nodeId, weight })
       }
       case 'diskFull':
       case 'diskSlow': {

@@ -215,11 +215,11 @@ export class TorturedCluster implements AsyncDisposable {
   }
 
   /** Sends a request to a node. Returns undefined if no complete response arrives. */
-  async ask(node: TorturedNode, method: string, path: string, body?: Document): Promise<HttpResponse | undefined> {
+  async request(node: TorturedNode, method: string, path: string, body?: Document): Promise<HttpResponse | undefined> {
     const text = body === undefined ? undefined : JSON.stringify(body)
     const headers = text === undefined ? {} : { 'content-type': 'application/json' }
     try {
-      return await node.server?.ask(method, path, text, headers)
+      return await node.server?.request(method, path, text, headers)
     } catch {
       // The node is unreachable or does not serve requests yet.
       return undefined
@@ -233,7 +233,7 @@ export class TorturedCluster implements AsyncDisposable {
   async leave(node: TorturedNode): Promise<void> {
     const { nodeId } = node
     await this.#until(`${node.name} may leave`, async () => {
-      const response = await this.ask(node, 'POST', '/v1/cluster/leave', { nodeId })
+      const response = await this.request(node, 'POST', '/v1/cluster/leave', { nodeId })
       // 409: the node is already leaving, because an earlier response was lost.
       return response?.status === 200 || response?.status === 409
     })
@@ -272,7 +272,7 @@ export class TorturedCluster implements AsyncDisposable {
           const cluster = await this.#read(node, '/v1/cluster')
           const members = (cluster?.['members'] ?? []) as readonly Document[]
           const isWhole = members.length === count && members.every(({ isAlive }) => isAlive === true)
-          const isServing = (await this.ask(node, 'GET', '/readyz'))?.status === 200
+          const isServing = (await this.request(node, 'GET', '/readyz'))?.status === 200
           return isWhole && isServing && cluster?.['isAtRest'] === true
         }),
       )
@@ -292,7 +292,7 @@ export class TorturedCluster implements AsyncDisposable {
   }
 
   async #read(node: TorturedNode, path: string): Promise<Document | undefined> {
-    const response = await this.ask(node, 'GET', path)
+    const response = await this.request(node, 'GET', path)
     return response?.status === 200 ? (JSON.parse(response.body.toString()) as Document) : undefined
   }
 
@@ -305,7 +305,7 @@ export class TorturedCluster implements AsyncDisposable {
     const [first] = this.nodes
     const isSilent = (document: Document): boolean => (document['silent'] as readonly string[]).length > 0
     await this.#until('a repair begins at all nodes', async () => {
-      const response = await this.ask(first!, 'POST', '/v1/repair')
+      const response = await this.request(first!, 'POST', '/v1/repair')
       return response?.status === 200 && !isSilent(JSON.parse(response.body.toString()) as Document)
     })
     await this.#until('all replicas are equal', async () => {

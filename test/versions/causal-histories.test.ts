@@ -202,7 +202,7 @@ const bugs: readonly Bug[] = [
     shows: ['lost write'],
   },
   {
-    name: 'syncWithDotSet() does not ask the dot set',
+    name: 'syncWithDotSet() does not query the dot set',
     change: { syncWithDotSet: (local, incoming) => sync(local, incoming) },
     hasDotSets: true,
     shows: ['resurrection'],

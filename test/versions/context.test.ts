@@ -47,8 +47,8 @@ const entries: ContextEntry[] = [
 
 function encoded(shown: Vector, dot?: VectorEntry): Uint8Array {
   const into = new Uint8Array(contextBytes(shown.length, dot === undefined ? 1 : 3))
-  const asked = [partition, bucketId, key, 0, key.length] as const
-  assert.equal(encodeContext(siphash, into, 0, ...asked, shown, actors, 0, dot), into.length)
+  const requested = [partition, bucketId, key, 0, key.length] as const
+  assert.equal(encodeContext(siphash, into, 0, ...requested, shown, actors, 0, dot), into.length)
   return into
 }
 
@@ -56,17 +56,17 @@ function decodedAs(
   token: Uint8Array,
   change: { hash?: SipHash; partition?: number; bucketId?: number; key?: Uint8Array } = {},
 ): readonly ContextEntry[] | ContextFault {
-  const asked = { hash: siphash, partition, bucketId, key, ...change }
+  const requested = { hash: siphash, partition, bucketId, key, ...change }
   return decodeContext(
-    asked.hash,
+    requested.hash,
     token,
     0,
     token.length,
-    asked.partition,
-    asked.bucketId,
-    asked.key,
+    requested.partition,
+    requested.bucketId,
+    requested.key,
     0,
-    asked.key.length,
+    requested.key.length,
   )
 }
 
@@ -169,8 +169,8 @@ test('encodeContext() writes nothing if the token does not fit or has too many a
   )
   assert.ok(large.every((byte) => byte === 0))
   const dot = { actor: 0, counter: 2 }
-  const asked = [partition, bucketId, key, 0, key.length] as const
-  assert.equal(encodeContext(siphash, large, 0, ...asked, many, actors, 0, dot), 0)
+  const requested = [partition, bucketId, key, 0, key.length] as const
+  assert.equal(encodeContext(siphash, large, 0, ...requested, many, actors, 0, dot), 0)
   assert.ok(encoded(many.slice(1), dot).length <= contextTokenBytesMax)
   const largest = encoded(many.slice(1), dot)
   assert.ok(largest.length <= contextTokenBytesMax && largest.length > contextTokenBytesMax - 14)
@@ -256,8 +256,8 @@ test('decodeContext() rejects correctly signed tokens that are not in canonical 
 test('A context of a last-write-wins bucket carries the latest timestamp and detects damage', () => {
   for (const latestMs of [1, 2 ** 32 - 1, 2 ** 32, 1_797_562_594_738, 2 ** 48 - 1]) {
     const into = new Uint8Array(contextBytes(vector.length, 2))
-    const asked = [partition, bucketId, key, 0, key.length] as const
-    assert.equal(encodeContext(siphash, into, 0, ...asked, vector, actors, latestMs), into.length)
+    const requested = [partition, bucketId, key, 0, key.length] as const
+    assert.equal(encodeContext(siphash, into, 0, ...requested, vector, actors, latestMs), into.length)
     assert.equal(into[0], 2)
     assert.deepEqual(decodedAs(into), entries)
     assert.equal(contextTimeOf(into), latestMs)

@@ -1,5 +1,5 @@
 /**
- * Lets a node without a cluster join one. The node asks the `--join` addresses until a member
+ * Lets a node without a cluster join one. The node queries the `--join` addresses until a member
  * responds. The response holds the key that signs the cluster's contexts and cursors, so that every
  * node accepts the tokens of the others. Only nodes that the transport admits get the key. With
  * certificates, it admits only nodes of this cluster. Without them, any peer can already read and
@@ -11,7 +11,7 @@
  * cannot reach its cluster cannot found a second one either.
  *
  * The nodes that voted for the founder are members of its cluster from the first epoch on. No data
- * has to move to them. They learn of the cluster like any other node: by asking. Until then they
+ * has to move to them. They learn of the cluster like any other node: by querying. Until then they
  * join no other cluster. A node that restarts before it knows the cluster counts as a member that
  * lost its disk. The other nodes join later.
  *
@@ -38,13 +38,13 @@ export type ClusterIdentity = Infer<typeof identityShape>
 const placementShape = v.pick(stagedMemberShape, ['weight', 'zone'])
 export type FounderPlacement = Infer<typeof placementShape>
 
-/** Random, and returned in the response, so that only a node that was asked can admit this one. */
+/** Random, and returned in the response, so that only a node that was queried can admit this one. */
 const nonceShape = binary(nonceBytes, nonceBytes)
 
 const messageShape = v.pipe(
   v.variant('type', [
     // Which cluster is this?
-    v.object({ type: v.literal('ask'), nonce: nonceShape }),
+    v.object({ type: v.literal('request'), nonce: nonceShape }),
     v.object({ type: v.literal('welcome'), nonce: nonceShape, ...identityShape.entries }),
     // May the sender found this cluster?
     v.object({ type: v.literal('claim'), nonce: nonceShape, clusterId: hexId }),
@@ -65,16 +65,16 @@ type VoteMessage = Extract<AdmissionMessage, { readonly type: 'vote' }>
 
 export const admissionCodec = new Codec(3, messageShape)
 
-const askIntervalMs = 500
+const requestIntervalMs = 500
 /** Used while a cluster is being founded. */
-const askSoonMs = 50
+const retrySoonMs = 50
 /** How long the founder waits for votes. A node that is running responses within this time. */
 const claimMs = 3_000
 /** How long a vote is binding. By then the founder has founded its cluster, or has failed. */
 const voteMs = 10_000
 
 export type AdmissionOptions = {
-  /** The cluster that this node founds when an operator asks for it. */
+  /** The cluster that this node founds when an operator requests it. */
   readonly clusterId: string
   /** Undefined: this node does not become a founding member of another node's cluster. */
   readonly placement: FounderPlacement | undefined
@@ -121,10 +121,10 @@ export class Admission {
     if (this.#isOver) return
     if (this.#claim !== undefined && nowMs >= this.#claim.untilMs) this.#count(this.#claim, nowMs)
     if (this.#isOver || nowMs < this.#nextMs) return
-    this.#nextMs = nowMs + (this.#claim !== undefined || this.#isBound(nowMs) ? askSoonMs : askIntervalMs)
+    this.#nextMs = nowMs + (this.#claim !== undefined || this.#isBound(nowMs) ? retrySoonMs : requestIntervalMs)
     const { clusterId } = this.#options
-    this.#ask({ type: 'ask', nonce: this.#nonce })
-    if (this.#claim !== undefined) this.#ask({ type: 'claim', nonce: this.#nonce, clusterId })
+    this.#sendRequest({ type: 'request', nonce: this.#nonce })
+    if (this.#claim !== undefined) this.#sendRequest({ type: 'claim', nonce: this.#nonce, clusterId })
   }
 
   /** Asks the other nodes whether this node may found a cluster. */
@@ -151,9 +151,9 @@ export class Admission {
     return undefined
   }
 
-  #ask(message: AdmissionMessage): void {
-    const question = admissionCodec.encode(message)
-    for (const seed of this.#options.seeds) this.#options.send(seed, question)
+  #sendRequest(message: AdmissionMessage): void {
+    const query = admissionCodec.encode(message)
+    for (const seed of this.#options.seeds) this.#options.send(seed, query)
   }
 
   /** Whether this node's vote still binds it to a founder. */

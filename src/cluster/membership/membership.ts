@@ -145,7 +145,7 @@ type Probe = {
   /**
    * Members that were asked to ping the target, and how many of them reported that it is silent.
    */
-  asked: number
+  helperCount: number
   nacks: number
 }
 
@@ -240,7 +240,7 @@ export class Membership {
     return known !== undefined && isReachable(known) ? known.address : undefined
   }
 
-  /** Asks these addresses for the list of members, and repeats that until one has responded. */
+  /** Queries these addresses for the list of members, and repeats that until one has responded. */
   join(seeds: readonly string[], nowMs: number): void {
     this.#seeds = seeds
     for (const seed of seeds) this.#pull(seed)
@@ -431,7 +431,7 @@ export class Membership {
     if (target === undefined) return
     const sequence = this.#nextSequence()
     const indirectAtMs = nowMs + probeTimeoutMs * factor
-    this.#probe = { target, sequence, indirectAtMs, endMs: this.#nextProbeMs, asked: 0, nacks: 0 }
+    this.#probe = { target, sequence, indirectAtMs, endMs: this.#nextProbeMs, helperCount: 0, nacks: 0 }
     this.#ping(target, sequence)
   }
 
@@ -469,23 +469,23 @@ export class Membership {
       this.#probeFailed(probe, nowMs)
       return
     }
-    if (probe.asked > 0) return
+    if (probe.helperCount > 0) return
     const { target, sequence } = probe
     const helpers = this.#pickRandom(
       this.#parameters.indirectProbes,
       (member) => member.state === 'alive' && member !== target,
     )
-    probe.asked = Math.max(1, helpers.length)
+    probe.helperCount = Math.max(1, helpers.length)
     const request = { type: 'pingRequest', sequence, target: target.nodeId, address: target.address } as const
     for (const helper of helpers) this.#send(helper.address, request, 'probe')
     // If the connection of the first ping has stalled, this one gets a new connection.
     this.#ping(target, sequence)
   }
 
-  #probeFailed({ target, asked, nacks }: Probe, nowMs: number): void {
+  #probeFailed({ target, helperCount, nacks }: Probe, nowMs: number): void {
     if (this.#members.get(target.nodeId) !== target) return
     // If the helpers did not even report a silent target, the fault may be on this side.
-    this.#raiseAwareness(asked > 0 ? Math.max(0, asked - nacks) : 1)
+    this.#raiseAwareness(helperCount > 0 ? Math.max(0, helperCount - nacks) : 1)
     if (target.state !== 'alive') {
       if (target.state === 'suspect')
         this.#onSuspicion(target, { ...this.#updateOf(target), from: this.#self.nodeId }, nowMs)
@@ -495,7 +495,7 @@ export class Membership {
   }
 
   /**
-   * Handles the response to a ping. If another member asked for the ping, the response is forwarded.
+   * Handles the response to a ping. If another member requested the ping, the response is forwarded.
    */
   #acknowledged(sequence: number): void {
     const relay = this.#relays.get(sequence)

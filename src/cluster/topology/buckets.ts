@@ -85,11 +85,11 @@ export function bucketInForce(
 
 /** Returns the bucket with the requested properties. */
 export function withProperties<Bucket extends object>(bucket: Bucket, properties: BucketProperties): Bucket {
-  const asked = Object.entries(properties).filter(([, value]) => value !== undefined)
+  const requested = Object.entries(properties).filter(([, value]) => value !== undefined)
   // Null stays in a property that must have a value, so that the check refuses it.
   const cleared = (name: string): null | undefined =>
     newBucketProperties[name as keyof Properties] === undefined ? undefined : null
-  return { ...bucket, ...Object.fromEntries(asked.map(([name, value]) => [name, value ?? cleared(name)])) }
+  return { ...bucket, ...Object.fromEntries(requested.map(([name, value]) => [name, value ?? cleared(name)])) }
 }
 
 /** Returns what is wrong with a bucket, or undefined. */

@@ -3,14 +3,14 @@
  * The topology log only decides an epoch and sends it. A member has *applied* it when all its
  * threads use it.
  *
- *   waiting      the node that made a change asks all members for their applied epoch, until each
+ *   waiting      the node that made a change queries all members for their applied epoch, until each
  *                has the change or is down, at most for `waitMs`. It names the other members
  *   catching up  a member that the change did not wait for was stopped, paused or cut off. It
- *                notices each of these itself, and asks all members for their epoch. It has caught
+ *                notices each of these itself, and queries all members for their epoch. It has caught
  *                up when a majority of the voters has responded and it has applied the latest
  *                epoch. It aborts after `catchUpMs`, because a node that is cut off must still serve
  *
- * Questions are repeated on each tick, so the member that responds keeps no state for them.
+ * Queries are repeated on each tick, so the member that responds keeps no state for them.
  *
  * The object has no thread, clock or socket of its own: `receive` and `tick` drive it.
  */
@@ -39,8 +39,8 @@ export type EpochSyncOptions = {
 }
 
 const messageShape = v.object({
-  type: v.picklist(['ask', 'tell']),
-  /** The round of the asking node. */
+  type: v.picklist(['request', 'response']),
+  /** The round of the querying node. */
   round: uint,
   /** The latest epoch of the sender. */
   epoch: u32,
@@ -82,7 +82,7 @@ export class EpochSync {
   /** Waits until all members apply an epoch. `done` receives those that did not confirm it. */
   waitForMembers(epoch: number, nowMs: number, done: Wait['done']): void {
     this.#waits = [...this.#waits, { epoch, untilMs: nowMs + waitMs, done }]
-    for (const nodeId of this.#lacking(epoch)) this.#send(nodeId, 'ask', this.#round)
+    for (const nodeId of this.#lacking(epoch)) this.#send(nodeId, 'request', this.#round)
     this.#settle(nowMs)
   }
 
@@ -100,7 +100,7 @@ export class EpochSync {
     const lacking = new Set(this.#lacking(Math.max(0, ...this.#waits.map(({ epoch }) => epoch))))
     const { members } = this.#options.topology()
     for (const { nodeId } of members) {
-      if (lacking.has(nodeId) || catchUp?.epochs.has(nodeId) === false) this.#send(nodeId, 'ask', this.#round)
+      if (lacking.has(nodeId) || catchUp?.epochs.has(nodeId) === false) this.#send(nodeId, 'request', this.#round)
     }
   }
 
@@ -115,7 +115,7 @@ export class EpochSync {
     }
     this.#heard.set(from, { applied: message.applied, atMs: nowMs })
     this.#options.noteEpoch(message.epoch, from)
-    if (message.type === 'ask') this.#send(from, 'tell', message.round)
+    if (message.type === 'request') this.#send(from, 'response', message.round)
     else if (message.round === this.#round) this.#catchUp?.epochs.set(from, message.epoch)
     this.#settle(nowMs)
   }
@@ -149,7 +149,7 @@ export class EpochSync {
       const isDone = this.#isMajority((voter) => epochs.has(voter)) && appliedEpoch() >= Math.max(...epochs.values())
       if (isDone || nowMs >= untilMs) this.#catchUp = undefined
     }
-    // A member that has just returned asks for the epoch before the failure detector knows of it.
+    // A member that has just returned requests the epoch before the failure detector knows of it.
     const mayServe = (nodeId: string): boolean =>
       nodeId === self ||
       isAlive(nodeId) ||

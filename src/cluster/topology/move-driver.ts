@@ -18,7 +18,7 @@
  * for the first n nodes of each list (moves.ts).
  *
  * A node responds to the driver at once, and again when it has made progress. So a stage takes only as
- * long as its work. The driver repeats its questions only because messages may be lost.
+ * long as its work. The driver repeats its queries only because messages may be lost.
  *
  * The size of a batch depends on how long the one before took (`BatchSize`).
  *
@@ -60,12 +60,12 @@ export type MoveDriverOptions = {
 
 export type MoveParameters = {
   /** Interval between requests for the nodes' progress. */
-  readonly askIntervalMs: number
+  readonly requestIntervalMs: number
   /** Moves that have waited this long for a silent node are rolled back. */
   readonly abortAfterMs: number
 }
 
-export const moveDefaults: MoveParameters = { askIntervalMs: 200, abortAfterMs: 60_000 }
+export const moveDefaults: MoveParameters = { requestIntervalMs: 200, abortAfterMs: 60_000 }
 
 /** After a request from the driver, this node reports its progress for this many intervals. */
 const toldIntervals = 10
@@ -79,10 +79,10 @@ export class MoveDriver {
   readonly #parameters: MoveParameters
   readonly #told = new Map<string, MoveProgress>()
   readonly #batchSize = new BatchSize()
-  #nextAskMs = 0
+  #nextRequestMs = 0
   /** Whether some node has made progress since the moves were last examined. */
   #hasProgress = false
-  /** The node that last asked for progress, the last report sent to it, and when reports stop. */
+  /** The node that last requested progress, the last report sent to it, and when reports stop. */
   #driver: { readonly nodeId: string; readonly told: MoveProgress; untilMs: number | undefined } | undefined
   #isChanging = false
   /** Since when the moves in progress have been waiting for a node that does not respond. */
@@ -107,7 +107,7 @@ export class MoveDriver {
   receive(from: string, bytes: Uint8Array): void {
     const message = moveCodec.decode(bytes)
     if (message === undefined) return
-    if (message.type === 'ask') return this.#tell(from, this.#options.progress())
+    if (message.type === 'request') return this.#tell(from, this.#options.progress())
     const before = this.#told.get(from)
     this.#told.set(from, message.progress)
     if (!isSame(before, message.progress)) this.#hasProgress = true
@@ -115,18 +115,18 @@ export class MoveDriver {
 
   #tell(driver: string, progress: MoveProgress): void {
     this.#driver = { nodeId: driver, told: progress, untilMs: undefined }
-    if (driver !== this.#options.nodeId) this.#options.send(driver, moveCodec.encode({ type: 'tell', progress }))
+    if (driver !== this.#options.nodeId) this.#options.send(driver, moveCodec.encode({ type: 'response', progress }))
     else if (!isSame(this.#told.get(driver), progress)) {
       this.#told.set(driver, progress)
       this.#hasProgress = true
     }
   }
 
-  /** Sends the driver this node's progress, if it asked recently. */
+  /** Sends the driver this node's progress, if it queried recently. */
   #sendProgress(nowMs: number): void {
     const driver = this.#driver
     if (driver === undefined) return
-    driver.untilMs ??= nowMs + toldIntervals * this.#parameters.askIntervalMs
+    driver.untilMs ??= nowMs + toldIntervals * this.#parameters.requestIntervalMs
     const progress = this.#options.progress()
     if (nowMs >= driver.untilMs) this.#driver = undefined
     else if (!isSame(driver.told, progress)) this.#tell(driver.nodeId, progress)
@@ -135,10 +135,10 @@ export class MoveDriver {
   /** Called every 20 to 100 ms. */
   tick(nowMs: number): void {
     this.#sendProgress(nowMs)
-    const asks = nowMs >= this.#nextAskMs
-    if (!asks && !this.#hasProgress) return
+    const isDue = nowMs >= this.#nextRequestMs
+    if (!isDue && !this.#hasProgress) return
     this.#hasProgress = false
-    if (asks) this.#nextAskMs = nowMs + this.#parameters.askIntervalMs
+    if (isDue) this.#nextRequestMs = nowMs + this.#parameters.requestIntervalMs
     const { nodeId, isAlive } = this.#options
     const topology = this.#options.topology()
     if (topology === undefined || topology.voters.find((voter) => voter === nodeId || isAlive(voter)) !== nodeId) {
@@ -150,10 +150,10 @@ export class MoveDriver {
     if (moving.length === 0) return this.#finish(topology)
     const members = new Set(topology.members.map((member) => member.nodeId))
     for (const known of this.#told.keys()) if (!members.has(known)) this.#told.delete(known)
-    if (asks) this.#tell(nodeId, this.#options.progress())
+    if (isDue) this.#tell(nodeId, this.#options.progress())
     for (const member of members) {
-      if (asks && member !== nodeId && isAlive(member))
-        this.#options.send(member, moveCodec.encode({ type: 'ask', epoch: topology.epoch }))
+      if (isDue && member !== nodeId && isAlive(member))
+        this.#options.send(member, moveCodec.encode({ type: 'request', epoch: topology.epoch }))
     }
     this.#drive(topology, moving, nowMs)
   }
@@ -237,8 +237,8 @@ export class MoveDriver {
     this.#isChanging = true
     this.#options.change(apply, () => {
       this.#isChanging = false
-      // The reports so far refer to the previous epoch, so ask again at once.
-      this.#nextAskMs = 0
+      // The reports so far refer to the previous epoch, so query again at once.
+      this.#nextRequestMs = 0
     })
   }
 }

@@ -19,8 +19,8 @@ export const moveProgressShape = v.object({
 
 const messageShape = v.variant('type', [
   // The sender drives the moves of this epoch.
-  v.object({ type: v.literal('ask'), epoch: u32 }),
-  v.object({ type: v.literal('tell'), progress: moveProgressShape }),
+  v.object({ type: v.literal('request'), epoch: u32 }),
+  v.object({ type: v.literal('response'), progress: moveProgressShape }),
 ])
 
 export const moveCodec = new Codec(2, messageShape)

@@ -26,7 +26,7 @@ import { counterCodec, type TopologyLogStore } from './topology-log-store.ts'
 
 export type ProposalParameters = {
   /**
-   * A voter that has not responded is asked again after this time, with 50% jitter. After
+   * A voter that has not responded is queried again after this time, with 50% jitter. After
    * `resendsMax` repetitions a new ballot starts.
    */
   readonly resendMs: number
@@ -76,7 +76,7 @@ export type ProposalsOptions = {
    */
   present(): Topology | undefined
   /** Sends a request about the epoch after `before` to the members that vote on it. */
-  ask(before: Topology, request: TopologyLogRequest): void
+  request(before: Topology, request: TopologyLogRequest): void
   /** Returns whether the votes of these acceptors decide the epoch after `before`. */
   isQuorum(before: Topology, acceptors: ReadonlySet<string>): boolean
   /** Called when a quorum has accepted this value as the next epoch. */
@@ -163,12 +163,12 @@ export class Proposals {
     const { proposer } = proposal
     const told = response.type === 'promised' ? response.accepted : undefined
     if (told !== undefined && !isSuccessor(proposal.before, told.value)) return
-    const wasAsking = proposer.request !== undefined
+    const hadRequest = proposer.request !== undefined
     if (proposer.receive(acceptor, response)) {
       proposal.resends = 0
       if (proposer.isDecided) this.#options.decided(proposer.decision!)
-      else this.#ask(proposal)
-    } else if (wasAsking && proposer.request === undefined) {
+      else this.#sendRequest(proposal)
+    } else if (hadRequest && proposer.request === undefined) {
       const { backoffMs, backoffMsMax } = this.#options.parameters
       proposal.nextMs = nowMs + this.#jittered(Math.min(backoffMsMax, backoffMs * 2 ** proposal.rejections))
       proposal.rejections++
@@ -217,17 +217,17 @@ export class Proposals {
       proposal.isStoring = false
       if (this.#proposal !== proposal) return
       proposal.nextMs = this.#nowMs + this.#jittered(parameters.resendMs)
-      if (error === undefined) this.#ask(proposal)
+      if (error === undefined) this.#sendRequest(proposal)
       else proposal.resends = parameters.resendsMax
     })
   }
 
-  #ask(proposal: Proposal): void {
+  #sendRequest(proposal: Proposal): void {
     const { before, proposer, value } = proposal
     const { request } = proposer
     if (request === undefined) return
     if (request.type === 'accept' && request.value === value) proposal.isOut = true
-    this.#options.ask(before, request)
+    this.#options.request(before, request)
   }
 
   /** Repeats the request, or starts a new ballot. */
@@ -241,7 +241,7 @@ export class Proposals {
     if (proposer.request === undefined || resends >= resendsMax) return this.#begin(proposal)
     proposal.resends++
     proposal.nextMs = this.#nowMs + this.#jittered(resendMs)
-    this.#ask(proposal)
+    this.#sendRequest(proposal)
   }
 
   #endLate(): void {

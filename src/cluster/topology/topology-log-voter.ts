@@ -47,7 +47,7 @@ export class TopologyLogVoter {
   }
 
   /** Handles a request about the current epoch. Does not respond if the vote cannot be stored. */
-  ask(request: TopologyLogRequest, respond: (response: TopologyLogResponse) => void): void {
+  request(request: TopologyLogRequest, respond: (response: TopologyLogResponse) => void): void {
     const { state, response } = vote(this.#state, request)
     BUG: if (plantedBug === 'responds to a repeated vote too early' && state === this.#state) return respond(response)
     if (response.type === 'refused' || state === this.#durable) return respond(response)

@@ -70,7 +70,7 @@ export type TopologyLogParameters = ProposalParameters & {
   /** How often this node tells some member which epoch it has. */
   readonly syncIntervalMs: number
   /** Minimum time between two requests for epochs that `noteEpoch` reports. */
-  readonly questionIntervalMs: number
+  readonly queryIntervalMs: number
 }
 
 export const topologyLogDefaults: TopologyLogParameters = {
@@ -79,7 +79,7 @@ export const topologyLogDefaults: TopologyLogParameters = {
   backoffMs: 50,
   backoffMsMax: 2000,
   syncIntervalMs: 1000,
-  questionIntervalMs: 50,
+  queryIntervalMs: 50,
   changeTimeoutMs: 30_000,
 }
 
@@ -154,7 +154,7 @@ export class TopologyLog {
   readonly #proposals: Proposals
   #seeds: readonly string[] = []
   #nextSyncMs: number
-  #nextQuestionMs = 0
+  #nextQueryMs = 0
 
   /** @throws CATALOG_CORRUPT if a stored row is malformed */
   constructor(options: TopologyLogOptions) {
@@ -176,7 +176,7 @@ export class TopologyLog {
       parameters: this.#parameters,
       counter: counterCodec.decodeRow('topology/ballot', stored.ballot) ?? 0,
       present: () => (this.#adopting === 0 ? this.#epoch?.topology : undefined),
-      ask: (before, request) => this.#ask(before, request),
+      request: (before, request) => this.#sendRequest(before, request),
       isQuorum: (before, acceptors) => this.#isQuorum(before, acceptors),
       decided: (value) => this.#decided(value),
     })
@@ -230,7 +230,7 @@ export class TopologyLog {
     this.#adopt(founded, encodeTopology(founded), done)
   }
 
-  /** Asks the seeds for their topology log, and adopts the first one that arrives. */
+  /** Queries the seeds for their topology log, and adopts the first one that arrives. */
   follow(seeds: readonly string[]): void {
     this.#seeds = seeds
     this.#nextSyncMs = this.#nowMs
@@ -238,9 +238,9 @@ export class TopologyLog {
 
   /** Notes that another node uses this epoch, and requests it if it is newer than this node's. */
   noteEpoch(epoch: number, address: string): void {
-    if (epoch <= Math.max(this.#adopting, this.#epoch?.topology.epoch ?? 0) || this.#nowMs < this.#nextQuestionMs)
+    if (epoch <= Math.max(this.#adopting, this.#epoch?.topology.epoch ?? 0) || this.#nowMs < this.#nextQueryMs)
       return
-    this.#nextQuestionMs = this.#nowMs + this.#parameters.questionIntervalMs
+    this.#nextQueryMs = this.#nowMs + this.#parameters.queryIntervalMs
     this.#sendHave(address)
   }
 
@@ -252,7 +252,7 @@ export class TopologyLog {
   }
 
   /**
-   * Creates an epoch without asking the voters. Use it only if a majority of the voters is
+   * Creates an epoch without querying the voters. Use it only if a majority of the voters is
    * permanently lost. Any epoch that they still decide is discarded.
    */
   force(apply: TopologyChange, done: ChangeDone): void {
@@ -271,7 +271,7 @@ export class TopologyLog {
   }
 
   /**
-   * Creates an epoch that gives barred voters their votes back, without asking the voters. Any
+   * Creates an epoch that gives barred voters their votes back, without querying the voters. Any
    * epoch that only an unreachable member knows is discarded.
    */
   recover(done: ChangeDone): void {
@@ -338,7 +338,7 @@ export class TopologyLog {
   #onFirstMessage(from: string, message: TopologyLogMessage): void {
     if (this.#seeds.length === 0) return
     if (message.type !== 'whole') {
-      // Do not respond to a node that has no topology log either: the two would ask each other forever.
+      // Do not respond to a node that has no topology log either: the two would query each other forever.
       if (message.type !== 'have' || message.epoch > 0) this.#sendHave(from)
       return
     }
@@ -442,7 +442,7 @@ export class TopologyLog {
   #onRequest(from: string, epoch: number, request: TopologyLogRequest): void {
     const { topology } = this.#epoch!
     if (epoch <= topology.epoch) return this.#sendUpdate(from, epoch - 1)
-    // This node lags behind. It asks for the epochs that it lacks, and the proposer will ask again.
+    // This node lags behind. It requests the epochs that it lacks, and the proposer will query again.
     if (epoch > topology.epoch + 1) return this.#sendHave(from)
     this.#vote(epoch, request, (response) => this.#send(from, { type: 'response', epoch, response }))
   }
@@ -452,7 +452,7 @@ export class TopologyLog {
     if (this.#voter!.epoch !== epoch || this.#adopting !== 0) return
     if (this.#options.remembersVotes?.(topology.voters) === false) return
     if (request.type === 'accept' && !isSuccessor(topology, request.value)) return
-    this.#voter!.ask(request, respond)
+    this.#voter!.request(request, respond)
   }
 
   /**
@@ -509,12 +509,12 @@ export class TopologyLog {
 
   // Proposing.
 
-  /** Asks the voters. If any of them is barred, asks all members, since unanimity may be needed. */
-  #ask({ epoch: before, members, voters }: Topology, request: TopologyLogRequest): void {
+  /** Queries the voters. If any of them is barred, queries all members, since unanimity may be needed. */
+  #sendRequest({ epoch: before, members, voters }: Topology, request: TopologyLogRequest): void {
     const { nodeId } = this.#options
     const epoch = before + 1
-    const asked = this.barred.length > 0 ? members : members.filter((member) => voters.includes(member.nodeId))
-    for (const member of asked) {
+    const voters = this.barred.length > 0 ? members : members.filter((member) => voters.includes(member.nodeId))
+    for (const member of voters) {
       if (member.nodeId !== nodeId) this.#send(this.#addressOf(member), { type: 'request', epoch, request })
     }
     // This node votes last, because its vote may decide.

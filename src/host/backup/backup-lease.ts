@@ -109,7 +109,7 @@ export class BackupLease implements Omit<ControlNode, 'changeCluster'> {
     }
     try {
       await node.pinShards()
-      // Ask again now that all shards have a pin. A table shared by two shards may have been
+      // Query again now that all shards have a pin. A table shared by two shards may have been
       // removed before the second pin began.
       const shards = await node.pinShards()
       check()

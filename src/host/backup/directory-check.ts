@@ -57,7 +57,7 @@ export async function checkTables(
   source: BackupSource,
   onProgress: (progress: BackupProgress) => void,
   signal?: AbortSignal,
-  askEveryMs: number = Limits.backupSilenceMs / 10,
+  checkIntervalMs: number = Limits.backupSilenceMs / 10,
 ): Promise<Omit<DirectoryCheck, 'logs'>> {
   await source.releaseLogs()
   const disk = new HostDisk(source.directory)
@@ -66,7 +66,7 @@ export async function checkTables(
   const bytesTotal = tables.reduce((sum, { fileBytes }) => sum + fileBytes, 0)
   const findings: string[] = []
   let [records, bytes, files] = [0, 0, 0]
-  let askedMs = performance.now()
+  let checkedMs = performance.now()
   for (const stats of tables) {
     let read = 0
     const own = rows.filter(({ tableId }) => tableId === stats.tableId)
@@ -81,9 +81,9 @@ export async function checkTables(
     files++
     onProgress({ bytes, bytesTotal, files })
     await new Promise((resolve) => setImmediate(resolve))
-    if (performance.now() - askedMs < askEveryMs) continue
+    if (performance.now() - checkedMs < checkIntervalMs) continue
     await source.check()
-    askedMs = performance.now()
+    checkedMs = performance.now()
   }
   await source.check()
   return { tables: files, records, bytes, findings }

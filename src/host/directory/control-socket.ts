@@ -127,7 +127,7 @@ class ControlConnection {
   readonly #node: ControlNode
   readonly #pinned: PinnedDirectory
   #request = ''
-  #isAsked = false
+  #isBusy = false
   #pin: NodePin | undefined
   #isEnded = false
 
@@ -144,11 +144,11 @@ class ControlConnection {
   #take(text: string): void {
     this.#request += text
     // Disconnect clients that send too much, or send a request before the last one got a response.
-    if (this.#isAsked || this.#request.length > requestBytesMax) return void this.#socket.destroy()
+    if (this.#isBusy || this.#request.length > requestBytesMax) return void this.#socket.destroy()
     if (!this.#request.endsWith('\n')) return
     const request = this.#request
     this.#request = ''
-    this.#isAsked = true
+    this.#isBusy = true
     this.#handle(request).then(
       (result) => this.#say({ result }),
       (error: unknown) => {
@@ -200,7 +200,7 @@ class ControlConnection {
   }
 
   #say(response: { readonly result: unknown } | { readonly error: ErrorMessage }): void {
-    this.#isAsked = false
+    this.#isBusy = false
     if (!this.#isEnded)
       this.#socket.write(
         `${JSON.stringify({ protocol: protocolVersion, format: directoryFormatVersion, ...response })}\n`,
@@ -300,33 +300,33 @@ export class ControlClient {
 
   /** Makes the node pin its files until this connection ends. Rejects with the node's error. */
   async pin(): Promise<PinnedNode> {
-    return decodePinned((await this.#ask('pin')) as PinnedJson)
+    return decodePinned((await this.#sendRequest('pin')) as PinnedJson)
   }
 
   async releaseLogs(): Promise<void> {
-    await this.#ask('releaseLogs')
+    await this.#sendRequest('releaseLogs')
   }
 
   /** Rejects if the node no longer pins its files. */
   async check(): Promise<void> {
-    await this.#ask('check')
+    await this.#sendRequest('check')
   }
 
   /** Returns the damage that the node knows of, one line each. */
   async damage(): Promise<readonly string[]> {
-    return (await this.#ask('damage')) as readonly string[]
+    return (await this.#sendRequest('damage')) as readonly string[]
   }
 
   /** Makes a change of the cluster at the node. Rejects with the node's error. */
   changeCluster(type: LocalChange): Promise<unknown> {
-    return this.#ask(type)
+    return this.#sendRequest(type)
   }
 
   close(): void {
     this.#socket.destroy()
   }
 
-  async #ask(op: string): Promise<unknown> {
+  async #sendRequest(op: string): Promise<unknown> {
     if (this.#isClosed) throw this.#gone()
     this.#socket.setTimeout(responseTimeoutMs)
     const line = await new Promise<string>((resolve, reject) => {

@@ -115,7 +115,7 @@ export async function holderOf(directory: string): Promise<string | undefined> {
   const path = shortPathOf(directory)
   try {
     const highest = highestNumber(path.directory)
-    return highest === 0 ? undefined : await askHolder(directory, path.directory, `lock.${highest}`)
+    return highest === 0 ? undefined : await probeHolder(directory, path.directory, `lock.${highest}`)
   } finally {
     path.dispose()
   }
@@ -125,7 +125,7 @@ export async function holderOf(directory: string): Promise<string | undefined> {
 async function takeNumber(directory: string, path: string, newName: string): Promise<number> {
   for (let tries = 0; tries < triesMax; tries++) {
     const highest = highestNumber(path)
-    const holder = highest === 0 ? undefined : await askHolder(directory, path, `lock.${highest}`)
+    const holder = highest === 0 ? undefined : await probeHolder(directory, path, `lock.${highest}`)
     if (holder !== undefined) throw locked(directory, holder)
     const own = highest + 1
     if (!tryLink(join(path, newName), join(path, `lock.${own}`))) continue
@@ -199,7 +199,7 @@ async function removeOldNames(directory: string, path: string, own: number): Pro
   for (const name of readdirSync(path)) {
     const number = Number(namePattern.exec(name)?.[1] ?? own)
     const isOld = number < own - 1
-    const isAbandoned = name.startsWith(newNamePrefix) && (await askHolder(directory, path, name)) === undefined
+    const isAbandoned = name.startsWith(newNamePrefix) && (await probeHolder(directory, path, name)) === undefined
     if (isOld || isAbandoned) rmSync(join(path, name), { force: true })
   }
 }
@@ -209,7 +209,7 @@ async function removeOldNames(directory: string, path: string, own: number): Pro
  * `path` is a short path to `directory`. Rejects with DIRECTORY_UNUSABLE if this process may not
  * connect.
  */
-function askHolder(directory: string, path: string, name: string): Promise<string | undefined> {
+function probeHolder(directory: string, path: string, name: string): Promise<string | undefined> {
   return new Promise((resolve, reject) => {
     const socket = createConnection(join(path, name))
     let response = ''

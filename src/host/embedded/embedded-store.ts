@@ -155,7 +155,7 @@ export class EmbeddedStore {
     const pool = new BytePool()
     const runtime = new ThreadRuntime(
       init,
-      (message) => this.#ask(message),
+      (message) => this.#sendRequest(message),
       (bytes) => pool.allocate(bytes),
     )
     const { links, bell, buckets, readers, clock } = runtime
@@ -242,7 +242,7 @@ export class EmbeddedStore {
    * with CONFLICT if the store runs alone.
    */
   members(): Promise<unknown> {
-    return this.#ofMember((member, done) => member.question({ about: 'nodes' }, done))
+    return this.#ofMember((member, done) => member.query({ about: 'nodes' }, done))
   }
 
   /** Moves this node's data to the other nodes. Resolves when the node is no longer a member. */
@@ -255,12 +255,12 @@ export class EmbeddedStore {
     }
   }
 
-  #ofMember(ask: (member: ClusterRequests, done: Callback<unknown>) => void): Promise<unknown> {
+  #ofMember(sendRequest: (member: ClusterRequests, done: Callback<unknown>) => void): Promise<unknown> {
     return new Promise((resolve, reject) => {
       if (this.#failure !== undefined) throw this.#failure
       if (this.runtime.cluster === undefined)
         throw new SunwiseError('CONFLICT', 'The store is not part of a cluster; open it with `peer` or `join`')
-      ask(this.runtime.cluster, (error, response) => (error === undefined ? resolve(response) : reject(error)))
+      sendRequest(this.runtime.cluster, (error, response) => (error === undefined ? resolve(response) : reject(error)))
     })
   }
 
@@ -375,7 +375,7 @@ export class EmbeddedStore {
     this.#stopped?.(error)
   }
 
-  #ask(message: FromThread): void {
+  #sendRequest(message: FromThread): void {
     if (message.type !== 'admin') return
     this.#refTimer()
     this.#post({ type: 'admin', id: message.id, request: message.request })

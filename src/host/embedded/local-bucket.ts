@@ -247,7 +247,7 @@ export class LocalBucket implements Bucket {
     while (left > 0) {
       const wholePartitions = left === Number.POSITIVE_INFINITY
       const page = { prefix, cursor, r, limit: Math.min(Limits.listLimitDefault, left), wholePartitions, values }
-      const { keys, cursor: next } = await this.#ask<ListPage>(options.signal, (bucket, done) => {
+      const { keys, cursor: next } = await this.#callWithSignal<ListPage>(options.signal, (bucket, done) => {
         this.#embedded.coordinator.list(bucket, { ...page, timeoutMs: options.timeoutMs }, done)
       })
       for (const { key, response } of keys) {
@@ -323,19 +323,19 @@ export class LocalBucket implements Bucket {
     tokenOf: (response: Result) => Uint8Array | undefined,
   ): Promise<Result> {
     if (this.#session === undefined) {
-      return this.#ask(signal, (bucket, done) => start(bucket, { timeoutMs }, done))
+      return this.#callWithSignal(signal, (bucket, done) => start(bucket, { timeoutMs }, done))
     }
     return this.#session.run(
       { timeoutMs: timeoutMs ?? Limits.timeoutMsDefault, signal },
       (text, leftMs) => {
         const call = { timeoutMs: timeoutMs === undefined ? undefined : leftMs, session: parseSession(text) }
-        return this.#ask(signal, (bucket, done) => start(bucket, call, done))
+        return this.#callWithSignal(signal, (bucket, done) => start(bucket, call, done))
       },
       (response) => textOfContext(tokenOf(response)),
     )
   }
 
-  #ask<Result>(
+  #callWithSignal<Result>(
     signal: AbortSignal | undefined,
     start: (bucket: BucketRow, done: Callback<Result>) => void,
   ): Promise<Result> {

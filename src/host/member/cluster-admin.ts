@@ -1,9 +1,9 @@
 /**
- * Handles the questions of operators about a cluster, and proposes their changes. `Node` does the
+ * Handles the queries of operators about a cluster, and proposes their changes. `Node` does the
  * actual work, and pure functions build the documents.
  */
 import { SunwiseError } from '../../base/errors.ts'
-import type { ClusterChange, ClusterQuestion } from '../../cluster/admin-requests.ts'
+import type { ClusterChange, ClusterQuery } from '../../cluster/admin-requests.ts'
 import { barredError } from '../../cluster/topology/barred-voters.ts'
 import { commitStaged, stage, unstage } from '../../cluster/topology/change-plan.ts'
 import { isAliveOrJoining, type MoveMonitor } from '../../cluster/topology/moves.ts'
@@ -41,11 +41,11 @@ export class ClusterAdmin {
     this.#options = options
   }
 
-  question(node: Node, question: ClusterQuestion, done: Callback<unknown>): void {
+  query(node: Node, query: ClusterQuery, done: Callback<unknown>): void {
     const topology = node.topology!
     const isAlive = (nodeId: string): boolean => node.isAlive(nodeId)
     const known = { isAlive, protocolWith: this.#options.protocolWith }
-    switch (question.about) {
+    switch (query.about) {
       case 'cluster':
         return done(undefined, clusterDocument(topology, this.#options.nodeId, known, node.barredVoters))
       case 'nodes':
@@ -53,10 +53,10 @@ export class ClusterAdmin {
       case 'ring':
         return done(undefined, ringDocument(topology))
       case 'key': {
-        const bucket = node.bucket(question.bucketId)
+        const bucket = node.bucket(query.bucketId)
         if (bucket === undefined)
           return done(new SunwiseError('BUCKET_NOT_FOUND', 'The bucket no longer exists'), undefined)
-        const { key } = question
+        const { key } = query
         return node.quorums.inspect(bucket, key, (error, inspected) => {
           if (inspected === undefined) done(error, undefined)
           else done(undefined, keyDocument(topology, bucket, key, isAlive, inspected))

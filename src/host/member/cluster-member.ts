@@ -44,7 +44,7 @@ import type { NodeHost } from '../node-host.ts'
 import { HostClock } from '../os/clock.ts'
 import { HostRandom } from '../os/random.ts'
 import type { FromThread, ToThread } from '../threads/messages.ts'
-import { type AskNode, endingOnBugs, requestServer } from '../threads/request-link.ts'
+import { type NodeCall, endingOnBugs, requestServer } from '../threads/request-link.ts'
 import { errorMessageOf } from '../threads/thread-errors.ts'
 import { applicationThread } from '../threads/thread-links.ts'
 import { iterationMsMax, ThreadLoop } from '../threads/thread-loop.ts'
@@ -117,9 +117,9 @@ const hearMs = 50
 /** Tick interval while partitions move. It is shorter, because moves advance only on ticks. */
 const movingTickMs = 5
 /**
- * Interval for asking nodes about their progress with a move. It affects only the speed of moves.
+ * Interval for querying nodes about their progress with a move. It affects only the speed of moves.
  */
-const moveAskIntervalMs = 50
+const moveRequestIntervalMs = 50
 /** Pause between two exchanges with other replicas, in milliseconds. */
 const exchangePauseMsDefault = 100
 /** Interval for updating the metrics in shared memory. */
@@ -378,7 +378,7 @@ export class ClusterMember {
   #begin(stored: Topology | undefined): void {
     const { host, join } = this.#options
     if (stored === undefined && join.length > 0) {
-      this.#admission = this.#askAdmission(({ clusterId, clusterKey }, isNew) => {
+      this.#admission = this.#requestAdmission(({ clusterId, clusterKey }, isNew) => {
         host.joinCluster(clusterId, clusterKey).then(
           () => {
             // If the member was closed meanwhile, its threads and files are gone.
@@ -392,9 +392,9 @@ export class ClusterMember {
       return
     }
     this.#startNode(stored === undefined ? this.#founded() : undefined)
-    // Ask the `--join` addresses anyway: they may belong to another cluster (#noteOtherCluster).
+    // Query the `--join` addresses anyway: they may belong to another cluster (#noteOtherCluster).
     if (stored !== undefined && join.length > 0) {
-      this.#admission = this.#askAdmission(() => {
+      this.#admission = this.#requestAdmission(() => {
         this.#admission = undefined
       })
     }
@@ -444,7 +444,7 @@ export class ClusterMember {
     this.#fail(new SunwiseError('DIRECTORY_UNUSABLE', message))
   }
 
-  #askAdmission(admitted: ConstructorParameters<typeof Admission>[0]['admitted']): Admission {
+  #requestAdmission(admitted: ConstructorParameters<typeof Admission>[0]['admitted']): Admission {
     const { host, zone, weight = 1, isStaged = false } = this.#options
     return new Admission({
       clusterId: host.identity.clusterId,
@@ -484,7 +484,7 @@ export class ClusterMember {
     this.#admission = undefined
     this.#node = new Node({
       exchangePauseMs: exchangePauseMsDefault,
-      moves: { askIntervalMs: moveAskIntervalMs },
+      moves: { requestIntervalMs: moveRequestIntervalMs },
       ...this.#options.node,
       nodeId: host.identity.nodeId,
       address: this.#peers!.address,
@@ -685,7 +685,7 @@ export class ClusterMember {
   }
 
   /** Runs a request of a client or an operator, from any thread. */
-  readonly #run: AskNode = (request, done) => {
+  readonly #run: NodeCall = (request, done) => {
     if (request.op === 'change' && request.change.type === 'init') {
       this.#foundCluster().then(
         ({ clusterId, epoch }) => done(undefined, { clusterId, epoch }),
@@ -695,7 +695,7 @@ export class ClusterMember {
     }
     const node = this.#node
     if (node?.topology === undefined) return done(new SunwiseError('NOT_READY', this.#whyNotReady()), undefined)
-    if (request.op === 'question') return this.#admin.question(node, request.question, done)
+    if (request.op === 'query') return this.#admin.query(node, request.query, done)
     if (request.op === 'change') return this.#admin.change(node, request.change, done)
     this.#gateOf()!.run(request, done)
   }

@@ -163,7 +163,7 @@ export function repairDocument(work: ClusterWork): Record<string, unknown> {
   }
 }
 
-/** Returns the members that were asked and did not respond. */
+/** Returns the members that were queried and did not respond. */
 export function silentOf({ topology, reports }: Pick<ClusterWork, 'topology' | 'reports'>): readonly string[] {
   return topology.members.map(({ nodeId }) => nodeId).filter((nodeId) => !reports.has(nodeId))
 }

@@ -93,7 +93,7 @@ export class MemberLifecycle {
   #admittedMs: number | undefined
   /** The latest epoch that the other members reported. */
   #othersEpoch: number | undefined
-  #isAskingEpoch = false
+  #isFetchingEpoch = false
   /** The topology has this node's current address and name. */
   #isSettled = false
   /** The node was removed and has handed over all its data. */
@@ -319,12 +319,12 @@ export class MemberLifecycle {
   #isCurrent(node: Node): boolean {
     const { epoch, members } = node.topology!
     if (this.#othersEpoch !== undefined) return epoch >= this.#othersEpoch
-    if (this.#isAskingEpoch) return false
-    this.#isAskingEpoch = true
-    // It is not known yet which members respond, so ask all.
+    if (this.#isFetchingEpoch) return false
+    this.#isFetchingEpoch = true
+    // It is not known yet which members respond, so query all.
     const nodes = members.map(({ nodeId }) => nodeId)
     node.reports.gather(nodes, 'know', (reports) => {
-      this.#isAskingEpoch = false
+      this.#isFetchingEpoch = false
       if (reports.size < Math.min(2, nodes.length)) return
       const latest = Math.max(...[...reports.values()].map((report) => report.epoch))
       this.#othersEpoch = latest

@@ -94,7 +94,7 @@ export class OutboundConnection {
   /**
    * Callbacks of `findDuplicateNode`, and the value of `counters.selfGreetings` at the last hello.
    */
-  #askers: ((isDuplicate: boolean) => void)[] = []
+  #waiters: ((isDuplicate: boolean) => void)[] = []
   #selfGreetings = 0
   /** Id of the node at the other end, from its welcome. */
   peerNodeId: string | undefined
@@ -204,7 +204,7 @@ export class OutboundConnection {
    * a backoff.
    */
   findDuplicateNode(done: (isDuplicate: boolean) => void): void {
-    this.#askers.push(done)
+    this.#waiters.push(done)
     this.#backoffUntilMs = 0
     const isOnItsWay = this.#state === 'dialing' || this.#state === 'greeting'
     if (!isOnItsWay && (this.#state !== 'down' || !this.#begin())) this.#notifyWaiters(false)
@@ -483,7 +483,7 @@ export class OutboundConnection {
   }
 
   #notifyWaiters(isDuplicate: boolean): void {
-    for (const done of this.#askers.splice(0)) done(isDuplicate)
+    for (const done of this.#waiters.splice(0)) done(isDuplicate)
   }
 
   #notifyDrained(): void {

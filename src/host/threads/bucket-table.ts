@@ -49,11 +49,11 @@ export class BucketTable implements BucketAdmin {
     properties: BucketProperties,
     done: Callback<{ readonly bucket: Bucket; readonly created: boolean }>,
   ): void {
-    this.#ask({ op: 'putBucket', name, properties }, done as Callback<unknown>)
+    this.#sendRequest({ op: 'putBucket', name, properties }, done as Callback<unknown>)
   }
 
   delete(name: string, done: Callback<undefined>): void {
-    this.#ask({ op: 'deleteBucket', name }, done as Callback<unknown>)
+    this.#sendRequest({ op: 'deleteBucket', name }, done as Callback<unknown>)
   }
 
   replace(buckets: readonly Bucket[]): void {
@@ -83,7 +83,7 @@ export class BucketTable implements BucketAdmin {
     else done?.(undefined, result)
   }
 
-  #ask(request: AdminRequest, done: Callback<unknown>): void {
+  #sendRequest(request: AdminRequest, done: Callback<unknown>): void {
     if (this.#failure !== undefined) return done(this.#failure, undefined)
     if (this.#waiting.size >= 64) {
       return done(

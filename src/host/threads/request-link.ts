@@ -1,7 +1,7 @@
 /**
  * Carries requests from other threads to the node thread of a cluster member, and responses back:
  *
- *    0 u8 kind (ask, response)   4 u32 requestId   8 u32 messageBytes
+ *    0 u8 kind (query, response)   4 u32 requestId   8 u32 messageBytes
  *   12 i32 low bits of the monotonic send time in ms, which all threads of a process share
  *   16 the request, its response or its error (request-codec.ts)
  *
@@ -22,7 +22,7 @@ import type { ThreadLinks } from './thread-links.ts'
 
 export type NodeRequest = DataRequest | ClusterRequest
 /** Runs a request on the node thread. Calls `done` once. */
-export type AskNode = (request: NodeRequest, done: Callback<unknown>) => void
+export type NodeCall = (request: NodeRequest, done: Callback<unknown>) => void
 
 const nodeThread = 0
 const headBytes = 16
@@ -49,7 +49,7 @@ export class RequestLink {
   }
 
   /** Sends a copy of the request. Fails with OVERLOADED if too many requests wait. */
-  readonly ask: AskNode = (request, done) => {
+  readonly request: NodeCall = (request, done) => {
     const message = encodeMessage(request)
     const bytes = pad4(headBytes + message.length)
     if (bytes > Limits.ringMessageBytesMax) return done(tooLarge(bytes), undefined)
@@ -66,7 +66,7 @@ export class RequestLink {
     const pending: Pending = { outcome: isWrite(request) ? 'unknown' : 'none', done }
     writeFrame(
       target,
-      FrameKind.ask,
+      FrameKind.request,
       this.#pending.add(pending, 0, nowMs + timeoutOf(request) + graceMs),
       message,
       nowMs,
@@ -102,7 +102,7 @@ export class RequestLink {
 export function requestServer(
   links: Pick<ThreadLinks, 'beginResponse' | 'commitResponse'>,
   clock: Clock,
-  run: AskNode,
+  run: NodeCall,
 ): (caller: number, u8: Uint8Array, i32: Int32Array, start: number) => void {
   return (caller, u8, i32, start) => {
     const requestId = i32[(start >> 2) + 1]!
@@ -130,7 +130,7 @@ export function requestServer(
  * exception. Any exception but a SunwiseError is a bug, and may leave the node inconsistent. The
  * caller can still respond to its client first.
  */
-export function endingOnBugs(run: AskNode): AskNode {
+export function endingOnBugs(run: NodeCall): NodeCall {
   return (request, done) => {
     try {
       run(request, done)
@@ -169,7 +169,7 @@ function messageAt(u8: Uint8Array, i32: Int32Array, start: number): unknown {
 
 function timeoutOf(request: NodeRequest): number {
   if (request.op === 'change') return changeMs
-  return (request.op === 'question' ? undefined : request.options.timeoutMs) ?? Limits.timeoutMsDefault
+  return (request.op === 'query' ? undefined : request.options.timeoutMs) ?? Limits.timeoutMsDefault
 }
 
 function isWrite(request: NodeRequest): boolean {

@@ -199,13 +199,13 @@ export class ShardWorkers {
   async listen(host: string, port: number): Promise<void> {
     const count = this.#shards.length
     this.#listen = { host, port, reusePort: count > 1 }
-    const first = await this.#askToListen(this.#shards[0]!)
+    const first = await this.#startListening(this.#shards[0]!)
     if (count > 1 && !first.reusePort) {
       this.#options.log('SO_REUSEPORT is not supported here: one shard worker serves all connections')
       this.#listen = { host, port, reusePort: false }
       return
     }
-    await Promise.all(this.#shards.slice(1).map((shard) => this.#askToListen(shard)))
+    await Promise.all(this.#shards.slice(1).map((shard) => this.#startListening(shard)))
   }
 
   /** Finds and restarts workers that hang. Called regularly. */
@@ -285,7 +285,7 @@ export class ShardWorkers {
     shard.worker?.postMessage(message, [...transfer])
   }
 
-  async #askToListen(shard: ShardWorker): Promise<FromThread & { readonly type: 'listening' }> {
+  async #startListening(shard: ShardWorker): Promise<FromThread & { readonly type: 'listening' }> {
     const listening = this.#awaited.next(shard.shard, 'listening')
     this.#post(shard, { type: 'listen', ...this.#listen! })
     return await listening
@@ -394,7 +394,7 @@ export class ShardWorkers {
     if (successor === undefined || this.#listen === undefined) return
     if (!this.#listen.reusePort && shard.shard !== 0) return
     await this.#persist(shard, async () => {
-      if (shard.worker === successor) await this.#askToListen(shard)
+      if (shard.worker === successor) await this.#startListening(shard)
     })
   }
 

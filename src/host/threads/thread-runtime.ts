@@ -24,7 +24,7 @@ import { nativeCrc32, zstd } from '../os/native-codecs.ts'
 import { BucketTable } from './bucket-table.ts'
 import { Doorbell } from './doorbell.ts'
 import type { FromThread, ThreadInit, ToThread } from './messages.ts'
-import { type AskNode, RequestLink } from './request-link.ts'
+import { type NodeCall, RequestLink } from './request-link.ts'
 import { ThreadLinks, threadOfShard } from './thread-links.ts'
 
 const weakOrder = process.arch === 'arm64'
@@ -61,9 +61,9 @@ export class ThreadRuntime {
 
   /**
    * `allocate` provides the memory for values and contexts in results. The node thread of a cluster
-   * member passes `askNode`, because it needs no link to itself.
+   * member passes `nodeCall`, because it needs no link to itself.
    */
-  constructor(init: ThreadInit, post: (message: FromThread) => void, allocate: Allocate, askNode?: AskNode) {
+  constructor(init: ThreadInit, post: (message: FromThread) => void, allocate: Allocate, nodeCall?: NodeCall) {
     this.#thread = init.thread
     this.#memories = [...init.memories]
     this.readers = init.memories.map((memory) => this.#readerOf(memory, this.readPolicy))
@@ -72,7 +72,7 @@ export class ThreadRuntime {
     const { clock, links } = this
     const { member, hashSeed, clusterKey, durability } = init
     // On the node thread the ring buffers belong to the `Node`, which gets all their responses.
-    const shards = askNode === undefined ? links : new ThreadLinks(init.shards, this.bell, () => false)
+    const shards = nodeCall === undefined ? links : new ThreadLinks(init.shards, this.bell, () => false)
     const readerOf = (shard: number): ShardReader => this.readers[shard]!
     this.localShards = new LocalShards({ clock, shards, hashSeed, readerOf, isStandalone: member === undefined })
     const own = { clock, localShards: this.localShards, durability, allocate }
@@ -82,13 +82,13 @@ export class ThreadRuntime {
       this.coordinator = new Coordinator({ ...own, ...single })
       return
     }
-    if (askNode === undefined) this.#toNode = new RequestLink(links, clock)
-    const ask = askNode ?? this.#toNode!.ask
+    if (nodeCall === undefined) this.#toNode = new RequestLink(links, clock)
+    const callNode = nodeCall ?? this.#toNode!.request
     const sharedRouting = new SharedRouting(member.replicas)
-    this.coordinator = new Coordinator({ ...own, member: member.nodeId, sharedRouting, nodeThread: ask as Coordinate })
+    this.coordinator = new Coordinator({ ...own, member: member.nodeId, sharedRouting, nodeThread: callNode as Coordinate })
     this.cluster = {
-      question: (question, done) => ask({ op: 'question', question }, done),
-      change: (change, done) => ask({ op: 'change', change }, done),
+      query: (query, done) => callNode({ op: 'query', query }, done),
+      change: (change, done) => callNode({ op: 'change', change }, done),
     }
   }
 

@@ -5,7 +5,7 @@
  *
  * When a node misses a write, a peer stores a hint or marks the partition dirty. Each
  * node therefore tells its peers whether it keeps hints or dirty flags for them. It does so when that
- * changes and when they ask, which they do every second. A node that hears nothing from a live peer
+ * changes and when they query, which they do every second. A node that hears nothing from a live peer
  * may be cut off from that peer alone.
  *
  *   behind     a peer keeps something for this node, or has not recently said that it does not
@@ -42,13 +42,13 @@ export type CatchUpOptions = {
 }
 
 /** `kept` and `nothing` say whether the sender keeps anything for the receiver. */
-export const catchUpCodec = new Codec(2, v.picklist(['ask', 'kept', 'nothing']))
+export const catchUpCodec = new Codec(2, v.picklist(['request', 'kept', 'nothing']))
 
 const checkMs = 100
-const askAgainMs = 1000
+const retryMs = 1000
 /**
  * How long a peer's response stays valid, by both clocks, because the monotonic clock may stop while
- * a machine sleeps. Peers are asked several times within this period.
+ * a machine sleeps. Peers are queried several times within this period.
  */
 const validMs = 3500
 
@@ -63,7 +63,7 @@ type Peer = {
   awaySinceMs: number
   /** The last response sent to the peer. Undefined: the peer may not have received it. */
   told: boolean | undefined
-  askAtMs: number
+  requestAtMs: number
 }
 
 export class CatchUp {
@@ -112,7 +112,7 @@ export class CatchUp {
     const peer = this.#peers.get(from)
     if (peer === undefined) return
     const message = catchUpCodec.decode(bytes)
-    if (message === 'ask') this.#tell(from, peer, this.#options.pendingNow()(from))
+    if (message === 'request') this.#tell(from, peer, this.#options.pendingNow()(from))
     else if (message === 'kept') peer.isCaughtUp = false
     else if (message === 'nothing') {
       const { clock } = this.#options
@@ -140,9 +140,9 @@ export class CatchUp {
       // A peer that seems down may only be paused. It then reads this message when it resumes.
       const hasChanged = peer.wasAlive ? peer.told !== keeps : keeps && peer.told === false
       if (hasChanged) this.#tell(nodeId, peer, keeps)
-      if (!peer.wasAlive || nowMs < peer.askAtMs) continue
-      peer.askAtMs = nowMs + askAgainMs
-      send(nodeId, catchUpCodec.encode('ask'))
+      if (!peer.wasAlive || nowMs < peer.requestAtMs) continue
+      peer.requestAtMs = nowMs + retryMs
+      send(nodeId, catchUpCodec.encode('request'))
     }
   }
 
@@ -159,7 +159,7 @@ export class CatchUp {
         isAnyBack = true
         peer.isCaughtUp = false
         peer.told = undefined
-        peer.askAtMs = nowMs
+        peer.requestAtMs = nowMs
       } else {
         peer.isCaughtUp &&= isFresh(peer, this.#options.clock, nowMs)
         peer.awaySinceMs = nowMs
@@ -188,5 +188,5 @@ function isFresh({ heardMs, heardEpochMs }: Peer, clock: Clock, nowMs: number): 
 }
 
 function unknownPeer(awaySinceMs: number): Peer {
-  return { wasAlive: false, isCaughtUp: false, heardMs: 0, heardEpochMs: 0, awaySinceMs, told: undefined, askAtMs: 0 }
+  return { wasAlive: false, isCaughtUp: false, heardMs: 0, heardEpochMs: 0, awaySinceMs, told: undefined, requestAtMs: 0 }
 }

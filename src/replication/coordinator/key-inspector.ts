@@ -44,7 +44,7 @@ export class KeyInspector {
   }
 
   /**
-   * Asks every node that serves reads or writes of the key. Nodes that do not respond by the
+   * Queries every node that serves reads or writes of the key. Nodes that do not respond by the
    * deadline are reported with `TIMEOUT`.
    */
   inspect(bucket: Bucket, key: Uint8Array, timeoutMs: number, done: Callback<readonly InspectedReplica[]>): void {

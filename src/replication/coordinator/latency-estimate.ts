@@ -1,5 +1,5 @@
 /**
- * Estimates the 95th percentile of recent operation times. A read that takes longer asks one more
+ * Estimates the 95th percentile of recent operation times. A read that takes longer queries one more
  * replica (a hedged request: Dean and Barroso, "The tail at scale", 2013). This costs one extra
  * message for about one read in twenty, however fast the network is.
  *

@@ -1,7 +1,7 @@
 /**
  * Synchronous reads in an application that is a cluster member. They read this node's own replica,
  * as R=1 does, if the node thread has published that it may respond (shared-routing.ts) and the
- * partition is complete. Other keys need the asynchronous read, which asks other nodes.
+ * partition is complete. Other keys need the asynchronous read, which queries other nodes.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { partitionOfSlot, shardOfPartition, slotOfKey } from '../../cluster/slots.ts'
@@ -25,7 +25,7 @@ export class MemberReads {
     this.#options = options
   }
 
-  /** As `LocalReads.get`. @throws NOT_RESIDENT also if other nodes must be asked */
+  /** As `LocalReads.get`. @throws NOT_RESIDENT also if other nodes must be queried */
   get(bucketId: number, key: Uint8Array, keyStart: number, keyEnd: number): Uint8Array | undefined {
     const partition = partitionOfSlot(slotOfKey(key, keyStart, keyEnd))
     for (;;) {
@@ -35,7 +35,7 @@ export class MemberReads {
     }
   }
 
-  /** As `LocalReads.getInto`. @throws NOT_RESIDENT also if other nodes must be asked */
+  /** As `LocalReads.getInto`. @throws NOT_RESIDENT also if other nodes must be queried */
   getInto(bucketId: number, key: Uint8Array, keyStart: number, keyEnd: number, into: Uint8Array): number {
     const partition = partitionOfSlot(slotOfKey(key, keyStart, keyEnd))
     for (;;) {
@@ -59,6 +59,6 @@ export class MemberReads {
 }
 
 function notHere(): SunwiseError {
-  const message = 'Cannot read the key from this node alone: other nodes have to be asked; use the asynchronous read'
+  const message = 'Cannot read the key from this node alone: other nodes have to be queried; use the asynchronous read'
   return new SunwiseError('NOT_RESIDENT', message)
 }

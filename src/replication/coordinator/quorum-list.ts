@@ -7,8 +7,8 @@
  * its response is full. The round ends where the shortest response ends, and the next round
  * begins there.
  *
- * If nodes are slower than usual, one more replica of each pending partition is asked, as for
- * reads (quorum-read.ts). Slow nodes are asked last for the rest of the list. An error concerns
+ * If nodes are slower than usual, one more replica of each pending partition is queried, as for
+ * reads (quorum-read.ts). Slow nodes are queried last for the rest of the list. An error concerns
  * only the first partition of a request. The others are read from other replicas, or in the next
  * round.
  *
@@ -18,10 +18,10 @@
  * showed.
  *
  * The cursor holds a partition and a key, but no nodes or epochs. So any member can continue the
- * list, even after moves and restarts. A replica that disagrees on who holds a partition is asked
+ * list, even after moves and restarts. A replica that disagrees on who holds a partition is queried
  * again, under the topology of that time. If a partition cannot be read, the page fails.
  *
- * Memory: requests that are sent together share `askBytesMax`, plus one key per node. Hedges and
+ * Memory: requests that are sent together share `requestBytesMax`, plus one key per node. Hedges and
  * retries get that much again. A page ends at `Limits.listResponseBytesMax`, and this node may respond
  * with a whole page if it is the only replica.
  *
@@ -74,19 +74,19 @@ type PartitionRead = {
   readonly needed: number
   readonly replicas: number
   readonly epoch: number
-  /** Replicas that were not asked yet, preferred first. */
+  /** Replicas that were not queried yet, preferred first. */
   readonly others: string[]
   readonly waiting: Set<string>
   readonly pages: Map<string, ReplicaPage>
 }
 
 /** A request to one node. */
-type Question = {
+type PageQuery = {
   readonly list: List
   readonly node: string
   readonly reads: readonly PartitionRead[]
   readonly range: PageRange
-  readonly askedMs: number
+  readonly sentMs: number
 }
 
 /** A page that is being built. */
@@ -114,12 +114,12 @@ type List = {
    * next round.
    */
   round: PartitionRead[]
-  /** When to ask one more replica. */
+  /** When to query one more replica. */
   hedgeAtMs: number
   /** When to repeat the round, because too few replicas could respond. Otherwise infinite. */
   againAtMs: number
   /** Pending requests of the round. */
-  readonly questions: Set<Question>
+  readonly queries: Set<PageQuery>
   /** Nodes that were slow. */
   readonly slow: Set<string>
   readonly keys: Uint8Array[]
@@ -138,9 +138,9 @@ type List = {
  */
 const firstWindow = 64
 /** Maximum keys in a response that is merged with others. Merging them takes about a millisecond. */
-const keysPerAsk = 256
+const keysPerRequest = 256
 /** Maximum size of the responses to requests that are sent together. */
-const askBytesMax = 1024 * 1024
+const requestBytesMax = 1024 * 1024
 /**
  * Maximum number of dead keys that a page skips. Then it ends, possibly without a key, and its
  * cursor continues the list.
@@ -205,7 +205,7 @@ export class QuorumList {
       round: [],
       hedgeAtMs: 0,
       againAtMs: Number.POSITIVE_INFINITY,
-      questions: new Set(),
+      queries: new Set(),
       slow: new Set(),
       keys: [],
       found: [],
@@ -243,14 +243,14 @@ export class QuorumList {
       else if (next === partition) return this.#fail(list, notMet(read, read.others.length))
       else break
     }
-    this.#ask(list, list.round)
+    this.#query(list, list.round)
   }
 
   #readOf({ bucket, level, slow }: List, partition: number): PartitionRead {
     const { self } = this.#options
     const routing = this.#options.routing()
     const readers = routing.readersOf(partition, bucket.n)
-    // Asking this node's own replica is cheapest.
+    // Querying this node's own replica is cheapest.
     const rankOf = (node: string): number => (slow.has(node) ? 2 : node === self ? 0 : 1)
     const others = readers
       .filter((node) => node === self || routing.isAlive(node))
@@ -260,58 +260,58 @@ export class QuorumList {
     return { partition, needed, replicas: readers.length, epoch, others, waiting: new Set(), pages: new Map() }
   }
 
-  /** Asks one more replica for each response that a partition still needs, and at least one. */
-  #ask(list: List, reads: readonly PartitionRead[]): void {
+  /** Queries one more replica for each response that a partition still needs, and at least one. */
+  #query(list: List, reads: readonly PartitionRead[]): void {
     const byNode = new Map<string, PartitionRead[]>()
     for (const read of reads) {
       const { needed, pages, waiting, others } = read
       for (const node of others.splice(0, Math.max(1, needed - pages.size - waiting.size))) {
         waiting.add(node)
-        const asked = byNode.get(node)
-        if (asked === undefined) byNode.set(node, [read])
-        else asked.push(read)
+        const requested = byNode.get(node)
+        if (requested === undefined) byNode.set(node, [read])
+        else requested.push(read)
       }
     }
     const { round } = list
-    const bytesMax = Math.max(1, Math.floor(askBytesMax / byNode.size))
+    const bytesMax = Math.max(1, Math.floor(requestBytesMax / byNode.size))
     // A node that fails immediately may end the round.
-    for (const [node, asked] of byNode) if (list.round === round) this.#askNode(list, node, asked, bytesMax)
+    for (const [node, requested] of byNode) if (list.round === round) this.#queryNode(list, node, requested, bytesMax)
   }
 
-  #askNode(list: List, node: string, reads: readonly PartitionRead[], bytesMax: number): void {
+  #queryNode(list: List, node: string, reads: readonly PartitionRead[], bytesMax: number): void {
     const { clock, replicas } = this.#options
     const partitions = reads.map(({ partition }) => partition)
     const after = partitions[0] === list.partition ? list.after : undefined
     const range = { partitions, prefix: list.prefix, after }
     BUG: if (plantedBug === 'applies the cursor key to later partitions') range.after = list.after
-    const askedMs = clock.monotonicMs()
-    const question = { list, node, reads, range, askedMs }
-    list.questions.add(question)
-    const timeoutMs = Math.max(1, Math.ceil(list.deadlineMs - askedMs))
+    const sentMs = clock.monotonicMs()
+    const query = { list, node, reads, range, sentMs }
+    list.queries.add(query)
+    const timeoutMs = Math.max(1, Math.ceil(list.deadlineMs - sentMs))
     const isAlone = node === this.#options.self && reads.every(({ replicas }) => replicas === 1)
     const wanted = list.limit - list.keys.length
     // After dead keys, more are likely. A small limit would need a round for each.
-    const limit = isAlone ? wanted : Math.min(keysPerAsk, wanted + list.dead)
-    const asked = { ...range, bucketId: list.bucket.id, limit, bytesMax, withValues: list.withValues }
+    const limit = isAlone ? wanted : Math.min(keysPerRequest, wanted + list.dead)
+    const requested = { ...range, bucketId: list.bucket.id, limit, bytesMax, withValues: list.withValues }
     const request = isAlone
       ? {
-          ...asked,
+          ...requested,
           bytesMax: Limits.listResponseBytesMax,
           sole: { nowMs: clock.epochMs(), wholePartitions: list.wholePartitions },
         }
-      : asked
+      : requested
     replicas
       .of(node)
-      .page(request, { purpose: 'client', timeoutMs }, (error, page) => this.#take(question, page ?? error!))
+      .page(request, { purpose: 'client', timeoutMs }, (error, page) => this.#take(query, page ?? error!))
   }
 
-  #take(question: Question, response: StoredPage | SunwiseError): void {
-    if (!question.list.questions.delete(question)) return
-    const { list, node, reads, range, askedMs } = question
+  #take(query: PageQuery, response: StoredPage | SunwiseError): void {
+    if (!query.list.queries.delete(query)) return
+    const { list, node, reads, range, sentMs } = query
     for (const { waiting } of reads) waiting.delete(node)
     const pages = response instanceof SunwiseError ? response : (readPages(range, response) ?? unreadable(node))
-    if (pages instanceof SunwiseError) return this.#askOthers(list, reads, pages)
-    if (node !== this.#options.self) this.#latency.record(this.#options.clock.monotonicMs() - askedMs)
+    if (pages instanceof SunwiseError) return this.#queryOthers(list, reads, pages)
+    if (node !== this.#options.self) this.#latency.record(this.#options.clock.monotonicMs() - sentMs)
     for (const [index, page] of pages.entries()) reads[index]!.pages.set(node, page)
     const last = reads[pages.length - 1]!
     const isCut = pages.at(-1)!.end !== undefined
@@ -319,13 +319,13 @@ export class QuorumList {
     this.#endRoundIfComplete(list)
   }
 
-  /** Asks other replicas, because a node failed. */
-  #askOthers(list: List, reads: readonly PartitionRead[], failure: SunwiseError): void {
+  /** Queries other replicas, because a node failed. */
+  #queryOthers(list: List, reads: readonly PartitionRead[], failure: SunwiseError): void {
     const lacking = reads.filter((read) => isInRound(list, read) && !isEnough(read, read.waiting.size))
     const stuck = lacking.find(({ others }) => others.length === 0)
     if (stuck !== undefined && stuck.partition === list.partition) return this.#failRound(list, stuck, failure)
     endBefore(list, stuck?.partition)
-    this.#ask(
+    this.#query(
       list,
       lacking.filter((read) => isInRound(list, read)),
     )
@@ -339,7 +339,7 @@ export class QuorumList {
   #failRound(list: List, read: PartitionRead, failure: SunwiseError): void {
     // A node that timed out may still be alive, so ask it again over a new connection.
     if (isTransientForRead(failure) || failure.code === 'TIMEOUT') {
-      list.questions.clear()
+      list.queries.clear()
       list.hedgeAtMs = Number.POSITIVE_INFINITY
       list.againAtMs = this.#options.clock.monotonicMs() + retryDelayMs
       return
@@ -350,8 +350,8 @@ export class QuorumList {
 
   #hedge(list: List, nowMs: number): void {
     list.hedgeAtMs = nowMs + this.#latency.hedgeMs
-    for (const question of list.questions) list.slow.add(question.node)
-    this.#ask(
+    for (const query of list.queries) list.slow.add(query.node)
+    this.#query(
       list,
       list.round.filter((read) => !isEnough(read)),
     )
@@ -361,7 +361,7 @@ export class QuorumList {
   #endRoundIfComplete(list: List): void {
     const { round } = list
     if (list.isEnded || !round.every((read) => isEnough(read))) return
-    list.questions.clear()
+    list.queries.clear()
     const keysBefore = list.keys.length
     for (const read of round) {
       const isPartitionDone = this.#takePartition(list, read)
@@ -385,7 +385,7 @@ export class QuorumList {
     const { keys, reach } = mergePages([...read.pages.values()])
     // A sole replica on this node skips dead keys without reporting them, and stops early if there
     // are many. So an early end counts as many dead keys.
-    if (read.replicas === 1 && reach !== undefined) list.dead += keysPerAsk
+    if (read.replicas === 1 && reach !== undefined) list.dead += keysPerRequest
     const nowMs = this.#options.clock.epochMs()
     const mayLackSets = read.replicas === 1 && read.pages.has(this.#options.self) && !list.withValues
     for (let index = 0; index < keys.length; index++) {
@@ -464,7 +464,7 @@ export class QuorumList {
     list.isEnded = true
     list.round = []
     this.#lists.delete(list)
-    list.questions.clear()
+    list.queries.clear()
   }
 
   #overloadError(): SunwiseError | undefined {

@@ -3,7 +3,7 @@
  * return its digest. If they differ, all sets are fetched and merged. Stale replicas get the merged
  * set before the client gets its response, so no later read returns older data.
  *
- * If a response takes longer than usual, one more replica is asked (Dean, Barroso, "The Tail at
+ * If a response takes longer than usual, one more replica is queried (Dean, Barroso, "The Tail at
  * Scale", CACM 2013). If replicas refuse because they are at another epoch or lost data, the read
  * is repeated until its deadline.
  *
@@ -17,8 +17,8 @@
  * the read fails, because a later read could return older data.
  *
  * A read for a client session names the writes that its response must include. Each replica reports
- * which of them it has seen (seen-dots.ts). If a write is missing on all replicas asked so far, the
- * others are asked. If they lack it too, the read fails with SESSION_NOT_MET.
+ * which of them it has seen (seen-dots.ts). If a write is missing on all replicas queried so far, the
+ * others are queried. If they lack it too, the read fails with SESSION_NOT_MET.
  */
 
 import type { ByteBudget } from '../../base/byte-budget.ts'
@@ -97,7 +97,7 @@ type Read = {
   readonly responses: NodeMap<ReplicaResponse>
   /** Replicas that have not responded yet, with the time of the request. */
   readonly waiting: NodeMap<number>
-  /** Replicas that can still be asked, preferred first. */
+  /** Replicas that can still be queried, preferred first. */
   readonly others: string[]
   failure: SunwiseError | undefined
   hedgeAtMs: number
@@ -114,7 +114,7 @@ type Read = {
   readonly without: readonly string[]
   /** Replicas whose repair failed in this read. */
   readonly failed: string[]
-  /** Whether this read asks only replicas that are full. */
+  /** Whether this read queries only replicas that are full. */
   readonly isOfFull: boolean
   done: Callback<Found>
 }
@@ -132,7 +132,7 @@ export class QuorumReads {
   readonly #options: QuorumReadsOptions
   readonly #reads = new IntMap<Read>()
   #lastId = 0
-  /** Response times of other nodes. A read that waits longer than usual asks one more replica. */
+  /** Response times of other nodes. A read that waits longer than usual queries one more replica. */
   readonly #latency = new LatencyEstimate()
 
   constructor(options: QuorumReadsOptions) {
@@ -146,9 +146,9 @@ export class QuorumReads {
       if (read.deadlineMs <= nowMs) this.#expire(id, read)
       else if (read.againAtMs <= nowMs) this.#readAgain(id, read)
       else if (read.hedgeAtMs > nowMs) continue
-      else if (isAsking(read)) {
+      else if (isCollecting(read)) {
         read.hedgeAtMs = nowMs + this.#latency.hedgeMs
-        this.#askNext(id, read)
+        this.#queryNext(id, read)
       } else if (read.merged !== undefined) this.#readBeside(read)
     }
   }
@@ -179,7 +179,7 @@ export class QuorumReads {
       (without.length === 0 ? this.#options.refusal(key.length) : undefined) ??
       (reachable.length < needed ? quorumNotMet(needed, reachable.length, readers.length, 'none') : undefined)
     if (problem !== undefined) return done(problem, undefined)
-    // Asking this node's own replica is cheapest.
+    // Querying this node's own replica is cheapest.
     const others = reachable.includes(self) ? [self, ...reachable.filter((node) => node !== self)] : reachable
     this.#lastId = (this.#lastId + 1) | 0
     const id = this.#lastId
@@ -210,10 +210,10 @@ export class QuorumReads {
       done,
     }
     this.#add(id, read)
-    // Ask one replica for the set, the others for digests. Some respond before this loop ends.
+    // Query one replica for the set, the others for digests. Some respond before this loop ends.
     // `#evaluate` then counts the replicas in `others` as available.
     for (let count = 0; count < needed && read.others.length > 0; count++)
-      this.#ask(id, read, read.others.shift()!, count === 0)
+      this.#query(id, read, read.others.shift()!, count === 0)
   }
 
   /** Repeats a read with the current replicas of the key, after some refused to respond. */
@@ -257,10 +257,10 @@ export class QuorumReads {
   }
 
   /**
-   * Asks one more replica. Requests the full set if none has arrived yet, which means that the
+   * Queries one more replica. Requests the full set if none has arrived yet, which means that the
    * first replica is slow or has failed.
    */
-  #askNext(id: number, read: Read): void {
+  #queryNext(id: number, read: Read): void {
     const node = read.others.shift()
     if (node === undefined) {
       // If there are enough sets, ignore replicas that sent a digest but not their set.
@@ -270,10 +270,10 @@ export class QuorumReads {
       return this.#evaluate(id, read)
     }
     const hasSet = read.responses.values().some(({ set }) => set !== undefined)
-    this.#ask(id, read, node, !hasSet)
+    this.#query(id, read, node, !hasSet)
   }
 
-  #ask(id: number, read: Read, node: string, wantsSet: boolean): void {
+  #query(id: number, read: Read, node: string, wantsSet: boolean): void {
     const { bucket, key, deadlineMs, dots, partition } = read
     const { clock, replicas } = this.#options
     read.waiting.set(node, clock.monotonicMs())
@@ -293,11 +293,11 @@ export class QuorumReads {
   }
 
   #take(id: number, read: Read, from: string, response: ReplicaResponse | SunwiseError): void {
-    const askedMs = read.waiting.get(from)
-    if (askedMs === undefined) return
+    const sentMs = read.waiting.get(from)
+    if (sentMs === undefined) return
     read.waiting.delete(from)
     if (from !== this.#options.self && !(response instanceof SunwiseError)) {
-      this.#latency.record(this.#options.clock.monotonicMs() - askedMs)
+      this.#latency.record(this.#options.clock.monotonicMs() - sentMs)
     }
     BUG: if (plantedBug === 'counts a late stale response' && !(response instanceof SunwiseError))
       read.responses.set(from, response)
@@ -306,7 +306,7 @@ export class QuorumReads {
     if (response instanceof SunwiseError) {
       read.failure = response
       read.responses.delete(from)
-      return this.#askNext(id, read)
+      return this.#queryNext(id, read)
     }
     read.responses.set(from, response)
     // A response is kept even if it exceeds the memory limit, which only refuses new requests.
@@ -317,7 +317,7 @@ export class QuorumReads {
 
   #evaluate(id: number, read: Read): void {
     const { responses, waiting, needed } = read
-    if (!isAsking(read)) return
+    if (!isCollecting(read)) return
     if (responses.size < needed) {
       if (responses.size + waiting.size + read.others.length >= needed) return
       const { failure } = read
@@ -328,7 +328,7 @@ export class QuorumReads {
       const isTold = failure !== undefined && failure.code !== 'QUORUM_NOT_MET'
       return this.#end(id, read, isTold ? failure : quorumNotMet(needed, responses.size, read.replicas, 'none'))
     }
-    if (!showsSeen(read)) return this.#askFurther(id, read)
+    if (!showsSeen(read)) return this.#queryMore(id, read)
     const told = responses.values()
     const whole = told.find(({ set }) => set !== undefined)
     BUG: if (plantedBug === 'ignores differing responses' && whole) return this.#respond(id, read, whole.set!)
@@ -338,13 +338,13 @@ export class QuorumReads {
     if (responses.size > needed && this.#respondIfAgreed(id, read)) return
     let isMissing = false
     for (const node of responses.nodes()) {
-      // `#ask` may have ended the read, if it could not send a message.
-      if (this.#reads.get(id) !== read || !isAsking(read)) return
+      // `#query` may have ended the read, if it could not send a message.
+      if (this.#reads.get(id) !== read || !isCollecting(read)) return
       const response = responses.get(node)
       if (response === undefined || response.set !== undefined) continue
       isMissing = true
       // `#evaluate` runs again when the set arrives.
-      if (!waiting.has(node)) this.#ask(id, read, node, true)
+      if (!waiting.has(node)) this.#query(id, read, node, true)
     }
     if (!isMissing) this.#repair(id, read)
   }
@@ -370,15 +370,15 @@ export class QuorumReads {
   }
 
   /**
-   * Enough replicas responded, but a write of the session is missing on all of them. Asks all others
+   * Enough replicas responded, but a write of the session is missing on all of them. Queries all others
    * at once, since this is rare.
    */
-  #askFurther(id: number, read: Read): void {
+  #queryMore(id: number, read: Read): void {
     const { others, waiting } = read
-    while (others.length > 0 && this.#reads.get(id) === read && isAsking(read)) {
-      this.#ask(id, read, others.shift()!, true)
+    while (others.length > 0 && this.#reads.get(id) === read && isCollecting(read)) {
+      this.#query(id, read, others.shift()!, true)
     }
-    if (waiting.size > 0 || this.#reads.get(id) !== read || !isAsking(read)) return
+    if (waiting.size > 0 || this.#reads.get(id) !== read || !isCollecting(read)) return
     if (read.isPatient && isTransientForRead(read.failure))
       read.againAtMs = this.#options.clock.monotonicMs() + retryDelayMs
     else this.#end(id, read, this.#sessionNotMet(read))
@@ -389,7 +389,7 @@ export class QuorumReads {
       .routing()
       .readersOf(partition, bucket.n)
       .filter((node) => !responses.has(node))
-    const others = silent.length === 0 ? 'all replicas were asked' : `no response from ${silent.join(', ')}`
+    const others = silent.length === 0 ? 'all replicas were queried' : `no response from ${silent.join(', ')}`
     const message = `None of ${responses.size} replicas has caught up with the session for this key; ${others}`
     return new SunwiseError('SESSION_NOT_MET', message, { extra: { acks: responses.size, replicas, silent } })
   }
@@ -477,7 +477,7 @@ export class QuorumReads {
   }
 
   #expire(id: number, read: Read): void {
-    if (!isAsking(read) && read.merged === undefined) return this.#end(id, read, read.failure!)
+    if (!isCollecting(read) && read.merged === undefined) return this.#end(id, read, read.failure!)
     if (read.merged === undefined && read.responses.size >= read.needed && !showsSeen(read)) {
       return this.#end(id, read, this.#sessionNotMet(read))
     }
@@ -532,6 +532,6 @@ function sameDigest(a: Digest, b: Digest): boolean {
 /**
  * Returns whether a read is still collecting responses, rather than repairing or waiting to retry.
  */
-function isAsking({ merged, againAtMs }: Read): boolean {
+function isCollecting({ merged, againAtMs }: Read): boolean {
   return merged === undefined && againAtMs === Number.POSITIVE_INFINITY
 }

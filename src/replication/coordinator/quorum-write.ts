@@ -85,7 +85,7 @@ export type WriteRequest = Omit<
 }
 
 /** The options of a write, and the replicas of its key. */
-type AskedWrite = {
+type PreparedWrite = {
   readonly bucket: Bucket
   readonly key: Uint8Array
   readonly partition: number
@@ -102,7 +102,7 @@ type AskedWrite = {
 }
 
 /** A write that this node has applied, or created as a fallback. */
-type WriteOperation = Omit<AskedWrite, 'groups' | 'epoch' | 'key'> & {
+type WriteOperation = Omit<PreparedWrite, 'groups' | 'epoch' | 'key'> & {
   /** Set if this node created the version because no replica was reachable. */
   readonly fallbackWrite: FallbackWrite | undefined
   key: Uint8Array
@@ -211,7 +211,7 @@ export class QuorumWrites {
     if (context instanceof SunwiseError) return done(context, undefined)
     const expiresAtMs = expiryOf(request.operation, request, bucket, clock)
     if ((expiresAtMs !== 0 || bucket.conflict === 'lww') && isClockSkewed()) return done(clockUnsure(), undefined)
-    const asked = {
+    const prepared = {
       bucket,
       key,
       partition: partitionOfKey(key),
@@ -223,19 +223,19 @@ export class QuorumWrites {
       groups,
       epoch: routing.epoch,
     }
-    if (nodesOf(groups).includes(this.#options.self)) this.#apply(request, asked, context, expiresAtMs, done)
-    else this.#applyAsFallback(request, asked, context, expiresAtMs, done)
+    if (nodesOf(groups).includes(this.#options.self)) this.#apply(request, prepared, context, expiresAtMs, done)
+    else this.#applyAsFallback(request, prepared, context, expiresAtMs, done)
   }
 
   /** Applies a write to this node's own replica, and sends the result to the others. */
   #apply(
     request: WriteRequest,
-    asked: AskedWrite,
+    prepared: PreparedWrite,
     context: readonly ContextEntry[] | undefined,
     expiresAtMs: number,
     done: Callback<WriteResult>,
   ): void {
-    const { bucket, key, durability, groups, sloppy, deadlineMs } = asked
+    const { bucket, key, durability, groups, sloppy, deadlineMs } = prepared
     const { self, budget, actors } = this.#options
     const bytes = key.length + request.value.length
     if (!sloppy) this.#hintBefore(bucket, key, groups)
@@ -264,7 +264,7 @@ export class QuorumWrites {
         if (set instanceof SunwiseError) return done(set, undefined)
         const acks = new NodeMap<ReceiptNode>()
         acks.set(self, { node: self, isFallback: false, isDurable: written.isDurable })
-        this.#begin(asked, set, written.siblingIndex, written.set, acks, done)
+        this.#begin(prepared, set, written.siblingIndex, written.set, acks, done)
       },
     )
   }
@@ -275,14 +275,14 @@ export class QuorumWrites {
    */
   #applyAsFallback(
     request: WriteRequest,
-    asked: AskedWrite,
+    prepared: PreparedWrite,
     context: readonly ContextEntry[] | undefined,
     expiresAtMs: number,
     done: Callback<WriteResult>,
   ): void {
-    const { bucket, partition, groups, level } = asked
+    const { bucket, partition, groups, level } = prepared
     const isConditional = request.ifMatch !== undefined || request.ifNoneMatch
-    if (!asked.sloppy || isConditional) {
+    if (!prepared.sloppy || isConditional) {
       const replicas = nodesOf(groups).length
       return done(quorumNotMet(acksNeeded(level, replicas), 0, replicas, 'none'), undefined)
     }
@@ -297,14 +297,14 @@ export class QuorumWrites {
     const made = this.#fallbackVersions.write(
       partition,
       bucket,
-      asked.key,
+      prepared.key,
       context,
       version,
       notBefore(request.context, bucket),
     )
     if (made instanceof SunwiseError) return done(made, undefined)
     this.#begin(
-      asked,
+      prepared,
       made.set,
       made.siblingIndex,
       encodeSet(made.set, this.#options.actors),
@@ -316,7 +316,7 @@ export class QuorumWrites {
 
   /** Sends an applied write to all replicas that lack it. The nodes in `acks` already have it. */
   #begin(
-    asked: AskedWrite,
+    prepared: PreparedWrite,
     set: VersionSet,
     siblingIndex: number,
     bytes: Uint8Array,
@@ -324,7 +324,7 @@ export class QuorumWrites {
     done: Callback<WriteResult>,
     fallbackWrite?: FallbackWrite,
   ): void {
-    const { bucket, key, partition, durability, level, sloppy, deadlineMs, isCreate, groups, epoch } = asked
+    const { bucket, key, partition, durability, level, sloppy, deadlineMs, isCreate, groups, epoch } = prepared
     const operation: WriteOperation = {
       bucket,
       key,
@@ -534,8 +534,8 @@ export class QuorumWrites {
     }
     const routing = this.#options.routing()
     const groups = routing.writersOf(operation.partition, bucket.n)
-    const asked = { ...operation, isCreate: false, groups, epoch: routing.epoch }
-    this.#apply(request, asked, seen, 0, () => done?.(createdTwice(), undefined))
+    const prepared = { ...operation, isCreate: false, groups, epoch: routing.epoch }
+    this.#apply(request, prepared, seen, 0, () => done?.(createdTwice(), undefined))
   }
 
   #respondToWrite(operation: WriteOperation): void {

@@ -27,7 +27,7 @@ export class HintLoader {
   readonly #options: HintLoaderOptions
   /** Where to continue. Undefined: everything was read. */
   #cursor: HintCursor | undefined = { partition: 0, after: undefined }
-  #isAsking = false
+  #isReading = false
   #isFull = false
   #slicesLeft = 0
   #notBeforeMs = 0
@@ -54,18 +54,18 @@ export class HintLoader {
   }
 
   tick(nowMs: number): void {
-    if (this.#cursor === undefined || this.#isAsking || this.#isFull || nowMs < this.#notBeforeMs) return
+    if (this.#cursor === undefined || this.#isReading || this.#isFull || nowMs < this.#notBeforeMs) return
     this.#slicesLeft = slicesPerTick
     this.#notBeforeMs = nowMs + retryMs
-    this.#ask(this.#cursor)
+    this.#readSlice(this.#cursor)
   }
 
-  #ask(cursor: HintCursor): void {
-    this.#isAsking = true
+  #readSlice(cursor: HintCursor): void {
+    this.#isReading = true
     this.#slicesLeft--
     const isAlone = cursor.partition < this.#aloneUntil
     this.#options.localHints.list(cursor, isAlone, sliceBytesMax, responseTimeoutMs, (error, page) => {
-      this.#isAsking = false
+      this.#isReading = false
       if (page === undefined) {
         // After other errors, such as a shard that is still starting, a later tick retries.
         if (error!.code === 'TABLE_CORRUPT') this.#skipDamage(cursor, isAlone)
@@ -73,7 +73,7 @@ export class HintLoader {
       }
       this.#notBeforeMs = 0
       this.#cursor = this.#taken(cursor, page.hints) ?? page.next
-      if (this.#cursor !== undefined && !this.#isFull && this.#slicesLeft > 0) this.#ask(this.#cursor)
+      if (this.#cursor !== undefined && !this.#isFull && this.#slicesLeft > 0) this.#readSlice(this.#cursor)
     })
   }
 
@@ -84,7 +84,7 @@ export class HintLoader {
     this.#cursor = partition < Limits.partitions ? { partition, after: undefined } : undefined
     // Continue at once: a damaged table may cover hundreds of partitions, and each fails quickly.
     this.#notBeforeMs = 0
-    if (this.#cursor !== undefined && this.#slicesLeft > 0) this.#ask(this.#cursor)
+    if (this.#cursor !== undefined && this.#slicesLeft > 0) this.#readSlice(this.#cursor)
   }
 
   /** Passes hints to the store. If the store is full, returns the cursor to continue from. */

@@ -1,7 +1,7 @@
 /**
  * The highest counter of each actor in the hints that this node has kept since it started. A hint
  * may be the only copy of a write, and no dot set covers it. So these counters are included when a
- * peer asks for the highest counter of its own writes.
+ * peer requests the highest counter of its own writes.
  */
 import { Limits } from '../../config.ts'
 import type { ActorId } from '../../storage/log/log-control.ts'

@@ -97,13 +97,13 @@ const reportShape = v.object({
 })
 export type NodeReport = Infer<typeof reportShape>
 
-/** `know` asks for a report. `repair` also starts to compare everything that the node holds. */
+/** `know` requests a report. `repair` also starts to compare everything that the node holds. */
 const intentShape = v.picklist(['know', 'repair'])
 export type ReportIntent = Infer<typeof intentShape>
 
 const messageShape = v.variant('type', [
-  v.object({ type: v.literal('ask'), question: u32, intent: intentShape }),
-  v.object({ type: v.literal('response'), question: u32, report: reportShape }),
+  v.object({ type: v.literal('request'), requestId: u32, intent: intentShape }),
+  v.object({ type: v.literal('response'), requestId: u32, report: reportShape }),
 ])
 
 export const reportCodec = new Codec(4, messageShape)

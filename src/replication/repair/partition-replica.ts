@@ -1,6 +1,6 @@
 /**
  * The state machine of this node's replica of one partition. It makes the decisions and does no
- * I/O: replica-manager.ts and anti-entropy.ts report events to it and carry out what it asks for.
+ * I/O: replica-manager.ts and anti-entropy.ts report events to it and carry out what it requests.
  *
  *            assigned           filled          unassigned           handedOver
  *     empty ---------> filling -------> whole ------------> leaving -----------> gone
@@ -192,7 +192,7 @@ export class PartitionReplica {
   /** Notes that the shard has a dot set: one from a track command, or one from an earlier run. */
   noteDotSet(started?: InitialDotSet): void {
     if (this.#state === 'gone') return
-    // The loss became known after the shard was asked, so the shard has started no resync yet.
+    // The loss became known after the shard was queried, so the shard has started no resync yet.
     const needsResync = this.initialDotSet === 'resync' && started !== 'resync'
     this.#tracked = needsResync ? 'stale' : 'yes'
     if (!needsResync) this.initialDotSet = undefined

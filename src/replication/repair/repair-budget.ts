@@ -68,11 +68,11 @@ export class RepairBudget {
 
   /** Returns a throttle that charges calls to this kind of repair. */
   throttle(kind: RepairKind): Throttle {
-    return { admit: (bytes, send) => this.ask(kind, bytes, send), charge: (bytes) => this.charge(kind, bytes) }
+    return { admit: (bytes, send) => this.request(kind, bytes, send), charge: (bytes) => this.charge(kind, bytes) }
   }
 
   /** Calls `go` when the budget allows it: immediately, or in a later `tick`. */
-  ask(kind: RepairKind, bytes: number, go: () => void): void {
+  request(kind: RepairKind, bytes: number, go: () => void): void {
     this.#fill()
     if (this.waiting === 0 && this.#tokens > 0) {
       this.charge(kind, bytes)

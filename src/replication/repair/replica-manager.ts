@@ -54,7 +54,7 @@ export class ReplicaManager implements ComparedPartitions {
   #isTracking = false
   #isDropping = false
   #isScanning = false
-  readonly #asked = new Set<number>()
+  readonly #requested = new Set<number>()
   /** The next partition to check for data after a start. */
   #nextToScan = 0
   /** Position in `held` of the next replica to check for a resync. */
@@ -222,19 +222,19 @@ export class ReplicaManager implements ComparedPartitions {
     if (this.#isScanning || this.hasScanned) return
     const first = this.#nextToScan
     const neighbours = localShards.neighboursOf(first, checksPerTick)
-    const asked = neighbours.filter((partition) => !localShards.isTouched(partition))
+    const requested = neighbours.filter((partition) => !localShards.isTouched(partition))
     this.#nextToScan = first + neighbours.length
-    if (asked.length === 0) return
+    if (requested.length === 0) return
     this.#isScanning = true
-    const [from] = asked
-    const count = asked.at(-1)! - from! + 1
+    const [from] = requested
+    const count = requested.at(-1)! - from! + 1
     localShards.compare(CompareVerb.trace, from!, Uint8Array.of(count), responseTimeoutMs, (_error, traces) => {
       this.#isScanning = false
       if (traces === undefined) {
         this.#nextToScan = first
         return
       }
-      for (const partition of asked) this.#noteTrace(this.replicaOf(partition), traces[partition - from!]!)
+      for (const partition of requested) this.#noteTrace(this.replicaOf(partition), traces[partition - from!]!)
       this.#select()
     })
   }
@@ -276,11 +276,11 @@ export class ReplicaManager implements ComparedPartitions {
       if (localShards.isDamaged(partition) && each.maySalvage) {
         // The salvage erases all signs of the damage, so a restart must find the loss in the list.
         if (resyncList.add(partition))
-          this.#ask(partition, each.mayDiscard ? ResyncStep.discard : ResyncStep.salvage, false)
+          this.#sendRequest(partition, each.mayDiscard ? ResyncStep.discard : ResyncStep.salvage, false)
       } else if (each.isAlone) {
         if (each.isResyncingWithoutSource || (isSure && resyncList.has(partition)))
-          this.#ask(partition, ResyncStep.end, isSure)
-      } else if (each.isResyncingWithoutSource && this.hasScanned) this.#ask(partition, ResyncStep.end, false)
+          this.#sendRequest(partition, ResyncStep.end, isSure)
+      } else if (each.isResyncingWithoutSource && this.hasScanned) this.#sendRequest(partition, ResyncStep.end, false)
     }
   }
 
@@ -288,20 +288,20 @@ export class ReplicaManager implements ComparedPartitions {
   #pruneResyncList(): void {
     const { resyncList, localShards } = this.#options
     for (const partition of resyncList.all) {
-      if (this.#asked.size >= checksPerTick) return
+      if (this.#requested.size >= checksPerTick) return
       const each = this.replicaOf(partition)
       if (each.isTracked && !each.isResyncing && !localShards.isDamaged(partition))
-        this.#ask(partition, ResyncStep.none, true)
+        this.#sendRequest(partition, ResyncStep.none, true)
     }
   }
 
   /** Sends one query per partition at a time, so that a stale response cannot clear a newer loss. */
-  #ask(partition: number, step: number, mayForget: boolean): void {
+  #sendRequest(partition: number, step: number, mayForget: boolean): void {
     const { resyncList, localShards } = this.#options
-    if (this.#asked.has(partition)) return
-    this.#asked.add(partition)
+    if (this.#requested.has(partition)) return
+    this.#requested.add(partition)
     localShards.compare(CompareVerb.isWhole, partition, Uint8Array.of(step), responseTimeoutMs, (_error, isWhole) => {
-      this.#asked.delete(partition)
+      this.#requested.delete(partition)
       if (mayForget && isWhole?.[0] === 1 && !this.isResyncPending(partition)) resyncList.delete(partition)
     })
   }

@@ -59,8 +59,8 @@ export class Reports {
     if (intent === 'repair') repair()
     if (nodes.includes(self)) reports.set(self, report())
     for (const nodeId of others) {
-      const ask = (question: number): void => send(nodeId, reportCodec.encode({ type: 'ask', question, intent }))
-      this.#calls.ask(nodeId, responseTimeoutMs, ask, (_error, response) => {
+      const sendRequest = (requestId: number): void => send(nodeId, reportCodec.encode({ type: 'request', requestId, intent }))
+      this.#calls.request(nodeId, responseTimeoutMs, sendRequest, (_error, response) => {
         if (response !== undefined) reports.set(nodeId, response)
         settle()
       })
@@ -71,10 +71,10 @@ export class Reports {
   receive(from: string, bytes: Uint8Array): void {
     const message = reportCodec.decode(bytes)
     if (message === undefined) return
-    const { question } = message
-    if (message.type !== 'ask') return this.#calls.receive(from, question, message.report)
+    const { requestId } = message
+    if (message.type !== 'request') return this.#calls.receive(from, requestId, message.report)
     const { repair, report, send } = this.#options
     if (message.intent === 'repair') repair()
-    send(from, reportCodec.encode({ type: 'response', question, report: shortened(report()) }))
+    send(from, reportCodec.encode({ type: 'response', requestId, report: shortened(report()) }))
   }
 }

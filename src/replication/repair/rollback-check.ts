@@ -10,12 +10,12 @@
  *   counters   Their data contains the writes of the node's actor. A member reports these counters
  *              only while it has all its data and has read all its hints
  *
- * After a start the node asks all other members, before it serves:
+ * After a start the node queries all other members, before it serves:
  *
  *   old        A member has seen more than the files contain. This verdict is final
  *   current    All members have responded, and none has seen more. The node keeps its actor
  *   unknown    Some members do not respond. The node serves, and its next write takes a new actor.
- *              It continues to ask, and accepts no data from a member before that has responded
+ *              It continues to query, and accepts no data from a member before that has responded
  *
  * A member keeps its evidence about an earlier run until the node has checked it:
  *
@@ -45,7 +45,7 @@ export type RollbackCheckOptions = {
   readonly actor: ActorId
   /** This run created the actor. It writes under it at once, so later counters prove nothing. */
   readonly isActorNew: boolean
-  /** The files have no topology, so the node has nobody to ask before it serves. */
+  /** The files have no topology, so the node has nobody to query before it serves. */
   readonly isNew: boolean
   /**
    * The node founds a cluster alone, with the data that it has. Its files can be old although they
@@ -76,11 +76,11 @@ export type RollbackCheckOptions = {
 
 /** Time limit for the shards to return their counters. */
 const shardTimeoutMs = 1000
-/** Time limit for a member's response. The question is repeated meanwhile. */
+/** Time limit for a member's response. The query is repeated meanwhile. */
 const responseTimeoutMs = 10_000
-/** Interval between two questions, and the same for those that are not urgent. */
-const askMs = 100
-const askLateMs = 1000
+/** Interval between two queries, and the same for those that are not urgent. */
+const requestIntervalMs = 100
+const lateIntervalMs = 1000
 /** The node serves without the responses of members that are silent for this long. */
 const patienceMs = 1000
 /** A longer gap between two ticks is a stall. */
@@ -109,8 +109,8 @@ export class RollbackCheck {
   readonly #checked = new Map<string, number>()
   /** The highest counters of `actor` in the files, by partition. Undefined until they are read. */
   #own: readonly number[] | undefined
-  #askAtMs = 0
-  #askLateAtMs = 0
+  #requestAtMs = 0
+  #lateRequestAtMs = 0
 
   /** @throws CATALOG_CORRUPT */
   constructor(options: RollbackCheckOptions) {
@@ -133,7 +133,7 @@ export class RollbackCheck {
     return Math.max(0, localShards.syncedPosition + positionOffset)
   }
 
-  /** Sets the other members. Each is asked until it has responded. */
+  /** Sets the other members. Each is queried until it has responded. */
   adopt(others: readonly string[]): void {
     const added = others.filter((nodeId) => !this.#others.has(nodeId))
     this.#others = new Set(others)
@@ -146,7 +146,7 @@ export class RollbackCheck {
 
   /**
    * Returns whether data from a node may be accepted. If not, the node is a member that may know of
-   * a rollback, and is asked now.
+   * a rollback, and is queried now.
    */
   admits(nodeId: string): boolean {
     if (!this.#mayBeOld || this.#checked.has(nodeId) || !this.#others.has(nodeId)) return true
@@ -181,31 +181,31 @@ export class RollbackCheck {
     const message = rollbackCodec.decode(bytes)
     if (message?.type === 'announce') return this.#onAnnouncement(from, message)
     if (message === undefined || !this.#others.has(from)) return
-    if (message.type === 'ask') this.#sendCounters(from, message.question, message.actor)
-    else if (message.type === 'tell') this.#calls.receive(from, message.question, message.counters)
+    if (message.type === 'request') this.#sendCounters(from, message.requestId, message.actor)
+    else if (message.type === 'response') this.#calls.receive(from, message.requestId, message.counters)
     else if (message.run === this.run) this.#check(from, message.progress)
   }
 
   /** Call this every 20 to 100 ms. */
   tick(): void {
     const nowMs = this.#options.clock.monotonicMs()
-    // While this thread stalls, it cannot ask or hear any member.
+    // While this thread stalls, it cannot query or hear any member.
     this.#waitedMs += Math.min(nowMs - this.#tickMs, tickMsMax)
     this.#tickMs = nowMs
     this.peers.tick(nowMs)
     this.#completeHistory()
     this.#evaluate()
-    if (nowMs < this.#askAtMs) return
-    this.#askAtMs = nowMs + askMs
-    const asksAll = this.#verdict === undefined || nowMs >= this.#askLateAtMs
-    if (asksAll) this.#askLateAtMs = nowMs + askLateMs
+    if (nowMs < this.#requestAtMs) return
+    this.#requestAtMs = nowMs + requestIntervalMs
+    const queriesAll = this.#verdict === undefined || nowMs >= this.#lateRequestAtMs
+    if (queriesAll) this.#lateRequestAtMs = nowMs + lateIntervalMs
     this.#advanceIfBehind()
     // Read them at once: a shard that restarts later may have dropped those of a replaced actor.
     this.#withOwn(() => {})
     for (const other of this.#others) {
       const isBehind = (this.#checked.get(other) ?? -1) < this.#history.storedGeneration
-      if (isBehind && (asksAll || this.#options.isUrgent(other))) this.#announce(other)
-      if (asksAll && !this.#sentCounters.has(other)) this.#askCounters(other)
+      if (isBehind && (queriesAll || this.#options.isUrgent(other))) this.#announce(other)
+      if (queriesAll && !this.#sentCounters.has(other)) this.#requestCounters(other)
     }
   }
 
@@ -264,15 +264,15 @@ export class RollbackCheck {
 
   // Counters.
 
-  #askCounters(other: string): void {
+  #requestCounters(other: string): void {
     const { actor, send } = this.#options
-    const request = (question: number): void => send(other, rollbackCodec.encode({ type: 'ask', question, actor }))
-    this.#calls.ask(other, responseTimeoutMs, request, (_error, counters) => {
+    const request = (requestId: number): void => send(other, rollbackCodec.encode({ type: 'request', requestId, actor }))
+    this.#calls.request(other, responseTimeoutMs, request, (_error, counters) => {
       if (counters !== undefined) this.#compare(other, counters)
     })
   }
 
-  #sendCounters(to: string, question: number, actor: ActorId): void {
+  #sendCounters(to: string, requestId: number, actor: ActorId): void {
     const { localShards, hints, lacksData, send } = this.#options
     const isUnsure = (): boolean => hints.isLoading || hints.hinted.isFull || lacksData()
     if (isUnsure()) return
@@ -283,7 +283,7 @@ export class RollbackCheck {
         const highest = Math.max(counter, hinted.get(partition) ?? 0)
         return highest === 0 ? [] : [[partition, highest]]
       })
-      send(to, rollbackCodec.encode({ type: 'tell', question, counters }))
+      send(to, rollbackCodec.encode({ type: 'response', requestId, counters }))
     })
   }
 

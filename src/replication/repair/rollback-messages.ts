@@ -19,8 +19,8 @@ const announcementShape = v.object({
 export type Announcement = Infer<typeof announcementShape>
 
 const messageShape = v.variant('type', [
-  v.object({ type: v.literal('ask'), question: u32, actor: v.object({ low: u32, high: u32 }) }),
-  v.object({ type: v.literal('tell'), question: u32, counters: countersShape }),
+  v.object({ type: v.literal('request'), requestId: u32, actor: v.object({ low: u32, high: u32 }) }),
+  v.object({ type: v.literal('response'), requestId: u32, counters: countersShape }),
   v.object({ type: v.literal('announce'), ...announcementShape.entries }),
   // What the sender has seen of the receiver. `run` is that of the announcement.
   v.object({ type: v.literal('seen'), run: u32, progress: runProgressShape }),

@@ -87,7 +87,7 @@ type Transfer = {
   isUnderWay: boolean
   /** Number of consecutive failures. */
   failures: number
-  /** Selects the replica to ask. Changes only after a failure. */
+  /** Selects the replica to query. Changes only after a failure. */
   sourceIndex: number
   notBeforeMs: number
 }
@@ -220,13 +220,13 @@ export class Transfers {
       if (transfer.isUnderWay || transfer.cursor === undefined || transfer.notBeforeMs > nowMs) continue
       transfer.isUnderWay = true
       this.#underWay++
-      this.#ask(transfer)
+      this.#requestPage(transfer)
     }
     this.#isBeginning = false
   }
 
-  /** Asks for the next page of a transfer that is in progress. */
-  #ask(transfer: Transfer): void {
+  /** Requests the next page of a transfer that is in progress. */
+  #requestPage(transfer: Transfer): void {
     const { routing, replicas } = this.#options
     const { partition, sourceIndex, cursor } = transfer
     if (this.#transfers.get(partition) !== transfer || cursor === undefined) return this.#rest(transfer)
@@ -301,7 +301,7 @@ export class Transfers {
         end === undefined ? { bucketId: bucket.id + 1, after: undefined } : { bucketId: bucket.id, after: end }
       this.#isChanged = true
       this.#keysDone += entries.length
-      this.#ask(transfer)
+      this.#requestPage(transfer)
     }
     for (const { key, set } of entries) {
       left++
@@ -310,7 +310,7 @@ export class Transfers {
     settle(undefined)
   }
 
-  /** Asks another replica after a pause, because a page failed. */
+  /** Queries another replica after a pause, because a page failed. */
   #fail(transfer: Transfer): void {
     transfer.failures++
     transfer.sourceIndex++

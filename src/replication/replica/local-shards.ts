@@ -404,13 +404,13 @@ export class LocalShards {
     const shard = shardOfPartition(first, count)
     const isOther = (partition: number): boolean =>
       shardOfPartition(partition, count) !== shard || this.isResyncing(partition)
-    const asked = { ...request, partitions: upTo(request.partitions, isOther) }
+    const requested = { ...request, partitions: upTo(request.partitions, isOther) }
     this.send(
       {
         partition: first,
-        bytes: replicaListSize(asked),
+        bytes: replicaListSize(requested),
         isRead: true,
-        encode: (target, requestId) => encodeReplicaListCommand(target, requestId, asked),
+        encode: (target, requestId) => encodeReplicaListCommand(target, requestId, requested),
         decode: (u8, i32, start) => this.#storedPage(shard, u8, i32, start),
       },
       timeoutMs,
@@ -475,7 +475,7 @@ export class LocalShards {
     settle(undefined)
   }
 
-  /** Asks the shard about a partition. shard/command.ts describes each CompareVerb. */
+  /** Queries the shard about a partition. shard/command.ts describes each CompareVerb. */
   compare(verb: number, partition: number, payload: Uint8Array, timeoutMs: number, done: Done<Uint8Array>): void {
     this.send(
       {
@@ -514,11 +514,11 @@ export class LocalShards {
     let failure: SunwiseError | undefined
     for (let shard = 0; shard < count; shard++) {
       const first = firstPartitionOfShard(shard, count)
-      const question = new ByteWriter(10)
-      question.u32(low)
-      question.u32(high)
-      question.u16(firstPartitionOfShard(shard + 1, count) - first)
-      this.compare(CompareVerb.counters, first, question.toBytes(), timeoutMs, (error, response) => {
+      const query = new ByteWriter(10)
+      query.u32(low)
+      query.u32(high)
+      query.u16(firstPartitionOfShard(shard + 1, count) - first)
+      this.compare(CompareVerb.counters, first, query.toBytes(), timeoutMs, (error, response) => {
         failure ??= error
         const reader = new ByteReader(response ?? noDotSet)
         for (let partition = first; reader.remaining > 0; partition++) counters[partition] = reader.u64()

@@ -92,21 +92,21 @@ export class OwnReplica implements Replica {
       isEnded = true
       done(error, response)
     }
-    const ask = (verb: number, payload: Uint8Array, use: (bytes: Uint8Array) => void): void =>
+    const query = (verb: number, payload: Uint8Array, use: (bytes: Uint8Array) => void): void =>
       this.#shards.compare(verb, partition, payload, timeoutMs, (error, bytes) =>
         bytes === undefined ? end(error, undefined) : use(bytes),
       )
     if (request.wantsDotSet) {
-      ask(CompareVerb.dotSet, nothing, (bytes) => {
+      query(CompareVerb.dotSet, nothing, (bytes) => {
         dotSet = bytes
         if (bytes.length === 0) end(noDotSet(partition), undefined)
       })
       // Both sides first learn what is stable, so that their trees leave out the same deletes.
-      ask(CompareVerb.joinStable, request.stable, (bytes) => {
+      query(CompareVerb.joinStable, request.stable, (bytes) => {
         attested = bytes
       })
     }
-    ask(CompareVerb[request.of], request.numbers, (result) => end(undefined, { result, dotSet, attested, isResyncing }))
+    query(CompareVerb[request.of], request.numbers, (result) => end(undefined, { result, dotSet, attested, isResyncing }))
   }
 }
 

@@ -59,7 +59,7 @@ export class CallError extends SunwiseError {
 /** Calls whose messages have their own channel and format. */
 export type SideCalls<Expected> = {
   /** Starts a call. `send` sends the request with this id. Calls `done` exactly once. */
-  ask(to: string, timeoutMs: number, send: (requestId: number) => void, done: Callback<Expected>): void
+  request(to: string, timeoutMs: number, send: (requestId: number) => void, done: Callback<Expected>): void
   /** Ends the call that a response belongs to, if it is still pending. */
   receive(from: string, requestId: number, response: Expected): void
 }
@@ -107,7 +107,7 @@ export class PeerCalls {
   }
 
   /** Sends a request once the call's throttle admits it. Calls `done` exactly once. */
-  ask<Request extends PeerRequest>(
+  request<Request extends PeerRequest>(
     to: string,
     request: Request,
     call: Call,
@@ -124,7 +124,7 @@ export class PeerCalls {
   /** Returns the calls of another channel. Its responses cannot end the calls of other channels. */
   side<Expected>(): SideCalls<Expected> {
     const side: SideCalls<Expected> = {
-      ask: (to, timeoutMs, send, done) => {
+      request: (to, timeoutMs, send, done) => {
         const requestId = this.#nextId()
         const deadlineMs = this.#options.clock.monotonicMs() + timeoutMs
         this.#calls.set(requestId | 0, { to, expects: side, deadlineMs, throttle: undefined, done })

@@ -22,7 +22,7 @@ import type {
 import type { Routing } from './routing.ts'
 
 export type RemoteReplicaOptions = {
-  readonly calls: Pick<PeerCalls, 'ask'>
+  readonly calls: Pick<PeerCalls, 'request'>
   readonly routing: () => Pick<Routing, 'epoch' | 'epochsAt'>
 }
 
@@ -46,7 +46,7 @@ export class RemoteReplica implements Replica {
     const { calls, routing } = this.#options
     const { epoch, minEpoch } = routing().epochsAt(partition)
     const { timeoutMs } = call
-    calls.ask(this.#node, { type: 'read', epoch, minEpoch, timeoutMs, bucketId, key, wantsSet, dots }, call, done)
+    calls.request(this.#node, { type: 'read', epoch, minEpoch, timeoutMs, bucketId, key, wantsSet, dots }, call, done)
   }
 
   merge(request: MergeRequest, call: Call, done: Callback<MergeResponse>): void {
@@ -54,7 +54,7 @@ export class RemoteReplica implements Replica {
     const { partition, bucketId, key, set, lastWriteWins, durability, hintFor } = request
     const { epoch, minEpoch } = routing().epochsAt(partition)
     const { timeoutMs } = call
-    calls.ask(
+    calls.request(
       this.#node,
       { type: 'write', epoch, minEpoch, timeoutMs, bucketId, lastWriteWins, durability, key, set, hintFor },
       call,
@@ -66,19 +66,19 @@ export class RemoteReplica implements Replica {
     const { calls, routing } = this.#options
     const { epoch } = routing()
     const minEpoch = Math.max(...request.partitions.map((partition) => routing().epochsAt(partition).minEpoch))
-    calls.ask(this.#node, { ...request, type: 'list', epoch, minEpoch, timeoutMs: call.timeoutMs }, call, done)
+    calls.request(this.#node, { ...request, type: 'list', epoch, minEpoch, timeoutMs: call.timeoutMs }, call, done)
   }
 
   compare(request: CompareRequest, call: Call, done: Callback<CompareResponse>): void {
     const { calls, routing } = this.#options
     const { epoch, minEpoch } = routing().epochsAt(request.partition)
-    calls.ask(this.#node, { ...request, type: 'compare', epoch, minEpoch, timeoutMs: call.timeoutMs }, call, done)
+    calls.request(this.#node, { ...request, type: 'compare', epoch, minEpoch, timeoutMs: call.timeoutMs }, call, done)
   }
 
   /** Asks the node to apply a client's write and to replicate it (coordinator/forwards.ts). */
   forward(request: ForwardRequest, call: Call, done: Callback<ForwardResponseMessage>): void {
     const { calls, routing } = this.#options
     const { epoch, minEpoch } = routing().epochsAt(partitionOfKey(request.key))
-    calls.ask(this.#node, { ...request, type: 'forward', epoch, minEpoch, timeoutMs: call.timeoutMs }, call, done)
+    calls.request(this.#node, { ...request, type: 'forward', epoch, minEpoch, timeoutMs: call.timeoutMs }, call, done)
   }
 }

@@ -56,7 +56,7 @@ export function mergePages(pages: readonly ReplicaPage[]): {
   }
 }
 
-/** The keys that a replica was asked for. */
+/** The keys that a replica was requested. */
 export type PageRange = {
   /** In ascending order. */
   readonly partitions: readonly number[]

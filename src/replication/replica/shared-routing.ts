@@ -1,10 +1,10 @@
 /**
  * Tells every thread of this node which partitions it may read or write without other nodes. The
  * node thread writes the routing to shared memory, according to the topology. Readers never wait
- * for it: they ask the node thread about partitions that are not published.
+ * for it: they query the node thread about partitions that are not published.
  *
  *   0 u8[16] key of the cluster, for contexts: written before any partition is published
- *  16 u32 for each partition, 0: ask the node thread
+ *  16 u32 for each partition, 0: request the node thread
  *       bits 0-2   rank of this node among the replicas that serve reads, from 1 on
  *       bits 3-5   number of these replicas
  *       bit 6      the cluster has no other member, and no other node ever held the partition
@@ -65,7 +65,7 @@ export class SharedRouting {
     return this.#fixed || Atomics.load(this.#words, partition)
   }
 
-  /** Clears the shared routing. Readers ask the node thread about every partition. */
+  /** Clears the shared routing. Readers query the node thread about every partition. */
   clear(): void {
     for (let partition = 0; partition < Limits.partitions; partition++) Atomics.store(this.#words, partition, 0)
   }

@@ -10,7 +10,7 @@
  */
 import { copyOf } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import type { ClusterQuestion, ClusterRequests } from '../../cluster/admin-requests.ts'
+import type { ClusterQuery, ClusterRequests } from '../../cluster/admin-requests.ts'
 import { Limits } from '../../config.ts'
 import type { Callback } from '../../replication/requests.ts'
 import { type ClusterChangeName, clusterChangeOf } from './cluster-change.ts'
@@ -46,13 +46,13 @@ function responding(request: HttpRequest): Callback<unknown> {
   }
 }
 
-/** The subjects of questions about the whole cluster. */
-export type ClusterSubject = Exclude<ClusterQuestion['about'], 'key'>
+/** The subjects of queries about the whole cluster. */
+export type ClusterSubject = Exclude<ClusterQuery['about'], 'key'>
 
 /** Handles a GET about the cluster as a whole. */
 export function handleClusterQuery(front: Front, request: HttpRequest, about: ClusterSubject): void {
   parseQuery(request.target, request.target.indexOf('?'), [])
-  clusterOf(front).question({ about }, responding(request))
+  clusterOf(front).query({ about }, responding(request))
 }
 
 /** Handles `GET /v1/explain/{bucket}/{key}`. */
@@ -65,7 +65,7 @@ export function handleExplain(front: Front, request: HttpRequest): void {
   const member = clusterOf(front)
   const bucket = findBucket(front, target.slice(explainPathStart.length, slash))
   const decoded = query.key64 ? decoder.decode64(target, slash + 1, end) : decoder.decode(target, slash + 1, end)
-  member.question({ about: 'key', bucketId: bucket.id, key: copyOf(decoded) }, responding(request))
+  member.query({ about: 'key', bucketId: bucket.id, key: copyOf(decoded) }, responding(request))
 }
 
 /**

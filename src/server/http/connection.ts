@@ -8,7 +8,7 @@
  * The number of waiting requests is limited over all connections. The server refuses further ones.
  *
  * If a client does not read its responses, its next requests are not started: 64 KiB of pipelined
- * requests can ask for megabytes.
+ * requests can request megabytes.
  */
 
 import type { ServerResponse } from 'node:http'

@@ -1,5 +1,5 @@
 /**
- * Refuses header fields that ask for something the server would not do. A write must not be applied
+ * Refuses header fields that request something the server would not do. A write must not be applied
  * without the condition or the expiry that its client sent.
  */
 import { SunwiseError } from '../../base/errors.ts'

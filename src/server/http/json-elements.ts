@@ -1,7 +1,7 @@
 /**
  * Parses the JSON of request bodies. json-splitter.ts checks each element's size, nesting and
  * number of members before it is parsed. `JSON.parse` has no such limits: it recurses, allocates
- * whatever the text asks for, and is slow with many integer-like names (CVE-2026-21717).
+ * whatever the text requests, and is slow with many integer-like names (CVE-2026-21717).
  *
  * The complete array elements of a chunk are parsed with one call, because a call costs as much as
  * a small element. A 16 MiB body is thus parsed in small steps and never blocks the thread.

@@ -86,7 +86,7 @@ function writeOptionsOf(
   }
 }
 
-/** Returns whether a Prefer field asks for the stored value in the response (RFC 7240). */
+/** Returns whether a Prefer field requests the stored value in the response (RFC 7240). */
 function prefersRepresentation(prefer: string | undefined): boolean {
   if (prefer === undefined) return false
   return prefer.split(',').some((preference) => /^\s*return\s*=\s*"?representation"?\s*(;|$)/i.test(preference))

@@ -60,7 +60,7 @@ function bytesAtMost({ limit, values }: ListOptions): number {
 /**
  * Requests a page when there is memory for it. `done` has to reserve memory for the finished page.
  */
-function askPage(request: HttpRequest, bucket: Bucket, options: ListOptions, done: Callback<ListPage>): void {
+function requestPage(request: HttpRequest, bucket: Bucket, options: ListOptions, done: Callback<ListPage>): void {
   request.whenCapacity(bytesAtMost(options), options.timeoutMs, (ended) =>
     request.front.coordinator.list(bucket, options, (error, page) => {
       done(error, page)
@@ -86,7 +86,7 @@ function listOptionsOf(query: Readonly<Query>, limit: number, cursor: Uint8Array
 
 function respondWithPage(request: HttpRequest, bucket: Bucket, query: Readonly<Query>): void {
   const options = listOptionsOf(query, query.limit ?? Limits.listLimitDefault, query.cursor)
-  askPage(request, bucket, options, (error, page) => {
+  requestPage(request, bucket, options, (error, page) => {
     try {
       if (page === undefined) {
         request.crash(error)
@@ -126,7 +126,7 @@ function streamKeys(request: HttpRequest, bucket: Bucket, query: Readonly<Query>
   const nextPage = (cursor: Uint8Array | undefined): void => {
     const wholePartitions = query.limit === undefined
     const options = { ...listOptionsOf(query, Math.min(pageKeys, left), cursor), wholePartitions }
-    askPage(request, bucket, options, (error, page) => {
+    requestPage(request, bucket, options, (error, page) => {
       try {
         // At most one part of the previous page is still unsent.
         request.releaseResponse()

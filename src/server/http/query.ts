@@ -102,7 +102,7 @@ function naturalOf(text: string): number | undefined {
 
 /**
  * Returns a positive duration in milliseconds. A duration above `maxMs` is refused, not clamped: a
- * client that asks for 200 years must not get 100 (CASSANDRA-14092).
+ * client that requests 200 years must not get 100 (CASSANDRA-14092).
  */
 function durationMsOf(
   code: ErrorCode,

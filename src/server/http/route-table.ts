@@ -442,7 +442,7 @@ export type OperationId = (typeof routes)[number]['operationId']
 /**
  * The paths of health checks and scrapes. Balancers send them with no Host or their own name,
  * and some add parameters against caches. These routes show no data, so all of that is accepted.
- * A check without a configured path asks for `/` or `*`, and haproxy asks with OPTIONS.
+ * A check without a configured path requests `/` or `*`, and haproxy asks with OPTIONS.
  */
 export const probes: ReadonlyMap<string, OperationId> = new Map([
   ['/healthz', 'getLiveness'],

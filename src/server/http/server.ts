@@ -178,7 +178,7 @@ export class HttpServer {
     })
   }
 
-  /** Whether no client has asked for a key yet, and the server is not stopping. */
+  /** Whether no client has requested a key yet, and the server is not stopping. */
   get awaitsFirstClient(): boolean {
     return !this.#hasServedKeys && !this.#front.draining
   }

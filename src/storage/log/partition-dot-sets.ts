@@ -198,7 +198,7 @@ export class PartitionDotSets {
     // reader saw.
     if (actor === this.#actor && this.#isReset[partition] === 0) dotSet.raiseBase(actor, counter)
     // The dot set rejects a dot that is far ahead of the others. Keep its counter, because its
-    // actor may later ask for its highest one.
+    // actor may later request its highest one.
     else if (!dotSet.add(actor, counter) && actor !== this.#actor) this.noteCounter(partition, actor, counter)
   }
 

@@ -3,7 +3,7 @@
  * copies the record, and checks the stamps again (see hash-index.ts for their meaning). The copy is
  * valid only if four stamps are the same as before the probe: the shard's view version, the
  * partition's structure version, the home bucket's version, and the generation of the record's
- * segment. After eight failed tries the caller must ask the shard thread.
+ * segment. After eight failed tries the caller must query the shard thread.
  *
  * Memory order. A call of `Atomics` costs as much as ten plain loads, so a read makes only two. The
  * first loads the generation before the record is read. The second starts the final check after the
@@ -24,7 +24,7 @@ import { bucketsPerChunk, chunkSlabBits, chunkSlabMask, chunkWords, depthBits, e
 export const ReadResult = {
   /** There is no such record in memory. */
   absent: -1,
-  /** The record changed during all eight tries. Ask the shard thread. */
+  /** The record changed during all eight tries. Query the shard thread. */
   contended: -2,
   /** The shard is recovering or down. */
   unavailable: -3,
@@ -32,7 +32,7 @@ export const ReadResult = {
   special: -4,
   /** The target is too small. `neededBytes` is the required size. */
   tooSmall: -5,
-  /** The read would block on a slow disk. Ask the shard thread, which reads without blocking. */
+  /** The read would block on a slow disk. Query the shard thread, which reads without blocking. */
   notResident: -6,
 } as const
 
@@ -85,7 +85,7 @@ export class MemtableReader {
     return Atomics.load(this.#control, ControlWord.state) === ShardState.up
   }
 
-  /** Whether the result of a read may not be on stable storage yet. Ask after the read. */
+  /** Whether the result of a read may not be on stable storage yet. Query after the read. */
   get mayHoldUnsynced(): boolean {
     return Atomics.load(this.#control, ControlWord.mayHoldUnsynced) !== 0
   }

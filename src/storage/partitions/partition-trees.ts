@@ -58,7 +58,7 @@ export class PartitionTrees {
    * Passes the tree of a partition's published records to `done`: at once, or when it is built.
    * Errors: TABLE_CORRUPT, DISK_FAILED.
    */
-  ask(partition: number, done: Done): void {
+  query(partition: number, done: Done): void {
     const present = this.#trees.get(partition)
     if (present?.pass.isDone === true) return done(undefined, present.tree.hashes)
     if (present !== undefined) {

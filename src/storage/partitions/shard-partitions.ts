@@ -145,7 +145,7 @@ export class ShardPartitions {
    * Whether a dropped partition may start again with an empty dot set. None of its data may be
    * left, and it must have no dot of the current actor. Publishing a dot implies that all earlier
    * dots of its actor are here (partition-dot-sets.ts), which would be false. In that case the
-   * shard asks for another actor.
+   * shard requests another actor.
    */
   #mayReturn(partition: number): boolean {
     const isNamed = this.dotSets.nextCounter(partition) > 1

@@ -550,7 +550,7 @@ function schedule(stack: readonly TableRow[], reason: 'urgent' | 'crowded', leas
   return { reason, weight: weights[reason] + stack.length, newest: 0, oldest, level: Math.min(level + 1, levelMax) }
 }
 
-/** The compaction of a whole stack. The schedule did not ask for it, so the level does not grow. */
+/** The compaction of a whole stack. The schedule did not request it, so the level does not grow. */
 function whole(stack: readonly TableRow[], reason: 'dead' | 'settle'): Candidate {
   const oldest = stack.length - 1
   return { reason, weight: weights[reason], newest: 0, oldest, level: Math.max(1, levelOf(stack, oldest)) }

@@ -302,7 +302,7 @@ export class TableManifest {
   }
 
   /**
-   * Returns why `edit` cannot be applied, or undefined if it can. Ask this after a compaction
+   * Returns why `edit` cannot be applied, or undefined if it can. Query this after a compaction
    * during which the shard may have lost partitions. If the edit no longer fits, discard the
    * compaction's output.
    */

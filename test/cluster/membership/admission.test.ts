@@ -177,7 +177,7 @@ test('Admission: a node whose listed peer is in a cluster joins that one instead
           admissionCodec.encode({ type: 'vote', nonce, isGranted: true, placement: undefined }),
           0,
         )
-      if (message.type === 'ask' && address === 'a:1')
+      if (message.type === 'request' && address === 'a:1')
         admission.receive(from, admissionCodec.encode({ type: 'welcome', nonce, ...identity }), 0)
     },
     admitted: (each) => admitted.push(each),
@@ -187,8 +187,8 @@ test('Admission: a node whose listed peer is in a cluster joins that one instead
   assert.equal(admitted.length, 1)
 })
 
-test('Admission asks all seeds repeatedly, and accepts the first welcome with its nonce', () => {
-  const asked: string[] = []
+test('Admission queries all seeds repeatedly, and accepts the first welcome with its nonce', () => {
+  const requested: string[] = []
   const admitted: ClusterIdentity[] = []
   const admission = new Admission({
     clusterId: clusterOf('self'),
@@ -196,19 +196,19 @@ test('Admission asks all seeds repeatedly, and accepts the first welcome with it
     seeds: ['a:1', 'b:2'],
     random,
     send: (address, bytes) => {
-      assert.deepEqual(admissionCodec.decode(bytes), { type: 'ask', nonce })
-      asked.push(address)
+      assert.deepEqual(admissionCodec.decode(bytes), { type: 'request', nonce })
+      requested.push(address)
     },
     admitted: (each) => admitted.push(each),
   })
   admission.tick(0)
   admission.tick(100)
-  assert.deepEqual(asked, ['a:1', 'b:2'])
+  assert.deepEqual(requested, ['a:1', 'b:2'])
   admission.tick(600)
-  assert.equal(asked.length, 4)
+  assert.equal(requested.length, 4)
   const from = { nodeId: 'b', address: 'b:2' }
   admission.receive(from, Uint8Array.of(9), 600)
-  admission.receive(from, admissionCodec.encode({ type: 'ask', nonce }), 600)
+  admission.receive(from, admissionCodec.encode({ type: 'request', nonce }), 600)
   // An unsolicited welcome: it has another nonce.
   admission.receive(
     from,
@@ -227,5 +227,5 @@ test('Admission asks all seeds repeatedly, and accepts the first welcome with it
     [identity.clusterId],
   )
   admission.tick(10_000)
-  assert.equal(asked.length, 4)
+  assert.equal(requested.length, 4)
 })

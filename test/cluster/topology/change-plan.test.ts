@@ -111,10 +111,10 @@ test('Staging: staged changes move nothing, and are committed together in one st
   const committed = stepped(waiting, commitStaged)
   assert.deepEqual(committed.staged, [])
   const together: readonly MemberChange[] = [joinOf(5), leave(1), { type: 'adjust', nodeId: idOf(2), weight: 2 }]
-  const asked = stepped(before, (topology) => changeMembers(topology, together))
+  const requested = stepped(before, (topology) => changeMembers(topology, together))
   assert.deepEqual(
     committed.partitions.map((partition) => partition.new),
-    asked.partitions.map((partition) => partition.new),
+    requested.partitions.map((partition) => partition.new),
   )
   assert.deepEqual(idsOf(settled(committed)), [0, 2, 3, 5].map(idOf))
 })

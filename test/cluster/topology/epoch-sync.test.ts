@@ -113,7 +113,7 @@ test('EpochSync: a member that gets no response stops catching up, and ignores m
   const { state, c, pass } = cluster()
   state.cut.add('c')
   pass(catchUpMs)
-  const valid = epochSyncCodec.encode({ type: 'tell', round: 1, epoch: 2, applied: 2 })
+  const valid = epochSyncCodec.encode({ type: 'response', round: 1, epoch: 2, applied: 2 })
   for (const bytes of [[], valid.subarray(0, -1), valid.with(0, 0), [...valid, 0]])
     c.sync.receive('a', Uint8Array.from(bytes), state.nowMs)
   assert.equal(c.noted, 0)

@@ -49,7 +49,7 @@ class Drivers {
           this.messages++
           if (!this.silent.has(to)) this.#drivers.get(to)!.receive(nodeId, bytes)
         },
-        parameters: { askIntervalMs: 1000 },
+        parameters: { requestIntervalMs: 1000 },
       })
       this.#drivers.set(nodeId, driver)
     }

@@ -19,11 +19,11 @@ import { addressOf, clusterId, clusterOf, drawnChange, idOf, joinOf, nextMove, s
 
 const seconds = 1000
 
-/** Makes planned moves on random running nodes until `isDone`. Calls `ask` if no move is left. */
+/** Makes planned moves on random running nodes until `isDone`. Calls `request` if no move is left. */
 function drive(
   sim: TopologyLogSim,
   isDone: () => boolean,
-  ask: (node: SimNode) => void,
+  request: (node: SimNode) => void,
   limitMs = 120 * seconds,
 ): boolean {
   const tookMs = sim.runUntil(() => {
@@ -35,7 +35,7 @@ function drive(
     const node = sim.random.pick(up)
     const move = nextMove(node.topologyLog.topology!)
     if (move !== undefined) sim.change(node, move)
-    else ask(node)
+    else request(node)
     return false
   }, limitMs)
   return tookMs !== undefined
@@ -54,8 +54,8 @@ function growAndShrink(sim: TopologyLogSim): void {
       const ids = sim.book.latest.members.map(({ nodeId }) => nodeId)
       return isAtRest(sim.book.latest) && ids.join() === members.join()
     }
-    const ask = (node: SimNode): void => sim.change(node, (before) => changeMembers(before, [apply]))
-    assert.ok(drive(sim, isThere, ask), `The cluster reaches ${members.length} members`)
+    const request = (node: SimNode): void => sim.change(node, (before) => changeMembers(before, [apply]))
+    assert.ok(drive(sim, isThere, request), `The cluster reaches ${members.length} members`)
   }
   assert.ok(sim.runUntil(() => sim.isConverged, 30 * seconds) !== undefined, 'All nodes have the latest topology')
   sim.checkEnd()

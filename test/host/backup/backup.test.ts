@@ -453,7 +453,7 @@ test('the control socket rejects invalid requests, and is replaced after a crash
     const warnings: unknown[] = []
     const note = (warning: unknown): void => void warnings.push(warning)
     process.on('warning', note)
-    for (let asked = 0; asked < 20; asked++) assert.deepEqual(await client!.damage(), [])
+    for (let requested = 0; requested < 20; requested++) assert.deepEqual(await client!.damage(), [])
     await new Promise((resolve) => setImmediate(resolve))
     process.off('warning', note)
     assert.deepEqual(warnings, [])

@@ -114,10 +114,10 @@ test('checkTables() stops if the node no longer holds the tables', async () => {
   await makeData(data)
   const opened = await openSource(data)
   try {
-    let asked = 0
-    const source = { ...opened.source, check: async () => void asked++ }
+    let requested = 0
+    const source = { ...opened.source, check: async () => void requested++ }
     const { tables, findings } = await checkTables(source, nothing, undefined, 0)
-    assert.deepEqual([asked, findings], [tables + 1, []])
+    assert.deepEqual([requested, findings], [tables + 1, []])
     const cut = new SunwiseError('OVERLOADED', 'The node has let go')
     let files = 0
     const count = (progress: { files: number }): void => {

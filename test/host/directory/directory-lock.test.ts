@@ -34,7 +34,7 @@ class Peer extends TestProcess {
     t.after(() => this.kill())
   }
 
-  async ask(line: string): Promise<string> {
+  async request(line: string): Promise<string> {
     this.child.stdin!.write(`${line}\n`)
     return String(await within(`another process responds "${line}"`, this.nextLine(), this.waiting()))
   }
@@ -72,10 +72,10 @@ test('a lock is invalid once its file is gone, even if a new lock replaced it', 
 test('acquireDirectoryLock() reports the process that holds the directory', async (t) => {
   const directory = temporaryDirectory(t)
   const peer = new Peer(t, directory)
-  assert.equal(await peer.ask('take'), 'held')
+  assert.equal(await peer.request('take'), 'held')
   await assert.rejects(acquireDirectoryLock(directory), hasCode('DIRECTORY_LOCKED', new RegExp(`process ${peer.pid};`)))
   assert.equal(await holderOf(directory), String(peer.pid))
-  assert.equal(await peer.ask('release'), 'released')
+  assert.equal(await peer.request('release'), 'released')
   await (await acquireDirectoryLock(directory)).release()
 })
 
@@ -83,7 +83,7 @@ test('acquireDirectoryLock() takes over from a process that was killed', async (
   const directory = temporaryDirectory(t)
   for (let round = 0; round < 2; round++) {
     const peer = new Peer(t, directory)
-    assert.equal(await peer.ask('take'), 'held')
+    assert.equal(await peer.request('take'), 'held')
     await peer.kill()
     assert.equal(await holderOf(directory), undefined)
     const lock = await acquireDirectoryLock(directory)
@@ -94,7 +94,7 @@ test('acquireDirectoryLock() takes over from a process that was killed', async (
 test('acquireDirectoryLock() treats a suspended process as the holder', async (t) => {
   const directory = temporaryDirectory(t)
   const peer = new Peer(t, directory)
-  assert.equal(await peer.ask('take'), 'held')
+  assert.equal(await peer.request('take'), 'held')
   peer.signal('SIGSTOP')
   await assert.rejects(acquireDirectoryLock(directory), hasCode('DIRECTORY_LOCKED', /another process/))
   peer.signal('SIGCONT')
@@ -120,10 +120,10 @@ test('acquireDirectoryLock(): exactly one of many processes takes over from a de
 }, async (t) => {
   const directory = temporaryDirectory(t)
   const peers = Array.from({ length: 4 }, () => new Peer(t, directory))
-  await Promise.all(peers.map((peer) => peer.ask('ready')))
+  await Promise.all(peers.map((peer) => peer.request('ready')))
   let holder: Peer | undefined
   for (let round = 0; round < 6 * scale; round++) {
-    const responses = await Promise.all(peers.map((peer) => (peer === holder ? 'holder' : peer.ask('take'))))
+    const responses = await Promise.all(peers.map((peer) => (peer === holder ? 'holder' : peer.request('take'))))
     const winners = peers.filter((_, index) => responses[index] === 'held')
     assert.equal(winners.length, 1, `round ${round}: ${responses.join(', ')}`)
     for (const response of responses) assert.match(response, /^(held|DIRECTORY_LOCKED .*)$/)
@@ -132,9 +132,9 @@ test('acquireDirectoryLock(): exactly one of many processes takes over from a de
     if (round % 2 === 0) {
       await winner.kill()
       const fresh = new Peer(t, directory)
-      await fresh.ask('ready')
+      await fresh.request('ready')
       peers[peers.indexOf(winner)] = fresh
-    } else await winner.ask('release')
+    } else await winner.request('release')
   }
 })
 
@@ -250,7 +250,7 @@ test('acquireDirectoryLock() reports an unknown holder if the listener responds 
 test('a held lock does not keep the process alive', async (t) => {
   const directory = temporaryDirectory(t)
   const peer = new Peer(t, directory)
-  assert.equal(await peer.ask('take'), 'held')
+  assert.equal(await peer.request('take'), 'held')
   peer.child.stdin!.end()
   const { code } = await peer.end()
   assert.equal(code, 0)

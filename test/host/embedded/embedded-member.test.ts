@@ -60,10 +60,10 @@ test('open() with `join` makes applications members: each serves all keys, and w
   }
   assert.ok(!log.some((line) => line.includes('once they respond again')), log.join('\n'))
 
-  // With one replica per key, its owner reads synchronously. The other member has to ask.
+  // With one replica per key, its owner reads synchronously. The other member has to query.
   await second.putBucket('single', { n: 1, r: 1, w: 1 })
   const [here, there] = [first.bucket('single'), second.bucket('single')]
-  let asked = 0
+  let requested = 0
   for (const key of keys) await there.put(key, key)
   for (const key of keys) {
     const into = new Uint8Array(32)
@@ -73,11 +73,11 @@ test('open() with `join` makes applications members: each serves all keys, and w
         assert.equal(textOf(store.getSync(key)), key)
       } catch (error) {
         assert.ok(hasCode('NOT_RESIDENT')(error), String(error))
-        asked++
+        requested++
       }
     }
   }
-  assert.equal(asked, keys.length, 'Each key has one replica')
+  assert.equal(requested, keys.length, 'Each key has one replica')
 
   const results = await first.batch([
     { op: 'put', key: 'batched', value: 'yes' },

@@ -16,7 +16,7 @@ test('Every member acts on a change of buckets once it has returned (slow)', asy
   await until('all vote', async () => (await rig.read<{ voters: [] }>('a', '/v1/cluster')).voters.length > 2)
   rig.peers.delayMsOf = (to, bytes) => (to === 'c:1' && bytes[0] === Channel.topologyLog ? 150 : 0)
   const change = async (method: string, bucket: string, properties?: object): Promise<void> => {
-    const response = await rig.ask('a', method, `/v1/buckets/${bucket}`, properties && JSON.stringify(properties))
+    const response = await rig.request('a', method, `/v1/buckets/${bucket}`, properties && JSON.stringify(properties))
     assert.ok(response.status < 300, response.body.toString())
   }
   let keys = 0
@@ -25,12 +25,12 @@ test('Every member acts on a change of buckets once it has returned (slow)', asy
     const paths = Array.from({ length: 12 }, () => `/v1/kv/${bucket}/key${keys++}`)
     const put = (path: string): Promise<void> =>
       until('the write is accepted', async () => {
-        const response = await rig.ask('c', 'PUT', path, 'value')
+        const response = await rig.request('c', 'PUT', path, 'value')
         assert.ok(response.status === 204 || response.status === 503, response.body.toString())
         return response.status === 204
       })
     await Promise.all(paths.map(put))
-    const responses = await Promise.all(paths.map((path) => rig.ask('a', 'GET', path)))
+    const responses = await Promise.all(paths.map((path) => rig.request('a', 'GET', path)))
     return responses.filter(({ headers }) => headers['sunwise-expires'] !== undefined).length
   }
 
@@ -40,16 +40,16 @@ test('Every member acts on a change of buckets once it has returned (slow)', asy
     await change('PUT', 'one', { ttl: '1h' })
     assert.equal(await expiring('one'), 12)
     await change('DELETE', 'one')
-    assert.notEqual((await rig.ask('c', 'GET', '/v1/buckets/one')).status, 200)
+    assert.notEqual((await rig.request('c', 'GET', '/v1/buckets/one')).status, 200)
     await change('PUT', 'one')
-    assert.equal(problemOf(await rig.ask('c', 'GET', '/v1/kv/one/key0?r=one')).code, 'NOT_FOUND')
+    assert.equal(problemOf(await rig.request('c', 'GET', '/v1/kv/one/key0?r=one')).code, 'NOT_FOUND')
   })
 
   await context.test('a second caller, whose change is already made', async () => {
     const first = change('PUT', 'two')
-    await until('it is decided', async () => (await rig.ask('a', 'GET', '/v1/buckets/two')).status === 200)
+    await until('it is decided', async () => (await rig.request('a', 'GET', '/v1/buckets/two')).status === 200)
     await change('PUT', 'two')
-    assert.equal((await rig.ask('c', 'GET', '/v1/buckets/two')).status, 200)
+    assert.equal((await rig.request('c', 'GET', '/v1/buckets/two')).status, 200)
     await first
   })
 
@@ -58,7 +58,7 @@ test('Every member acts on a change of buckets once it has returned (slow)', asy
     await change('PUT', 'three')
     await change('PUT', 'one', { ttl: '1h' })
     assert.ok(rig.log.some((line) => line.endsWith(`once they respond again: ${rig.server('c').nodeId}`)))
-    const codeAtC = async (): Promise<string> => problemOf(await rig.ask('c', 'GET', '/v1/kv/three/key')).code
+    const codeAtC = async (): Promise<string> => problemOf(await rig.request('c', 'GET', '/v1/kv/three/key')).code
     await until('it notices the cut', async () => (await codeAtC()) === 'NOT_READY')
     rig.peers.cut.clear()
     assert.equal(await expiring('one'), 12)

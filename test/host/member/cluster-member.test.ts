@@ -18,7 +18,7 @@ import { type RunningServer, startServer } from '../../../src/host/server.ts'
 import type { InspectedReplica } from '../../../src/replication/coordinator/key-inspector.ts'
 import { admissionOf } from '../../../src/replication/replica/peer-network.ts'
 import type { Receipt } from '../../../src/replication/requests.ts'
-import { askAt, type HttpResponse, pathOf, problemOf } from '../../process/server-process.ts'
+import { requestAt, type HttpResponse, pathOf, problemOf } from '../../process/server-process.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { until } from '../../support/wait.ts'
 import { Authority, writeCertificates } from '../peer/certificates.ts'
@@ -82,8 +82,8 @@ async function begin(
   return server
 }
 
-const ask = (server: RunningServer, method: string, path: string, body?: string, headers = {}): Promise<HttpResponse> =>
-  askAt(server.address.port, false, method, path, body, headers)
+const request = (server: RunningServer, method: string, path: string, body?: string, headers = {}): Promise<HttpResponse> =>
+  requestAt(server.address.port, false, method, path, body, headers)
 
 /**
  * Founds a cluster of these nodes. No partitions move, so this takes far less time than joins do.
@@ -94,7 +94,7 @@ async function found(setup: Setup, names: readonly string[], shards: readonly nu
   const servers = await Promise.all(
     names.map((name, index) => begin({ ...setup, shards: shards[index] ?? 1 }, name, seeds)),
   )
-  await until('the cluster is founded', async () => (await ask(servers[0]!, 'POST', '/v1/cluster/init')).status === 200)
+  await until('the cluster is founded', async () => (await request(servers[0]!, 'POST', '/v1/cluster/init')).status === 200)
   for (const { joined } of servers) await joined
   return servers
 }
@@ -120,7 +120,7 @@ type Got = readonly [number, string, string, string] | undefined
  * Sends requests from another process while this one, with the node threads of its members, is
  * blocked.
  */
-function askWhileStuck(server: RunningServer, paths: readonly string[]): readonly Got[] {
+function requestWhileStuck(server: RunningServer, paths: readonly string[]): readonly Got[] {
   const urls = paths.map((path) => `http://127.0.0.1:${server.address.port}${path}`)
   const script = `
     const get = async (url) => {
@@ -146,32 +146,32 @@ test('A standalone node keeps its data and contexts when it becomes a cluster of
     await using started = new Started()
     const server = await begin({ started, peers }, name)
     assert.equal(server.peerAddress, undefined)
-    const put = await ask(server, 'PUT', pathOf('before'), 'kept')
+    const put = await request(server, 'PUT', pathOf('before'), 'kept')
     assert.equal(put.status, 204)
     context = put.headers['sunwise-context'] as string
     assert.equal(
-      (await ask(server, 'PUT', '/v1/buckets/two', '{"n":2}', { 'content-type': 'application/json' })).status,
+      (await request(server, 'PUT', '/v1/buckets/two', '{"n":2}', { 'content-type': 'application/json' })).status,
       201,
     )
-    assert.equal((await ask(server, 'PUT', '/v1/kv/two/key', 'also kept')).status, 204)
+    assert.equal((await request(server, 'PUT', '/v1/kv/two/key', 'also kept')).status, 204)
   }
   await using started = new Started()
   const server = await begin({ started, peers }, name, [])
   await server.joined
-  const got = await ask(server, 'GET', pathOf('before'))
+  const got = await request(server, 'GET', pathOf('before'))
   assert.equal(got.body.toString(), 'kept')
   assert.equal(got.headers['sunwise-acks'], '1/1')
-  assert.equal((await ask(server, 'GET', '/v1/kv/two/key')).body.toString(), 'also kept')
+  assert.equal((await request(server, 'GET', '/v1/kv/two/key')).body.toString(), 'also kept')
   // The node issued this context while it was standalone.
-  const put = await ask(server, 'PUT', pathOf('before'), 'changed', { 'sunwise-context': context })
+  const put = await request(server, 'PUT', pathOf('before'), 'changed', { 'sunwise-context': context })
   assert.equal(put.status, 204, put.body.toString())
-  const after = await ask(server, 'GET', pathOf('before'))
+  const after = await request(server, 'GET', pathOf('before'))
   assert.equal(after.body.toString(), 'changed')
   assert.equal(after.headers['sunwise-siblings'], undefined)
-  assert.equal((await ask(server, 'DELETE', pathOf('before'))).status, 204)
-  assert.equal((await ask(server, 'GET', pathOf('before'))).status, 404)
-  assert.equal(problemOf(await ask(server, 'PUT', `${pathOf('before')}?w=4`, 'x')).code, 'BAD_QUORUM')
-  const tooMany = await ask(server, 'PUT', `${pathOf('before')}?w=2`, 'x')
+  assert.equal((await request(server, 'DELETE', pathOf('before'))).status, 204)
+  assert.equal((await request(server, 'GET', pathOf('before'))).status, 404)
+  assert.equal(problemOf(await request(server, 'PUT', `${pathOf('before')}?w=4`, 'x')).code, 'BAD_QUORUM')
+  const tooMany = await request(server, 'PUT', `${pathOf('before')}?w=2`, 'x')
   assert.deepEqual([problemOf(tooMany).code, problemOf(tooMany).outcome], ['QUORUM_NOT_MET', 'none'])
 })
 
@@ -181,10 +181,10 @@ test('startServer() refuses to run a member standalone, and to join with existin
     await using started = new Started()
     await begin({ started, peers }, 'member', []).then((server) => server.joined)
     const alone = await begin({ started, peers }, 'hermit')
-    assert.equal((await ask(alone, 'PUT', pathOf('key'), 'own')).status, 204)
+    assert.equal((await request(alone, 'PUT', pathOf('key'), 'own')).status, 204)
     for (const server of started.servers.splice(0)) {
       await server.close()
-      await assert.rejects(ask(server, 'GET', '/healthz'), 'Nobody listens any more')
+      await assert.rejects(request(server, 'GET', '/healthz'), 'Nobody listens any more')
     }
   }
   await using started = new Started()
@@ -217,8 +217,8 @@ test('A member started from a copied directory serves nothing until it has resyn
     await using earlier = new Started()
     const second = await begin({ started: earlier, peers }, 'copied', ['whole:1'])
     await second.joined
-    await until('both have it', async () => (await ask(second, 'PUT', `${pathOf('key')}?w=2`, 'value')).status === 204)
-    await until('it tells by itself', async () => (await ask(second, 'GET', `${pathOf('key')}?r=1`)).status === 200)
+    await until('both have it', async () => (await request(second, 'PUT', `${pathOf('key')}?w=2`, 'value')).status === 204)
+    await until('it tells by itself', async () => (await request(second, 'GET', `${pathOf('key')}?r=1`)).status === 200)
   }
   const directory = `${root}/copied`
   cpSync(directory, `${directory}-copy`, { recursive: true, filter: (path) => !path.includes('lock.') })
@@ -226,21 +226,21 @@ test('A member started from a copied directory serves nothing until it has resyn
   renameSync(`${directory}-copy`, directory)
   peers.cut.add('whole:1')
   const copy = await begin({ started, peers }, 'copied', ['whole:1'])
-  const askAlone = (): ReturnType<typeof ask> => ask(copy, 'GET', `${pathOf('key')}?r=1&timeout=300ms`)
-  let alone = await askAlone()
+  const requestAlone = (): ReturnType<typeof request> => request(copy, 'GET', `${pathOf('key')}?r=1&timeout=300ms`)
+  let alone = await requestAlone()
   await until('it serves without the other one', async () => {
-    alone = await askAlone()
+    alone = await requestAlone()
     return alone.status !== 503 || problemOf(alone).code !== 'NOT_READY'
   })
   assert.equal(alone.status, 503)
   assert.equal(problemOf(alone).code, 'RESYNCING')
   peers.cut.clear()
-  await until('the other one responds', async () => (await ask(copy, 'GET', `${pathOf('key')}?r=1`)).status === 200)
+  await until('the other one responds', async () => (await request(copy, 'GET', `${pathOf('key')}?r=1`)).status === 200)
   // The other member alone may have given that response. Two replicas respond only after the
   // comparison.
-  let both: Awaited<ReturnType<typeof ask>> | undefined
+  let both: Awaited<ReturnType<typeof request>> | undefined
   await until('it was compared', async () => {
-    both = await ask(copy, 'GET', `${pathOf('key')}?r=2`)
+    both = await request(copy, 'GET', `${pathOf('key')}?r=2`)
     return both.status === 200
   })
   assert.equal(both?.body.toString(), 'value')
@@ -253,12 +253,12 @@ test('A founding node that crashes before it joins never returns 404 for acknowl
   const all = names.map((name) => `${name}:1`)
   const [first, second] = await Promise.all(names.slice(0, 2).map((name) => begin({ started, peers }, name, all)))
   const members = async (): Promise<readonly { readonly state: string }[]> =>
-    JSON.parse((await ask(first!, 'GET', '/v1/cluster')).body.toString()).members
+    JSON.parse((await request(first!, 'GET', '/v1/cluster')).body.toString()).members
   const keys = Array.from({ length: 20 }, (_, index) => pathOf(`key${index}`))
   {
     await using crashing = new Started()
     const third = await begin({ started: crashing, peers: withoutWelcome(peers) }, names[2]!, all)
-    const founded = await ask(first!, 'POST', '/v1/cluster/init')
+    const founded = await request(first!, 'POST', '/v1/cluster/init')
     assert.equal(founded.status, 200, founded.body.toString())
     await Promise.all([first!.joined, second!.joined])
     assert.deepEqual(
@@ -266,14 +266,14 @@ test('A founding node that crashes before it joins never returns 404 for acknowl
       ['normal', 'normal', 'normal'],
     )
     for (const key of keys)
-      await until('two replicas take it', async () => (await ask(first!, 'PUT', `${key}?w=2`, 'value')).status === 204)
-    assert.equal(problemOf(await ask(third, 'GET', keys[0]!)).code, 'NOT_READY')
+      await until('two replicas take it', async () => (await request(first!, 'PUT', `${key}?w=2`, 'value')).status === 204)
+    assert.equal(problemOf(await request(third, 'GET', keys[0]!)).code, 'NOT_READY')
   }
   const again = await begin({ started, peers }, names[2]!, all)
   await again.joined
   for (const key of keys) {
     await until('it has the value', async () => {
-      const { status } = await ask(again, 'GET', `${key}?r=1`)
+      const { status } = await request(again, 'GET', `${key}?r=1`)
       assert.notEqual(status, 404)
       return status === 200
     })
@@ -286,7 +286,7 @@ test('A member cut off from the others stays ready and warns that some keys are 
   await using started = new Started()
   const first = (await found({ started, peers }, ['cut off', 'beyond']))[0]!
   const warnings = async (): Promise<readonly string[] | undefined> => {
-    const ready = await ask(first, 'GET', '/readyz')
+    const ready = await request(first, 'GET', '/readyz')
     assert.equal(ready.status, 200)
     return JSON.parse(ready.body.toString()).warnings
   }
@@ -304,12 +304,12 @@ test('Workers serve r=1 reads while node threads are stuck, with contexts valid 
   await first.joined
   const second = await begin({ started, peers, shards: 2 }, 'stuck b', ['stuck a:1'])
   await second.joined
-  await until('both hold it', async () => (await ask(first, 'PUT', `${pathOf('key')}?w=2`, 'value')).status === 204)
+  await until('both hold it', async () => (await request(first, 'PUT', `${pathOf('key')}?w=2`, 'value')).status === 204)
   const ring = async (server: RunningServer): Promise<readonly { readonly stage: string }[]> =>
-    JSON.parse((await ask(server, 'GET', '/v1/ring')).body.toString()).partitions
+    JSON.parse((await request(server, 'GET', '/v1/ring')).body.toString()).partitions
   for (const server of [first, second]) {
     await until('all has moved', async () => (await ring(server)).every(({ stage }) => stage === 'stable'))
-    const [alone, both, absent] = askWhileStuck(server, [
+    const [alone, both, absent] = requestWhileStuck(server, [
       `${pathOf('key')}?r=1`,
       `${pathOf('key')}?r=2`,
       `${pathOf('absent')}?r=1`,
@@ -319,11 +319,11 @@ test('Workers serve r=1 reads while node threads are stuck, with contexts valid 
     assert.equal(absent?.[0], 404)
     const context = { 'sunwise-context': alone![2] }
     await until('the context is taken', async () => {
-      const put = await ask(server === first ? second : first, 'PUT', `${pathOf('key')}?w=2`, 'value', context)
+      const put = await request(server === first ? second : first, 'PUT', `${pathOf('key')}?w=2`, 'value', context)
       assert.ok(put.status === 204 || put.status === 503, put.body.toString())
       return put.status === 204
     })
-    assert.equal((await ask(server, 'GET', `${pathOf('key')}?r=2`)).headers['sunwise-siblings'], undefined)
+    assert.equal((await request(server, 'GET', `${pathOf('key')}?r=2`)).headers['sunwise-siblings'], undefined)
   }
 })
 
@@ -333,13 +333,13 @@ test('Each batch result reports its acks and whether fallbacks were used (slow)'
   // With two shards the workers serve HTTP, so results cross threads.
   const [first, ...others] = await found({ started, peers }, ['acks-a', 'acks-b', 'acks-c'], [2])
   const json = { 'content-type': 'application/json' }
-  assert.equal((await ask(first!, 'PUT', '/v1/buckets/pairs', '{"n":2}', json)).status, 201)
-  await until('the bucket is known', async () => (await ask(others[0]!, 'GET', '/v1/buckets/pairs')).status === 200)
+  assert.equal((await request(first!, 'PUT', '/v1/buckets/pairs', '{"n":2}', json)).status, 201)
+  await until('the bucket is known', async () => (await request(others[0]!, 'GET', '/v1/buckets/pairs')).status === 200)
   const keys = Array.from({ length: 20 }, (_, index) => `key${index}`)
   type Result = { readonly status: number; readonly acks?: string; readonly sloppy?: true; readonly receipt?: Receipt }
   const batch = async (server: RunningServer, op: string, query: string): Promise<Result[]> => {
     const rows = keys.map((key) => ({ op, key, ...(op === 'put' ? { value: 'v' } : {}) }))
-    const response = await ask(server, 'POST', `/v1/batch/pairs?${query}`, JSON.stringify(rows), json)
+    const response = await request(server, 'POST', `/v1/batch/pairs?${query}`, JSON.stringify(rows), json)
     return JSON.parse(response.body.toString())
   }
   const servers = [first!, others[0]!]
@@ -373,7 +373,7 @@ test('A member refuses to start with a corrupt catalog row and names the row (sl
     await using started = new Started()
     const server = await begin({ started, peers }, 'flipped', [])
     await server.joined
-    assert.equal((await ask(server, 'PUT', pathOf('key'), 'value')).status, 204)
+    assert.equal((await request(server, 'PUT', pathOf('key'), 'value')).status, 204)
   }
   const directory = `${root}/flipped/catalog`
   const catalog = await HostCatalog.open(directory)
@@ -406,7 +406,7 @@ test('A member refuses to start with a corrupt catalog row and names the row (sl
   await using started = new Started()
   const server = await begin({ started, peers }, 'flipped', [])
   await server.joined
-  assert.equal((await ask(server, 'GET', pathOf('key'))).body.toString(), 'value')
+  assert.equal((await request(server, 'GET', pathOf('key'))).body.toString(), 'value')
 })
 
 test('A member told to join another cluster stops and says why (slow)', async () => {
@@ -428,14 +428,14 @@ test('A session reads its own writes on every member at r=1, and works on a stan
   const peers = new PeersDouble()
   const servers = await found({ started, peers }, ['session-a', 'session-b', 'session-c'])
   const [first] = servers
-  await until('all hold it', async () => (await ask(first!, 'PUT', `${pathOf('all')}?w=3`, 'kept')).status === 204)
+  await until('all hold it', async () => (await request(first!, 'PUT', `${pathOf('all')}?w=3`, 'kept')).status === 204)
   let session = 'new'
   for (let round = 0; round < 60; round++) {
     const key = pathOf(`key${round % 5}`)
-    const put = await ask(servers[round % 3]!, 'PUT', `${key}?w=1`, String(round), { 'sunwise-session': session })
+    const put = await request(servers[round % 3]!, 'PUT', `${key}?w=1`, String(round), { 'sunwise-session': session })
     assert.equal(put.status, 204, put.body.toString())
     session = put.headers['sunwise-session'] as string
-    const got = await ask(servers[(round + 1) % 3]!, 'GET', `${key}?r=1&siblings=all`, undefined, {
+    const got = await request(servers[(round + 1) % 3]!, 'GET', `${key}?r=1&siblings=all`, undefined, {
       'sunwise-session': session,
     })
     const values = JSON.parse(got.body.toString()) as { value64: string }[]
@@ -448,13 +448,13 @@ test('A session reads its own writes on every member at r=1, and works on a stan
     { op: 'get', key: 'none' },
   ])
   const headers = { 'sunwise-session': session, 'content-type': 'application/json' }
-  const batch = await ask(first!, 'POST', '/v1/batch/default', rows, headers)
+  const batch = await request(first!, 'POST', '/v1/batch/default', rows, headers)
   assert.deepEqual(
     (JSON.parse(batch.body.toString()) as { status: number }[]).map(({ status }) => status),
     [204, 200, 404],
   )
   assert.notEqual(batch.headers['sunwise-session'], session)
-  // The client passes the session token on, whichever member it asks.
+  // The client passes the session token on, whichever member it queries.
   await using client = connect({ endpoints: servers.map(({ address }) => `http://127.0.0.1:${address.port}`) })
   const own = client.session()
   await Promise.all(Array.from({ length: 20 }, (_, index) => own.put(`own${index}`, 'mine', { w: 1 })))
@@ -463,21 +463,21 @@ test('A session reads its own writes on every member at r=1, and works on a stan
   assert.ok(entries.every((entry) => entry?.text() === 'mine'))
   const forged = `${session.slice(0, -2)}AA`
   for (const bad of [forged, 'x', `${session}, `, Array(5).fill(session).join(', ')]) {
-    const refused = await ask(first!, 'GET', pathOf('key0'), undefined, { 'sunwise-session': bad })
+    const refused = await request(first!, 'GET', pathOf('key0'), undefined, { 'sunwise-session': bad })
     assert.deepEqual([refused.status, problemOf(refused).code], [400, 'BAD_SESSION'], bad)
   }
   const alone = await begin({ started, peers }, 'session-alone')
-  const put = await ask(alone, 'PUT', pathOf('key'), 'value', { 'sunwise-session': 'new' })
+  const put = await request(alone, 'PUT', pathOf('key'), 'value', { 'sunwise-session': 'new' })
   const token = put.headers['sunwise-session'] as string
   assert.ok(put.headers['etag'] !== undefined && put.headers['sunwise-context'] !== undefined)
-  const got = await ask(alone, 'GET', pathOf('key'), undefined, { 'sunwise-session': token })
+  const got = await request(alone, 'GET', pathOf('key'), undefined, { 'sunwise-session': token })
   assert.deepEqual([got.body.toString(), got.headers['sunwise-session']], ['value', token])
   assert.equal(
-    (await ask(alone, 'GET', pathOf('none'), undefined, { 'sunwise-session': token })).headers['sunwise-session'],
+    (await request(alone, 'GET', pathOf('none'), undefined, { 'sunwise-session': token })).headers['sunwise-session'],
     token,
   )
-  assert.equal((await ask(alone, 'GET', pathOf('key'))).headers['sunwise-session'], undefined)
-  const elsewhere = await ask(alone, 'GET', pathOf('key'), undefined, { 'sunwise-session': session })
+  assert.equal((await request(alone, 'GET', pathOf('key'))).headers['sunwise-session'], undefined)
+  const elsewhere = await request(alone, 'GET', pathOf('key'), undefined, { 'sunwise-session': session })
   assert.equal(problemOf(elsewhere).code, 'BAD_SESSION', 'The session token is from another cluster')
 })
 
@@ -487,7 +487,7 @@ test('Members that all restart under new addresses find each other and agree on 
   const names = ['moves a', 'moves b', 'moves c']
   type Cluster = { readonly members: readonly { readonly address: string }[]; readonly voters: readonly string[] }
   const clusterOf = async (server: RunningServer): Promise<Cluster> =>
-    JSON.parse((await ask(server, 'GET', '/v1/cluster')).body.toString())
+    JSON.parse((await request(server, 'GET', '/v1/cluster')).body.toString())
   const start = async (started: Started): Promise<RunningServer[]> => {
     const servers: RunningServer[] = []
     // Each node is given only the address of the first one. The first one is given none.
@@ -503,7 +503,7 @@ test('Members that all restart under new addresses find each other and agree on 
     before = servers.map(addressOf)
     await until(
       'all hold it',
-      async () => (await ask(servers[0]!, 'PUT', `${pathOf('all')}?w=3`, 'kept')).status === 204,
+      async () => (await request(servers[0]!, 'PUT', `${pathOf('all')}?w=3`, 'kept')).status === 204,
     )
     await until('all vote', async () => (await clusterOf(servers[0]!)).voters.length === 3)
   }
@@ -512,8 +512,8 @@ test('Members that all restart under new addresses find each other and agree on 
   const now = servers.map(addressOf)
   assert.equal(new Set([...before, ...now]).size, 6, 'Every node has a new address')
   for (const server of servers) {
-    await until('all are asked', async () => {
-      const response = await ask(server, 'GET', `${pathOf('all')}?r=3`)
+    await until('all are queried', async () => {
+      const response = await request(server, 'GET', `${pathOf('all')}?r=3`)
       return response.status === 200 && response.body.toString() === 'kept'
     })
     await until('the new addresses are agreed on', async () => {
@@ -540,8 +540,8 @@ test('Members with certificates admit only nodes certified by the same authority
   ])
   const second = await begin({ started, peers: certified(authority) }, 'certified b', [first.peerAddress!])
   await second.joined
-  await until('both hold it', async () => (await ask(second, 'PUT', `${pathOf('two')}?w=2`, 'x')).status === 204)
-  assert.equal(problemOf(await ask(untrusted, 'GET', pathOf('two'))).code, 'NOT_READY')
+  await until('both hold it', async () => (await request(second, 'PUT', `${pathOf('two')}?w=2`, 'x')).status === 204)
+  assert.equal(problemOf(await request(untrusted, 'GET', pathOf('two'))).code, 'NOT_READY')
   assert.ok(log.some((line) => /no certificate that the other trusts/.test(line)))
 })
 
@@ -587,8 +587,8 @@ test('Nodes join by themselves, serve every key and share all buckets (slow)', a
   const setup = { started, peers, log }
   // Node b waits for node a.
   const second = await begin(setup, 'b', ['a:1'])
-  assert.equal(problemOf(await ask(second, 'GET', pathOf('key'))).code, 'NOT_READY')
-  assert.equal((await ask(second, 'GET', '/readyz')).status, 503)
+  assert.equal(problemOf(await request(second, 'GET', pathOf('key'))).code, 'NOT_READY')
+  assert.equal((await request(second, 'GET', '/readyz')).status, 503)
   await until('it says that it waits', async () => log.some((line) => line.startsWith('waiting for a cluster')))
   const first = await begin(setup, 'a', [])
   await first.joined
@@ -596,7 +596,7 @@ test('Nodes join by themselves, serve every key and share all buckets (slow)', a
   const write = async (server: RunningServer, key: string, value: string): Promise<void> => {
     // While partitions move, a node that is an epoch behind returns 503. Such writes are retried.
     await until(`${key} is taken`, async () => {
-      const response = await ask(server, 'PUT', pathOf(key), value)
+      const response = await request(server, 'PUT', pathOf(key), value)
       assert.ok(response.status === 204 || response.status === 503, response.body.toString())
       return response.status === 204
     })
@@ -609,24 +609,24 @@ test('Nodes join by themselves, serve every key and share all buckets (slow)', a
   const servers = [first, second, third]
   for (let index = 0; index < 60; index++) await write(servers[index % 3]!, `moving ${index}`, `value ${index}`)
   await until('all has moved', async () => {
-    const response = await ask(third, 'PUT', `${pathOf('w3')}?w=3`, 'x')
+    const response = await request(third, 'PUT', `${pathOf('w3')}?w=3`, 'x')
     return response.status === 204 && response.headers['sunwise-acks'] === '3/3'
   })
-  const bucket = await ask(second, 'PUT', '/v1/buckets/shared', '{"n":3}', { 'content-type': 'application/json' })
+  const bucket = await request(second, 'PUT', '/v1/buckets/shared', '{"n":3}', { 'content-type': 'application/json' })
   assert.equal(bucket.status, 201, bucket.body.toString())
   for (const server of servers) {
-    await until('the bucket is known', async () => (await ask(server, 'GET', '/v1/buckets/shared')).status === 200)
+    await until('the bucket is known', async () => (await request(server, 'GET', '/v1/buckets/shared')).status === 200)
   }
-  const put = await ask(first, 'PUT', '/v1/kv/shared/key', 'one')
+  const put = await request(first, 'PUT', '/v1/kv/shared/key', 'one')
   const context = put.headers['sunwise-context'] as string
-  assert.equal((await ask(third, 'PUT', '/v1/kv/shared/key', 'two', { 'sunwise-context': context })).status, 204)
-  assert.equal((await ask(second, 'GET', '/v1/kv/shared/key')).body.toString(), 'two')
+  assert.equal((await request(third, 'PUT', '/v1/kv/shared/key', 'two', { 'sunwise-context': context })).status, 204)
+  assert.equal((await request(second, 'GET', '/v1/kv/shared/key')).body.toString(), 'two')
   for (const server of servers) {
     for (const [key, value] of acknowledged) {
-      assert.equal((await ask(server, 'GET', pathOf(key))).body.toString(), value, key)
+      assert.equal((await request(server, 'GET', pathOf(key))).body.toString(), value, key)
     }
   }
-  const told = async (path: string) => JSON.parse((await ask(second, 'GET', path)).body.toString())
+  const told = async (path: string) => JSON.parse((await request(second, 'GET', path)).body.toString())
   const { nodeId, members, voters } = await told('/v1/cluster')
   assert.equal(nodeId, second.nodeId)
   assert.deepEqual(
@@ -638,12 +638,12 @@ test('Nodes join by themselves, serve every key and share all buckets (slow)', a
   assert.equal((await told('/v1/ring')).partitions.length, 1024)
   const explained = await told('/v1/explain/shared/key')
   assert.deepEqual([explained.read.needed, explained.read.replicas.length], [2, 3])
-  assert.equal((await ask(first, 'PUT', '/v1/kv/shared/everywhere?w=all', 'x')).status, 204)
-  assert.equal((await ask(first, 'DELETE', '/v1/kv/shared/gone?w=all')).status, 204)
+  assert.equal((await request(first, 'PUT', '/v1/kv/shared/everywhere?w=all', 'x')).status, 204)
+  assert.equal((await request(first, 'DELETE', '/v1/kv/shared/gone?w=all')).status, 204)
   const versionsOf = async (key: string): Promise<readonly InspectedReplica[]> =>
     (await told(`/v1/explain/shared/${key}`)).versions
   const everywhere = await versionsOf('everywhere')
-  const { etag } = (await ask(second, 'GET', '/v1/kv/shared/everywhere')).headers
+  const { etag } = (await request(second, 'GET', '/v1/kv/shared/everywhere')).headers
   assert.deepEqual(
     everywhere.map((poll) => [`"${poll.etag}"`, poll.values]),
     [
@@ -655,20 +655,20 @@ test('Nodes join by themselves, serve every key and share all buckets (slow)', a
   assert.deepEqual(everywhere.map((poll) => poll.nodeId).sort(), servers.map((server) => server.nodeId).sort())
   assert.ok((await versionsOf('gone')).every((poll) => poll.etag !== undefined && poll.values === 0))
   assert.ok((await versionsOf('never')).every((poll) => poll.etag === undefined && poll.values === 0))
-  const receipt = await ask(second, 'GET', '/v1/kv/shared/key?receipt=1')
+  const receipt = await request(second, 'GET', '/v1/kv/shared/key?receipt=1')
   assert.ok(JSON.parse(receipt.headers['sunwise-receipt'] as string).nodes.length >= 2)
   // Cut node c off. The others continue, and c has every write when it is back.
   peers.cut.add('c:1')
-  await until('the others notice', async () => (await ask(first, 'PUT', pathOf('cut'), 'x')).status === 204)
+  await until('the others notice', async () => (await request(first, 'PUT', pathOf('cut'), 'x')).status === 204)
   for (let index = 0; index < 20; index++) {
-    const response = await ask(servers[index % 2]!, 'PUT', pathOf(`cut ${index}`), `value ${index}`)
+    const response = await request(servers[index % 2]!, 'PUT', pathOf(`cut ${index}`), `value ${index}`)
     if (response.status === 204) acknowledged.set(`cut ${index}`, `value ${index}`)
   }
   assert.ok(acknowledged.size > 120, `${acknowledged.size} writes were acknowledged`)
   peers.cut.clear()
-  await until('it is back', async () => (await ask(third, 'PUT', `${pathOf('back')}?w=3`, 'x')).status === 204)
+  await until('it is back', async () => (await request(third, 'PUT', `${pathOf('back')}?w=3`, 'x')).status === 204)
   for (const [key, value] of acknowledged) {
-    assert.equal((await ask(third, 'GET', pathOf(key))).body.toString(), value, key)
+    assert.equal((await request(third, 'GET', pathOf(key))).body.toString(), value, key)
   }
 })
 
@@ -678,7 +678,7 @@ test('A member logs once that another node has a different topology of the same 
   await using started = new Started()
   const server = await begin({ started, peers, log }, 'forked', [])
   await server.joined
-  const { clusterId, epoch } = JSON.parse((await ask(server, 'GET', '/v1/cluster')).body.toString())
+  const { clusterId, epoch } = JSON.parse((await request(server, 'GET', '/v1/cluster')).body.toString())
   const sender = 'f0f0f0f0f0f0f0f0'
   const other = await peers.at('other:1')({
     nodeId: sender,
@@ -692,7 +692,7 @@ test('A member logs once that another node has a different topology of the same 
   const topologyLogChannel = 3
   for (let times = 0; times < 3; times++) other.send('forked:1', Buffer.of(topologyLogChannel, ...have), 'bulk')
   await until('it is told', async () => log.some((line) => line.includes(sender)))
-  await ask(server, 'GET', '/v1/cluster')
+  await request(server, 'GET', '/v1/cluster')
   const told = log.filter((line) => line.includes(sender))
   assert.equal(told.length, 1)
   assert.match(told[0]!, new RegExp(`different topologies for epoch ${epoch}: .* "sunwise cluster members" `))
@@ -702,7 +702,7 @@ test('A member that warms up is not ready, stores nothing, and stops for the fir
   await using started = new Started()
   const peers = new PeersDouble()
   const first = await begin({ started, peers, warmUpMs: 100 }, 'warm-1', [])
-  await until('The warm-up ends by itself', async () => (await ask(first, 'GET', '/readyz')).status === 200)
+  await until('The warm-up ends by itself', async () => (await request(first, 'GET', '/readyz')).status === 200)
   const second = await begin({ started, peers, warmUpMs: 600_000 }, 'warm-2', ['warm-1:1'])
   await second.joined
   const statuses = new Set<number>()
@@ -711,13 +711,13 @@ test('A member that warms up is not ready, stores nothing, and stops for the fir
   subscribe('http.server.response.finish', note)
   await until('Reads and writes get responses', () => statuses.has(404) && statuses.has(412))
   unsubscribe('http.server.response.finish', note)
-  assert.match((await ask(second, 'GET', '/readyz')).body.toString(), /warming up/)
-  assert.doesNotMatch((await ask(second, 'GET', '/metrics')).body.toString(), /"PUT".* [1-9]\d*$/m)
+  assert.match((await request(second, 'GET', '/readyz')).body.toString(), /warming up/)
+  assert.doesNotMatch((await request(second, 'GET', '/metrics')).body.toString(), /"PUT".* [1-9]\d*$/m)
 
   await using store = connect({ endpoints: [`http://127.0.0.1:${first.address.port}`] })
   assert.deepEqual(await Array.fromAsync(store.list()), [])
-  assert.equal((await ask(second, 'GET', '/v1/kv/default/a')).status, 404)
-  assert.equal((await ask(second, 'GET', '/readyz')).status, 200)
+  assert.equal((await request(second, 'GET', '/v1/kv/default/a')).status, 404)
+  assert.equal((await request(second, 'GET', '/readyz')).status, 200)
 })
 
 test('A member that warms up stores no hints for a member that is down (slow)', async () => {
@@ -725,13 +725,13 @@ test('A member that warms up stores no hints for a member that is down (slow)', 
   const setup = { started, peers: new PeersDouble() }
   const [first, , third] = await found(setup, ['unhinted-1', 'unhinted-2', 'unhinted-3'])
   const metric = async (server: RunningServer, name: string): Promise<number> =>
-    Number(new RegExp(`^${name} (\\d+)$`, 'm').exec((await ask(server, 'GET', '/metrics')).body.toString())![1])
+    Number(new RegExp(`^${name} (\\d+)$`, 'm').exec((await request(server, 'GET', '/metrics')).body.toString())![1])
   await until('All three respond', async () => {
-    const { headers } = await ask(first!, 'GET', '/v1/kv/default/a?r=all')
+    const { headers } = await request(first!, 'GET', '/v1/kv/default/a?r=all')
     return headers['sunwise-acks'] === '3/3'
   })
   await started.servers.splice(started.servers.indexOf(third!), 1)[0]!.close()
   const fourth = await begin({ ...setup, warmUpMs: 1000 }, 'unhinted-4', ['unhinted-1:1'])
-  await until('The warm-up ends', async () => (await ask(fourth, 'GET', '/readyz')).status === 200)
+  await until('The warm-up ends', async () => (await request(fourth, 'GET', '/readyz')).status === 200)
   for (const server of started.servers) assert.equal(await metric(server, 'sunwise_hints_kept_total'), 0)
 })

@@ -106,7 +106,7 @@ test('A node does not join at the address of another member and suggests --repla
   assert.equal(joining('10.0.0.3:7071').changes, 1)
 })
 
-test('A refusal is logged once, however often the node asks again', () => {
+test('A refusal is logged once, however often the node queries again', () => {
   const refusal: Refusal = { refused: 'FORCE_NEEDED', why: 'Cannot remove the lost node' }
   const { changes, said } = joining('10.0.0.3:7071', { replaces: '000000000000000b' }, founded, refusal)
   assert.equal(changes, 3)

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { type RunningServer, type ServerOptions, startServer } from '../../../src/host/server.ts'
-import { askAt, type HttpResponse } from '../../process/server-process.ts'
+import { requestAt, type HttpResponse } from '../../process/server-process.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { PeersDouble } from '../peers-double.ts'
 
@@ -46,7 +46,7 @@ export class MemberRig implements AsyncDisposable {
   /** Starts members and founds a cluster of them. `options`: by name. */
   async found(names: readonly string[], options: Record<string, Partial<ServerOptions>> = {}): Promise<void> {
     const servers = await Promise.all(names.map((name) => this.start(name, names, options[name])))
-    assert.equal((await this.ask(names[0]!, 'POST', '/v1/cluster/init')).status, 200)
+    assert.equal((await this.request(names[0]!, 'POST', '/v1/cluster/init')).status, 200)
     await Promise.all(servers.map(({ joined }) => joined))
   }
 
@@ -60,13 +60,13 @@ export class MemberRig implements AsyncDisposable {
     await server.close()
   }
 
-  ask(name: string, method: string, path: string, body?: string): Promise<HttpResponse> {
+  request(name: string, method: string, path: string, body?: string): Promise<HttpResponse> {
     const headers = body?.startsWith('{') === true ? { 'content-type': 'application/json' } : {}
-    return askAt(this.server(name).address.port, false, method, path, body, headers)
+    return requestAt(this.server(name).address.port, false, method, path, body, headers)
   }
 
   async read<Document>(name: string, path: string): Promise<Document> {
-    return JSON.parse((await this.ask(name, 'GET', path)).body.toString()) as Document
+    return JSON.parse((await this.request(name, 'GET', path)).body.toString()) as Document
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

@@ -23,29 +23,29 @@ test('A node whose --value-max stops its join is named everywhere, and a restart
   const path = '/v1/kv/default/large?timeout=60s'
   const value = 'x'.repeat(8 * MiB)
   await (await rig.start('a', [], large)).joined
-  assert.equal((await rig.ask('a', 'PUT', path, value)).status, 204)
+  assert.equal((await rig.request('a', 'PUT', path, value)).status, 204)
   const { nodeId } = await rig.start('b', ['a'])
   const named = new RegExp(`${nodeId},? (which )?cannot store a key .* --value-max`)
   await until('the task names it', async () => named.test(await sunwise(rig, 'a', 'tasks')))
   assert.doesNotMatch(await sunwise(rig, 'a', 'tasks'), /about .* left/)
   assert.match(await sunwise(rig, 'a', 'cluster', 'status'), named)
   await until('it logs it', () => rig.log.some((line) => /^b: .*--value-max/.test(line)))
-  assert.match((await rig.ask('b', 'GET', '/readyz')).body.toString(), /--value-max/)
-  const { detail } = problemOf(await rig.ask('a', 'PUT', path, value))
+  assert.match((await rig.request('b', 'GET', '/readyz')).body.toString(), /--value-max/)
+  const { detail } = problemOf(await rig.request('a', 'PUT', path, value))
   assert.match(detail, new RegExp(`${nodeId} needs a higher --value-max`))
 
   await rig.stop('b')
   await rig.start('b', ['a'], large)
   await until('the join ends', async () => / at rest\n/.test(await sunwise(rig, 'a', 'cluster', 'status')))
-  assert.equal((await rig.ask('b', 'GET', `${path}&r=2`)).body.length, value.length)
+  assert.equal((await rig.request('b', 'GET', `${path}&r=2`)).body.length, value.length)
 })
 
 test('cluster status says "at rest" after "cluster init" only when all voters are known (slow)', async () => {
   await using rig = new MemberRig()
   const names = ['a', 'b', 'c']
   await Promise.all(names.map((name) => rig.start(name, names)))
-  assert.equal((await rig.ask('a', 'POST', '/v1/cluster/init')).status, 200)
-  await until('it has a topology', async () => (await rig.ask('a', 'GET', '/v1/cluster')).status === 200)
+  assert.equal((await rig.request('a', 'POST', '/v1/cluster/init')).status, 200)
+  await until('it has a topology', async () => (await rig.request('a', 'GET', '/v1/cluster')).status === 200)
   let status = ''
   await until('it is at rest', async () => {
     status = await sunwise(rig, 'a', 'cluster', 'status')

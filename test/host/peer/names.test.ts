@@ -9,7 +9,7 @@ import { idOf, openPeer, pair, textOf } from './peer-rig.ts'
 
 /** The records of the fake DNS. A name without an entry cannot be resolved. */
 const zone = new Map<string, readonly string[]>()
-let questions = 0
+let queries = 0
 /** Whether the fake DNS never responds. */
 let hangs = false
 const { lookup } = dns
@@ -17,7 +17,7 @@ type Done = (error: Error | null, addresses: LookupAddress[]) => void
 const fake = (name: string, options: LookupOptions, done: Done): void => {
   // Servers resolve their listen address with the real lookup.
   if (!name.endsWith('.test')) return Reflect.apply(lookup, dns, [name, options, done])
-  questions++
+  queries++
   if (hangs) return
   const addresses = (zone.get(name) ?? []).map((address) => ({ address, family: 4 }))
   setImmediate(() => done(addresses.length === 0 ? new Error('The name service is down') : null, addresses))
@@ -48,12 +48,12 @@ test('PeerTransport resolves names for each connection and falls back to the las
   await reach('bulk')
   await reach('probe')
   zone.clear()
-  const asked = questions
+  const requested = queries
   a.transport.peers()
   a.transport.setCluster('00000000000000cc')
   b.transport.setCluster('00000000000000cc')
   await reach('bulk')
-  assert.ok(questions > asked, 'The name was resolved again')
+  assert.ok(queries > requested, 'The name was resolved again')
 })
 
 test('PeerTransport: probes do not wait for a name service that hangs, and start one lookup', async (t) => {
@@ -66,11 +66,11 @@ test('PeerTransport: probes do not wait for a name service that hangs, and start
   t.after(() => {
     hangs = false
   })
-  const before = questions
+  const before = queries
   a.transport.send(address, textOf('x'), 'probe')
   a.transport.send('node.test:1', textOf('x'), 'probe')
   await until('the probe has arrived', () => b.come.length === 2)
-  assert.equal(questions, before + 1)
+  assert.equal(queries, before + 1)
 })
 
 test('PeerTransport warns once about an unresolvable name and connects when it resolves', async (t) => {

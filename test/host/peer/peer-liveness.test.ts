@@ -113,7 +113,7 @@ test('PeerTransport: a lost peer is reported even if a proxy still accepts conne
           encodeWelcome({ version: protocolVersions.highest, clusterId, nodeId: idOf(9) }),
         ),
       )
-      // The peer receives the question and closes without a response.
+      // The peer receives the query and closes without a response.
       socket.once('data', () => {
         isThere = false
         socket.end()
@@ -121,7 +121,7 @@ test('PeerTransport: a lost peer is reported even if a proxy still accepts conne
     })
   })
   const address = await listening(t, server)
-  assert.ok(a.transport.send(address, textOf('question'), 'bulk'))
+  assert.ok(a.transport.send(address, textOf('query'), 'bulk'))
   await until('it is told', () => broken.length > 0)
   assert.deepEqual(broken, [address])
 })

@@ -17,7 +17,7 @@ class Rig {
   isFull = false
   /** Time that a request waits in the ring buffer. */
   waitMs = 0
-  readonly asked: { readonly request: NodeRequest; readonly done: Callback<unknown> }[] = []
+  readonly requested: { readonly request: NodeRequest; readonly done: Callback<unknown> }[] = []
   readonly responses: unknown[] = []
   readonly link: RequestLink
   readonly #frames: FrameTarget[] = []
@@ -32,7 +32,7 @@ class Rig {
     }
     const commitResponse = (): void => this.#deliver((u8, i32, start) => this.link.receive(u8, i32, start))
     const serve = requestServer({ beginResponse: begin, commitResponse }, clock, (request, done) =>
-      this.asked.push({ request, done }),
+      this.requested.push({ request, done }),
     )
     const commitTo = (): void => {
       this.nowMs += this.waitMs
@@ -41,8 +41,8 @@ class Rig {
     this.link = new RequestLink({ beginTo: begin, commitTo }, clock)
   }
 
-  ask(request: NodeRequest): void {
-    this.link.ask(request, (error, response) => this.responses.push(error ?? response))
+  request(request: NodeRequest): void {
+    this.link.request(request, (error, response) => this.responses.push(error ?? response))
   }
 
   takeErrors(): string[] {
@@ -75,10 +75,10 @@ test('RequestLink carries any plain data, and each side owns its copy', () => {
   fc.assert(
     fc.property(data, data, (option, response) => {
       const request = put({ ttlMs: option as number })
-      rig.ask(request)
-      const asked = rig.asked.pop()!
-      assert.deepEqual(asked.request, request)
-      asked.done(undefined, response)
+      rig.request(request)
+      const requested = rig.requested.pop()!
+      assert.deepEqual(requested.request, request)
+      requested.done(undefined, response)
       assert.deepEqual(rig.responses.splice(0), [response])
     }),
   )
@@ -87,30 +87,30 @@ test('RequestLink carries any plain data, and each side owns its copy', () => {
 test('RequestLink carries errors, also within the results of a batch', () => {
   const rig = new Rig()
   const error = new SunwiseError('QUORUM_NOT_MET', 'Too few', { outcome: 'partial', extra: { needed: 2 } })
-  rig.ask(put({}))
-  rig.asked.pop()!.done(error, undefined)
-  rig.ask(put({}))
-  rig.asked.pop()!.done(undefined, [{ op: 'get', error }, { toJSON: () => ({ etag: 'computed' }) }])
+  rig.request(put({}))
+  rig.requested.pop()!.done(error, undefined)
+  rig.request(put({}))
+  rig.requested.pop()!.done(undefined, [{ op: 'get', error }, { toJSON: () => ({ etag: 'computed' }) }])
   assert.deepEqual(rig.responses, [error, [{ op: 'get', error }, { etag: 'computed' }]])
 })
 
 test('RequestLink settles each request exactly once, even when the response is lost or late', () => {
   const rig = new Rig()
   rig.isFull = true
-  rig.ask(put({}))
+  rig.request(put({}))
   assert.deepEqual(rig.takeErrors(), ['OVERLOADED none'])
   rig.isFull = false
-  rig.ask(put({ timeoutMs: 100 }))
-  rig.ask({ op: 'get', bucketId: 7, key, options: { timeoutMs: 100 } })
+  rig.request(put({ timeoutMs: 100 }))
+  rig.request({ op: 'get', bucketId: 7, key, options: { timeoutMs: 100 } })
   rig.nowMs += 100
   rig.link.tick()
   assert.deepEqual(rig.takeErrors(), [], 'A response may still be on its way')
   rig.nowMs += 5000
   rig.link.tick()
   assert.deepEqual(rig.takeErrors(), ['TIMEOUT unknown', 'TIMEOUT none'])
-  rig.ask(put({}))
+  rig.request(put({}))
   rig.link.close()
-  for (const { done } of rig.asked) done(undefined, {})
+  for (const { done } of rig.requested) done(undefined, {})
   assert.deepEqual(rig.takeErrors(), ['CLOSED unknown'])
   assert.equal(rig.link.pendingCount, 0)
 })
@@ -118,9 +118,9 @@ test('RequestLink settles each request exactly once, even when the response is l
 test('RequestLink refuses a request that is too large for a ring buffer', () => {
   const rig = new Rig()
   const operation = { op: 'put', key, value: new Uint8Array(Limits.ringMessageBytesMax / 2) } as const
-  rig.ask({ op: 'batch', bucketId: 7, operations: [operation, operation], options: {} })
+  rig.request({ op: 'batch', bucketId: 7, operations: [operation, operation], options: {} })
   assert.deepEqual(rig.takeErrors(), ['REQUEST_TOO_LARGE none'])
-  assert.deepEqual([rig.asked.length, rig.link.pendingCount], [0, 0])
+  assert.deepEqual([rig.requested.length, rig.link.pendingCount], [0, 0])
 })
 
 test('RequestLink: the time that a request waited in its ring buffer counts towards its deadline', () => {
@@ -133,10 +133,10 @@ test('RequestLink: the time that a request waited in its ring buffer counts towa
     [undefined, 12_000],
   ]) {
     rig.waitMs = waitMs!
-    rig.ask(put({ timeoutMs }))
+    rig.request(put({ timeoutMs }))
   }
   assert.deepEqual(
-    rig.asked.map(({ request }) => 'options' in request && request.options.timeoutMs),
+    rig.requested.map(({ request }) => 'options' in request && request.options.timeoutMs),
     [3000, 2000, 4000],
   )
   assert.deepEqual(rig.takeErrors(), ['TIMEOUT none', 'TIMEOUT none'])

@@ -161,7 +161,7 @@ test('CatchUp: a peer reports new pending writes even after a lost connection or
   assert.ok(peers.isBehind('a'))
 })
 
-test('CatchUp: a node that restarts unnoticed asks its peers for reports', () => {
+test('CatchUp: a node that restarts unnoticed queries its peers for reports', () => {
   const peers = new Peers(['a', 'b'])
   peers.pass()
   peers.start('a')

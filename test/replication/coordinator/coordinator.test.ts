@@ -33,7 +33,7 @@ const put = (rig: CoordinatorRig, options: WriteOptions = {}, of = key): Result<
   send((done) => rig.coordinator.put(bucket, of, value, options, done))
 const list = (rig: CoordinatorRig, options: Partial<ListOptions> = {}): Result<ListPage> =>
   send((done) => rig.coordinator.list(bucket, { limit: 10, values: false, ...options }, done))
-/** Starts a read that has to ask the shard. */
+/** Starts a read that has to query the shard. */
 const contendedGet = (rig: CoordinatorRig, timeoutMs?: number): Result<ReadResponse> => {
   rig.readResult = ReadResult.contended
   return send((done) => rig.coordinator.get(bucket, key, { timeoutMs }, done))
@@ -144,18 +144,18 @@ test('Coordinator: refuses requests with OVERLOADED when its queue or request ta
   assert.equal(put(rig).calls, 0, 'There is capacity again')
 })
 
-test('Coordinator.get() fails while the shard recovers, and asks the shard for contended keys', () => {
+test('Coordinator.get() fails while the shard recovers, and queries the shard for contended keys', () => {
   const rig = new CoordinatorRig()
   rig.readResult = ReadResult.unavailable
   rig.down.add(0).add(1)
   const refused = send<ReadResponse>((done) => rig.coordinator.get(bucket, key, {}, done))
   assert.equal(failureOf(refused), 'SHARD_UNAVAILABLE none')
   rig.down.clear()
-  const asked = contendedGet(rig)
-  assert.equal(asked.calls, 0)
+  const requested = contendedGet(rig)
+  assert.equal(requested.calls, 0)
   assert.equal(rig.sent.at(-1)!.u8[0], FrameKind.get)
   rig.respondToRead(rig.sent.at(-1)!)
-  assert.deepEqual(asked.response?.values, [])
+  assert.deepEqual(requested.response?.values, [])
   const failed = contendedGet(rig)
   rig.respondToRead(rig.sent.at(-1)!, 'DISK_FAILED')
   assert.equal(failureOf(failed), 'DISK_FAILED none')

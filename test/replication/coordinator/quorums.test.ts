@@ -199,7 +199,7 @@ test('Quorums: refuses writes with more ETags than the limit', () => {
   const etags = (count: number): string[] =>
     Array.from({ length: count }, (_, index) => index.toString(16).padStart(16, '0'))
   for (const self of ['a', 'elsewhere']) {
-    // With more replicas, it would first ask the others for their versions.
+    // With more replicas, it would first query the others for their versions.
     const { coordinator, sent, writes, failures } = rig(self, ['a'])
     const put = (count: number): void =>
       coordinator.put(bucket, key, new Uint8Array(1), { ifMatch: etags(count) }, (error) => failures.push(error))

@@ -6,7 +6,7 @@ import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts
 import { SharedRouting } from '../../../src/replication/replica/shared-routing.ts'
 import type { Callback } from '../../../src/replication/requests.ts'
 import { ClusterSim, idOf } from '../../sim/cluster/cluster-sim.ts'
-import { askForChange, SimClient } from '../../sim/cluster/sim-client.ts'
+import { requestChange, SimClient } from '../../sim/cluster/sim-client.ts'
 
 test('Sole writes: a thread that has not noticed a new member loses no write', () => {
   const { sim } = new SimClient(
@@ -44,8 +44,8 @@ test('Sole writes: a thread that has not noticed a new member loses no write', (
     { type: 'leave', nodeId: founder.nodeId },
   ]
   for (const change of changes) {
-    const asked = askForChange(founder, (topology) => changeMembers(topology, [change]))
-    while (asked.outcome === undefined || !sim.isAtRest) {
+    const requested = requestChange(founder, (topology) => changeMembers(topology, [change]))
+    while (requested.outcome === undefined || !sim.isAtRest) {
       assert.ok(count < 6000, 'The move ends')
       write()
     }
@@ -69,10 +69,10 @@ test('Sole writes: a founder that starts from old files replaces the values in i
   for (const key of ['deleted', 'replaced']) client.put(founder, key, 'old')
   for (let index = 0; index < 400; index++) client.put(founder, `{filler}${index}`, 'x'.repeat(2000))
   founder.takeSnapshot()
-  const asked = askForChange(founder, (topology) =>
+  const requested = requestChange(founder, (topology) =>
     changeMembers(topology, [{ type: 'join', nodeId: idOf('n1'), address: 'n1' }]),
   )
-  assert.ok(sim.passUntil(() => asked.outcome !== undefined && sim.isAtRest, 600_000))
+  assert.ok(sim.passUntil(() => requested.outcome !== undefined && sim.isAtRest, 600_000))
   other.kill()
   founder.restoreSnapshot()
   founder.start()

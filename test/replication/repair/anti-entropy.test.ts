@@ -269,7 +269,7 @@ test('AntiEntropy: a replica that lost data is complete after comparison with al
     rig.own.assign(['n0', ...others])
   }
   /** Peers request the missing data until this node has it. */
-  const passAsked = (): string[] =>
+  const passUntilRequested = (): string[] =>
     Array.from({ length: 10 }, () => {
       if (rig.resyncs.has(untouched)) rig.exchanges.repairFirst(untouched)
       return rig.pass(200)
@@ -278,28 +278,28 @@ test('AntiEntropy: a replica that lost data is complete after comparison with al
   rig.resyncs.set(untouched, 7)
   rig.alive.delete('n2')
   hold(['n1', 'n2'])
-  assert.deepEqual(passAsked(), ['2 n1'])
+  assert.deepEqual(passUntilRequested(), ['2 n1'])
   hold(['n1', 'n2', 'n3'])
   rig.alive.add('n2')
-  assert.deepEqual(passAsked().sort(), ['2 n2', '2 n3'])
+  assert.deepEqual(passUntilRequested().sort(), ['2 n2', '2 n3'])
   assert.equal(rig.resyncs.size, 0)
 
   // The node that was not compared yet is no longer a replica.
   rig.resyncs.set(untouched, 8)
   rig.alive.delete('n3')
-  assert.deepEqual(passAsked().sort(), ['2 n1', '2 n2'])
+  assert.deepEqual(passUntilRequested().sort(), ['2 n1', '2 n2'])
   assert.equal(rig.resyncs.size, 1)
   hold(['n1', 'n2'])
-  assert.deepEqual(passAsked(), [])
+  assert.deepEqual(passUntilRequested(), [])
   assert.equal(rig.resyncs.size, 0)
 
   // A lost node is being replaced, which needs this replica to be complete.
   rig.resyncs.set(untouched, 9)
   hold(['n1', 'n2', 'n3'])
-  assert.deepEqual(passAsked().sort(), ['2 n1', '2 n2'])
+  assert.deepEqual(passUntilRequested().sort(), ['2 n1', '2 n2'])
   assert.equal(rig.resyncs.size, 1)
   rig.own.remove('n3')
-  assert.deepEqual(passAsked(), [])
+  assert.deepEqual(passUntilRequested(), [])
   assert.equal(rig.resyncs.size, 0)
 })
 

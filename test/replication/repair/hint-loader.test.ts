@@ -17,7 +17,7 @@ const hints = Array.from({ length: 60 }, (_, index): ListedHint => {
 class Shards {
   readonly damaged = new Set<number>()
   refuses = 0
-  asked = 0
+  requested = 0
 
   list(
     { partition, after }: HintCursor,
@@ -26,7 +26,7 @@ class Shards {
     _timeoutMs: number,
     done: (error: SunwiseError | undefined, page: HintPage | undefined) => void,
   ): void {
-    this.asked++
+    this.requested++
     if (this.refuses > 0) {
       this.refuses--
       return done(new SunwiseError('OVERLOADED', 'Not now'), undefined)
@@ -54,12 +54,12 @@ test('HintLoader: loads every hint once, a few per tick', () => {
   const taken: ListedHint[] = []
   const loader = new HintLoader({ localHints, take: (hint) => taken.push(hint) > 0 })
   loader.tick(0)
-  assert.equal(localHints.asked, 8, 'One tick loads a bounded number of slices')
+  assert.equal(localHints.requested, 8, 'One tick loads a bounded number of slices')
   for (let nowMs = 1; !loader.isDone; nowMs++) loader.tick(nowMs)
   assert.deepEqual(taken, hints)
-  const { asked } = localHints
+  const { requested } = localHints
   loader.tick(1_000_000)
-  assert.equal(localHints.asked, asked)
+  assert.equal(localHints.requested, requested)
 })
 
 test('HintLoader: pauses while the store is full and continues from the same cursor', () => {
@@ -69,9 +69,9 @@ test('HintLoader: pauses while the store is full and continues from the same cur
   const loader = new HintLoader({ localHints, take: (hint) => capacity-- > 0 && taken.push(hint) > 0 })
   for (let nowMs = 0; nowMs < 50; nowMs++) loader.tick(nowMs)
   assert.deepEqual(taken, hints.slice(0, 10))
-  const { asked } = localHints
+  const { requested } = localHints
   loader.tick(50)
-  assert.equal(localHints.asked, asked, 'The loader pauses while the hint store is full')
+  assert.equal(localHints.requested, requested, 'The loader pauses while the hint store is full')
   capacity = 1000
   loader.resumeLoading()
   for (let nowMs = 51; nowMs < 100; nowMs++) loader.tick(nowMs)
@@ -85,7 +85,7 @@ test('HintLoader: retries a refused request after a delay', () => {
   const taken: ListedHint[] = []
   const loader = new HintLoader({ localHints, take: (hint) => taken.push(hint) > 0 })
   for (let nowMs = 0; nowMs < 1000; nowMs += 50) loader.tick(nowMs)
-  assert.equal(localHints.asked, 1)
+  assert.equal(localHints.requested, 1)
   for (let nowMs = 1000; nowMs < 5000; nowMs += 50) loader.tick(nowMs)
   assert.deepEqual(taken, hints)
 })

@@ -45,7 +45,7 @@ class Rig {
     }
   }
 
-  ask(intent: 'know' | 'repair' = 'know'): { readonly told: (readonly string[])[] } {
+  request(intent: 'know' | 'repair' = 'know'): { readonly told: (readonly string[])[] } {
     const told: (readonly string[])[] = []
     this.members
       .get(nodes[0])!
@@ -56,32 +56,32 @@ class Rig {
 
 test('Reports: gathers the reports of all nodes, and starts repairs on all nodes', () => {
   const rig = new Rig()
-  assert.deepEqual(rig.ask().told, [nodes])
+  assert.deepEqual(rig.request().told, [nodes])
   assert.deepEqual(rig.repaired, [])
-  assert.deepEqual(rig.ask('repair').told, [nodes])
+  assert.deepEqual(rig.request('repair').told, [nodes])
   assert.deepEqual(rig.repaired.toSorted(), nodes)
 })
 
 test('Reports: leaves out nodes that do not respond within 1 s, and shares one round of requests', () => {
   const rig = new Rig()
   rig.away.add(nodes[2])
-  const asked = Array.from({ length: 100 }, () => rig.ask())
+  const requested = Array.from({ length: 100 }, () => rig.request())
   assert.ok(rig.sent <= 4, `${rig.sent} messages`)
   rig.clock.advance(999)
   rig.calls.tick()
-  assert.ok(asked.every(({ told }) => told.length === 0))
+  assert.ok(requested.every(({ told }) => told.length === 0))
   rig.clock.advance(1)
   rig.calls.tick()
-  for (const { told } of asked) assert.deepEqual(told, [nodes.slice(0, 2)])
+  for (const { told } of requested) assert.deepEqual(told, [nodes.slice(0, 2)])
   // Late responses are ignored.
   rig.away.clear()
-  assert.deepEqual(rig.ask().told, [nodes])
+  assert.deepEqual(rig.request().told, [nodes])
 })
 
-test('Reports: callers that ask for different nodes at the same time each get their own', () => {
+test('Reports: callers that request different nodes at the same time each get their own', () => {
   const rig = new Rig()
   rig.away.add(nodes[2])
-  const all = rig.ask()
+  const all = rig.request()
   const told: (readonly string[])[] = []
   rig.members.get(nodes[0])!.gather(nodes.slice(1, 2), 'know', (reports) => told.push([...reports.keys()]))
   assert.deepEqual(told, [nodes.slice(1, 2)])

@@ -37,7 +37,7 @@ class Rig {
   readonly silent = new Set<string>()
   readonly failing = new Set<string>()
   /** Requested pages: the node, the bucket, and the key after which the page starts. */
-  asked: { readonly to: string; readonly bucketId: number; readonly after: string }[] = []
+  requested: { readonly to: string; readonly bucketId: number; readonly after: string }[] = []
   readonly merged: string[] = []
   refusesMerges = false
   readonly calls: PeerCalls
@@ -88,7 +88,7 @@ class Rig {
 
   #send(to: string, message: ListMessage): boolean {
     const { after, bucketId } = message
-    this.asked.push({ to, bucketId, after: after === undefined ? '' : `${Buffer.from(after)}` })
+    this.requested.push({ to, bucketId, after: after === undefined ? '' : `${Buffer.from(after)}` })
     if (!this.silent.has(to)) this.#responses.push(() => this.#respond(to, message))
     return true
   }
@@ -135,18 +135,18 @@ class Rig {
 test('Transfers: fills a new partition bucket by bucket from the replicas of each bucket', () => {
   const rig = new Rig()
   rig.transfers.adopt(topologyAt('writeBothReadOld', 4))
-  assert.equal(rig.pass(1000).asked.length, 0, 'No transfer begins before all writes reach the new replica')
+  assert.equal(rig.pass(1000).requested.length, 0, 'No transfer begins before all writes reach the new replica')
   assert.equal(rig.transfers.progress.partitionsLeft, 1)
   assert.equal(rig.transfers.isCopying(partition), false)
   rig.transfers.adopt(topologyAt('streaming', 5))
   assert.ok(rig.transfers.isCopying(partition))
   rig.transfers.tick(false)
-  assert.equal(rig.asked.length, 0, 'No transfer begins before the shard has the partition')
+  assert.equal(rig.requested.length, 0, 'No transfer begins before the shard has the partition')
   rig.pass(1000)
   assert.equal(rig.transfers.isCopying(partition), false)
   assert.deepEqual(rig.merged, [...keys.map((key) => `1 ${key}`), ...keys.map((key) => `4 ${key}`)])
   assert.deepEqual(
-    rig.asked.map(({ to, bucketId }) => `${bucketId} ${to}`),
+    rig.requested.map(({ to, bucketId }) => `${bucketId} ${to}`),
     [...Array(4).fill('1 n0'), ...Array(4).fill('4 n1')],
   )
   const { bytesDone, ...progress } = rig.transfers.progress
@@ -155,7 +155,7 @@ test('Transfers: fills a new partition bucket by bucket from the replicas of eac
   // Neither the same stage again nor the next stage repeats the transfer.
   rig.transfers.adopt(topologyAt('streaming', 5))
   rig.transfers.adopt(topologyAt('writeBothReadNew', 6))
-  assert.equal(rig.pass(1000).asked.length, 8)
+  assert.equal(rig.pass(1000).requested.length, 8)
 })
 
 test('Transfers: an interrupted transfer continues after its last key with another replica', () => {
@@ -169,7 +169,7 @@ test('Transfers: an interrupted transfer continues after its last key with anoth
   rig.pass(4000)
   assert.equal(new Set(rig.merged).size, rig.merged.length, 'No page is applied twice')
   assert.equal(rig.merged.length, 2000)
-  assert.deepEqual(rig.asked.slice(2, 4), [
+  assert.deepEqual(rig.requested.slice(2, 4), [
     { to: 'n0', bucketId: 1, after: keys[511] },
     { to: 'n1', bucketId: 1, after: keys[511] },
   ])
@@ -185,15 +185,15 @@ test('Transfers: a restarted node continues a transfer, but starts a later move 
   const next = new Rig(rig)
   next.transfers.adopt(topologyAt('streaming', 5))
   next.pass(2000)
-  assert.equal(next.asked[0]!.after, keys[511])
+  assert.equal(next.requested[0]!.after, keys[511])
   assert.equal(next.merged.length, 1488)
   const done = new Rig(next)
   done.transfers.adopt(topologyAt('streaming', 5))
   assert.equal(done.transfers.isCopying(partition), false)
-  assert.equal(done.pass(1000).asked.length, 0, 'A finished transfer requests nothing')
+  assert.equal(done.pass(1000).requested.length, 0, 'A finished transfer requests nothing')
   const again = new Rig(next)
   again.transfers.adopt(topologyAt('streaming', 9))
-  assert.equal(again.pass(1000).asked[0]!.after, '')
+  assert.equal(again.pass(1000).requested[0]!.after, '')
 })
 
 test('Transfers: retries refused pages, and leaves the rest to exchanges if all replicas fail', () => {
@@ -201,7 +201,7 @@ test('Transfers: retries refused pages, and leaves the rest to exchanges if all 
   rig.transfers.adopt(topologyAt('streaming', 5))
   rig.refusesMerges = true
   rig.pass(1000)
-  assert.ok(rig.asked.length >= 2 && rig.asked.every(({ after }) => after === ''))
+  assert.ok(rig.requested.length >= 2 && rig.requested.every(({ after }) => after === ''))
   rig.refusesMerges = false
   rig.pass(2000)
   assert.equal(rig.merged.length, 2000)

@@ -42,8 +42,8 @@ class Rig {
     },
   })
 
-  ask(request: typeof read | typeof forward, purpose: 'client' | 'repair' = 'client'): void {
-    this.calls.ask('b', request, { purpose, timeoutMs: 100 }, (error, response) =>
+  request(request: typeof read | typeof forward, purpose: 'client' | 'repair' = 'client'): void {
+    this.calls.request('b', request, { purpose, timeoutMs: 100 }, (error, response) =>
       this.responses.push(error instanceof CallError ? error.reason : response!.type),
     )
   }
@@ -57,9 +57,9 @@ class Rig {
   }
 }
 
-test('PeerCalls: a request ends once, with the response of the node that was asked', () => {
+test('PeerCalls: a request ends once, with the response of the node that was queried', () => {
   const rig = new Rig()
-  rig.ask(read)
+  rig.request(read)
   assert.equal(rig.respond('c'), false)
   assert.deepEqual(rig.responses, [])
   assert.equal(rig.respond('b'), true)
@@ -72,14 +72,14 @@ test('PeerCalls: a request ends once, with the response of the node that was ask
 
 test('PeerCalls: a response to another kind of request is ignored', () => {
   const rig = new Rig()
-  rig.ask(forward)
+  rig.request(forward)
   assert.equal(rig.respond('b'), false)
   assert.equal(rig.calls.pendingCount, 1)
 })
 
 test('PeerCalls: a request without a response ends at its deadline', () => {
   const rig = new Rig()
-  rig.ask(read)
+  rig.request(read)
   rig.clock.advance(99)
   rig.calls.tick()
   assert.deepEqual(rig.responses, [])
@@ -90,8 +90,8 @@ test('PeerCalls: a request without a response ends at its deadline', () => {
 
 test('PeerCalls: a lost connection ends reads, but forwarded writes only if the process has ended', () => {
   const rig = new Rig()
-  rig.ask(read)
-  rig.ask(forward)
+  rig.request(read)
+  rig.request(forward)
   rig.calls.lost('c', true)
   assert.deepEqual(rig.responses, [])
   rig.calls.lost('b', false)
@@ -103,7 +103,7 @@ test('PeerCalls: a lost connection ends reads, but forwarded writes only if the 
 test('PeerCalls: a request that cannot be sent fails at once, and only once', () => {
   const rig = new Rig()
   rig.isReachable = false
-  rig.ask(read)
+  rig.request(read)
   assert.deepEqual(rig.responses, ['unreachable'])
   rig.clock.advance(1000)
   rig.calls.tick()
@@ -112,8 +112,8 @@ test('PeerCalls: a request that cannot be sent fails at once, and only once', ()
 
 test('PeerCalls: the receiver learns the purpose', () => {
   const rig = new Rig()
-  rig.ask(read)
-  rig.ask(read, 'repair')
+  rig.request(read)
+  rig.request(read, 'repair')
   assert.deepEqual(
     rig.sent.map(({ purpose }) => purpose),
     [undefined, 'repair'],
@@ -126,7 +126,7 @@ test('PeerCalls: only the channel that started a side call can respond to it', (
   const ids: number[] = []
   const results: unknown[] = []
   for (const to of ['b', 'c'])
-    side.ask(
+    side.request(
       to,
       100,
       (id) => ids.push(id),
@@ -146,7 +146,7 @@ test('PeerCalls: the timeout of a throttled request starts when it is sent', () 
   const waiting: (() => void)[] = []
   const charged: number[] = []
   const throttle: Throttle = { admit: (_bytes, send) => waiting.push(send), charge: (bytes) => charged.push(bytes) }
-  rig.calls.ask('b', read, { purpose: 'repair', timeoutMs: 100, throttle }, (error) => assert.equal(error, undefined))
+  rig.calls.request('b', read, { purpose: 'repair', timeoutMs: 100, throttle }, (error) => assert.equal(error, undefined))
   rig.clock.advance(1000)
   assert.deepEqual(rig.sent, [])
   waiting[0]!()

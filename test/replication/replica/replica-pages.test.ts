@@ -90,10 +90,10 @@ test('readPages() decodes the fixed encoding of pages between replicas', () => {
 test('readPages() returns one page per covered partition, and only the last can have an end', () => {
   const tags = ['{a}', '{b}', '{c}', '{d}'].sort((a, b) => partitionOfKey(bytesOf(a)) - partitionOfKey(bytesOf(b)))
   const [first, second, third, fourth] = tags.map((tag) => `${tag}key`)
-  const asked = { ...range, partitions: tags.map((tag) => partitionOfKey(bytesOf(tag))) }
+  const requested = { ...range, partitions: tags.map((tag) => partitionOfKey(bytesOf(tag))) }
   const entries = Buffer.concat([first!, third!].map((key) => entryBytes(key, Uint8Array.of(1))))
   const held = { entries, covered: 3, end: bytesOf(`${third}s`), isDurable: true }
-  const pages = readPages(asked, held)
+  const pages = readPages(requested, held)
   const shown = pages?.map((page) => [
     entriesOf(page).map(({ key }) => Buffer.from(key).toString()),
     page.end && Buffer.from(page.end).toString(),
@@ -104,25 +104,25 @@ test('readPages() returns one page per covered partition, and only the last can 
     [[third], `${third}s`],
   ])
   assert.equal(
-    readPages(asked, { ...held, covered: 2, end: undefined }),
+    readPages(requested, { ...held, covered: 2, end: undefined }),
     undefined,
     'A key beyond the covered partitions is refused',
   )
-  assert.equal(readPages(asked, { ...held, covered: 0, entries: none, end: undefined }), undefined, 'Nothing covered')
+  assert.equal(readPages(requested, { ...held, covered: 0, entries: none, end: undefined }), undefined, 'Nothing covered')
   assert.equal(
-    readPages(asked, { ...held, covered: 5, end: undefined }),
+    readPages(requested, { ...held, covered: 5, end: undefined }),
     undefined,
     'More partitions than requested are refused',
   )
   const swapped = Buffer.concat([fourth!, second!].map((key) => entryBytes(key, none)))
-  assert.equal(readPages(asked, { ...held, covered: 4, entries: swapped, end: undefined }), undefined, 'Out of order')
+  assert.equal(readPages(requested, { ...held, covered: 4, entries: swapped, end: undefined }), undefined, 'Out of order')
 })
 
 test('readPages() refuses pages that do not match the request', () => {
   const two = Buffer.concat([entryBytes('{t}a', Uint8Array.of(1)), entryBytes('{t}b', Uint8Array.of(2))])
-  const isTaken = (asked: Partial<PageRange>, entries: Uint8Array, end?: string): boolean =>
+  const isTaken = (requested: Partial<PageRange>, entries: Uint8Array, end?: string): boolean =>
     readPages(
-      { ...range, ...asked },
+      { ...range, ...requested },
       { entries, covered: 1, end: end === undefined ? undefined : bytesOf(end), isDurable: true },
     ) !== undefined
   assert.ok(isTaken({}, two))

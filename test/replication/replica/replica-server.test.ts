@@ -14,12 +14,12 @@ class Rig {
   drops = 0
   bootId = 1
   /** Pending requests to the shard. */
-  readonly questions: (() => void)[] = []
+  readonly queries: (() => void)[] = []
   readonly said: CompareResponseMessage[] = []
   readonly #shards: Pick<LocalShards, 'isResyncing' | 'compare'> = {
     isResyncing: () => false,
     compare: (_verb, _partition, _payload, _timeoutMs, done) => {
-      this.questions.push(() => done(undefined, new Uint8Array(4)))
+      this.queries.push(() => done(undefined, new Uint8Array(4)))
     },
   }
   readonly #replica = new ReplicaServer({
@@ -33,23 +33,23 @@ class Rig {
     send: (_to, bytes) => this.said.push(decodePeerMessage(bytes) as CompareResponseMessage) > 0,
   } as Partial<ReplicaServerOptions> as ReplicaServerOptions)
 
-  ask(): void {
+  request(): void {
     const head = { requestId: 0xc000_0001, epoch: 1, minEpoch: 0, timeoutMs: 1000, partition: 3 }
     const [numbers, stable] = [new Uint8Array(2), new Uint8Array(0)]
     this.#replica.receive('n1', { type: 'compare', ...head, wantsDotSet: true, of: 'children', numbers, stable }, 0)
   }
 
   respondToAll(): void {
-    while (this.questions.length > 0) this.questions.shift()!()
+    while (this.queries.length > 0) this.queries.shift()!()
   }
 }
 
 test('ReplicaServer responds to a comparison after a second check with the shard', () => {
   const rig = new Rig()
-  rig.ask()
-  assert.equal(rig.questions.length, 4, 'All requests go to the shard at once')
-  for (let responses = 0; responses < 4; responses++) rig.questions.shift()!()
-  assert.deepEqual([rig.questions.length, rig.said.length], [1, 0], 'The shard is queried again before the response')
+  rig.request()
+  assert.equal(rig.queries.length, 4, 'All requests go to the shard at once')
+  for (let responses = 0; responses < 4; responses++) rig.queries.shift()!()
+  assert.deepEqual([rig.queries.length, rig.said.length], [1, 0], 'The shard is queried again before the response')
   rig.respondToAll()
   assert.deepEqual(
     rig.said.map(({ failure }) => failure),
@@ -62,8 +62,8 @@ test('ReplicaServer fails a comparison if its partition is dropped or its shard 
   for (const change of ['drops', 'bootId'] as const) {
     for (let responses = 0; responses < 5; responses++) {
       const rig = new Rig()
-      rig.ask()
-      for (let index = 0; index < responses; index++) rig.questions.shift()!()
+      rig.request()
+      for (let index = 0; index < responses; index++) rig.queries.shift()!()
       rig[change]++
       rig.respondToAll()
       assert.deepEqual(

@@ -24,12 +24,12 @@ const dots = [
  */
 function read(sets: readonly VersionSet[], dotSet: Uint8Array | undefined) {
   const left = [...sets]
-  let asked = 0
+  let requested = 0
   const replica = {
     read: (_bucketId, _key, _timeoutMs, done) =>
       done(undefined, { set: encodeSet(left.shift()!, actors), isDurable: true }),
     compare: (_verb, _partition, _payload, _timeoutMs, done) => {
-      asked++
+      requested++
       done(dotSet === undefined ? new SunwiseError('OVERLOADED', 'Not now') : undefined, dotSet)
     },
   } as Pick<LocalShards, 'read' | 'compare'>
@@ -38,7 +38,7 @@ function read(sets: readonly VersionSet[], dotSet: Uint8Array | undefined) {
   readWithSeen(replica, actors, where, dots, 1000, (_, held, seen) => {
     told = { held, seen }
   })
-  return { ...told!, asked, left: left.length }
+  return { ...told!, requested, left: left.length }
 }
 
 /** Encodes the dot set of a replica that has received these writes. */
@@ -49,8 +49,8 @@ function dotSetWith(...writes: readonly (readonly [actor: number, counter: numbe
 }
 
 test('readWithSeen() does not request the dot set if the vector covers all writes', () => {
-  const { seen, asked } = read([latest], undefined)
-  assert.deepEqual([seen, asked], [allSeen(dots), 0])
+  const { seen, requested } = read([latest], undefined)
+  assert.deepEqual([seen, requested], [allSeen(dots), 0])
 })
 
 test('readWithSeen() counts writes in the dot set as seen, and reads the versions after the dot set', () => {

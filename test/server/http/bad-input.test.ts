@@ -253,7 +253,7 @@ test('Announced but missing bodies and slow bodies do not block other writes', a
   const begun = async (): Promise<Socket> => {
     const socket = connect(harness.port, '127.0.0.1')
     socket.write(`${put}Expect: 100-continue\r\nContent-Length: ${bytes}\r\n\r\n`)
-    assert.match(String(await within('the server asks for the body', once(socket, 'data'))), /100 Continue/)
+    assert.match(String(await within('the server requests the body', once(socket, 'data'))), /100 Continue/)
     return socket
   }
   const write = async (size: number): Promise<number> =>

@@ -4,17 +4,17 @@ import { SunwiseError } from '../../../src/base/errors.ts'
 import type { ClusterRequests } from '../../../src/cluster/admin-requests.ts'
 import { Harness } from './http-harness.ts'
 
-/** Records each question and change, and responds with their number so far. */
+/** Records each query and change, and responds with their number so far. */
 class DoorDouble implements ClusterRequests {
-  readonly asked: unknown[] = []
+  readonly requested: unknown[] = []
   error: SunwiseError | undefined
 
-  question: ClusterRequests['question'] = (question, done) => this.#respond(question, done)
+  query: ClusterRequests['query'] = (query, done) => this.#respond(query, done)
   change: ClusterRequests['change'] = (change, done) => this.#respond(change, done)
 
-  #respond(asked: unknown, done: Parameters<ClusterRequests['change']>[1]): void {
-    this.asked.push(asked)
-    if (this.error === undefined) done(undefined, { asked: this.asked.length })
+  #respond(requested: unknown, done: Parameters<ClusterRequests['change']>[1]): void {
+    this.requested.push(requested)
+    if (this.error === undefined) done(undefined, { requested: this.requested.length })
     else done(this.error, undefined)
   }
 }
@@ -25,12 +25,12 @@ const nodeId = '0123456789abcdef'
 test('Cluster routes query the node, and return 409 on a standalone node', async () => {
   const cluster = new DoorDouble()
   await using harness = await Harness.start({ cluster })
-  assert.equal((await harness.json('GET', '/v1/cluster'))['asked'], 1)
+  assert.equal((await harness.json('GET', '/v1/cluster'))['queried'], 1)
   await harness.json('GET', '/v1/nodes')
   await harness.json('GET', '/v1/ring')
   await harness.json('GET', '/v1/explain/default/a%2Fb/c')
-  assert.deepEqual(cluster.asked.slice(0, 3), [{ about: 'cluster' }, { about: 'nodes' }, { about: 'ring' }])
-  const { key, ...target } = cluster.asked[3] as { key: Uint8Array; about: string; bucketId: number }
+  assert.deepEqual(cluster.requested.slice(0, 3), [{ about: 'cluster' }, { about: 'nodes' }, { about: 'ring' }])
+  const { key, ...target } = cluster.requested[3] as { key: Uint8Array; about: string; bucketId: number }
   assert.deepEqual(target, { about: 'key', bucketId: harness.buckets.find('default')!.id })
   assert.equal(Buffer.from(key).toString(), 'a/b/c')
   assert.equal((await harness.call('GET', '/v1/explain/none/key')).status, 404)
@@ -47,11 +47,11 @@ test('Work routes query the node, and POST /v1/repair needs no body', async () =
   await using harness = await Harness.start({ cluster })
   for (const path of ['/v1/cluster/plan', '/v1/tasks', '/v1/transfers', '/v1/repair']) await harness.json('GET', path)
   assert.equal((await harness.call('POST', '/v1/repair')).status, 200)
-  const asked = ['plan', 'tasks', 'transfers', 'repair'].map((about) => ({ about }))
-  assert.deepEqual(cluster.asked, [...asked, { type: 'repair' }])
+  const requested = ['plan', 'tasks', 'transfers', 'repair'].map((about) => ({ about }))
+  assert.deepEqual(cluster.requested, [...requested, { type: 'repair' }])
 })
 
-test('Cluster changes are validated before the node is asked', async () => {
+test('Cluster changes are validated before the node is queried', async () => {
   const cluster = new DoorDouble()
   await using harness = await Harness.start({ cluster })
   const by = 'fedcba9876543210'
@@ -72,7 +72,7 @@ test('Cluster changes are validated before the node is asked', async () => {
     assert.equal(response.status, 422, JSON.stringify(body))
     assert.match(response.body.toString(), reason)
   }
-  assert.deepEqual(cluster.asked, [])
+  assert.deepEqual(cluster.requested, [])
   const changes = [
     ['join', {}, { type: 'join', nodeId: undefined }, 'now'],
     ['leave', { nodeId }, { type: 'leave', nodeId }, 'now'],
@@ -85,7 +85,7 @@ test('Cluster changes are validated before the node is asked', async () => {
     assert.equal((await harness.call('POST', `/v1/cluster/${path}`, post(body))).status, 200, path)
   assert.equal((await harness.call('POST', '/v1/cluster/commit')).status, 200)
   assert.equal((await harness.call('POST', '/v1/cluster/clear', post({ nodeId }))).status, 200)
-  assert.deepEqual(cluster.asked, [
+  assert.deepEqual(cluster.requested, [
     ...changes.map(([, , intent, mode]) => ({ type: 'member', intent, mode })),
     { type: 'commit', plan: undefined },
     { type: 'clear', nodeId },

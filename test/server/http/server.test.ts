@@ -51,7 +51,7 @@ test('An unknown route is 404, a known route with another method 405', async () 
 
 test('The Host header must be an IP address or a known name, against DNS rebinding', async () => {
   await using harness = await Harness.start()
-  const ask = (host: string) => harness.call('GET', '/version', { headers: { Host: host } })
+  const request = (host: string) => harness.call('GET', '/version', { headers: { Host: host } })
   for (const host of [
     'localhost',
     'localhost:1',
@@ -62,7 +62,7 @@ test('The Host header must be an IP address or a known name, against DNS rebindi
     'kv.example:7070',
     '10.0.0.1',
   ]) {
-    assert.equal((await ask(host)).status, 200, host)
+    assert.equal((await request(host)).status, 200, host)
   }
   for (const host of [
     'evil.example',
@@ -77,7 +77,7 @@ test('The Host header must be an IP address or a known name, against DNS rebindi
     ':80',
     ' ',
   ]) {
-    const response = await ask(host)
+    const response = await request(host)
     assert.equal(response.status, 400, host)
     assert.equal(JSON.parse(response.body.toString()).code, 'BAD_HOST', host)
   }
@@ -330,7 +330,7 @@ test('Health checks and scrapes work as balancers send them, and data still need
   assert.equal(problemCodeOf(foreign), 'ORIGIN_REFUSED')
 })
 
-test('Every response tells caches to ask the server again', async () => {
+test('Every response tells caches to query the server again', async () => {
   await using harness = await Harness.start()
   const key = '/v1/kv/default/k'
   const responses = [

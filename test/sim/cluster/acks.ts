@@ -2,7 +2,7 @@
 import type { QuorumLevel, Receipt } from '../../../src/replication/requests.ts'
 import { HistoryViolation, type Space } from './history.ts'
 
-/** Returns the number of replicas that a level asks for. */
+/** Returns the number of replicas that a level requests. */
 export function acksAt(level: QuorumLevel, { copies }: Space): number {
   if (typeof level === 'number') return level
   return { one: 1, quorum: Math.floor(copies / 2) + 1, all: copies }[level]
@@ -10,15 +10,15 @@ export function acksAt(level: QuorumLevel, { copies }: Space): number {
 
 /**
  * Returns the number of replicas that responded. While data moves, a receipt counts old and new
- * replicas. Then each group has as many as the level asks for. Throws if they are fewer.
+ * replicas. Then each group has as many as the level requests. Throws if they are fewer.
  */
 export function acksOf(
   { acks, replicas, sloppy }: Pick<Receipt, 'acks' | 'replicas' | 'sloppy'>,
   level: QuorumLevel,
   space: Space,
 ): number {
-  const asked = sloppy ? 0 : acksAt(level, space)
-  if (replicas !== space.copies) return asked
-  if (acks < asked) throw new HistoryViolation(`response of ${acks} replicas, where "${level}" asks for ${asked}`)
+  const requested = sloppy ? 0 : acksAt(level, space)
+  if (replicas !== space.copies) return requested
+  if (acks < requested) throw new HistoryViolation(`response of ${acks} replicas, where "${level}" requests ${requested}`)
   return acks
 }

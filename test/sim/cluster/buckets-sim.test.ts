@@ -13,7 +13,7 @@ import { decodePeerMessage } from '../../../src/replication/replica/peer-message
 import { deleteBucket, putBucket } from '../../cluster/topology/bucket-changes.ts'
 import { ClusterSim, type ClusterSimOptions, idOf } from './cluster-sim.ts'
 import { Channel, tap } from './message-tap.ts'
-import { askForChange, SimClient } from './sim-client.ts'
+import { requestChange, SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
 
 /** All in one partition. */
@@ -27,9 +27,9 @@ function simCluster(seed: string, options: Partial<ClusterSimOptions> = {}) {
 }
 
 function decide({ sim }: SimClient, at: SimNode, apply: TopologyChange): void {
-  const asked = askForChange(at, apply)
-  assert.ok(sim.passUntil(() => asked.outcome !== undefined, 30_000))
-  assert.equal(asked.outcome!.type, 'decided')
+  const requested = requestChange(at, apply)
+  assert.ok(sim.passUntil(() => requested.outcome !== undefined, 30_000))
+  assert.equal(requested.outcome!.type, 'decided')
   // The reachable nodes learn of the change.
   sim.pass(200)
 }

@@ -261,7 +261,7 @@ test('ClusterSim: an exchange that fails to repair a key does not merge dot sets
   sleeper!.start()
   assert.ok(
     sim.passUntil(() => failed >= 3, 120_000),
-    'Exchanges find the key and ask for it',
+    'Exchanges find the key and request it',
   )
   sim.pass(5000)
   sim.network.deliver = deliver

@@ -178,7 +178,7 @@ const quietStepMs = 500
 /** Time after which a node has compared all its data. */
 const mendMsLeast = 30_000
 /** Maximum number of empty partitions that are read at the end. */
-const askedMax = 8
+const requestedMax = 8
 const mendMs = 600_000
 const oldNewsMs = 3000
 /** Ranges of clock jumps, from the furthest back to the furthest ahead. */
@@ -206,7 +206,7 @@ export class ClusterSim {
   readonly #hash = new TraceHash()
   /** Faults and load are over. */
   isHealed = false
-  #changesAsked = 0
+  #changesRequested = 0
   /** No fault strikes while a node starts from an old image. */
   #isRollingBack = false
   /** Wall time at the start, by the clocks that were ever furthest behind and ahead. */
@@ -660,8 +660,8 @@ export class ClusterSim {
         changes.push({ type: 'adjust', nodeId: idOf(present.pop()!), weight: random.pick([1, 1, 2, 3]) })
       }
     }
-    if (changes.length === 0 || this.#changesAsked >= (this.options.changesMax ?? Infinity)) return
-    this.#changesAsked++
+    if (changes.length === 0 || this.#changesRequested >= (this.options.changesMax ?? Infinity)) return
+    this.#changesRequested++
     this.changeMembers(changes)
   }
 
@@ -860,9 +860,9 @@ export class ClusterSim {
   #repairFirst(node: SimNode): void {
     const { replicaManager, exchanges } = node.node
     const isHeld = (partition: number): boolean => replicaManager.othersOf(partition).length > 0
-    const asked = node.resyncing.filter(isHeld).slice(0, askedMax)
-    for (const partition of asked) exchanges.repairFirst(partition)
-    const isLeft = (partition: number): boolean => asked.includes(partition) || !isHeld(partition)
+    const requested = node.resyncing.filter(isHeld).slice(0, requestedMax)
+    for (const partition of requested) exchanges.repairFirst(partition)
+    const isLeft = (partition: number): boolean => requested.includes(partition) || !isHeld(partition)
     const isDone = this.passUntil(() => !node.resyncing.some(isLeft), mendMs)
     const left = node.resyncing.filter(isLeft)
     assert.ok(isDone, `${node.name} does not finish the resync of ${left.join(', ')}: ${this.explain()}`)

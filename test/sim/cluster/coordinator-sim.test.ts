@@ -50,9 +50,9 @@ test('Coordinator: a node with a wrong clock forwards writes that need timestamp
   for (const node of sim.nodes) {
     const { localShards } = node.node
     const write = localShards.write.bind(localShards)
-    localShards.write = (asked, timeoutMs, done) => {
+    localShards.write = (requested, timeoutMs, done) => {
       taken.push(node.name)
-      write(asked, timeoutMs, done)
+      write(requested, timeoutMs, done)
     }
   }
   assert.equal(put(sim, first!, { ttlMs: 60_000 }), undefined)
@@ -100,11 +100,11 @@ test('Coordinator: if the first replica is slow, a read requests the value from 
   sim.pass(1000)
   assert.equal(put(sim, sim.replicasOf('key')[0]!, { w: 'all' }), undefined)
   const at = sim.nodes.find((node) => !sim.replicasOf('key').includes(node))!
-  const asked: { readonly node: string; readonly wantsSet: boolean }[] = []
+  const requested: { readonly node: string; readonly wantsSet: boolean }[] = []
   const { deliver } = sim.network
   sim.network.deliver = (from, to, bytes) => {
     const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
-    if (from === at.name && message?.type === 'read') asked.push({ node: to, wantsSet: message.wantsSet })
+    if (from === at.name && message?.type === 'read') requested.push({ node: to, wantsSet: message.wantsSet })
     deliver(from, to, bytes)
   }
   let values: readonly string[] | undefined
@@ -123,10 +123,10 @@ test('Coordinator: if the first replica is slow, a read requests the value from 
   )
   assert.deepEqual(values, ['value'])
   assert.deepEqual(
-    asked.map(({ wantsSet }) => wantsSet),
+    requested.map(({ wantsSet }) => wantsSet),
     [true, false, true],
   )
-  assert.equal(new Set(asked.map(({ node }) => node)).size, 3, 'Each was asked once')
+  assert.equal(new Set(requested.map(({ node }) => node)).size, 3, 'Each was queried once')
 })
 
 test('Coordinator: a write is retried at a replica that refuses it temporarily', () => {

@@ -240,7 +240,7 @@ class KeyChecker {
 
   /**
    * Checks that later observations show what a read showed, unless something replaced it. After a read,
-   * all replicas that it asked have its values.
+   * all replicas that it queried have its values.
    */
   checkOrder(observations: readonly Observation[]): void {
     for (const observation of observations) {
@@ -261,7 +261,7 @@ class KeyChecker {
   }
 
   /**
-   * Checks what a session was shown, whatever replicas it asked. It must see what it has written
+   * Checks what a session was shown, whatever replicas it queried. It must see what it has written
    * and seen, unless that was replaced. It must not see what it has replaced or seen replaced.
    */
   checkSession(
@@ -321,7 +321,7 @@ class KeyChecker {
       throw new HistoryViolation(`invented: ${observation.key} was there ${when}, and has no value`)
   }
 
-  /** Whether a write was acknowledged before an observation, and by a replica that the observation asked. */
+  /** Whether a write was acknowledged before an observation, and by a replica that the observation queried. */
   #isKnownTo({ id, outcome, endedMs, acks, acksAfterHints, space }: WriteRecord, observation: Observation): boolean {
     const holders = observation.isAfterHints === true ? acksAfterHints : acks
     const isBefore = endedMs < observation.beganMs || observation.after?.has(id) === true

@@ -175,7 +175,7 @@ test('Lists: listing 100 keys takes few messages, and is fast when two nodes are
   }
 })
 
-test('Lists: a page fails with the partition that lacks replicas, unless r asks for fewer', () => {
+test('Lists: a page fails with the partition that lacks replicas, unless r requests fewer', () => {
   const client = new SimClient(new ClusterSim({ seed: 'few', nodes: 3, operations: 0, faults: [], keys })).start()
   const { sim } = client
   const [first, second, third] = sim.nodes
@@ -234,7 +234,7 @@ test('Lists: an epoch mismatch is retried, and malformed responses of replicas a
     responses.push(message)
     deliver(from, to, dataMessage(0, 0, encodePeerMessage(change(message))))
   }
-  const question = {
+  const query = {
     type: 'list',
     requestId: 5,
     epoch: 0,
@@ -249,7 +249,7 @@ test('Lists: an epoch mismatch is retried, and malformed responses of replicas a
     after: undefined,
   } as const
   const peer = { nodeId: first!.nodeId, address: first!.name }
-  const ask = (message: PeerMessage): ListResponseMessage => {
+  const request = (message: PeerMessage): ListResponseMessage => {
     responses.length = 0
     second!.receive(peer, dataMessage(0, 0, encodePeerMessage(message)))
     assert.ok(sim.passUntil(() => responses.length > 0, 5000))
@@ -257,8 +257,8 @@ test('Lists: an epoch mismatch is retried, and malformed responses of replicas a
     assert.ok(response?.type === 'listResponse')
     return response
   }
-  assert.equal(ask(question).failure?.code, 'WRONG_EPOCH')
-  const told = ask({ ...question, epoch: 1, minEpoch: 1 })
+  assert.equal(request(query).failure?.code, 'WRONG_EPOCH')
+  const told = request({ ...query, epoch: 1, minEpoch: 1 })
   assert.deepEqual([told.failure, told.end], [undefined, undefined])
   assert.ok(told.entries.length > 0)
 

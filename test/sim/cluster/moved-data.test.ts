@@ -12,7 +12,7 @@ import { hintBucketId, Limits } from '../../../src/config.ts'
 import { recordBucket } from '../../../src/storage/record.ts'
 import { visitPartition } from '../../storage/partitions/partition-scan.ts'
 import { ClusterSim, type ClusterSimOptions, idOf } from './cluster-sim.ts'
-import { askForChange, SimClient } from './sim-client.ts'
+import { requestChange, SimClient } from './sim-client.ts'
 import { hashSeed, type SimNode } from './sim-node.ts'
 
 const movesMs = 600_000
@@ -39,9 +39,9 @@ function keyOfEach(): string[] {
 }
 
 function change({ sim }: SimClient, at: SimNode, change: MemberChange): void {
-  const asked = askForChange(at, (topology) => changeMembers(topology, [change]))
-  assert.ok(sim.passUntil(() => asked.outcome !== undefined, 30_000))
-  assert.equal(asked.outcome?.type, 'decided')
+  const requested = requestChange(at, (topology) => changeMembers(topology, [change]))
+  assert.ok(sim.passUntil(() => requested.outcome !== undefined, 30_000))
+  assert.equal(requested.outcome?.type, 'decided')
 }
 
 function rest({ sim }: SimClient): void {
@@ -127,8 +127,8 @@ test('Moves: a node with a full disk can hand over its data and leave (slow)', (
   sim.passUntilNoticed()
   const { localShards } = full.node
   const refusal = new SunwiseError('DISK_FULL', 'Refused by the test', { outcome: 'none' })
-  localShards.merge = (...asked) => asked[6](refusal, undefined)
-  localShards.write = (_asked, _timeoutMs, done) => done(refusal, undefined)
+  localShards.merge = (...requested) => requested[6](refusal, undefined)
+  localShards.write = (_requested, _timeoutMs, done) => done(refusal, undefined)
   for (const key of late) client.put(sim.nodes[0]!, key, 'late')
   change(client, sim.nodes[0]!, { type: 'leave', nodeId: full.nodeId })
   rest(client)

@@ -8,7 +8,7 @@ import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { readSet } from '../../../src/cluster/topology/replica-sets.ts'
 import { changeMembers, type MemberChange } from '../../../src/cluster/topology/transitions.ts'
 import { ClusterSim, type ClusterSimOptions, idOf } from './cluster-sim.ts'
-import { askForChange, SimClient } from './sim-client.ts'
+import { requestChange, SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
 
 const keys = Array.from({ length: 30 }, (_, index) => `{own${index}}key`)
@@ -18,7 +18,7 @@ function simCluster(seed: string, options: Partial<ClusterSimOptions> = {}): Sim
   return new SimClient(new ClusterSim({ seed, nodes: 3, operations: 0, faults: [], ...options })).start()
 }
 
-/** Reads locally. Returns the values, or undefined if the node thread must be asked. */
+/** Reads locally. Returns the values, or undefined if the node thread must be queried. */
 function own({ sim }: SimClient, { ownReads }: SimNode, key: string): string | undefined {
   let values: string | undefined
   ownReads.get(sim.bucket, Buffer.from(key), { r: 1 }, (_, response) => {
@@ -53,8 +53,8 @@ test('Own reads: during moves, nodes respond locally only for partitions that th
     { type: 'leave', nodeId: idOf('n1') },
   ]
   for (const change of changes) {
-    const asked = askForChange(sim.nodes[0]!, (topology) => changeMembers(topology, [change]))
-    assert.ok(sim.passUntil(() => asked.outcome !== undefined, 30_000))
+    const requested = requestChange(sim.nodes[0]!, (topology) => changeMembers(topology, [change]))
+    assert.ok(sim.passUntil(() => requested.outcome !== undefined, 30_000))
     for (let waitedMs = 0; !sim.isAtRest; waitedMs += 50) {
       assert.ok(waitedMs < movesMs, 'All moves end')
       assert.ok(observe(client) > keys.length, 'Most replicas still serve local reads')

@@ -21,8 +21,8 @@ function simCluster(seed: string): { sim: ClusterSim; client: SimClient } {
 /** Makes a node refuse all data, as with a full disk. */
 function fill({ node: { localShards } }: SimNode): void {
   const refusal = new SunwiseError('DISK_FULL', 'Refused by the test', { outcome: 'none' })
-  localShards.merge = (...asked) => asked[6](refusal, undefined)
-  localShards.write = (_asked, _timeoutMs, done) => done(refusal, undefined)
+  localShards.merge = (...requested) => requested[6](refusal, undefined)
+  localShards.write = (_requested, _timeoutMs, done) => done(refusal, undefined)
 }
 
 /** Reads at every node. Checks the value and the duration. */

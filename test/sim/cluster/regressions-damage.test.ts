@@ -240,11 +240,11 @@ for (const [when, isBeforeJoin] of [
     let resume: (() => void) | undefined
     const { localShards } = bad.node
     const compare = localShards.compare.bind(localShards)
-    localShards.compare = (asked, partition, ...rest) => {
-      if (partition === hit && asked === CompareVerb.dotSet) isDotSetAsked = true
-      const isDue = isBeforeJoin ? asked === CompareVerb.joinDotSet : isDotSetAsked && asked === CompareVerb.children
-      if (partition === hit && isDue && resume === undefined) resume = () => compare(asked, partition, ...rest)
-      else compare(asked, partition, ...rest)
+    localShards.compare = (requested, partition, ...rest) => {
+      if (partition === hit && requested === CompareVerb.dotSet) isDotSetAsked = true
+      const isDue = isBeforeJoin ? requested === CompareVerb.joinDotSet : isDotSetAsked && requested === CompareVerb.children
+      if (partition === hit && isDue && resume === undefined) resume = () => compare(requested, partition, ...rest)
+      else compare(requested, partition, ...rest)
     }
     assert.ok(sim.passUntil(() => resume !== undefined, 120_000))
     // The command waits until a damaged block is found and removed, but not until it times out.

@@ -20,7 +20,7 @@ import { ClusterSim, type ClusterSimOptions, idOf } from './cluster-sim.ts'
 import { DotLedger } from './dot-ledger.ts'
 import { Channel, EpochWatch, tap } from './message-tap.ts'
 import { cutsOf, partitionShapes } from './partition-shapes.ts'
-import { askForChange, SimClient } from './sim-client.ts'
+import { requestChange, SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
 
 /** Disables exchanges between replicas for the duration of a test. */
@@ -135,7 +135,7 @@ test('Regression: range movement. Three nodes join past a stale replica without 
   sim.passUntilNoticed()
   assert.ok(quiet.every((key) => client.held(stale!, key) === 'early'))
   const joiners = ['n3', 'n4', 'n5'].map((name): MemberChange => ({ type: 'join', nodeId: idOf(name), address: name }))
-  askForChange(first!, changeOf(joiners))
+  requestChange(first!, changeOf(joiners))
   const acked = new Map<string, string>()
   let observed = 0
   let caughtUp = 0
@@ -198,7 +198,7 @@ function replacedBehind(seed: string) {
     leaver: idOf(leaver),
     joiner: { nodeId: idOf(joiner), address: joiner },
   })
-  const asked = askForChange(
+  const requested = requestChange(
     sim.nodes[0]!,
     changeOf(
       (
@@ -209,7 +209,7 @@ function replacedBehind(seed: string) {
       ).map(replaced),
     ),
   )
-  assert.ok(sim.passUntil(() => asked.outcome !== undefined, 30_000))
+  assert.ok(sim.passUntil(() => requested.outcome !== undefined, 30_000))
   return {
     client,
     key,
@@ -274,8 +274,8 @@ test('Regression: reconfiguration in a partition. In every shape, nodes agree an
     const names = sim.random.shuffle(sim.nodes.map(({ name }) => name))
     // Each node requests another change before it notices the partition.
     for (const [from, to] of cutsOf(shape, names)) sim.network.cut(from, to)
-    const asked = sim.nodes.map((node) =>
-      askForChange(node, changeOf([{ type: 'adjust', nodeId: node.nodeId, weight: 0.99, address: node.name }])),
+    const requested = sim.nodes.map((node) =>
+      requestChange(node, changeOf([{ type: 'adjust', nodeId: node.nodeId, weight: 0.99, address: node.name }])),
     )
     const begun: Begun[] = []
     for (let step = 0; step < 120; step++) {
@@ -287,12 +287,12 @@ test('Regression: reconfiguration in a partition. In every shape, nodes agree an
     }
     // No epoch is ever forced automatically.
     assert.ok(
-      sim.passUntil(() => sim.isAtRest && asked.every(({ outcome }) => outcome !== undefined), movesMs),
+      sim.passUntil(() => sim.isAtRest && requested.every(({ outcome }) => outcome !== undefined), movesMs),
       sim.explain(),
     )
     assert.equal(watch.observe(), undefined, shape)
     assert.ok(sim.topology.epoch < forcedEpochStep)
-    for (const [index, { outcome }] of asked.entries()) {
+    for (const [index, { outcome }] of requested.entries()) {
       const weight = sim.topology.members.find(({ nodeId }) => nodeId === sim.nodes[index]!.nodeId)!.weight
       if (outcome!.type === 'decided')
         assert.equal(weight, 0.99, `${shape}: n${index} got a success, so the change is applied`)
@@ -321,10 +321,10 @@ test('Regression: reconfiguration in a partition. Where a majority is gone, chan
   third!.kill()
   sim.passUntilNoticed()
   const leave = (node: SimNode): MemberChange => ({ type: 'leave', nodeId: node.nodeId, isDown: true })
-  const asked = askForChange(last!, changeOf([leave(second!)]))
+  const requested = requestChange(last!, changeOf([leave(second!)]))
   sim.pass(60_000)
-  assert.equal(asked.outcome?.type, 'refused', 'The node may have the only copy of some data')
-  const reweighed = askForChange(last!, changeOf([{ type: 'adjust', nodeId: last!.nodeId, weight: 2 }]))
+  assert.equal(requested.outcome?.type, 'refused', 'The node may have the only copy of some data')
+  const reweighed = requestChange(last!, changeOf([{ type: 'adjust', nodeId: last!.nodeId, weight: 2 }]))
   sim.pass(120_000)
   assert.equal(reweighed.outcome?.type, 'failed')
   assert.equal(sim.topology.epoch, 1)
@@ -529,9 +529,9 @@ function fetchRing(seed: string): { readonly wholes: number; readonly topologies
     return true
   })
   for (let count = 0; count < 120; count++) {
-    const asked = askForChange(left[count % 5]!, bucketChange(`bucket${count}`))
-    assert.ok(sim.passUntil(() => asked.outcome !== undefined, 30_000))
-    assert.equal(asked.outcome?.type, 'decided')
+    const requested = requestChange(left[count % 5]!, bucketChange(`bucket${count}`))
+    assert.ok(sim.passUntil(() => requested.outcome !== undefined, 30_000))
+    assert.equal(requested.outcome?.type, 'decided')
   }
   const isThere = (nodes: readonly SimNode[]): boolean =>
     nodes.every(({ node }) => node.topology!.epoch === sim.topology.epoch)
@@ -559,7 +559,7 @@ function fetchRing(seed: string): { readonly wholes: number; readonly topologies
   end()
   for (const [name, times] of askedAtMs) {
     const inAnySecond = Math.max(...times.map((at) => times.filter((other) => other >= at && other < at + 1000).length))
-    assert.ok(inAnySecond <= 30, `${name} asked ${inAnySecond} times in a second`)
+    assert.ok(inAnySecond <= 30, `${name} queried ${inAnySecond} times in a second`)
   }
   const { length } = encodeTopology(sim.topology)
   return { wholes: wholes / right.length, topologies: bytes / right.length / length }
@@ -580,34 +580,34 @@ test('Regression: split brain without a fault. Only one of many concurrent chang
   const watch = new EpochWatch(sim)
   const rounds = 12
   for (let round = 0; round < rounds; round++) {
-    const asked = sim.nodes.flatMap((node) => [0, 1].map(() => askForChange(node, bucketChange(`lock${round}`))))
-    while (asked.some(({ outcome }) => outcome === undefined)) {
+    const requested = sim.nodes.flatMap((node) => [0, 1].map(() => requestChange(node, bucketChange(`lock${round}`))))
+    while (requested.some(({ outcome }) => outcome === undefined)) {
       sim.pass(20)
       assert.equal(watch.observe(), undefined)
     }
-    const types = asked.map(({ outcome }) => outcome!.type)
+    const types = requested.map(({ outcome }) => outcome!.type)
     assert.equal(types.filter((type) => type === 'decided').length, 1, `${types}`)
-    assert.equal(types.filter((type) => type === 'refused').length, asked.length - 1, `${types}`)
+    assert.equal(types.filter((type) => type === 'refused').length, requested.length - 1, `${types}`)
   }
   assert.equal(sim.topology.epoch, 1 + rounds)
   // Now nodes are cut off while they request a change. A change that was reported as not made must
   // never appear.
   for (let round = 0; round < 6; round++) {
     const lonely = sim.nodes[round % 5]!
-    const asked = askForChange(lonely, bucketChange(`late${round}`))
+    const requested = requestChange(lonely, bucketChange(`late${round}`))
     sim.pass(sim.random.fraction())
     for (const other of sim.nodes) {
       sim.network.cut(lonely.name, other.name)
       sim.network.cut(other.name, lonely.name)
     }
-    assert.ok(sim.passUntil(() => asked.outcome !== undefined, 60_000))
+    assert.ok(sim.passUntil(() => requested.outcome !== undefined, 60_000))
     sim.network.mend()
-    const other = askForChange(sim.nodes[(round + 1) % 5]!, bucketChange(`other${round}`))
+    const other = requestChange(sim.nodes[(round + 1) % 5]!, bucketChange(`other${round}`))
     sim.pass(20_000)
     assert.equal(other.outcome?.type, 'decided')
     assert.equal(watch.observe(), undefined)
     const isThere = sim.topology.buckets.some(({ name }) => name === `late${round}`)
-    const { outcome } = asked
+    const { outcome } = requested
     if (outcome!.type === 'decided') assert.ok(isThere, `late${round} was reported as created`)
     else if (outcome!.type === 'refused' || outcome!.error.outcome === 'none')
       assert.ok(!isThere, `late${round} was reported as not created`)
@@ -630,7 +630,7 @@ function halfDecided(seed: string, hearers: readonly string[], hearsResponses: b
     if (message.type === 'response' && message.response.type === 'accepted') return hearsResponses
     return message.type !== 'whole' && message.type !== 'delta' && !(message.type === 'have' && from === first!.name)
   })
-  askForChange(first!, bucketChange('early'))
+  requestChange(first!, bucketChange('early'))
   // Not at a tick, so that no message of the node is in flight when it stops.
   sim.pass(1550)
   const shown = first!.node.topology!.epoch
@@ -654,9 +654,9 @@ test('Regression: reads of what is being decided. A change is visible only once 
     // Three of the remaining four decide, either with the voter that accepted or without it.
     const lonely = isHeard ? last! : hearer!
     lonely.kill()
-    const asked = askForChange(proposer!, bucketChange('late'))
-    assert.ok(sim.passUntil(() => asked.outcome !== undefined, 30_000))
-    assert.equal(asked.outcome?.type, 'decided')
+    const requested = requestChange(proposer!, bucketChange('late'))
+    assert.ok(sim.passUntil(() => requested.outcome !== undefined, 30_000))
+    assert.equal(requested.outcome?.type, 'decided')
     assert.equal(watch.observe(), undefined)
     assert.equal(hasBucket(proposer!, 'early'), isHeard)
     assert.equal(proposer!.node.topology!.epoch, isHeard ? 3 : 2)
@@ -675,8 +675,8 @@ test('Regression: reads of what is being decided. A change is visible only once 
   const { sim, first, others, watch, shown } = halfDecided('majority', ['n1', 'n2'], true)
   assert.equal(shown, 2)
   for (const node of others) assert.equal(node.node.topology!.epoch, 1)
-  const asked = askForChange(others[2]!, bucketChange('late'))
-  assert.ok(sim.passUntil(() => asked.outcome !== undefined, 30_000))
+  const requested = requestChange(others[2]!, bucketChange('late'))
+  assert.ok(sim.passUntil(() => requested.outcome !== undefined, 30_000))
   first.start()
   sim.pass(10_000)
   for (const node of sim.nodes) assert.ok(hasBucket(node, 'early') && hasBucket(node, 'late'), node.name)

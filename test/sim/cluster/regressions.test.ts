@@ -388,12 +388,12 @@ test('Regression: a repair run includes a node that has only just started', () =
   const { sim } = client
   const keys = Array.from({ length: 60 }, (_, index) => `{tag${index % 30}}repair${index}`)
   for (const each of keys) client.put(sim.nodes[0]!, each, each, { w: 'all' })
-  const [asked, , late] = sim.nodes
+  const [requested, , late] = sim.nodes
   kill(client, late!)
   start(client, late!)
   const nodes = sim.nodes.map(({ nodeId }) => nodeId)
   let reports = 0
-  asked!.act(({ reports: told }) => told.gather(nodes, 'repair', ({ size }) => (reports = size)))
+  requested!.act(({ reports: told }) => told.gather(nodes, 'repair', ({ size }) => (reports = size)))
   assert.ok(
     sim.passUntil(() => reports === nodes.length, 2000),
     'Every node sends a report',

@@ -9,7 +9,7 @@ import { putBucket } from '../../cluster/topology/bucket-changes.ts'
 import { scale, seed } from '../../tier.ts'
 import { ClusterSim, type ClusterSimOptions, faultKinds } from './cluster-sim.ts'
 import { tap } from './message-tap.ts'
-import { askForChange, SimClient } from './sim-client.ts'
+import { requestChange, SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
 
 const key = 'key'
@@ -57,9 +57,9 @@ function assertNoticed(sim: ClusterSim, node: SimNode): void {
 }
 
 function createBucket(sim: ClusterSim, at: SimNode) {
-  const asked = askForChange(at, (before) => putBucket(before, `in-epoch-${before.epoch}`, {}))
-  assert.ok(sim.passUntil(() => asked.outcome !== undefined, 40_000))
-  return asked.outcome!
+  const requested = requestChange(at, (before) => putBucket(before, `in-epoch-${before.epoch}`, {}))
+  assert.ok(sim.passUntil(() => requested.outcome !== undefined, 40_000))
+  return requested.outcome!
 }
 
 test('Restored disks: a replica notices that it lost one write that it had just acknowledged', () => {

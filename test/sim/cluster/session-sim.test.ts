@@ -76,7 +76,7 @@ function refusalOf(client: SimClient, at: SimNode, session: readonly Uint8Array[
   return refusal!
 }
 
-test('Sessions: a replica that missed a write asks the others, or fails and names the silent nodes', () => {
+test('Sessions: a replica that missed a write queries the others, or fails and names the silent nodes', () => {
   const { client, nodes } = simCluster('missed')
   const [a, b, c] = nodes as [SimNode, SimNode, SimNode]
   c.kill()

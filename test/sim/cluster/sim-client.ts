@@ -158,12 +158,12 @@ export class SimClient {
 }
 
 /** Requests a change of the topology at one node. The returned object gets its `outcome` later. */
-export function askForChange(at: SimNode, apply: TopologyChange): { outcome: ChangeOutcome | undefined } {
-  const asked: { outcome: ChangeOutcome | undefined } = { outcome: undefined }
+export function requestChange(at: SimNode, apply: TopologyChange): { outcome: ChangeOutcome | undefined } {
+  const requested: { outcome: ChangeOutcome | undefined } = { outcome: undefined }
   at.act((node) =>
     node.change(apply, (outcome) => {
-      asked.outcome = outcome
+      requested.outcome = outcome
     }),
   )
-  return asked
+  return requested
 }

@@ -12,7 +12,7 @@ import { changeMembers, forceRemove, type MemberChange } from '../../../src/clus
 import { putBucket } from '../../cluster/topology/bucket-changes.ts'
 import { ClusterSim, type ClusterSimOptions, idOf } from './cluster-sim.ts'
 import { Channel, EpochWatch, tap } from './message-tap.ts'
-import { askForChange, SimClient } from './sim-client.ts'
+import { requestChange, SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
 
 const movesMs = 600_000
@@ -28,9 +28,9 @@ function keysOf(count: number): string[] {
 
 /** Requests a change of members, and waits until it is decided. */
 function change({ sim }: SimClient, at: SimNode, ...changes: readonly MemberChange[]): void {
-  const asked = askForChange(at, (topology) => changeMembers(topology, changes))
-  assert.ok(sim.passUntil(() => asked.outcome !== undefined, 30_000))
-  assert.equal(asked.outcome?.type, 'decided')
+  const requested = requestChange(at, (topology) => changeMembers(topology, changes))
+  assert.ok(sim.passUntil(() => requested.outcome !== undefined, 30_000))
+  assert.equal(requested.outcome?.type, 'decided')
 }
 
 /** Joins a node with a low weight, so that little data moves. */
@@ -109,9 +109,9 @@ test('Topology cases: a move to a dead node aborts after a minute, and completes
   until(client, 'streaming')
   // Abort the move from another node. It restarts by itself.
   const { batch } = sim.topology
-  const asked = askForChange(sim.nodes[1]!, (topology) => abortMoves(topology, batch))
-  assert.ok(sim.passUntil(() => asked.outcome !== undefined, 30_000))
-  assert.equal(asked.outcome?.type, 'decided')
+  const requested = requestChange(sim.nodes[1]!, (topology) => abortMoves(topology, batch))
+  assert.ok(sim.passUntil(() => requested.outcome !== undefined, 30_000))
+  assert.equal(requested.outcome?.type, 'decided')
   until(client, 'streaming')
   assert.notEqual(sim.topology.batch, batch)
   joiner.kill()
@@ -131,8 +131,8 @@ test('Topology cases: a move to a dead node aborts after a minute, and completes
 test('Topology cases: a dead node delays only moves of data it alone holds, and no key is lost', () => {
   const client = simCluster('alone', { nodes: 5, members: 4 })
   const { sim } = client
-  const asked = askForChange(sim.nodes[0]!, (topology) => putBucket(topology, 'cache', { n: 1 }))
-  assert.ok(sim.passUntil(() => asked.outcome !== undefined, 30_000))
+  const requested = requestChange(sim.nodes[0]!, (topology) => putBucket(topology, 'cache', { n: 1 }))
+  assert.ok(sim.passUntil(() => requested.outcome !== undefined, 30_000))
   sim.pass(200)
   const cache = client.of('cache')
   const keys = keysOf(40)
@@ -140,7 +140,7 @@ test('Topology cases: a dead node delays only moves of data it alone holds, and 
   const dead = sim.nodes[2]!
   dead.kill()
   sim.passUntilNoticed()
-  const left = askForChange(sim.nodes[0]!, (topology) =>
+  const left = requestChange(sim.nodes[0]!, (topology) =>
     changeMembers(topology, [{ type: 'leave', nodeId: dead.nodeId, isDown: true }]),
   )
   assert.ok(sim.passUntil(() => left.outcome !== undefined, 30_000))
@@ -165,9 +165,9 @@ test('Topology cases: a forced removal during a move loses no quorum writes', ()
   const dead = sim.nodes[2]!
   dead.loseDisk()
   sim.passUntilNoticed()
-  const asked = askForChange(sim.nodes[1]!, (topology) => forceRemove(topology, dead.nodeId))
-  assert.ok(sim.passUntil(() => asked.outcome !== undefined, 30_000))
-  assert.equal(asked.outcome?.type, 'decided')
+  const requested = requestChange(sim.nodes[1]!, (topology) => forceRemove(topology, dead.nodeId))
+  assert.ok(sim.passUntil(() => requested.outcome !== undefined, 30_000))
+  assert.equal(requested.outcome?.type, 'decided')
   assert.equal(stageOfMoves(sim.topology), 'stable', 'Moves under way are cancelled first')
   assert.ok(sim.topology.partitions.every((partition) => !partition.old.includes(dead.nodeId)))
   // Nodes that have not received the new topology refuse requests, and are refused.
@@ -188,8 +188,8 @@ test('Topology cases: a node removed while it was down catches up and hands over
   change(client, sim.nodes[0]!, { type: 'leave', nodeId: away.nodeId, isDown: true })
   rest(client)
   for (let count = 0; count < 100; count++) {
-    const asked = askForChange(sim.nodes[count % 3]!, (topology) => putBucket(topology, `bucket${count}`, {}))
-    assert.ok(sim.passUntil(() => asked.outcome !== undefined, 30_000))
+    const requested = requestChange(sim.nodes[count % 3]!, (topology) => putBucket(topology, `bucket${count}`, {}))
+    assert.ok(sim.passUntil(() => requested.outcome !== undefined, 30_000))
   }
   assert.deepEqual(sim.memberNames, ['n0', 'n1', 'n2'])
   away.start()
@@ -271,16 +271,16 @@ test('Topology cases: concurrent changes at different nodes apply once each, wit
   const { sim } = client
   const watch = new EpochWatch(sim)
   const load = new Load(client, keysOf(40))
-  const asked = [
-    askForChange(sim.nodes[0]!, (topology) => changeMembers(topology, [join('n4')])),
-    askForChange(sim.nodes[1]!, (topology) =>
+  const requested = [
+    requestChange(sim.nodes[0]!, (topology) => changeMembers(topology, [join('n4')])),
+    requestChange(sim.nodes[1]!, (topology) =>
       changeMembers(topology, [{ type: 'adjust', nodeId: idOf('n3'), weight: 0.9 }]),
     ),
     // The same change as the first. One of the two is refused.
-    askForChange(sim.nodes[2]!, (topology) => changeMembers(topology, [join('n4')])),
+    requestChange(sim.nodes[2]!, (topology) => changeMembers(topology, [join('n4')])),
   ]
-  assert.ok(sim.passUntil(() => asked.every(({ outcome }) => outcome !== undefined), 30_000))
-  const types = asked.map(({ outcome }) => outcome!.type)
+  assert.ok(sim.passUntil(() => requested.every(({ outcome }) => outcome !== undefined), 30_000))
+  const types = requested.map(({ outcome }) => outcome!.type)
   assert.equal(types.filter((type) => type === 'decided').length, 2, `${types}`)
   assert.equal(types[1], 'decided')
   load.until(() => {

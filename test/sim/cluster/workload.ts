@@ -7,7 +7,7 @@
  *   ttl             some values expire
  *   preconditions   some writes have If-Match or If-None-Match
  *   batches         some operations are sent as a batch
- *   levels          some operations ask for one replica, all, or a number of them, or allow
+ *   levels          some operations request one replica, all, or a number of them, or allow
  *                   fallbacks
  *   zones           nodes are in different zones
  *   sessions        clients use a session across nodes, and read one replica. Not drawn with the

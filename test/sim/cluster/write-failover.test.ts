@@ -59,9 +59,9 @@ function refuse(node: SimNode, code: ErrorCode, outcome: 'none' | 'unknown', tim
   const { localShards } = node.node
   const write = localShards.write.bind(localShards)
   let left = times
-  localShards.write = (asked, timeoutMs, done) => {
+  localShards.write = (requested, timeoutMs, done) => {
     if (left-- > 0) done(new SunwiseError(code, 'Refused by the test', { outcome }), undefined)
-    else write(asked, timeoutMs, done)
+    else write(requested, timeoutMs, done)
   }
 }
 
@@ -92,9 +92,9 @@ test('Coordinator: a write with an unknown outcome is not retried on the next re
   for (const { node } of [second!, third!]) {
     const { localShards } = node
     const write = localShards.write.bind(localShards)
-    localShards.write = (...asked) => {
+    localShards.write = (...requested) => {
       tried++
-      write(...asked)
+      write(...requested)
     }
   }
   for (const at of [first!, second!]) assert.equal(put(sim, at, 'once').error?.outcome, 'unknown')
@@ -344,21 +344,21 @@ test('Coordinator: a precondition is checked against R replicas, not a stale fir
 test('Coordinator: fallbacks keep a sloppy write while all replicas are down, then hand it over', () => {
   const { sim, client } = simCluster('all replicas down', 6)
   const replicas = sim.replicasOf('key')
-  const [asked, another] = sim.nodes.filter((node) => !replicas.includes(node))
-  const { response: before } = put(sim, asked!, 'before', { w: 'all' })
+  const [requested, another] = sim.nodes.filter((node) => !replicas.includes(node))
+  const { response: before } = put(sim, requested!, 'before', { w: 'all' })
   for (const node of replicas) node.kill()
   sim.passUntilNoticed()
-  const strict = put(sim, asked!, 'strict')
+  const strict = put(sim, requested!, 'strict')
   assert.deepEqual([strict.error?.code, strict.error?.outcome], ['QUORUM_NOT_MET', 'none'])
-  const conditional = put(sim, asked!, 'conditional', { sloppy: true, ifMatch: [before!.etag!] })
+  const conditional = put(sim, requested!, 'conditional', { sloppy: true, ifMatch: [before!.etag!] })
   assert.deepEqual([conditional.error?.code, conditional.error?.outcome], ['QUORUM_NOT_MET', 'none'])
-  const blind = remove(sim, asked!, { sloppy: true })
+  const blind = remove(sim, requested!, { sloppy: true })
   assert.deepEqual(
     [blind.error?.code, blind.error?.outcome],
     ['QUORUM_NOT_MET', 'none'],
     'A delete that cannot read the key is refused',
   )
-  const { error, response } = put(sim, asked!, 'kept', { sloppy: true, context: before!.context })
+  const { error, response } = put(sim, requested!, 'kept', { sloppy: true, context: before!.context })
   assert.equal(error, undefined)
   assert.ok(response!.receipt.sloppy)
   assert.equal(response!.receipt.acks, 0)
@@ -369,26 +369,26 @@ test('Coordinator: fallbacks keep a sloppy write while all replicas are down, th
   sim.passUntilNoticed()
   client.settle()
   for (const node of replicas) assert.equal(client.held(node, 'key'), 'kept', node.name)
-  const later = put(sim, asked!, 'later')
+  const later = put(sim, requested!, 'later')
   assert.equal(later.response?.siblings, 1)
 })
 
 test('Coordinator: a sloppy write that failed does not reappear with the next write', () => {
   const { sim, client } = simCluster('nobody could keep it', 4)
   const replicas = sim.replicasOf('key')
-  const asked = sim.nodes.find((node) => !replicas.includes(node))!
-  const { response: before } = put(sim, asked, 'before', { w: 'all' })
+  const requested = sim.nodes.find((node) => !replicas.includes(node))!
+  const { response: before } = put(sim, requested, 'before', { w: 'all' })
   for (const node of replicas) node.kill()
   sim.passUntilNoticed()
   const options = { sloppy: true, w: 1, context: before!.context } as const
-  const { hints } = asked.node
+  const { hints } = requested.node
   const keep = hints.keep
   hints.keep = (_node, _bucketId, _key, _set, _durability, done) =>
     done(new SunwiseError('OVERLOADED', 'Refused by the test', { outcome: 'none' }), false)
-  const refused = put(sim, asked, 'refused', options)
+  const refused = put(sim, requested, 'refused', options)
   assert.deepEqual([refused.error?.code, refused.error?.outcome], ['QUORUM_NOT_MET', 'none'])
   hints.keep = keep
-  assert.equal(put(sim, asked, 'kept', options).response?.siblings, 1)
+  assert.equal(put(sim, requested, 'kept', options).response?.siblings, 1)
   for (const node of replicas) node.start()
   sim.passUntilNoticed()
   client.settle()

@@ -31,7 +31,7 @@ const spinWord = new Int32Array(new SharedArrayBuffer(4))
 
 export class HuntedReader {
   readonly reader: MemtableReader
-  /** The delays that were asked for and have not happened yet. */
+  /** The delays that were requested and have not happened yet. */
   readonly #unused = new Set<string>()
 
   /** Changes `Atomics` and the planted bug for the whole thread. */

@@ -213,16 +213,16 @@ test('Store.track(): a dropped partition restarts empty with a new actor, once i
 test('Store.track(): a hash tree requested before drop() has no data of the dropped partition', () => {
   const run = new DropRun('tree')
   run.fill(400)
-  run.store.partitions.trees.ask(moved, () => {})
+  run.store.partitions.trees.query(moved, () => {})
   run.until('dropped', () => run.store.partitions.drop([moved]))
   run.until('It may begin', () => run.store.partitions.track([moved], true))
-  const asked: { lanes: string | undefined } = { lanes: undefined }
-  run.store.partitions.trees.ask(moved, (error, tree) => {
+  const requested: { lanes: string | undefined } = { lanes: undefined }
+  run.store.partitions.trees.query(moved, (error, tree) => {
     assert.equal(error, undefined)
-    asked.lanes = String(tree.children([0]))
+    requested.lanes = String(tree.children([0]))
   })
-  run.until('The tree is there', () => asked.lanes !== undefined)
-  assert.equal(asked.lanes, String(treeFromScratch(run.store, hashSeed, moved).children([0])))
+  run.until('The tree is there', () => requested.lanes !== undefined)
+  assert.equal(requested.lanes, String(treeFromScratch(run.store, hashSeed, moved).children([0])))
 })
 
 test('Store: a dropped partition accepts writes again once its old data is gone', () => {

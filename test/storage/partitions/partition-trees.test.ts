@@ -51,7 +51,7 @@ class Run {
   theirCounter = 0
   readonly tally = {
     passes: 0,
-    asked: 0,
+    requested: 0,
     kept: 0,
     followed: 0,
     flushes: 0,
@@ -122,7 +122,7 @@ class Run {
     if (draw < 70) this.write()
     else if (draw < 78) this.merge()
     else if (draw < 82) this.growStable()
-    else if (draw < 84) this.ask()
+    else if (draw < 84) this.query()
     else if (draw < 95) this.rig.iterate()
     else {
       this.jobs.runNext(random)
@@ -205,10 +205,10 @@ class Run {
   /**
    * Requests a tree, as a replica does to compare data. The tree is cached, or built during writes.
    */
-  ask(): void {
+  query(): void {
     const responded = (error: SunwiseError | undefined): void => {
       assert.equal(error, undefined)
-      this.tally.asked++
+      this.tally.requested++
     }
     this.rig.replica.compare(CompareVerb.children, this.partition, Uint8Array.of(0, 0), 600_000, responded)
   }
@@ -233,7 +233,7 @@ class Run {
     const kept = random.chance(1, 40) ? store.partitions.trees.treeOf(this.partition) : undefined
     if (kept !== undefined) {
       this.tally.kept++
-      this.verify(kept, 'that was asked for')
+      this.verify(kept, 'that was requested')
     }
     if (this.sides.length < 3 && random.chance(1, 20)) {
       const tree = new RecordTree(store.recordHasher, store.partitions.trees.stableOf(this.partition))
@@ -279,8 +279,8 @@ test('PartitionTrees: trees match the data during and after writes, flushes and 
       }
     }
     run.stop()
-    const { passes, asked, kept, followed, flushes, compactions, checks } = run.tally
-    const areTrees = passes > 20 && asked > 100 && kept > 50 && followed > 20 && checks > 0
+    const { passes, requested, kept, followed, flushes, compactions, checks } = run.tally
+    const areTrees = passes > 20 && requested > 100 && kept > 50 && followed > 20 && checks > 0
     assert.ok(areTrees && flushes > 5 && compactions > 2, `seed ${seed + index}: ${JSON.stringify(run.tally)}`)
   }
 })
@@ -288,7 +288,7 @@ test('PartitionTrees: trees match the data during and after writes, flushes and 
 test('PartitionTrees: the check finds, reports and replaces a tree that does not match its data', () => {
   const run = new Run(1, 600)
   for (let step = 0; step < 600; step++) run.write()
-  run.ask()
+  run.query()
   run.settle()
   const { trees } = run.store.partitions
   const { partition } = run

@@ -140,7 +140,7 @@ test('DiskReserve: reports an I/O error on the reserve once, then uses free byte
 test('DiskReserve: relies on DISK_FULL errors alone if free space is unknown', () => {
   const disk = new SimDisk()
   disk.spaceNow = () => {
-    throw new SunwiseError('DISK_FAILED', 'Cannot ask for the space')
+    throw new SunwiseError('DISK_FAILED', 'Cannot request the space')
   }
   const { reserve, reports } = reserveOn(disk)
   assert.deepEqual([reserve.isFull, reserve.freeBytes, reports.length], [false, Number.POSITIVE_INFINITY, 1])

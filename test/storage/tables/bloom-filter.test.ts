@@ -45,7 +45,7 @@ test('BloomFilter: has no false negatives', () => {
 })
 
 test('BloomFilter: the false positive rate stays within the limit for the bits per key', (t) => {
-  const asked = 50_000
+  const requested = 50_000
   for (const [bits, shareMax] of [
     [8, 0.035],
     [10, 0.015],
@@ -54,12 +54,12 @@ test('BloomFilter: the false positive rate stays within the limit for the bits p
   ] as const) {
     const { words, lines, probes } = filterOf(20_000, bits)
     let passed = 0
-    for (let key = 0; key < asked; key++) {
+    for (let key = 0; key < requested; key++) {
       const { low, high } = hashOf(`absent ${key}`)
       if (mayContain(words, 0, lines, probes, low, high)) passed++
     }
-    t.diagnostic(`${bits} bits, ${probes} probes: ${((100 * passed) / asked).toFixed(2)} % of absent keys pass`)
-    assert.ok(passed / asked <= shareMax, `${passed} of ${asked} with ${bits} bits`)
+    t.diagnostic(`${bits} bits, ${probes} probes: ${((100 * passed) / requested).toFixed(2)} % of absent keys pass`)
+    assert.ok(passed / requested <= shareMax, `${passed} of ${requested} with ${bits} bits`)
   }
 })
 

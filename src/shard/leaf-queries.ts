@@ -10,19 +10,19 @@ import type { RecordHasher } from '../storage/partitions/record-hasher.ts'
 import { LeafKeys } from './leaf-keys.ts'
 
 type Done = (error: SunwiseError | undefined, keys: LeafKeys) => void
-type Question = {
-  /** The partition and its leaves, in the order of the question. */
+type Query = {
+  /** The partition and its leaves, in the order of the query. */
   readonly name: string
   readonly keys: LeafKeys
   readonly pass: PartitionPass
   readonly waiting: Done[]
 }
 
-export class LeafQuestions {
+export class LeafQueries {
   readonly #passes: PartitionPasses
   readonly #recordHasher: RecordHasher
-  /** Questions with waiting requesters, and the one that got a response last. */
-  #questions: readonly Question[] = []
+  /** Queries with waiting requesters, and the one that got a response last. */
+  #queries: readonly Query[] = []
 
   constructor(passes: PartitionPasses, recordHasher: RecordHasher) {
     this.#passes = passes
@@ -33,9 +33,9 @@ export class LeafQuestions {
    * Calls `done` with the keys of these leaves, now or after a pass. Errors are TABLE_CORRUPT and
    * DISK_FAILED.
    */
-  ask(partition: number, leaves: readonly number[], done: Done): void {
+  query(partition: number, leaves: readonly number[], done: Done): void {
     const name = `${partition} ${leaves.join(' ')}`
-    const same = this.#questions.find((other) => other.name === name && (other.pass.isDone || other.waiting.length > 0))
+    const same = this.#queries.find((other) => other.name === name && (other.pass.isDone || other.waiting.length > 0))
     if (same?.pass.isDone === true) return done(undefined, same.keys)
     if (same !== undefined) {
       same.waiting.push(done)
@@ -44,14 +44,14 @@ export class LeafQuestions {
     const keys = new LeafKeys(this.#recordHasher, leaves)
     const waiting = [done]
     const pass = this.#passes.begin(partition, keys, (error) => {
-      for (const other of this.#questions) {
+      for (const other of this.#queries) {
         if (other.waiting.length === 0) this.#passes.leave(other.pass)
       }
-      this.#questions = this.#questions.filter(
+      this.#queries = this.#queries.filter(
         (other) => other.waiting.length > 0 && (other.pass !== pass || error === undefined),
       )
       for (const each of waiting.splice(0)) each(error, keys)
     })
-    this.#questions = [...this.#questions, { name, keys, pass, waiting }]
+    this.#queries = [...this.#queries, { name, keys, pass, waiting }]
   }
 }
