@@ -48,7 +48,7 @@ function format<Value>(
   })
   fuzz(`${name} have one form in bytes, and others are refused`, () => ({
     inputs,
-    poll: (input) => {
+    check: (input) => {
       const decoded = codec.decode(input)
       if (decoded !== undefined) assert.equal(Buffer.compare(codec.encode(decoded as Value), input), 0)
       return decoded !== undefined

@@ -24,7 +24,7 @@ import type { ExitCode } from './failure.ts'
 import { formatAddress } from './quantity.ts'
 import { type SettingName, SettingTable } from './settings.ts'
 import { printExamples } from './start-command.ts'
-import { note, tell } from './terminal.ts'
+import { note, printLine } from './terminal.ts'
 
 /** Pause before a restart. It gives users time to see how the others react. */
 const restartMs = 5000
@@ -335,7 +335,7 @@ export async function devClusterCommand(context: CommandContext, count: number):
   try {
     const nodes = await cluster.start(count)
     if (nodes !== undefined) {
-      tell(terminal.stdout, readyLine(context, nodes))
+      printLine(terminal.stdout, readyLine(context, nodes))
       printExamples(context, nodes[0]!.http, nodes.at(-1)!.http)
     }
     return (await cluster.ended()) ? 0 : 1

@@ -332,7 +332,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     ofChanges('clusterRecoverCommand'),
     cluster,
   )
-  const yes = ['--yes', 'accept the risks without querying'] as const
+  const yes = ['--yes', 'accept the risks without asking'] as const
   const addChange = (name: string, description: string, run: Action): Command =>
     addCluster(name, description, run)
       .option('--staged', 'only add the change to the plan')

@@ -11,7 +11,7 @@ import type { CommandContext } from './command-context.ts'
 import { devNodeDirectories } from './dev-ports.ts'
 import { type ExitCode, reportFailure } from './failure.ts'
 import { formatAddress, formatDuration } from './quantity.ts'
-import { note, styled, tell } from './terminal.ts'
+import { note, styled, printLine } from './terminal.ts'
 
 /** Starts a server. Tests pass their own function, to run the commands without threads. */
 export type StartServer = (options: ServerOptions) => Promise<RunningServer>
@@ -150,7 +150,7 @@ async function serve(
     ])
     // After a signal during the start, do not report that the server is ready.
     if (signals === 0 && hasJoined) {
-      tell(terminal.stdout, readyLine(context, server, dataDir))
+      printLine(terminal.stdout, readyLine(context, server, dataDir))
       hello?.(`http://${formatAddress(server.address)}`)
     }
     const code = await stopped

@@ -70,13 +70,13 @@ const waitingBytesMax = 1024 * 1024
  * Writes a line unless the stream is closed or too much data waits in it. Never fails or delays the
  * caller.
  */
-export function tell(stream: Writable, line: string): void {
+export function printLine(stream: Writable, line: string): void {
   if (stream.writable && stream.writableLength < waitingBytesMax) stream.write(`${line}\n`)
 }
 
 /** Prints a message on stderr. Never fails the command. */
 export function note(terminal: Terminal, line: string): void {
-  tell(terminal.stderr, line)
+  printLine(terminal.stderr, line)
 }
 
 /**

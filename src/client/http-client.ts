@@ -556,9 +556,9 @@ export class HttpClient {
   }
 
   #receiptOf(response: HttpResponse, siblingsDefault: number): ClientReceipt {
-    const told = receiptOf(response, siblingsDefault)
-    this.#noteEpoch(told.receipt)
-    return told
+    const parsed = receiptOf(response, siblingsDefault)
+    this.#noteEpoch(parsed.receipt)
+    return parsed
   }
 
   /** The default receipt, which claims nothing, has epoch 0. */

@@ -120,10 +120,10 @@ export function parseJson(bytes: Uint8Array): unknown {
 export function errorOfProblem(problem: Json, status: number, isRead: boolean): SunwiseError {
   const { code, detail, title, outcome, ...extra } = problem
   const known = typeof code === 'string' && Object.hasOwn(ErrorTable, code)
-  const told = outcome === 'none' || outcome === 'partial' || outcome === 'unknown' ? outcome : undefined
+  const knownOutcome = outcome === 'none' || outcome === 'partial' || outcome === 'unknown' ? outcome : undefined
   const text = [detail, title].find((part) => typeof part === 'string' && part !== '') ?? `HTTP status ${status}`
   if (!known) return errorOfStatus(status, `${text}`, isRead)
-  return new SunwiseError(code as ErrorCode, `${text}`, { extra, ...(told === undefined ? {} : { outcome: told }) })
+  return new SunwiseError(code as ErrorCode, `${text}`, { extra, ...(knownOutcome === undefined ? {} : { outcome: knownOutcome }) })
 }
 
 /** Returns the error for a response without a problem document, for example from a proxy. */

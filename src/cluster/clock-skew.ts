@@ -5,8 +5,8 @@
  * expiring writes until its clock agrees again.
  *
  *   this node              peer
- *   query   own time t0  ->
- *                      <-  tell   t0, the peer's time p
+ *   request: own time t0  ->
+ *                        <-  response: t0, the peer's time p
  *   at t1: offset = p - (t0 + t1) / 2, uncertain by (t1 - t0) / 2     (Cristian, 1989)
  *
  * The node queries one peer at a time, in turn, so that its load does not grow with the cluster. The
@@ -40,7 +40,7 @@ const roundTripMsMax = 2000
 /** `sentMs` is the time of the querying node, which the peer copies. `epochMs` is the peer's time. */
 const messageShape = v.variant('type', [
   v.object({ type: v.literal('request'), sentMs: uint }),
-  v.object({ type: v.literal('tell'), sentMs: uint, epochMs: uint }),
+  v.object({ type: v.literal('response'), sentMs: uint, epochMs: uint }),
 ])
 
 export const clockCodec = new Codec(2, messageShape)
@@ -109,7 +109,7 @@ export class ClockSkewMonitor {
     const { clock } = this.#options
     if (message.type === 'request') {
       const epochMs = Math.max(0, Math.floor(clock.epochMs()))
-      this.#options.send(from, clockCodec.encode({ type: 'tell', sentMs: message.sentMs, epochMs }))
+      this.#options.send(from, clockCodec.encode({ type: 'response', sentMs: message.sentMs, epochMs }))
       return
     }
     const requested = this.#requested

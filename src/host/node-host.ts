@@ -166,7 +166,7 @@ export class NodeHost {
     this.#jobs = new JobPool(lock.directory)
     this.#diskMonitor = this.#makeDiskWatch()
     this.buckets = new BucketRegistry(record, options.config.valueBytesMax, (buckets) =>
-      this.#bucketBroadcast.tell(buckets, this.buckets.stored.nextBucketId),
+      this.#bucketBroadcast.broadcast(buckets, this.buckets.stored.nextBucketId),
     )
     const status = SharedStatus.create()
     const replicas = new SharedArrayBuffer(SharedRouting.bytes)
@@ -424,7 +424,7 @@ export class NodeHost {
         return await this.#workers.pin()
       },
       // Shards that are down pin nothing, and neither do their restarted workers.
-      releaseShards: (what) => this.#workers.tell({ type: 'release', what }),
+      releaseShards: (what) => this.#workers.sendToWorkers({ type: 'release', what }),
       describe: () => ({
         nodeId: this.identity.nodeId,
         log: this.#logRow,

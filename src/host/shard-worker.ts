@@ -52,8 +52,8 @@ const describe = (error: unknown): ErrorMessage =>
 /** Loads while the log is read. Embedded stores do not load it. */
 const threadHttp = own.http === undefined ? undefined : import('./thread-http.ts')
 
-function knownBuckets(told: Pick<ThreadInit, 'buckets' | 'bucketsBelow'>): KnownBuckets {
-  return { live: new Set(told.buckets.map((bucket) => bucket.id as number)), below: told.bucketsBelow }
+function knownBuckets(init: Pick<ThreadInit, 'buckets' | 'bucketsBelow'>): KnownBuckets {
+  return { live: new Set(init.buckets.map((bucket) => bucket.id as number)), below: init.bucketsBelow }
 }
 
 const memory = init.memories[own.shard]!

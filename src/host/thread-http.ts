@@ -114,9 +114,9 @@ export async function startThreadHttp(
 }
 
 function textOf(fields: Readonly<Record<string, unknown>>): string {
-  const told = (value: unknown): unknown => (value instanceof Error ? (value.stack ?? value.message) : value)
+  const printable = (value: unknown): unknown => (value instanceof Error ? (value.stack ?? value.message) : value)
   return Object.entries(fields)
-    .map(([name, value]) => `${name} ${told(value)}`)
+    .map(([name, value]) => `${name} ${printable(value)}`)
     .join(', ')
 }
 

@@ -55,7 +55,7 @@ export function levelOfNumber(code: number): QuorumLevel | undefined {
 
 const levels = [undefined, 'one', 'quorum', 'all'] as const
 
-/** @throws BAD_QUORUM if a request requests more replicas than the bucket has */
+/** @throws BAD_QUORUM if a request needs more replicas than the bucket has */
 export function checkQuorum(name: 'r' | 'w', level: QuorumLevel | undefined, { n }: Pick<Bucket, 'n'>): void {
   const error = level === undefined ? undefined : checkLevel(level, n, n, name)
   if (error !== undefined) throw error

@@ -55,7 +55,7 @@ export type WriteOptions = {
   readonly w?: QuorumLevel | undefined
   /**
    * Whether other nodes may take the write for replicas that are down. Undefined: the bucket's
-   * default. The receipt tells whether they did.
+   * default. The receipt Returns whether they did.
    */
   readonly sloppy?: boolean | undefined
   readonly timeoutMs?: number | undefined

@@ -106,7 +106,7 @@
  *        The sets have values only with ListFlag.withValues. Without that flag and with a `now`,
  *        the set of a key with a single version is left out.
  *
- * The kinds query and response never reach a shard. A serving thread and the node thread of a cluster
+ * The kinds request and response never reach a shard. A serving thread and the node thread of a cluster
  * member exchange them (host/threads/request-link.ts).
  */
 

@@ -371,7 +371,7 @@ test('A ring buffer behaves as a queue for any run of reservations, publications
         taken++
         if (mustThrow) {
           mustThrow = false
-          throw new RangeError('as queried')
+          throw new RangeError('as asked')
         }
       }
       const drain = (framesMax: number): void => {

@@ -36,7 +36,7 @@ import {
 } from './catchers.ts'
 import { during, stubIf, wrap, wrapFunction } from './inject.ts'
 
-/** Returns a probe that tells whether a shard is handling a command of one of these kinds. */
+/** Returns a probe that Returns whether a shard is handling a command of one of these kinds. */
 function handling(...kinds: number[]): () => boolean {
   const receiving = during(Shard, 'receive')
   return () => {

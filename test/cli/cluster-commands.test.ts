@@ -304,8 +304,8 @@ test('cluster requires --yes or a typed yes before it makes a risky change', asy
     assert.equal(code, 2)
     assert.match(terminal.errorText, /risk: 2 of 3 nodes would be left\n.*pass --yes/)
   }
-  const { terminal: told } = await stand.run([...leave, '-o', 'json'])
-  assert.deepEqual(JSON.parse(told.errorText).risks, risks)
+  const { terminal: reported } = await stand.run([...leave, '-o', 'json'])
+  assert.deepEqual(JSON.parse(reported.errorText).risks, risks)
   const typing = (line: string): FakeTerminal => {
     const terminal = new FakeTerminal({ isTTY: true })
     terminal.stdin = Object.assign(Readable.from([line]), { isTTY: true })

@@ -200,24 +200,24 @@ export class FakeServer {
 
   #handleBatch(request: FakeRequest, response: ServerResponse, bucket: Map<string, FakeValue[]>): ServerResponse {
     const operations = JSON.parse(request.body.toString()) as Row[]
-    const told = { receipt }
+    const reported = { receipt }
     const results = operations.map((row): Row => {
       const key =
         row['key64'] === undefined ? Buffer.from(String(row['key'])) : Buffer.from(String(row['key64']), 'base64url')
       const name = key.toString('latin1')
       if (row['op'] === 'get') {
         const present = bucket.get(name)?.[0]
-        if (present === undefined) return { status: 404, ...told, problem: FakeServer.problemOf('NOT_FOUND') }
-        return { status: 200, ...told, etag: present.etag, ...textOrBase64('value', present.value, 'base64') }
+        if (present === undefined) return { status: 404, ...reported, problem: FakeServer.problemOf('NOT_FOUND') }
+        return { status: 200, ...reported, etag: present.etag, ...textOrBase64('value', present.value, 'base64') }
       }
       if (row['op'] === 'delete') {
         bucket.delete(name)
-        return { status: 204, ...told }
+        return { status: 204, ...reported }
       }
       const value =
         row['value64'] === undefined ? Buffer.from(String(row['value'])) : Buffer.from(String(row['value64']), 'base64')
       this.#store(bucket, name, value, row['contentType'] as string | undefined, row['ttl'] as string | undefined)
-      return { status: 204, ...told, etag: String(this.versions.last) }
+      return { status: 204, ...reported, etag: String(this.versions.last) }
     })
     return this.#json(response, 200, results)
   }

@@ -111,7 +111,7 @@ test('ClockSkewMonitor: unsolicited responses and malformed messages are ignored
   const clocks = new Clocks([0, 0], 5)
   clocks.pass(3000)
   const [watch] = clocks.watches
-  watch!.receive('n1', clockCodec.encode({ type: 'tell', sentMs: 77, epochMs: 9_000_000_000 }))
+  watch!.receive('n1', clockCodec.encode({ type: 'response', sentMs: 77, epochMs: 9_000_000_000 }))
   watch!.receive('n1', new Uint8Array(0))
   watch!.receive('n1', Uint8Array.of(1, 2, 3))
   assert.equal(watch!.isSkewed, false)

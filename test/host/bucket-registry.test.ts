@@ -13,21 +13,21 @@ import { hasCode } from '../support/errors.ts'
 const MiB = 1024 * 1024
 
 test('BucketRegistry responds to a change only after all threads have applied it', async () => {
-  const told: { readonly names: readonly string[]; readonly take: () => void }[] = []
+  const reported: { readonly names: readonly string[]; readonly take: () => void }[] = []
   const changed = (buckets: readonly Bucket[]): Promise<void> =>
-    new Promise((resolve) => told.push({ names: buckets.map(({ name }) => name), take: resolve }))
+    new Promise((resolve) => reported.push({ names: buckets.map(({ name }) => name), take: resolve }))
   const registry = new BucketRegistry(new NodeRecord(new SimCatalog()), MiB, changed)
   const responses: string[] = []
   void registry.put('carts', {}).then(() => responses.push('put'))
   void registry.delete('carts').then(() => responses.push('delete'))
   await nextIteration()
-  assert.deepEqual(told[0]?.names, ['carts'])
+  assert.deepEqual(reported[0]?.names, ['carts'])
   assert.deepEqual(responses, [])
-  told[0].take()
+  reported[0].take()
   await nextIteration()
   assert.deepEqual(responses, ['put'])
-  assert.deepEqual(told[1]?.names, [])
-  told[1].take()
+  assert.deepEqual(reported[1]?.names, [])
+  reported[1].take()
   await nextIteration()
   assert.deepEqual(responses, ['put', 'delete'])
 })

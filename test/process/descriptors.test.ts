@@ -11,7 +11,7 @@ import { until, within } from '../support/wait.ts'
 import { faultEnvironment, giveOrder } from './faults.ts'
 import { pathOf, ServerProcess } from './server-process.ts'
 
-/** Opens a connection that sends nothing. `isOpen` tells whether the server keeps it. */
+/** Opens a connection that sends nothing. `isOpen` Returns whether the server keeps it. */
 function idleConnection(port: number): { readonly socket: Socket; readonly isOpen: () => boolean } {
   const socket = connect(port, '127.0.0.1')
   let isOpen = true

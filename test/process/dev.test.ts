@@ -138,7 +138,7 @@ test('dev --nodes: a taken port is replaced, a third node joins, and a killed no
   assert.equal(Number(readFileSync(pidFile, 'utf8')), dev.nodes[1]!.pid)
   process.kill(dev.nodes[1]!.pid, 'SIGKILL')
   await until(
-    'the end of n2 is told',
+    'the end of n2 is reported',
     () => /^n2 exited unexpectedly \(SIGKILL\): restarting it in 5 s$/m.test(dev.stderr),
     dev.waiting(),
   )

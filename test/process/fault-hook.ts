@@ -60,7 +60,7 @@ function install(faults: Faults): void {
    */
   let isWorking = false
 
-  const tell = (line: string): void => {
+  const report = (line: string): void => {
     fs.writeSync(2, `fault hook: ${line}\n`)
   }
   const pathOf = (what: unknown): string => {
@@ -81,7 +81,7 @@ function install(faults: Faults): void {
     if (order >= 0) code = wanted.splice(order, 1)[0]!.code
     if (performance.now() < fullUntilMs && growing.has(call)) return failure(call, 'ENOSPC')
     if (code === undefined) return undefined
-    tell(`${call} of ${path.slice(faults.data.length)} fails with ${code} (call ${number})`)
+    report(`${call} of ${path.slice(faults.data.length)} fails with ${code} (call ${number})`)
     return failure(call, code)
   }
   const isSlow = (call: string): boolean => performance.now() < slow.untilMs && syncing.has(call)
@@ -102,7 +102,7 @@ function install(faults: Faults): void {
         const delay = delays.findIndex((entry) => entry.call === call)
         if (isSlow(call)) return void setTimeout(() => later.apply(fs, values), slow.ms)
         if (delay < 0) return later.apply(fs, values)
-        tell(`${call} waits`)
+        report(`${call} waits`)
         setTimeout(() => later.apply(fs, values), delays.splice(delay, 1)[0]!.ms)
         return undefined
       }
@@ -116,7 +116,7 @@ function install(faults: Faults): void {
   const now = Date.now
   if (clockOffsetMs !== 0) Date.now = () => now() + clockOffsetMs
 
-  if (isMainThread) process.on('exit', () => tell(`${count[0]} calls`))
+  if (isMainThread) process.on('exit', () => report(`${count[0]} calls`))
   const { orders } = faults
   if (orders === undefined || shard === undefined) return
   const order = join(orders, `shard-${shard}`)
@@ -124,7 +124,7 @@ function install(faults: Faults): void {
     if (!isWorking || !existsSync(order)) return
     const [what, call, code] = readFileSync(order, 'utf8').trim().split(' ')
     unlinkSync(order)
-    tell(`shard ${shard}: ${what} ${call ?? ''}`)
+    report(`shard ${shard}: ${what} ${call ?? ''}`)
     if (what === 'exit') process.exit(7)
     if (what === 'throw') throw new Error('Thrown by order')
     if (what === 'hang') for (;;);

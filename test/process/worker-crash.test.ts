@@ -98,7 +98,7 @@ for (const [fault, message] of [
     })
     await until('writes are under way', () => witness.acknowledgedWrites > 300)
     await giveOrder(paths.orders, 1, fault)
-    await until('the crash is told', () => /Shard 1 crashed/.test(server.stderr))
+    await until('the crash is reported', () => /Shard 1 crashed/.test(server.stderr))
     const atCrash = witness.acknowledgedWrites
     await until('the shard is back', isReady(server))
     await until('writes go on', () => witness.acknowledgedWrites > atCrash + 300)
@@ -160,7 +160,7 @@ test('A worker with data in tables restarts after a crash without losing acknowl
     await Promise.all([0, 1, 2, 3].map((lane) => write(keys[(4 * round + lane) % keys.length]!, false)))
   }
   await giveOrder(paths.orders, 0, 'throw')
-  await until('the crash is told', () => /Shard 0 crashed/.test(server.stderr))
+  await until('the crash is reported', () => /Shard 0 crashed/.test(server.stderr))
   await until('the shard is back', isReady(server))
   assert.deepEqual(await readBack(server, witness), [])
   await until('writes go on', async () => (await write(keys[0]!, true)) && (await write(keysOf(1, 1)[0]!, true)))
@@ -181,7 +181,7 @@ test('Two workers that crash at the same time both restart and reach each other 
     noteResponse(witness, key, 'before', await server.request('PUT', pathOf(key), 'before'), new Map())
   }
   await Promise.all([giveOrder(paths.orders, 0, 'exit'), giveOrder(paths.orders, 1, 'exit')])
-  await until('both crashes are told', () => (server.stderr.match(/Shard \d crashed/g) ?? []).length === 2)
+  await until('both crashes are reported', () => (server.stderr.match(/Shard \d crashed/g) ?? []).length === 2)
   await until('both shards are back', isReady(server))
   // Many connections, so that each worker must reach the other one.
   for (const key of keys) {
@@ -224,7 +224,7 @@ test('A worker in an endless loop is detected and restarted while the other shar
   const read = await requestAt(server.ready.port, firstOne.agent, 'GET', pathOf(hung!))
   assert.equal(read.body.toString(), 'before')
   const found = /Shard 1 crashed: .*was unresponsive for (\d+) s/
-  await until('the hang is told', () => found.test(server.stderr))
+  await until('the hang is reported', () => found.test(server.stderr))
   // This excludes the time in which the worker had no processor, so a busy machine takes longer.
   assert.match(found.exec(server.stderr)![1]!, /^[567]$/)
   await Promise.allSettled(responses)
@@ -320,7 +320,7 @@ test('The third crash within a minute ends the process with code 1 and says why 
   assert.equal((await server.request('PUT', pathOf('key'), 'acknowledged')).status, 204)
   for (let crash = 1; crash <= 2; crash++) {
     await giveOrder(paths.orders, crash % 2, 'throw')
-    await until('the crash is told', () => (server.stderr.match(/Shard \d crashed/g) ?? []).length === crash)
+    await until('the crash is reported', () => (server.stderr.match(/Shard \d crashed/g) ?? []).length === crash)
     await until('the shard is back', isReady(server))
   }
   await giveOrder(paths.orders, 1, 'throw')
@@ -362,7 +362,7 @@ test('A write whose fdatasync fails is not acknowledged, and the shard restarts 
     assert.ok(response.status >= 500, `A write whose sync failed got ${response.status}`)
     assert.equal(problemOf(response).outcome, 'unknown')
   }
-  await until('the crash is told', () => /Shard 1 crashed: .*EIO/.test(server.stderr))
+  await until('the crash is reported', () => /Shard 1 crashed: .*EIO/.test(server.stderr))
   await until('the shard is back', isReady(server))
   assert.deepEqual(await readBack(server, witness), [])
   // The context of a new key names only the current actor.

@@ -41,11 +41,11 @@ for (const file of files) {
     const named = where.split(/(src\/[\w/-]+\.ts)/)
     assert.ok(named.length > 1, 'It names files')
     for (let position = 1; position < named.length; position += 2) {
-      const [path, told] = [named[position]!, named[position + 1]!]
+      const [path, reported] = [named[position]!, named[position + 1]!]
       assert.ok(existsSync(join(root, path)), `There is no ${path}`)
       const source = readFileSync(join(root, path), 'utf8')
       // A name follows its file and a colon. Private names may be anywhere before the next file.
-      const names = [...(/^: ([#\w]+)/.exec(told)?.slice(1) ?? []), ...(told.match(/#\w+/g) ?? [])]
+      const names = [...(/^: ([#\w]+)/.exec(reported)?.slice(1) ?? []), ...(reported.match(/#\w+/g) ?? [])]
       for (const name of names) assert.ok(new RegExp(`(?<![\\w#])${name}\\b`).test(source), `${path} has no ${name}`)
     }
   })

@@ -212,7 +212,7 @@ function openShard(): { readonly shard: Shard; readonly responses: SentResponse[
   return { shard, responses, clock }
 }
 
-function tell(shard: Shard, frame: SentFrame): void {
+function report(shard: Shard, frame: SentFrame): void {
   shard.receive(3, frame.u8, frame.i32, 0, frame.u8.length)
   shard.flush()
 }
@@ -230,7 +230,7 @@ test('Command: responses of a shard have a fixed encoding', () => {
   rig.coordinator.delete(bucket, bytesOf('absent'), {}, ignored)
   rig.readResult = ReadResult.contended
   rig.coordinator.get(bucket, bytesOf('absent'), {}, ignored)
-  for (const frame of rig.sent) tell(shard, frame)
+  for (const frame of rig.sent) report(shard, frame)
   const failed = u16(errorNumberOf.get('PRECONDITION_FAILED')!)
   const tombstone = digestOfDot(0x1111_1111, 0x9222_2222, 3, true)
   const digestOfTombstone = u32(tombstone.low) + u32(tombstone.high)
@@ -257,7 +257,7 @@ test('Command: a write that reaches its shard after the deadline changes nothing
   rig.coordinator.delete(bucket, key, { timeoutMs: 1000 }, ignored)
   rig.coordinator.put(bucket, key, bytesOf('in time'), { timeoutMs: 2000 }, ignored)
   clock.advance(1001)
-  for (const frame of rig.sent) tell(shard, frame)
+  for (const frame of rig.sent) report(shard, frame)
   const late = `8100${u16(errorNumberOf.get('TIMEOUT')!)}`
   assert.deepEqual(
     responses.map(({ hex }) => hex.slice(0, 8)),
@@ -284,7 +284,7 @@ test('Command: a list response contains version sets and the cursor to continue'
   rig.coordinator.list(bucket, { limit: 1, values: true }, ignored)
   rig.coordinator.list(bucket, { limit: 9, values: false, prefix: bytesOf('none') }, ignored)
   rig.coordinator.list(bucket, { limit: 9, values: false, prefix: bytesOf('{none}') }, ignored)
-  for (const frame of rig.sent) tell(shard, frame)
+  for (const frame of rig.sent) report(shard, frame)
   const of = (text: string): number => slotOfKey(bytesOf(text), 0, text.length)
   const partition = partitionOfSlot(of(tag))
   const entry = (text: string, counter: number, value: string): string =>

@@ -246,13 +246,13 @@ function joinStable(
 
 test('Shard: the stable vector and the stable expiry time never go backwards', () => {
   const { sim, node } = nodeAlone()
-  const tell = (counter: number, expiredBeforeMs: number): number[] => {
+  const report = (counter: number, expiredBeforeMs: number): number[] => {
     const { stable } = joinStable(sim, node, { vector: [{ actor: 0, counter }], expiredBeforeMs })
     return [stable.vector[0]!.counter, stable.expiredBeforeMs]
   }
-  assert.deepEqual(tell(5, 60_000), [5, 60_000])
-  assert.deepEqual(tell(3, 120_000), [5, 120_000])
-  assert.deepEqual(tell(6, 0), [6, 120_000])
+  assert.deepEqual(report(5, 60_000), [5, 60_000])
+  assert.deepEqual(report(3, 120_000), [5, 120_000])
+  assert.deepEqual(report(6, 0), [6, 120_000])
   assert.deepEqual(joinStable(sim, node, undefined).stable.vector[0]!.counter, 6)
 })
 

@@ -97,9 +97,9 @@ test('PartitionCompare: the keys of leaves are a consistent snapshot despite con
     }
     rig.iterate()
   }
-  const told = keysOf(requested.response!)
-  assert.ok(told.length > 300)
-  assert.deepEqual(told, keysInLeaves(rig, 100, 400))
+  const reported = keysOf(requested.response!)
+  assert.ok(reported.length > 300)
+  assert.deepEqual(reported, keysInLeaves(rig, 100, 400))
 })
 
 test('PartitionCompare: a repeated request gets a response at once and includes newer writes', () => {

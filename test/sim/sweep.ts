@@ -66,18 +66,18 @@ async function sweep(
   const sums: Sums = { seeds: 0, ops: 0, acked: 0, faults: {}, simulatedSeconds: 0 }
   const failed: string[] = []
   let next = first
-  const told = (seed: string, what: string): void => {
+  const reported = (seed: string, what: string): void => {
     failed.push(seed)
     process.stdout.write(`seed ${seed}: ${what}\n  npm run sim -- --seed ${seed} --ops ${operations}\n`)
   }
   const take = (result: ClusterSimResult | Thrown): void => {
     sums.seeds++
-    if ('thrown' in result) return told(result.seed, result.thrown)
+    if ('thrown' in result) return reported(result.seed, result.thrown)
     sums.ops += result.ops
     sums.acked += result.acked
     sums.simulatedSeconds += result.simulatedSeconds
     for (const [kind, count] of Object.entries(result.faults)) sums.faults[kind] = (sums.faults[kind] ?? 0) + count
-    if (result.violations.length > 0) told(result.seed, result.violations[0]!)
+    if (result.violations.length > 0) reported(result.seed, result.violations[0]!)
     if (sums.seeds % 100 === 0 || sums.seeds === seeds) showProgress(sums, seeds, failed.length, beganMs)
   }
   const runThread = (): Promise<void> =>

@@ -277,11 +277,11 @@ class ModelRun {
       const { pending } = model
       if (pending === undefined || pending.result.calls === 0) continue
       model.pending = undefined
-      this.verify(name, model, pending.result, pending.next, pending.durability)
+      this.verifyResult(name, model, pending.result, pending.next, pending.durability)
     }
   }
 
-  verify(
+  verifyResult(
     name: Uint8Array,
     model: ModelKey,
     { error, response }: Result<WriteResponse>,
@@ -387,7 +387,7 @@ class ModelRun {
     // Without space, or if a table cannot be read, the precondition was not checked.
     if (holds || (result.error !== undefined && result.error.code !== 'PRECONDITION_FAILED')) {
       const next = { write: this.writes, versions: [{ write: this.writes, text, expiresAtMs: 0 }] }
-      this.verify(name, model, result, next, 'sync')
+      this.verifyResult(name, model, result, next, 'sync')
       return
     }
     assert.equal(result.error?.code, 'PRECONDITION_FAILED', `${kind} on ${textOf(name)}`)

@@ -137,7 +137,7 @@ export class TortureRun implements AsyncDisposable {
     const random = this.#options.random.fork(`round ${round}`)
     const nowMs = (): number => this.nowMs
     const clients = new TortureClients({ cluster, history, keys, random, stats, refusals, nowMs })
-    const ticking = setInterval(() => this.#tell(), progressMs)
+    const ticking = setInterval(() => this.#report(), progressMs)
     try {
       clients.begin(this.#options.clients)
       await strike()
@@ -198,7 +198,7 @@ export class TortureRun implements AsyncDisposable {
     this.say(`VIOLATION: ${text}`)
   }
 
-  #tell(): void {
+  #report(): void {
     const { acked, none, unknown, reads } = this.stats
     const down = this.cluster.nodes.filter(({ isUp, isPaused }) => !isUp || isPaused).map(({ name }) => name)
     const text = `${acked} writes acknowledged, ${none} refused, ${unknown} unknown, ${reads} reads`

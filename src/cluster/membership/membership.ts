@@ -452,8 +452,8 @@ export class Membership {
 
   #ping(target: Known, sequence: number): void {
     // Tell a suspected or dead member its own state first, so that it can refute it.
-    const told = target.state === 'alive' ? [] : [this.#updateOf(target)]
-    this.#send(target.address, { type: 'ping', sequence, target: target.nodeId }, 'probe', told)
+    const updates = target.state === 'alive' ? [] : [this.#updateOf(target)]
+    this.#send(target.address, { type: 'ping', sequence, target: target.nodeId }, 'probe', updates)
   }
 
   /** Pings a dead member, which may only have been cut off. */

@@ -68,7 +68,7 @@ export type MoveParameters = {
 export const moveDefaults: MoveParameters = { requestIntervalMs: 200, abortAfterMs: 60_000 }
 
 /** After a request from the driver, this node reports its progress for this many intervals. */
-const toldIntervals = 10
+const reportIntervals = 10
 
 function isSame(a: MoveProgress | undefined, b: MoveProgress): boolean {
   return a !== undefined && a.epoch === b.epoch && a.isDone === b.isDone
@@ -77,13 +77,13 @@ function isSame(a: MoveProgress | undefined, b: MoveProgress): boolean {
 export class MoveDriver {
   readonly #options: MoveDriverOptions
   readonly #parameters: MoveParameters
-  readonly #told = new Map<string, MoveProgress>()
+  readonly #reported = new Map<string, MoveProgress>()
   readonly #batchSize = new BatchSize()
   #nextRequestMs = 0
   /** Whether some node has made progress since the moves were last examined. */
   #hasProgress = false
   /** The node that last requested progress, the last report sent to it, and when reports stop. */
-  #driver: { readonly nodeId: string; readonly told: MoveProgress; untilMs: number | undefined } | undefined
+  #driver: { readonly nodeId: string; readonly reported: MoveProgress; untilMs: number | undefined } | undefined
   #isChanging = false
   /** Since when the moves in progress have been waiting for a node that does not respond. */
   #silentSinceMs: number | undefined
@@ -99,25 +99,25 @@ export class MoveDriver {
   }
 
   /** The progress that each node has reported. Empty unless this node drives the moves. */
-  get told(): ReadonlyMap<string, MoveProgress> {
-    return this.#told
+  get reported(): ReadonlyMap<string, MoveProgress> {
+    return this.#reported
   }
 
   /** Takes a message from another node about moves. */
   receive(from: string, bytes: Uint8Array): void {
     const message = moveCodec.decode(bytes)
     if (message === undefined) return
-    if (message.type === 'request') return this.#tell(from, this.#options.progress())
-    const before = this.#told.get(from)
-    this.#told.set(from, message.progress)
+    if (message.type === 'request') return this.#report(from, this.#options.progress())
+    const before = this.#reported.get(from)
+    this.#reported.set(from, message.progress)
     if (!isSame(before, message.progress)) this.#hasProgress = true
   }
 
-  #tell(driver: string, progress: MoveProgress): void {
-    this.#driver = { nodeId: driver, told: progress, untilMs: undefined }
+  #report(driver: string, progress: MoveProgress): void {
+    this.#driver = { nodeId: driver, reported: progress, untilMs: undefined }
     if (driver !== this.#options.nodeId) this.#options.send(driver, moveCodec.encode({ type: 'response', progress }))
-    else if (!isSame(this.#told.get(driver), progress)) {
-      this.#told.set(driver, progress)
+    else if (!isSame(this.#reported.get(driver), progress)) {
+      this.#reported.set(driver, progress)
       this.#hasProgress = true
     }
   }
@@ -126,10 +126,10 @@ export class MoveDriver {
   #sendProgress(nowMs: number): void {
     const driver = this.#driver
     if (driver === undefined) return
-    driver.untilMs ??= nowMs + toldIntervals * this.#parameters.requestIntervalMs
+    driver.untilMs ??= nowMs + reportIntervals * this.#parameters.requestIntervalMs
     const progress = this.#options.progress()
     if (nowMs >= driver.untilMs) this.#driver = undefined
-    else if (!isSame(driver.told, progress)) this.#tell(driver.nodeId, progress)
+    else if (!isSame(driver.reported, progress)) this.#report(driver.nodeId, progress)
   }
 
   /** Called every 20 to 100 ms. */
@@ -142,15 +142,15 @@ export class MoveDriver {
     const { nodeId, isAlive } = this.#options
     const topology = this.#options.topology()
     if (topology === undefined || topology.voters.find((voter) => voter === nodeId || isAlive(voter)) !== nodeId) {
-      this.#told.clear()
+      this.#reported.clear()
       this.#batchSize.forget()
       return
     }
     const moving = topology.partitions.filter((partition) => !isSettled(partition) || partition.stage !== 'stable')
     if (moving.length === 0) return this.#finish(topology)
     const members = new Set(topology.members.map((member) => member.nodeId))
-    for (const known of this.#told.keys()) if (!members.has(known)) this.#told.delete(known)
-    if (isDue) this.#tell(nodeId, this.#options.progress())
+    for (const known of this.#reported.keys()) if (!members.has(known)) this.#reported.delete(known)
+    if (isDue) this.#report(nodeId, this.#options.progress())
     for (const member of members) {
       if (isDue && member !== nodeId && isAlive(member))
         this.#options.send(member, moveCodec.encode({ type: 'request', epoch: topology.epoch }))
@@ -212,7 +212,7 @@ export class MoveDriver {
   /** Whether no request can succeed at a stage before the current one. */
   #isPassed(partition: PartitionState, counts: readonly number[], isResponsive: (nodeId: string) => boolean): boolean {
     const { since, old, new: added } = partition
-    const goesBy = (nodeId: string): boolean => (this.#told.get(nodeId)?.epoch ?? 0) >= since
+    const goesBy = (nodeId: string): boolean => (this.#reported.get(nodeId)?.epoch ?? 0) >= since
     const isThere = (nodeId: string): boolean => goesBy(nodeId) || !isResponsive(nodeId)
     return old.every(isThere) && added.every(isThere) && isMajorityAt(partition, counts, goesBy)
   }
@@ -226,8 +226,8 @@ export class MoveDriver {
   ): boolean {
     return [...partition.old, ...partition.new].every((nodeId) => {
       if (workOf(partition, nodeId, counts) === undefined) return true
-      const told = this.#told.get(nodeId)
-      if (told !== undefined && told.epoch === topology.epoch && told.isDone) return true
+      const reported = this.#reported.get(nodeId)
+      if (reported !== undefined && reported.epoch === topology.epoch && reported.isDone) return true
       return partition.stage === 'cleanUp' && !isResponsive(nodeId)
     })
   }

@@ -286,17 +286,17 @@ export function isAliveOrJoining(before: Topology, isAlive: (nodeId: string) => 
 
 /**
  * Returns the nodes that the moves wait for, without duplicates. If there are none, the next step
- * is due. `told`: the progress that nodes have reported.
+ * is due. `reported`: the progress that nodes have reported.
  */
 export function waitsOf(
   topology: Topology,
-  told: ReadonlyMap<string, MoveProgress>,
+  reported: ReadonlyMap<string, MoveProgress>,
   isResponsive: (nodeId: string) => boolean,
 ): readonly MoveWait[] {
   const counts = replicaCountsOf(topology)
   const reasonOf = (partition: PartitionState, nodeId: string): WaitReason | undefined => {
     if (!isResponsive(nodeId)) return missingOf(partition, counts, isResponsive).includes(nodeId) ? 'silent' : undefined
-    const progress = told.get(nodeId)
+    const progress = reported.get(nodeId)
     if (progress === undefined || progress.epoch < partition.since) return 'epoch'
     const isDone = progress.epoch === topology.epoch && progress.isDone
     return workOf(partition, nodeId, counts) === undefined || isDone ? undefined : 'data'

@@ -161,8 +161,8 @@ export class Proposals {
     const proposal = this.#proposal
     if (proposal?.epoch !== epoch || proposal.isStoring) return
     const { proposer } = proposal
-    const told = response.type === 'promised' ? response.accepted : undefined
-    if (told !== undefined && !isSuccessor(proposal.before, told.value)) return
+    const accepted = response.type === 'promised' ? response.accepted : undefined
+    if (accepted !== undefined && !isSuccessor(proposal.before, accepted.value)) return
     const hadRequest = proposer.request !== undefined
     if (proposer.receive(acceptor, response)) {
       proposal.resends = 0

@@ -513,8 +513,8 @@ export class TopologyLog {
   #sendRequest({ epoch: before, members, voters }: Topology, request: TopologyLogRequest): void {
     const { nodeId } = this.#options
     const epoch = before + 1
-    const voters = this.barred.length > 0 ? members : members.filter((member) => voters.includes(member.nodeId))
-    for (const member of voters) {
+    const targets = this.barred.length > 0 ? members : members.filter((member) => voters.includes(member.nodeId))
+    for (const member of targets) {
       if (member.nodeId !== nodeId) this.#send(this.#addressOf(member), { type: 'request', epoch, request })
     }
     // This node votes last, because its vote may decide.

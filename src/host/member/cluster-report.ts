@@ -90,18 +90,18 @@ export function keyDocument(
   const state = topology.partitions[partition]!
   const readers = readSet(state, bucket.n)
   const groups = ackGroups(state, bucket.n)
-  const told = (nodeId: string): Record<string, unknown> => ({ nodeId, isAlive: isAlive(nodeId) })
+  const describe = (nodeId: string): Record<string, unknown> => ({ nodeId, isAlive: isAlive(nodeId) })
   return {
     epoch: topology.epoch,
     bucket: bucket.name,
     slot,
     partition,
     stage: state.stage,
-    read: { level: bucket.r, needed: acksNeeded(bucket.r, readers.length), replicas: readers.map(told) },
+    read: { level: bucket.r, needed: acksNeeded(bucket.r, readers.length), replicas: readers.map(describe) },
     write: groups.map((group) => ({
       level: bucket.w,
       needed: acksNeeded(bucket.w, group.length),
-      replicas: group.map(told),
+      replicas: group.map(describe),
     })),
     versions: inspected,
   }
@@ -119,8 +119,8 @@ export function changeDocument(change: MemberChange): Record<string, unknown> {
     return { ...change, joiner }
   }
   if (change.type !== 'join') return change
-  const { acceptor: _, ...told } = change
-  return told
+  const { acceptor: _, ...fields } = change
+  return fields
 }
 
 function nodesOf(

@@ -216,14 +216,14 @@ function partitionsThere(topology: Topology, reports: GatheredReports): number {
   if (stage === 'writeBothReadNew' || stage === 'cleanUp') return moving
   if (stage !== 'streaming') return 0
   const lacking = new Set<number>()
-  const told = new Set<number>()
+  const reported = new Set<number>()
   for (const { transfers } of reports.values()) {
     for (const { partition, compared, needed } of transfers) {
-      told.add(partition)
+      reported.add(partition)
       if (compared < needed) lacking.add(partition)
     }
   }
-  return told.size - lacking.size
+  return reported.size - lacking.size
 }
 
 /** Returns the latest repair run, summed over all nodes that take part. */

@@ -34,7 +34,7 @@ export class DiskMonitor {
       disk: new HostDisk(directory),
       reserveBytes,
       dataBytes: () => this.#dataBytes(),
-      changed: (reserve: DiskReserve) => this.#tell(reserve),
+      changed: (reserve: DiskReserve) => this.#notify(reserve),
       report: (error: SunwiseError) => log(`Cannot monitor or reserve disk space: ${error.message}`),
     }
     this.#reserve = new DiskReserve(reserveOptions, performance.now())
@@ -86,7 +86,7 @@ export class DiskMonitor {
     return 1024 * kibibytes
   }
 
-  #tell(reserve: DiskReserve): void {
+  #notify(reserve: DiskReserve): void {
     const { memories, directory, log, becameFull } = this.#options
     for (const { control } of memories()) writeDiskState(new Int32Array(control), reserve)
     if (reserve.isFull === this.#wasFull) return

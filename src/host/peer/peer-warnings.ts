@@ -9,13 +9,13 @@ const versionAdvice =
 
 export class PeerWarnings {
   readonly #clock: Clock
-  readonly #tell: ((line: string) => void) | undefined
+  readonly #warn: ((line: string) => void) | undefined
   /** Time of the last warning by text, oldest first. */
   readonly #warnedMs = new Map<string, number>()
 
-  constructor(clock: Clock, tell: ((line: string) => void) | undefined) {
+  constructor(clock: Clock, warn: ((line: string) => void) | undefined) {
     this.#clock = clock
-    this.#tell = tell
+    this.#warn = warn
   }
 
   /** Logs a problem with the peer at `where`. */
@@ -27,11 +27,11 @@ export class PeerWarnings {
   /** Logs a text, unless it was logged within the last `intervalMs`. */
   say(text: string, intervalMs = intervalMsDefault): void {
     const nowMs = this.#clock.monotonicMs()
-    if (this.#tell === undefined || nowMs - (this.#warnedMs.get(text) ?? Number.NEGATIVE_INFINITY) < intervalMs) return
+    if (this.#warn === undefined || nowMs - (this.#warnedMs.get(text) ?? Number.NEGATIVE_INFINITY) < intervalMs) return
     this.#warnedMs.delete(text)
     this.#warnedMs.set(text, nowMs)
     if (this.#warnedMs.size > textsMax) this.#warnedMs.delete(this.#warnedMs.keys().next().value!)
-    this.#tell(text)
+    this.#warn(text)
   }
 }
 

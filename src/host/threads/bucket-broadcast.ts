@@ -30,7 +30,7 @@ export class BucketBroadcast {
   }
 
   /** Sends a new table. Resolves when every serving worker uses it. */
-  tell(buckets: readonly Bucket[], bucketsBelow: number): Promise<void> {
+  broadcast(buckets: readonly Bucket[], bucketsBelow: number): Promise<void> {
     const version = ++this.#version
     this.#broadcast({ type: 'buckets', version, buckets, bucketsBelow })
     return new Promise((resolve) => {

@@ -1,7 +1,7 @@
 /**
  * Carries requests from other threads to the node thread of a cluster member, and responses back:
  *
- *    0 u8 kind (query, response)   4 u32 requestId   8 u32 messageBytes
+ *    0 u8 kind (request, response)   4 u32 requestId   8 u32 messageBytes
  *   12 i32 low bits of the monotonic send time in ms, which all threads of a process share
  *   16 the request, its response or its error (request-codec.ts)
  *

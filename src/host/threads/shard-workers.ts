@@ -171,7 +171,7 @@ export class ShardWorkers {
   }
 
   /** Sends a message to all workers that are up. */
-  tell(message: ToThread): void {
+  sendToWorkers(message: ToThread): void {
     for (const shard of this.#shards) if (shard.isUp) this.#post(shard, message)
   }
 
@@ -185,7 +185,7 @@ export class ShardWorkers {
       throw new SunwiseError('SHARD_UNAVAILABLE', `Cannot pin the files: shard ${down.shard} is not running; try again`)
     }
     const outcomes = this.#shards.map((shard) => this.#awaited.next(shard.shard, 'pinned'))
-    this.tell({ type: 'pin' })
+    this.sendToWorkers({ type: 'pin' })
     return (await Promise.all(outcomes)).map(({ error, pinned }) => {
       if (pinned === undefined) throw errorOf(error!)
       return pinned
@@ -239,7 +239,7 @@ export class ShardWorkers {
   async drain(graceMs: number): Promise<void> {
     this.beginStop()
     const drained = this.#shards.filter(({ isUp }) => isUp).map(({ shard }) => this.#awaited.next(shard, 'drained'))
-    this.tell({ type: 'drain', graceMs })
+    this.sendToWorkers({ type: 'drain', graceMs })
     await Promise.race([
       Promise.allSettled(drained),
       new Promise((resolve) => setTimeout(resolve, graceMs + 1000).unref()),
@@ -254,7 +254,7 @@ export class ShardWorkers {
   async close(): Promise<readonly LogPosition[] | undefined> {
     this.beginStop()
     const closed = this.#shards.filter(({ isUp }) => isUp).map(({ shard }) => this.#awaited.next(shard, 'closed'))
-    this.tell({ type: 'close' })
+    this.sendToWorkers({ type: 'close' })
     const ends = (await Promise.allSettled(closed)).flatMap((outcome) =>
       outcome.status === 'fulfilled' ? [outcome.value.end] : [],
     )

@@ -1,5 +1,5 @@
 /**
- * Tells whether this node may lack writes that other replicas acknowledged without it. A write
+ * Returns whether this node may lack writes that other replicas acknowledged without it. A write
  * without a context replaces all current versions. A coordinator that may lack some of them reads
  * them from other replicas first (prior-reads.ts).
  *
@@ -62,7 +62,7 @@ type Peer = {
   /** If the peer is down and not caught up: the latest possible time of a write missed here. */
   awaySinceMs: number
   /** The last response sent to the peer. Undefined: the peer may not have received it. */
-  told: boolean | undefined
+  reported: boolean | undefined
   requestAtMs: number
 }
 
@@ -112,7 +112,7 @@ export class CatchUp {
     const peer = this.#peers.get(from)
     if (peer === undefined) return
     const message = catchUpCodec.decode(bytes)
-    if (message === 'request') this.#tell(from, peer, this.#options.pendingNow()(from))
+    if (message === 'request') this.#report(from, peer, this.#options.pendingNow()(from))
     else if (message === 'kept') peer.isCaughtUp = false
     else if (message === 'nothing') {
       const { clock } = this.#options
@@ -125,7 +125,7 @@ export class CatchUp {
   /** Call this when a connection was lost: the peer may not have received the last response. */
   lost(nodeId: string): void {
     const peer = this.#peers.get(nodeId)
-    if (peer !== undefined) peer.told = undefined
+    if (peer !== undefined) peer.reported = undefined
   }
 
   /** Call this every 20 to 100 ms. */
@@ -138,8 +138,8 @@ export class CatchUp {
     for (const [nodeId, peer] of this.#peers) {
       const keeps = hasPendingFor(nodeId)
       // A peer that seems down may only be paused. It then reads this message when it resumes.
-      const hasChanged = peer.wasAlive ? peer.told !== keeps : keeps && peer.told === false
-      if (hasChanged) this.#tell(nodeId, peer, keeps)
+      const hasChanged = peer.wasAlive ? peer.reported !== keeps : keeps && peer.reported === false
+      if (hasChanged) this.#report(nodeId, peer, keeps)
       if (!peer.wasAlive || nowMs < peer.requestAtMs) continue
       peer.requestAtMs = nowMs + retryMs
       send(nodeId, catchUpCodec.encode('request'))
@@ -158,7 +158,7 @@ export class CatchUp {
       if (isAlive) {
         isAnyBack = true
         peer.isCaughtUp = false
-        peer.told = undefined
+        peer.reported = undefined
         peer.requestAtMs = nowMs
       } else {
         peer.isCaughtUp &&= isFresh(peer, this.#options.clock, nowMs)
@@ -176,8 +176,8 @@ export class CatchUp {
     }
   }
 
-  #tell(nodeId: string, peer: Peer, keeps: boolean): void {
-    peer.told = this.#options.send(nodeId, catchUpCodec.encode(keeps ? 'kept' : 'nothing')) ? keeps : undefined
+  #report(nodeId: string, peer: Peer, keeps: boolean): void {
+    peer.reported = this.#options.send(nodeId, catchUpCodec.encode(keeps ? 'kept' : 'nothing')) ? keeps : undefined
   }
 }
 
@@ -188,5 +188,5 @@ function isFresh({ heardMs, heardEpochMs }: Peer, clock: Clock, nowMs: number): 
 }
 
 function unknownPeer(awaySinceMs: number): Peer {
-  return { wasAlive: false, isCaughtUp: false, heardMs: 0, heardEpochMs: 0, awaySinceMs, told: undefined, requestAtMs: 0 }
+  return { wasAlive: false, isCaughtUp: false, heardMs: 0, heardEpochMs: 0, awaySinceMs, reported: undefined, requestAtMs: 0 }
 }

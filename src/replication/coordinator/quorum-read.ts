@@ -325,14 +325,14 @@ export class QuorumReads {
         read.againAtMs = this.#options.clock.monotonicMs() + retryDelayMs
         return
       }
-      const isTold = failure !== undefined && failure.code !== 'QUORUM_NOT_MET'
-      return this.#end(id, read, isTold ? failure : quorumNotMet(needed, responses.size, read.replicas, 'none'))
+      const hasCause = failure !== undefined && failure.code !== 'QUORUM_NOT_MET'
+      return this.#end(id, read, hasCause ? failure : quorumNotMet(needed, responses.size, read.replicas, 'none'))
     }
     if (!showsSeen(read)) return this.#queryMore(id, read)
-    const told = responses.values()
-    const whole = told.find(({ set }) => set !== undefined)
+    const received = responses.values()
+    const whole = received.find(({ set }) => set !== undefined)
     BUG: if (plantedBug === 'ignores differing responses' && whole) return this.#respond(id, read, whole.set!)
-    if (whole !== undefined && told.every((response) => sameDigest(response.digest, whole.digest))) {
+    if (whole !== undefined && received.every((response) => sameDigest(response.digest, whole.digest))) {
       return this.#respond(id, read, whole.set!)
     }
     if (responses.size > needed && this.#respondIfAgreed(id, read)) return

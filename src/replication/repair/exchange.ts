@@ -228,10 +228,10 @@ export class ReplicaExchange {
       const mine = listOf(own)
       const others = listOf(theirs)
       if (mine === undefined || others === undefined) return this.cut()
-      const told = Math.min(mine.told, others.told)
-      if (told === 0) return this.cut()
-      if (told < leaves.length) this.#nodesLeft.push(nodes.slice(told))
-      this.#keysLeft = differencesOf(mine.keys, others.keys, new Set(leaves.slice(0, told)))
+      const covered = Math.min(mine.covered, others.covered)
+      if (covered === 0) return this.cut()
+      if (covered < leaves.length) this.#nodesLeft.push(nodes.slice(covered))
+      this.#keysLeft = differencesOf(mine.keys, others.keys, new Set(leaves.slice(0, covered)))
       this.#repairKeys()
     })
   }
@@ -279,13 +279,13 @@ export class ReplicaExchange {
       this.#bootId = response.bootId
       this.isPeerResyncing = response.isResyncing
       this.#stable = nothing
-      const told = decodeAttested(response.attested, actors.indexOf)
-      if (typeof told === 'string') return this.cut()
-      if (told.attested !== undefined) attested.set(`${partition} ${peer}`, told.attested)
+      const decoded = decodeAttested(response.attested, actors.indexOf)
+      if (typeof decoded === 'string') return this.cut()
+      if (decoded.attested !== undefined) attested.set(`${partition} ${peer}`, decoded.attested)
       // The peer may have lost what it attested before.
       else attested.delete(`${partition} ${peer}`)
       // The peer's tree leaves out what the peer knows to be stable. This tree must do the same.
-      localShards.compare(CompareVerb.joinStable, partition, told.stable, responseTimeoutMs, (error) => {
+      localShards.compare(CompareVerb.joinStable, partition, decoded.stable, responseTimeoutMs, (error) => {
         if (error !== undefined) this.cut()
       })
       compareOwn()
@@ -416,12 +416,12 @@ function sameBytes(a: Uint8Array, b: Uint8Array, at: number, bytes: number): boo
   return true
 }
 
-type LeafList = { readonly told: number; readonly keys: ReadonlyMap<string, ListedKey & { readonly leaf: number }> }
+type LeafList = { readonly covered: number; readonly keys: ReadonlyMap<string, ListedKey & { readonly leaf: number }> }
 
 /** Decodes the keys of a response to `leafKeys`. Undefined if it is malformed. */
 function listOf(bytes: Uint8Array): LeafList | undefined {
   const reader = new ByteReader(bytes)
-  const told = reader.u16()
+  const covered = reader.u16()
   const keys = new Map<string, ListedKey & { readonly leaf: number }>()
   while (!reader.failed && reader.remaining > 0) {
     const leaf = reader.u16()
@@ -432,7 +432,7 @@ function listOf(bytes: Uint8Array): LeafList | undefined {
     const key = reader.raw(keyBytes)
     keys.set(nameOf(bucketId, key), { leaf, bucketId, key, low, high })
   }
-  return reader.failed ? undefined : { told, keys }
+  return reader.failed ? undefined : { covered, keys }
 }
 
 /** Returns the keys in these leaves that differ or that only one side has. */

@@ -287,12 +287,12 @@ export class RollbackCheck {
     })
   }
 
-  #compare(from: string, told: Counters): void {
+  #compare(from: string, reported: Counters): void {
     this.#withOwn((own) => {
       this.#sentCounters.add(from)
       // After `current`, this run has written under the actor itself.
       const isEvidence = !this.#options.isActorNew && this.#verdict !== 'current'
-      if (isEvidence && told.some(([partition, counter]) => counter > own[partition]!)) this.#reportRollback()
+      if (isEvidence && reported.some(([partition, counter]) => counter > own[partition]!)) this.#reportRollback()
       this.#evaluate()
     })
   }

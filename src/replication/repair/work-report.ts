@@ -96,7 +96,7 @@ export class WorkReporter {
     this.#noteBacklog()
     const { self, storage, routing, moves, tracker } = this.#options
     const { topology } = routing()
-    const { told } = moves
+    const { reported } = moves
     const isAlive = (other: string): boolean => routing().isAlive(other)
     const { dataBytes, diskFreeBytes } = storage?.() ?? { dataBytes: 0, diskFreeBytes: 0 }
     return {
@@ -107,7 +107,7 @@ export class WorkReporter {
       leftOver: this.#backlog.leftOver,
       resync: this.#backlog.resync,
       // Only the node that drives the moves receives the others' progress.
-      waits: told.size === 0 ? [] : waitsOf(topology, told, isAlive),
+      waits: reported.size === 0 ? [] : waitsOf(topology, reported, isAlive),
       transfers: transfersOf(topology, self, (partition, peer) => tracker.statusOf(partition, peer)),
       hints: [...this.#backlog.hints].map(([target, progress]) => ({ target, ...progress })),
       repair: repairReportOf(this.repairStatus(), this.#repairBeganMs, isAlive),

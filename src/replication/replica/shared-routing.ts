@@ -4,7 +4,7 @@
  * for it: they query the node thread about partitions that are not published.
  *
  *   0 u8[16] key of the cluster, for contexts: written before any partition is published
- *  16 u32 for each partition, 0: request the node thread
+ *  16 u32 for each partition, 0: query the node thread
  *       bits 0-2   rank of this node among the replicas that serve reads, from 1 on
  *       bits 3-5   number of these replicas
  *       bit 6      the cluster has no other member, and no other node ever held the partition

@@ -81,7 +81,7 @@ export type HttpServerOptions = FrontOptions & {
   /** Names that requests may use for this node, in addition to localhost and the bound address. */
   readonly allowedHosts: readonly string[]
   readonly timeouts?: Partial<HttpTimeouts> | undefined
-  /** Tells whether a new connection would use a file descriptor that the store needs. */
+  /** Returns whether a new connection would use a file descriptor that the store needs. */
   readonly descriptors: { isTooMany(socket: Socket): boolean }
   /** Allows `listen` to bind addresses that other machines can reach. */
   readonly insecure?: boolean | undefined

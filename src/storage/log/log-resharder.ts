@@ -195,19 +195,19 @@ class LogResharder {
         this.#note(partition, this.#mapped(actorMap, actor), counter)
       }
     } else if (kind === ControlKind.trackedDotSets) {
-      for (const told of decodeTrackedDotSets(u8, i32, at) ?? []) {
-        this.#track(told.partition, told.dotSet)
+      for (const tracked of decodeTrackedDotSets(u8, i32, at) ?? []) {
+        this.#track(tracked.partition, tracked.dotSet)
         // The partition is no longer dropped, so its later records are valid.
-        if (this.#dropped.delete(told.partition)) this.#writerOf(told.partition).append(encodeTrackedDotSets([told]))
+        if (this.#dropped.delete(tracked.partition)) this.#writerOf(tracked.partition).append(encodeTrackedDotSets([tracked]))
       }
     } else if (kind === ControlKind.timestamps) {
       this.#timestampsThrough = Math.max(this.#timestampsThrough, decodeTimestamps(u8, i32, at) ?? 0)
     } else if (kind === ControlKind.replacedDotSets) {
-      for (const told of decodeTrackedDotSets(u8, i32, at) ?? []) {
-        this.#tracked.delete(told.partition)
-        this.#track(told.partition, told.dotSet)
+      for (const tracked of decodeTrackedDotSets(u8, i32, at) ?? []) {
+        this.#tracked.delete(tracked.partition)
+        this.#track(tracked.partition, tracked.dotSet)
         // Heads written earlier contain the old dot set, which no longer counts.
-        this.#writerOf(told.partition).append(encodeTrackedDotSets([told], true))
+        this.#writerOf(tracked.partition).append(encodeTrackedDotSets([tracked], true))
       }
     } else if (kind === ControlKind.dropped) {
       for (const partition of decodeDropped(u8, i32, at) ?? []) {

@@ -240,10 +240,10 @@ export class MemtableReader {
     keyStart: number,
     keyBytes: number,
   ): number {
-    this.#viewVersion = this.#look(this.#control, ControlWord.viewVersion)
-    if (this.#look(this.#control, ControlWord.state) !== ShardState.up) return ReadResult.unavailable
-    this.#structureVersion = this.#look(this.#partitions, partition * 4)
-    const packed = this.#look(this.#partitions, partition * 4 + 1)
+    this.#viewVersion = this.#load(this.#control, ControlWord.viewVersion)
+    if (this.#load(this.#control, ControlWord.state) !== ShardState.up) return ReadResult.unavailable
+    this.#structureVersion = this.#load(this.#partitions, partition * 4)
+    const packed = this.#load(this.#partitions, partition * 4 + 1)
     this.#segment = -1
     if (packed === 0) {
       this.#bucketView = this.#partitions
@@ -252,7 +252,7 @@ export class MemtableReader {
       return ReadResult.absent
     }
     const depth = packed & ((1 << depthBits) - 1)
-    const chunk = this.#look(this.#directories, (packed >>> depthBits) + (depth === 0 ? 0 : hash >>> (32 - depth)))
+    const chunk = this.#load(this.#directories, (packed >>> depthBits) + (depth === 0 ? 0 : hash >>> (32 - depth)))
     const view = this.#chunks[chunk >>> chunkSlabBits]
     if (view === undefined) return ReadResult.contended
     const base = (chunk & chunkSlabMask) * chunkWords
@@ -260,7 +260,7 @@ export class MemtableReader {
     const homeWord = base + home * 16
     this.#bucketView = view
     this.#bucketWord = homeWord
-    this.#bucketVersion = this.#look(view, homeWord)
+    this.#bucketVersion = this.#load(view, homeWord)
     if (this.#bucketVersion & 1) return ReadResult.contended
     const reach = view[homeWord + 1]!
     const tag = hash | 0
@@ -268,7 +268,7 @@ export class MemtableReader {
       const bucket = base + ((home + distance) & (bucketsPerChunk - 1)) * 16
       for (let entry = bucket + 2; entry < bucket + 2 + entriesPerBucket; entry++) {
         if (view[entry] !== tag) continue
-        const address = this.#look(view, entry + 7) >>> 0
+        const address = this.#load(view, entry + 7) >>> 0
         if (address === 0) continue
         const found = this.#matches(view, entry + 7, address, bucketId, key, keyStart, keyBytes)
         if (found !== ReadResult.absent) return found
@@ -299,7 +299,7 @@ export class MemtableReader {
     const segment = (slab << arena.segmentsPerSlabBits) | (word >>> arena.segmentWordBits)
     const generation = Atomics.load(arena.generations, segment)
     BUG: if (plantedBug === 'does not read the entry again after the generation') address = view[entryWord]!
-    if (this.#look(view, entryWord) !== (address | 0)) return ReadResult.contended
+    if (this.#load(view, entryWord) !== (address | 0)) return ReadResult.contended
     const i32 = arena.i32[slab]!
     const recordBytes = i32[word]! >>> 0
     const segmentWordMask = (1 << arena.segmentWordBits) - 1
@@ -366,7 +366,7 @@ export class MemtableReader {
   }
 
   /** Loads a word in program order: see the file header. */
-  #look(view: Int32Array, word: number): number {
+  #load(view: Int32Array, word: number): number {
     return this.#weakOrder ? Atomics.load(view, word) : view[word]!
   }
 }

@@ -118,10 +118,10 @@ export class DiskReserve {
       if (action === 'release') this.#release()
       if (action === 'allocate') this.#allocate()
       const risenBytes = this.#freeBytes - this.#versionFreeBytes
-      if (this.#space.isFull && risenBytes >= this.#space.reserveBytes * versionShare) this.#tell()
+      if (this.#space.isFull && risenBytes >= this.#space.reserveBytes * versionShare) this.#notify()
       this.#versionFreeBytes = Math.min(this.#versionFreeBytes, this.#freeBytes)
     }
-    if (before !== this.#space.isFull) this.#tell()
+    if (before !== this.#space.isFull) this.#notify()
     else this.#options.changed(this)
   }
 
@@ -168,11 +168,11 @@ export class DiskReserve {
 
   #end(): void {
     this.#isBusy = false
-    if (!this.#isClosed) return this.#tell()
+    if (!this.#isClosed) return this.#notify()
     for (const done of this.#whenIdle.splice(0)) done()
   }
 
-  #tell(): void {
+  #notify(): void {
     this.#version++
     this.#versionFreeBytes = this.#freeBytes
     this.#options.changed(this)

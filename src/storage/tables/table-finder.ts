@@ -152,7 +152,7 @@ export class TableFinder {
   find(partition: number, bucketId: number, key: Uint8Array, keyStart: number, keyBytes: number): boolean {
     this.#mustWait = true
     this.#loaded = noBlocks
-    const found = this.#search(partition, bucketId, key, keyStart, keyBytes, false)
+    const found = this.#lookup(partition, bucketId, key, keyStart, keyBytes, false)
     assert(found === Seek.found || found === Seek.absent, 'A lookup by the writer of the view must complete')
     return found === Seek.found
   }
@@ -173,15 +173,15 @@ export class TableFinder {
   ): number {
     this.#mustWait = false
     this.#loaded = loaded
-    return this.#search(partition, bucketId, key, keyStart, keyBytes, false)
+    return this.#lookup(partition, bucketId, key, keyStart, keyBytes, false)
   }
 
   /** Tests only the filters and reads no file. False: no table has the key. */
   mayHold(partition: number, bucketId: number, key: Uint8Array, keyStart: number, keyBytes: number): boolean {
-    return this.#search(partition, bucketId, key, keyStart, keyBytes, true) === Seek.found
+    return this.#lookup(partition, bucketId, key, keyStart, keyBytes, true) === Seek.found
   }
 
-  #search(
+  #lookup(
     partition: number,
     bucketId: number,
     key: Uint8Array,

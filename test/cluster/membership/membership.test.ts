@@ -233,12 +233,12 @@ test('Membership: each ping to a suspected member tells it about the suspicion',
     nowMs: 0,
     send: (to, bytes) => sent.push({ to, bytes }),
   })
-  const tell = (state: 'alive' | 'suspect', nowMs: number): void => {
+  const report = (state: 'alive' | 'suspect', nowMs: number): void => {
     const update = { nodeId: other, state, incarnation: 5, from: '00000000000000cc', address: 'b:1' }
     membership.receive('c:1', encodeMessage({ type: 'gossip', sender: '00000000000000cc', updates: [update] }), nowMs)
   }
-  tell('alive', 0)
-  tell('suspect', 1)
+  report('alive', 0)
+  report('suspect', 1)
   let pings = 0
   for (let nowMs = 50; nowMs < 7000; nowMs += 50) {
     membership.tick(nowMs)

@@ -81,8 +81,8 @@ class Drivers {
 
   get waits(): readonly string[] {
     const { epoch, members } = this.topology
-    const told = new Map(members.map(({ nodeId }) => [nodeId, { epoch, isDone: true }]))
-    return waitsOf(this.topology, told, (nodeId) => !this.silent.has(nodeId)).map(({ nodeId }) => nodeId)
+    const reported = new Map(members.map(({ nodeId }) => [nodeId, { epoch, isDone: true }]))
+    return waitsOf(this.topology, reported, (nodeId) => !this.silent.has(nodeId)).map(({ nodeId }) => nodeId)
   }
 }
 

@@ -24,7 +24,7 @@ function movingAt(stage: Stage): Topology {
 }
 
 const everybody = [0, 1, 2, 3].map(idOf)
-const toldBy = (epoch: number, isDone: boolean, nodes = everybody): ReadonlyMap<string, MoveProgress> =>
+const reportedBy = (epoch: number, isDone: boolean, nodes = everybody): ReadonlyMap<string, MoveProgress> =>
   new Map(nodes.map((nodeId) => [nodeId, { epoch, isDone }]))
 const isUp = (): boolean => true
 
@@ -32,28 +32,28 @@ test('waitsOf() lists nodes with an old epoch, then nodes that lack data', () =>
   const streaming = movingAt('streaming')
   const { epoch } = streaming
   assert.deepEqual(
-    waitsOf(streaming, toldBy(epoch - 1, true), isUp).map(({ reason }) => reason),
+    waitsOf(streaming, reportedBy(epoch - 1, true), isUp).map(({ reason }) => reason),
     ['epoch', 'epoch', 'epoch', 'epoch'],
   )
-  assert.deepEqual(waitsOf(streaming, toldBy(epoch, false), isUp), [{ nodeId: idOf(3), reason: 'data' }])
-  assert.deepEqual(waitsOf(streaming, toldBy(epoch, true), isUp), [])
+  assert.deepEqual(waitsOf(streaming, reportedBy(epoch, false), isUp), [{ nodeId: idOf(3), reason: 'data' }])
+  assert.deepEqual(waitsOf(streaming, reportedBy(epoch, true), isUp), [])
   assert.deepEqual(waitsOf(clusterOf(3), new Map(), isUp), [])
 })
 
 test('waitsOf() lists an unreachable node only if the move needs it', () => {
   const streaming = movingAt('streaming')
-  const told = toldBy(streaming.epoch, true)
+  const reported = reportedBy(streaming.epoch, true)
   const without =
     (...nodes: number[]) =>
     (nodeId: string): boolean =>
       !nodes.map(idOf).includes(nodeId)
-  assert.deepEqual(waitsOf(streaming, told, without(3)), [{ nodeId: idOf(3), reason: 'silent' }])
+  assert.deepEqual(waitsOf(streaming, reported, without(3)), [{ nodeId: idOf(3), reason: 'silent' }])
   assert.deepEqual(
-    waitsOf(streaming, told, without(1)),
+    waitsOf(streaming, reported, without(1)),
     [],
     'The move does not wait, since the other replicas are a majority',
   )
-  assert.equal(waitsOf(streaming, told, without(1, 2)).length, 2)
+  assert.equal(waitsOf(streaming, reported, without(1, 2)).length, 2)
 })
 
 test('blockedMovesOf() lists the down nodes that block moves, and suggests a remedy', () => {

@@ -109,7 +109,7 @@ for (const [name, voting] of [
     (state, request) => vote(request.type === 'prepare' ? { ...state, accepted: undefined } : state, request),
   ],
   [
-    'does not tell what it accepted',
+    'does not report what it accepted',
     (state, request) => {
       const { state: after, response } = vote(state, request)
       return { state: after, response: response.type === 'promised' ? { ...response, accepted: undefined } : response }

@@ -319,10 +319,10 @@ export class TopologyLogSim {
       vote.state.promised !== undefined &&
       compareBallots(vote.state.promised, response.ballot) >= 0
     assert.ok(isPromised, `${nodeId} responses about ${epoch} before its promise is stored`)
-    const told = response.type === 'accepted' ? response.ballot : response.accepted?.ballot
-    if (told === undefined) return
+    const reported = response.type === 'accepted' ? response.ballot : response.accepted?.ballot
+    if (reported === undefined) return
     const stored = vote!.state.accepted?.ballot
-    const isAccepted = stored !== undefined && compareBallots(stored, told) >= 0
+    const isAccepted = stored !== undefined && compareBallots(stored, reported) >= 0
     assert.ok(isAccepted, `${nodeId} reports its accepted value for ${epoch} before it is stored`)
   }
 

@@ -318,14 +318,14 @@ test('TopologyLog: messages of another cluster and malformed messages are ignore
   const { digest } = node.topologyLog
   const other = encodeTopology({ ...sim.book.latest, clusterId: '00000000000000ff', epoch: 1000 })
   const own = encodeTopology({ ...sim.book.latest, epoch: 1000 })
-  const tell = (clusterId: string, value: Uint8Array): void => {
+  const report = (clusterId: string, value: Uint8Array): void => {
     const message = { clusterId, sender: idOf(1), acceptor: idOf(1), type: 'whole', value } as const
     node.topologyLog.receive(addressOf(1), topologyLogCodec.encode(message), sim.nowMs)
   }
-  tell('00000000000000ff', other)
-  tell(clusterId, other)
-  tell('00000000000000ff', own)
-  tell(clusterId, own.subarray(1))
+  report('00000000000000ff', other)
+  report(clusterId, other)
+  report('00000000000000ff', own)
+  report(clusterId, own.subarray(1))
   node.topologyLog.receive(addressOf(1), new Uint8Array([1, 2, 3]), sim.nowMs)
   sim.run(2 * seconds)
   assert.equal(node.topologyLog.digest, digest)

@@ -292,7 +292,7 @@ test('A member cut off from the others stays ready and warns that some keys are 
   }
   await until('both are connected', async () => (await warnings()) === undefined)
   peers.cut.add('beyond:1')
-  await until('it is told', async () => /too few of the other nodes respond/.test((await warnings())?.[0] ?? ''))
+  await until('it is reported', async () => /too few of the other nodes respond/.test((await warnings())?.[0] ?? ''))
   peers.cut.clear()
   await until('all is well again', async () => (await warnings()) === undefined)
 })
@@ -626,22 +626,22 @@ test('Nodes join by themselves, serve every key and share all buckets (slow)', a
       assert.equal((await request(server, 'GET', pathOf(key))).body.toString(), value, key)
     }
   }
-  const told = async (path: string) => JSON.parse((await request(second, 'GET', path)).body.toString())
-  const { nodeId, members, voters } = await told('/v1/cluster')
+  const reported = async (path: string) => JSON.parse((await request(second, 'GET', path)).body.toString())
+  const { nodeId, members, voters } = await reported('/v1/cluster')
   assert.equal(nodeId, second.nodeId)
   assert.deepEqual(
     new Set(members.map((member: { nodeId: string }) => member.nodeId)),
     new Set(servers.map((server) => server.nodeId)),
   )
   assert.ok(voters.length > 0)
-  assert.equal((await told('/v1/nodes')).nodes.length, 3)
-  assert.equal((await told('/v1/ring')).partitions.length, 1024)
-  const explained = await told('/v1/explain/shared/key')
+  assert.equal((await reported('/v1/nodes')).nodes.length, 3)
+  assert.equal((await reported('/v1/ring')).partitions.length, 1024)
+  const explained = await reported('/v1/explain/shared/key')
   assert.deepEqual([explained.read.needed, explained.read.replicas.length], [2, 3])
   assert.equal((await request(first, 'PUT', '/v1/kv/shared/everywhere?w=all', 'x')).status, 204)
   assert.equal((await request(first, 'DELETE', '/v1/kv/shared/gone?w=all')).status, 204)
   const versionsOf = async (key: string): Promise<readonly InspectedReplica[]> =>
-    (await told(`/v1/explain/shared/${key}`)).versions
+    (await reported(`/v1/explain/shared/${key}`)).versions
   const everywhere = await versionsOf('everywhere')
   const { etag } = (await request(second, 'GET', '/v1/kv/shared/everywhere')).headers
   assert.deepEqual(
@@ -691,11 +691,11 @@ test('A member logs once that another node has a different topology of the same 
   const have = topologyLogCodec.encode({ type: 'have', clusterId, sender, acceptor: sender, epoch, digest: sender })
   const topologyLogChannel = 3
   for (let times = 0; times < 3; times++) other.send('forked:1', Buffer.of(topologyLogChannel, ...have), 'bulk')
-  await until('it is told', async () => log.some((line) => line.includes(sender)))
+  await until('it is reported', async () => log.some((line) => line.includes(sender)))
   await request(server, 'GET', '/v1/cluster')
-  const told = log.filter((line) => line.includes(sender))
-  assert.equal(told.length, 1)
-  assert.match(told[0]!, new RegExp(`different topologies for epoch ${epoch}: .* "sunwise cluster members" `))
+  const reported = log.filter((line) => line.includes(sender))
+  assert.equal(reported.length, 1)
+  assert.match(reported[0]!, new RegExp(`different topologies for epoch ${epoch}: .* "sunwise cluster members" `))
 })
 
 test('A member that warms up is not ready, stores nothing, and stops for the first client', async () => {

@@ -6,10 +6,10 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
 import { runDelayMs } from '../../../src/host/os/run-delay.ts'
 
-const isTold = existsSync('/proc/thread-self/schedstat')
+const isReported = existsSync('/proc/thread-self/schedstat')
 
 test('runDelayMs() grows while threads compete for processors, but not while this thread sleeps', {
-  skip: !isTold,
+  skip: !isReported,
 }, async () => {
   const busy = Array.from({ length: availableParallelism() }, () => new Worker('for (;;);', { eval: true }))
   try {

@@ -122,6 +122,6 @@ test('PeerTransport: a lost peer is reported even if a proxy still accepts conne
   })
   const address = await listening(t, server)
   assert.ok(a.transport.send(address, textOf('query'), 'bulk'))
-  await until('it is told', () => broken.length > 0)
+  await until('it is reported', () => broken.length > 0)
   assert.deepEqual(broken, [address])
 })

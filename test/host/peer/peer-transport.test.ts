@@ -50,7 +50,7 @@ test('PeerTransport: a node of another cluster is refused, a node without a clus
   const [a, b] = await pair(t, [{}, { clusterId: 'ffffffffffffffff' }])
   a.transport.send(b.transport.address, textOf('x'), 'bulk')
   a.transport.send(b.transport.address, textOf('x'), 'probe')
-  await until('the dialer is told', () => a.transport.counters.problems('out', 'cluster') === 2)
+  await until('the dialer is notified', () => a.transport.counters.problems('out', 'cluster') === 2)
   assert.equal(b.transport.counters.problems('in', 'cluster'), 2)
   assert.match(a.warnings[0]!, /another cluster/)
   const c = await openPeer({ nodeId: idOf(3), clusterId: undefined })
@@ -293,7 +293,7 @@ test('PeerTransport: messages queued for an unreachable peer are returned once, 
   await until('it has come', () => b.come.length === 1)
   assert.deepEqual(broken, [])
   await b.transport.close(0)
-  await until('it is told that nobody is there any more', () => broken.length > 0)
+  await until('the lost connection is reported', () => broken.length > 0)
   assert.deepEqual([...new Set(broken)], [address])
   // The first attempts fail at once. During the backoff that follows, no message is accepted.
   const long = 'x'.repeat(3 * Limits.peerFrameBytesMax)

@@ -242,21 +242,21 @@ test('Quorums: a late, stale replica counts for a read only after it was repaire
       const { requestId } = decodePeerMessage(sent[targets.lastIndexOf(node)]!)!
       return { requestId, epoch: 1, minEpoch: 0, timeoutMs: 0 }
     }
-    const tell = (node: string, set: VersionSet, isWhole: boolean): void => {
+    const report = (node: string, set: VersionSet, isWhole: boolean): void => {
       const found = { failure: undefined, bootId: 1, isDurable: true, digest: digest(set, actors) }
       const message = { ...headOf(node), ...found, set: isWhole ? encodeSet(set, actors) : undefined }
       calls.receive(node, { type: 'readResponse', ...message })
     }
-    tell('a', newer, true)
+    report('a', newer, true)
     clock.advance(Limits.timeoutMsDefault / 2)
     quorums.tick()
-    tell('c', older, false)
-    tell('c', older, true)
+    report('c', older, false)
+    report('c', older, true)
     assert.deepEqual(
       sent.map((bytes, index) => `${decodePeerMessage(bytes)?.type} ${targets[index]}`),
       ['read a', 'read b', 'read c', 'read c', 'write c'],
     )
-    tell('b', older, false)
+    report('b', older, false)
     const problem = isRepaired ? undefined : ({ code: 'OVERLOADED', outcome: 'none' } as const)
     calls.receive('c', {
       ...headOf('c'),

@@ -69,9 +69,9 @@ test('OpenSession needs majorities of the old and the new replicas, and ignores 
   const isOnMajority = (groups: readonly (readonly string[])[], ...nodes: readonly string[]): boolean => {
     const session = opened(newSession(1), groups)
     session.hasWritten(bucket, key, session.hashOf(bucket, key), { set, receipt: receiptOf(...nodes) })
-    const told = sessionOf(siphash, [session.token], 1)
-    assert.ok(!(told instanceof SunwiseError))
-    return told.keys[0]!.isOnMajority
+    const reported = sessionOf(siphash, [session.token], 1)
+    assert.ok(!(reported instanceof SunwiseError))
+    return reported.keys[0]!.isOnMajority
   }
   const stable = [['a', 'b', 'c']]
   const moving = [

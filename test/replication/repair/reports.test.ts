@@ -45,20 +45,20 @@ class Rig {
     }
   }
 
-  request(intent: 'know' | 'repair' = 'know'): { readonly told: (readonly string[])[] } {
-    const told: (readonly string[])[] = []
+  request(intent: 'know' | 'repair' = 'know'): { readonly reported: (readonly string[])[] } {
+    const reported: (readonly string[])[] = []
     this.members
       .get(nodes[0])!
-      .gather(nodes, intent, (reports: GatheredReports) => told.push([...reports.keys()].sort()))
-    return { told }
+      .gather(nodes, intent, (reports: GatheredReports) => reported.push([...reports.keys()].sort()))
+    return { reported }
   }
 }
 
 test('Reports: gathers the reports of all nodes, and starts repairs on all nodes', () => {
   const rig = new Rig()
-  assert.deepEqual(rig.request().told, [nodes])
+  assert.deepEqual(rig.request().reported, [nodes])
   assert.deepEqual(rig.repaired, [])
-  assert.deepEqual(rig.request('repair').told, [nodes])
+  assert.deepEqual(rig.request('repair').reported, [nodes])
   assert.deepEqual(rig.repaired.toSorted(), nodes)
 })
 
@@ -69,23 +69,23 @@ test('Reports: leaves out nodes that do not respond within 1 s, and shares one r
   assert.ok(rig.sent <= 4, `${rig.sent} messages`)
   rig.clock.advance(999)
   rig.calls.tick()
-  assert.ok(requested.every(({ told }) => told.length === 0))
+  assert.ok(requested.every(({ reported }) => reported.length === 0))
   rig.clock.advance(1)
   rig.calls.tick()
-  for (const { told } of requested) assert.deepEqual(told, [nodes.slice(0, 2)])
+  for (const { reported } of requested) assert.deepEqual(reported, [nodes.slice(0, 2)])
   // Late responses are ignored.
   rig.away.clear()
-  assert.deepEqual(rig.request().told, [nodes])
+  assert.deepEqual(rig.request().reported, [nodes])
 })
 
 test('Reports: callers that request different nodes at the same time each get their own', () => {
   const rig = new Rig()
   rig.away.add(nodes[2])
   const all = rig.request()
-  const told: (readonly string[])[] = []
-  rig.members.get(nodes[0])!.gather(nodes.slice(1, 2), 'know', (reports) => told.push([...reports.keys()]))
-  assert.deepEqual(told, [nodes.slice(1, 2)])
-  assert.deepEqual(all.told, [])
+  const reported: (readonly string[])[] = []
+  rig.members.get(nodes[0])!.gather(nodes.slice(1, 2), 'know', (reports) => reported.push([...reports.keys()]))
+  assert.deepEqual(reported, [nodes.slice(1, 2)])
+  assert.deepEqual(all.reported, [])
 })
 
 test('repairReportOf() counts pairs by state and lists the worst first', () => {

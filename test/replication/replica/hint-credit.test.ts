@@ -6,15 +6,15 @@ import { SimClock } from '../../sim/sim-clock.ts'
 test('HintCredit: starts small and grows to its maximum while hints are accepted quickly', () => {
   const clock = new SimClock()
   const credit = new HintCredit(clock)
-  const told: number[] = []
+  const reported: number[] = []
   for (let count = 0; count < 5000; count++) {
     const ended = credit.begin('n1')
     clock.advance(1)
-    told.push(ended(true))
+    reported.push(ended(true))
   }
-  assert.ok(told[0]! <= 5)
-  assert.ok(told[100]! < 20, 'Credit grows gradually')
-  assert.equal(told.at(-1), 64)
+  assert.ok(reported[0]! <= 5)
+  assert.ok(reported[100]! < 20, 'Credit grows gradually')
+  assert.equal(reported.at(-1), 64)
 })
 
 test('HintCredit: halves for refused or slow hints, once per concurrent group, down to one', () => {

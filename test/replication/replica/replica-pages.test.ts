@@ -79,12 +79,12 @@ test('readPages() decodes the fixed encoding of pages between replicas', () => {
     Buffer.from('0400 02000000 7b747d61 aabb 0400 00000000 7b747d62'.replaceAll(' ', ''), 'hex'),
   )
   const pages = readPages(range, { entries, covered: 1, end: bytesOf('{t}c'), isDurable: false })
-  const told = [
+  const reported = [
     { key: bytesOf('{t}a'), set: Uint8Array.of(0xaa, 0xbb) },
     { key: bytesOf('{t}b'), set: none },
   ]
   assert.deepEqual(pages, [{ entries, end: bytesOf('{t}c'), isDurable: false }])
-  assert.deepEqual(entriesOf(pages![0]!), told)
+  assert.deepEqual(entriesOf(pages![0]!), reported)
 })
 
 test('readPages() returns one page per covered partition, and only the last can have an end', () => {
@@ -149,10 +149,10 @@ test('readPages() never throws on damaged bytes', () => {
         const bytes = Buffer.concat([...held.map((number) => entryBytes(keyOf(number), Uint8Array.of(number))), tail])
         for (const [position, flip] of flips) if (bytes.length > 0) bytes[position % bytes.length]! ^= flip
         const pages = readPages(range, { entries: bytes, covered: 1, end: undefined, isDurable: true })
-        const told = pages?.flatMap(entriesOf).map(({ key }) => Buffer.from(key).toString('latin1')) ?? []
+        const reported = pages?.flatMap(entriesOf).map(({ key }) => Buffer.from(key).toString('latin1')) ?? []
         assert.deepEqual(
-          told,
-          [...new Set(told)].sort((a, b) => (a < b ? -1 : 1)),
+          reported,
+          [...new Set(reported)].sort((a, b) => (a < b ? -1 : 1)),
         )
       },
     ),

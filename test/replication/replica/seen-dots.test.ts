@@ -33,12 +33,12 @@ function read(sets: readonly VersionSet[], dotSet: Uint8Array | undefined) {
       done(dotSet === undefined ? new SunwiseError('OVERLOADED', 'Not now') : undefined, dotSet)
     },
   } as Pick<LocalShards, 'read' | 'compare'>
-  let told: { readonly held: StoredSet | undefined; readonly seen: number } | undefined
+  let reported: { readonly held: StoredSet | undefined; readonly seen: number } | undefined
   const where = { partition: 1, bucketId: 1, key: Uint8Array.of(1) }
   readWithSeen(replica, actors, where, dots, 1000, (_, held, seen) => {
-    told = { held, seen }
+    reported = { held, seen }
   })
-  return { ...told!, requested, left: left.length }
+  return { ...reported!, requested, left: left.length }
 }
 
 /** Encodes the dot set of a replica that has received these writes. */

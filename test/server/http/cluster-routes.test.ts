@@ -25,7 +25,7 @@ const nodeId = '0123456789abcdef'
 test('Cluster routes query the node, and return 409 on a standalone node', async () => {
   const cluster = new DoorDouble()
   await using harness = await Harness.start({ cluster })
-  assert.equal((await harness.json('GET', '/v1/cluster'))['queried'], 1)
+  assert.equal((await harness.json('GET', '/v1/cluster'))['requested'], 1)
   await harness.json('GET', '/v1/nodes')
   await harness.json('GET', '/v1/ring')
   await harness.json('GET', '/v1/explain/default/a%2Fb/c')

@@ -165,7 +165,7 @@ test('A deleted key is 404 with a context, and deleting it again succeeds', asyn
   )
 })
 
-test('Siblings are returned with 300, or with 200 if the query requests the winner or all', async () => {
+test('Siblings are returned with 300, or with 200 if the query selects the winner or all', async () => {
   await using harness = await Harness.start()
   await writeSiblings(harness, '/v1/kv/default/k')
   const all = await harness.call('GET', '/v1/kv/default/k')

@@ -262,11 +262,11 @@ test('Coordinator: receipts report nodes, fallbacks, durability, epoch, siblings
   sim.pass(1000)
   const { context: merged } = client.get(first!, 'key')
   // One replica does not receive the next write before the read.
-  const tell = tap(sim, ({ channel, to, body }) => {
+  const report = tap(sim, ({ channel, to, body }) => {
     return channel !== Channel.data || to !== third!.name || decodePeerMessage(body)?.type !== 'write'
   })
   client.put(first!, 'key', 'two', { context: merged })
-  tell()
+  report()
   const read = client.get(second!, 'key', { r: 'all' })
   assert.deepEqual(receiptOf(sim, read), { ...whole, epoch: 2, repaired: 1 })
   third!.kill()

@@ -258,9 +258,9 @@ test('Lists: an epoch mismatch is retried, and malformed responses of replicas a
     return response
   }
   assert.equal(request(query).failure?.code, 'WRONG_EPOCH')
-  const told = request({ ...query, epoch: 1, minEpoch: 1 })
-  assert.deepEqual([told.failure, told.end], [undefined, undefined])
-  assert.ok(told.entries.length > 0)
+  const reported = request({ ...query, epoch: 1, minEpoch: 1 })
+  assert.deepEqual([reported.failure, reported.end], [undefined, undefined])
+  assert.ok(reported.entries.length > 0)
 
   let refusals = 20
   change = (message) => {
@@ -270,9 +270,9 @@ test('Lists: an epoch mismatch is retried, and malformed responses of replicas a
   assert.deepEqual(listed(client, first!, {}), ['key7'])
   assert.ok(refusals <= 0)
   for (const lie of [
-    { entries: told.entries.subarray(1) },
-    { entries: told.entries },
-    { end: Uint8Array.of(1), entries: told.entries },
+    { entries: reported.entries.subarray(1) },
+    { entries: reported.entries },
+    { end: Uint8Array.of(1), entries: reported.entries },
   ]) {
     change = (message) => ({ ...message, ...lie })
     const response = page(client, first!, {})

@@ -236,13 +236,13 @@ for (const [when, isBeforeJoin] of [
   test(`Regression: damage during an exchange, ${when}. The lost keys are not deleted on other replicas`, () => {
     const { client, sim, first, second, bad } = filled('damage in the middle')
     const hit = partitionOf(keys[0]!)
-    let isDotSetAsked = false
+    let wantsDotSet = false
     let resume: (() => void) | undefined
     const { localShards } = bad.node
     const compare = localShards.compare.bind(localShards)
     localShards.compare = (requested, partition, ...rest) => {
-      if (partition === hit && requested === CompareVerb.dotSet) isDotSetAsked = true
-      const isDue = isBeforeJoin ? requested === CompareVerb.joinDotSet : isDotSetAsked && requested === CompareVerb.children
+      if (partition === hit && requested === CompareVerb.dotSet) wantsDotSet = true
+      const isDue = isBeforeJoin ? requested === CompareVerb.joinDotSet : wantsDotSet && requested === CompareVerb.children
       if (partition === hit && isDue && resume === undefined) resume = () => compare(requested, partition, ...rest)
       else compare(requested, partition, ...rest)
     }

@@ -174,7 +174,7 @@ test('Regression: range movement. Three nodes join past a stale replica without 
 /**
  * Starts a cluster in which two of three members are replaced at once. `stopAt` halts the moves
  * when the key's partition reaches a stage. The last node serves requests, but is not a member. It
- * learns of no later epoch until `tell` is called.
+ * learns of no later epoch until `report` is called.
  */
 function replacedBehind(seed: string) {
   const client = simCluster(seed, { nodes: 6, members: 3, exchangePauseMs: neverMs })
@@ -226,14 +226,14 @@ function replacedBehind(seed: string) {
     goOn: (): void => {
       isStopped = false
     },
-    tell: (): void => {
+    report: (): void => {
       isHeld = false
     },
   }
 }
 
 test('Regression: cached ownership. A coordinator with an old epoch is refused until it updates (slow)', () => {
-  const { client, key, unaware, stopAt, goOn, tell } = replacedBehind('cached ownership')
+  const { client, key, unaware, stopAt, goOn, report } = replacedBehind('cached ownership')
   const { sim } = client
   stopAt('cleanUp')
   client.put(sim.nodes[0]!, key, 'late', { context: client.get(sim.nodes[0]!, key).context, w: 'all' })
@@ -253,7 +253,7 @@ test('Regression: cached ownership. A coordinator with an old epoch is refused u
   )
   sim.pass(500)
   assert.equal(said, undefined, 'A refused read is retried')
-  tell()
+  report()
   assert.ok(sim.passUntil(() => said !== undefined, 5000))
   assert.deepEqual(said, ['late'], 'The retry goes to the new replicas')
   sim.pass(5000)
@@ -283,14 +283,14 @@ test('Regression: reconfiguration in a partition. In every shape, nodes agree an
         begun.push(begin(client, sim.random.pick(sim.nodes), `{${shape}${step % 8}}write${step}`, `${step}`))
       if (step === 100) sim.network.mend()
       sim.pass(400)
-      assert.equal(watch.observe(), undefined, shape)
+      assert.equal(watch.problem(), undefined, shape)
     }
     // No epoch is ever forced automatically.
     assert.ok(
       sim.passUntil(() => sim.isAtRest && requested.every(({ outcome }) => outcome !== undefined), movesMs),
       sim.explain(),
     )
-    assert.equal(watch.observe(), undefined, shape)
+    assert.equal(watch.problem(), undefined, shape)
     assert.ok(sim.topology.epoch < forcedEpochStep)
     for (const [index, { outcome }] of requested.entries()) {
       const weight = sim.topology.members.find(({ nodeId }) => nodeId === sim.nodes[index]!.nodeId)!.weight
@@ -583,7 +583,7 @@ test('Regression: split brain without a fault. Only one of many concurrent chang
     const requested = sim.nodes.flatMap((node) => [0, 1].map(() => requestChange(node, bucketChange(`lock${round}`))))
     while (requested.some(({ outcome }) => outcome === undefined)) {
       sim.pass(20)
-      assert.equal(watch.observe(), undefined)
+      assert.equal(watch.problem(), undefined)
     }
     const types = requested.map(({ outcome }) => outcome!.type)
     assert.equal(types.filter((type) => type === 'decided').length, 1, `${types}`)
@@ -605,7 +605,7 @@ test('Regression: split brain without a fault. Only one of many concurrent chang
     const other = requestChange(sim.nodes[(round + 1) % 5]!, bucketChange(`other${round}`))
     sim.pass(20_000)
     assert.equal(other.outcome?.type, 'decided')
-    assert.equal(watch.observe(), undefined)
+    assert.equal(watch.problem(), undefined)
     const isThere = sim.topology.buckets.some(({ name }) => name === `late${round}`)
     const { outcome } = requested
     if (outcome!.type === 'decided') assert.ok(isThere, `late${round} was reported as created`)
@@ -657,14 +657,14 @@ test('Regression: reads of what is being decided. A change is visible only once 
     const requested = requestChange(proposer!, bucketChange('late'))
     assert.ok(sim.passUntil(() => requested.outcome !== undefined, 30_000))
     assert.equal(requested.outcome?.type, 'decided')
-    assert.equal(watch.observe(), undefined)
+    assert.equal(watch.problem(), undefined)
     assert.equal(hasBucket(proposer!, 'early'), isHeard)
     assert.equal(proposer!.node.topology!.epoch, isHeard ? 3 : 2)
     first.start()
     lonely.start()
     for (let step = 0; step < 50; step++) {
       sim.pass(200)
-      assert.equal(watch.observe(), undefined)
+      assert.equal(watch.problem(), undefined)
     }
     for (const node of sim.nodes) {
       assert.ok(hasBucket(node, 'late'))
@@ -680,7 +680,7 @@ test('Regression: reads of what is being decided. A change is visible only once 
   first.start()
   sim.pass(10_000)
   for (const node of sim.nodes) assert.ok(hasBucket(node, 'early') && hasBucket(node, 'late'), node.name)
-  assert.equal(watch.observe(), undefined)
+  assert.equal(watch.problem(), undefined)
   assert.equal(sim.topology.epoch, 3)
 })
 

@@ -393,7 +393,7 @@ test('Regression: a repair run includes a node that has only just started', () =
   start(client, late!)
   const nodes = sim.nodes.map(({ nodeId }) => nodeId)
   let reports = 0
-  requested!.act(({ reports: told }) => told.gather(nodes, 'repair', ({ size }) => (reports = size)))
+  requested!.act(({ reports: reported }) => reported.gather(nodes, 'repair', ({ size }) => (reports = size)))
   assert.ok(
     sim.passUntil(() => reports === nodes.length, 2000),
     'Every node sends a report',

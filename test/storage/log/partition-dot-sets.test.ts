@@ -84,9 +84,9 @@ test('PartitionDotSets: untracked partitions have no dot set', () => {
 
 test('PartitionDotSets: replayed records extend only dot sets that the log contains', () => {
   const dotSets = new PartitionDotSets()
-  const told = new DotSet()
-  told.raiseBase(peer, 4)
-  dotSets.take(partition, told)
+  const reported = new DotSet()
+  reported.raiseBase(peer, 4)
+  dotSets.take(partition, reported)
   const { u8, i32 } = recordOf(peer, 5)
   dotSets.noteReplayed(partition, u8, i32, 0)
   dotSets.noteReplayed(partition + 1, u8, i32, 0)
@@ -114,21 +114,21 @@ test('fittingDotSets() encodes dot sets that do not fit as empty, and respects t
   const rest = Array.from({ length: 1000 }, (_, index): [number, DotSet] => [index + 20, new DotSet()])
   const all = [...dotSets.slice(0, 2), [9, dotSets[2]![1]] as [number, DotSet], ...rest]
   const emptyBytes = new DotSet().encode(actors).length
-  const toldWhole = (bytesMax: number): number => {
-    const told = fittingDotSets(all, actors, bytesMax)
+  const reportedWhole = (bytesMax: number): number => {
+    const reported = fittingDotSets(all, actors, bytesMax)
     assert.deepEqual(
-      told.map(({ partition }) => partition),
+      reported.map(({ partition }) => partition),
       all.map(([partition]) => partition),
       'Every partition is listed, since a missing one counts as complete',
     )
-    const encoded = encodeTrackedDotSets(told)
+    const encoded = encodeTrackedDotSets(reported)
     assert.ok(encoded.length <= bytesMax + 32, `${encoded.length} bytes, with a limit of ${bytesMax}`)
-    return told.filter(({ dotSet }) => dotSet.length > emptyBytes).length
+    return reported.filter(({ dotSet }) => dotSet.length > emptyBytes).length
   }
   const least = (count: number): number => {
     // The size of three runs of adjacent partitions, if all dot sets were empty.
     let bytesMax = 36
-    while (toldWhole(bytesMax) < count) bytesMax++
+    while (reportedWhole(bytesMax) < count) bytesMax++
     return bytesMax
   }
   const bytes = [0, 1, 2, 3].map(least)

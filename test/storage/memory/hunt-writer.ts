@@ -287,7 +287,7 @@ export async function hunt({ seed, durationMs, faults }: HuntOptions): Promise<H
       const { memory, shared } = hunted
       const responses = workers.map((worker) => next<HuntReport>(worker))
       for (const worker of workers) {
-        const told: HuntRound = {
+        const reported: HuntRound = {
           round,
           seed: random.u32(),
           memory,
@@ -296,7 +296,7 @@ export async function hunt({ seed, durationMs, faults }: HuntOptions): Promise<H
           tags: shape.tags,
           bucketId,
         }
-        worker.postMessage(told)
+        worker.postMessage(reported)
       }
       const roundMs = workedMs()
       const endMs = Math.min(startMs + durationMs, roundMs + (shape.growth > 100 ? 1000 : 300))
