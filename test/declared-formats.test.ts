@@ -85,7 +85,12 @@ format(
     { ...header, type: 'request', epoch: 5, request: { type: 'prepare', ballot } },
     { ...header, type: 'request', epoch: 5, request: { type: 'accept', ballot, value } },
     { ...header, type: 'response', epoch: 5, response: { type: 'promised', ballot, accepted: undefined } },
-    { ...header, type: 'response', epoch: 5, response: { type: 'promised', ballot: higher, accepted: { ballot, value } } },
+    {
+      ...header,
+      type: 'response',
+      epoch: 5,
+      response: { type: 'promised', ballot: higher, accepted: { ballot, value } },
+    },
     { ...header, type: 'response', epoch: 5, response: { type: 'accepted', ballot } },
     { ...header, type: 'response', epoch: 5, response: { type: 'refused', ballot, promised: higher } },
   ],

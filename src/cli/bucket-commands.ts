@@ -13,7 +13,7 @@ import {
 } from './command-context.ts'
 import { type Row, rowsOf, show } from './document.ts'
 import { parseBytes } from './quantity.ts'
-import { readLine, note } from './terminal.ts'
+import { note, readLine } from './terminal.ts'
 import { textTable } from './text-table.ts'
 
 const text = (value: unknown): string => (value === null || value === undefined ? '-' : String(value))

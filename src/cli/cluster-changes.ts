@@ -11,7 +11,7 @@ import type { LocalChange } from '../host/directory/control-socket.ts'
 import { type CommandContext, clientOf, textOption } from './command-context.ts'
 import { blockedText, type Row, rowsOf, show } from './document.ts'
 import { formatBytes, formatCount, formatDuration } from './quantity.ts'
-import { readLine, note, styled } from './terminal.ts'
+import { note, readLine, styled } from './terminal.ts'
 import { textTable } from './text-table.ts'
 
 /**

@@ -11,7 +11,7 @@ import type { CommandContext } from './command-context.ts'
 import { devNodeDirectories } from './dev-ports.ts'
 import { type ExitCode, reportFailure } from './failure.ts'
 import { formatAddress, formatDuration } from './quantity.ts'
-import { note, styled, printLine } from './terminal.ts'
+import { note, printLine, styled } from './terminal.ts'
 
 /** Starts a server. Tests pass their own function, to run the commands without threads. */
 export type StartServer = (options: ServerOptions) => Promise<RunningServer>

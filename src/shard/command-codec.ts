@@ -9,7 +9,18 @@ import type { FrameTarget } from '../env.ts'
 import { ContentTypes, contentTypeSpelledOut } from '../storage/record.ts'
 import type { ContextEntry } from '../versions/context.ts'
 import type { ActorIndex, Digest, Vector, VectorEntry, Version } from '../versions/version-set.ts'
-import { compareCommandBytes, dotBit, FrameKind, highHalf, joinHalves, ListFlag, listCommandBytes, trackCommandBytes, vectorEntryBytes, writeCommandBytes } from './command.ts'
+import {
+  compareCommandBytes,
+  dotBit,
+  FrameKind,
+  highHalf,
+  joinHalves,
+  ListFlag,
+  listCommandBytes,
+  trackCommandBytes,
+  vectorEntryBytes,
+  writeCommandBytes,
+} from './command.ts'
 
 const emptyBytes = new Uint8Array(0)
 

@@ -11,8 +11,16 @@ import { RecordFlag, recordBytesAt, simpleActor, simpleCounter, simpleExpiry } f
 import type { Store } from '../storage/store.ts'
 import type { TableFinder } from '../storage/tables/table-finder.ts'
 import { encodeSet, siblingIndexOf } from '../versions/set-codec.ts'
-import { type ActorIndex, counterOf, digest, liveVersions, type ShownSet, shownToWriter, type VectorEntry } from '../versions/version-set.ts'
-import { dotBit, FrameKind, highHalf, vectorEntryBytes, writeReplyBytes, setResponseBytes } from './command.ts'
+import {
+  type ActorIndex,
+  counterOf,
+  digest,
+  liveVersions,
+  type ShownSet,
+  shownToWriter,
+  type VectorEntry,
+} from '../versions/version-set.ts'
+import { dotBit, FrameKind, highHalf, setResponseBytes, vectorEntryBytes, writeReplyBytes } from './command.ts'
 
 /** Destination of a shard's responses: ring buffers in the host, arrays in the simulator. */
 export type Responses = {

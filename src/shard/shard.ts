@@ -18,19 +18,48 @@ import { plantedBug } from '../base/planted-bug.ts'
 import { firstPartitionOfShard } from '../cluster/slots.ts'
 import { DurabilityNumber, hintBucketId, Limits } from '../config.ts'
 import { slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
-import { encodeRecord, encodeSimple, RecordFlag, recordBytesOf, simpleActor, simpleCounter, simpleRecordBytes, simpleTimestamp } from '../storage/record.ts'
+import {
+  encodeRecord,
+  encodeSimple,
+  RecordFlag,
+  recordBytesOf,
+  simpleActor,
+  simpleCounter,
+  simpleRecordBytes,
+  simpleTimestamp,
+} from '../storage/record.ts'
 import { ControlWord, type ShardMemory } from '../storage/shard-memory.ts'
 import { Store, type StoreOptions } from '../storage/store.ts'
 import { Seek } from '../storage/tables/table-finder.ts'
 import { DotSet } from '../versions/dot-set.ts'
 import { decodeSet } from '../versions/set-codec.ts'
-import { counterOf, digest, hasLiveOthers, latestOf, liveVersions, resolveLastWriteWins, syncWithDotSet, syncWithDotSets, update, type Vector, type VectorEntry, type VersionSet } from '../versions/version-set.ts'
-import { readContext, readVersion } from './command-codec.ts'
+import {
+  counterOf,
+  digest,
+  hasLiveOthers,
+  latestOf,
+  liveVersions,
+  resolveLastWriteWins,
+  syncWithDotSet,
+  syncWithDotSets,
+  update,
+  type Vector,
+  type VectorEntry,
+  type VersionSet,
+} from '../versions/version-set.ts'
 import { CommandFlag, dotBit, FrameKind, joinHalves, vectorEntryBytes, writeCommandBytes } from './command.ts'
+import { readContext, readVersion } from './command-codec.ts'
 import { isHintValue, mergeHintValues } from './hint-record.ts'
 import { Lists } from './lists.ts'
 import { PartitionCommands } from './partition-commands.ts'
-import { noOrdinal, readOrdinal, type ShardClock, type Responses, ShardResponses, ResponseForm } from './shard-responses.ts'
+import {
+  noOrdinal,
+  ResponseForm,
+  type Responses,
+  readOrdinal,
+  type ShardClock,
+  ShardResponses,
+} from './shard-responses.ts'
 import { publishStatistics, type ShardCounts } from './shard-statistics.ts'
 import { type WaitingCommand, WaitingCommands } from './waiting-commands.ts'
 

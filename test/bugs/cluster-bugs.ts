@@ -204,8 +204,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'requests the ring after every message of a later epoch',
-    plant: () =>
-      withOptions(TopologyLog, ({ parameters }) => ({ parameters: { ...parameters, queryIntervalMs: 0 } })),
+    plant: () => withOptions(TopologyLog, ({ parameters }) => ({ parameters: { ...parameters, queryIntervalMs: 0 } })),
     test: topologyRegression('all fetch the ring at once. Nodes catch up within 10 s with few messages'),
   },
   {

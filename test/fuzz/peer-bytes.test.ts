@@ -3,16 +3,31 @@
  * messages. Most inputs get correct checksums, so that the code behind the checksum is tested, too.
  */
 import assert from 'node:assert/strict'
+import { crc32 } from 'node:zlib'
 import { ByteBudget } from '../../src/base/byte-budget.ts'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import { decodeMessage, encodeMessage, type MembershipMessage } from '../../src/cluster/membership/messages.ts'
-import { encodeFrame, FrameDecoder, type FrameFault, FrameType, frameHeaderBytes, readU32, writeU32 } from '../../src/host/peer/frame.ts'
-import { decodeHello, decodeRefused, decodeWelcome, encodeHello, encodeRefused, encodeWelcome } from '../../src/host/peer/handshake.ts'
+import {
+  encodeFrame,
+  FrameDecoder,
+  type FrameFault,
+  FrameType,
+  frameHeaderBytes,
+  readU32,
+  writeU32,
+} from '../../src/host/peer/frame.ts'
+import {
+  decodeHello,
+  decodeRefused,
+  decodeWelcome,
+  encodeHello,
+  encodeRefused,
+  encodeWelcome,
+} from '../../src/host/peer/handshake.ts'
 import { MessageReader, pieceBytesMin } from '../../src/host/peer/message-reader.ts'
 import { SendQueue } from '../../src/host/peer/send-queue.ts'
 import { decodePeerMessage, encodePeerMessage, type PeerMessage } from '../../src/replication/replica/peer-message.ts'
 import { fuzz } from './fuzzing.ts'
-import { crc32 } from 'node:zlib'
 
 const equal = (a: Uint8Array, b: Uint8Array): boolean => Buffer.compare(a, b) === 0
 const clusterId = 'c0ffee00c0ffee00'

@@ -8,7 +8,7 @@ import type { ExitCode } from '../../src/cli/failure.ts'
 import { runCommandLine } from '../../src/cli/program.ts'
 import { type ClusterOptions, type RunningServer, startServer } from '../../src/host/server.ts'
 import { FakeTerminal } from '../cli/fake-terminal.ts'
-import { requestAt, pathOf } from '../process/server-process.ts'
+import { pathOf, requestAt } from '../process/server-process.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { until } from '../support/wait.ts'
 import { PeersDouble } from './peers-double.ts'
@@ -214,7 +214,8 @@ test('Three nodes report tasks, repair on demand, change weights and zones, and 
     new RegExp(`writes for ${c.nodeId}\n(.*\n)*these nodes did not respond: .*${c.nodeId}`),
   )
   assert.match(await sunwise(a, 'repair', 5), /pairs of replicas were not compared: not all nodes respond/)
-  const metrics = async (): Promise<string> => (await requestAt(a.address.port, false, 'GET', '/metrics')).body.toString()
+  const metrics = async (): Promise<string> =>
+    (await requestAt(a.address.port, false, 'GET', '/metrics')).body.toString()
   await until('metrics show it', async () =>
     /^sunwise_cluster_members\{state="(dead|suspect)"\} [12]$/m.test(await metrics()),
   )

@@ -30,7 +30,8 @@ test('A member whose clock is 3 hours ahead keeps unexpired values and warns abo
   ])
   const [first, , third] = all
   const path = '/v1/kv/default/session'
-  const isWritten = async (): Promise<boolean> => (await first.request('PUT', `${path}?ttl=1h&w=all`, 'Ada')).status === 204
+  const isWritten = async (): Promise<boolean> =>
+    (await first.request('PUT', `${path}?ttl=1h&w=all`, 'Ada')).status === 204
   await until('three replicas take a value', isWritten)
   const warnings = async (): Promise<string> => (await third.request('GET', '/readyz')).body.toString()
   await until('the third one knows of its clock', async () => /10800 s ahead/.test(await warnings()))

@@ -11,7 +11,7 @@ import { connect } from '../../src/client/connect.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { until } from '../support/wait.ts'
 import { ClientLoad } from './client-load.ts'
-import { requestAt, type HttpResponse, pathOf, problemOf, ServerProcess } from './server-process.ts'
+import { type HttpResponse, pathOf, problemOf, requestAt, ServerProcess } from './server-process.ts'
 
 const root = temporaryDirectory()
 
@@ -180,10 +180,14 @@ test('Nodes with the same --join list wait for "cluster init", which works only 
   }
   await using first = waiting('first', firstPeer, firstHttp)
   await using second = waiting('second', secondPeer, secondHttp)
-  const request = (port: number, method: string, path: string): Promise<HttpResponse> => requestAt(port, false, method, path)
+  const request = (port: number, method: string, path: string): Promise<HttpResponse> =>
+    requestAt(port, false, method, path)
   const command = `sunwise cluster init --endpoint http://127.0.0.1:${firstHttp}`
   for (const port of [firstHttp, secondHttp])
-    await until('it listens', async () => (await request(port, 'GET', '/healthz').catch(() => undefined))?.status === 200)
+    await until(
+      'it listens',
+      async () => (await request(port, 'GET', '/healthz').catch(() => undefined))?.status === 200,
+    )
   assert.ok((await request(firstHttp, 'GET', '/readyz')).body.includes(command))
   const refused = problemOf(await request(firstHttp, 'GET', pathOf('key')))
   assert.ok(refused.code === 'NOT_READY' && refused.detail.includes(command), refused.detail)
@@ -193,7 +197,10 @@ test('Nodes with the same --join list wait for "cluster init", which works only 
   const { isAtRest, members } = JSON.parse((await second.request('GET', '/v1/cluster')).body.toString())
   assert.deepEqual([isAtRest, members.length], [true, 2], 'No data moves: both found the cluster')
   for (const port of [firstHttp, secondHttp])
-    assert.match(problemOf(await request(port, 'POST', '/v1/cluster/init')).detail, /is in cluster [0-9a-f]{16} already/)
+    assert.match(
+      problemOf(await request(port, 'POST', '/v1/cluster/init')).detail,
+      /is in cluster [0-9a-f]{16} already/,
+    )
   const names = async (): Promise<readonly string[]> => {
     const { members } = JSON.parse((await second.request('GET', '/v1/cluster')).body.toString())
     return members.map(({ name }: { name?: string }) => name).sort()

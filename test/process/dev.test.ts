@@ -12,7 +12,7 @@ import { decodePeerPorts } from '../../src/cli/dev-ports.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { program, TestProcess } from '../support/test-process.ts'
 import { until, within } from '../support/wait.ts'
-import { requestAt, type HttpResponse, pathOf } from './server-process.ts'
+import { type HttpResponse, pathOf, requestAt } from './server-process.ts'
 
 const directory = temporaryDirectory()
 

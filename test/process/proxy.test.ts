@@ -15,7 +15,7 @@ import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { until } from '../support/wait.ts'
 import { foundCluster } from './found-cluster.ts'
 import { programPath, startProxy } from './proxy-process.ts'
-import { requestAt, problemOf, type ServerProcess } from './server-process.ts'
+import { problemOf, requestAt, type ServerProcess } from './server-process.ts'
 
 const page = readFileSync(join(import.meta.dirname, '..', '..', 'docs', 'operations', 'proxy.md'), 'utf8')
 const MiB = 1024 * 1024
@@ -165,7 +165,8 @@ describe('A cluster behind a proxy (slow)', skipWithout('nginx', 'haproxy'), () 
     const json = JSON.stringify('x'.repeat(100))
     assert.equal((await request('GET')).status, 404)
     await request('PUT', json, { 'Content-Type': 'application/json' })
-    const { etag, 'sunwise-context': context } = (await request('GET', undefined, { 'Accept-Encoding': 'gzip' })).headers
+    const { etag, 'sunwise-context': context } = (await request('GET', undefined, { 'Accept-Encoding': 'gzip' }))
+      .headers
     assert.match(String(etag), /^W\//)
     assert.equal((await request('PUT', 'second', { 'If-Match': etag })).status, 204)
     assert.equal((await request('PUT', 'third', { 'If-Match': etag })).status, 412)

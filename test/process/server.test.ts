@@ -7,7 +7,7 @@ import { test } from 'node:test'
 import { temporaryPath } from '../support/temporary-directory.ts'
 import type { ProcessExit } from '../support/test-process.ts'
 import { until } from '../support/wait.ts'
-import { requestAt, pathOf, problemOf, ServerProcess } from './server-process.ts'
+import { pathOf, problemOf, requestAt, ServerProcess } from './server-process.ts'
 
 /** Returns the failure that a process reported in the last line of stderr. */
 function failureOf(ending: ProcessExit): { readonly error: string; readonly code: string } {
@@ -168,7 +168,8 @@ test('Changing --shards keeps every key, delete, content type and expiry (slow)'
       assert.equal(response.headers['content-type'], 'text/x-test')
     }
     if (round > 0) assert.equal((await server.request('GET', pathOf('expiring'))).headers['sunwise-expires'], expires)
-    else expires = String((await server.request('PUT', `${pathOf('expiring')}?ttl=10m`, 'v')).headers['sunwise-expires'])
+    else
+      expires = String((await server.request('PUT', `${pathOf('expiring')}?ttl=10m`, 'v')).headers['sunwise-expires'])
     for (let index = 60 * round; index < 60 * (round + 1); index++) {
       const key = `key ${index}`
       const put = await server.request('PUT', pathOf(key), `value ${index}`, { 'content-type': 'text/x-test' })

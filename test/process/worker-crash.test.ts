@@ -17,7 +17,7 @@ import { Witness } from '../support/witness.ts'
 import { faultEnvironment, giveOrder } from './faults.ts'
 import { foundCluster } from './found-cluster.ts'
 import { noteResponse, readBack } from './load.ts'
-import { requestAt, type HttpResponse, pathOf, problemOf, ServerProcess } from './server-process.ts'
+import { type HttpResponse, pathOf, problemOf, requestAt, ServerProcess } from './server-process.ts'
 
 const root = temporaryDirectory()
 let directories = 0
@@ -148,7 +148,9 @@ test('A worker with data in tables restarts after a crash without losing acknowl
   let values = 0
   const write = async (key: string, fresh: boolean): Promise<boolean> => {
     const value = `${++values} ${'x'.repeat(200_000)}`
-    const request = fresh ? requestOnNewConnection(server, 'PUT', pathOf(key), value) : server.request('PUT', pathOf(key), value)
+    const request = fresh
+      ? requestOnNewConnection(server, 'PUT', pathOf(key), value)
+      : server.request('PUT', pathOf(key), value)
     const response = await request
     if (response === undefined) witness.unknown(key, value)
     else noteResponse(witness, key, value, response, new Map())
@@ -384,7 +386,8 @@ test('A failed sync during a stop is reported, and the server exits with 1 (slow
   await using server = await start(paths, '--durability', 'os', '--sync-interval', '1m')
   const key = keysOf(1, 1)[0]!
   // The first write uses less than `sync`, which the catalog must record first.
-  for (let write = 0; write < 20; write++) assert.equal((await server.request('PUT', pathOf(key), `${write}`)).status, 204)
+  for (let write = 0; write < 20; write++)
+    assert.equal((await server.request('PUT', pathOf(key), `${write}`)).status, 204)
   await giveOrder(paths.orders, 1, 'fail fdatasync EIO')
   const ending = await server.stop()
   assert.equal(ending.code, 1, ending.stderr)

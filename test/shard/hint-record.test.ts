@@ -1,5 +1,6 @@
 /** How a shard stores hints: merging, durability, isolation from other data, and cleanup. */
 import assert from 'node:assert/strict'
+import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { partitionOfSlot, shardOfPartition, slotOfKey } from '../../src/cluster/slots.ts'
 import { hintBucketId, Limits } from '../../src/config.ts'
@@ -16,7 +17,6 @@ import { SimJobs } from '../sim/sim-jobs.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
 import { seal, tableJobs } from '../support/sim-store.ts'
 import { bucketOf, directoryOf, ShardRig, type ShardRigOptions, send } from './shard-rig.ts'
-import { test } from 'node:test'
 
 const key = bytesOf('key')
 const partition = partitionOfSlot(slotOfKey(key, 0, key.length))

@@ -123,7 +123,10 @@ test('PartitionCompare: a request beyond the queue limit is refused and can be r
   )
   rig.settle()
   const codes = requested.map(({ error }: { readonly error: SunwiseError | undefined }) => error?.code)
-  assert.deepEqual([codes.filter((code) => code === undefined).length, codes.at(-1)], [requested.length - 1, 'OVERLOADED'])
+  assert.deepEqual(
+    [codes.filter((code) => code === undefined).length, codes.at(-1)],
+    [requested.length - 1, 'OVERLOADED'],
+  )
   const again = query(rig, CompareVerb.leafKeys, numbers(4000, 1))
   rig.settle()
   assert.equal(again.error, undefined)

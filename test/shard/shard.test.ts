@@ -1,16 +1,16 @@
 /** How a shard applies commands: grouping, order, visibility, preconditions, limits and responses. */
 import assert from 'node:assert/strict'
+import { test } from 'node:test'
 import { errorNumberOf } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { Limits, versionSetBytesMax } from '../../src/config.ts'
-import type { WriteOptions, ReadResponse, WriteResponse } from '../../src/replication/requests.ts'
+import type { ReadResponse, WriteOptions, WriteResponse } from '../../src/replication/requests.ts'
 import { ShardReplies } from '../../src/shard/shard-replies.ts'
 import { MemoryBudget } from '../../src/storage/space/memory-budget.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
 import { bucketOf, type Result, ShardRig, type ShardRigOptions, send } from './shard-rig.ts'
-import { test } from 'node:test'
 
 const bucket = bucketOf()
 const key = bytesOf('key')

@@ -3,6 +3,7 @@
  * that recovers. In it, each key has its last value acknowledged before the pin, or a later one.
  */
 import assert from 'node:assert/strict'
+import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { firstPartitionOfShard } from '../../src/cluster/slots.ts'
 import { Limits } from '../../src/config.ts'
@@ -19,7 +20,6 @@ import { bytesOf, textOf } from '../support/bytes.ts'
 import { fc } from '../support/property.ts'
 import { tableJobs } from '../support/sim-store.ts'
 import { scale } from '../tier.ts'
-import { test } from 'node:test'
 
 type Key = {
   readonly name: Uint8Array

@@ -7,11 +7,12 @@
  * last state. A request without a response may have been applied or not.
  */
 import assert from 'node:assert/strict'
+import { test } from 'node:test'
 import type { SunwiseError } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { firstPartitionOfShard, partitionOfSlot, shardOfPartition } from '../../src/cluster/slots.ts'
 import { type Durability, Limits } from '../../src/config.ts'
-import type { WriteOptions, ReadResponse, WriteResponse } from '../../src/replication/requests.ts'
+import type { ReadResponse, WriteOptions, WriteResponse } from '../../src/replication/requests.ts'
 import { reshardLogs } from '../../src/storage/log/log-resharder.ts'
 import { ControlWord } from '../../src/storage/shard-memory.ts'
 import { reshardTables } from '../../src/storage/tables/table-catalog.ts'
@@ -24,7 +25,6 @@ import { bytesOf, textOf } from '../support/bytes.ts'
 import { fc } from '../support/property.ts'
 import { closeStore, seal, tableJobs } from '../support/sim-store.ts'
 import { scale } from '../tier.ts'
-import { test } from 'node:test'
 
 const segmentBytes = 16384
 

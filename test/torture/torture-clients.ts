@@ -11,9 +11,15 @@ import { Agent } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { QuorumLevel, Receipt } from '../../src/replication/requests.ts'
-import { requestAt, type HttpResponse, problemOf } from '../process/server-process.ts'
+import { type HttpResponse, problemOf, requestAt } from '../process/server-process.ts'
 import { acksAt, acksOf } from '../sim/cluster/acks.ts'
-import { type History, HistoryViolation, type Observation, type Space, type WriteRecord } from '../sim/cluster/history.ts'
+import {
+  type History,
+  HistoryViolation,
+  type Observation,
+  type Space,
+  type WriteRecord,
+} from '../sim/cluster/history.ts'
 import { Load } from '../support/load.ts'
 import type { TorturedCluster, TorturedNode } from './tortured-cluster.ts'
 
@@ -139,7 +145,13 @@ export class TortureClients {
   ): Promise<Seen | undefined> {
     const { history, nowMs, stats } = this.#options
     const beganMs = nowMs()
-    const response = await this.#sendRequest(at, 'GET', `${pathOf(key)}&r=${level}&siblings=all`, undefined, headersOf(session))
+    const response = await this.#sendRequest(
+      at,
+      'GET',
+      `${pathOf(key)}&r=${level}&siblings=all`,
+      undefined,
+      headersOf(session),
+    )
     const endedMs = nowMs()
     if (response === undefined || typeof response === 'string') return undefined
     if (response.status !== 200 && response.status !== 404) {
@@ -274,7 +286,9 @@ export function agreedObservation(
 async function replicaOf(node: TorturedNode, key: string): Promise<HttpResponse | undefined> {
   const triesMax = 50
   for (let tries = 0; tries < triesMax; tries++) {
-    const response = await node.server?.request('GET', `${pathOf(key)}&r=one&siblings=all&receipt=1`).catch(() => undefined)
+    const response = await node.server
+      ?.request('GET', `${pathOf(key)}&r=one&siblings=all&receipt=1`)
+      .catch(() => undefined)
     const hasResponse = response?.status === 200 || response?.status === 404
     const [requested, ...others] = hasResponse ? (receiptOf(response).nodes ?? []) : []
     if (requested?.node === node.nodeId && others.length === 0) return response

@@ -15,7 +15,13 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import { History, HistoryViolation } from '../sim/cluster/history.ts'
 import { cutsOf, partitionShapes } from '../sim/cluster/partition-shapes.ts'
-import { type ClientStats, type FinalObservation, finalObservations, shortTtlMsMax, TortureClients } from './torture-clients.ts'
+import {
+  type ClientStats,
+  type FinalObservation,
+  finalObservations,
+  shortTtlMsMax,
+  TortureClients,
+} from './torture-clients.ts'
 import { TorturedCluster, type TorturedNode } from './tortured-cluster.ts'
 
 /**
@@ -173,7 +179,8 @@ export class TortureRun implements AsyncDisposable {
         const keys = observations.map(({ key }) => key)
         const again = await finalObservations(this.cluster, history, keys, () => this.nowMs)
         history.check(again, true, this.#clocks)
-        for (const [index, { key, shown }] of again.entries()) compareObservations(key, observations[index]!.shown, shown, history)
+        for (const [index, { key, shown }] of again.entries())
+          compareObservations(key, observations[index]!.shown, shown, history)
       }
       this.say(`all ${this.#settled.length} rounds are as they were`)
     } catch (error) {

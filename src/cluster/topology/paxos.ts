@@ -16,7 +16,13 @@
  */
 import { assert } from '../../base/assert.ts'
 import type { Infer } from '../../base/shape.ts'
-import type { acceptedShape, ballotShape, paxosResponseShape, paxosRequestShape, voterStateShape } from './paxos-shapes.ts'
+import type {
+  acceptedShape,
+  ballotShape,
+  paxosRequestShape,
+  paxosResponseShape,
+  voterStateShape,
+} from './paxos-shapes.ts'
 
 export type Ballot = Infer<typeof ballotShape>
 export type Accepted<Value> = Infer<typeof acceptedShape, Value>

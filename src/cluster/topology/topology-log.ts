@@ -238,8 +238,7 @@ export class TopologyLog {
 
   /** Notes that another node uses this epoch, and requests it if it is newer than this node's. */
   noteEpoch(epoch: number, address: string): void {
-    if (epoch <= Math.max(this.#adopting, this.#epoch?.topology.epoch ?? 0) || this.#nowMs < this.#nextQueryMs)
-      return
+    if (epoch <= Math.max(this.#adopting, this.#epoch?.topology.epoch ?? 0) || this.#nowMs < this.#nextQueryMs) return
     this.#nextQueryMs = this.#nowMs + this.#parameters.queryIntervalMs
     this.#sendHave(address)
   }

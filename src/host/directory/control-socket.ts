@@ -13,6 +13,9 @@
  * even if the client crashes.
  */
 
+import { renameSync, rmSync } from 'node:fs'
+import { createConnection, createServer, type Server, type Socket } from 'node:net'
+import { join } from 'node:path'
 import { SunwiseError } from '../../base/errors.ts'
 import { otherFormat } from '../../base/other-format.ts'
 import { Limits } from '../../config.ts'
@@ -22,10 +25,7 @@ import { checkPinned, type PinnedDirectory } from '../os/pinned-directory.ts'
 import type { ErrorMessage } from '../threads/messages.ts'
 import { errorOf } from '../threads/thread-errors.ts'
 import { newSocketName, shortPathOf } from './directory-lock.ts'
-import { type LogRow, directoryFormatVersion } from './node-record.ts'
-import { renameSync, rmSync } from 'node:fs'
-import { createConnection, createServer, type Server, type Socket } from 'node:net'
-import { join } from 'node:path'
+import { directoryFormatVersion, type LogRow } from './node-record.ts'
 
 const protocolVersion = 2
 const socketName = 'control'

@@ -9,13 +9,13 @@ import { plainBytes } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
 import type { Respond } from '../../replication/replica/peer-network.ts'
 import {
-  responseBytesMax,
   encodeFrame,
   FrameDecoder,
   type FrameFault,
   FrameType,
   frameHeaderBytes,
   readTime,
+  responseBytesMax,
   writeTime,
 } from './frame.ts'
 import {

@@ -28,7 +28,7 @@ import type { Socket } from 'node:net'
 import { plainBytes } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
 import type { Lane } from '../../env.ts'
-import { responseBytesMax, encodeFrame, FrameDecoder, type FrameFault, FrameType, readTime } from './frame.ts'
+import { encodeFrame, FrameDecoder, type FrameFault, FrameType, readTime, responseBytesMax } from './frame.ts'
 import {
   commonVersion,
   decodeRefused,

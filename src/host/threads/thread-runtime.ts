@@ -85,7 +85,12 @@ export class ThreadRuntime {
     if (nodeCall === undefined) this.#toNode = new RequestLink(links, clock)
     const callNode = nodeCall ?? this.#toNode!.request
     const sharedRouting = new SharedRouting(member.replicas)
-    this.coordinator = new Coordinator({ ...own, member: member.nodeId, sharedRouting, nodeThread: callNode as Coordinate })
+    this.coordinator = new Coordinator({
+      ...own,
+      member: member.nodeId,
+      sharedRouting,
+      nodeThread: callNode as Coordinate,
+    })
     this.cluster = {
       query: (query, done) => callNode({ op: 'query', query }, done),
       change: (change, done) => callNode({ op: 'change', change }, done),

@@ -188,5 +188,13 @@ function isFresh({ heardMs, heardEpochMs }: Peer, clock: Clock, nowMs: number): 
 }
 
 function unknownPeer(awaySinceMs: number): Peer {
-  return { wasAlive: false, isCaughtUp: false, heardMs: 0, heardEpochMs: 0, awaySinceMs, reported: undefined, requestAtMs: 0 }
+  return {
+    wasAlive: false,
+    isCaughtUp: false,
+    heardMs: 0,
+    heardEpochMs: 0,
+    awaySinceMs,
+    reported: undefined,
+    requestAtMs: 0,
+  }
 }

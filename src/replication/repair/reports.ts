@@ -59,7 +59,8 @@ export class Reports {
     if (intent === 'repair') repair()
     if (nodes.includes(self)) reports.set(self, report())
     for (const nodeId of others) {
-      const sendRequest = (requestId: number): void => send(nodeId, reportCodec.encode({ type: 'request', requestId, intent }))
+      const sendRequest = (requestId: number): void =>
+        send(nodeId, reportCodec.encode({ type: 'request', requestId, intent }))
       this.#calls.request(nodeId, responseTimeoutMs, sendRequest, (_error, response) => {
         if (response !== undefined) reports.set(nodeId, response)
         settle()

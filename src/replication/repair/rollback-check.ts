@@ -266,7 +266,8 @@ export class RollbackCheck {
 
   #requestCounters(other: string): void {
     const { actor, send } = this.#options
-    const request = (requestId: number): void => send(other, rollbackCodec.encode({ type: 'request', requestId, actor }))
+    const request = (requestId: number): void =>
+      send(other, rollbackCodec.encode({ type: 'request', requestId, actor }))
     this.#calls.request(other, responseTimeoutMs, request, (_error, counters) => {
       if (counters !== undefined) this.#compare(other, counters)
     })

@@ -106,7 +106,9 @@ export class OwnReplica implements Replica {
         attested = bytes
       })
     }
-    query(CompareVerb[request.of], request.numbers, (result) => end(undefined, { result, dotSet, attested, isResyncing }))
+    query(CompareVerb[request.of], request.numbers, (result) =>
+      end(undefined, { result, dotSet, attested, isResyncing }),
+    )
   }
 }
 

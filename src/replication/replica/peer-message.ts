@@ -296,7 +296,11 @@ export function isRequest(message: PeerMessage): message is RequestMessage {
 }
 
 /** Returns the response that reports a failure of a request. `epoch` is that of this node. */
-export function failedResponse({ type, requestId }: RequestMessage, epoch: number, failure: PeerFailure): ResponseMessage {
+export function failedResponse(
+  { type, requestId }: RequestMessage,
+  epoch: number,
+  failure: PeerFailure,
+): ResponseMessage {
   const head = { requestId, epoch, minEpoch: 0, timeoutMs: 0, failure, isDurable: false }
   switch (type) {
     case 'write':
@@ -593,7 +597,15 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
       if (failure === null || flags > 3) return undefined
       const end = (flags & 1) !== 0 ? reader.view() : undefined
       if (end !== undefined && !isKey(end)) return undefined
-      return { ...head, type: 'listResponse', failure, isDurable: (flags & 2) !== 0, covered, end, entries: reader.view() }
+      return {
+        ...head,
+        type: 'listResponse',
+        failure,
+        isDurable: (flags & 2) !== 0,
+        covered,
+        end,
+        entries: reader.view(),
+      }
     }
     case PeerMessageType.forwardResponse: {
       const failure = readFailure(reader)

@@ -198,7 +198,8 @@ class LogResharder {
       for (const tracked of decodeTrackedDotSets(u8, i32, at) ?? []) {
         this.#track(tracked.partition, tracked.dotSet)
         // The partition is no longer dropped, so its later records are valid.
-        if (this.#dropped.delete(tracked.partition)) this.#writerOf(tracked.partition).append(encodeTrackedDotSets([tracked]))
+        if (this.#dropped.delete(tracked.partition))
+          this.#writerOf(tracked.partition).append(encodeTrackedDotSets([tracked]))
       }
     } else if (kind === ControlKind.timestamps) {
       this.#timestampsThrough = Math.max(this.#timestampsThrough, decodeTimestamps(u8, i32, at) ?? 0)

@@ -47,7 +47,17 @@
 import { assert } from '../../base/assert.ts'
 import { Limits } from '../../config.ts'
 import { isRetired, type KnownBuckets } from '../known-buckets.ts'
-import { clip, levelMax, type PartitionRange, partitionBytes, rangeBytes, type StatsById, type TableManifest, type TableRow, type TableStats } from './table-manifest.ts'
+import {
+  clip,
+  levelMax,
+  type PartitionRange,
+  partitionBytes,
+  rangeBytes,
+  type StatsById,
+  type TableManifest,
+  type TableRow,
+  type TableStats,
+} from './table-manifest.ts'
 
 const MiB = 1024 * 1024
 const GiB = 1024 * MiB

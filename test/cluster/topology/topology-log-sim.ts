@@ -13,11 +13,21 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { invariantsOf } from '../../../src/cluster/topology/invariants.ts'
 import { type Ballot, compareBallots } from '../../../src/cluster/topology/paxos.ts'
 import type { ChangeOutcome } from '../../../src/cluster/topology/proposals.ts'
-import { decodeTopology, digestOf, digestOfBytes, encodeTopology } from '../../../src/cluster/topology/topology-codec.ts'
-import { type TopologyLogMessage, topologyLogCodec } from '../../../src/cluster/topology/topology-log-messages.ts'
-import { acceptorCodec, counterCodec, type TopologyLogRows, voteCodec } from '../../../src/cluster/topology/topology-log-store.ts'
-import { TopologyLog, type TopologyLogParameters } from '../../../src/cluster/topology/topology-log.ts'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
+import {
+  decodeTopology,
+  digestOf,
+  digestOfBytes,
+  encodeTopology,
+} from '../../../src/cluster/topology/topology-codec.ts'
+import { TopologyLog, type TopologyLogParameters } from '../../../src/cluster/topology/topology-log.ts'
+import { type TopologyLogMessage, topologyLogCodec } from '../../../src/cluster/topology/topology-log-messages.ts'
+import {
+  acceptorCodec,
+  counterCodec,
+  type TopologyLogRows,
+  voteCodec,
+} from '../../../src/cluster/topology/topology-log-store.ts'
 import { putBucket } from './bucket-changes.ts'
 import { stepInvariantsOf } from './step-invariants.ts'
 import { acceptorOf, addressOf, type Change, clusterOf, created, idOf, withAcceptors } from './topology-rig.ts'

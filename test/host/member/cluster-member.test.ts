@@ -18,7 +18,7 @@ import { type RunningServer, startServer } from '../../../src/host/server.ts'
 import type { InspectedReplica } from '../../../src/replication/coordinator/key-inspector.ts'
 import { admissionOf } from '../../../src/replication/replica/peer-network.ts'
 import type { Receipt } from '../../../src/replication/requests.ts'
-import { requestAt, type HttpResponse, pathOf, problemOf } from '../../process/server-process.ts'
+import { type HttpResponse, pathOf, problemOf, requestAt } from '../../process/server-process.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { until } from '../../support/wait.ts'
 import { Authority, writeCertificates } from '../peer/certificates.ts'
@@ -82,8 +82,13 @@ async function begin(
   return server
 }
 
-const request = (server: RunningServer, method: string, path: string, body?: string, headers = {}): Promise<HttpResponse> =>
-  requestAt(server.address.port, false, method, path, body, headers)
+const request = (
+  server: RunningServer,
+  method: string,
+  path: string,
+  body?: string,
+  headers = {},
+): Promise<HttpResponse> => requestAt(server.address.port, false, method, path, body, headers)
 
 /**
  * Founds a cluster of these nodes. No partitions move, so this takes far less time than joins do.
@@ -94,7 +99,10 @@ async function found(setup: Setup, names: readonly string[], shards: readonly nu
   const servers = await Promise.all(
     names.map((name, index) => begin({ ...setup, shards: shards[index] ?? 1 }, name, seeds)),
   )
-  await until('the cluster is founded', async () => (await request(servers[0]!, 'POST', '/v1/cluster/init')).status === 200)
+  await until(
+    'the cluster is founded',
+    async () => (await request(servers[0]!, 'POST', '/v1/cluster/init')).status === 200,
+  )
   for (const { joined } of servers) await joined
   return servers
 }
@@ -217,7 +225,10 @@ test('A member started from a copied directory serves nothing until it has resyn
     await using earlier = new Started()
     const second = await begin({ started: earlier, peers }, 'copied', ['whole:1'])
     await second.joined
-    await until('both have it', async () => (await request(second, 'PUT', `${pathOf('key')}?w=2`, 'value')).status === 204)
+    await until(
+      'both have it',
+      async () => (await request(second, 'PUT', `${pathOf('key')}?w=2`, 'value')).status === 204,
+    )
     await until('it tells by itself', async () => (await request(second, 'GET', `${pathOf('key')}?r=1`)).status === 200)
   }
   const directory = `${root}/copied`
@@ -266,7 +277,10 @@ test('A founding node that crashes before it joins never returns 404 for acknowl
       ['normal', 'normal', 'normal'],
     )
     for (const key of keys)
-      await until('two replicas take it', async () => (await request(first!, 'PUT', `${key}?w=2`, 'value')).status === 204)
+      await until(
+        'two replicas take it',
+        async () => (await request(first!, 'PUT', `${key}?w=2`, 'value')).status === 204,
+      )
     assert.equal(problemOf(await request(third, 'GET', keys[0]!)).code, 'NOT_READY')
   }
   const again = await begin({ started, peers }, names[2]!, all)

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { type RunningServer, type ServerOptions, startServer } from '../../../src/host/server.ts'
-import { requestAt, type HttpResponse } from '../../process/server-process.ts'
+import { type HttpResponse, requestAt } from '../../process/server-process.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { PeersDouble } from '../peers-double.ts'
 

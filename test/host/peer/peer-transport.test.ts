@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Limits } from '../../../src/config.ts'
-import { responseBytesMax, encodeFrame, FrameType, protocolVersions } from '../../../src/host/peer/frame.ts'
+import { encodeFrame, FrameType, protocolVersions, responseBytesMax } from '../../../src/host/peer/frame.ts'
 import { networkSuite } from '../../conformance/network-suite.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { until } from '../../support/wait.ts'

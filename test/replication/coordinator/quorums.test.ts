@@ -3,6 +3,9 @@
  * the requests to its own replica.
  */
 import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { setFlagsFromString } from 'node:v8'
+import { runInNewContext } from 'node:vm'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Limits } from '../../../src/config.ts'
@@ -19,9 +22,6 @@ import { digest, emptyVersionSet, update, type VersionSet } from '../../../src/v
 import { SimClock } from '../../sim/sim-clock.ts'
 import { bucketOf } from '../../support/bucket.ts'
 import { replicasOf } from '../replicas-double.ts'
-import { test } from 'node:test'
-import { setFlagsFromString } from 'node:v8'
-import { runInNewContext } from 'node:vm'
 
 const bucket = bucketOf({ name: 'some' })
 const key = Buffer.from('key')
@@ -156,8 +156,7 @@ test('Quorums: writes that wait for a hung replica retain only their own memory'
         failure: undefined,
         isDurable: true,
         credit: 0,
-        hasOthers:,
-      false,
+        hasOthers: false,
       }
       if (!isSilent) calls.receive(targets[0]!, { ...response, type: 'writeResponse' })
       targets.shift()

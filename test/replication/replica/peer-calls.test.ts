@@ -146,7 +146,9 @@ test('PeerCalls: the timeout of a throttled request starts when it is sent', () 
   const waiting: (() => void)[] = []
   const charged: number[] = []
   const throttle: Throttle = { admit: (_bytes, send) => waiting.push(send), charge: (bytes) => charged.push(bytes) }
-  rig.calls.request('b', read, { purpose: 'repair', timeoutMs: 100, throttle }, (error) => assert.equal(error, undefined))
+  rig.calls.request('b', read, { purpose: 'repair', timeoutMs: 100, throttle }, (error) =>
+    assert.equal(error, undefined),
+  )
   rig.clock.advance(1000)
   assert.deepEqual(rig.sent, [])
   waiting[0]!()

@@ -108,14 +108,22 @@ test('readPages() returns one page per covered partition, and only the last can 
     undefined,
     'A key beyond the covered partitions is refused',
   )
-  assert.equal(readPages(requested, { ...held, covered: 0, entries: none, end: undefined }), undefined, 'Nothing covered')
+  assert.equal(
+    readPages(requested, { ...held, covered: 0, entries: none, end: undefined }),
+    undefined,
+    'Nothing covered',
+  )
   assert.equal(
     readPages(requested, { ...held, covered: 5, end: undefined }),
     undefined,
     'More partitions than requested are refused',
   )
   const swapped = Buffer.concat([fourth!, second!].map((key) => entryBytes(key, none)))
-  assert.equal(readPages(requested, { ...held, covered: 4, entries: swapped, end: undefined }), undefined, 'Out of order')
+  assert.equal(
+    readPages(requested, { ...held, covered: 4, entries: swapped, end: undefined }),
+    undefined,
+    'Out of order',
+  )
 })
 
 test('readPages() refuses pages that do not match the request', () => {

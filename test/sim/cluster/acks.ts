@@ -19,6 +19,7 @@ export function acksOf(
 ): number {
   const requested = sloppy ? 0 : acksAt(level, space)
   if (replicas !== space.copies) return requested
-  if (acks < requested) throw new HistoryViolation(`response of ${acks} replicas, where "${level}" requests ${requested}`)
+  if (acks < requested)
+    throw new HistoryViolation(`response of ${acks} replicas, where "${level}" requests ${requested}`)
   return acks
 }

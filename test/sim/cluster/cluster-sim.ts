@@ -926,7 +926,16 @@ export class ClusterSim {
             const shown = this.valuesOf(response!)
             const endedMs = this.events.nowMs
             const acks = acksAt('quorum', space)
-            observations.push({ space, key: space.prefix + key, shown, beganMs, endedMs, acks, isAfterHints, isRead: true })
+            observations.push({
+              space,
+              key: space.prefix + key,
+              shown,
+              beganMs,
+              endedMs,
+              acks,
+              isAfterHints,
+              isRead: true,
+            })
           },
         ),
       )

@@ -48,7 +48,12 @@ class Story {
     return this
   }
 
-  #observe(beganMs: number, endedMs: number, shown: Observation['shown'], more: Partial<Observation> = {}): Observation {
+  #observe(
+    beganMs: number,
+    endedMs: number,
+    shown: Observation['shown'],
+    more: Partial<Observation> = {},
+  ): Observation {
     return { space: this.#space, key: this.#key, shown, beganMs, endedMs, acks: 2, isRead: true, ...more }
   }
 

@@ -184,11 +184,13 @@ export class History {
   check(final: readonly Observation[], isStrict: boolean, clocks: Clocks, early: readonly Observation[] = []): void {
     const writes = Map.groupBy(this.writes, ({ key }) => key)
     const checkerOf = (key: string): KeyChecker => new KeyChecker(this.writes, writes.get(key) ?? [], clocks)
-    for (const observation of early) checkerOf(observation.key).verify(observation, true, 'before replicas were compared')
+    for (const observation of early)
+      checkerOf(observation.key).verify(observation, true, 'before replicas were compared')
     for (const observation of final) checkerOf(observation.key).verify(observation, true, 'in the end')
     for (const [key, observations] of Map.groupBy(this.observations, (observation) => observation.key)) {
       const checker = checkerOf(key)
-      for (const observation of observations) checker.verify(observation, isStrict, `at ${observation.beganMs.toFixed(1)} ms`)
+      for (const observation of observations)
+        checker.verify(observation, isStrict, `at ${observation.beganMs.toFixed(1)} ms`)
       if (!isStrict) continue
       checker.checkOrder(observations)
       for (const [session, ofSession] of Map.groupBy(observations, (observation) => observation.session)) {

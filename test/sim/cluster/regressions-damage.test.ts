@@ -242,7 +242,9 @@ for (const [when, isBeforeJoin] of [
     const compare = localShards.compare.bind(localShards)
     localShards.compare = (requested, partition, ...rest) => {
       if (partition === hit && requested === CompareVerb.dotSet) wantsDotSet = true
-      const isDue = isBeforeJoin ? requested === CompareVerb.joinDotSet : wantsDotSet && requested === CompareVerb.children
+      const isDue = isBeforeJoin
+        ? requested === CompareVerb.joinDotSet
+        : wantsDotSet && requested === CompareVerb.children
       if (partition === hit && isDue && resume === undefined) resume = () => compare(requested, partition, ...rest)
       else compare(requested, partition, ...rest)
     }
