@@ -101,13 +101,13 @@ export class Coordinator implements DataRequests {
     if (problem !== undefined) return done(problem, undefined)
     const { sharedRouting, member, localShards } = this.#options
     const slot = slotOfKey(key, 0, key.length)
-    const shown = sharedRouting.at(partitionOfSlot(slot))
-    if (member === undefined) return this.#writeAlone(write, slot, shown, done)
+    const routeWord = sharedRouting.at(partitionOfSlot(slot))
+    if (member === undefined) return this.#writeAlone(write, slot, routeWord, done)
     // A member that was started from old files may wrongly believe that it is alone. So writes that
     // need a tombstone, a timestamp or a session token always use quorums.
     const isPlain = op === 'put' && bucket.conflict !== 'lww' && (session ?? options.session) === undefined
-    if (isSoleHolder(shown) && isPlain && localShards.reaches(slot))
-      this.#tryAlone({ op, bucket, key: pooledCopyOf(key), value: pooledCopyOf(value), options }, slot, shown, done)
+    if (isSoleHolder(routeWord) && isPlain && localShards.reaches(slot))
+      this.#tryAlone({ op, bucket, key: pooledCopyOf(key), value: pooledCopyOf(value), options }, slot, routeWord, done)
     else this.#replicate(write, session, done)
   }
 
@@ -128,12 +128,12 @@ export class Coordinator implements DataRequests {
    * Writes in a cluster of one. Another node may join before the shard gets the write. The shard
    * then refuses it, and it is replicated instead.
    */
-  #tryAlone(write: Write, slot: number, shown: number, done: Callback<WriteResponse>): void {
+  #tryAlone(write: Write, slot: number, routeWord: number, done: Callback<WriteResponse>): void {
     const { options } = write
     const { clock } = this.#options
     const deadlineMs = clock.monotonicMs() + (options.timeoutMs ?? Limits.timeoutMsDefault)
     const context = options.context && pooledCopyOf(options.context)
-    this.#writeAlone(write, slot, shown, (error, response) => {
+    this.#writeAlone(write, slot, routeWord, (error, response) => {
       if (!isTransient(error)) return done(error, response)
       const timeoutMs = Math.floor(deadlineMs - clock.monotonicMs())
       if (timeoutMs > 0) this.#replicate({ ...write, options: { ...options, context, timeoutMs } }, undefined, done)
@@ -141,8 +141,8 @@ export class Coordinator implements DataRequests {
     })
   }
 
-  /** Writes to a partition that no other node holds. `shown` is its word in the shared routing. */
-  #writeAlone(write: Write, slot: number, shown: number, done: Callback<WriteResponse>): void {
+  /** Writes to a partition that no other node holds. `routeWord` is its word in the shared routing. */
+  #writeAlone(write: Write, slot: number, routeWord: number, done: Callback<WriteResponse>): void {
     const { op, bucket, key, value, options } = write
     const { localShards, member, clock, durability } = this.#options
     const context =
@@ -164,7 +164,7 @@ export class Coordinator implements DataRequests {
       durability: options.durability ?? bucket.durability ?? durability,
     }
     const ownKey = options.ownsKey === true ? key : this.#responses.copyOf(key)
-    const pending = new SoleWrite(this.#responses, shown, bucket.id, ownKey, done)
+    const pending = new SoleWrite(this.#responses, routeWord, bucket.id, ownKey, done)
     localShards.writeAlone(command, slot, member !== undefined, options.timeoutMs ?? Limits.timeoutMsDefault, pending)
   }
 
@@ -193,16 +193,16 @@ export class Coordinator implements DataRequests {
   #readHere(bucket: Bucket, key: Uint8Array, options: ReadOptions): ReadResponse | undefined {
     const { sharedRouting, localShards } = this.#options
     const partition = partitionOfKey(key)
-    const shown = sharedRouting.at(partition)
-    if (!this.#mayReadHere(shown, bucket, options)) return undefined
+    const routeWord = sharedRouting.at(partition)
+    if (!this.#mayReadHere(routeWord, bucket, options)) return undefined
     const set = localShards.readNow(partition, bucket.id, key, this.#responses.allocate)
     // The shared routing changes before a partition is dropped.
-    if (set === undefined || sharedRouting.at(partition) !== shown) return undefined
-    return this.#responses.ofOwnReplica(bucket, key, partition, set, localShards.readerOf(partition), shown)
+    if (set === undefined || sharedRouting.at(partition) !== routeWord) return undefined
+    return this.#responses.ofOwnReplica(bucket, key, partition, set, localShards.readerOf(partition), routeWord)
   }
 
-  #mayReadHere(shown: number, bucket: Bucket, { r, session }: ReadOptions): boolean {
-    const replicas = replicasInRoute(shown, bucket.n)
+  #mayReadHere(routeWord: number, bucket: Bucket, { r, session }: ReadOptions): boolean {
+    const replicas = replicasInRoute(routeWord, bucket.n)
     return (
       replicas > 0 &&
       acksNeeded(r ?? bucket.r, replicas) === 1 &&

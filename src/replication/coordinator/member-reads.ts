@@ -29,9 +29,9 @@ export class MemberReads {
   get(bucketId: number, key: Uint8Array, keyStart: number, keyEnd: number): Uint8Array | undefined {
     const partition = partitionOfSlot(slotOfKey(key, keyStart, keyEnd))
     for (;;) {
-      const shown = this.#shownOf(bucketId, partition)
+      const routeWord = this.#routeWordOf(bucketId, partition)
       const value = this.#options.reads.get(bucketId, key, keyStart, keyEnd)
-      if (this.#options.sharedRouting.at(partition) === shown) return value
+      if (this.#options.sharedRouting.at(partition) === routeWord) return value
     }
   }
 
@@ -39,9 +39,9 @@ export class MemberReads {
   getInto(bucketId: number, key: Uint8Array, keyStart: number, keyEnd: number, into: Uint8Array): number {
     const partition = partitionOfSlot(slotOfKey(key, keyStart, keyEnd))
     for (;;) {
-      const shown = this.#shownOf(bucketId, partition)
+      const routeWord = this.#routeWordOf(bucketId, partition)
       const result = this.#options.reads.getInto(bucketId, key, keyStart, keyEnd, into)
-      if (this.#options.sharedRouting.at(partition) === shown) return result
+      if (this.#options.sharedRouting.at(partition) === routeWord) return result
     }
   }
 
@@ -49,12 +49,12 @@ export class MemberReads {
    * Returns the routing word for a partition that this node may respond from. If the word differs
    * after the read, the data may have been dropped meanwhile, and the caller repeats the read.
    */
-  #shownOf(bucketId: number, partition: number): number {
+  #routeWordOf(bucketId: number, partition: number): number {
     const { sharedRouting, replicasOf, readerOf, shards } = this.#options
-    const shown = sharedRouting.at(partition)
-    const isHere = replicasInRoute(shown, replicasOf(bucketId) ?? 0) > 0
+    const routeWord = sharedRouting.at(partition)
+    const isHere = replicasInRoute(routeWord, replicasOf(bucketId) ?? 0) > 0
     if (!isHere || readerOf(shardOfPartition(partition, shards)).isResyncing?.(partition) === true) throw notHere()
-    return shown
+    return routeWord
   }
 }
 

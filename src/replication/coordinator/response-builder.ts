@@ -57,7 +57,7 @@ export class ResponseBuilder {
   }
 
   /**
-   * Returns the response to a read of shared memory. `shown` is the partition's word in the shared
+   * Returns the response to a read of shared memory. `routeWord` is the partition's word in the shared
    * routing.
    */
   ofOwnReplica(
@@ -66,21 +66,21 @@ export class ResponseBuilder {
     partition: number,
     set: VersionSet,
     reader: KeyReader,
-    shown: number,
+    routeWord: number,
   ): ReadResponse {
     const values = this.#valuesOf(set, reader.actors)
-    const receipt = this.ownReceipt(shown, bucket.n, !reader.mayHoldUnsynced, values.length)
+    const receipt = this.ownReceipt(routeWord, bucket.n, !reader.mayHoldUnsynced, values.length)
     return this.#readResponse(bucket.id, key, partition, set, reader.actors, values, receipt)
   }
 
   ofFound(bucketId: number, key: Uint8Array, { set, receipt }: Found, actors: ActorTable): ReadResponse {
     const values = this.#valuesOf(set, actors)
     const siblings = values.length
-    const shown =
+    const routeWord =
       this.#options.member === undefined
         ? this.#receipt(receipt.epoch, 1, receipt.durable, siblings)
         : { ...receipt, siblings }
-    return this.#readResponse(bucketId, key, partitionOfKey(key), set, actors, values, shown)
+    return this.#readResponse(bucketId, key, partitionOfKey(key), set, actors, values, routeWord)
   }
 
   ofWritten(
@@ -91,10 +91,10 @@ export class ResponseBuilder {
   ): WriteResponse {
     const live = this.#liveVersions(set)
     const expiresAtMs = live.length === 1 ? live[0]!.expiresAtMs : 0
-    const shown = shownToWriter(set, dotOfSibling(set, siblingIndex, actors))
+    const visible = shownToWriter(set, dotOfSibling(set, siblingIndex, actors))
     return {
-      etag: digestText(digest(shown, actors)),
-      context: this.contextOf(bucketId, key, partitionOfKey(key), shown, actors),
+      etag: digestText(digest(visible, actors)),
+      context: this.contextOf(bucketId, key, partitionOfKey(key), visible, actors),
       siblings: live.length,
       expiresAtMs: expiresAtMs === 0 ? undefined : expiresAtMs,
       receipt: { ...receipt, siblings: live.length },
@@ -142,8 +142,8 @@ export class ResponseBuilder {
   }
 
   /** Returns the receipt for a response of this node alone, in a bucket with `n` replicas. */
-  ownReceipt(shown: number, n: number, durable: boolean, siblings: number): Receipt {
-    return this.#receipt(epochInRoute(shown), replicasInRoute(shown, n), durable, siblings)
+  ownReceipt(routeWord: number, n: number, durable: boolean, siblings: number): Receipt {
+    return this.#receipt(epochInRoute(routeWord), replicasInRoute(routeWord, n), durable, siblings)
   }
 
   #receipt(epoch: number, replicas: number, durable: boolean, siblings: number): Receipt {

@@ -19,20 +19,20 @@ export class SoleWrite implements SummaryReader {
   readonly kind = 'summary'
   readonly responses: ResponseBuilder
   /** The partition's word in the shared routing. */
-  readonly shown: number
+  readonly routeWord: number
   readonly bucketId: number
   readonly key: Uint8Array
   readonly done: Callback<WriteResponse>
 
   constructor(
     responses: ResponseBuilder,
-    shown: number,
+    routeWord: number,
     bucketId: number,
     key: Uint8Array,
     done: Callback<WriteResponse>,
   ) {
     this.responses = responses
-    this.shown = shown
+    this.routeWord = routeWord
     this.bucketId = bucketId
     this.key = key
     this.done = done
@@ -75,7 +75,7 @@ class SummaryResponse implements WriteResponse {
     const first = word + writeResponseBytes / 4
     this.siblings = u8[start + 8]! | (u8[start + 9]! << 8)
     this.expiresAtMs = joinHalves(i32[word + 6]!, i32[word + 7]!) || undefined
-    this.receipt = write.responses.ownReceipt(write.shown, 1, u8[start + 10] === 1, this.siblings)
+    this.receipt = write.responses.ownReceipt(write.routeWord, 1, u8[start + 10] === 1, this.siblings)
     this.#write = write
     this.#isPresent = u8[start + 11] === 1
     this.#digestLow = i32[word + 4]!
@@ -119,7 +119,7 @@ class SummaryResponse implements WriteResponse {
       highOf: (index: number) => entries[index * 4 + 1]! >>> 0,
     }
     const { responses, bucketId, key } = this.#write
-    const shown = dot === undefined ? { versions: [], vector } : { versions: [], vector, dot }
-    return responses.contextOf(bucketId, key, partitionOfKey(key), shown, actors)
+    const visible = dot === undefined ? { versions: [], vector } : { versions: [], vector, dot }
+    return responses.contextOf(bucketId, key, partitionOfKey(key), visible, actors)
   }
 }
