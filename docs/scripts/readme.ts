@@ -209,7 +209,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   connectionsMax: 'HTTP connections of one thread. The server closes further ones at once',
   requestBodiesShare: 'Share of `--memory` for request bodies, in addition to the data. Above it: `OVERLOADED`',
   responsesWaitingShare: 'Share of `--memory` for responses that slow clients have not read. Above it: `OVERLOADED`',
-  answerBudgetWaitingMax: undefined,
+  responseBudgetWaitingMax: undefined,
   httpBytesMin: undefined,
   targetCharactersMax: 'Length of the path and query of a request. Above it: `URI_TOO_LONG`',
   headerBytesMax: 'Size of the request line and headers. Above it: `HEADERS_TOO_LARGE`',

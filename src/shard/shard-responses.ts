@@ -20,7 +20,7 @@ import {
   shownToWriter,
   type VectorEntry,
 } from '../versions/version-set.ts'
-import { dotBit, FrameKind, highHalf, setResponseBytes, vectorEntryBytes, writeReplyBytes } from './command.ts'
+import { dotBit, FrameKind, highHalf, setResponseBytes, vectorEntryBytes, writeResponseBytes } from './command.ts'
 
 /** Destination of a shard's responses: ring buffers in the host, arrays in the simulator. */
 export type Responses = {
@@ -234,7 +234,7 @@ export class ShardResponses {
     const shown: ShownSet =
       errorNumber === 0 ? shownToWriter(set, { actor, counter: counterOf(set.vector, actor) }) : set
     const count = shown.vector.length + (shown.dot === undefined ? 0 : 1)
-    const target = this.#responses.beginResponse(thread, writeReplyBytes + count * vectorEntryBytes)
+    const target = this.#responses.beginResponse(thread, writeResponseBytes + count * vectorEntryBytes)
     if (target === undefined) return
     const word = target.start >>> 2
     const { i32 } = target
@@ -293,7 +293,7 @@ export class ShardResponses {
     const actor = simpleActor(u8, at)
     const counter = simpleCounter(u8, source, at)
     const expiresAtMs = simpleExpiry(u8, source, at)
-    const target = this.#responses.beginResponse(thread, writeReplyBytes + vectorEntryBytes)
+    const target = this.#responses.beginResponse(thread, writeResponseBytes + vectorEntryBytes)
     if (target === undefined) return
     const word = target.start >>> 2
     const { i32 } = target

@@ -5,7 +5,7 @@ import { errorNumberOf } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { Limits, versionSetBytesMax } from '../../src/config.ts'
 import type { ReadResponse, WriteOptions, WriteResponse } from '../../src/replication/requests.ts'
-import { ShardReplies } from '../../src/shard/shard-replies.ts'
+import { ShardResponses } from '../../src/shard/shard-responses.ts'
 import { MemoryBudget } from '../../src/storage/space/memory-budget.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
@@ -299,11 +299,11 @@ test('Shard: a write whose response is lost times out with outcome unknown, but 
   assert.deepEqual(textsOf(rig.get(key)), ['value'], 'The write was applied')
 })
 
-test('Shard: a reply with STORE_FULL advises a memory size, whatever the expiry of the key', (t) => {
+test('Shard: a response with STORE_FULL advises a memory size, whatever the expiry of the key', (t) => {
   const { rig } = openRig()
   t.mock.getter(MemoryBudget.prototype, 'memoryMiBWanted', () => 70_000)
-  const { toWrite } = ShardReplies.prototype
-  t.mock.method(ShardReplies.prototype, 'toWrite', function (this: ShardReplies, ...args: Parameters<typeof toWrite>) {
+  const { toWrite } = ShardResponses.prototype
+  t.mock.method(ShardResponses.prototype, 'toWrite', function (this: ShardResponses, ...args: Parameters<typeof toWrite>) {
     args[2] = errorNumberOf.get('STORE_FULL')!
     toWrite.apply(this, args)
   })
