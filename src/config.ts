@@ -99,8 +99,8 @@ export const Limits = {
   contextBytesMax: 928,
   /**
    * A longer session token is 400 BAD_SESSION. This size fits about 60 keys. Reads of other keys
-   * that the session used query more replicas (versions/session-token.ts). `sessionTokensMax` tokens
-   * fit in the 8 KiB that proxies allow for a line of a request.
+   * that the session used query more replicas (versions/session-token.ts). `sessionTokensMax`
+   * tokens fit in the 8 KiB that proxies allow for a line of a request.
    */
   sessionBytesMax: KiB,
   /**
@@ -127,7 +127,8 @@ export const Limits = {
   /** Largest body of a batch. A larger one is 413 REQUEST_TOO_LARGE. */
   batchBytesMax: 16 * MiB,
   /**
-   * Maximum size of the values in a batch response. Operations beyond it get 413 RESPONSE_LIMIT each.
+   * Maximum size of the values in a batch response. Operations beyond it get 413 RESPONSE_LIMIT
+   * each.
    */
   responseBytesMax: 16 * MiB,
   /** Keys per page of a list. */
@@ -299,7 +300,8 @@ export const Limits = {
    */
   requestBodiesShare: 1 / 8,
   /**
-   * The same for responses that wait for slow clients. A read that does not fit gets 503 OVERLOADED.
+   * The same for responses that wait for slow clients. A read that does not fit gets 503
+   * OVERLOADED.
    */
   responsesWaitingShare: 1 / 8,
   /**
@@ -476,8 +478,8 @@ export const ConfigDefaults = {
 export const backupsKeptDefault = 7
 
 /**
- * Returns how many bytes one of `shards` HTTP threads may hold in bodies or responses, if all of them
- * may hold `share` of the memory budget.
+ * Returns how many bytes one of `shards` HTTP threads may hold in bodies or responses, if all of
+ * them may hold `share` of the memory budget.
  */
 export function httpBytesMax(share: number, { memoryBytes, shards }: Pick<Config, 'memoryBytes' | 'shards'>): number {
   return Math.max(Limits.httpBytesMin, Math.floor((share * memoryBytes) / shards))

@@ -200,7 +200,8 @@ export class Node {
     })
     const routing = (): TopologyRouting => this.#routing!
     const send = (to: string, bytes: Uint8Array): boolean => {
-      // Asks a member that has not responded to the rollback check. Otherwise its response would be dropped.
+      // Asks a member that has not responded to the rollback check. Otherwise its response would be
+      // dropped.
       this.#rollback.admits(to)
       return this.#peers.send(to, Channel.data, bytes)
     }
@@ -429,8 +430,8 @@ export class Node {
   }
 
   /**
-   * Handles a message of another node that was in transit for at most `ageMs`. `respond` sends a response
-   * on the connection of the message.
+   * Handles a message of another node that was in transit for at most `ageMs`. `respond` sends a
+   * response on the connection of the message.
    */
   receive(from: Peer, bytes: Uint8Array, ageMs: number, respond?: Respond): void {
     if (bytes[0] === Channel.data) return this.#receiveData(from, bytes, ageMs)

@@ -134,8 +134,8 @@ class DevCluster {
   }
 
   /**
-   * Makes n1 found the cluster. n1 refuses while too few other nodes respond, or if it is already in
-   * a cluster.
+   * Makes n1 found the cluster. n1 refuses while too few other nodes respond, or if it is already
+   * in a cluster.
    */
   async #found(ready: DevProcess['ready']): Promise<void> {
     let isDone = false

@@ -104,8 +104,8 @@ export class Importer {
   }
 
   /**
-   * Sends the last batch and waits for all responses. @throws SunwiseError if the server failed as a
-   * whole
+   * Sends the last batch and waits for all responses. @throws SunwiseError if the server failed as
+   * a whole
    */
   async finish(): Promise<void> {
     if (this.#fatal === undefined) await this.#flush()

@@ -32,8 +32,8 @@ export class Circuit {
   }
 
   /**
-   * Call this when the endpoint did not respond to a request, or said that it is not ready. Failures
-   * while the circuit is open are ignored, since concurrent requests fail together.
+   * Call this when the endpoint did not respond to a request, or said that it is not ready.
+   * Failures while the circuit is open are ignored, since concurrent requests fail together.
    */
   failed(nowMs: number): void {
     if (this.isOpen) return

@@ -7,10 +7,10 @@
  * await client.put('user:42', 'Ada')
  * ```
  *
- * Every promise settles by its deadline. Operations of one event loop iteration are sent in batches,
- * each to a server that holds the keys. If a server fails, the request goes to another one when a
- * retry is safe (see http-sender.ts). Failures are SunwiseErrors with the codes of the servers.
- * Their `outcome` is reliable: `none` means that nothing was written.
+ * Every promise settles by its deadline. Operations of one event loop iteration are sent in
+ * batches, each to a server that holds the keys. If a server fails, the request goes to another one
+ * when a retry is safe (see http-sender.ts). Failures are SunwiseErrors with the codes of the
+ * servers. Their `outcome` is reliable: `none` means that nothing was written.
  *
  * The client does not cache, merges siblings only in `update`, and contacts only its endpoints.
  */
@@ -380,8 +380,8 @@ export class Client extends ClientBucket implements Store {
   }
 
   /**
-   * Returns another bucket. Keep the object: operations of one event loop iteration are only batched if
-   * they use the same one.
+   * Returns another bucket. Keep the object: operations of one event loop iteration are only
+   * batched if they use the same one.
    */
   bucket(name: string): Bucket {
     return new ClientBucket(this.#connection, name)

@@ -155,8 +155,8 @@ export class Endpoint {
       () => fail('TIMEOUT', `No response from ${where} within ${Math.round(responseTimeoutMs)} ms`),
       Math.max(0, responseTimeoutMs),
     )
-    // The attempt may fail before the caller awaits the response. An unhandled rejection would end the
-    // process.
+    // The attempt may fail before the caller awaits the response. An unhandled rejection would end
+    // the process.
     promise.catch(ignore)
     const attempt: Attempt = { response: promise, cancel: () => fail('ABORTED', 'Another server responded first') }
     if (signal?.aborted) abort()

@@ -89,8 +89,8 @@ export function valuesIn(list: unknown): ClientValue[] | undefined {
 }
 
 /**
- * Parses an entry of a batch response or a list page. `siblingsDefault` is for writes, whose responses
- * have no values.
+ * Parses an entry of a batch response or a list page. `siblingsDefault` is for writes, whose
+ * responses have no values.
  */
 export function entryIn(json: Json, siblingsDefault?: number): ClientEntry {
   const single = valueIn(json)

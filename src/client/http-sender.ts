@@ -207,8 +207,8 @@ export class HttpSender {
           if (isSettled) return
           this.#learn(to, result, latencyClass, performance.now() - startedAt)
           const isGood = result.response !== undefined && result.response.status < 500
-          // The first server was slower, and its response will be ignored. Count a failure, so that a
-          // server that stays slow is used last.
+          // The first server was slower, and its response will be ignored. Count a failure, so that
+          // a server that stays slow is used last.
           if (isGood && to !== endpoint && underWay.size > 0) endpoint.circuit.failed(performance.now())
           if (isGood || underWay.size === 0) settle(result)
         }

@@ -1,7 +1,7 @@
 /**
- * Collects the operations of one event loop iteration into batches: one request per server, with reads
- * and writes separated so that reads can be retried and hedged. A single operation is sent without
- * a batch.
+ * Collects the operations of one event loop iteration into batches: one request per server, with
+ * reads and writes separated so that reads can be retried and hedged. A single operation is sent
+ * without a batch.
  *
  * The number of operations and the size of a batch are bounded. The client limits the operations in
  * progress. If an operation in a batch failed, it is sent once more on its own, within its

@@ -9,10 +9,10 @@
  *                        <-  response: t0, the peer's time p
  *   at t1: offset = p - (t0 + t1) / 2, uncertain by (t1 - t0) / 2     (Cristian, 1989)
  *
- * The node queries one peer at a time, in turn, so that its load does not grow with the cluster. The
- * result is the median of the recent offsets and of this node's own 0. Each offset is first reduced
- * by its uncertainty. With three or more nodes only the node that is off notices. With two nodes
- * both distrust their clocks.
+ * The node queries one peer at a time, in turn, so that its load does not grow with the cluster.
+ * The result is the median of the recent offsets and of this node's own 0. Each offset is first
+ * reduced by its uncertainty. With three or more nodes only the node that is off notices. With two
+ * nodes both distrust their clocks.
  *
  * A node that is off uses the time of the others to decide what has expired (`correctionMs`). With
  * two nodes each uses the earlier time: serving a value for too long is better than losing it.
@@ -28,8 +28,8 @@ import type { Clock, Random } from '../env.ts'
 export const clockOffsetMsMax = Limits.clockOffsetMsMax
 const requestIntervalMs = 1000
 /**
- * How long an offset counts while other peers respond. In this time clocks drift apart by a tenth of
- * a second at worst.
+ * How long an offset counts while other peers respond. In this time clocks drift apart by a tenth
+ * of a second at worst.
  */
 const rememberMs = 120_000
 /** Maximum number of offsets kept. A median of this many is as good as one of all. */
@@ -37,7 +37,9 @@ const peersMax = 64
 /** A slower response is ignored: its offset is too uncertain. */
 const roundTripMsMax = 2000
 
-/** `sentMs` is the time of the querying node, which the peer copies. `epochMs` is the peer's time. */
+/**
+ * `sentMs` is the time of the querying node, which the peer copies. `epochMs` is the peer's time.
+ */
 const messageShape = v.variant('type', [
   v.object({ type: v.literal('request'), sentMs: uint }),
   v.object({ type: v.literal('response'), sentMs: uint, epochMs: uint }),

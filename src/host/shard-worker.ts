@@ -171,8 +171,8 @@ function beginService(): void {
     runtime.tick()
     Atomics.add(control, ControlWord.heartbeat, 1)
     const isIdle = messages === 0 && !runtime.isWaiting && shard.isIdle && shard.store.isDurableOncePublished
-    // Frames that a tick sends schedule an iteration themselves. A stop needs an iteration that finds the shard
-    // idle.
+    // Frames that a tick sends schedule an iteration themselves. A stop needs an iteration that
+    // finds the shard idle.
     if (!isIdle || closing !== undefined) loop.schedule()
     dueMs = isIdle ? longestMs : tickMs
     setTimeout(tick, dueMs)

@@ -240,8 +240,8 @@ export function encodeHintCommand(
 }
 
 /**
- * Encodes a command that lists a shard's hints with their values, starting after a key. The response
- * can exceed `bytesMax` slightly.
+ * Encodes a command that lists a shard's hints with their values, starting after a key. The
+ * response can exceed `bytesMax` slightly.
  */
 export function encodeHintListCommand(
   { u8, i32, start }: FrameTarget,
@@ -276,9 +276,9 @@ export type ReplicaListRequest = {
   readonly bytesMax: number
   readonly withValues: boolean
   /**
-   * Set if this node's own replica is the only one. The response then has only keys that are live at
-   * `nowMs`, and without `withValues` it may leave out their sets. With `wholePartitions` it does
-   * not split partitions between responses.
+   * Set if this node's own replica is the only one. The response then has only keys that are live
+   * at `nowMs`, and without `withValues` it may leave out their sets. With `wholePartitions` it
+   * does not split partitions between responses.
    */
   readonly sole?: { readonly nowMs: number; readonly wholePartitions: boolean }
 }

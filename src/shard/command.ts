@@ -1,7 +1,7 @@
 /**
- * The frames between the threads of one process: commands to a shard and their responses. All numbers
- * are little-endian, and frames start at a multiple of 4. Both sides run the same release, so
- * frames have no version, and they never reach a disk or another node.
+ * The frames between the threads of one process: commands to a shard and their responses. All
+ * numbers are little-endian, and frames start at a multiple of 4. Both sides run the same release,
+ * so frames have no version, and they never reach a disk or another node.
  *
  * Write command (kinds put and delete):
  *
@@ -106,8 +106,8 @@
  *        The sets have values only with ListFlag.withValues. Without that flag and with a `now`,
  *        the set of a key with a single version is left out.
  *
- * The kinds request and response never reach a shard. A serving thread and the node thread of a cluster
- * member exchange them (host/threads/request-link.ts).
+ * The kinds request and response never reach a shard. A serving thread and the node thread of a
+ * cluster member exchange them (host/threads/request-link.ts).
  */
 
 /** First byte of a frame. */

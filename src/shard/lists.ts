@@ -286,7 +286,9 @@ export class Lists {
     return visited
   }
 
-  /** Responds with version sets, or continues in a later iteration if the response has space left. */
+  /**
+   * Responds with version sets, or continues in a later iteration if the response has space left.
+   */
   #respondToReplica(
     wanted: ListCommand,
     chosen: readonly ListedRecord[],

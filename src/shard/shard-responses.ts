@@ -1,6 +1,6 @@
 /**
- * Encodes the responses of a shard (command.ts). A response waits until the records that it reflects are
- * published, because a crash must not undo what a client has seen.
+ * Encodes the responses of a shard (command.ts). A response waits until the records that it
+ * reflects are published, because a crash must not undo what a client has seen.
  */
 import { copyBytes, pad4 } from '../base/bytes.ts'
 import { errorNumberOf, OutcomeNumber, type SunwiseError } from '../base/errors.ts'
@@ -25,8 +25,8 @@ import { dotBit, FrameKind, highHalf, setResponseBytes, vectorEntryBytes, writeR
 /** Destination of a shard's responses: ring buffers in the host, arrays in the simulator. */
 export type Responses = {
   /**
-   * Starts a response of `bytes` to `thread`. Returns undefined if the thread is gone or its queue is
-   * full. The response is then dropped, and the request times out.
+   * Starts a response of `bytes` to `thread`. Returns undefined if the thread is gone or its queue
+   * is full. The response is then dropped, and the request times out.
    */
   beginResponse(thread: number, bytes: number): FrameTarget | undefined
   commitResponse(thread: number): void

@@ -177,8 +177,8 @@ export function update(set: VersionSet, context: Vector | undefined, version: Ve
 }
 
 /**
- * The part of a set that a response reveals: the dots that its context covers, and the versions that
- * its ETag names.
+ * The part of a set that a response reveals: the dots that its context covers, and the versions
+ * that its ETag names.
  */
 export type ShownSet = VersionSet & {
   /** Kept outside the vector, where it would also cover earlier writes of the same actor. */
@@ -436,8 +436,8 @@ function keepFromZero(sum: MutableDigest): void {
 const digits = Uint8Array.from('0123456789abcdef', (digit) => digit.charCodeAt(0))
 
 /**
- * Returns a digest as 16 lower-case hexadecimal digits, the form of an ETag. Every response has one.
- * This takes a twentieth of the time of `toString(16)` with padding.
+ * Returns a digest as 16 lower-case hexadecimal digits, the form of an ETag. Every response has
+ * one. This takes a twentieth of the time of `toString(16)` with padding.
  */
 export function digestText(value: Digest): string {
   const { high, low } = value

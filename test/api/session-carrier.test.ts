@@ -10,8 +10,8 @@ type Result = { readonly token: string | undefined }
 const tokenOf = ({ token }: Result): string | undefined => token
 
 /**
- * A server that holds each response until the test releases it. The token of a response covers the number
- * of its request and all tokens that the request carried.
+ * A server that holds each response until the test releases it. The token of a response covers the
+ * number of its request and all tokens that the request carried.
  */
 class Server {
   readonly waiting: { readonly brought: string; readonly result: (hasToken?: boolean) => Promise<void> }[] = []

@@ -1,4 +1,6 @@
-/** How a shard applies commands: grouping, order, visibility, preconditions, limits and responses. */
+/**
+ * How a shard applies commands: grouping, order, visibility, preconditions, limits and responses.
+ */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { errorNumberOf } from '../../src/base/errors.ts'
@@ -303,10 +305,14 @@ test('Shard: a response with STORE_FULL advises a memory size, whatever the expi
   const { rig } = openRig()
   t.mock.getter(MemoryBudget.prototype, 'memoryMiBWanted', () => 70_000)
   const { toWrite } = ShardResponses.prototype
-  t.mock.method(ShardResponses.prototype, 'toWrite', function (this: ShardResponses, ...args: Parameters<typeof toWrite>) {
-    args[2] = errorNumberOf.get('STORE_FULL')!
-    toWrite.apply(this, args)
-  })
+  t.mock.method(
+    ShardResponses.prototype,
+    'toWrite',
+    function (this: ShardResponses, ...args: Parameters<typeof toWrite>) {
+      args[2] = errorNumberOf.get('STORE_FULL')!
+      toWrite.apply(this, args)
+    },
+  )
   const [lasting, expiring] = [{}, { ttlMs: 60_000 }].map((options) => rig.put(key, bytesOf('v'), options).error!)
   assert.match(lasting!.message, /start with --memory 70000mb$/)
   assert.equal(expiring!.message, lasting!.message)

@@ -292,8 +292,8 @@ async function replicaOf(node: TorturedNode, key: string): Promise<HttpResponse 
     const hasResponse = response?.status === 200 || response?.status === 404
     const [requested, ...others] = hasResponse ? (receiptOf(response).nodes ?? []) : []
     if (requested?.node === node.nodeId && others.length === 0) return response
-    // If the local replica is slow, the node also queries another one. That may happen sometimes, but
-    // not repeatedly.
+    // If the local replica is slow, the node also queries another one. That may happen sometimes,
+    // but not repeatedly.
     if (requested !== undefined && tries >= 5) return undefined
     await sleep(20)
   }

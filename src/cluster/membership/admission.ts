@@ -38,7 +38,9 @@ export type ClusterIdentity = Infer<typeof identityShape>
 const placementShape = v.pick(stagedMemberShape, ['weight', 'zone'])
 export type FounderPlacement = Infer<typeof placementShape>
 
-/** Random, and returned in the response, so that only a node that was queried can admit this one. */
+/**
+ * Random, and returned in the response, so that only a node that was queried can admit this one.
+ */
 const nonceShape = binary(nonceBytes, nonceBytes)
 
 const messageShape = v.pipe(

@@ -495,7 +495,8 @@ export class Membership {
   }
 
   /**
-   * Handles the response to a ping. If another member requested the ping, the response is forwarded.
+   * Handles the response to a ping. If another member requested the ping, the response is
+   * forwarded.
    */
   #acknowledged(sequence: number): void {
     const relay = this.#relays.get(sequence)

@@ -17,8 +17,8 @@
  * If a bucket's n is less than the length of the preference lists, these conditions must also hold
  * for the first n nodes of each list (moves.ts).
  *
- * A node responds to the driver at once, and again when it has made progress. So a stage takes only as
- * long as its work. The driver repeats its queries only because messages may be lost.
+ * A node responds to the driver at once, and again when it has made progress. So a stage takes only
+ * as long as its work. The driver repeats its queries only because messages may be lost.
  *
  * The size of a batch depends on how long the one before took (`BatchSize`).
  *
@@ -202,7 +202,9 @@ export class MoveDriver {
     if (topology.members.some(({ state }) => state !== 'normal')) this.#change(finish)
   }
 
-  /** Returns a predicate for whether a node responds. Looks up each node once for all partitions. */
+  /**
+   * Returns a predicate for whether a node responds. Looks up each node once for all partitions.
+   */
   #responsiveNodes({ members }: Topology): (nodeId: string) => boolean {
     const { nodeId: self, isAlive } = this.#options
     const silent = new Set(members.flatMap(({ nodeId }) => (nodeId === self || isAlive(nodeId) ? [] : [nodeId])))

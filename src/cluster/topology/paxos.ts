@@ -121,8 +121,8 @@ export class Proposer<Value> {
   }
 
   /**
-   * The request to send to every voter now, or to resend if responses may have been lost. Undefined:
-   * nothing to send.
+   * The request to send to every voter now, or to resend if responses may have been lost.
+   * Undefined: nothing to send.
    */
   get request(): PaxosRequest<Value> | undefined {
     if (this.#phase === 'preparing') return { type: 'prepare', ballot: this.#ballot() }
@@ -131,8 +131,8 @@ export class Proposer<Value> {
   }
 
   /**
-   * Takes a voter's response and ignores stale ones. Returns true if there is a new request to send,
-   * or if the value is now decided.
+   * Takes a voter's response and ignores stale ones. Returns true if there is a new request to
+   * send, or if the value is now decided.
    */
   receive(voter: string, response: PaxosResponse<Value>): boolean {
     if (this.#phase === 'decided') return false

@@ -1,6 +1,6 @@
 /**
- * This node's vote on the epoch after its current one. A response is sent only after the state that it
- * reports is durable.
+ * This node's vote on the epoch after its current one. A response is sent only after the state that
+ * it reports is durable.
  *
  * The node votes on one epoch at a time. Before it moves on, it has stored the epoch that was
  * decided. So it may forget its vote, and responds to later requests about that epoch with the

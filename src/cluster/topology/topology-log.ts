@@ -337,7 +337,8 @@ export class TopologyLog {
   #onFirstMessage(from: string, message: TopologyLogMessage): void {
     if (this.#seeds.length === 0) return
     if (message.type !== 'whole') {
-      // Do not respond to a node that has no topology log either: the two would query each other forever.
+      // Do not respond to a node that has no topology log either: the two would query each other
+      // forever.
       if (message.type !== 'have' || message.epoch > 0) this.#sendHave(from)
       return
     }
@@ -441,7 +442,8 @@ export class TopologyLog {
   #onRequest(from: string, epoch: number, request: TopologyLogRequest): void {
     const { topology } = this.#epoch!
     if (epoch <= topology.epoch) return this.#sendUpdate(from, epoch - 1)
-    // This node lags behind. It requests the epochs that it lacks, and the proposer will query again.
+    // This node lags behind. It requests the epochs that it lacks, and the proposer will query
+    // again.
     if (epoch > topology.epoch + 1) return this.#sendHave(from)
     this.#vote(epoch, request, (response) => this.#send(from, { type: 'response', epoch, response }))
   }
@@ -508,7 +510,10 @@ export class TopologyLog {
 
   // Proposing.
 
-  /** Queries the voters. If any of them is barred, queries all members, since unanimity may be needed. */
+  /**
+   * Queries the voters. If any of them is barred, queries all members, since unanimity may be
+   * needed.
+   */
   #sendRequest({ epoch: before, members, voters }: Topology, request: TopologyLogRequest): void {
     const { nodeId } = this.#options
     const epoch = before + 1

@@ -217,7 +217,8 @@ function probeHolder(directory: string, path: string, name: string): Promise<str
       socket.destroy()
       resolve(result)
     }
-    // A listener that is too busy to respond is still alive: the kernel has accepted the connection.
+    // A listener that is too busy to respond is still alive: the kernel has accepted the
+    // connection.
     socket.setTimeout(responseTimeoutMs, () => finish(unknownHolder))
     socket.on('data', (bytes) => {
       response = (response + bytes.toString('latin1')).slice(0, 20)

@@ -265,8 +265,8 @@ export class EmbeddedStore {
   }
 
   /**
-   * Closes the store. Pending requests get responses first, or fail with CLOSED. A second call waits
-   * for the first.
+   * Closes the store. Pending requests get responses first, or fail with CLOSED. A second call
+   * waits for the first.
    */
   close(): Promise<void> {
     this.#closing ??= this.#close()
@@ -295,7 +295,9 @@ export class EmbeddedStore {
     }
   }
 
-  /** Waits for the responses of all pending requests. Every request has a deadline, so this ends. */
+  /**
+   * Waits for the responses of all pending requests. Every request has a deadline, so this ends.
+   */
   async #drain(): Promise<void> {
     this.#timer.ref()
     while (this.runtime.isWaiting) await new Promise((resolve) => setTimeout(resolve, 1))

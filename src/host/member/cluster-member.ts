@@ -1,7 +1,7 @@
 /**
  * Runs a cluster member on the node thread, as thread 0 of the ring buffers. It coordinates the
- * client requests that workers pass on (request-link.ts), responds to other nodes, and keeps the node's
- * buckets in sync with the topology.
+ * client requests that workers pass on (request-link.ts), responds to other nodes, and keeps the
+ * node's buckets in sync with the topology.
  *
  * At a start the node founds, joins or rejoins a cluster:
  *
@@ -109,8 +109,8 @@ export type ClusterMemberOptions = MemberSettings & {
 
 const tickMs = 25
 /**
- * A stopping node waits at most `responseTimeoutMs` for requests in progress. Before that, it gives other
- * nodes `hearMs` to learn of the stop.
+ * A stopping node waits at most `responseTimeoutMs` for requests in progress. Before that, it gives
+ * other nodes `hearMs` to learn of the stop.
  */
 const responseTimeoutMs = 2_000
 const hearMs = 50
@@ -626,8 +626,8 @@ export class ClusterMember {
 
   #tick(): void {
     const nowMs = this.#runtime.clock.monotonicMs()
-    // After a pause of the process, responses that arrived in time may still be in the ring buffers.
-    // Handle them before checking deadlines.
+    // After a pause of the process, responses that arrived in time may still be in the ring
+    // buffers. Handle them before checking deadlines.
     this.#runtime.links.drain(() => true, iterationMsMax)
     this.#admission?.tick(nowMs)
     this.#node?.tick()

@@ -1,7 +1,7 @@
 /**
  * Describes the work in progress in a cluster as plain data for documents. It combines the reports
- * of all members that respond (replication/repair/node-report.ts). `silent` lists the other members,
- * whose work is missing.
+ * of all members that respond (replication/repair/node-report.ts). `silent` lists the other
+ * members, whose work is missing.
  */
 import { durationMsOf } from '../../cluster/topology/move-driver.ts'
 import { type MoveMonitor, type MoveWait, stageOfMoves, type WaitReason } from '../../cluster/topology/moves.ts'

@@ -279,8 +279,8 @@ export class MemberLifecycle {
   }
 
   /**
-   * Replaces this node's address in the topology, unless another process with its id responds at the
-   * old one.
+   * Replaces this node's address in the topology, unless another process with its id responds at
+   * the old one.
    */
   async #changeAddress(node: Node, { nodeId, address: known }: TopologyMember, nowMs: number): Promise<void> {
     if (this.#isChangeUnderWay || nowMs < this.#nextChangeMs) return

@@ -1,8 +1,8 @@
 /**
  * Sends messages to one address. The link connects when there is something to send, says hello, and
  * writes queued messages one frame at a time. In the other direction the connection carries only
- * the handshake, pongs, clock readings and short responses. For other messages the peer dials its own
- * connection.
+ * the handshake, pongs, clock readings and short responses. For other messages the peer dials its
+ * own connection.
  *
  *   down -> dialing -> greeting -> up -> leaving -> down
  *
@@ -11,8 +11,8 @@
  *
  * Messages arrive in order and at most once. A lost connection drops all queued and in-flight
  * messages. If no connection was established, queued messages are returned to the sender instead. A
- * connection is dead if a written ping gets no response, or if writing makes no progress. A slow peer
- * that still reads is not dead.
+ * connection is dead if a written ping gets no response, or if writing makes no progress. A slow
+ * peer that still reads is not dead.
  *
  * Either side may end a connection on purpose. Messages already written are still delivered, and
  * the connection never ends in the middle of a message. The link connects again when the other side
@@ -200,8 +200,8 @@ export class OutboundConnection {
   }
 
   /**
-   * Finds out whether another process with this node's id responds at the address. Also tries during
-   * a backoff.
+   * Finds out whether another process with this node's id responds at the address. Also tries
+   * during a backoff.
    */
   findDuplicateNode(done: (isDuplicate: boolean) => void): void {
     this.#waiters.push(done)
@@ -363,7 +363,9 @@ export class OutboundConnection {
     })
   }
 
-  /** Sends queued messages at the end of this event loop iteration, so that they go out together. */
+  /**
+   * Sends queued messages at the end of this event loop iteration, so that they go out together.
+   */
   #flushSoon(): void {
     if (this.#flushIsDue || this.#state !== 'up') return
     this.#flushIsDue = true

@@ -1,8 +1,8 @@
 /**
- * Sends the bucket table to all threads. A change of buckets gets a response only when every serving
- * worker has the new table. A worker with the old table would show deleted data, and accept writes
- * that no reader finds. The front end receives its messages in order, so it gets the table before
- * the response.
+ * Sends the bucket table to all threads. A change of buckets gets a response only when every
+ * serving worker has the new table. A worker with the old table would show deleted data, and accept
+ * writes that no reader finds. The front end receives its messages in order, so it gets the table
+ * before the response.
  */
 import type { Bucket } from '../../replication/requests.ts'
 import type { ToThread } from './messages.ts'

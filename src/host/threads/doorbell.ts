@@ -43,8 +43,8 @@ export class Doorbell {
   }
 
   /**
-   * Sets the callback, which runs in its own event loop iteration for each bell heard. Call this once,
-   * before `connect`.
+   * Sets the callback, which runs in its own event loop iteration for each bell heard. Call this
+   * once, before `connect`.
    */
   onWake(callback: () => void): void {
     assert(this.#onWake === undefined, 'A doorbell must have only one callback')

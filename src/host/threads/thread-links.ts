@@ -15,8 +15,8 @@
  * A **caller** is a thread number and a run number. The run changes when the thread restarts. The
  * new thread could otherwise mistake the response to an old request for the response to its own.
  *
- * In each iteration the thread calls `drain`, flushes its shard and calls `publish`. It may sleep only
- * if `prepareSleep` returns true.
+ * In each iteration the thread calls `drain`, flushes its shard and calls `publish`. It may sleep
+ * only if `prepareSleep` returns true.
  */
 
 import type { MessagePort } from 'node:worker_threads'
@@ -32,8 +32,8 @@ import type { Responses } from '../../shard/shard-responses.ts'
 import type { Doorbell } from './doorbell.ts'
 
 /**
- * Number of frames after which they are published before the end of the iteration. The other thread can
- * then start early. With 64 writes in progress this more than doubles the throughput.
+ * Number of frames after which they are published before the end of the iteration. The other thread
+ * can then start early. With 64 writes in progress this more than doubles the throughput.
  */
 const framesPerPublish = 16
 /** Frames taken from one ring buffer before `mayContinue` is called again. */
@@ -166,8 +166,8 @@ export class ThreadLinks implements Shards, Responses {
   }
 
   /**
-   * Returns where to write a response. Returns undefined if the caller is gone or its outbox is full.
-   * The response is then dropped.
+   * Returns where to write a response. Returns undefined if the caller is gone or its outbox is
+   * full. The response is then dropped.
    */
   beginResponse(caller: number, bytes: number): FrameTarget | undefined {
     const thread = caller & threadMask
@@ -200,8 +200,8 @@ export class ThreadLinks implements Shards, Responses {
 
   /**
    * Passes received frames to the handlers and returns their number. Calls `mayContinue` before
-   * each batch of frames. After `durationMs` the rest waits for the next iteration, so that sockets and
-   * timers can run. Each iteration begins with a different ring buffer.
+   * each batch of frames. After `durationMs` the rest waits for the next iteration, so that sockets
+   * and timers can run. Each iteration begins with a different ring buffer.
    */
   drain(mayContinue: () => boolean, durationMs = Number.POSITIVE_INFINITY): number {
     const list = this.#list

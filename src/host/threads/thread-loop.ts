@@ -4,7 +4,8 @@
  * while a wake through the event loop takes 30 to 80. Sockets and timers run between iterations.
  *
  * A thread whose frames have to wait for other threads does not Keep looping, because those threads
- * may need the CPU. It checks again after `blockedRetryMs`, or when something schedules an iteration.
+ * may need the CPU. It checks again after `blockedRetryMs`, or when something schedules an
+ * iteration.
  */
 import type { Doorbell } from './doorbell.ts'
 import type { ThreadLinks } from './thread-links.ts'
@@ -19,13 +20,14 @@ const pollMs = 0.02
 const blockedRetryMs = 1
 
 /**
- * The result of an iteration. `worked`: frames were handled. `idle`: there were none. `blocked`: frames
- * have to wait for other threads.
+ * The result of an iteration. `worked`: frames were handled. `idle`: there were none. `blocked`:
+ * frames have to wait for other threads.
  */
 export type IterationResult = 'worked' | 'idle' | 'blocked'
 
 /**
- * Maximum time that an iteration spends on frames, in milliseconds. Sockets and timers run afterwards.
+ * Maximum time that an iteration spends on frames, in milliseconds. Sockets and timers run
+ * afterwards.
  */
 export const iterationMsMax = 1
 

@@ -4,8 +4,8 @@
  * share a frame.
  *
  * All operations share one deadline. An operation that has not started by then fails with
- * `TIMEOUT`, outcome `none`. Reads fail with `RESPONSE_LIMIT` once the values in the response exceed
- * `Limits.responseBytesMax`.
+ * `TIMEOUT`, outcome `none`. Reads fail with `RESPONSE_LIMIT` once the values in the response
+ * exceed `Limits.responseBytesMax`.
  */
 import { copyOf } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'

@@ -5,8 +5,8 @@
  *
  * When a node misses a write, a peer stores a hint or marks the partition dirty. Each
  * node therefore tells its peers whether it keeps hints or dirty flags for them. It does so when that
- * changes and when they query, which they do every second. A node that hears nothing from a live peer
- * may be cut off from that peer alone.
+ * changes and when they query, which they do every second. A node that hears nothing from a live
+ * peer may be cut off from that peer alone.
  *
  *   behind     a peer keeps something for this node, or has not recently said that it does not
  *   caught up  no other replica of the partition keeps anything for this node
@@ -47,8 +47,8 @@ export const catchUpCodec = new Codec(2, v.picklist(['request', 'kept', 'nothing
 const checkMs = 100
 const retryMs = 1000
 /**
- * How long a peer's response stays valid, by both clocks, because the monotonic clock may stop while
- * a machine sleeps. Peers are queried several times within this period.
+ * How long a peer's response stays valid, by both clocks, because the monotonic clock may stop
+ * while a machine sleeps. Peers are queried several times within this period.
  */
 const validMs = 3500
 

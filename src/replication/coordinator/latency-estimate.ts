@@ -1,7 +1,7 @@
 /**
- * Estimates the 95th percentile of recent operation times. A read that takes longer queries one more
- * replica (a hedged request: Dean and Barroso, "The tail at scale", 2013). This costs one extra
- * message for about one read in twenty, however fast the network is.
+ * Estimates the 95th percentile of recent operation times. A read that takes longer queries one
+ * more replica (a hedged request: Dean and Barroso, "The tail at scale", 2013). This costs one
+ * extra message for about one read in twenty, however fast the network is.
  *
  * The estimate is recomputed at intervals from a fixed number of samples, without allocating
  * memory.

@@ -21,9 +21,9 @@
  * list, even after moves and restarts. A replica that disagrees on who holds a partition is queried
  * again, under the topology of that time. If a partition cannot be read, the page fails.
  *
- * Memory: requests that are sent together share `requestBytesMax`, plus one key per node. Hedges and
- * retries get that much again. A page ends at `Limits.listResponseBytesMax`, and this node may respond
- * with a whole page if it is the only replica.
+ * Memory: requests that are sent together share `requestBytesMax`, plus one key per node. Hedges
+ * and retries get that much again. A page ends at `Limits.listResponseBytesMax`, and this node may
+ * respond with a whole page if it is the only replica.
  *
  * Has no thread of its own: the caller starts lists with a callback, and drives them with `tick`.
  */
@@ -137,7 +137,9 @@ type List = {
  * and one more round may read all others.
  */
 const firstWindow = 64
-/** Maximum keys in a response that is merged with others. Merging them takes about a millisecond. */
+/**
+ * Maximum keys in a response that is merged with others. Merging them takes about a millisecond.
+ */
 const keysPerRequest = 256
 /** Maximum size of the responses to requests that are sent together. */
 const requestBytesMax = 1024 * 1024

@@ -17,8 +17,8 @@
  * the read fails, because a later read could return older data.
  *
  * A read for a client session names the writes that its response must include. Each replica reports
- * which of them it has seen (seen-dots.ts). If a write is missing on all replicas queried so far, the
- * others are queried. If they lack it too, the read fails with SESSION_NOT_MET.
+ * which of them it has seen (seen-dots.ts). If a write is missing on all replicas queried so far,
+ * the others are queried. If they lack it too, the read fails with SESSION_NOT_MET.
  */
 
 import type { ByteBudget } from '../../base/byte-budget.ts'
@@ -132,7 +132,9 @@ export class QuorumReads {
   readonly #options: QuorumReadsOptions
   readonly #reads = new IntMap<Read>()
   #lastId = 0
-  /** Response times of other nodes. A read that waits longer than usual queries one more replica. */
+  /**
+   * Response times of other nodes. A read that waits longer than usual queries one more replica.
+   */
   readonly #latency = new LatencyEstimate()
 
   constructor(options: QuorumReadsOptions) {
@@ -156,9 +158,9 @@ export class QuorumReads {
   /**
    * Reads a key. `done` receives the merged versions of `level` replicas, after stale ones were
    * repaired. A replica cannot respond while it is resyncing or taking over the partition. The read
-   * waits for it until the deadline, unless `isPatient` is false. `dots` are writes that the response
-   * must include or have replaced. The read fails with SESSION_NOT_MET if one of them is missing on
-   * all available replicas.
+   * waits for it until the deadline, unless `isPatient` is false. `dots` are writes that the
+   * response must include or have replaced. The read fails with SESSION_NOT_MET if one of them is
+   * missing on all available replicas.
    */
   read(
     bucket: Bucket,
@@ -224,8 +226,8 @@ export class QuorumReads {
   }
 
   /**
-   * Repeats a read without replicas whose repair failed. It gets a new id, so that late responses to
-   * the old one do not count. Returns false if too few replicas are left.
+   * Repeats a read without replicas whose repair failed. It gets a new id, so that late responses
+   * to the old one do not count. Returns false if too few replicas are left.
    */
   #readWithout(id: number, read: Read, nodes: readonly string[]): boolean {
     const without = [...read.without, ...nodes]
@@ -237,7 +239,8 @@ export class QuorumReads {
   }
 
   /**
-   * Starts a second read without the replicas whose repair is slow. The first result is the response.
+   * Starts a second read without the replicas whose repair is slow. The first result is the
+   * response.
    */
   #readBeside(read: Read): void {
     read.hedgeAtMs = Number.POSITIVE_INFINITY
@@ -350,8 +353,8 @@ export class QuorumReads {
   }
 
   /**
-   * Responds if at least `needed` responses agree. The other replicas differ, but have not sent their
-   * sets.
+   * Responds if at least `needed` responses agree. The other replicas differ, but have not sent
+   * their sets.
    */
   #respondIfAgreed(id: number, read: Read): boolean {
     const { responses, needed } = read
@@ -370,8 +373,8 @@ export class QuorumReads {
   }
 
   /**
-   * Enough replicas responded, but a write of the session is missing on all of them. Queries all others
-   * at once, since this is rare.
+   * Enough replicas responded, but a write of the session is missing on all of them. Queries all
+   * others at once, since this is rare.
    */
   #queryMore(id: number, read: Read): void {
     const { others, waiting } = read
@@ -395,8 +398,8 @@ export class QuorumReads {
   }
 
   /**
-   * Merges responses that differ and sends the result to stale replicas. The read gets a response once
-   * enough replicas have it.
+   * Merges responses that differ and sends the result to stale replicas. The read gets a response
+   * once enough replicas have it.
    */
   #repair(id: number, read: Read): void {
     const { bucket, key, responses, deadlineMs } = read

@@ -57,8 +57,8 @@ export class ResponseBuilder {
   }
 
   /**
-   * Returns the response to a read of shared memory. `routeWord` is the partition's word in the shared
-   * routing.
+   * Returns the response to a read of shared memory. `routeWord` is the partition's word in the
+   * shared routing.
    */
   ofOwnReplica(
     bucket: Bucket,

@@ -1,6 +1,6 @@
 /**
- * A write to a partition that no other node holds. No replica needs its versions, so the shard responds
- * with a short summary (shard/command.ts: response to a write).
+ * A write to a partition that no other node holds. No replica needs its versions, so the shard
+ * responds with a short summary (shard/command.ts: response to a write).
  *
  * These are classes because V8 pretenures object literals that tend to survive garbage collection.
  * After one large batch it would allocate them all in the old generation. They would keep
@@ -52,7 +52,9 @@ export class SoleWrite implements SummaryReader {
   }
 }
 
-/** The response to a write. Computes etag and context on demand, since many writers read neither. */
+/**
+ * The response to a write. Computes etag and context on demand, since many writers read neither.
+ */
 class SummaryResponse implements WriteResponse {
   readonly siblings: number
   readonly expiresAtMs: number | undefined

@@ -239,7 +239,10 @@ export class HintStore implements HintSink {
     })
   }
 
-  /** Handles a node's response to a hint. `revision` is the value of `hint.revision` when it was sent. */
+  /**
+   * Handles a node's response to a hint. `revision` is the value of `hint.revision` when it was
+   * sent.
+   */
   #responded(hint: Hint, revision: number, from: string, credit: number, failure?: SunwiseError): void {
     const nowMs = this.#options.clock.monotonicMs()
     BUG: if (plantedBug === 'drops a hint that changed in flight') revision = hint.revision

@@ -1,6 +1,6 @@
 /**
- * A node's report on its own work. Members exchange reports, so that any of them can respond for the
- * whole cluster (reports.ts). Times are milliseconds since 1970.
+ * A node's report on its own work. Members exchange reports, so that any of them can respond for
+ * the whole cluster (reports.ts). Times are milliseconds since 1970.
  */
 import * as v from 'valibot'
 import { Codec } from '../../base/codec.ts'

@@ -16,9 +16,10 @@
  *   gone      no               no                 is being deleted
  *
  * A replica fills for one of two reasons. If it is new, the topology keeps readers away until the
- * move has filled it. If it lost data, readers still come, so it resyncs: it responds to only repair
- * requests, attests no writes, and does not count toward a move. The shard starts the resync,
- * because it must empty the dot set in the same step (storage/partitions/shard-partitions.ts).
+ * move has filled it. If it lost data, readers still come, so it resyncs: it responds to only
+ * repair requests, attests no writes, and does not count toward a move. The shard starts the
+ * resync, because it must empty the dot set in the same step
+ * (storage/partitions/shard-partitions.ts).
  *
  * Once a compaction has removed damaged blocks, the damage is handled like any other loss: see
  * `maySalvage`. docs/design/partitions.md gives the reasons.
@@ -104,7 +105,8 @@ export class PartitionReplica {
   initialDotSet: InitialDotSet | undefined
   wanted: WantedPartition | undefined
   /**
-   * Number of drops in this run. Each invalidates this node's earlier responses about the partition.
+   * Number of drops in this run. Each invalidates this node's earlier responses about the
+   * partition.
    */
   drops = 0
 

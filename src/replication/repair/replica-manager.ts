@@ -1,6 +1,7 @@
 /**
  * Drives the state machines of this node's replicas (partition-replica.ts). It passes topologies
- * and the shards' responses to them, and sends the commands that they need to the shards, in batches.
+ * and the shards' responses to them, and sends the commands that they need to the shards, in
+ * batches.
  *
  * The node has settled in an epoch once its shards keep all dot sets of that epoch, and all earlier
  * requests to them have ended. Only then does it report the epoch to the driver of the moves.
@@ -295,7 +296,9 @@ export class ReplicaManager implements ComparedPartitions {
     }
   }
 
-  /** Sends one query per partition at a time, so that a stale response cannot clear a newer loss. */
+  /**
+   * Sends one query per partition at a time, so that a stale response cannot clear a newer loss.
+   */
   #sendRequest(partition: number, step: number, mayForget: boolean): void {
     const { resyncList, localShards } = this.#options
     if (this.#requested.has(partition)) return

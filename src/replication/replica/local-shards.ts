@@ -127,7 +127,10 @@ export type ShardCommand<Response> = {
   readonly decode: Decode<Response>
 }
 
-/** Decodes the shard's response to `writeAlone`. `done` gets the errors that come without a response. */
+/**
+ * Decodes the shard's response to `writeAlone`. `done` gets the errors that come without a
+ * response.
+ */
 export type SummaryReader = {
   readonly kind: 'summary'
   readonly done: Done<never>
@@ -367,7 +370,8 @@ export class LocalShards {
   }
 
   /**
-   * Asks the shard to read a key. `isAfterWrites`: the response waits for the writes sent before it.
+   * Asks the shard to read a key. `isAfterWrites`: the response waits for the writes sent before
+   * it.
    */
   readInShard(
     bucketId: number,
@@ -530,8 +534,8 @@ export class LocalShards {
   }
 
   /**
-   * Handles a response frame for this thread. The bytes may change after this returns. Returns false
-   * if the frame responds to none of this object's requests.
+   * Handles a response frame for this thread. The bytes may change after this returns. Returns
+   * false if the frame responds to none of this object's requests.
    */
   receive(u8: Uint8Array, i32: Int32Array, start: number): boolean {
     const word = start >>> 2

@@ -1,9 +1,9 @@
 /**
- * Requests to other nodes that wait for one response. Each ends with the response, at its deadline, or
- * when the connection to the node is lost.
+ * Requests to other nodes that wait for one response. Each ends with the response, at its deadline,
+ * or when the connection to the node is lost.
  *
- * Ids start at a random number, so that responses to an earlier process match no request of this one.
- * An id is used again after 2^30 requests, long after its first request has ended.
+ * Ids start at a random number, so that responses to an earlier process match no request of this
+ * one. An id is used again after 2^30 requests, long after its first request has ended.
  *
  * Has no thread of its own: the caller drives it with `receive`, `lost` and `tick`.
  */

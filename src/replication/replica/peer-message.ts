@@ -49,9 +49,9 @@
  *      The last covered partition is covered up to the end, all others completely. Sets have
  *      values only on request. A failure is that of the first partition.
  *
- * `bootId` is a random number for each start of a node. In responses to repairs, it also changes when
- * the partition loses data or is dropped. After a change, data that the node reported earlier may
- * be gone.
+ * `bootId` is a random number for each start of a node. In responses to repairs, it also changes
+ * when the partition loses data or is dropped. After a change, data that the node reported earlier
+ * may be gone.
  *
  * A failure is { u8 codeBytes (0: no failure), code of the error table, u8 outcome, u8 needed (0:
  * not caused by missing replicas), u8 acks, u8 replicas, u8 count, count x { node, code } }. The
@@ -59,9 +59,9 @@
  * change between releases.
  *
  * Key, set, value, context, target, node, prefix, after, end, entries, content type, numbers,
- * dot set, stable, attested (versions/stability.ts) and response are each a u32 length and the bytes.
- * Level: 0 the bucket's, 1 one, 2 quorum, 3 all, 4 + k: k replicas. The decoder accepts only this
- * form and never throws.
+ * dot set, stable, attested (versions/stability.ts) and response are each a u32 length and the
+ * bytes. Level: 0 the bucket's, 1 one, 2 quorum, 3 all, 4 + k: k replicas. The decoder accepts only
+ * this form and never throws.
  */
 import { AsciiStringCache } from '../../base/ascii-string-cache.ts'
 import { assert } from '../../base/assert.ts'

@@ -181,7 +181,9 @@ function noteReads(front: Front, results: readonly BatchResult[]): void {
 const bytesRead = (result: BatchResult): number =>
   result.op === 'get' && 'response' in result ? valueBytesOf(result.response) : 0
 
-/** If there is no capacity for the response, refuses only the reads. Writes were applied already. */
+/**
+ * If there is no capacity for the response, refuses only the reads. Writes were applied already.
+ */
 function withinBudget(request: HttpRequest, results: readonly BatchResult[]): readonly BatchResult[] {
   const bytes = results.reduce((sum, result) => sum + bytesRead(result), 0)
   if (request.reserveResponse(Math.min(bytes, Limits.responseBytesMax))) return results

@@ -2,8 +2,8 @@
  * One client connection and the order of its pipelined requests. RFC 9112 section 9.3.2 allows a
  * server to process several at once only if all are safe, because a read sent after a write must
  * see the write. A GET or HEAD therefore starts at once if only reads are running. Any other
- * request waits until all before it get responses, and blocks all after it. Node sends the responses
- * in order.
+ * request waits until all before it get responses, and blocks all after it. Node sends the
+ * responses in order.
  *
  * The number of waiting requests is limited over all connections. The server refuses further ones.
  *
@@ -49,8 +49,8 @@ export class Connection implements RequestConnection {
   #isClosed = false
   #advancing = false
   /**
-   * The responses to the request that arrived last and to the one started last. Responses are sent in
-   * order, so when one was sent, all before it were too.
+   * The responses to the request that arrived last and to the one started last. Responses are sent
+   * in order, so when one was sent, all before it were too.
    */
   #lastResponse: ServerResponse | undefined
   #lastBegun: ServerResponse | undefined
@@ -84,7 +84,8 @@ export class Connection implements RequestConnection {
       last.once('finish', () => {
         this.#awaitsTaking = false
         this.#untakenBytes = 0
-        // If that response closed the connection, no further response can be sent, so start nothing.
+        // If that response closed the connection, no further response can be sent, so start
+        // nothing.
         if (this.socket.writable) this.#advance()
       })
     }
@@ -92,8 +93,8 @@ export class Connection implements RequestConnection {
   }
 
   /**
-   * Accepts a new request and starts it now or when it is next in order. Returns false if it would have
-   * to wait and too many requests wait already.
+   * Accepts a new request and starts it now or when it is next in order. Returns false if it would
+   * have to wait and too many requests wait already.
    */
   arrive(request: HttpRequest): boolean {
     this.pendingCount++
@@ -129,8 +130,8 @@ export class Connection implements RequestConnection {
   }
 
   #advance(): void {
-    // A request that gets a response at once calls this function again. Looping here avoids a recursion
-    // as deep as the pipeline.
+    // A request that gets a response at once calls this function again. Looping here avoids a
+    // recursion as deep as the pipeline.
     if (this.#advancing) return
     this.#advancing = true
     let next = 0

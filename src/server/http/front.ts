@@ -40,9 +40,9 @@ export type HttpLimits = {
    */
   readonly pendingBodyBytesMax: number
   /**
-   * Maximum bytes of responses that clients have not received yet, summed over all connections. Small
-   * responses do not count. A read that does not fit gets 503 OVERLOADED. One response is always
-   * allowed, whatever its size.
+   * Maximum bytes of responses that clients have not received yet, summed over all connections.
+   * Small responses do not count. A read that does not fit gets 503 OVERLOADED. One response is
+   * always allowed, whatever its size.
    */
   readonly pendingResponseBytesMax: number
 }

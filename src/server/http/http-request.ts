@@ -1,7 +1,7 @@
 /**
- * One request and its response. All responses of the server pass through this class. It ensures that
- * each has a request id and a length and is counted once. While the server drains it closes the
- * connection after the response, and it never writes to a closed connection.
+ * One request and its response. All responses of the server pass through this class. It ensures
+ * that each has a request id and a length and is counted once. While the server drains it closes
+ * the connection after the response, and it never writes to a closed connection.
  *
  * If the server closed a connection while a request's body is still arriving, the kernel would
  * reset the connection and the client would lose the response. Such a response is therefore sent
@@ -49,8 +49,8 @@ export type RequestConnection = {
   /** Whether later requests are ignored. */
   isDismissed: boolean
   /**
-   * Reserves bytes for a response until they are released or the connection closes. Returns false if
-   * too many are reserved.
+   * Reserves bytes for a response until they are released or the connection closes. Returns false
+   * if too many are reserved.
    */
   reserveResponse(budget: ByteBudget, bytes: number): boolean
   releaseResponse(bytes: number): void
@@ -314,8 +314,8 @@ export class HttpRequest {
   }
 
   /**
-   * Starts the response and adds the headers that all responses have. Returns false if the client has
-   * disconnected, and then the request has ended.
+   * Starts the response and adds the headers that all responses have. Returns false if the client
+   * has disconnected, and then the request has ended.
    */
   begin(headers: string[]): boolean {
     if (this.gone) {

@@ -191,8 +191,8 @@ export class KeyRoutes {
           request.crash(thrown)
         }
       })
-      // The coordinator has copied the value, unless the write waits for a session. The response may
-      // still need it if the client sent a Prefer field.
+      // The coordinator has copied the value, unless the write waits for a session. The response
+      // may still need it if the client sent a Prefer field.
       if (options.session === undefined && fields.prefer === undefined) freeBuffer(value)
     })
   }

@@ -2,8 +2,8 @@
  * `GET /v1/kv/{bucket}`: one page of keys or, with `Accept: application/x-ndjson`, the whole bucket
  * with one key per line. A stream requests the next page only when the client has received the one
  * before, and stops when the client disconnects. A stream that fails ends with a line
- * `{"problem":...}` and closes the connection in the middle of the response, so that it does not look
- * complete.
+ * `{"problem":...}` and closes the connection in the middle of the response, so that it does not
+ * look complete.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'

@@ -1,13 +1,13 @@
 /**
- * Detects that a thread was stalled, because its process was stopped or one iteration of the event loop
- * took long. Requests that arrived meanwhile wait in the sockets. Their clients may have given up
- * and written the same keys through another node, so these old writes must not be applied. Such
+ * Detects that a thread was stalled, because its process was stopped or one iteration of the event
+ * loop took long. Requests that arrived meanwhile wait in the sockets. Their clients may have given
+ * up and written the same keys through another node, so these old writes must not be applied. Such
  * clients have closed their connections, but the event loop reads the end of a connection only
  * after the request. Writes therefore wait until the loop has caught up.
  *
- * In each iteration the loop accepts one waiting connection. It reads the request in the next iteration, and
- * the end of the connection in the iteration after that. So it has caught up after two iterations in a row
- * without a new connection.
+ * In each iteration the loop accepts one waiting connection. It reads the request in the next
+ * iteration, and the end of the connection in the iteration after that. So it has caught up after
+ * two iterations in a row without a new connection.
  */
 
 /** The shortest stall that counts, in milliseconds. */

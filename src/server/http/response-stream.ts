@@ -1,7 +1,8 @@
 /**
  * A text response of unknown length. Text is collected into parts of 64 KiB. Each part waits until
- * the one before was sent (backpressure), and the event loop runs between parts, so that no response
- * occupies the thread. A response that fits into one part is sent with its length, like any other.
+ * the one before was sent (backpressure), and the event loop runs between parts, so that no
+ * response occupies the thread. A response that fits into one part is sent with its length, like
+ * any other.
  *
  * After the first part a failure can no longer change the status. `breakOff` then closes the
  * connection in the middle of the response, so that the client does not mistake it for a complete

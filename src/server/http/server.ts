@@ -243,8 +243,8 @@ export class HttpServer {
     const byMs = performance.now() + limitMs
     while (performance.now() < byMs && (await this.connections) > 0)
       await new Promise((resolve) => setTimeout(resolve, leaveCheckMs))
-    // Then accept the connections and requests that have already arrived. Each iteration accepts one
-    // connection.
+    // Then accept the connections and requests that have already arrived. Each iteration accepts
+    // one connection.
     for (let arrivals = -1; arrivals !== this.#arrivals && performance.now() < byMs + limitMs; ) {
       arrivals = this.#arrivals
       await new Promise((resolve) => setImmediate(resolve))
@@ -531,8 +531,8 @@ export class HttpServer {
   }
 
   /**
-   * Sends a last response that belongs to no request, and closes the connection. Earlier responses are
-   * sent first, because the client matches responses to requests by their order.
+   * Sends a last response that belongs to no request, and closes the connection. Earlier responses
+   * are sent first, because the client matches responses to requests by their order.
    */
   #refuseRaw(socket: Socket, code: ErrorCode, detail: string, requestId = this.#front.nextRequestId()): void {
     const { status } = ErrorTable[code]

@@ -2,8 +2,8 @@
  * Compacts parts of tables into new ones, as a job on a thread of the pool. Reads a range of
  * partitions of each input in order, and writes tables that end at partition borders.
  *
- * Nothing changes until the shard thread receives the response and commits it to the catalog. If the
- * job fails half-way or its response is lost, the next start removes its files.
+ * Nothing changes until the shard thread receives the response and commits it to the catalog. If
+ * the job fails half-way or its response is lost, the next start removes its files.
  */
 
 import { SunwiseError } from '../../base/errors.ts'

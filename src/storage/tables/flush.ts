@@ -4,9 +4,10 @@
  *
  * The job finds live records through the index, one partition at a time, like any lock-free reader.
  * The shard thread keeps working meanwhile, but it does not recycle or retire these segments until
- * it has the job's response. If an index entry changes during the job, the old record may be written
- * or left out. Both are correct, since readers look into memory first. But if it is left out, the
- * newer record must survive a crash, so the shard thread syncs its log before it commits the table.
+ * it has the job's response. If an index entry changes during the job, the old record may be
+ * written or left out. Both are correct, since readers look into memory first. But if it is left
+ * out, the newer record must survive a crash, so the shard thread syncs its log before it commits
+ * the table.
  *
  * The records of a partition are sorted by 21 bits of their keys, taken after the common prefix.
  * The bits and the record's position are packed into one number, because sorting numbers needs no

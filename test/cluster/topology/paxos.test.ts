@@ -54,8 +54,8 @@ function run(
     deliveries++
     if (flight.kind === 'request') {
       const { state, response } = voting(states.get(flight.to)!, flight.request)
-      // The state is durable before the response. A voter that crashes now forgets nothing and sends
-      // no response.
+      // The state is durable before the response. A voter that crashes now forgets nothing and
+      // sends no response.
       states.set(flight.to, state)
       if (loss && random.chance(1, 10)) return
       flights.push({ kind: 'response', from: flight.to, to: flight.from, response })

@@ -19,7 +19,9 @@ import { addressOf, clusterId, clusterOf, drawnChange, idOf, joinOf, nextMove, s
 
 const seconds = 1000
 
-/** Makes planned moves on random running nodes until `isDone`. Calls `request` if no move is left. */
+/**
+ * Makes planned moves on random running nodes until `isDone`. Calls `request` if no move is left.
+ */
 function drive(
   sim: TopologyLogSim,
   isDone: () => boolean,

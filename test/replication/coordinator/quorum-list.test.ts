@@ -17,8 +17,8 @@ const keyOfPartition = new Map(
 )
 
 /**
- * Lists on the node 'self'. `holder` is the only replica, and responds with one key per partition and
- * no sets. `rounds` has the number of partitions that each round requested.
+ * Lists on the node 'self'. `holder` is the only replica, and responds with one key per partition
+ * and no sets. `rounds` has the number of partitions that each round requested.
  */
 function listFrom(holder: string, limit: number, keyOf = keyOfPartition) {
   const rounds: number[] = []

@@ -1,6 +1,6 @@
 /**
- * Tests the limits of a coordinator with quorums. Its messages are only recorded, and tests respond to
- * the requests to its own replica.
+ * Tests the limits of a coordinator with quorums. Its messages are only recorded, and tests respond
+ * to the requests to its own replica.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'

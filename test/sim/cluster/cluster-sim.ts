@@ -143,7 +143,9 @@ export type ClusterSimOptions = {
   readonly sessionBytesMax?: number
   /** Milliseconds until writes below `sync` are on stable storage. Default: 100. */
   readonly syncIntervalMs?: number
-  /** Makes every iteration take equally long, so the order of responses does not depend on the seed. */
+  /**
+   * Makes every iteration take equally long, so the order of responses does not depend on the seed.
+   */
   readonly isSteady?: boolean
 }
 

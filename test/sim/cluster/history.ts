@@ -87,11 +87,13 @@ export type Observation = {
   /** All hints had been delivered when it began. */
   readonly isAfterHints?: boolean
   /**
-   * Whether it repaired the replicas, as reads do and lists do not. Later observations must then show its
-   * values, too.
+   * Whether it repaired the replicas, as reads do and lists do not. Later observations must then
+   * show its values, too.
    */
   readonly isRead: boolean
-  /** Earlier writes of the same batch. They precede this observation, although their times overlap. */
+  /**
+   * Earlier writes of the same batch. They precede this observation, although their times overlap.
+   */
   readonly after?: ReadonlySet<number>
   /** The write whose precondition saw this. */
   readonly by?: number
@@ -178,8 +180,8 @@ export class History {
 
   /**
    * Checks what all replicas hold at the end, what quorums read before the replicas were compared
-   * (`early`), and all observations during the run. Without `isStrict`, observations during the run may miss
-   * acknowledged writes, because a node lost them and has not recovered them yet.
+   * (`early`), and all observations during the run. Without `isStrict`, observations during the run
+   * may miss acknowledged writes, because a node lost them and has not recovered them yet.
    */
   check(final: readonly Observation[], isStrict: boolean, clocks: Clocks, early: readonly Observation[] = []): void {
     const writes = Map.groupBy(this.writes, ({ key }) => key)
@@ -241,8 +243,8 @@ class KeyChecker {
   }
 
   /**
-   * Checks that later observations show what a read showed, unless something replaced it. After a read,
-   * all replicas that it queried have its values.
+   * Checks that later observations show what a read showed, unless something replaced it. After a
+   * read, all replicas that it queried have its values.
    */
   checkOrder(observations: readonly Observation[]): void {
     for (const observation of observations) {
@@ -323,7 +325,10 @@ class KeyChecker {
       throw new HistoryViolation(`invented: ${observation.key} was there ${when}, and has no value`)
   }
 
-  /** Whether a write was acknowledged before an observation, and by a replica that the observation queried. */
+  /**
+   * Whether a write was acknowledged before an observation, and by a replica that the observation
+   * queried.
+   */
   #isKnownTo({ id, outcome, endedMs, acks, acksAfterHints, space }: WriteRecord, observation: Observation): boolean {
     const holders = observation.isAfterHints === true ? acksAfterHints : acks
     const isBefore = endedMs < observation.beganMs || observation.after?.has(id) === true
@@ -340,9 +345,9 @@ class KeyChecker {
   }
 
   /**
-   * Returns the writes that an observation accounts for: those that it shows, deletes, values that may have
-   * expired, and all that these may have covered, directly or indirectly. Withdrawn creates are
-   * accounted for, too, but cover nothing.
+   * Returns the writes that an observation accounts for: those that it shows, deletes, values that
+   * may have expired, and all that these may have covered, directly or indirectly. Withdrawn
+   * creates are accounted for, too, but cover nothing.
    */
   #settledIn(observation: Observation, shown: readonly number[]): ReadonlySet<WriteRecord> {
     const possible = this.#writes.filter(

@@ -59,7 +59,8 @@ export type SimNodeOptions = {
   readonly sessionBytesMax: number
   readonly syncIntervalMs: number
   /**
-   * Threads start each iteration after the full delay of `iterationMsMax`. Otherwise, the delay is random.
+   * Threads start each iteration after the full delay of `iterationMsMax`. Otherwise, the delay is
+   * random.
    */
   readonly isSteady: boolean
   /** Called when the process exits by itself, for example after a disk error. */
