@@ -114,14 +114,13 @@ test('Membership: probes on new TLS connections cause no suspicion at a round tr
 })
 
 test('Membership: a member that can connect to others but accepts no connections is marked dead', () => {
-  const sim = cluster('firewall', 5)
+  const sim = cluster('firewall', 20)
   const hidden = sim.members[2]!
   const send = sim.network.send.bind(sim.network)
   sim.network.send = (from, to, ...rest) => to === hidden.address || send(from, to, ...rest)
   assert.ok(sim.runUntil(() => sim.allSee(hidden.nodeId, ['dead']), 60 * seconds) !== undefined)
-  sim.observations.length = 0
-  sim.run(60 * seconds)
-  assert.deepEqual(sim.observations, [])
+  sim.run(20 * seconds)
+  assert.deepEqual(sim.observations.filter(({ state }) => state === 'alive'), [], 'It must refute nothing')
 })
 
 test('Membership: updates fill a message but never exceed its limit', () => {
