@@ -386,7 +386,7 @@ test('Deploy: ports, probes, selectors and users in Kubernetes agree', () => {
   const [peers, clients] = list(objectOf('NetworkPolicy', 'sunwise'), 'spec', 'ingress')
   assert.deepEqual(
     [peers, clients].map((rule) => list(rule, 'ports').map((port) => word(port, 'port'))),
-    [[peerPort, peerPort], [httpPort]],
+    [[peerPort], [httpPort]],
   )
   assert.equal(word(podSpec, 'securityContext', 'runAsNonRoot'), 'true')
   assert.ok(dockerfile.includes(`\nUSER ${word(podSpec, 'securityContext', 'runAsUser')}:`))

@@ -120,7 +120,11 @@ test('Membership: a member that can connect to others but accepts no connections
   sim.network.send = (from, to, ...rest) => to === hidden.address || send(from, to, ...rest)
   assert.ok(sim.runUntil(() => sim.allSee(hidden.nodeId, ['dead']), 60 * seconds) !== undefined)
   sim.run(20 * seconds)
-  assert.deepEqual(sim.observations.filter(({ state }) => state === 'alive'), [], 'It must refute nothing')
+  assert.deepEqual(
+    sim.observations.filter(({ state }) => state === 'alive'),
+    [],
+    'It must refute nothing',
+  )
 })
 
 test('Membership: updates fill a message but never exceed its limit', () => {
