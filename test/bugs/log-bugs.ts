@@ -202,7 +202,10 @@ export const bugs: readonly Bug[] = [
   {
     name: 'retires segments out of order',
     hasSwitch: true,
-    test: synced,
+    test: {
+      file: 'test/storage/store-retirement.test.ts',
+      name: 'Store: segments are retired oldest first, so a restart loses no value and revives none',
+    },
   },
   {
     name: 'starts without syncing the recovered log',

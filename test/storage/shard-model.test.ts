@@ -189,7 +189,7 @@ class ModelRun {
   /** Returns the memory budget of one shard. All shards share the memory of the node. */
   budgetBytes(): number {
     const { changesShards, exceedsMemory, shards } = this.options
-    const segments = exceedsMemory === true ? 8 : 20
+    const segments = exceedsMemory === true ? 8 : 16
     return (changesShards === true ? Math.floor((segments * shards) / this.shards) : segments) * segmentBytes
   }
 

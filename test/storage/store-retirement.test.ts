@@ -274,3 +274,27 @@ test('Store: the segment of the last clean stop may be retired, but not missing'
     assert.equal(open(new Map(), end!)?.code, 'LOG_CORRUPT')
   }
 })
+
+test('Store: segments are retired oldest first, so a restart loses no value and revives none', () => {
+  const disk = new SimDisk()
+  disk.makeDirectoryNow(logDirectory)
+  const rig = new StoreRig(disk, options).open()
+  const { log, recycler } = rig.store
+  const overwriteUntil = (isDone: () => boolean): void => {
+    for (let version = 0; !isDone(); version++) {
+      assert.ok(version < 1000, 'Segments fill up and are recycled')
+      put(rig, '{one}other', version, true)
+      recycler.step(1)
+      rig.store.flush()
+    }
+  }
+  overwriteUntil(() => log.segmentsUsed === 2)
+  for (const key of ['{one}kept', '{one}deleted']) put(rig, key, 1, true)
+  overwriteUntil(() => log.segmentsUsed === 3)
+  assert.equal(typeof rig.put('{one}deleted', bytesOf(''), { sync: true, tombstone: true }), 'number')
+  overwriteUntil(() => recycler.segments === 3)
+  assert.equal(rig.get('{one}deleted'), undefined, 'The tombstone was dropped')
+  rig.close()
+  const next = new StoreRig(disk, options).open()
+  assert.deepEqual([versionOf(next, '{one}kept'), versionOf(next, '{one}deleted')], [1, -1])
+})

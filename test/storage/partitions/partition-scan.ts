@@ -31,7 +31,7 @@ export function visitPartition(
       visit(arena.u8[slab]!, arena.i32[slab]!, (address & slabWordMask) << 2)
     })
   }
-  const inputs = tables?.reads.sourcesOf(partition, 0, noKey) ?? []
+  const inputs = tables.reads.sourcesOf(partition, 0, noKey)
   if (inputs.length === 0) return
   const hash = new KeyHash(hashSeed)
   const iterator = new MergingIterator({ ...neverDrops, inputs })
