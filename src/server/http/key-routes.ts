@@ -224,7 +224,7 @@ function writeHeaders(response: WriteResponse, isWhole: boolean): string[] {
 }
 
 /** Evaluates `If-Match` and `If-None-Match` of a read (RFC 9110 section 13.2.2). */
-function conditionOf(request: HttpRequest, response: ReadResponse): 'response' | 'unmodified' | 'failed' {
+function conditionOf(request: HttpRequest, response: ReadResponse): 'proceed' | 'unmodified' | 'failed' {
   const { ifMatch, ifNoneMatch } = request.fields
   if (ifMatch !== undefined) {
     const tags = parseEntityTags('If-Match', ifMatch)
@@ -234,7 +234,7 @@ function conditionOf(request: HttpRequest, response: ReadResponse): 'response' |
     const tags = parseEntityTags('If-None-Match', ifNoneMatch)
     if (tags === '*' || tags.some((tag) => tag === response.etag)) return 'unmodified'
   }
-  return 'response'
+  return 'proceed'
 }
 
 function respondToRead(
