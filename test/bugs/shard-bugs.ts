@@ -256,7 +256,7 @@ export const bugs: readonly Bug[] = [
         wrap(LocalShards, 'writeAlone', (original, write, slot, _isMember, ...rest) =>
           original(write, slot, false, ...rest),
         ),
-      test: { file: 'test/replication/coordinator/sole-write.test.ts', name: `Sole writes: ${title}` },
+      test: { file: 'test/replication/coordinator/single-replica-write.test.ts', name: `Sole writes: ${title}` },
     }),
   ),
 ]

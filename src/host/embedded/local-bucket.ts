@@ -399,7 +399,7 @@ function settling(resolve: (written: Written) => void, reject: (error: SunwiseEr
   }
 }
 
-// Classes instead of object literals, for the reason given in sole-write.ts.
+// Classes instead of object literals, for the reason given in single-replica-write.ts.
 
 class PutOperation {
   readonly op = 'put'

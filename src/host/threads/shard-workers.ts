@@ -19,10 +19,10 @@ import { ControlWord, type ShardMemory, ShardState } from '../../storage/shard-m
 import { pinWords } from '../../storage/tables/table-view.ts'
 import { isShortage } from '../os/resource-limits.ts'
 import { runDelayMs } from '../os/run-delay.ts'
-import { AwaitedMessages } from './awaited-messages.ts'
 import { createBellPorts } from './doorbell.ts'
-import { HangWatch } from './hang-watch.ts'
+import { HangDetector } from './hang-detector.ts'
 import type { FromThread, ToThread } from './messages.ts'
+import { PendingMessages } from './pending-messages.ts'
 import { errorOf, workerFailure } from './thread-errors.ts'
 import { applicationThread, type Link, threadOfShard } from './thread-links.ts'
 
@@ -42,7 +42,7 @@ export type ShardWorker = {
   recoveredRecords: number
   /** Version of the bucket table that the worker uses. */
   bucketsTaken: number
-  hangWatch: HangWatch
+  hangWatch: HangDetector
 }
 
 /** What the workers need from the node. */
@@ -77,7 +77,7 @@ const shortageRetryMs = 2000
 export class ShardWorkers {
   readonly #options: ShardWorkersOptions
   readonly #shards: ShardWorker[] = []
-  readonly #awaited = new AwaitedMessages()
+  readonly #awaited = new PendingMessages()
   #frontEnd: Mailbox | undefined
   #application: Mailbox | undefined
   #listen: { host: string; port: number; reusePort: boolean } | undefined
@@ -127,7 +127,7 @@ export class ShardWorkers {
         hasEnded: false,
         recoveredRecords: 0,
         bucketsTaken: 0,
-        hangWatch: new HangWatch(),
+        hangWatch: new HangDetector(),
       })
     }
     const links = this.#shards.map(() => [] as Link[])
@@ -217,7 +217,7 @@ export class ShardWorkers {
       const control = new Int32Array(shard.memory.control)
       const runDelayFile = Atomics.load(control, ControlWord.runDelayFile)
       if (wasPaused || shard.worker === undefined || runDelayFile === 0) {
-        shard.hangWatch = new HangWatch()
+        shard.hangWatch = new HangDetector()
         continue
       }
       const heartbeat = Atomics.load(control, ControlWord.heartbeat)

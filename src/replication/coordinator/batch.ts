@@ -187,7 +187,7 @@ class Batch {
   }
 }
 
-/** A class instead of an object literal. sole-write.ts explains why. */
+/** A class instead of an object literal. single-replica-write.ts explains why. */
 class WriteResult {
   readonly op: 'put' | 'delete'
   readonly response: WriteResponse

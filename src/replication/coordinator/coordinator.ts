@@ -3,7 +3,7 @@
  * single server and a cluster member alike. It checks a request and takes the shortest path:
  *
  *   shared memory   a read that needs one replica, if this node is one
- *   own shard       a write to a partition that only this node holds (sole-write.ts)
+ *   own shard       a write to a partition that only this node holds (single-replica-write.ts)
  *   quorums         everything else (quorums.ts)
  *
  * The shared routing says which partitions allow the first two paths. In a cluster only the node
@@ -44,7 +44,7 @@ import { expiryOf, notBefore } from './quorum-write.ts'
 import type { Quorums } from './quorums.ts'
 import { ResponseBuilder } from './response-builder.ts'
 import { type OpenSession, readInSession, resultsInSession, writtenInSession } from './sessions.ts'
-import { SoleWrite } from './sole-write.ts'
+import { SingleReplicaWrite } from './single-replica-write.ts'
 
 export type CoordinatorOptions = {
   /** Id of this node in its cluster. Undefined if it is in none. */
@@ -164,7 +164,7 @@ export class Coordinator implements DataRequests {
       durability: options.durability ?? bucket.durability ?? durability,
     }
     const ownKey = options.ownsKey === true ? key : this.#responses.copyOf(key)
-    const pending = new SoleWrite(this.#responses, routeWord, bucket.id, ownKey, done)
+    const pending = new SingleReplicaWrite(this.#responses, routeWord, bucket.id, ownKey, done)
     localShards.writeAlone(command, slot, member !== undefined, options.timeoutMs ?? Limits.timeoutMsDefault, pending)
   }
 

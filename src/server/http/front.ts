@@ -10,7 +10,7 @@ import type { Clock } from '../../env.ts'
 import type { BucketAdmin, DataRequests } from '../../replication/requests.ts'
 import { BudgetQueue } from './budget-queue.ts'
 import type { HttpCounters } from './counters.ts'
-import { PauseWatch } from './pause-watch.ts'
+import { PauseDetector } from './pause-detector.ts'
 
 /** A log for errors that only the operator should see. */
 export type HttpLogger = {
@@ -94,7 +94,7 @@ export class Front {
   readonly buckets: BucketAdmin
   readonly cluster: ClusterRequests | undefined
   readonly clock: Clock
-  readonly pauses: PauseWatch
+  readonly pauses: PauseDetector
   readonly limits: HttpLimits
   readonly counters: HttpCounters
   readonly logger: HttpLogger | undefined
@@ -119,7 +119,7 @@ export class Front {
     this.buckets = options.buckets
     this.cluster = options.cluster
     this.clock = options.clock
-    this.pauses = new PauseWatch(() => options.clock.monotonicMs())
+    this.pauses = new PauseDetector(() => options.clock.monotonicMs())
     this.limits = options.limits
     this.counters = options.counters
     this.logger = options.logger

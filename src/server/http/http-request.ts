@@ -289,7 +289,7 @@ export class HttpRequest {
   }
 
   /**
-   * Continues a write after a stall of the thread (pause-watch.ts). Drops the write if the client
+   * Continues a write after a stall of the thread (pause-detector.ts). Drops the write if the client
    * has disconnected or the request has timed out. A timeout also drops all later requests of the
    * connection.
    */

@@ -8,7 +8,7 @@
  *
  * Between chunks it keeps at most one element of `bytesMax`. Its time is linear in the input.
  */
-import { GatheredBytes } from './gathered-bytes.ts'
+import { ByteAccumulator } from './byte-accumulator.ts'
 
 /** `detect` skips a byte order mark. The text is an array if it begins with `[`, otherwise lines. */
 export type JsonForm = 'array' | 'lines' | 'document' | 'detect'
@@ -67,7 +67,7 @@ export class JsonSplitter {
   #byteOrderBytes = 0
   #line = 1
   /** The part of the element in earlier chunks, unless that is too long, and its length. */
-  readonly #carried = new GatheredBytes()
+  readonly #carried = new ByteAccumulator()
   #carriedBytes = 0
   #depth = 0
   /** Colons and commas outside strings, and the colons at depth 1 among them. */

@@ -9,8 +9,8 @@
  * refused (front.ts).
  */
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
+import { ByteAccumulator, capacityFor } from './byte-accumulator.ts'
 import type { ArrivingBody } from './front.ts'
-import { capacityFor, GatheredBytes } from './gathered-bytes.ts'
 import type { HttpRequest } from './http-request.ts'
 
 /**
@@ -157,7 +157,7 @@ export function collectBody(
   tooLarge: ErrorCode,
   take: (body: Buffer) => void,
 ): void {
-  const body = new GatheredBytes(Math.max(0, announcedBytesOf(request)), true)
+  const body = new ByteAccumulator(Math.max(0, announcedBytesOf(request)), true)
   readBody(request, bytesMax, tooLarge, {
     chunk(bytes) {
       body.add(bytes)

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
-import { AwaitedMessages } from '../../../src/host/threads/awaited-messages.ts'
+import { PendingMessages } from '../../../src/host/threads/pending-messages.ts'
 
-test('AwaitedMessages matches messages by shard and type, and rejects waits on an ended shard', async () => {
-  const awaited = new AwaitedMessages()
+test('PendingMessages matches messages by shard and type, and rejects waits on an ended shard', async () => {
+  const awaited = new PendingMessages()
   const first = awaited.next(1, 'drained')
   const second = awaited.next(1, 'drained')
   const other = awaited.next(2, 'listening')

@@ -12,16 +12,16 @@
 
 /** The shortest stall that counts, in milliseconds. */
 export const pauseMsMin = 1000
-/** Interval at which an idle thread updates the watch, in milliseconds. */
+/** Interval at which an idle thread updates the detector, in milliseconds. */
 const pollIntervalMs = 200
 const quietIterations = 2
 /**
- * New connections could keep the watch waiting forever. At most this many can have queued up during
+ * New connections could keep the detector waiting forever. At most this many can have queued up during
  * the stall, because that is the maximum backlog of a listener.
  */
 const acceptedMax = 512
 
-export class PauseWatch {
+export class PauseDetector {
   readonly #nowMs: () => number
   #polledMs = 0
   #timer: NodeJS.Timeout | undefined

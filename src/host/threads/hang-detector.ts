@@ -2,7 +2,7 @@
  * Detects a worker that hangs. Time spent waiting for a CPU does not count. Otherwise load from
  * other processes would look like crashes, and several crashes in a row end the node.
  */
-export class HangWatch {
+export class HangDetector {
   #heartbeat: number | undefined
   #beatMs = 0
   #runDelayMs = 0

@@ -15,7 +15,7 @@ import type { SummaryReader } from '../replica/local-shards.ts'
 import type { Callback, ETag, Receipt, WriteResponse } from '../requests.ts'
 import type { ResponseBuilder } from './response-builder.ts'
 
-export class SoleWrite implements SummaryReader {
+export class SingleReplicaWrite implements SummaryReader {
   readonly kind = 'summary'
   readonly responses: ResponseBuilder
   /** The partition's word in the shared routing. */
@@ -59,7 +59,7 @@ class SummaryResponse implements WriteResponse {
   readonly siblings: number
   readonly expiresAtMs: number | undefined
   readonly receipt: Receipt
-  readonly #write: SoleWrite
+  readonly #write: SingleReplicaWrite
   readonly #isPresent: boolean
   readonly #digestLow: number
   readonly #digestHigh: number
@@ -71,7 +71,7 @@ class SummaryResponse implements WriteResponse {
   /** All entries, unless there is exactly one: four i32 each, in the order above. */
   readonly #entries: Int32Array | undefined
 
-  constructor(write: SoleWrite, u8: Uint8Array, i32: Int32Array, start: number) {
+  constructor(write: SingleReplicaWrite, u8: Uint8Array, i32: Int32Array, start: number) {
     const word = start >>> 2
     const count = i32[word + 3]!
     const first = word + writeResponseBytes / 4

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { HangWatch } from '../../../src/host/threads/hang-watch.ts'
+import { HangDetector } from '../../../src/host/threads/hang-detector.ts'
 
-test('HangWatch ignores the time in which the worker waited for a processor', () => {
-  const watch = new HangWatch()
+test('HangDetector ignores the time in which the worker waited for a processor', () => {
+  const watch = new HangDetector()
   assert.equal(watch.stuckMs(0, 1000, 50), 0)
   assert.equal(watch.stuckMs(0, 4000, 50), 3000, 'Time without waiting for a processor counts as stuck')
   assert.equal(watch.stuckMs(0, 9000, 4950), 3100, 'Time spent waiting for a processor does not count')

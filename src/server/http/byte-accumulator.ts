@@ -19,7 +19,7 @@ export function capacityFor(bytes: number, announcedBytes: number): number {
 /** Freeing smaller buffers is not worth the call. */
 const releasedBytesMin = 16 * 1024
 
-export class GatheredBytes {
+export class ByteAccumulator {
   /** Expected number of bytes, or 0 if unknown. */
   readonly #expectedBytes: number
   readonly #ownsChunks: boolean

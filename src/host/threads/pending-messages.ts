@@ -15,7 +15,7 @@ type Wait = {
   readonly reject: (error: SunwiseError) => void
 }
 
-export class AwaitedMessages {
+export class PendingMessages {
   #waits: Wait[] = []
 
   next<Wanted extends Type>(shard: number, type: Wanted): Promise<Of<Wanted>> {
