@@ -65,14 +65,25 @@ export function scaleTables(scale: ScaleEvidence): string {
     '![Detection time and traffic by number of nodes](evidence/scale.svg)',
     '',
     '**Failure detection.** Median times after a crash. `Wrong` counts live nodes that were declared',
-    'down in 100 s with 5 % packet loss and stalls of 5 s.',
+    'down in 100 s with 5 % packet loss and stalls of 5 s. The simulation models TCP connections with',
+    'TLS: handshakes, retransmissions and the limits of a node. `Bytes/s` counts only the messages',
+    'of a quiet cluster, not the handshakes of its new connections.',
     '',
     ...tableLines(
-      ['Nodes', 'First suspicion', 'Down for all', 'News spread in', 'Bytes/s per node', 'Wrong'],
-      membership.map(({ members, suspectedMs, deadMs, spreadMs, bytesPerSecond, wronged }) => [
+      [
+        'Nodes',
+        'First suspicion',
+        'Down for all',
+        'News spread in',
+        'Bytes/s per node',
+        'New connections/s per node',
+        'Wrong',
+      ],
+      membership.map(({ members, suspectedMs, deadMs, spreadMs, bytesPerSecond, connectionsPerSecond, wronged }) => [
         members.toLocaleString('en'),
         ...[suspectedMs, deadMs, spreadMs].map(secondsText),
         bytesPerSecond.toFixed(0),
+        connectionsPerSecond.toFixed(1),
         String(wronged),
       ]),
     ),
