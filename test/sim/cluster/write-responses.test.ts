@@ -16,7 +16,7 @@ function simCluster(seed: string, nodes: number) {
   return { sim, client, replicas, context }
 }
 
-test('ResponseBuilder: a writer that continues from its own response keeps siblings that it has not seen', () => {
+test('Responses: a writer that continues from its own response keeps siblings that it has not seen', () => {
   const { sim, client } = simCluster('answers', 5)
   // Replicas coordinate writes themselves. Other nodes forward them.
   for (const at of sim.nodes) {
@@ -33,7 +33,7 @@ test('ResponseBuilder: a writer that continues from its own response keeps sibli
   }
 })
 
-test('ResponseBuilder: a replica that missed the last write of a client fetches it before the next write', () => {
+test('Responses: a replica that missed the last write of a client fetches it before the next write', () => {
   const { sim, client, replicas, context } = simCluster('answers elsewhere', 3)
   const [first, , third] = replicas
   sim.network.cut(first!.name, third!.name)
@@ -45,7 +45,7 @@ test('ResponseBuilder: a replica that missed the last write of a client fetches 
   assert.deepEqual(client.values(third!, 'key'), ['Ada', 'Bob 2'])
 })
 
-test('ResponseBuilder: a replica that cannot fetch the last write of a client keeps it as a sibling', () => {
+test('Responses: a replica that cannot fetch the last write of a client keeps it as a sibling', () => {
   const { sim, client, replicas, context } = simCluster('answers alone', 3)
   const [first, second, third] = replicas
   for (const other of [first!, second!]) sim.network.cut(other.name, third!.name)
