@@ -1,3 +1,4 @@
+/** Runs one test suite against both the library and the client, each with a real store. */
 import { join } from 'node:path'
 import { after, before } from 'node:test'
 import type { Store } from '../../src/api/store.ts'

@@ -1,3 +1,11 @@
+/**
+ * Demo with real data, a real process and a real crash. It imports a data set over HTTP and reads
+ * every record back. Then it kills the server during a second import, and restarts it on the same
+ * directory. Every acknowledged write must be there, and nothing else may have changed. The demo
+ * prints "every record verified: N", or exits with code 1.
+ *
+ *     node test/demo/demo.ts [--records N]
+ */
 import { parseArgs } from 'node:util'
 import { Importer } from '../../src/cli/importer.ts'
 import { ProgressBar } from '../../src/cli/progress.ts'

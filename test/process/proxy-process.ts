@@ -1,3 +1,4 @@
+/** Runs nginx or haproxy on loopback, with all of its files in a directory of the test. */
 import { existsSync, mkdtempSync, writeFileSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
 import { freePort } from '../../src/cli/dev-ports.ts'

@@ -1,3 +1,7 @@
+/**
+ * Runs `sunwise start` as a process for tests. Keeps its stderr output for assertions, and for the
+ * error message of a failed start.
+ */
 import { Agent, type OutgoingHttpHeaders, request } from 'node:http'
 import { program as sourceProgram, TestProcess } from '../support/test-process.ts'
 import { until, within } from '../support/wait.ts'

@@ -1,3 +1,8 @@
+/**
+ * A store on a simulated disk, controlled by the test. It writes single records, reports what was
+ * published and what failed, and reads logs back. For tests of the store itself: requests go
+ * through test/shard/shard-rig.ts.
+ */
 import type { SunwiseError } from '../../src/base/errors.ts'
 import { KeyHash } from '../../src/base/key-hash.ts'
 import { partitionOfSlot, slotOfKey } from '../../src/cluster/slots.ts'
@@ -43,8 +48,12 @@ export class StoreRig {
   recovered: RecoveredLog | undefined
 
   constructor(disk: Disk, options: StoreRigOptions = {}) {
-    const { retiredBuckets, ...overrides } = options
+    const { retiredBuckets, segmentBytes = 8192, segments = 64, ...overrides } = options
     const all = storeOptions(disk, {
+      segmentBytes,
+      segments,
+      // Tables take a part of the budget. The rest must still allow all segments.
+      budgetBytes: 2 * segments * segmentBytes,
       hashSeed,
       actor: { low: 1, high: 2 },
       preallocate: false,

@@ -62,7 +62,7 @@ export const emptyTables = (): TablesOptions => tablesOptions(new SimCatalog())
 
 export type StoreOverrides = Partial<StoreOptions> & { readonly segmentBytes?: number; readonly segments?: number }
 
-/** Returns the options for a `Store` or `Shard`. By default, the budget covers all segments. */
+/** Returns the options for a `Store` or `Shard`. */
 export function storeOptions(disk: Disk, overrides: StoreOverrides = {}): StoreOptions {
   const { segmentBytes = 8192, segments = 64, budgetBytes = segments * segmentBytes, ...rest } = overrides
   return {

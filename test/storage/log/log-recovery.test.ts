@@ -447,6 +447,7 @@ function partlySyncedLog({ segments, syncedUntil }: { segments: number; syncedUn
   const rig = new StoreRig(disk, { segments: 12 }).open()
   const { log } = rig.store
   for (let iteration = 0; log.segmentsUsed < segments; iteration++) {
+    assert.ok(iteration < 1000, `The log must grow to ${segments} segments`)
     rig.put(`{one}${iteration}`, new Uint8Array(700), { sync: log.segmentsUsed < syncedUntil })
     rig.store.flush()
   }
